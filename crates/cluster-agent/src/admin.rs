@@ -2,6 +2,7 @@
 //! on loopback, on a Unix socket, and on clients' links.
 
 mod answers;
+mod debug;
 mod door;
 mod explained;
 mod links;
@@ -25,6 +26,7 @@ use tokio::task::JoinHandle;
 
 use crate::Failure;
 use crate::cli::Role;
+use crate::settings::Settings;
 use crate::texts::Heard;
 use door::Door;
 pub(crate) use links::{ADMIN, serve as serve_clients};
@@ -49,13 +51,18 @@ pub(crate) struct Parts {
     leave: watch::Sender<Option<Leave>>,
     /// Texts that members have sent.
     texts: broadcast::Sender<Arc<Heard>>,
+    settings: Arc<Settings>,
     /// Permits for readers of events.
     readers: Arc<Semaphore>,
 }
 
 impl Parts {
-    pub(crate) fn new(leave: watch::Sender<Option<Leave>>, texts: broadcast::Sender<Arc<Heard>>) -> Self {
-        Self { leave, texts, readers: Arc::new(Semaphore::new(stream::READERS)) }
+    pub(crate) fn new(
+        leave: watch::Sender<Option<Leave>>,
+        texts: broadcast::Sender<Arc<Heard>>,
+        settings: Arc<Settings>,
+    ) -> Self {
+        Self { leave, texts, settings, readers: Arc::new(Semaphore::new(stream::READERS)) }
     }
 
     fn of(self, cluster: Cluster) -> Shared {
@@ -80,7 +87,7 @@ pub(crate) struct Admin {
 
 impl Admin {
     /// All routes.
-    const ROUTES: [&str; 17] = [
+    const ROUTES: [&str; 20] = [
         "GET /",
         "GET /members",
         "GET /explain/NODE",
@@ -98,6 +105,9 @@ impl Admin {
         "POST /log",
         "POST /reload",
         "POST /leave",
+        "GET /debug/settings",
+        "GET /debug/events",
+        "GET /debug/log",
     ];
 
     /// Answers requests on this machine. Callers are not identified on an address: there, all of them have `role`.
@@ -181,12 +191,15 @@ fn routes() -> Router<Shared> {
         .route("/log", post(verbs::log))
         .route("/reload", post(verbs::reload))
         .route("/leave", post(answers::leave))
+        .route("/debug/settings", get(debug::settings))
+        .route("/debug/log", get(debug::recent_log))
         .route_layer(from_fn(visitor::operators));
     Router::new()
         .route("/", get(answers::page))
         .route("/members", get(answers::members))
         .route("/explain/{node}", get(answers::explain))
         .route("/events", get(stream::events))
+        .route("/debug/events", get(debug::recent_events))
         .route("/doctor", get(answers::doctor))
         // Open to readers, because it only tests whether a member answers.
         .route("/request", post(answers::request))

@@ -23,7 +23,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(7);
 
 pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
     admin::note_start();
-    let settings = Settings::load(*args)?;
+    let settings = Arc::new(Settings::load(*args)?);
     let mut stop = Stop::new()?;
     let hang_up =
         signal(SignalKind::hangup()).map_err(|e| Failure::new(format!("signals cannot be listened to: {e}")))?;
@@ -37,7 +37,7 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
     };
     let Started { cluster, events, texts, heard } = start(&settings).await?;
     let (leave, mut asked_to_leave) = watch::channel(None);
-    let parts = Parts::new(leave, texts);
+    let parts = Parts::new(leave, texts, Arc::clone(&settings));
     admin::serve_clients(&cluster, settings.operators.clone(), parts.clone()).map_err(|e| Failure::from_error(&e))?;
     let start = |place| Admin::start(place, cluster.clone(), parts.clone(), settings.admin_role);
     let mut servers: Vec<Admin> = places.into_iter().map(start).collect::<Result<_, _>>()?;
@@ -114,7 +114,7 @@ async fn start(settings: &Settings) -> Result<Started, Failure> {
             builder.identity().map_or_else(ToString::to_string, |holder| other_name(name, holder)),
         ));
     }
-    let (router, texts) = texts::router(&settings.config)?;
+    let (router, texts) = texts::router()?;
     let heard = texts.subscribe();
     let builder = builder.config(settings.config.clone()).router(router);
     let builder = settings.discover.iter().fold(builder, |builder, discover| discover.add_to(builder));

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
-use cluster_manager::{ClusterName, JoinSeed, NodeId, Profile};
+use cluster_manager::{ClusterName, JoinSeed, NodeId, Profile, Readiness};
 
 use crate::discover::Discover;
 use crate::keys::KeyArgs;
@@ -150,6 +150,10 @@ pub(crate) struct AgentArgs {
     /// is found
     #[arg(long, env = "CLUSTER_EXPECT", value_name = "N")]
     pub(crate) expect: Option<usize>,
+    /// How much of its cluster the node must reach to stay ready: any (other member), majority, or always
+    /// [default: any]
+    #[arg(long, env = "CLUSTER_READINESS", value_name = "POLICY")]
+    pub(crate) readiness: Option<Readiness>,
     /// Answer admin commands and serve the status page here: on a loopback address, on a socket that only this user can
     /// open, or both
     #[arg(long, env = "CLUSTER_ADMIN", value_name = "IP:PORT|PATH", value_delimiter = ',')]

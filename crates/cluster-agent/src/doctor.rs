@@ -3,16 +3,12 @@
 
 mod findings;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use cluster_manager::pool::{LinkClass, PeerError};
-use cluster_manager::{
-    Channel, Cluster, ClusterConfig, Context, HandlerError, MessageError, NodeId, State, TypedRequest,
-};
+use cluster_manager::{Channel, Cluster, Context, HandlerError, MessageError, NodeId, State, TypedRequest};
 use futures_util::{StreamExt, stream};
-use humantime::format_duration;
 use serde::{Deserialize, Serialize};
 
 use crate::spans::{micros, millis};
@@ -24,6 +20,12 @@ const PATIENCE: Duration = Duration::from_millis(1_500);
 
 /// Concurrent requests: each may need a new connection.
 const AT_ONCE: usize = 64;
+
+/// A link begins with short packets. By this time it has found out how long they may be.
+const MTU_FOUND_AFTER: Duration = Duration::from_secs(30);
+
+/// The state of each member, as the agent that asks sees it.
+type States = BTreeMap<String, String>;
 
 /// Asks an agent for its own state and its view of the others.
 #[derive(Debug, Serialize, Deserialize)]
@@ -45,6 +47,10 @@ pub(crate) struct Checkup {
     longest_path_ms: u64,
     ready: bool,
     problems: Vec<String>,
+    /// Packets that found the socket's receive buffer full, since the start.
+    packets_dropped: u64,
+    /// The system's limit for that buffer, if known.
+    buffer_bytes_max: Option<u64>,
     sees: Vec<Sight>,
 }
 
@@ -92,6 +98,7 @@ pub(crate) struct Examination {
     pub(crate) asked: usize,
     pub(crate) answered: usize,
     pub(crate) took_ms: u64,
+    states: States,
     pub(crate) agents: Vec<Agent>,
     pub(crate) findings: Vec<Finding>,
 }
@@ -104,58 +111,61 @@ pub(crate) struct Agent {
     ready: bool,
     answered_in_us: u64,
     clock_ahead_ms: i64,
+    /// The members that it is linked to, or sees otherwise than [`Examination::states`].
     sees: Vec<Sight>,
 }
 
-/// Answers [`Examine`], with the settings of this agent.
-pub(crate) fn checkup(
-    config: &ClusterConfig,
-) -> impl Fn(Context, Examine) -> futures_util::future::BoxFuture<'static, Result<Checkup, HandlerError>>
-+ Send
-+ Sync
-+ 'static
-+ use<> {
-    let swim = &config.swim;
-    let settings = [
-        ("silence that is forgiven", format_duration(swim.budget.total()).to_string()),
-        ("time between two probes of a member", format_duration(swim.budget.period()).to_string()),
-        ("observers of a member", swim.observers.to_string()),
-        ("death known by lifelines", if swim.lifelines { "on" } else { "off" }.to_owned()),
-    ];
-    let settings = Arc::new(settings.map(|(name, value)| (name.to_owned(), value)));
-    let longest_path_ms = millis(swim.probe_timeout);
-    move |context, Examine| {
-        let settings = Arc::clone(&settings);
-        Box::pin(async move {
-            let cluster = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this agent is about to end"))?;
-            let health = cluster.health().await;
-            let links = cluster.links(LinkClass::Control);
-            let paths: BTreeMap<&NodeId, u16> =
-                links.iter().filter_map(|link| Some((link.node(), link.path()?.mtu))).collect();
-            let sees = cluster.members().into_iter().map(|member| Sight {
-                state: member.state.as_str().to_owned(),
-                round_trip_us: member.rtt.map(micros),
-                largest_packet: paths.get(&member.node).copied(),
-                node: member.node.to_string(),
-            });
-            Ok(Checkup {
-                version: env!("CARGO_PKG_VERSION").to_owned(),
-                unix_ms: unix_ms(),
-                settings: settings.to_vec(),
-                longest_path_ms,
-                ready: health.is_ready(),
-                problems: health.problems(),
-                sees: sees.collect(),
-            })
-        })
-    }
+/// Answers [`Examine`].
+pub(crate) async fn checkup(context: Context, _: Examine) -> Result<Checkup, HandlerError> {
+    let cluster = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this agent is about to end"))?;
+    let (health, config) = (cluster.health().await, cluster.config());
+    let links = cluster.links(LinkClass::Control);
+    let paths: BTreeMap<&NodeId, u16> = links.iter().filter_map(|link| Some((link.node(), link.path()?.mtu))).collect();
+    let sees = cluster.members().into_iter().map(|member| Sight {
+        state: member.state.as_str().to_owned(),
+        round_trip_us: member.rtt.map(micros),
+        largest_packet: paths.get(&member.node).copied().filter(|_| member.state_for >= Some(MTU_FOUND_AFTER)),
+        node: member.node.to_string(),
+    });
+    let dropped = cluster.metrics_now().value("cluster_limits_reached_total", "socket");
+    Ok(Checkup {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        unix_ms: unix_ms(),
+        settings: config.shared().into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+        longest_path_ms: millis(config.swim.probe_timeout),
+        ready: health.is_ready(),
+        problems: health.problems(),
+        packets_dropped: dropped.unwrap_or_default() as u64,
+        buffer_bytes_max: std::fs::read_to_string("/proc/sys/net/core/rmem_max")
+            .ok()
+            .and_then(|max| max.trim().parse().ok()),
+        sees: sees.collect(),
+    })
+}
+
+/// Keeps the sights that say more than `states` does: another state, or a path. All sights of a thousand agents would
+/// be a million.
+fn beyond(states: &States, mut sees: Vec<Sight>) -> Vec<Sight> {
+    let seen: BTreeSet<&String> = sees.iter().map(|sight| &sight.node).collect();
+    let unknown = |node: &String| Sight {
+        node: node.clone(),
+        state: "unknown".into(),
+        round_trip_us: None,
+        largest_packet: None,
+    };
+    let mut kept: Vec<Sight> = states.keys().filter(|node| !seen.contains(node)).map(unknown).collect();
+    sees.retain(|sight| sight.round_trip_us.is_some() || states.get(&sight.node) != Some(&sight.state));
+    kept.append(&mut sees);
+    kept
 }
 
 /// Asks every member, this agent included.
 pub(crate) async fn examine(cluster: &Cluster) -> Examination {
     let started = tokio::time::Instant::now();
     let (live, others): (Vec<_>, Vec<_>) = cluster.members().into_iter().partition(|member| member.state.is_live());
-    let asked = live.into_iter().map(|member| ask(cluster, member.node));
+    let states: States =
+        live.iter().chain(&others).map(|member| (member.node.to_string(), member.state.to_string())).collect();
+    let asked = live.into_iter().map(|member| ask(cluster, member.node, &states));
     let mut patients: Vec<Patient> = stream::iter(asked).buffer_unordered(AT_ONCE).collect().await;
     // Members that have left are not missing.
     patients.extend(others.iter().filter_map(|member| {
@@ -174,11 +184,12 @@ pub(crate) async fn examine(cluster: &Cluster) -> Examination {
         answered: agents.len(),
         took_ms: millis(started.elapsed()),
         agents,
-        findings: findings::of(&patients),
+        findings: findings::of(&patients, &states),
+        states,
     }
 }
 
-async fn ask(cluster: &Cluster, node: NodeId) -> Patient {
+async fn ask(cluster: &Cluster, node: NodeId, states: &States) -> Patient {
     let (began, began_at) = (tokio::time::Instant::now(), unix_ms());
     let answer = match cluster.ask(&node, &Examine, PATIENCE).await {
         Ok(checkup) => {
@@ -186,7 +197,7 @@ async fn ask(cluster: &Cluster, node: NodeId) -> Patient {
             // Assumes that the agent read its clock half way between the request and the reply.
             let here = i128::from(began_at) + i128::from(millis(took / 2));
             let clock_ahead_ms = i64::try_from(i128::from(checkup.unix_ms) - here).unwrap_or(i64::MAX);
-            Ok(Answer { took, clock_ahead_ms, checkup })
+            Ok(Answer { took, clock_ahead_ms, checkup: Checkup { sees: beyond(states, checkup.sees), ..checkup } })
         }
         Err(MessageError::Peer(PeerError::Refused { .. }) | MessageError::Unreadable { .. }) => Err(Silence::NoAgent),
         Err(error) => Err(Silence::Unreachable(error.to_string())),

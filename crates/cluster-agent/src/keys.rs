@@ -147,8 +147,8 @@ impl Keys {
         match (self, name) {
             (Self::Directory(pki), name) => {
                 pki.cluster().map_err(|e| Failure::in_file("pki", &Failure::from_error(&e)))?;
-                if let Some(name) = name.filter(|name| pki.certificate_path(*name).exists()) {
-                    pki.check(name, now).map_err(|e| Failure::in_file("pki", &Failure::from_error(&e)))?;
+                if let Some(name) = name {
+                    pki.check_or_issuable(name, now).map_err(|e| Failure::in_file("pki", &Failure::from_error(&e)))?;
                 }
                 pki.revocations().map(drop).map_err(|e| Failure::in_file("pki", &Failure::from_error(&e)))
             }

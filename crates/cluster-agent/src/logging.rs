@@ -1,10 +1,11 @@
 //! Logs go to standard error through a thread of their own: a reader that stalls loses lines, but never blocks the
 //! agent.
 
+use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tracing_subscriber::EnvFilter;
@@ -22,6 +23,26 @@ static LOST: AtomicU64 = AtomicU64::new(0);
 /// How many lines were lost because the reader is too slow.
 pub(crate) fn lines_lost() -> u64 {
     LOST.load(Ordering::Relaxed)
+}
+
+/// How much of the log is kept for a debug bundle: one or two thousand lines.
+const RECENT_BYTES_MAX: usize = 256 * 1_024;
+
+/// The end of the log, in whole lines. Locked only to add to it or to copy it.
+static RECENT: Mutex<VecDeque<u8>> = Mutex::new(VecDeque::new());
+
+/// The latest lines, including those that a slow reader has lost.
+pub(crate) fn recent() -> String {
+    String::from_utf8_lossy(RECENT.lock().unwrap_or_else(PoisonError::into_inner).make_contiguous()).into_owned()
+}
+
+/// Adds a line, and drops the oldest ones to make room.
+fn remember(recent: &mut VecDeque<u8>, line: &[u8]) {
+    recent.extend(line);
+    while recent.len() > RECENT_BYTES_MAX {
+        let first_len = recent.iter().position(|byte| *byte == b'\n').map_or(recent.len(), |end| end + 1);
+        recent.drain(..first_len);
+    }
 }
 
 /// The queue of the writing thread, for callers that wait until everything is written.
@@ -132,6 +153,7 @@ impl<'a> MakeWriter<'a> for Lines {
 impl Write for Lines {
     /// Each event arrives whole, in one call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        remember(&mut RECENT.lock().unwrap_or_else(PoisonError::into_inner), line);
         // If the queue is full, the line is lost and the agent goes on.
         if self.0.try_send(Job::Write(line.to_vec())).is_err() {
             LOST.fetch_add(1, Ordering::Relaxed);
@@ -147,6 +169,13 @@ impl Write for Lines {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_latest_whole_lines_are_remembered() {
+        let (mut recent, line) = (VecDeque::new(), |n: usize| format!("{n:0999}\n"));
+        (0..300).for_each(|n| remember(&mut recent, line(n).as_bytes()));
+        assert!(recent == (300 - RECENT_BYTES_MAX / 1_000..300).map(line).collect::<String>().into_bytes());
+    }
 
     #[test]
     fn lines_that_nobody_reads_in_time_are_counted() {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use cluster_manager::config::file::{LinkSettings, MembershipSettings, PeerSettings, PoolSettings, Tuning};
-use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile};
+use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Readiness};
 use serde::Deserialize;
 
 use crate::Failure;
@@ -42,6 +42,7 @@ struct File {
     #[serde(rename = "advertise-also", alias = "advertise_also")]
     advertise_also: Option<SocketAddr>,
     expect: Option<usize>,
+    readiness: Option<Readiness>,
     #[serde(default)]
     join: Vec<JoinSeed>,
     #[serde(default)]
@@ -125,6 +126,7 @@ impl Settings {
         config.advertise = args.advertise.or(file.advertise);
         config.advertise_also = args.advertise_also.or(file.advertise_also);
         config.expect = args.expect.or(file.expect);
+        config.readiness = args.readiness.or(file.readiness).unwrap_or_default();
         config.set_metadata(metadata).map_err(|e| Failure::usage(format!("the metadata (--meta, --zone): {e}")))?;
         let invalid = |e| Failure::usage(format!("the --config file: {e}"));
         tuning.apply(&mut config).map_err(invalid)?;

@@ -1,7 +1,7 @@
 //! The messages between agents that commands cause: texts, which the receiver prints among its events, echoes, and
 //! checkups.
 
-use cluster_manager::{Channel, ClusterConfig, Context, HandlerError, NodeId, Router, TypedMessage, TypedRequest};
+use cluster_manager::{Channel, Context, HandlerError, NodeId, Router, TypedMessage, TypedRequest};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ pub(crate) struct Heard {
 }
 
 /// The handlers for these messages, and a channel that delivers the texts to any number of readers.
-pub(crate) fn router(config: &ClusterConfig) -> Result<(Router, broadcast::Sender<Arc<Heard>>), Failure> {
+pub(crate) fn router() -> Result<(Router, broadcast::Sender<Arc<Heard>>), Failure> {
     let (texts, _nobody_yet) = broadcast::channel(WAITING_MAX);
     let told = texts.clone();
     let take = move |from: Context, Text(text): Text| {
@@ -47,6 +47,6 @@ pub(crate) fn router(config: &ClusterConfig) -> Result<(Router, broadcast::Sende
     };
     let echo = |_from: Context, Echo(text): Echo| async move { Ok(text) };
     // These handlers never block, so they run on the links' own tasks.
-    let router = Router::builder().on(take).answer(echo).answer(doctor::checkup(config)).build();
+    let router = Router::builder().on(take).answer(echo).answer(doctor::checkup).build();
     Ok((router.map_err(|e| Failure::from_error(&e))?, texts))
 }

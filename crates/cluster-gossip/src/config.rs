@@ -36,8 +36,8 @@ pub struct SwimConfig {
     pub observers: usize,
     /// Which members each node probes. Default [`PlanKind::Rings`].
     pub plan: PlanKind,
-    /// How long a member that failed or left is remembered. Default 72 h. Too short: members that return after a long
-    /// weekend's outage are no longer known.
+    /// How long a member that failed is remembered; one that left, for an hour at most. Default 72 h. Too short:
+    /// members that return after a long weekend's outage are no longer known.
     pub reap_after: Duration,
     /// How long to ignore a member that keeps sending malformed or impossible claims. Default 60 s. Its signs of life,
     /// and what it says about itself, always count.

@@ -17,6 +17,7 @@ pub mod sites;
 mod slots;
 pub mod swim;
 pub mod user_news;
+pub mod views;
 pub mod wire;
 
 pub use config::{PlanKind, SwimConfig};

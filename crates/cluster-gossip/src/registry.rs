@@ -160,6 +160,12 @@ impl SharedNodeRegistry {
         self.bus.recent(|event| event.kind.node() == Some(node))
     }
 
+    /// The last 1,024 events, oldest first.
+    #[must_use]
+    pub fn recent_events(&self) -> Vec<Arc<Event>> {
+        self.bus.recent(|_| true)
+    }
+
     /// Forgets a member that has been gone for long enough. Publishes and returns the event, if the member was ever
     /// introduced.
     pub fn forget(&self, now: Instant, node: &NodeId) -> Option<EventKind> {

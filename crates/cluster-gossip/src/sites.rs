@@ -53,6 +53,9 @@ cluster_sites::sites! {
     NOBODY_FAILED_TO_ANSWER: Reachable "a probe round ends in which nobody could be asked";
     HELPER_HEARD_NOTHING: Reachable "a helper gets no answer either";
     OTHERS_ASKED: Sometimes "helpers are asked to probe a silent subject";
+    HELPERS_DIALLED: Reachable "an observer dials helpers before it accuses";
+    // swim/signs.rs
+    DEAF_MEMBER_HEARD: Reachable "a member says that it hears no one";
     // swim/spreading.rs
     DATAGRAM_FULL: Reachable "news waits because a datagram is full";
     SMALL_DATAGRAM: Buggify "a datagram holds one piece of news only";

@@ -10,7 +10,10 @@
 //! | `view` | the record of each member |
 //! | `links` | control links: wanted, up, down |
 //! | `merging` | merging incoming updates into the view |
-//! | `probing` | probe rounds: direct, indirect, over a stream |
+//! | `signs` | what counts as a sign of life |
+//! | `probing` | probe rounds, and their direct stage |
+//! | `indirect` | probing through helpers, and helping |
+//! | `clocks` | wall clocks that disagree |
 //! | `accusing` | suspicions and votes |
 //! | `judging` | verdicts |
 //! | `dying` | what kernels report about processes |
@@ -26,12 +29,14 @@
 mod accusing;
 mod acquainted;
 mod bodies;
+mod clocks;
 mod departed;
 mod dying;
 mod exchange;
 mod explaining;
 mod farewell;
 mod inbound;
+mod indirect;
 mod judging;
 mod links;
 mod merging;
@@ -39,6 +44,7 @@ mod output;
 mod own;
 mod probing;
 mod round;
+mod signs;
 mod solitude;
 mod spreading;
 mod standing;
@@ -65,6 +71,7 @@ use crate::sites;
 use crate::user_news::UserNews;
 
 pub use acquainted::Acquainted;
+pub use clocks::ClockOffset;
 pub use departed::ForgetError;
 pub use explaining::{Grounds, Probing};
 pub use farewell::FarewellProgress;
@@ -73,6 +80,7 @@ pub use output::{Output, PeerInfo, RequestToken, SwimStats};
 pub use standing::Standing;
 
 use bodies::Bodies;
+use clocks::WallClock;
 use dying::Deaths;
 use exchange::Pending;
 use farewell::Farewell;
@@ -93,9 +101,7 @@ pub struct Swim {
     config: SwimConfig,
     own: Claim,
     own_metadata: Metadata,
-    /// Wall clock at [`Instant::ORIGIN`], in milliseconds since 1970. Used only to check whether incarnations are
-    /// plausible.
-    origin_unix_ms: u64,
+    wall_clock: WallClock,
     view: View,
     tombs: Tombs,
     reunion: Option<Reunion>,
@@ -207,7 +213,7 @@ impl Swim {
             config,
             own,
             own_metadata: metadata,
-            origin_unix_ms,
+            wall_clock: WallClock::new(origin_unix_ms),
             view: View::new(seed.derive("view", 0)),
             tombs: Tombs::default(),
             reunion: None,
@@ -406,13 +412,6 @@ impl Swim {
         self.judge_soon(now);
     }
 
-    /// Sets the wall clock, in milliseconds since 1970. It only serves to reject claims from an impossible future, so a
-    /// step forward is accepted and a step back is ignored.
-    pub fn set_wall_clock(&mut self, now: Instant, unix_ms: u64) {
-        let since_origin = u64::try_from(now.since_origin().as_millis()).unwrap_or(u64::MAX);
-        self.origin_unix_ms = self.origin_unix_ms.max(unix_ms.saturating_sub(since_origin));
-    }
-
     /// Replaces this node's metadata and announces the change.
     pub fn set_metadata(&mut self, now: Instant, metadata: Metadata) {
         self.plan.insert(now, &self.own.node, metadata.value(ZONE_KEY).unwrap_or_default());
@@ -440,9 +439,5 @@ impl Swim {
 
     fn emit(&mut self, output: Output) {
         self.outputs.push_back(output);
-    }
-
-    fn unix_ms(&self, now: Instant) -> u64 {
-        self.origin_unix_ms.saturating_add(u64::try_from(now.since_origin().as_millis()).unwrap_or(u64::MAX))
     }
 }

@@ -101,8 +101,12 @@ impl<T> Read<T> {
 
 /// Decodes the fields that are known. What follows them is from a later version and ignored.
 fn body<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, WireError> {
-    let (value, _later) = postcard::take_from_bytes(bytes).map_err(|e| WireError::Body { reason: e.to_string() })?;
-    Ok(value)
+    body_and_rest(bytes).map(|(value, _)| value)
+}
+
+/// As [`body`], with the bytes that follow.
+fn body_and_rest<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), WireError> {
+    postcard::take_from_bytes(bytes).map_err(|e| WireError::Body { reason: e.to_string() })
 }
 
 pub(crate) fn bytes_of<T: serde::Serialize>(value: &T) -> Vec<u8> {

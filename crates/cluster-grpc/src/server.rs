@@ -2,7 +2,6 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::panic::AssertUnwindSafe;
@@ -22,14 +21,13 @@ use http_body::Frame;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
+use tower::layer::util::Identity;
+use tower::{BoxError, Layer};
 use tower_service::Service;
 
 use crate::receiving::Receiving;
 use crate::sending::{self, Unsent};
 use crate::{CHANNEL, metadata, status};
-
-/// The error type that tonic accepts for a body.
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 type Answering = Pin<Box<dyn Future<Output = http::Response<Body>> + Send>>;
 type Serve = Arc<dyn Fn(http::Request<Body>) -> Answering + Send + Sync>;
@@ -65,21 +63,35 @@ impl Services {
     /// Adds a generated service, such as `GreeterServer::new(greeter)` or one made `with_interceptor`. It replaces a
     /// service of the same name.
     #[must_use]
-    pub fn with<S, B>(mut self, service: S) -> Self
+    pub fn with<S, B>(self, service: S) -> Self
     where
-        S: Service<http::Request<Body>, Response = http::Response<B>, Error = Infallible>,
+        S: Service<http::Request<Body>, Response = http::Response<B>, Error: Into<BoxError>, Future: Send>,
         S: NamedService + Clone + Send + Sync + 'static,
-        S::Future: Send,
         B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
+        self.with_layer(Identity::new(), service)
+    }
+
+    /// As [`with`](Self::with), inside a tower layer, or several in a `ServiceBuilder`. An error of a layer becomes the
+    /// status of the call: `DEADLINE_EXCEEDED` for tower's `timeout`, `RESOURCE_EXHAUSTED` for `load_shed`, a [`Status`]
+    /// as it is, and `UNKNOWN` for anything else.
+    #[must_use]
+    pub fn with_layer<S, T, B>(mut self, layer: impl Layer<S, Service = T>, service: S) -> Self
+    where
+        S: NamedService,
+        T: Service<http::Request<Body>, Response = http::Response<B>, Error: Into<BoxError>, Future: Send>,
+        T: Clone + Send + Sync + 'static,
+        B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        let service = layer.layer(service);
         let serve = move |request| {
             let mut service = service.clone();
             let answer = async move {
-                let Ok(()) = poll_fn(|cx| service.poll_ready(cx)).await;
-                let Ok(response) = service.call(request).await;
-                response.map(Body::new)
+                poll_fn(|cx| service.poll_ready(cx)).await.map_err(status::of_layer)?;
+                service.call(request).await.map_err(status::of_layer)
             };
-            Box::pin(answer) as Answering
+            Box::pin(answer.map(|answer| answer.map_or_else(Status::into_http, |response| response.map(Body::new))))
+                as Answering
         };
         self.0.insert(S::NAME, Arc::new(serve));
         self

@@ -5,6 +5,18 @@ use std::io;
 use cluster_manager::pool::{CloseCode, PeerError, transport};
 use cluster_manager::{Fate, MessageError};
 use tonic::{Code, Status};
+use tower::BoxError;
+use tower::load_shed::error::Overloaded;
+use tower::timeout::error::Elapsed;
+
+/// The status of a call that a layer around its service has ended.
+pub(crate) fn of_layer(error: impl Into<BoxError>) -> Status {
+    match error.into() {
+        error if error.is::<Elapsed>() => Status::deadline_exceeded(error.to_string()),
+        error if error.is::<Overloaded>() => Status::resource_exhausted(error.to_string()),
+        error => Status::from_error(error),
+    }
+}
 
 /// The status of a call for which no stream could be opened. Unless it is `Unknown`, nothing was handled, and another
 /// member may be tried.

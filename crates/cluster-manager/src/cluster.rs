@@ -7,6 +7,7 @@ mod live;
 mod messages;
 mod seats;
 mod service;
+mod views;
 mod weak;
 
 use std::net::SocketAddr;
@@ -42,6 +43,7 @@ pub use live::{Change, Watch};
 pub use messages::Outcomes;
 pub use seats::PLACE_KEY;
 pub use service::MemberService;
+pub use views::{View, ViewChanges};
 pub use weak::WeakCluster;
 
 /// One member, as this node sees it.
@@ -306,7 +308,8 @@ impl Cluster {
         self.members().into_iter().filter(|member| member.state.is_live()).collect()
     }
 
-    /// All known members, by name, including this node and, for 72 h, those that have failed or left.
+    /// All known members, by name, including this node, those that have failed (for 72 h) and those that have left (for
+    /// an hour).
     #[must_use]
     pub fn members(&self) -> Vec<MemberInfo> {
         self.0.registry.snapshot().iter().map(|member| self.info(member)).collect()
@@ -399,7 +402,7 @@ impl Cluster {
         outcome.await.unwrap_or(Err(BroadcastError::Leaving))
     }
 
-    /// Forgets a member that has failed or left and will not return, before its 72 h are over. This node is then no
+    /// Forgets a member that has failed or left and will not return, before its time. This node is then no
     /// longer unready because of it, no longer looks for it, and no longer lists it. The other members follow within
     /// about half a minute; those that are away, when they are back. A new process of that name may join.
     ///

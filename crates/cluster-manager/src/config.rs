@@ -11,8 +11,11 @@ use std::time::Duration;
 use cluster_failure::ConfigError;
 use cluster_gossip::SwimConfig;
 use cluster_pool::{PeerConfig, PoolConfig, QuicConfig};
-use cluster_types::{Blame, Blamed, Facts, Metadata, MetadataError};
+use cluster_types::{Blame, Blamed, Facts, Metadata, MetadataError, Seed};
+use humantime::format_duration;
 use serde::{Deserialize, Deserializer};
+
+use crate::readiness::Readiness;
 
 pub use file::{FileError, Tuning};
 
@@ -137,6 +140,8 @@ pub struct ClusterConfig {
     /// [ready](crate::Health::is_ready). Default: none; the node is ready when another member has accepted it, or if it
     /// was told of no others. With 1, a node that finds no others starts a cluster of its own.
     pub expect: Option<usize>,
+    /// How much of its cluster the node must reach to stay ready. Default: any other member.
+    pub readiness: Readiness,
     /// Settings of the membership core.
     pub swim: SwimConfig,
     /// Settings of the transport.
@@ -165,6 +170,7 @@ impl ClusterConfig {
             advertise: None,
             advertise_also: None,
             expect: None,
+            readiness: Readiness::default(),
             swim: profile.swim(),
             quic: profile.quic(),
             // A member may talk to every other one; unused connections are closed anyway.
@@ -198,6 +204,23 @@ impl ClusterConfig {
     /// The first of [`problems`](Self::problems).
     pub fn check(&self) -> Result<(), InvalidConfig> {
         self.problems().into_iter().next().map_or(Ok(()), Err)
+    }
+
+    /// The settings that all nodes of a cluster should share, as names and values for people.
+    #[must_use]
+    pub fn shared(&self) -> Vec<(&'static str, String)> {
+        let swim = &self.swim;
+        vec![
+            ("silence that is forgiven", format_duration(swim.budget.total()).to_string()),
+            ("time between two probes of a member", format_duration(swim.budget.period()).to_string()),
+            ("observers of a member", swim.observers.to_string()),
+            ("death known by lifelines", if swim.lifelines { "on" } else { "off" }.to_owned()),
+        ]
+    }
+
+    /// A hash of the values of [`shared`](Self::shared), short enough to be exact as a metric.
+    pub(crate) fn shared_hash(&self) -> u32 {
+        self.shared().iter().fold(Seed::new(0), |hash, (_, value)| hash.derive(value, 0)).get() as u32
     }
 
     /// Sets the metadata from pairs.

@@ -251,6 +251,7 @@ impl Driver {
                 self.engine.join(now, seeds, retry);
             }
             Command::Discovered { seeds } => self.engine.discovered(now, seeds),
+            Command::Withdrawn { seeds } => self.engine.withdrawn(&seeds),
             Command::SetMetadata(saying) => {
                 let told = saying.begin(&mut self.engine, now);
                 self.dispatch();

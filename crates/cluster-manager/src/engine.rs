@@ -167,7 +167,9 @@ impl Engine {
             leaving: swim.farewell().is_some(),
             application_well: swim.is_application_well(),
             joining: self.is_joining(),
-            alone: live_others == 0 && lost > 0 && swim.may_be_cut_off(),
+            isolated: swim.is_isolated(self.last_turn),
+            missing: swim.missing(),
+            clock_offset: swim.clock_offset(),
             live_others,
             most_seen: self.most_seen,
             lost,
@@ -437,6 +439,7 @@ impl Engine {
                     Output::Forget { node }
                 }
                 SwimOutput::Broadcast { from, payload } => Output::Event(EventKind::Broadcast { node: from, payload }),
+                SwimOutput::Dial { node, addr } => Output::Dial(DialTarget { addr, node: Some(node) }),
                 SwimOutput::Disconnect { node } => Output::Disconnect { node },
                 SwimOutput::Event(kind) => Output::Event(kind),
                 SwimOutput::OwnChanged { claim, proof } => Output::OwnChanged { claim, proof },

@@ -156,6 +156,9 @@ impl Explanation {
             "  watched by   {}",
             if grounds.observers.is_empty() { "nobody".into() } else { names(&grounds.observers) }
         )?;
+        if let Some(offset) = grounds.clock_offset {
+            writeln!(f, "  clock        {offset} {}", if self.own { "most others" } else { "this node's" })?;
+        }
         if self.own {
             return writeln!(f, "  local health {} of 8 (0: it trusts itself fully)", grounds.local_health);
         }
@@ -186,6 +189,9 @@ impl Explanation {
             write!(f, ", phi {:.1} (overdue at 8)", phi as f64 / 1e3)?;
         }
         writeln!(f)?;
+        if grounds.deaf {
+            writeln!(f, "  deaf         its packets arrive, but it hears no member: check its inbound firewall rules")?;
+        }
         if grounds.unwell {
             writeln!(f, "  application  says that it is not well")?;
         }

@@ -1,27 +1,20 @@
 //! A node's health: whether it works, whether it is ready for work, and what is wrong if not.
 
+mod problems;
+
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster_gossip::SwimStats;
+use cluster_gossip::swim::ClockOffset;
 use cluster_pool::Way;
 use cluster_pool::identity::RenewalStatus;
 use cluster_types::NodeId;
 
 use crate::discovery::DiscoveryStatus;
-
-/// How soon an expiry is reported: a week ahead, to leave more time than a weekend. Certificates that last a day or an
-/// hour are reported in their last quarter; in their last twentieth if they are renewed automatically, because some
-/// tools renew in the last tenth.
-const CERTIFICATE_SOON: Duration = Duration::from_secs(7 * 86_400);
-
-/// The number of missing links that are reported with their reasons.
-const LINKS_TOLD: usize = 3;
-
-/// More throttling in a minute than this is not just a burst that hit the limit.
-const WITHHELD_MUCH: Duration = Duration::from_secs(6);
+use crate::readiness::Readiness;
 
 /// A node's health. Its `Display` is one line, followed by one for each problem.
 ///
@@ -65,8 +58,15 @@ pub struct Health {
     pub application_well: bool,
     /// Whether a join is in progress and no seed has accepted this node yet.
     pub joining: bool,
-    /// Whether it considers all other members failed: most likely, this node is the isolated one.
-    pub alone: bool,
+    /// Whether it has lost contact with all other members. Set within five seconds in `lan`.
+    pub isolated: bool,
+    /// The number of members that may be on the other side of a partition: they fell silent, and no majority has
+    /// answered since.
+    pub missing: usize,
+    /// How much of its cluster it must reach to be ready.
+    pub readiness: Readiness,
+    /// How far its wall clock is from those of most other members, if by more than a minute.
+    pub clock_offset: Option<ClockOffset>,
     /// The number of other members that take part.
     pub live_others: usize,
     /// The number of members that failed and are not forgotten.
@@ -140,132 +140,11 @@ impl Health {
     #[must_use]
     pub const fn is_ready(&self) -> bool {
         let expired = matches!(self.certificate_left, Some(Duration::ZERO));
-        self.is_live() && !self.leaving && !self.joining && !self.alone && self.application_well && !expired
+        self.is_live() && !self.leaving && !self.joining && self.reaches_enough() && self.application_well && !expired
     }
 
-    /// What keeps it from being live or ready, and other problems worth a look; empty if all is well.
-    #[must_use]
-    pub fn problems(&self) -> Vec<String> {
-        let mut problems = Vec::new();
-        let mut say = |wrong: bool, words: &str| {
-            if wrong {
-                problems.push(words.to_owned());
-            }
-        };
-        if !self.loop_answers {
-            say(!self.leaving, "the membership loop did not answer within a second");
-            say(self.leaving, "the node has stopped");
-            return problems;
-        }
-        say(self.name_lost, "another live process has this node's name: end this one, or give it another name");
-        say(
-            self.from_the_future,
-            "the clock was more than a day ahead when this process was started, and nobody believes it: start it again",
-        );
-        if let Some(ip) = self.address_gone {
-            let words = format!(
-                "the others know this node by {ip}, which this machine has no more: start it again with an address that is there"
-            );
-            say(true, &words);
-        }
-        say(self.leaving, "the node is leaving");
-        match self.expected.filter(|_| self.joining) {
-            Some(expected) => {
-                say(true, &format!("{} of {expected} members that are expected have come", self.most_seen))
-            }
-            None => {
-                let failed = self.seeds_failed.iter().map(|(seed, reason)| format!("; {seed}: {reason}"));
-                say(self.joining, &format!("no seed has let this node in yet{}", failed.collect::<String>()));
-            }
-        }
-        let because = self.lost_because.as_ref().map(|(node, why)| format!(" {node} cannot be reached: {why}"));
-        let alone = "everybody else is held to have failed: is this node cut off from its network?";
-        say(self.alone, &format!("{alone}{}", because.unwrap_or_default()));
-        if let Some(kept) = self.state_set_aside.as_ref().filter(|_| self.live_others == 0) {
-            let words = format!(
-                "its state file could not be read, and is kept as {}: where others are, `cluster join` leads to them",
-                kept.display()
-            );
-            say(true, &words);
-        }
-        say(!self.application_well, "the application says that it is not well");
-        if self.withheld >= WITHHELD_MUCH {
-            let seconds = self.withheld.as_secs();
-            let words = format!(
-                "a quota of CPU kept this process from running for {seconds} s of the last minute: give it more, or a limit that lets it run in bursts (cpu.max of its control group)"
-            );
-            say(true, &words);
-        }
-        say(self.local_health >= 4, "this node trusts its own judgement little: is the machine overloaded?");
-        problems.extend(self.certificate_problem());
-        problems.extend(self.outdated_lists.iter().cloned());
-        let failing = self.discoveries.iter().filter_map(|discovery| discovery.last_error.as_ref());
-        problems.extend(failing.map(|error| format!("a discovery fails: {error}")));
-        problems.extend(self.muted.iter().map(|node| {
-            format!(
-                "{node} goes on saying of others what cannot be true and is not listened to: is it what it should be?"
-            )
-        }));
-        problems.extend(self.paths());
-        if self.lifelines == 0 && self.lifelines_missing > 0 {
-            let rule = "allow it on the port that is used over UDP";
-            problems.push(format!(
-                "TCP passes to no other member: crashes are known after seconds, not milliseconds; {rule}"
-            ));
-        }
-        let missing = self.links_wanted.saturating_sub(self.links_up);
-        if missing > 0 {
-            let known = self.links_missing.iter().take(LINKS_TOLD);
-            let why: String = known.map(|(node, why)| format!("; none to {node}: {why}")).collect();
-            problems.push(format!("{missing} of {} control links are down{why}", self.links_wanted));
-        }
-        problems
-    }
-
-    /// The problems with the network paths between this node and others.
-    fn paths(&self) -> Vec<String> {
-        let unreached = self.unreached_by.iter().map(|(node, addr)| {
-            format!("{node} does not reach this node at {addr}, which it gives as its address: let it advertise one that others can dial")
-        });
-        let not_reached = self.not_reached.iter().map(|(node, addr)| {
-            format!("{node} does not answer at {addr}, which it gives as its address: messages to it will fail")
-        });
-        let detours = self.detours.iter().map(|(node, way)| match way {
-            Way::Tcp => format!("{node} is reached over TCP only, which is slower: let UDP pass between the two"),
-            _ => format!(
-                "{node} is reached from another port of this node only: something on the way drops what goes between the usual ones, such as an old translation of \
-                 addresses, or one dead path of several"
-            ),
-        });
-        unreached.chain(not_reached).chain(detours).collect()
-    }
-
-    fn certificate_problem(&self) -> Option<String> {
-        let left = self.certificate_left?;
-        let share = if self.renewal.is_some() { 20 } else { 4 };
-        let soon = self.certificate_span.map_or(CERTIFICATE_SOON, |span| CERTIFICATE_SOON.min(span / share));
-        let failing = self.renewal.as_ref().and_then(|renewal| renewal.last_error.as_ref());
-        let cause = match failing {
-            Some(error) => format!("it is not renewed: {error}"),
-            None if self.renewal.is_some() => {
-                "whoever renews it has not done so: its files are read every 30 s".to_owned()
-            }
-            None => "issue a new one, and have it read".to_owned(),
-        };
-        if left.is_zero() {
-            let effect = "links that are there stay for an hour, new ones fail, and with them messages";
-            return Some(format!("this node's certificate is not valid now: {effect}; {cause}"));
-        }
-        let words = || format!("this node's certificate ends in {}; {cause}", rounded(left));
-        (left < soon || failing.is_some()).then(words)
-    }
-}
-
-fn rounded(left: Duration) -> String {
-    match left.as_secs() {
-        seconds @ 0..7_200 => format!("{} minutes", seconds / 60),
-        seconds @ 7_200..172_800 => format!("{} hours", seconds / 3_600),
-        seconds => format!("{} days", seconds / 86_400),
+    const fn reaches_enough(&self) -> bool {
+        self.readiness.is_met(self.isolated, self.live_others, self.missing)
     }
 }
 
@@ -305,7 +184,7 @@ mod tests {
     fn each_fault_alone_says_what_it_takes_away() {
         assert!(well().is_live() && well().is_ready() && well().problems().is_empty());
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 30] = [
+        let faults: [(&str, Fault); 32] = [
             ("moved", |h| h.address_gone = Some("10.0.0.5".parse().unwrap())),
             ("not all yet", |h| (h.joining, h.expected, h.most_seen) = (true, Some(3), 2)),
             ("wrong address", |h| h.unreached_by = vec![("n2".parse().unwrap(), "10.0.0.9:7000".parse().unwrap())]),
@@ -320,7 +199,9 @@ mod tests {
             ("the future", |h| h.from_the_future = true),
             ("leaving", |h| h.leaving = true),
             ("joining", |h| h.joining = true),
-            ("alone", |h| h.alone = true),
+            ("isolated", |h| h.isolated = true),
+            ("minority", |h| (h.readiness, h.missing) = (Readiness::Majority, 3)),
+            ("clock", |h| h.clock_offset = Some(ClockOffset { ahead_s: -90 })),
             ("unwell", |h| h.application_well = false),
             ("busy", |h| h.local_health = 4),
             ("no dns", |h| {
@@ -358,7 +239,7 @@ mod tests {
                 h.seeds_failed = vec![("10.0.0.9:7000".into(), "nobody listens on that port".into())];
             }),
             ("revoked", |h| {
-                h.alone = true;
+                h.isolated = true;
                 h.lost_because = Some(("n1".parse().unwrap(), "it has revoked this node's certificate".into()));
             }),
             ("a broken file", |h| (h.live_others, h.state_set_aside) = (0, Some("/var/lib/state.damaged".into()))),

@@ -25,6 +25,7 @@ mod placement;
 #[cfg_attr(not(feature = "planted"), doc(hidden))]
 pub mod planted;
 mod quota;
+pub mod readiness;
 mod saying;
 mod seal;
 mod shutdown;
@@ -36,7 +37,8 @@ pub mod state_file;
 pub mod storage;
 
 pub use cluster::{
-    Change, Cluster, ClusterBuilder, Events, MemberInfo, MemberService, Outcomes, PLACE_KEY, Watch, WeakCluster,
+    Change, Cluster, ClusterBuilder, Events, MemberInfo, MemberService, Outcomes, PLACE_KEY, View, ViewChanges, Watch,
+    WeakCluster,
 };
 pub use config::{ClusterConfig, InvalidConfig, Profile};
 #[cfg(feature = "dns")]
@@ -52,11 +54,13 @@ pub use lifelines::{LifelineEnded, Lifelines};
 pub use metrics::Metrics;
 pub use observer::Observer;
 pub use placement::Placement;
+pub use readiness::Readiness;
 pub use shutdown::{Phase, PhaseReport, ShutdownError, ShutdownReport};
 pub use standing::Standing;
 pub use state_file::StateFile;
 pub use storage::{Storage, SystemStorage};
 
+pub use cluster_gossip::views::{ViewChange, ViewId};
 pub use cluster_gossip::{BroadcastError, ForgetError, Grounds, MemberTable, Probing, SharedNodeRegistry, SwimStats};
 pub use cluster_pool::{
     Authority, CallError, Channel, ChannelTaken, Compression, ConnectionConfig, ConnectionManager, Context,

@@ -65,8 +65,12 @@ macro_rules! table {
 
 table! {
     build_info Gauge "version" "always 1; which version of the software this node is"
+    protocol_version Gauge "" "the version of the wire protocol that this node speaks"
+    config_hash Gauge "" "a hash of the membership settings that all nodes should share; it differs where they do"
     live Gauge "" "1 while the process does its work at all; 0: restart it"
     ready Gauge "" "1 while the node takes part in its cluster and may be given work"
+    isolated Gauge "" "1 while the node has lost contact with all other members"
+    clock_offset_seconds Gauge "" "how far this node's clock is ahead of most others; 0 if within a minute"
     certificate_seconds Gauge "" "how long this node's certificate is still accepted; 0: new links fail, and with them messages"
     certificate_renewals_total Counter "" "other certificates taken into use, where they come from files or an authority"
     certificate_renewal_failures_total Counter "" "times that what was found there could not be used: the reason is in health"
@@ -155,7 +159,9 @@ pub const LIMITS: &[(&str, &str)] = &[
 const LIMITS_OF_THE_LOOP: usize = 6;
 
 /// The metrics that only the membership loop knows.
-const OF_THE_LOOP: [&str; 18] = [
+const OF_THE_LOOP: [&str; 20] = [
+    "cluster_isolated",
+    "cluster_clock_offset_seconds",
     "cluster_local_health",
     "cluster_probes_total",
     "cluster_probes_unanswered_total",
@@ -214,6 +220,7 @@ pub struct Metrics {
 /// The sources of the metrics.
 pub(crate) struct Sources {
     pub(crate) node: String,
+    pub(crate) config_hash: u32,
     pub(crate) good_standing: Option<bool>,
     pub(crate) health: Health,
     /// Members by state.
@@ -328,6 +335,10 @@ fn samples(name: &'static str, from: &Sources) -> Vec<Sample> {
     let total = &pool.total;
     match name.trim_start_matches("cluster_") {
         "build_info" => many(vec![(env!("CARGO_PKG_VERSION").to_owned(), 1.0)]),
+        "protocol_version" => one(f64::from(cluster_types::envelope::VERSION)),
+        "config_hash" => one(f64::from(from.config_hash)),
+        "isolated" => one(f64::from(u8::from(health.isolated))),
+        "clock_offset_seconds" => one(health.clock_offset.map_or(0.0, |offset| offset.ahead_s as f64)),
         "live" => one(f64::from(u8::from(health.is_live()))),
         "ready" => one(f64::from(u8::from(health.is_ready()))),
         "certificate_seconds" => one(health.certificate_left.unwrap_or_default().as_secs() as f64),

@@ -60,8 +60,8 @@ pub(crate) struct Held {
     pub(crate) memory: Memory,
     pub(crate) standing: Arc<OwnStanding>,
     pub(crate) clock: Clock,
-    /// The number of members that must have been seen before the node is ready.
-    pub(crate) expect: Option<usize>,
+    /// The settings that the node was started with.
+    pub(crate) config: ClusterConfig,
 }
 
 /// The options of a node that are not settings: handlers, discoveries, revocations, the source of its credentials, the
@@ -253,10 +253,10 @@ pub(crate) fn assemble(
     let cluster = identity.cluster.clone();
     let bug = config.planted();
     let swim = Swim::new(
-        config.swim,
+        config.swim.clone(),
         &cluster,
         own.clone(),
-        config.metadata,
+        config.metadata.clone(),
         clock.origin_unix_ms(),
         Seed::new(random),
         clock.now(),
@@ -287,7 +287,7 @@ pub(crate) fn assemble(
         registry: registry.clone(),
         spawner: Arc::clone(&spawner),
         links: pool.spawner(),
-        config: config.peers,
+        config: config.peers.clone(),
         seed: Seed::new(random).derive("peers", 0),
         clock: clock.clone(),
     });
@@ -323,7 +323,7 @@ pub(crate) fn assemble(
         memory,
         standing,
         clock,
-        expect: config.expect,
+        config,
     };
     Ok((node, Parts { held, events: first, name_lost, release }))
 }

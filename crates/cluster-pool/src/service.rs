@@ -3,13 +3,14 @@
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context as TaskContext, Poll, ready};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::PollSemaphore;
+use tower::load_shed::error::Overloaded;
 use tower_service::Service;
 
 use crate::context::Context;
@@ -81,15 +82,19 @@ pub struct Inbound {
     pub body: Bytes,
 }
 
-/// Serves a channel's requests with a service. Each request uses a clone of it and waits until that is ready. If the
-/// clone fails to become ready, the request is answered with [`HandlerError::Rejected`]: this is how layers shed load.
-pub fn service_handler<S>(service: S) -> std::sync::Arc<dyn RequestHandler>
+/// Serves a channel's requests with a service. Each request uses a clone of it and waits until that is ready.
+///
+/// If the clone fails to become ready, or tower's `load_shed` drops the request, the answer is
+/// [`HandlerError::Rejected`], and the caller may safely retry. A [`HandlerError`] is passed on as it is; any other error
+/// is [`HandlerError::Failed`]. That includes an `Overloaded` from a call that the service itself makes, provided that
+/// the service's future holds the request's body. A service that drops the body earlier must convert that error.
+pub fn service_handler<S>(service: S) -> Arc<dyn RequestHandler>
 where
     S: Service<Inbound, Response = Bytes> + Clone + Send + 'static,
     S::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     S::Future: Send,
 {
-    std::sync::Arc::new(Serves(Mutex::new(service)))
+    Arc::new(Serves(Mutex::new(service)))
 }
 
 struct Serves<S>(
@@ -113,14 +118,23 @@ where
     async fn handle_request(&self, context: &Context, body: Bytes) -> Handled {
         let mut service = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         poll_fn(|cx| service.poll_ready(cx)).await.map_err(|error| HandlerError::rejected(error.into().to_string()))?;
-        let answered = service.call(Inbound { context: context.clone(), body }).await;
-        answered.map_err(|error| {
-            let error = error.into();
-            // An error from a handler is passed on unchanged.
-            match error.downcast::<HandlerError>() {
-                Ok(turned) => *turned,
-                Err(other) => HandlerError::failed(other.to_string()),
-            }
+        let body = Arc::new(body);
+        let lent = Bytes::from_owner(Lent(Arc::clone(&body)));
+        let answer = service.call(Inbound { context: context.clone(), body: lent });
+        let was_dropped = Arc::into_inner(body).is_some();
+        answer.await.map_err(|error| match error.into().downcast::<HandlerError>() {
+            Ok(error) => *error,
+            Err(shed) if was_dropped && shed.is::<Overloaded>() => HandlerError::rejected(shed.to_string()),
+            Err(other) => HandlerError::failed(other.to_string()),
         })
+    }
+}
+
+/// A body whose lender can tell whether a service has kept it.
+struct Lent(Arc<Bytes>);
+
+impl AsRef<[u8]> for Lent {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
     }
 }

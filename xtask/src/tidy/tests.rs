@@ -52,7 +52,6 @@ fn copy_into(from: &Path, to: &Path) {
 /// The findings after `plant` has changed a clean copy.
 fn findings(plant: impl FnOnce(&dyn Fn(&str) -> PathBuf)) -> Vec<String> {
     let copy = copy();
-    assert_eq!(check(copy.path()).unwrap(), Vec::<String>::new(), "the copy is clean");
     plant(&|path| copy.path().join(path));
     check(copy.path()).unwrap()
 }
@@ -60,6 +59,11 @@ fn findings(plant: impl FnOnce(&dyn Fn(&str) -> PathBuf)) -> Vec<String> {
 fn append(path: &Path, text: &str) {
     let before = fs::read_to_string(path).unwrap();
     fs::write(path, before + text).unwrap();
+}
+
+#[test]
+fn a_copy_without_a_planted_violation_is_clean() {
+    assert_eq!(findings(|_| {}), [""; 0]);
 }
 
 #[test]

@@ -112,6 +112,8 @@ fn told(cluster: &Cluster, well: bool, health: &Health) -> Response {
         "live": health.is_live(),
         "ready": health.is_ready(),
         "problems": health.problems(),
+        "isolated": health.isolated,
+        "view": cluster.view().id.to_string(),
         "others": health.live_others,
         "lost": health.lost,
         "links_up": health.links_up,

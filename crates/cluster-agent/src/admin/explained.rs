@@ -49,6 +49,8 @@ pub(super) fn json(explanation: &Explanation) -> Value {
         "heard_ms_ago": grounds.last_sign.map(millis),
         "phi": grounds.phi_milli.map(|phi| phi as f64 / 1e3),
         "unwell": grounds.unwell,
+        "deaf": grounds.deaf,
+        "clock_ahead_s": grounds.clock_offset.map(|offset| offset.ahead_s),
         "unreachable": grounds.unreachable,
         "local_health": grounds.local_health,
         "evidence": grounds.evidence.as_ref().map(events::evidence),

@@ -54,6 +54,16 @@ pub(crate) async fn reload(agent: &Agent) -> Result<(), Failure> {
     print(if told["new"] == true { "read again, and what is new is in use\n" } else { "read again: nothing is new\n" })
 }
 
+/// The routes that a debug bundle saves, and their files. The doctor comes last, because it causes events itself.
+const BUNDLE: [(&str, &str); 6] = [
+    ("/healthz", "health.json"),
+    ("/metrics", "metrics.txt"),
+    ("/debug/settings", "settings.txt"),
+    ("/debug/events", "events.jsonl"),
+    ("/debug/log", "log.txt"),
+    ("/doctor", "doctor.json"),
+];
+
 /// Saves each response of the agent in a file of its own.
 pub(crate) async fn debug(agent: &Agent, args: DebugArgs) -> Result<(), Failure> {
     let dir = &args.dir;
@@ -73,7 +83,7 @@ pub(crate) async fn debug(agent: &Agent, args: DebugArgs) -> Result<(), Failure>
         unanswered += usize::from(!is_there);
         std::fs::write(file, bytes).map_err(failed).map(|()| is_there)
     };
-    for (path, file) in [("/healthz", "health.json"), ("/metrics", "metrics.txt"), ("/doctor", "doctor.json")] {
+    for (path, file) in BUNDLE {
         keep(Ask::get(path).patient(DOCTOR_PATIENCE), dir.join(file)).await?;
     }
     let explained = dir.join("explained");

@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Patient, Silence};
+use super::{Answer, Patient, Silence, States};
 use crate::spans::in_words;
 
 /// Clocks may differ by this much without harm.
@@ -50,7 +50,7 @@ fn some<T: AsRef<str>>(nodes: &[T]) -> String {
 }
 
 /// All findings, problems first.
-pub(super) fn of(patients: &[Patient]) -> Vec<Finding> {
+pub(super) fn of(patients: &[Patient], states: &States) -> Vec<Finding> {
     let answers: BTreeMap<&str, &Answer> =
         patients.iter().filter_map(|patient| Some((&*patient.node, patient.answer.as_ref().ok()?))).collect();
     let mut found = Vec::new();
@@ -58,8 +58,10 @@ pub(super) fn of(patients: &[Patient]) -> Vec<Finding> {
     found.extend(ailing(&answers));
     found.extend(clocks(&answers));
     found.extend(settings(&answers));
-    found.extend(sights(&answers));
+    found.extend(sights(&answers, states));
     found.extend(paths(&answers));
+    found.extend(narrow_paths(&answers));
+    found.extend(drops(&answers));
     found.extend(versions(&answers));
     found.sort_by_key(|finding| finding.level);
     found
@@ -91,7 +93,7 @@ fn silent(patients: &[Patient]) -> Vec<Finding> {
                 ),
             ),
             Err(Silence::Away(span)) => {
-                (Level::Note, format!("it went for a restart, {} ago", in_words(*span)), String::new())
+                (Level::Note, format!("it went for a restart, {} ago", in_words(*span)), "wait: it is declared failed if it is not back in time".into())
             }
             _ => return None,
         };
@@ -101,7 +103,7 @@ fn silent(patients: &[Patient]) -> Vec<Finding> {
         level: Level::Note,
         nodes: strangers,
         what: "no agent of this version: what it sees is not known".into(),
-        remedy: String::new(),
+        remedy: "upgrade it if it is an agent; a node inside an application reports through `Cluster::health`".into(),
     });
     unreachable.chain(gone).chain(strangers).collect()
 }
@@ -175,13 +177,13 @@ fn settings(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
 }
 
 /// Members that have answered, although others do not see them as alive.
-fn sights(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
+fn sights(answers: &BTreeMap<&str, &Answer>, states: &States) -> Vec<Finding> {
     let mut found = Vec::new();
     for node in answers.keys() {
         let mut told: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (by, answer) in answers {
             let state = answer.checkup.sees.iter().find(|sight| sight.node == **node);
-            match state.map(|sight| &*sight.state) {
+            match state.map(|sight| &sight.state).or(states.get(*node)).map(String::as_str) {
                 Some("alive") => {}
                 Some(state) => told.entry(state).or_default().push(by),
                 None => told.entry("unknown").or_default().push(by),
@@ -221,6 +223,40 @@ fn paths(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
     }]
 }
 
+/// Paths that carry shorter packets than most do.
+fn narrow_paths(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
+    let mut paths: Vec<(u16, &str, &str)> = Vec::new();
+    for (node, answer) in answers {
+        paths.extend(answer.checkup.sees.iter().filter_map(|sight| Some((sight.largest_packet?, *node, &*sight.node))));
+    }
+    paths.sort_unstable();
+    let ((least, from, to), (usual, ..)) = (*paths.first()?, paths[paths.len() / 2]);
+    let narrow = paths.partition_point(|(bytes, ..)| *bytes < usual);
+    (narrow > 0).then(|| Finding {
+        level: Level::Note,
+        nodes: vec![from.to_owned(), to.to_owned()],
+        what: format!(
+            "the largest packet between them is {least} B, where {usual} B is usual; narrow paths in all: {narrow}"
+        ),
+        remedy: "this only costs throughput; if it lasts, compare the MTU of their interfaces and tunnels".into(),
+    })
+}
+
+/// Agents whose sockets have dropped packets.
+fn drops(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
+    let dropping = || answers.iter().filter(|(_, answer)| answer.checkup.packets_dropped > 0);
+    let (node, worst) = dropping().max_by_key(|(_, answer)| answer.checkup.packets_dropped)?;
+    let limit = worst.checkup.buffer_bytes_max.map(|bytes| format!(" (it is {bytes} there)")).unwrap_or_default();
+    Some(Finding {
+        level: Level::Note,
+        nodes: dropping().map(|(node, _)| (*node).to_owned()).collect(),
+        what: format!("a full receive buffer has dropped packets, {} at {node}", worst.checkup.packets_dropped),
+        remedy: format!(
+            "if the number grows, raise net.core.rmem_max{limit} and restart the agent, or give it more CPU"
+        ),
+    })
+}
+
 fn versions(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
     let mut told: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     answers.iter().for_each(|(node, answer)| told.entry(&answer.checkup.version).or_default().push(node));
@@ -235,9 +271,29 @@ fn versions(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Checkup, Sight};
+    use super::super::{Checkup, Sight, beyond};
     use super::*;
     use std::time::Duration;
+
+    /// The findings of an agent that sees all patients as alive.
+    fn of(patients: &[Patient]) -> Vec<Finding> {
+        let states = patients.iter().map(|patient| (patient.node.clone(), "alive".into())).collect();
+        let mut patients = patients.to_vec();
+        for answer in patients.iter_mut().flat_map(|patient| &mut patient.answer) {
+            answer.checkup.sees = beyond(&states, answer.checkup.sees.clone());
+        }
+        super::of(&patients, &states)
+    }
+
+    #[test]
+    fn sights_that_say_nothing_new_are_left_out_and_not_missed() {
+        let mut all = well();
+        let sees = &mut all[0].answer.as_mut().unwrap().checkup.sees;
+        sees[1].round_trip_us = None;
+        let states = ["a", "b", "c"].map(|node| (node.into(), "alive".into())).into();
+        assert_eq!(Vec::from_iter(beyond(&states, sees.clone()).into_iter().map(|sight| sight.node)), ["a", "c"]);
+        assert_eq!(of(&all), []);
+    }
 
     /// Three agents without problems.
     fn well() -> Vec<Patient> {
@@ -246,7 +302,7 @@ mod tests {
             node: node.into(),
             state: "alive".into(),
             round_trip_us: Some(900),
-            largest_packet: None,
+            largest_packet: Some(1_452),
         };
         let checkup = Checkup {
             version: "1.0.0".into(),
@@ -268,7 +324,7 @@ mod tests {
         fn answer(patient: &mut Patient) -> &mut Answer {
             patient.answer.as_mut().unwrap()
         }
-        let troubles: [(&str, Trouble); 13] = [
+        let troubles: [(&str, Trouble); 15] = [
             ("failed", |all| all[1].answer = Err(Silence::Failed(Duration::from_millis(72_300)))),
             ("away", |all| all[1].answer = Err(Silence::Away(Duration::from_secs(5)))),
             ("silent", |all| all[1].answer = Err(Silence::Unreachable("no reply of b within 1.5s".into()))),
@@ -296,6 +352,11 @@ mod tests {
                 answer(&mut all[0]).checkup.sees[2].round_trip_us = Some(640_000);
                 answer(&mut all[2]).checkup.sees[0].round_trip_us = Some(640_000);
                 answer(&mut all[2]).checkup.sees[1].round_trip_us = Some(740_000);
+            }),
+            ("a narrow path", |all| answer(&mut all[1]).checkup.sees[2].largest_packet = Some(1_252)),
+            ("drops", |all| {
+                let checkup = &mut answer(&mut all[1]).checkup;
+                (checkup.packets_dropped, checkup.buffer_bytes_max) = (731, Some(212_992));
             }),
             ("versions", |all| answer(&mut all[0]).checkup.version = "0.9.0".into()),
         ];

@@ -70,6 +70,11 @@ pub(crate) fn body(event: &Event) -> Value {
     serde_json::to_value(event_line(None, event)).unwrap_or_default()
 }
 
+/// The same as a line, with the time of day.
+pub(crate) fn dated(event: &Event, boot: Duration) -> String {
+    serde_json::to_string(&event_line(None, event).timed(boot)).unwrap_or_default()
+}
+
 /// A delivery for a reader of `GET /events`: its name, the number of the last event it includes, and the line.
 pub(crate) fn streamed(delivery: &Delivery<MemberTable, Event>, boot: Duration) -> (&'static str, Option<u64>, String) {
     match delivery {

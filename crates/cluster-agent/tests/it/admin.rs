@@ -135,14 +135,14 @@ fn the_survivor_of_two_is_ready() {
 #[test]
 fn whoever_hears_nobody_any_more_is_not_ready_and_says_why() {
     let site = Site::new("prod");
-    let mut agents = site.cluster(2, &["--profile", "local", "--admin", "127.0.0.1:0"]);
+    let mut agents = site.cluster(2, &["--readiness", "majority", "--profile", "local", "--admin", "127.0.0.1:0"]);
     let admin = agents[0].admin.clone().expect("an admin address");
     agents[1].signal(Signal::STOP);
     agents[0].until_event("failed", "n2");
     assert_eq!((get(&admin, "/healthz").0, get(&admin, "/readyz").0), (200, 503));
     let health = cluster(&["health", "--admin", &admin]);
     assert_eq!(health.status.code(), Some(1));
-    assert!(text(&health.stdout).contains("is this node cut off from its network?"), "{}", text(&health.stdout));
+    assert!(text(&health.stdout).contains("this node is isolated"), "{}", text(&health.stdout));
     assert!(cluster(&["health", "--live", "--admin", &admin]).status.success());
 }
 

@@ -5,10 +5,16 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use axum::response::Html;
+use axum::routing::get;
+use axum::{Json, Router};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::agent::{PATIENCE, Site, rest};
+
+/// A script for the cells of the matrix that differ from what most members see.
+const DISAGREEMENTS: &str = "[...document.querySelectorAll('.matrix .odd')].map(cell => cell.ariaLabel).join()";
 
 /// A browser controlled through W3C WebDriver. Closed on drop.
 struct Browser {
@@ -85,14 +91,41 @@ impl Browser {
 
     /// Waits until the headline contains these words.
     fn until_headline(&self, words: &str) {
+        self.until("h1", words);
+    }
+
+    /// Waits until an element contains these words.
+    fn until(&self, selector: &str, words: &str) {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let headline = self.read("document.querySelector('h1').textContent");
-            if headline.contains(words) {
+            let text = self.read(&format!("document.querySelector('{selector}')?.textContent"));
+            if text.contains(words) {
                 return;
             }
-            assert!(Instant::now() < deadline, "never {words:?}: {headline:?}");
+            assert!(Instant::now() < deadline, "never {words:?}: {text:?}");
             rest(Duration::from_millis(20));
+        }
+    }
+
+    /// Checks that the page needs no sideways scrolling on a phone or a laptop. Saves pictures of both if
+    /// `PAGE_PICTURES` names a directory.
+    fn check_fit(&self, name: &str) {
+        for width in [320, 1_280] {
+            let params = json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+            self.tell(
+                "POST",
+                "goog/cdp/execute",
+                &json!({ "cmd": "Emulation.setDeviceMetricsOverride", "params": params }),
+            );
+            let widths = self.read("`${innerWidth} ${Math.max(innerWidth, document.documentElement.scrollWidth)}`");
+            assert_eq!(widths, format!("{width} {width}"), "{name}");
+            if let Ok(dir) = std::env::var("PAGE_PICTURES") {
+                let picture = format!(
+                    "<img src='data:image/png;base64,{}'>",
+                    self.tell("GET", "screenshot", &json!({})).as_str().expect("a picture")
+                );
+                std::fs::write(format!("{dir}/{name}-{width}.html"), picture).expect("written");
+            }
         }
     }
 }
@@ -116,6 +149,9 @@ fn the_status_page_says_how_the_cluster_is() {
     let admin = agents[0].admin.clone().expect("an admin address");
     browser.open(&format!("http://{admin}/"));
     browser.until_headline("3 members");
+    browser.read("document.querySelector('#show-sights').click()");
+    browser.until(".matrix", "n3");
+    assert_eq!(browser.read(DISAGREEMENTS), "");
     agents.pop().expect("the third").signal(Signal::KILL);
     browser.until_headline("n3 has failed");
     assert!(browser.read("document.title").contains("n1"), "{}", browser.read("document.title"));
@@ -124,4 +160,40 @@ fn the_status_page_says_how_the_cluster_is() {
     // Nothing stays green when the agent stops answering.
     agents.clear();
     browser.until_headline("No answer from n1");
+}
+
+/// Stands in for an agent of a cluster too large to start here. Only n2 holds n3 to have failed.
+fn large_cluster(size: usize) -> Router {
+    let names = || (1..=size).map(|n| format!("n{n}"));
+    let member =
+        |node| json!({ "node": node, "addr": "10.0.0.1:7000", "state": "alive", "for_ms": 60_000, "meta": {} });
+    let sees = |node: &str| if node == "n2" { json!([{ "node": "n3", "state": "failed" }]) } else { json!([]) };
+    let agents: Value = names().map(|node| json!({ "node": node, "sees": sees(&node) })).collect();
+    let states: Value = names().map(|node| (node, "alive")).collect();
+    let findings = json!([{ "level": "problem", "nodes": ["n3"], "what": "failed at n2, and it answers here" }]);
+    let doctor = json!({ "asked": size, "answered": size, "states": states, "agents": agents, "findings": findings });
+    let health = json!({ "node": "n1", "cluster": "prod", "live": true, "ready": true, "problems": [], "lost": 0 });
+    Router::new()
+        .route("/", get(Html(include_str!("../../src/admin/page.html"))))
+        .route("/healthz", get(Json(health)))
+        .route("/members", get(Json(names().map(member).collect::<Value>())))
+        .route("/doctor", get(Json(doctor)))
+}
+
+#[test]
+fn the_page_fits_a_phone_and_finds_one_disagreement_among_a_thousand() {
+    let Some(browser) = Browser::start() else { return };
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    for (size, headline) in [(5, "5 members"), (50, "50 members"), (1_000, "1,000 members")] {
+        let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).expect("a port");
+        let addr = listener.local_addr().expect("an address");
+        runtime.spawn(axum::serve(listener, large_cluster(size)).into_future());
+        browser.open(&format!("http://{addr}/"));
+        browser.until_headline(headline);
+        browser.check_fit(&format!("members-{size}"));
+        browser.read("document.querySelector('#show-sights').click()");
+        browser.until(".matrix", "n3");
+        assert_eq!(browser.read(DISAGREEMENTS), "n2 sees n3: failed");
+        browser.check_fit(&format!("matrix-{size}"));
+    }
 }

@@ -41,6 +41,7 @@ fn agents_are_joined_renamed_told_and_looked_into_while_they_run() {
     let wrong = cluster(&["log", "cluster_pool=loud", "--admin", &a]);
     assert!(text(&wrong.stderr).contains("error, warn, info, debug, trace"), "{wrong:?}");
 
+    told(&["reload", "--admin", &a]);
     let dir = site.dir.path().join("found");
     told(&["debug", dir.to_str().expect("a plain path"), "--admin", &a]);
     let read = |file: &str| std::fs::read_to_string(dir.join(file)).expect("written");
@@ -48,8 +49,14 @@ fn agents_are_joined_renamed_told_and_looked_into_while_they_run() {
     assert_eq!((&health["live"], &health["others"]), (&true.into(), &1.into()));
     let explained: Value = serde_json::from_str(&read("explained/b.json")).expect("JSON");
     assert!(explained["text"].as_str().is_some_and(|text| text.starts_with("b at")), "{explained}");
-    for (file, part) in [("members.json", "\"b\""), ("metrics.txt", "cluster_build_info"), ("doctor.json", "findings")]
-    {
+    for (file, part) in [
+        ("members.json", "\"b\""),
+        ("metrics.txt", "cluster_build_info"),
+        ("doctor.json", "findings"),
+        ("settings.txt", "observers: 10"),
+        ("events.jsonl", r#""event":"joined","node":"b""#),
+        ("log.txt", "cluster::reload"),
+    ] {
         assert!(read(file).contains(part), "{file}");
     }
     let key = std::fs::read_to_string(site.pki().join("a.key")).expect("its key");

@@ -18,6 +18,10 @@ const TOMBS_MAX: usize = 65_536;
 /// How long a tombstone is kept: longer than a node can be away and still be believed.
 const TOMB_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
+/// How long a member that left is remembered at most. No node waits for it, and where names change with every
+/// deployment, three days of them would fill the view.
+const LEFT_KEPT: Duration = Duration::from_secs(60 * 60);
+
 /// The `gone_for` of members that were forgotten: longer than any node remembers a member.
 const FORGOTTEN: Duration = Duration::from_secs(u32::MAX as u64);
 
@@ -127,9 +131,28 @@ pub(super) struct Reunion {
 impl Swim {
     /// Forgets members that have been gone for long enough.
     pub(super) fn reap(&mut self, now: Instant) {
-        let due = self.view.gone().iter().filter(|(_, reap_at)| now >= **reap_at);
-        let due: Vec<NodeId> = due.map(|(node, _)| node.clone()).collect();
+        let is_due = |node: &&NodeId| self.reap_at(node).is_some_and(|at| now >= at);
+        let due: Vec<NodeId> = self.view.gone().keys().filter(is_due).cloned().collect();
         due.into_iter().for_each(|node| self.bury(now, node));
+    }
+
+    /// How long a member that is gone in this way is remembered.
+    pub(super) fn retention(&self, state: State) -> Duration {
+        if state == State::Left { self.config.reap_after.min(LEFT_KEPT) } else { self.config.reap_after }
+    }
+
+    /// When a member is forgotten, if it is gone.
+    pub(super) fn reap_at(&self, node: &NodeId) -> Option<Instant> {
+        let earlier = self.config.reap_after - self.retention(self.view.get(node)?.state());
+        Some(*self.view.gone().get(node)? - earlier)
+    }
+
+    /// Makes room in a full view by forgetting the member that failed or left first. Returns whether there was one.
+    pub(super) fn reap_oldest(&mut self, now: Instant) -> bool {
+        let dead = self.view.gone().iter().filter(|(node, _)| !self.expected.contains_key(*node));
+        let Some(oldest) = dead.min_by_key(|(_, at)| **at).map(|(node, _)| node.clone()) else { return false };
+        self.bury(now, oldest);
+        true
     }
 
     /// Forgets a member and keeps its last claim as a tombstone.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use cluster_types::{Evidence, Instant, Member, NodeId, State};
 
 use super::Swim;
+use super::clocks::ClockOffset;
 use super::view::Known;
 use crate::wire::Vote;
 
@@ -66,6 +67,11 @@ pub struct Grounds {
     pub phi_milli: Option<u64>,
     /// Whether it says that its application is unhealthy.
     pub unwell: bool,
+    /// Whether it says that it hears no member. Its packets are then no signs of life.
+    pub deaf: bool,
+    /// How far its wall clock is from this node's, if this node observes it and they differ by more than a minute. For
+    /// this node itself, see [`Swim::clock_offset`].
+    pub clock_offset: Option<ClockOffset>,
     /// Whether dialling it has failed and no link has come up since.
     pub unreachable: bool,
     /// How this node is probing it at the moment.
@@ -120,13 +126,15 @@ impl Swim {
             rtt: watch.and_then(|watch| watch.rtt.smoothed()),
             phi_milli: watch.and_then(|watch| watch.pulse.as_ref()).map(|pulse| pulse.phi_milli(now)),
             unwell: watch.is_some_and(|watch| watch.unwell),
+            deaf: self.is_deaf(node),
+            clock_offset: if known.is_some() { self.clock_offset_of(node) } else { self.clock_offset() },
             unreachable: self.unreachable.contains(node),
             probing: self.rounds.values().filter(|round| round.target == *node).map(|round| round.probing()).max(),
             evidence: suspect.map(|known| self.evidence(now, node, known)),
             votes: votes.unwrap_or_default(),
             fails_in: suspect.and_then(|known| self.verdict_at(now, node, known)).map(|at| at.since(now)),
             local_health: self.health.score(),
-            forgotten_in: self.view.gone().get(node).map(|at| at.since(now)),
+            forgotten_in: self.reap_at(node).map(|at| at.since(now)),
         }
     }
 }

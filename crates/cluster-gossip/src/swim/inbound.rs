@@ -20,12 +20,15 @@ impl Swim {
         if *from == self.own.node {
             return;
         }
-        let Datagram { kind, seq, target, turn, unwell, updates, broadcasts, skipped } = datagram;
+        let Datagram { kind, seq, target, turn, unwell, deaf, unix_s, updates, broadcasts, skipped } = datagram;
         self.stats.unknown += skipped;
         if kind == DatagramKind::Ack {
             self.hear_ack(now, from, seq, turn, unwell);
         }
-        self.note_sign(now, from);
+        if let Some(unix_s) = unix_s {
+            self.note_clock(now, from, unix_s);
+        }
+        self.note_packet(now, from, deaf);
         for update in updates {
             self.learn(now, update, from);
         }
@@ -40,7 +43,7 @@ impl Swim {
         let answer = match Request::decode(kind, body) {
             Ok(Read { value: request, skipped }) => {
                 self.stats.unknown += skipped;
-                self.note_sign(now, &peer.node);
+                self.note_packet(now, &peer.node, self.is_deaf(&peer.node));
                 self.answer(now, peer, request)
             }
             Err(error) => {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use cluster_types::{Instant, Life, NodeId};
 
+use super::round::Why;
 use super::suspicion::Helpers;
 use super::{PeerInfo, Swim, view};
 
@@ -19,6 +20,7 @@ impl Swim {
         self.greet(now, &peer);
         self.note_sign(now, &peer.node);
         self.send_waiting_pings(now, &peer.node);
+        self.send_waiting_ping_reqs(now, &peer.node);
         self.sync_soon(now);
         self.ask_for_bodies_soon(now);
         self.settle_plan(now);
@@ -38,7 +40,7 @@ impl Swim {
         // peer.
         if live && self.farewell.is_none() && self.plan.is_neighbour(node) {
             // This is not a verdict but a reason to probe the member now rather than at its next turn.
-            self.start_round(now, node);
+            self.start_round_because(now, node, Why::LinkLost);
         }
         self.flush(now);
     }
@@ -46,17 +48,17 @@ impl Swim {
     /// Handles a failed attempt to dial a member. Until a link comes up, this counts as an unanswered probe, and if a
     /// probe was waiting for the link, from the start of that probe.
     pub fn handle_unreachable(&mut self, now: Instant, node: &NodeId) {
-        if self.view.is_live(node) && !self.links.contains_key(node) && self.farewell.is_none() {
-            self.unreachable.insert(node.clone());
-            if self.plan.is_neighbour(node) {
-                let waiting = self.view.get_mut(node).and_then(view::Known::watch_mut);
-                if let Some(since) = waiting.and_then(|watch| watch.waiting_since.take()) {
-                    self.accuse(now, node, since, Helpers::default());
-                }
-                self.start_round(now, node);
-            }
-            self.flush(now);
+        let is_wanted = self.view.is_live(node) && self.plan.is_neighbour(node) && self.farewell.is_none();
+        if !is_wanted || self.links.contains_key(node) {
+            return;
         }
+        self.unreachable.insert(node.clone());
+        let waiting = self.view.get_mut(node).and_then(view::Known::watch_mut);
+        if let Some(since) = waiting.and_then(|watch| watch.waiting_since.take()) {
+            self.accuse(now, node, since, Helpers::default());
+        }
+        self.start_round(now, node);
+        self.flush(now);
     }
 
     /// The members to keep control links to, with their addresses: this node's neighbours in the monitoring graph.

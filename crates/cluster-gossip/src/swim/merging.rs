@@ -70,10 +70,10 @@ impl Swim {
         let claim = if known.is_none() && self.config.has(Bug::WrongAddress) { moved(claim) } else { claim };
         // A member that still takes part here must first be declared gone.
         let takes_part = known.as_deref().is_some_and(|known| known.state().keeps_its_place());
-        if gone_for >= self.config.reap_after && !takes_part {
+        if gone_for >= self.retention(claim.state) && !takes_part {
             return self.forget_with_others(now, &claim);
         }
-        if known.is_none() && !self.may_enter(&claim, from) {
+        if known.is_none() && !self.may_enter(now, &claim, from) {
             return;
         }
         let doubtful = known.as_deref().is_some_and(|known| self.is_doubtful(now, &claim, vote.as_ref(), known, from));
@@ -212,22 +212,21 @@ impl Swim {
     }
 
     /// Whether an unknown node is added. It is not if it was reaped and this is outdated news of it, nor if the view is
-    /// full.
-    fn may_enter(&mut self, claim: &Claim, from: &NodeId) -> bool {
-        if let Some(last) = self.tombs.get(&claim.node) {
-            if !claim.state.is_live() || !claim.supersedes(last) {
-                reachable!(sites::TOMBSTONE_REJECTS);
-                if claim.state == State::Alive {
-                    self.corrections.insert((from.clone(), claim.node.clone()));
-                }
-                return false;
+    /// full. Dead members make room for live ones.
+    fn may_enter(&mut self, now: Instant, claim: &Claim, from: &NodeId) -> bool {
+        if self.tombs.get(&claim.node).is_some_and(|last| !claim.state.is_live() || !claim.supersedes(last)) {
+            reachable!(sites::TOMBSTONE_REJECTS);
+            if claim.state == State::Alive {
+                self.corrections.insert((from.clone(), claim.node.clone()));
             }
-            self.tombs.remove(&claim.node);
+            return false;
         }
-        if self.view.len() >= MEMBERS_MAX {
+        let has_room = self.view.len() < MEMBERS_MAX || (claim.state.is_live() && self.reap_oldest(now));
+        if !has_room {
             self.stats.over_limit += 1;
             return false;
         }
+        self.tombs.remove(&claim.node);
         true
     }
 
@@ -239,7 +238,7 @@ impl Swim {
         // With signatures, an accusation that goes beyond the member's own claim is not accepted anyway, and its sender
         // may know a later claim.
         let accusation = accusation && !self.seal.is_demanded();
-        claim.incarnation.is_plausible(self.unix_ms(now))
+        claim.incarnation.is_plausible(self.wall_clock.latest_unix_ms(now))
             && !(accusation && announced.is_some_and(|own| !claim.incarnation.is_plausible_accusation(own)))
     }
 
@@ -366,35 +365,6 @@ impl Swim {
         };
         let statement = Statement { member: Arc::clone(&known.member), evidence, withdraws };
         self.emit(Output::Publish(statement));
-    }
-
-    /// Records an authenticated sign of life. It ends this node's open rounds about the member, and restarts the
-    /// silence that this node's own accusation counts, here and wherever the accusation is known.
-    pub(super) fn note_sign(&mut self, now: Instant, node: &NodeId) {
-        let life = self.links.get(node).map(|peer| peer.life);
-        self.hear_somebody(now, node, life);
-        if let Some(known) = self.view.get_mut(node) {
-            let watch = known.watched();
-            watch.last_sign = watch.last_sign.max(now);
-            watch.missed_since = None;
-            watch.waiting_since = None;
-            watch.apart_since = None;
-            watch.refusals = 0;
-            watch.finding = None;
-            let news = watch.suspicion.renew(&self.own.node, now);
-            if let Some(pulse) = &mut watch.pulse {
-                pulse.sign(now);
-            }
-            if news {
-                self.sign_accusation(node);
-                self.tell_vote(node, &self.own.node.clone());
-            }
-        }
-        if self.deaths.void(node) {
-            self.stats.deaths_refuted += 1;
-        }
-        self.health.note_missed_nacks(self.unanswering.remove(node).unwrap_or(0));
-        self.close_rounds(now, node);
     }
 
     /// A link to a known member came up. What its hello says counts as the member's own claim.

@@ -98,6 +98,14 @@ pub enum Output {
         /// The frame's body.
         body: Vec<u8>,
     },
+    /// Dial a member once, although it is not among the wanted links: it is to help with a probe. The link may end when
+    /// it is idle.
+    Dial {
+        /// The member.
+        node: NodeId,
+        /// Its address.
+        addr: SocketAddr,
+    },
     /// Close the control link to a peer. Either the peer was declared failed, or it answers other members but not this
     /// node. If it is alive, a new link will show it, possibly over another path.
     Disconnect {

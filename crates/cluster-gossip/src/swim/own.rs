@@ -82,7 +82,7 @@ impl Swim {
         // With signatures, no member accepts an accusation that goes beyond its subject's own claim.
         let far = ahead && self.seal.is_demanded() && matches!(heard.state, State::Suspect | State::Failed);
         let too_far = of_this_life && (far || !heard.incarnation.is_plausible_accusation(self.own.incarnation));
-        if too_far || !heard.incarnation.is_plausible(self.unix_ms(now)) {
+        if too_far || !heard.incarnation.is_plausible(self.wall_clock.latest_unix_ms(now)) {
             // No higher incarnation can refute this. Its sender may believe it all the same, so it is sent this node's
             // own claim.
             self.stats.implausible += 1;

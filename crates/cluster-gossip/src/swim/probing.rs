@@ -8,23 +8,14 @@ use cluster_sites::{buggify, reachable, sometimes};
 use cluster_types::{EventKind, HealthFault, Instant, NodeId};
 
 use super::round::{Round, Stage, Why};
-use super::suspicion::Helpers;
 use super::view::Known;
 use super::{Output, Swim};
 use crate::health::Pulse;
 use crate::sites;
-use crate::wire::{DatagramKind, Request};
-
-/// With this many suspects, more than one node is in trouble.
-const SEVERAL: usize = 2;
+use crate::wire::DatagramKind;
 
 /// After this many refused packets in a row, with nothing heard in between, nothing gets through to the member.
 const REFUSED_FOR_GOOD: u8 = 5;
-
-/// How soon a member that answers others, but not this node, is probed again; and after how long the link to it is
-/// given up. Its path has died, although both ends are alive.
-const APART_AGAIN: Duration = Duration::from_secs(1);
-const APART: Duration = Duration::from_secs(3);
 
 impl Swim {
     /// Probes every subject whose turn it is.
@@ -52,7 +43,7 @@ impl Swim {
         self.open_round(now, target, stage, why);
     }
 
-    fn open_round(&mut self, now: Instant, target: &NodeId, stage: Stage, why: Why) {
+    pub(super) fn open_round(&mut self, now: Instant, target: &NodeId, stage: Stage, why: Why) {
         let Some(known) = self.view.get_mut(target) else { return };
         known.watched();
         let seq = self.next_seq;
@@ -65,7 +56,7 @@ impl Swim {
     }
 
     /// The timeout that the measured round trip allows, stretched by local health.
-    fn probe_timeout(&self, target: &NodeId) -> Duration {
+    pub(super) fn probe_timeout(&self, target: &NodeId) -> Duration {
         let (floor, ceiling) = (self.config.probe_timeout_min, self.config.probe_timeout);
         let watch = self.view.get(target).and_then(|known| known.watch());
         let adapted = watch.map_or(ceiling, |watch| watch.rtt.timeout(floor, ceiling));
@@ -107,68 +98,6 @@ impl Swim {
             DatagramKind::Nack => self.hear_nack(seq, from),
             DatagramKind::Leave => self.hear_farewell(now, from, seq, span),
             DatagramKind::LeaveAck => self.note_farewell_heard(from),
-        }
-    }
-
-    /// Probes the target on behalf of `asker`. The result is sent before the asker's own deadline, so that a nack
-    /// arrives in time to say "I am healthy, the target is not".
-    fn help(&mut self, now: Instant, asker: &NodeId, seq: u64, target: &NodeId) {
-        if *target == self.own.node || self.farewell.is_some() {
-            return;
-        }
-        if !self.view.is_live(target) {
-            reachable!(sites::NOBODY_TO_ASK);
-            // The target is not alive as far as this node knows. Say so at once, so that the asker does not blame
-            // itself.
-            return self.send(now, asker, DatagramKind::Nack, seq, None);
-        }
-        let patience = self.probe_timeout(target).min(self.config.probe_timeout.mul_f64(0.8));
-        let stage = Stage::Helping { deadline: now + patience, asker: asker.clone(), seq };
-        self.open_round(now, target, stage, Why::Helping);
-    }
-
-    fn hear_relayed(&mut self, now: Instant, seq: u64) {
-        let Some(round) = self.rounds.get(seq) else {
-            return;
-        };
-        if matches!(round.stage, Stage::Indirect { .. }) {
-            reachable!(sites::ANSWERED_THROUGH_ANOTHER);
-            let target = round.target.clone();
-            // It answered a helper, so it is alive, although this node cannot reach it at the moment.
-            let began = self.rounds.remove(seq).map_or(now, |round| round.started);
-            self.note_life_through_others(now, &target);
-            self.note_apart(now, &target, began);
-        }
-    }
-
-    /// Others hear a member that this node is linked to but does not hear. If that happens a few times in a row, the
-    /// path is at fault and not packet loss.
-    fn note_apart(&mut self, now: Instant, target: &NodeId, began: Instant) {
-        if !self.links.contains_key(target) {
-            return;
-        }
-        let Some(watch) = self.view.get_mut(target).and_then(Known::watch_mut) else { return };
-        let since = *watch.apart_since.get_or_insert(began);
-        if now.since(since) >= APART {
-            reachable!(sites::PATH_DIED);
-            watch.apart_since = None;
-            self.emit(Output::Disconnect { node: target.clone() });
-        } else {
-            self.plan.note_told_turn(now, target, APART_AGAIN);
-        }
-    }
-
-    fn note_life_through_others(&mut self, now: Instant, target: &NodeId) {
-        if let Some(known) = self.view.get_mut(target) {
-            let watch = known.watched();
-            watch.last_sign = watch.last_sign.max(now);
-            watch.missed_since = None;
-        }
-    }
-
-    fn hear_nack(&mut self, seq: u64, from: &NodeId) {
-        if let Some(Round { stage: Stage::Indirect { nacks, silent, .. }, .. }) = self.rounds.get_mut(seq) {
-            *nacks += usize::from(silent.remove(from));
         }
     }
 
@@ -266,7 +195,7 @@ impl Swim {
             };
             match round.stage {
                 Stage::Direct { .. } if round.why != Why::LookingAround => self.health.note_success(),
-                Stage::Direct { .. } | Stage::Indirect { .. } => {}
+                Stage::Direct { .. } | Stage::Indirect(_) => {}
                 Stage::Helping { asker, seq, .. } => self.send(now, &asker, DatagramKind::Relayed, seq, None),
             }
         }
@@ -299,33 +228,7 @@ impl Swim {
                     }
                 }
                 Stage::Direct { .. } => self.ask_others(now, seq, round),
-                Stage::Indirect { asked, nacks, silent, .. } => {
-                    self.stats.unanswered += 1;
-                    // Silent helpers only count against this node once they turn out to be alive. Until then, they may
-                    // be in trouble themselves.
-                    for helper in silent.iter() {
-                        *self.unanswering.entry(helper.clone()).or_default() += 1;
-                    }
-                    let helpers = Helpers { asked: *asked, agreed: *nacks, overdue: round.why == Why::Overdue };
-                    // Several members are silent, not just one: check the others too.
-                    let many = silent.len() * 2 > helpers.asked || self.suspects.len() >= SEVERAL;
-                    // If no node was asked, none has failed to answer.
-                    let counts = round.sent
-                        || helpers.asked > 0
-                        || self.unreachable.contains(&round.target)
-                        || self.observers_are_scarce(&round.target);
-                    if counts {
-                        self.accuse(now, &round.target, round.started, helpers);
-                        if many {
-                            self.look_around(now);
-                        }
-                    } else {
-                        reachable!(sites::NOBODY_FAILED_TO_ANSWER);
-                        if let Some(known) = self.view.get_mut(&round.target) {
-                            known.watched().waiting_since.get_or_insert(round.started);
-                        }
-                    }
-                }
+                Stage::Indirect(_) => self.conclude_indirect(now, seq, round),
                 Stage::Helping { asker, seq, .. } => {
                     reachable!(sites::HELPER_HEARD_NOTHING);
                     self.send(now, asker, DatagramKind::Nack, *seq, None);
@@ -335,32 +238,6 @@ impl Swim {
                 }
             }
         }
-    }
-
-    /// Probes all linked members, at most once per period. When many members die at once, waiting for their turns would
-    /// take too long, and few nodes are left to find those whose observers are dead as well.
-    fn look_around(&mut self, now: Instant) {
-        if now < self.look_around_after {
-            return;
-        }
-        self.look_around_after = now + self.config.budget.period();
-        reachable!(sites::LOOKED_AROUND);
-        for node in self.warm() {
-            let in_vain =
-                self.view.get(&node).and_then(Known::watch).is_some_and(|w| w.suspicion.accuses(&self.own.node));
-            if !in_vain {
-                self.start_round_because(now, &node, Why::LookingAround);
-            }
-        }
-    }
-
-    /// Whether more than a third of a member's observers are suspected, stand-ins included. If so, a probe counts as
-    /// unanswered when the link that it waits for does not come up. Waiting for the dial to fail, and then for the next
-    /// stand-ins, would take as long as the pause budget.
-    fn observers_are_scarce(&self, target: &NodeId) -> bool {
-        let observers = self.plan.observers_of(target);
-        let suspected = observers.iter().filter(|observer| self.suspects.contains(*observer)).count();
-        suspected * 3 > observers.len()
     }
 
     /// Handles the operating system's refusal to send to a member: there is no route, or a firewall blocks it. Like
@@ -398,22 +275,5 @@ impl Swim {
             }
         }
         self.advance_rounds(now);
-    }
-
-    fn ask_others(&mut self, now: Instant, seq: u64, round: Round) {
-        let target = round.target.clone();
-        let mut helpers = self.plan.helpers_for(&target);
-        helpers.retain(|helper| self.links.contains_key(helper));
-        sometimes!(sites::OTHERS_ASKED, !helpers.is_empty());
-        let deadline = now + self.health.stretch(self.config.probe_timeout);
-        let silent = helpers.iter().cloned().collect();
-        let stage = Stage::Indirect { deadline, asked: helpers.len(), nacks: 0, silent };
-        self.rounds.insert(seq, Round { stage, ..round });
-        for helper in &helpers {
-            self.send(now, helper, DatagramKind::PingReq, seq, Some(&target));
-        }
-        if self.links.contains_key(&target) {
-            self.request(&target, &Request::Probe);
-        }
     }
 }

@@ -27,6 +27,8 @@ pub(super) struct Round {
 pub(super) enum Why {
     /// It is the member's turn, or there is news that concerns it.
     Turn,
+    /// The link to it has ended.
+    LinkLost,
     /// It is overdue by its rhythm.
     Overdue,
     /// Other members are silent, so all linked members are probed. An answer says nothing about this node's own health.
@@ -42,9 +44,28 @@ pub(super) enum Stage {
     /// packets.
     Direct { deadline: Instant, again: Option<Instant> },
     /// Helpers probe the target.
-    Indirect { deadline: Instant, asked: usize, nacks: usize, silent: BTreeSet<NodeId> },
+    Indirect(Indirect),
     /// This node probes the target for `asker`, whose ping-req had number `seq`.
     Helping { deadline: Instant, asker: NodeId, seq: u64 },
+}
+
+/// The helpers of a round.
+#[derive(Debug)]
+pub(super) struct Indirect {
+    pub(super) deadline: Instant,
+    pub(super) asked: usize,
+    pub(super) nacks: usize,
+    /// The helpers that were asked and have not answered.
+    pub(super) silent: BTreeSet<NodeId>,
+    /// The helpers that were dialled for this round, if it was extended for that.
+    pub(super) dialled: Option<BTreeSet<NodeId>>,
+}
+
+impl Indirect {
+    /// The silent helpers that had the whole timeout to answer.
+    pub(super) fn overdue(&self) -> impl Iterator<Item = &NodeId> {
+        self.silent.iter().filter(|helper| self.dialled.as_ref().is_none_or(|dialled| !dialled.contains(*helper)))
+    }
 }
 
 impl Round {
@@ -52,7 +73,7 @@ impl Round {
     pub(super) const fn probing(&self) -> Probing {
         match self.stage {
             Stage::Direct { .. } => Probing::Direct,
-            Stage::Indirect { .. } => Probing::Indirect,
+            Stage::Indirect(_) => Probing::Indirect,
             Stage::Helping { .. } => Probing::Helping,
         }
     }
@@ -60,16 +81,16 @@ impl Round {
     pub(super) const fn deadline(&self) -> Instant {
         match self.stage {
             Stage::Direct { again: Some(again), .. } => again,
-            Stage::Direct { deadline, .. } | Stage::Indirect { deadline, .. } | Stage::Helping { deadline, .. } => {
-                deadline
-            }
+            Stage::Direct { deadline, .. }
+            | Stage::Indirect(Indirect { deadline, .. })
+            | Stage::Helping { deadline, .. } => deadline,
         }
     }
 
     /// The round-trip time, if an answer arrives now. `None` if the answer could belong to either of two pings (Karn's
     /// rule).
     pub(super) fn sample(&self, now: Instant) -> Option<Duration> {
-        let asked_once = !matches!(self.stage, Stage::Direct { again: None, .. } | Stage::Indirect { .. });
+        let asked_once = !matches!(self.stage, Stage::Direct { again: None, .. } | Stage::Indirect(_));
         asked_once.then(|| now.since(self.pinged))
     }
 
@@ -125,7 +146,9 @@ impl Rounds {
                     *again = again.map(later);
                     *deadline = later(*deadline).max(again.map_or(now, |again| again + at_least));
                 }
-                Stage::Indirect { deadline, .. } | Stage::Helping { deadline, .. } => *deadline = later(*deadline),
+                Stage::Indirect(Indirect { deadline, .. }) | Stage::Helping { deadline, .. } => {
+                    *deadline = later(*deadline)
+                }
             }
         }
     }

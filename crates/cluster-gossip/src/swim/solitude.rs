@@ -72,6 +72,17 @@ impl Solitude {
 }
 
 impl Swim {
+    /// Whether this node has lost contact with all others: it has heard none of them for half the pause budget and a
+    /// period (4.15 s in `lan`), or has declared them all failed, one of them at least by silence.
+    #[must_use]
+    pub fn is_isolated(&self, now: Instant) -> bool {
+        let budget = &self.config.budget;
+        match self.view.live() {
+            0 => self.missing() > 0,
+            _ => self.solitude.lasts(now) >= budget.total() / 2 + budget.period(),
+        }
+    }
+
     /// Whether no member was heard for as long as a verdict takes: there is no other vote to wait for.
     pub(super) fn is_alone(&self, now: Instant) -> bool {
         let budget = &self.config.budget;

@@ -43,7 +43,8 @@ const CORRECTED_EVERY: Duration = Duration::from_millis(100);
 impl Swim {
     /// Sends a message and fills the datagram with news.
     pub(super) fn send(&mut self, now: Instant, to: &NodeId, kind: DatagramKind, seq: u64, target: Option<&NodeId>) {
-        if kind == DatagramKind::Ping && self.links.contains_key(to) {
+        // The ping of a deaf node is no sign of life, so its answer promises nothing about a verdict.
+        if kind == DatagramKind::Ping && self.links.contains_key(to) && !self.hears_nobody(now) {
             self.reputation.note_asked(now, to, seq);
         }
         let (told, broadcasts) = self.send_filled(now, to, kind, seq, target);
@@ -70,14 +71,7 @@ impl Swim {
         if !self.links.contains_key(to) {
             return (told, Vec::new());
         }
-        let mut writer = match kind {
-            DatagramKind::Ack => DatagramWriter::ack(seq, self.plan.turn_of(now, to), !self.app_well),
-            DatagramKind::Leave => DatagramWriter::leave(seq, self.own.facts.returns_within()),
-            kind => DatagramWriter::new(kind, seq, target),
-        };
-        if !self.user_news.is_empty() {
-            writer = writer.reserving_for_broadcasts();
-        }
+        let mut writer = self.writer(now, to, kind, seq, target);
         // A member that is suspected or considered gone is told so in every datagram, until it has refuted it.
         if let Some(accusation) = self.accusation_of(now, to) {
             writer.push(&accusation);
@@ -104,6 +98,25 @@ impl Swim {
             self.emit(Output::Datagram { to: to.clone(), bytes: writer.finish() });
         }
         (told, broadcasts)
+    }
+
+    /// A message with what this node says about itself, and without news.
+    fn writer(
+        &self,
+        now: Instant,
+        to: &NodeId,
+        kind: DatagramKind,
+        seq: u64,
+        target: Option<&NodeId>,
+    ) -> DatagramWriter {
+        let writer = match kind {
+            DatagramKind::Ack => DatagramWriter::ack(seq, self.plan.turn_of(now, to), !self.app_well)
+                .with_clock(self.wall_clock.unix_s(now)),
+            DatagramKind::Leave => DatagramWriter::leave(seq, self.own.facts.returns_within()),
+            kind => DatagramWriter::new(kind, seq, target),
+        };
+        let writer = if self.hears_nobody(now) { writer.deaf() } else { writer };
+        if self.user_news.is_empty() { writer } else { writer.reserving_for_broadcasts() }
     }
 
     /// Adds user broadcasts after the news of members. Returns those that count as sent.

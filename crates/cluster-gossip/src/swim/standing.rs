@@ -148,11 +148,12 @@ impl Swim {
         Standing::Suspected { by: reputation.accusers.keys().cloned().collect() }
     }
 
-    /// Whether this node may be isolated: a member failed because of silence, and no majority has answered since.
-    /// Failures that a kernel confirmed do not count.
+    /// How many members may be on the other side of a partition: they failed because of silence, and no majority has
+    /// answered since. Failures that a kernel confirmed do not count.
     #[must_use]
-    pub fn may_be_cut_off(&self) -> bool {
-        !self.reputation.missing.is_empty()
+    pub fn missing(&self) -> usize {
+        let is_failed = |node: &&NodeId| self.view.get(node).is_some_and(|known| known.state() == State::Failed);
+        self.reputation.missing.iter().filter(is_failed).count()
     }
 
     /// Checks which members have answered, and pings more of them if [`keep_standing`](Self::keep_standing) was called.

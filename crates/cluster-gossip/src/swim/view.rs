@@ -49,6 +49,10 @@ pub(super) struct Watch {
     pub(super) pulse: Option<Pulse>,
     /// Whether it says that its application is unhealthy.
     pub(super) unwell: bool,
+    /// Whether it has said, since the last sign of life, that it hears no member.
+    pub(super) deaf: bool,
+    /// What its wall clock showed at this node's [`Instant::ORIGIN`], in seconds since 1970, going by its last ack.
+    pub(super) origin_unix_s: Option<i64>,
 }
 
 impl Named for Known {
@@ -97,6 +101,8 @@ impl Known {
                 finding: None,
                 pulse: None,
                 unwell: false,
+                deaf: false,
+                origin_unix_s: None,
             })
         })
     }
@@ -134,7 +140,7 @@ pub(super) struct View {
     digest: Digest,
     /// Members whose metadata still has to be fetched.
     lacking: BTreeSet<NodeId>,
-    /// Members that are away, failed or left, and when each is forgotten.
+    /// Members that are away, failed or left, and when each is forgotten at the latest.
     gone: BTreeMap<NodeId, Instant>,
 }
 

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! envelope | seq (varint) | target name (length + bytes, empty unless ping-req) | turn (varint ms) | flags
-//!          | count | updates, each with its length ... | count | broadcasts, each with its length ... | what is not known here
+//!          | count | updates, each with its length ... | count | broadcasts, each with its length ...
+//!          | wall clock (varint s, if flagged) | what is not known here
 //! ```
 
 use std::time::Duration;
@@ -12,7 +13,7 @@ use cluster_types::{Envelope, Life, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::update::Update;
-use super::{WireError, body, bytes_of};
+use super::{WireError, body, body_and_rest, bytes_of};
 use crate::user_news::{BROADCAST_LEN_MAX, Broadcast, BroadcastId};
 
 /// The most updates in one datagram. The count is written as one byte.
@@ -87,6 +88,10 @@ pub struct Datagram {
     pub turn: Option<Duration>,
     /// In an ack: whether the subject says that its application is unhealthy.
     pub unwell: bool,
+    /// Whether the sender has heard no member for two probe periods.
+    pub deaf: bool,
+    /// In an ack: the sender's wall clock, in seconds since 1970.
+    pub unix_s: Option<u64>,
     /// The updates it carries.
     pub updates: Vec<Update>,
     /// The user broadcasts it carries.
@@ -95,8 +100,14 @@ pub struct Datagram {
     pub skipped: u64,
 }
 
-/// The flag of an ack that says that the application is unhealthy. The other flags are reserved and ignored.
+/// The flag of an ack that says that the application is unhealthy.
 const UNWELL: u8 = 1;
+
+/// The flag of a sender that hears no member.
+const DEAF: u8 = 2;
+
+/// The flag that says that the wall clock follows the broadcasts. The other flags are reserved and ignored.
+const CLOCK: u8 = 4;
 
 #[derive(Serialize, Deserialize)]
 struct WireDatagram<'a> {
@@ -143,7 +154,7 @@ impl Datagram {
     }
 
     fn decode_body(kind: DatagramKind, bytes: &[u8]) -> Result<Self, WireError> {
-        let wire: WireDatagram<'_> = body(bytes)?;
+        let (wire, rest): (WireDatagram<'_>, _) = body_and_rest(bytes)?;
         at_most(UPDATES_MAX, "count of updates", wire.updates.len())?;
         at_most(UPDATES_MAX, "count of broadcasts", wire.broadcasts.len())?;
         let target = if wire.target.is_empty() { None } else { Some(NodeId::new(wire.target)?) };
@@ -158,7 +169,9 @@ impl Datagram {
         let turn = (wire.turn_ms > 0).then(|| Duration::from_millis(u64::from(wire.turn_ms)));
         let broadcasts = wire.broadcasts.iter().map(|bytes| read_broadcast(bytes)).collect::<Result<_, _>>()?;
         let unwell = wire.flags & UNWELL != 0;
-        Ok(Self { kind, seq: wire.seq, target, turn, unwell, updates, broadcasts, skipped })
+        let deaf = wire.flags & DEAF != 0;
+        let unix_s = (wire.flags & CLOCK != 0).then(|| body(rest)).transpose()?;
+        Ok(Self { kind, seq: wire.seq, target, turn, unwell, deaf, unix_s, updates, broadcasts, skipped })
     }
 }
 
@@ -175,6 +188,8 @@ pub struct DatagramWriter {
     count: u8,
     broadcasts: Vec<u8>,
     broadcast_count: u8,
+    /// What follows the broadcasts.
+    tail: Vec<u8>,
     /// How many bytes the updates have to leave free for broadcasts.
     reserved: usize,
 }
@@ -197,7 +212,35 @@ impl DatagramWriter {
     }
 
     const fn with_head(kind: DatagramKind, head: Vec<u8>) -> Self {
-        Self { kind, head, updates: Vec::new(), count: 0, broadcasts: Vec::new(), broadcast_count: 0, reserved: 0 }
+        Self {
+            kind,
+            head,
+            updates: Vec::new(),
+            count: 0,
+            broadcasts: Vec::new(),
+            broadcast_count: 0,
+            tail: Vec::new(),
+            reserved: 0,
+        }
+    }
+
+    /// Says that the sender hears no member.
+    #[must_use]
+    pub fn deaf(self) -> Self {
+        self.with_flag(DEAF)
+    }
+
+    /// Adds the sender's wall clock, in seconds since 1970. Call it before adding news.
+    #[must_use]
+    pub fn with_clock(self, unix_s: u64) -> Self {
+        Self { tail: bytes_of(&unix_s), ..self.with_flag(CLOCK) }
+    }
+
+    fn with_flag(mut self, flag: u8) -> Self {
+        if let Some(flags) = self.head.last_mut() {
+            *flags |= flag;
+        }
+        self
     }
 
     /// Reserves room for at least one user broadcast, however many updates there are.
@@ -247,7 +290,12 @@ impl DatagramWriter {
 
     fn len(&self) -> usize {
         // A postcard length below 128 takes one byte: one for each of the two lists.
-        cluster_types::envelope::HEADER_LEN + self.head.len() + 2 + self.updates.len() + self.broadcasts.len()
+        cluster_types::envelope::HEADER_LEN
+            + self.head.len()
+            + 2
+            + self.updates.len()
+            + self.broadcasts.len()
+            + self.tail.len()
     }
 
     /// Whether it carries any updates or broadcasts.
@@ -270,6 +318,7 @@ impl DatagramWriter {
         body.extend_from_slice(&self.updates);
         body.push(self.broadcast_count);
         body.extend_from_slice(&self.broadcasts);
+        body.extend_from_slice(&self.tail);
         Envelope { kind: self.kind.number(), body: &body }.encode()
     }
 }

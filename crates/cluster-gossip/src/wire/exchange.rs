@@ -9,7 +9,7 @@ use cluster_types::{Metadata, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::update::Update;
-use super::{Read, WireError, body, bytes_of};
+use super::{Read, WireError, body, body_and_rest, bytes_of};
 use crate::seal::{CERTIFICATE_LEN_MAX, CertificateTag};
 
 /// Metadata of up to this many bytes is included in lists of members. Longer metadata is fetched separately.
@@ -155,8 +155,7 @@ const fn too_many(found: u64) -> WireError {
 
 /// One name, then the names of the others: the first release asked for only one.
 fn names(bytes: &[u8]) -> Result<Vec<NodeId>, WireError> {
-    let (first, others): (&str, &[u8]) =
-        postcard::take_from_bytes(bytes).map_err(|e| WireError::Body { reason: e.to_string() })?;
+    let (first, others): (&str, &[u8]) = body_and_rest(bytes)?;
     let others: Vec<&str> = if others.is_empty() { Vec::new() } else { body(others)? };
     if others.len() >= BODIES_MAX {
         return Err(too_many(others.len() as u64 + 1));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cluster_gossip::Output;
 use cluster_gossip::wire::DatagramKind::Gossip;
+use cluster_types::limits::MEMBERS_MAX;
 use cluster_types::{Claim, EventKind, Life, State};
 
 use crate::hand::{BOOT_MS, Hand, alive, ms, node, raised, state};
@@ -29,12 +30,12 @@ fn told(hand: &mut Hand, to: &str, about: &str) -> Vec<State> {
 }
 
 #[test]
-fn who_is_gone_for_three_days_is_reaped_and_no_old_story_brings_it_back() {
-    for end in [State::Failed, State::Left] {
+fn dead_members_are_reaped_on_time_and_old_news_does_not_bring_them_back() {
+    for (end, kept) in [(State::Failed, THREE_DAYS), (State::Left, Duration::from_secs(3_600))] {
         let mut hand = Hand::with(&["a", "b"]);
         hand.hear("a", &[state(alive("x"), end)]);
         hand.hear("b", &[state(alive("x"), end)]);
-        leap(&mut hand, THREE_DAYS - ms(1_000));
+        leap(&mut hand, kept - ms(1_000));
         assert_eq!(forgotten(&mut hand), Vec::<String>::new());
         leap(&mut hand, ms(2_000));
         assert_eq!(forgotten(&mut hand), ["x"]);
@@ -111,4 +112,19 @@ fn a_lost_member_is_sought_by_a_few() {
     let sought = hand.swim.lost_members().len();
     // Ten of the remaining 31 nodes would observe each lost member, so about ten of the thirty are this node's to dial.
     assert!((3..=18).contains(&sought), "{sought} of 30");
+}
+
+#[test]
+fn the_oldest_dead_member_makes_room_for_a_newcomer() {
+    let mut hand = Hand::with(&["a"]);
+    let left = |name: &str| state(alive(name), State::Left);
+    hand.hear("a", &[left("x-first")]);
+    hand.now += ms(1);
+    let others: Vec<Claim> = (2..MEMBERS_MAX).map(|i| left(&format!("p{i}"))).collect();
+    others.chunks(20).for_each(|some| hand.hear("a", some));
+    hand.hear("a", &[left("one-too-many")]);
+    assert_eq!((forgotten(&mut hand).len(), hand.swim.stats().over_limit), (0, 1), "no room is made for the dead");
+    hand.hear("a", &[alive("newcomer")]);
+    assert_eq!(forgotten(&mut hand), ["x-first"]);
+    assert_eq!(hand.swim.live_others(), 2);
 }

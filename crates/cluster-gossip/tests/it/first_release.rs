@@ -65,6 +65,8 @@ fn datagrams_of_the_first_release_are_understood() {
         target: None,
         turn: None,
         unwell: false,
+        deaf: false,
+        unix_s: None,
         updates,
         broadcasts: Vec::new(),
         skipped: 0,

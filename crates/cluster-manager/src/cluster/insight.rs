@@ -1,13 +1,15 @@
 //! What a node reports about itself and the others: explanations, health, metrics.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_pool::identity::Renewal;
 use cluster_pool::{LinkClass, Peer};
-use cluster_types::{NodeId, State};
+use cluster_types::{Event, NodeId, State};
 use tokio::sync::oneshot;
 
 use super::Cluster;
+use crate::config::ClusterConfig;
 use crate::driver::Command;
 use crate::explain::{ExplainError, Explanation, LinkReport, RECENT_MAX};
 use crate::health::Health;
@@ -43,6 +45,18 @@ impl Cluster {
             link: self.0.pool.current(LinkClass::Control, node).as_ref().map(LinkReport::of),
             peer: self.0.peers.known(node).as_ref().map(Peer::explain),
         })
+    }
+
+    /// The last 1,024 events, oldest first.
+    #[must_use]
+    pub fn recent_events(&self) -> Vec<Arc<Event>> {
+        self.0.registry.recent_events()
+    }
+
+    /// The settings that this node was started with.
+    #[must_use]
+    pub fn config(&self) -> &ClusterConfig {
+        &self.0.config
     }
 
     /// This node's standing: whether it can be sure, without asking anyone, that no other node has taken over from it.
@@ -97,6 +111,7 @@ impl Cluster {
         let (pool, peers) = (&self.0.pool, self.0.peers.totals());
         Metrics::from_sources(Sources {
             node: self.0.own.node.to_string(),
+            config_hash: self.0.config.shared_hash(),
             good_standing: self.0.standing.good_if_wanted(),
             health,
             states: State::ALL.map(count).to_vec(),
@@ -136,11 +151,11 @@ impl Cluster {
         }
         // No discovery has said yet whether there is a cluster to join.
         let unanswered = health.discoveries.iter().any(|discovery| discovery.answers == 0);
-        let joining = match self.0.expect {
+        let joining = match self.0.config.expect {
             Some(expected) => health.most_seen < expected,
             None => health.joining || (unanswered && health.live_others == 0),
         };
-        Health { joining, expected: self.0.expect, ..health }
+        Health { joining, expected: self.0.config.expect, readiness: self.0.config.readiness, ..health }
     }
 
     /// Adds what is known without the membership loop.

@@ -118,15 +118,8 @@ impl Watch {
                     state.iter().for_each(|member| self.look_at(member));
                 }
                 Delivery::Event { event, .. } => match &event.kind {
-                    EventKind::Joined(member)
-                    | EventKind::Alive(member)
-                    | EventKind::Suspected(member, _)
-                    | EventKind::Failed(member, _)
-                    | EventKind::Away(member)
-                    | EventKind::Left(member)
-                    | EventKind::Updated(member) => self.look_at(member),
                     EventKind::Reaped(member) => self.set.lose(member.node()),
-                    _ => {}
+                    kind => changed_member(kind).into_iter().for_each(|member| self.look_at(member)),
                 },
                 // A snapshot follows.
                 Delivery::Lagged { .. } => {}
@@ -152,6 +145,20 @@ impl Watch {
         } else {
             self.set.lose(&now.node);
         }
+    }
+}
+
+/// The new record of a member, if the event changes one.
+pub(super) fn changed_member(kind: &EventKind) -> Option<&Member> {
+    match kind {
+        EventKind::Joined(member)
+        | EventKind::Alive(member)
+        | EventKind::Suspected(member, _)
+        | EventKind::Failed(member, _)
+        | EventKind::Away(member)
+        | EventKind::Left(member)
+        | EventKind::Updated(member) => Some(member),
+        _ => None,
     }
 }
 

@@ -11,6 +11,7 @@ use serde::Deserialize;
 
 pub use super::units::{Size, Span};
 use super::{ClusterConfig, InvalidConfig, Profile};
+use crate::readiness::Readiness;
 
 /// What [`ClusterConfig::from_toml`] reads.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
@@ -27,6 +28,8 @@ pub struct FileSettings {
     pub advertise_also: Option<SocketAddr>,
     /// See [`ClusterConfig::expect`].
     pub expect: Option<usize>,
+    /// See [`ClusterConfig::readiness`].
+    pub readiness: Option<Readiness>,
     /// The node's metadata.
     pub meta: BTreeMap<String, String>,
     /// `[membership]`
@@ -369,6 +372,7 @@ impl ClusterConfig {
             toml::from_str(text).map_err(|e| FileError::Syntax(e.to_string().trim_end().into()))?;
         let mut config = Self::new(file.profile.unwrap_or_default());
         config.bind = file.bind.unwrap_or(config.bind);
+        config.readiness = file.readiness.unwrap_or_default();
         (config.advertise, config.advertise_also, config.expect) = (file.advertise, file.advertise_also, file.expect);
         let wrong = |e: cluster_types::MetadataError| FileError::Syntax(format!("meta: {e}"));
         config.set_metadata(file.meta).map_err(wrong)?;

@@ -96,7 +96,13 @@ impl Searches {
             let status = Arc::new(Mutex::new(status));
             let (seed, until) = (ground.seed.derive("search", nth as u64), stop.clone());
             let strangers = Strangers::new(ground.seed.derive("strangers", nth as u64));
-            let search = Search { ground: Arc::clone(&ground), discovery, status: Arc::clone(&status), strangers };
+            let search = Search {
+                ground: Arc::clone(&ground),
+                discovery,
+                status: Arc::clone(&status),
+                strangers,
+                offered: BTreeSet::new(),
+            };
             ground.spawner.spawn(Box::pin(tasks.track_future(async move {
                 let search = search.run(seed);
                 // A stop interrupts the search wherever it is.
@@ -143,6 +149,8 @@ struct Search {
     discovery: Arc<dyn Discovery>,
     status: Arc<Mutex<DiscoveryStatus>>,
     strangers: Strangers,
+    /// The addresses that the node may still be waiting for.
+    offered: BTreeSet<SocketAddr>,
 }
 
 impl Search {
@@ -180,17 +188,31 @@ impl Search {
         let now = self.ground.clock.now();
         let strange = self.strange(&places);
         let offered = self.strangers.pick(now, &strange);
+        let names_no_stranger = strange.is_empty() && doubt.is_none();
         {
             let mut status = lock(&self.status);
             status.answers += 1;
             status.left_out = status.left_out.saturating_add(left_out);
             (status.found, status.strangers, status.last_error) = (places.len(), strange.len(), doubt);
         }
-        let Some(commands) = self.ground.commands.upgrade().filter(|_| !offered.is_empty()) else { return };
-        tracing::debug!(?offered, "found by a discovery");
-        let seeds = offered.into_iter().map(Seed::Addr).collect();
-        // The node may have stopped.
-        let _ = commands.send(Command::Discovered { seeds }).await;
+        if names_no_stranger && !self.offered.is_empty() {
+            let seeds = std::mem::take(&mut self.offered).into_iter().map(Seed::Addr).collect();
+            self.tell(Command::Withdrawn { seeds }).await;
+        } else if !offered.is_empty() {
+            tracing::debug!(?offered, "found by a discovery");
+            if self.offered.len() >= ADDRESSES_MAX {
+                self.offered.clear();
+            }
+            self.offered.extend(&offered);
+            self.tell(Command::Discovered { seeds: offered.into_iter().map(Seed::Addr).collect() }).await;
+        }
+    }
+
+    async fn tell(&self, command: Command) {
+        if let Some(commands) = self.ground.commands.upgrade() {
+            // The node may have stopped.
+            let _ = commands.send(command).await;
+        }
     }
 
     /// Queries the discovery. It is the user's code, so a panic in it counts as a failed query.

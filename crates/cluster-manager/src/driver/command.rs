@@ -26,6 +26,10 @@ pub(crate) enum Command {
     Discovered {
         seeds: Vec<Seed>,
     },
+    /// A discovery that had found these addresses names no unknown address any more.
+    Withdrawn {
+        seeds: Vec<Seed>,
+    },
     SetMetadata(Saying),
     SetHealth(bool),
     Broadcast {

@@ -100,6 +100,14 @@ impl Engine {
         self.handle_timeout(now);
     }
 
+    /// A discovery no longer names these addresses, nor any other unknown one: they no longer keep this node unready.
+    pub fn withdrawn(&mut self, seeds: &[JoinSeed]) {
+        self.discovered.retain(|seed| !seeds.contains(seed));
+        if self.is_search && !self.has_joined {
+            self.joined_through.retain(|seed| !seeds.contains(seed));
+        }
+    }
+
     fn keep_for_later(&mut self, seeds: Vec<JoinSeed>) {
         for seed in seeds {
             if self.discovered.contains(&seed) {

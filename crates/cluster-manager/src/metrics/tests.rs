@@ -7,6 +7,7 @@ fn sources() -> Sources {
     Sources {
         good_standing: Some(true),
         node: "n1".into(),
+        config_hash: 7,
         health: Health { loop_answers: true, discoveries: vec![discovery], ..Health::default() },
         states: State::ALL.map(|state| (state, 1)).to_vec(),
         events: vec![("joined", 3)],
@@ -198,4 +199,17 @@ fn the_operators_page_explains_every_number() {
     let missing: Vec<&str> =
         LIMITS.iter().map(|(limit, _)| *limit).filter(|limit| !limits.contains(&format!("`{limit}`"))).collect();
     assert!(missing.is_empty(), "docs/operations.md does not say which limits {missing:?} are");
+}
+
+#[test]
+fn the_hash_of_the_settings_differs_where_the_shared_ones_do() {
+    let hash = |change: fn(&mut crate::ClusterConfig)| {
+        let mut config = crate::ClusterConfig::new(crate::Profile::Lan);
+        change(&mut config);
+        Metrics::from_sources(Sources { config_hash: config.shared_hash(), ..sources() })
+            .value("cluster_config_hash", "")
+    };
+    assert_eq!(hash(|_| {}), hash(|config| config.bind.set_port(7_000)));
+    assert_ne!(hash(|_| {}), hash(|config| config.swim.observers = 9));
+    assert_ne!(hash(|_| {}), hash(|config| config.swim = crate::Profile::Wan.swim()));
 }

@@ -34,6 +34,28 @@ async fn until_alive(seen_by: &Cluster, node: &str) {
     }
 }
 
+async fn until_ready(node: &Cluster) {
+    let ready = async {
+        while !node.health().await.is_ready() {
+            tokio::time::sleep(LOOK).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, ready).await.expect("it is ready");
+}
+
+#[tokio::test]
+async fn a_node_is_ready_once_a_stale_record_is_gone() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (path, silent) = (dir.path().join("seeds"), std::net::UdpSocket::bind("127.0.0.1:0").expect("a port"));
+    write(&path, &silent.local_addr().expect("an address").to_string());
+    let builder = Cluster::local("first", &authority()).discover(FileDiscovery::new(&path));
+    let (first, mut events) = builder.start_subscribed().await.expect("it starts");
+    until(&mut events, "the failure", |kind| kind.as_str() == "join_failed").await;
+    assert!(!first.health().await.is_ready());
+    write(&path, &first.local_addr().to_string());
+    until_ready(&first).await;
+}
+
 #[tokio::test]
 async fn a_list_is_asked_until_somebody_is_there() {
     let authority = authority();
@@ -50,12 +72,7 @@ async fn a_list_is_asked_until_somebody_is_there() {
     until(&mut events, "the newcomer", about("joined", "second")).await;
     until_alive(&second, "first").await;
     // Wait until the node is ready: its join may end a moment after the event.
-    let ready = async {
-        while !first.health().await.is_ready() {
-            tokio::time::sleep(LOOK).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, ready).await.expect("it is ready");
+    until_ready(&first).await;
     for node in [first, second] {
         assert!(node.shutdown(PATIENCE).await.is_clean());
     }

@@ -190,6 +190,24 @@ impl Pki {
         self.path(&holder.into(), "crt")
     }
 
+    /// Checks that [`load_or_issue`](Self::load_or_issue) would return credentials that are valid at `unix_s`, assuming
+    /// that the directory is writable. Writes nothing.
+    ///
+    /// # Errors
+    /// The files cannot be used, and new ones cannot be issued here.
+    pub fn check_or_issuable(&self, holder: impl Into<Role>, unix_s: u64) -> Result<(), PkiError> {
+        let holder = holder.into();
+        check_name(&holder)?;
+        let existing = |extension| Some(self.path(&holder, extension)).filter(|path| path.exists());
+        existing("secret").map(|path| NodeSecret::kept_in(&path)).transpose()?;
+        let issuable = self.authority(&holder).and_then(|_| existing("key").map(|path| self.key_at(&path)).transpose());
+        let is_complete = existing("crt").and(existing("key")).is_some();
+        if is_complete && (issuable.is_err() || self.is_fresh(&holder, unix_s)) {
+            return self.check(holder, unix_s);
+        }
+        issuable.map(drop)
+    }
+
     /// Checks that credentials can be used at `unix_s`. Writes nothing.
     ///
     /// # Errors
@@ -444,6 +462,38 @@ mod tests {
     }
 
     /// For directories mounted read-only, and for checks that must change nothing.
+    /// Each file of a node is missing, damaged or another node's, with and without the authority's key, before and
+    /// after the certificate has expired.
+    #[test]
+    fn a_check_foretells_whether_a_start_succeeds() {
+        let harms: [fn(&Path); 4] = [
+            |_| {},
+            |file| fs::remove_file(file).unwrap(),
+            |file| fs::write(file, "damaged").unwrap(),
+            |file| fs::rename(file.with_file_name("b").with_extension(file.extension().unwrap()), file).unwrap(),
+        ];
+        let later = NOW + 400 * 86_400;
+        for (can_issue, now) in [(true, NOW), (true, later), (false, NOW), (false, later)] {
+            for (file, harm) in
+                ["a.crt", "a.key", "a.secret"].into_iter().flat_map(|file| (0..4).map(move |n| (file, n)))
+            {
+                let (_dir, pki) = fresh();
+                ["a", "b"].into_iter().for_each(|name| pki.issue(&node(name), NOW).unwrap());
+                harms[harm](&pki.dir.join(file));
+                if !can_issue {
+                    fs::remove_file(pki.dir.join("ca.key")).unwrap();
+                }
+                let contents =
+                    || Vec::from_iter(fs::read_dir(&pki.dir).unwrap().map(|e| fs::read(e.unwrap().path()).unwrap()));
+                let before = contents();
+                let foretold = pki.check_or_issuable(&node("a"), now);
+                assert!(contents() == before, "a check writes nothing");
+                let starts = pki.load_or_issue(&node("a"), now).is_ok_and(|credentials| credentials.check(now).is_ok());
+                assert_eq!(foretold.is_ok(), starts, "{file}, harm {harm}, {can_issue}, {now}: {foretold:?}");
+            }
+        }
+    }
+
     #[test]
     fn whoever_only_looks_writes_nothing() {
         let (dir, pki) = fresh();

@@ -117,15 +117,7 @@ async fn a_router_serves_by_a_service_with_its_layers() {
             }
         })
     };
-    let layered = ServiceBuilder::new()
-        .map_err(|error: tower::BoxError| match error.downcast::<HandlerError>() {
-            Ok(turned) => *turned,
-            // No handler has started on it.
-            Err(shed) => HandlerError::rejected(shed.to_string()),
-        })
-        .load_shed()
-        .concurrency_limit(1)
-        .service(service);
+    let layered = ServiceBuilder::new().load_shed().concurrency_limit(1).service(service);
     let (mut a, b) = pair(Router::builder().on_request(ECHO, service_handler(layered)).build().unwrap());
     let peer = a.peer(&b);
     let mut first = JoinSet::new();
@@ -153,4 +145,17 @@ async fn a_service_that_is_never_ready_is_given_up_at_the_deadline() {
     assert!(matches!(late, PeerError::Timeout { .. }), "{late}");
     let (mut c, d) = pair(echo_router());
     assert!(c.peer(&d).service().oneshot(asked("ready")).await.is_ok());
+}
+
+/// The service may have done something before a call of its own was shed, so a retry is not safe.
+#[tokio::test]
+async fn an_overload_behind_a_service_is_not_a_rejection() {
+    let forwards = service_fn(|Inbound { body, .. }: Inbound| async move {
+        let backend = service_fn(|body: Bytes| async { Ok::<_, HandlerError>(body) });
+        let mut backend = ServiceBuilder::new().load_shed().concurrency_limit(0).service(backend);
+        backend.ready().await?.call(body).await
+    });
+    let (mut a, b) = pair(Router::builder().on_request(ECHO, service_handler(forwards)).build().unwrap());
+    let error = a.peer(&b).call(asked("x")).await.unwrap_err();
+    assert_eq!((error.fate(), error.to_string().contains("overloaded")), (Fate::MaybeDelivered, true), "{error}");
 }

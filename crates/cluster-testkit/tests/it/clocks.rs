@@ -34,7 +34,7 @@ fn with_a_clock_off_by(hours: i64, seed: u64) -> StackWorld {
     world
 }
 
-fn health(world: &mut StackWorld, i: usize) -> cluster_manager::Health {
+pub(crate) fn health(world: &mut StackWorld, i: usize) -> cluster_manager::Health {
     let cluster = world.cluster(i).clone();
     world.block_on(async move { cluster.health().await })
 }
@@ -132,5 +132,24 @@ fn a_machine_that_comes_back_elsewhere_with_its_clock_behind_is_linked_within_se
         assert!(linked.is_some_and(|took| took <= secs(3)), "{heard_of:?}: {linked:?}");
         world.run_for(secs(5));
         assert!(health(&mut world, 3).is_ready(), "{}", health(&mut world, 3));
+    }
+}
+
+#[test]
+fn a_clock_that_is_minutes_off_is_reported_by_its_node_until_it_is_set() {
+    for (off_s, side) in [(120, "ahead of"), (-120, "behind")] {
+        let mut world = with_a_clock_off_by(0, 6);
+        world.step_wall_clock(3, off_s * 1_000);
+        world.run_for(secs(5));
+        let wrong = health(&mut world, 3);
+        assert!(wrong.clock_offset.is_some_and(|offset| (offset.ahead_s - off_s).abs() <= 2), "{wrong}");
+        assert!(wrong.is_ready() && wrong.to_string().contains(&format!("s {side} most others")), "{wrong}");
+        assert_eq!(health(&mut world, 0).problems(), [""; 0]);
+        let (judge, subject) = (world.cluster(0).clone(), world.cluster(3).node().clone());
+        let explained = world.block_on(async move { judge.explain(&subject).await }).unwrap().to_string();
+        assert!(explained.contains(&format!("s {side} this node's")), "{explained}");
+        world.step_wall_clock(3, -off_s * 1_000);
+        world.run_for(secs(1));
+        assert_eq!(health(&mut world, 3).problems(), [""; 0]);
     }
 }

@@ -25,6 +25,7 @@ mod ping_pong;
 mod planted;
 #[cfg(feature = "planted")]
 mod planted_stack;
+mod readiness;
 mod regressions;
 mod silence;
 mod simulation;

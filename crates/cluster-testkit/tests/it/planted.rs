@@ -35,8 +35,9 @@ fn gauntlet(bug: Option<Bug>, seed: u64) -> Result<(), String> {
     let before = world.sent();
     world.run_for(secs(120));
     let sent = world.sent() - before;
-    // For each node: a ping and an ack a second of at most 16 bytes each, and six roots of 16 bytes that are equal.
-    let allowed = NODES as u64 * (2 * 120 * 16 + 6 * 16);
+    // For each node: a ping and an ack a second of at most 16 bytes each, five more for the clock in the ack, and six
+    // roots of 16 bytes that are equal.
+    let allowed = NODES as u64 * (120 * (2 * 16 + 5) + 6 * 16);
     if sent.payload > allowed {
         return Err(format!("a quiet cluster says {} bytes in 120 s, {allowed} are enough", sent.payload));
     }

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
+use cluster_gossip::views::{ViewBatcher, ViewChange, ViewId};
 use cluster_testkit::net::{Latency, LinkModel};
 use cluster_testkit::scenario::PathFault;
 use cluster_testkit::world::name_of;
 use cluster_testkit::{EngineWorld, WorldConfig};
-use cluster_types::{EventKind, Instant};
+use cluster_types::{Claim, EventKind, Instant};
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -188,5 +189,72 @@ fn short_absences_convict_nobody_either() {
     for (span, seed) in [(ms(1_500), 1), (secs(3), 2), (ms(6_200), 3), (secs(7), 4), (secs(10), 5)] {
         cut_off_and_back(16, 1, span, (5, 10), seed);
         cut_off_and_back(16, 3, span, (5, 10), seed);
+    }
+}
+
+/// Node 0 is heard, but hears no one.
+#[test]
+fn a_deaf_node_says_so_and_is_declared_soon_after_p() {
+    for (nodes, seed) in [2, 3, 5, 16, 64].into_iter().flat_map(|nodes| (1..=5).map(move |seed| (nodes, seed))) {
+        let mut world = joined(nodes, SwimConfig::lan(), (1, 2), seed);
+        let (cut, others, what) = (world.now(), Vec::from_iter(1..nodes), format!("{nodes} nodes, seed {seed}"));
+        world.cut_one_way(&others, &[0]);
+        world.run_for(secs(5));
+        assert!(world.engine(0).swim().is_isolated(world.now()), "{what}");
+        assert!(verdicts(&world, nodes, cut).is_empty(), "{what}: five seconds are forgiven");
+        world.run_for(ms(4_300));
+        let declared = verdicts(&world, nodes, cut).into_keys().filter(|(_, about)| *about == 0);
+        assert_eq!(Vec::from_iter(declared.map(|(by, _)| by)), others, "{what}");
+        world.run_for(secs(30));
+        let harm = suspicions(&world, nodes, cut).into_iter().filter(|(by, about)| *by != 0 && *about != 0);
+        assert_eq!(Vec::from_iter(harm), [], "{what}");
+    }
+}
+
+/// The path dies between a subject and an observer that is linked to none of its other observers.
+fn one_dead_path(nodes: usize, span: Duration, seed: u64) {
+    let mut world = joined(nodes, SwimConfig::lan(), (1, 2), seed);
+    let observers = world.engine(0).swim().explain(world.now(), &name_of(0)).unwrap().observers;
+    let has_no_helper = |i: &usize| !observers.iter().any(|other| world.engine(*i).swim().is_linked(other));
+    let observer = (1..nodes).filter(|i| observers.contains(&name_of(*i))).find(has_no_helper).unwrap();
+    world.partition(&[0], &[observer]);
+    world.run_for(span);
+    assert!(!world.engine(observer).swim().is_linked(&name_of(0)), "the link has ended meanwhile");
+    assert_eq!(world.count("suspected"), 0, "{nodes} nodes, seed {seed}");
+}
+
+#[test]
+fn one_dead_path_among_a_thousand_makes_no_suspicion() {
+    one_dead_path(1_000, secs(45), 1);
+    one_dead_path(200, secs(600), 2);
+}
+
+/// The batches in which a node would have reported what it has published.
+fn view_changes(world: &EngineWorld, by: usize, before: &[Claim]) -> Vec<ViewChange> {
+    let mut batcher = ViewBatcher::new(ms(100), secs(2));
+    batcher.handle_snapshot(Instant::ORIGIN, before);
+    let mut changes = Vec::new();
+    for reported in world.trace().iter().filter(|reported| reported.by == by) {
+        changes.extend(batcher.poll_change(reported.at));
+        reported.kind.member().into_iter().for_each(|member| batcher.handle_claim(reported.at, &member.claim));
+    }
+    changes.extend(batcher.poll_change(world.now()));
+    changes.split_off(1)
+}
+
+#[test]
+fn ten_crashes_among_a_thousand_are_one_change_of_the_view_everywhere() {
+    let mut world = joined(1_000, SwimConfig::lan(), (1, 2), 1);
+    let before: Vec<Claim> = (0..1_000).map(|i| world.engine(i).swim().own().clone()).collect();
+    // Spread over a probe period, as the verdicts on processes with unrelated clocks are.
+    for i in 0..10 {
+        world.crash(i);
+        world.run_for(ms(100));
+    }
+    world.run_for(secs(12));
+    let after = ViewId::of(before[10..].iter().map(|claim| (&claim.node, claim.life)));
+    for by in 10..1_000 {
+        let changes = view_changes(&world, by, &before).into_iter().map(|change| (change.failed, change.view));
+        assert_eq!(Vec::from_iter(changes), [((0..10).map(name_of).collect(), after)], "at node {by}");
     }
 }

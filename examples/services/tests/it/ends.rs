@@ -14,6 +14,7 @@ use services::services;
 use tokio::sync::Notify;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
+use tower::ServiceBuilder;
 
 use crate::{PATIENCE, in_time, meet, node, pair};
 
@@ -253,4 +254,20 @@ async fn any_of_several_members_answers() {
     };
     tokio::join!(leaving, calling);
     assert_eq!([who().await, who().await], ["c", "c"]);
+}
+
+#[tokio::test]
+async fn the_errors_of_layers_are_statuses() {
+    let hurried = ServiceBuilder::new().timeout(Duration::from_millis(50));
+    let full = ServiceBuilder::new().load_shed().concurrency_limit(0);
+    let echo = || EchoServer::new(Actor::default());
+    for (services, message, code) in [
+        (Services::new().with_layer(hurried, echo()), "never", Code::DeadlineExceeded),
+        (Services::new().with_layer(full, echo()), "who", Code::ResourceExhausted),
+        (Services::new().with_layer(ServiceBuilder::new().timeout(PATIENCE), echo()), "5", Code::NotFound),
+    ] {
+        let (a, b) = pair(services).await;
+        let ended = in_time("a status", EchoClient::new(channel(&a, b.node())).unary_echo(said(message))).await;
+        assert_eq!(ended.unwrap_err().code(), code);
+    }
 }

@@ -15,6 +15,7 @@ fn a_file_says_what_differs_from_its_profile() {
             bind = "127.0.0.1:7946"
             advertise = "192.0.2.7:7946"
             expect = 3
+            readiness = "majority"
             meta = { zone = "a" }
             [membership]
             pause = "20s"
@@ -38,6 +39,7 @@ fn a_file_says_what_differs_from_its_profile() {
     assert_eq!(config.pool.idle_timeout, Duration::from_secs(120));
     assert_eq!(config.peers.overflow, Overflow::Refuse);
     assert_eq!(config.metadata.value("zone"), Some("a"));
+    assert_eq!(config.readiness, Readiness::Majority);
     assert_eq!((config.advertise, config.expect), ("192.0.2.7:7946".parse().ok(), Some(3)));
     assert!(ClusterConfig::from_toml("").is_ok(), "all defaults");
 }

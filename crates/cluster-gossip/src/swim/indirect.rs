@@ -1,0 +1,219 @@
+//! Indirect probes: asking the other observers of a silent target to probe it, and probing on behalf of others.
+//!
+//! In a large cluster, the observers of a member are rarely linked to each other. An observer with too few helpers
+//! cannot tell a dead member from a dead path, and its accusation would reach every node. So it first dials a few of the
+//! other observers and asks them. These links last for as long as they are used.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cluster_sites::{reachable, sometimes};
+use cluster_types::{Instant, NodeId};
+
+use super::round::{Indirect, Round, Stage, Why};
+use super::suspicion::Helpers;
+use super::view::Known;
+use super::{Output, Swim};
+use crate::sites;
+use crate::wire::{DatagramKind, Request};
+
+/// How many helpers an observer wants before it is the first to accuse a member: SWIM's k (Das, Gupta and Motivala,
+/// 2002), with the value that memberlist uses.
+const HELPERS_MIN: usize = 3;
+
+/// With this many suspects, more than one node is in trouble.
+const SEVERAL: usize = 2;
+
+/// How soon a member that answers others, but not this node, is probed again; and after how long the link to it is
+/// given up. Its path has died, although both ends are alive.
+const APART_AGAIN: Duration = Duration::from_secs(1);
+const APART: Duration = Duration::from_secs(3);
+
+impl Swim {
+    /// The direct stage of a round has ended without an answer: asks the linked helpers, and tries a stream.
+    pub(super) fn ask_others(&mut self, now: Instant, seq: u64, round: Round) {
+        let target = round.target.clone();
+        let mut helpers = self.plan.helpers_for(&target);
+        helpers.retain(|helper| self.links.contains_key(helper));
+        sometimes!(sites::OTHERS_ASKED, !helpers.is_empty());
+        let deadline = now + self.health.stretch(self.config.probe_timeout);
+        let silent = helpers.iter().cloned().collect();
+        let stage = Stage::Indirect(Indirect { deadline, asked: helpers.len(), nacks: 0, silent, dialled: None });
+        self.rounds.insert(seq, Round { stage, ..round });
+        for helper in &helpers {
+            self.send(now, helper, DatagramKind::PingReq, seq, Some(&target));
+        }
+        if self.links.contains_key(&target) {
+            self.request(&target, &Request::Probe);
+        }
+    }
+
+    /// The indirect stage of a round has ended without an answer.
+    pub(super) fn conclude_indirect(&mut self, now: Instant, seq: u64, round: Round) {
+        let more = self.helpers_to_dial(now, &round);
+        if more.is_empty() { self.give_up(now, &round) } else { self.dial_helpers(now, seq, round, more) }
+    }
+
+    /// The observers to dial before the target is accused. None if there is other evidence than one silent path.
+    fn helpers_to_dial(&self, now: Instant, round: &Round) -> BTreeSet<NodeId> {
+        let Stage::Indirect(Indirect { asked, dialled: None, .. }) = &round.stage else { return BTreeSet::new() };
+        let target = &round.target;
+        let path_failed = round.sent || round.why == Why::LinkLost || self.unreachable.contains(target);
+        let wider_trouble = round.why == Why::LookingAround || self.suspects.len() >= SEVERAL || self.hears_nobody(now);
+        if !path_failed || wider_trouble || self.suspects.contains(target) {
+            return BTreeSet::new();
+        }
+        let is_new =
+            |node: &NodeId| *node != self.own.node && !self.links.contains_key(node) && !self.suspects.contains(node);
+        self.plan.observers_of(target).into_iter().filter(is_new).take(HELPERS_MIN.saturating_sub(*asked)).collect()
+    }
+
+    /// Extends a round, once, to ask helpers that have to be dialled first.
+    fn dial_helpers(&mut self, now: Instant, seq: u64, mut round: Round, helpers: BTreeSet<NodeId>) {
+        reachable!(sites::HELPERS_DIALLED);
+        for claim in helpers.iter().filter_map(|helper| self.view.claim(helper)) {
+            self.outputs.push_back(Output::Dial { node: claim.node.clone(), addr: claim.addr });
+        }
+        if let Stage::Indirect(indirect) = &mut round.stage {
+            indirect.deadline = now + self.config.probe_timeout;
+            indirect.dialled = Some(helpers);
+        }
+        self.send(now, &round.target, DatagramKind::Ping, seq, None);
+        self.rounds.insert(seq, round);
+    }
+
+    /// A link is up: sends the ping-reqs that were waiting for it.
+    pub(super) fn send_waiting_ping_reqs(&mut self, now: Instant, helper: &NodeId) {
+        let mut waiting = Vec::new();
+        for (seq, round) in self.rounds.iter_mut() {
+            if let Stage::Indirect(Indirect { asked, silent, dialled: Some(dialled), .. }) = &mut round.stage
+                && dialled.contains(helper)
+                && silent.insert(helper.clone())
+            {
+                *asked += 1;
+                waiting.push((seq, round.target.clone()));
+            }
+        }
+        for (seq, target) in waiting {
+            self.send(now, helper, DatagramKind::PingReq, seq, Some(&target));
+        }
+    }
+
+    /// Neither the target nor a helper on its behalf has answered.
+    fn give_up(&mut self, now: Instant, round: &Round) {
+        let Stage::Indirect(indirect) = &round.stage else { return };
+        self.stats.unanswered += 1;
+        // Silent helpers only count against this node once they turn out to be alive. Until then, they may be in
+        // trouble themselves.
+        for helper in indirect.overdue() {
+            *self.unanswering.entry(helper.clone()).or_default() += 1;
+        }
+        let helpers = Helpers { asked: indirect.asked, agreed: indirect.nacks, overdue: round.why == Why::Overdue };
+        // Several members are silent, not just one: check the others too.
+        let many = indirect.overdue().count() * 2 > helpers.asked || self.suspects.len() >= SEVERAL;
+        // If no node was asked, none has failed to answer.
+        let counts = round.sent
+            || helpers.asked > 0
+            || self.unreachable.contains(&round.target)
+            || self.observers_are_scarce(&round.target);
+        if counts {
+            self.accuse(now, &round.target, round.started, helpers);
+            if many {
+                self.look_around(now);
+            }
+        } else {
+            reachable!(sites::NOBODY_FAILED_TO_ANSWER);
+            if let Some(known) = self.view.get_mut(&round.target) {
+                known.watched().waiting_since.get_or_insert(round.started);
+            }
+        }
+    }
+
+    /// Probes all linked members, at most once per period. When many members die at once, waiting for their turns would
+    /// take too long, and few nodes are left to find those whose observers are dead as well.
+    fn look_around(&mut self, now: Instant) {
+        if now < self.look_around_after {
+            return;
+        }
+        self.look_around_after = now + self.config.budget.period();
+        reachable!(sites::LOOKED_AROUND);
+        for node in self.warm() {
+            let in_vain =
+                self.view.get(&node).and_then(Known::watch).is_some_and(|w| w.suspicion.accuses(&self.own.node));
+            if !in_vain {
+                self.start_round_because(now, &node, Why::LookingAround);
+            }
+        }
+    }
+
+    /// Whether more than a third of a member's observers are suspected, stand-ins included. If so, a probe counts as
+    /// unanswered when the link that it waits for does not come up. Waiting for the dial to fail, and then for the next
+    /// stand-ins, would take as long as the pause budget.
+    fn observers_are_scarce(&self, target: &NodeId) -> bool {
+        let observers = self.plan.observers_of(target);
+        let suspected = observers.iter().filter(|observer| self.suspects.contains(*observer)).count();
+        suspected * 3 > observers.len()
+    }
+
+    /// Probes the target on behalf of `asker`. The result is sent before the asker's own deadline, so that a nack
+    /// arrives in time to say "I am healthy, the target is not".
+    pub(super) fn help(&mut self, now: Instant, asker: &NodeId, seq: u64, target: &NodeId) {
+        if *target == self.own.node || self.farewell.is_some() {
+            return;
+        }
+        if !self.view.is_live(target) {
+            reachable!(sites::NOBODY_TO_ASK);
+            // The target is not alive as far as this node knows. Say so at once, so that the asker does not blame
+            // itself.
+            return self.send(now, asker, DatagramKind::Nack, seq, None);
+        }
+        let patience = self.probe_timeout(target).min(self.config.probe_timeout.mul_f64(0.8));
+        let stage = Stage::Helping { deadline: now + patience, asker: asker.clone(), seq };
+        self.open_round(now, target, stage, Why::Helping);
+    }
+
+    pub(super) fn hear_relayed(&mut self, now: Instant, seq: u64) {
+        let Some(round) = self.rounds.get(seq) else {
+            return;
+        };
+        if matches!(round.stage, Stage::Indirect(_)) {
+            reachable!(sites::ANSWERED_THROUGH_ANOTHER);
+            let target = round.target.clone();
+            // It answered a helper, so it is alive, although this node cannot reach it at the moment.
+            let began = self.rounds.remove(seq).map_or(now, |round| round.started);
+            self.note_life_through_others(now, &target);
+            self.note_apart(now, &target, began);
+        }
+    }
+
+    /// Others hear a member that this node is linked to but does not hear. If that happens a few times in a row, the
+    /// path is at fault and not packet loss.
+    fn note_apart(&mut self, now: Instant, target: &NodeId, began: Instant) {
+        if !self.links.contains_key(target) {
+            return;
+        }
+        let Some(watch) = self.view.get_mut(target).and_then(Known::watch_mut) else { return };
+        let since = *watch.apart_since.get_or_insert(began);
+        if now.since(since) >= APART {
+            reachable!(sites::PATH_DIED);
+            watch.apart_since = None;
+            self.emit(Output::Disconnect { node: target.clone() });
+        } else {
+            self.plan.note_told_turn(now, target, APART_AGAIN);
+        }
+    }
+
+    fn note_life_through_others(&mut self, now: Instant, target: &NodeId) {
+        if let Some(known) = self.view.get_mut(target) {
+            let watch = known.watched();
+            watch.last_sign = watch.last_sign.max(now);
+            watch.missed_since = None;
+        }
+    }
+
+    pub(super) fn hear_nack(&mut self, seq: u64, from: &NodeId) {
+        if let Some(Round { stage: Stage::Indirect(Indirect { nacks, silent, .. }), .. }) = self.rounds.get_mut(seq) {
+            *nacks += usize::from(silent.remove(from));
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Signs of life: which packets count as one, and what follows from it.
+//!
+//! A deaf member, which is heard but hears no one, is as useless as a dead one. It says in every datagram that it hears
+//! no one, and these datagrams are no signs of life. They are still answered: if the answer gets through, the member is
+//! no longer deaf, and its next packet counts.
+
+use cluster_sites::reachable;
+use cluster_types::{Instant, NodeId};
+
+use super::Swim;
+use super::view::Known;
+use crate::sites;
+
+impl Swim {
+    /// Records an authenticated packet, which is a sign of life unless its sender is `deaf`.
+    pub(super) fn note_packet(&mut self, now: Instant, node: &NodeId, deaf: bool) {
+        if !deaf {
+            return self.note_sign(now, node);
+        }
+        reachable!(sites::DEAF_MEMBER_HEARD);
+        self.hear_somebody(now, node, self.links.get(node).map(|peer| peer.life));
+        if let Some(known) = self.view.get_mut(node) {
+            known.watched().deaf = true;
+        }
+    }
+
+    /// Whether a member has said, since its last sign of life, that it hears no one.
+    pub(super) fn is_deaf(&self, node: &NodeId) -> bool {
+        self.view.get(node).and_then(Known::watch).is_some_and(|watch| watch.deaf)
+    }
+
+    /// Records an authenticated sign of life. It ends this node's open rounds about the member, and restarts the
+    /// silence that this node's own accusation counts, here and wherever the accusation is known.
+    pub(super) fn note_sign(&mut self, now: Instant, node: &NodeId) {
+        let life = self.links.get(node).map(|peer| peer.life);
+        self.hear_somebody(now, node, life);
+        if let Some(known) = self.view.get_mut(node) {
+            let watch = known.watched();
+            watch.last_sign = watch.last_sign.max(now);
+            watch.missed_since = None;
+            watch.waiting_since = None;
+            watch.apart_since = None;
+            watch.refusals = 0;
+            watch.finding = None;
+            watch.deaf = false;
+            let news = watch.suspicion.renew(&self.own.node, now);
+            if let Some(pulse) = &mut watch.pulse {
+                pulse.sign(now);
+            }
+            if news {
+                self.sign_accusation(node);
+                self.tell_vote(node, &self.own.node.clone());
+            }
+        }
+        if self.deaths.void(node) {
+            self.stats.deaths_refuted += 1;
+        }
+        self.health.note_missed_nacks(self.unanswering.remove(node).unwrap_or(0));
+        self.close_rounds(now, node);
+    }
+}

@@ -1,0 +1,107 @@
+//! The membership as a whole: the current view with its id, and its changes in batches.
+
+use std::time::Duration;
+
+use cluster_gossip::views::{ViewBatcher, ViewChange, ViewId};
+use cluster_types::Delivery;
+
+use super::live::changed_member;
+use super::{Cluster, Events, MemberInfo};
+use crate::clock::Clock;
+
+/// The default time for which changes are collected.
+const WINDOW: Duration = Duration::from_millis(100);
+
+/// The members that are present at one moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct View {
+    /// The same on all nodes that see the same processes.
+    pub id: ViewId,
+    /// The members that are alive, suspected or away, by name, including this node.
+    pub members: Vec<MemberInfo>,
+}
+
+/// The changes of the view, in batches. The first one has all present members as `joined`. A slow reader gets fewer and
+/// larger batches. This does not keep the node alive.
+///
+/// ```
+/// use cluster_manager::{Cluster, View, ViewChange, ViewChanges, ViewId};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let authority = Cluster::local_authority("demo")?;
+/// let a = Cluster::local("a", &authority).start().await?;
+/// let mut changes: ViewChanges = a.view_changes();
+/// let alone: ViewId = changes.next().await.ok_or("the node has ended")?.view;
+///
+/// let b = Cluster::local("b", &authority).start().await?;
+/// b.join([a.local_addr()]).await?;
+/// let ViewChange { joined, view, .. } = changes.next().await.ok_or("the node has ended")?;
+/// assert_eq!(joined, [b.node().clone()]);
+///
+/// // Both nodes see the same members, so they would place keys in the same way.
+/// b.wait_for(2).await;
+/// let View { id, .. } = b.view();
+/// assert!(id == view && id != alone);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use = "nothing happens unless it is read"]
+pub struct ViewChanges {
+    events: Events,
+    batcher: ViewBatcher,
+    clock: Clock,
+}
+
+impl ViewChanges {
+    /// The next batch; `None` once the node has ended.
+    ///
+    /// # Cancel safety
+    /// Safe: no change is lost.
+    pub async fn next(&mut self) -> Option<ViewChange> {
+        loop {
+            if let Some(change) = self.batcher.poll_change(self.clock.now()) {
+                return Some(change);
+            }
+            let due = self.clock.at(self.batcher.next_deadline());
+            let Ok(delivery) = tokio::time::timeout_at(due, self.events.recv()).await else { continue };
+            let now = self.clock.now();
+            match delivery? {
+                Delivery::Snapshot { state, .. } => {
+                    self.batcher.handle_snapshot(now, state.iter().map(|member| &member.claim));
+                }
+                Delivery::Event { event, .. } => {
+                    if let Some(member) = changed_member(&event.kind) {
+                        self.batcher.handle_claim(now, &member.claim);
+                    }
+                }
+                // A snapshot follows.
+                Delivery::Lagged { .. } => {}
+            }
+        }
+    }
+}
+
+impl Cluster {
+    /// The members that are present now, and the id of that set.
+    #[must_use]
+    pub fn view(&self) -> View {
+        let mut members = self.members();
+        members.retain(|member| member.state.keeps_its_place());
+        View { id: ViewId::of(members.iter().map(|member| (&member.node, member.life))), members }
+    }
+
+    /// The changes of the view, collected for 100 ms each. A batch with a failure waits up to two probe periods longer
+    /// while other members are suspected, so that members that die together are reported together.
+    pub fn view_changes(&self) -> ViewChanges {
+        self.view_changes_within(WINDOW)
+    }
+
+    /// As [`view_changes`](Self::view_changes), collected for `window`.
+    pub fn view_changes_within(&self, window: Duration) -> ViewChanges {
+        let batcher = ViewBatcher::new(window, self.0.config.swim.budget.period() * 2);
+        ViewChanges { events: self.subscribe(), batcher, clock: self.0.clock.clone() }
+    }
+}

@@ -1,0 +1,174 @@
+//! A node's problems in words: each says what is wrong and what to do.
+
+use std::time::Duration;
+
+use cluster_pool::Way;
+
+use super::Health;
+
+/// How soon an expiry is reported: a week ahead, to leave more time than a weekend. Certificates that last a day or an
+/// hour are reported in their last quarter; in their last twentieth if they are renewed automatically, because some
+/// tools renew in the last tenth.
+const CERTIFICATE_SOON: Duration = Duration::from_secs(7 * 86_400);
+
+/// The number of missing links that are reported with their reasons.
+const LINKS_TOLD: usize = 3;
+
+/// More throttling in a minute than this is not just a burst that hit the limit.
+const WITHHELD_MUCH: Duration = Duration::from_secs(6);
+
+impl Health {
+    /// What keeps it from being live or ready, and other problems worth a look; empty if all is well.
+    #[must_use]
+    pub fn problems(&self) -> Vec<String> {
+        match (self.loop_answers, self.leaving) {
+            (false, true) => vec!["the node has stopped".into()],
+            (false, false) => {
+                vec!["the membership loop did not answer within a second: restart the process if it lasts".into()]
+            }
+            (true, _) => {
+                [self.fatal(), self.membership(), self.machine(), self.trust(), self.paths(), self.links()].concat()
+            }
+        }
+    }
+
+    /// The problems that only a restart solves.
+    fn fatal(&self) -> Vec<String> {
+        present([
+            self.name_lost.then(|| "another live process has this node's name: end this one, or give it another name".into()),
+            self.from_the_future.then(|| {
+                "the clock was more than a day ahead when this process was started, and no member accepts it: start it again".into()
+            }),
+            self.address_gone.map(|ip| {
+                format!("the others know this node by {ip}, which this machine has no more: start it again with an address that is there")
+            }),
+        ])
+    }
+
+    /// Why the node does not take part in its cluster, or not fully.
+    fn membership(&self) -> Vec<String> {
+        let mut problems = present([
+            self.leaving.then(|| "the node is leaving".into()),
+            self.joining.then(|| self.join_problem()),
+            self.partition_problem(),
+            self.state_set_aside.as_ref().filter(|_| self.live_others == 0).map(|kept| {
+                let kept = kept.display();
+                format!(
+                    "its state file could not be read, and is kept as {kept}: use `cluster join` to find the others"
+                )
+            }),
+            (!self.application_well).then(|| "the application says that it is unhealthy: see its log".into()),
+        ]);
+        let failing = self.discoveries.iter().filter_map(|discovery| discovery.last_error.as_ref());
+        problems.extend(failing.map(|error| format!("a discovery fails: {error}; check its name or path")));
+        problems
+    }
+
+    fn join_problem(&self) -> String {
+        if let Some(expected) = self.expected {
+            return format!(
+                "{} of {expected} expected members have come: start the others, or expect fewer",
+                self.most_seen
+            );
+        }
+        let failed: String = self.seeds_failed.iter().map(|(seed, reason)| format!("; {seed}: {reason}")).collect();
+        format!("no seed has let this node in yet{failed}; check the seeds, or expect 1 member to start a new cluster")
+    }
+
+    fn partition_problem(&self) -> Option<String> {
+        let what = match (self.isolated, self.reaches_enough()) {
+            (true, _) => "this node is isolated, it hears no other member".to_owned(),
+            (false, false) => format!("this node is in a minority, {} members are missing", self.missing),
+            (false, true) => return None,
+        };
+        let why = self.lost_because.as_ref().map(|(node, why)| format!("; {node} cannot be reached: {why}"));
+        Some(format!(
+            "{what}: check its network, or forget the members that will not return{}",
+            why.unwrap_or_default()
+        ))
+    }
+
+    /// The problems of the machine that the node runs on.
+    fn machine(&self) -> Vec<String> {
+        let seconds = self.withheld.as_secs();
+        present([
+            (self.withheld >= WITHHELD_MUCH).then(|| {
+                format!("a quota of CPU kept this process from running for {seconds} s of the last minute: give it more, or a limit that lets it run in bursts (cpu.max of its control group)")
+            }),
+            (self.local_health >= 4).then(|| "this node trusts its own judgement little: check the machine's load and packet loss".into()),
+            self.clock_offset.map(|offset| format!("this node's clock is {offset} most others: set it by NTP")),
+        ])
+    }
+
+    /// The problems with certificates, and with members that cannot be believed.
+    fn trust(&self) -> Vec<String> {
+        let outdated = self.outdated_lists.iter().map(|list| format!("{list}: fetch a new list"));
+        let muted = self.muted.iter().map(|node| {
+            format!("{node} keeps making impossible claims about others and is ignored: inspect it, or revoke it")
+        });
+        self.certificate_problem().into_iter().chain(outdated).chain(muted).collect()
+    }
+
+    /// Missing lifelines and control links.
+    fn links(&self) -> Vec<String> {
+        let down = self.links_wanted.saturating_sub(self.links_up);
+        present([
+            (self.lifelines == 0 && self.lifelines_missing > 0).then(|| {
+                "TCP passes to no other member: crashes are known after seconds, not milliseconds; allow it on the port that is used over UDP".into()
+            }),
+            (down > 0).then(|| {
+                let known = self.links_missing.iter().take(LINKS_TOLD);
+                let why: String = known.map(|(node, why)| format!("; none to {node}: {why}")).collect();
+                format!("{down} of {} control links are down{why}; check the firewalls if it lasts", self.links_wanted)
+            }),
+        ])
+    }
+
+    /// The problems with the network paths between this node and others.
+    fn paths(&self) -> Vec<String> {
+        let unreached = self.unreached_by.iter().map(|(node, addr)| {
+            format!("{node} does not reach this node at {addr}, which it gives as its address: let it advertise one that others can dial")
+        });
+        let not_reached = self.not_reached.iter().map(|(node, addr)| {
+            format!("{node} does not answer at {addr}, which it gives as its address: messages to it will fail; check its firewall and the address that it advertises")
+        });
+        let detours = self.detours.iter().map(|(node, way)| match way {
+            Way::Tcp => format!("{node} is reached over TCP only, which is slower: let UDP pass between the two"),
+            _ => format!(
+                "{node} is reached from another port of this node only: something on the way drops what goes between the usual ones, such as an old translation of \
+                 addresses, or one dead path of several; check the connection tracking and the routes between them"
+            ),
+        });
+        unreached.chain(not_reached).chain(detours).collect()
+    }
+
+    fn certificate_problem(&self) -> Option<String> {
+        let left = self.certificate_left?;
+        let share = if self.renewal.is_some() { 20 } else { 4 };
+        let soon = self.certificate_span.map_or(CERTIFICATE_SOON, |span| CERTIFICATE_SOON.min(span / share));
+        let failing = self.renewal.as_ref().and_then(|renewal| renewal.last_error.as_ref());
+        let cause = match failing {
+            Some(error) => format!("it is not renewed: {error}"),
+            None if self.renewal.is_some() => "check the tool that renews it: its files are read every 30 s".to_owned(),
+            None => "issue a new one, and have it read".to_owned(),
+        };
+        if left.is_zero() {
+            let effect = "links that are there stay for an hour, new ones fail, and with them messages";
+            return Some(format!("this node's certificate is not valid now: {effect}; {cause}"));
+        }
+        let words = || format!("this node's certificate ends in {}; {cause}", rounded(left));
+        (left < soon || failing.is_some()).then(words)
+    }
+}
+
+fn rounded(left: Duration) -> String {
+    match left.as_secs() {
+        seconds @ 0..7_200 => format!("{} minutes", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} hours", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+fn present(problems: impl IntoIterator<Item = Option<String>>) -> Vec<String> {
+    problems.into_iter().flatten().collect()
+}
