@@ -1,6 +1,7 @@
 //! The command line and its help.
 
 mod admin;
+mod pki;
 mod verbs;
 
 use std::ffi::OsStr;
@@ -9,11 +10,12 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
-use cluster_manager::{ClusterName, JoinSeed, NodeId, Profile, Readiness};
+use cluster_manager::{JoinSeed, NodeId, Profile, Readiness};
 
 use crate::discover::Discover;
 use crate::keys::KeyArgs;
 pub(crate) use admin::{AdminArgs, AdminAt, Role};
+pub(crate) use pki::{PkiCommand, Whom};
 pub(crate) use verbs::{BroadcastArgs, DebugArgs, ForgetArgs, JoinArgs, LogArgs, MetaArgs, PageArgs, TopArgs};
 
 /// Cluster membership: an agent, and its tools.
@@ -310,85 +312,6 @@ pub(crate) enum ConfigCommand {
     },
 }
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum PkiCommand {
-    /// Create a certificate authority for a cluster
-    Init {
-        /// The directory; created if it does not exist
-        dir: PathBuf,
-        /// The cluster's name
-        #[arg(long, value_name = "NAME")]
-        cluster: ClusterName,
-    },
-    /// Create a key and a certificate for a node or a client; an existing key gets a new certificate
-    Issue {
-        /// The directory created by `pki init`
-        dir: PathBuf,
-        #[command(flatten)]
-        whom: Whom,
-        /// How long the certificate is valid [default: as long as the previous one, or a year]
-        #[arg(long = "for", value_name = "SPAN")]
-        lifetime: Option<humantime::Duration>,
-    },
-    /// Create a key and a certificate signing request (CSR) for another authority
-    Csr {
-        /// The directory for the key and the request; created if it does not exist
-        dir: PathBuf,
-        #[command(flatten)]
-        whom: Whom,
-        /// The cluster's name [default: that of the directory's authority]
-        #[arg(long, value_name = "NAME")]
-        cluster: Option<String>,
-        /// The name to request: a URI or DNS name with * for the node's name, as in the agent's --identity [default:
-        /// cluster://CLUSTER/*]
-        #[arg(long, value_name = "PATTERN")]
-        identity: Vec<String>,
-    },
-    /// Sign a certificate signing request (CSR) with the directory's authority
-    Sign {
-        /// The directory created by `pki init`
-        dir: PathBuf,
-        /// The request, in PEM or DER format
-        request: PathBuf,
-        /// The node to certify [default: the one that the request names]
-        #[arg(long, value_name = "NAME", conflicts_with = "client")]
-        name: Option<NodeId>,
-        /// The client to certify
-        #[arg(long, value_name = "NAME")]
-        client: Option<NodeId>,
-        /// How long the certificate is valid
-        #[arg(long = "for", value_name = "SPAN", default_value = "365days")]
-        lifetime: humantime::Duration,
-    },
-    /// Show the holder, expiry and problems of certificates; fails if there are any problems
-    Show {
-        /// The directory created by `pki init`, or a file with certificates
-        path: PathBuf,
-        /// Print a JSON array instead of sentences
-        #[arg(long)]
-        json: bool,
-    },
-    /// Revoke a node or a client, whatever certificate it presents; agents notice within 30 s, or at once on SIGHUP
-    Revoke {
-        /// The directory created by `pki init`
-        dir: PathBuf,
-        #[command(flatten)]
-        whom: Whom,
-    },
-}
-
-/// A node or a client.
-#[derive(Debug, Clone, Args)]
-#[group(required = true, multiple = false)]
-pub(crate) struct Whom {
-    /// The node's name
-    #[arg(long, value_name = "NAME")]
-    pub(crate) name: Option<NodeId>,
-    /// The client's name
-    #[arg(long, value_name = "NAME")]
-    pub(crate) client: Option<NodeId>,
-}
-
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct DemoArgs {
     /// How many agents to start
@@ -434,62 +357,4 @@ fn key_value(text: &str) -> Result<(String, String), String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use clap::CommandFactory;
-
-    #[test]
-    fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn help_says_everything() {
-        // Wrapped for a terminal of this width, wherever the test runs.
-        const WIDTH: usize = 100;
-        let mut command = Cli::whole().term_width(WIDTH);
-        let mut help = command.render_long_help().to_string();
-        for name in [
-            "agent",
-            "members",
-            "explain",
-            "health",
-            "doctor",
-            "send",
-            "request",
-            "events",
-            "join",
-            "forget",
-            "meta",
-            "broadcast",
-            "log",
-            "leave",
-            "top",
-            "page",
-            "debug",
-            "demo",
-        ] {
-            let mut sub = command.find_subcommand(name).expect("it exists").clone().term_width(WIDTH);
-            help += &format!("\n=== {name} ===\n{}", sub.render_help());
-        }
-        insta::assert_snapshot!(help);
-    }
-
-    #[test]
-    fn bad_arguments_are_named() {
-        let error = |args: &[&str]| {
-            let args = ["cluster"].iter().chain(args);
-            Cli::try_parse_from(args).expect_err("must be refused").to_string()
-        };
-        assert!(error(&["agent", "--admin", "10.0.0.1:80"]).contains("is not a loopback address"));
-        assert!(error(&["agent", "--name", "a/b"]).contains("'/' at byte 1 of the name"));
-        assert!(error(&["agent", "--profile", "moon"]).contains("use lan, wan or local"));
-        assert!(error(&["agent", "--meta", "zone"]).contains("it must be KEY=VALUE"));
-        let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
-        assert_eq!("a=1,b=x,y,c=".parse(), Ok(Pairs(vec![pair("a", "1"), pair("b", "x,y"), pair("c", "")])));
-        assert!(error(&["agent", "--discover", "consul:x"]).contains("use dns:NAME:PORT"));
-        assert!(error(&["send", "b", "hi", "--admin", "127.0.0.1:1", "--timeout", "soon"]).contains("--timeout"));
-        assert!(error(&["pki", "revoke", "dir"]).contains("<--name <NAME>|--client <NAME>>"));
-        assert!(error(&["demo", "--nodes", "2"]).contains("2 is not in 3..=64"));
-    }
-}
+mod tests;

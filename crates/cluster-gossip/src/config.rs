@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use cluster_failure::{ConfigError, PauseBudget};
 
+use crate::planted::Bug;
+
 /// How many observers each member has, and about how many members each node observes: the monitoring graph's K.
 pub const OBSERVERS: usize = 10;
 
@@ -44,7 +46,7 @@ pub struct SwimConfig {
     pub mute: Duration,
     /// The planted bug, if any: a test of the tests.
     #[cfg(feature = "planted")]
-    pub bug: Option<crate::planted::Bug>,
+    pub bug: Option<Bug>,
 }
 
 /// Which [`ProbePlan`](crate::ProbePlan) to use.
@@ -80,6 +82,18 @@ const COUNT_MAX: usize = 256;
 const TIMER_MIN: Duration = Duration::from_millis(10);
 
 impl SwimConfig {
+    /// Whether a bug is planted.
+    #[cfg(feature = "planted")]
+    pub(crate) fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
+    /// No bug is planted.
+    #[cfg(not(feature = "planted"))]
+    pub(crate) const fn has(&self, _bug: Bug) -> bool {
+        false
+    }
+
     /// A local network: P = 6.3 s, each member probed once a second.
     #[must_use]
     pub const fn lan() -> Self {

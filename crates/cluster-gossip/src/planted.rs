@@ -1,8 +1,6 @@
 //! Bugs that can be planted in the core, to check that the simulations find them. Builds without the feature `planted`
 //! contain none of them.
 
-use crate::config::SwimConfig;
-
 /// A bug in the core.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
@@ -73,18 +71,4 @@ impl Bug {
     /// The first ones, which a simulated small cluster of cores reveals. The others need the whole stack, or a test of
     /// their own.
     pub const IN_THE_ENGINE: &[Self] = Self::ALL.split_at(7).0;
-}
-
-impl SwimConfig {
-    /// Whether a bug is planted.
-    #[cfg(feature = "planted")]
-    pub(crate) fn has(&self, bug: Bug) -> bool {
-        self.bug == Some(bug)
-    }
-
-    /// No bug is planted.
-    #[cfg(not(feature = "planted"))]
-    pub(crate) const fn has(&self, _bug: Bug) -> bool {
-        false
-    }
 }

@@ -1,10 +1,14 @@
 //! The handle of a node: the API for the application that owns it.
 
 mod builder;
+mod credentials;
 mod ending;
 mod insight;
+mod joining;
 mod live;
+mod members;
 mod messages;
+mod observer;
 mod seats;
 mod service;
 mod views;
@@ -12,93 +16,30 @@ mod weak;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use cluster_gossip::{BroadcastError, ForgetError, MemberTable};
-use cluster_pool::identity::{CredentialsSource, CredentialsUser, RenewalError, Validity};
-use cluster_pool::{
-    Authority, CloseCode, Credentials, Lease, Link, LinkClass, PkiError, PoolError, ReloadError, Revocations, Spawner,
-};
-use cluster_types::{
-    Claim, ClusterName, Event, Features, Incarnation, Life, Member, Metadata, MetadataError, NodeId, State,
-    Subscription,
-};
+use cluster_pool::identity::{CredentialsSource, Validity};
+use cluster_pool::{Authority, CloseCode, Credentials, Lease, Link, LinkClass, PkiError, PoolError, Spawner};
+use cluster_types::{ClusterName, Event, Life, Metadata, MetadataError, NodeId, Subscription};
 use tokio::sync::{Mutex as AsyncMutex, oneshot, watch};
-use tracing::Instrument;
 
 use crate::clock::unix_ms;
 use crate::config::Profile;
 use crate::driver::Command;
-use crate::error::JoinError;
-use crate::join::{JoinReport, Seed as JoinSeed};
 use crate::saying::Saying;
 use crate::shutdown::ShutdownReport;
 use crate::start::{Held, Parts};
-use crate::state_file::Remembered;
 use weak::OwnHandle;
 
 pub use builder::ClusterBuilder;
-pub(crate) use live::LiveSet;
 pub use live::{Change, Watch};
+pub use members::MemberInfo;
 pub use messages::Outcomes;
+pub use observer::Observer;
 pub use seats::PLACE_KEY;
 pub use service::MemberService;
 pub use views::{View, ViewChanges};
 pub use weak::WeakCluster;
-
-/// One member, as this node sees it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct MemberInfo {
-    /// Its name.
-    pub node: NodeId,
-    /// Its life, which identifies one process of that name.
-    pub life: Life,
-    /// The address at which it is reached.
-    pub addr: SocketAddr,
-    /// Its second address, if it has one.
-    pub also_at: Option<SocketAddr>,
-    /// Its state, as this node judges it.
-    pub state: State,
-    /// How long it has been in that state for this node. `None` in what a [`Watch`] or an [`Observer`](crate::Observer)
-    /// reports.
-    pub state_for: Option<Duration>,
-    /// The incarnation that the state belongs to; a higher one is more recent.
-    pub incarnation: Incarnation,
-    /// Round-trip time of the control link to it, if there is one.
-    pub rtt: Option<Duration>,
-    /// What it says about itself, as far as that has [arrived](Self::metadata_arrived).
-    pub metadata: Metadata,
-    /// Whether `metadata` comes from the member's current process. For a moment after a member was first heard of or
-    /// came back, it does not: `metadata` is then empty or that of the previous process, and an `updated` event
-    /// follows.
-    pub metadata_arrived: bool,
-    /// How often the metadata has changed since the process began. Of two versions of one [`life`](Self::life), the
-    /// higher one is later.
-    pub metadata_version: u32,
-    /// The features that it supports.
-    pub features: Features,
-}
-
-impl MemberInfo {
-    fn of(member: &Member) -> Self {
-        let Claim { node, life, addr, state, incarnation, facts, meta_version } = member.claim.clone();
-        Self {
-            node,
-            life,
-            addr,
-            also_at: facts.also_at(),
-            state,
-            state_for: None,
-            incarnation,
-            rtt: None,
-            metadata: member.metadata.clone(),
-            metadata_arrived: member.metadata_arrived,
-            metadata_version: meta_version,
-            features: facts.features(),
-        }
-    }
-}
 
 #[derive(Debug)]
 struct Inner {
@@ -184,21 +125,6 @@ impl Cluster {
         Ok(Self::builder(credentials, profile).renewed_by(source, revoked))
     }
 
-    /// Reads the [source](Self::from_source) of the credentials now instead of at its next time. Returns whether there
-    /// was something new, which is then in use; always `false` if the node has no source.
-    ///
-    /// # Errors
-    /// What the source returns cannot be used: the previous credentials stay in use.
-    ///
-    /// # Cancel safety
-    /// Safe.
-    pub async fn renew_now(&self) -> Result<bool, RenewalError> {
-        match &self.0.renewal {
-            Some(renewal) => renewal.look_now().await,
-            None => Ok(false),
-        }
-    }
-
     /// Builds a node for use on one machine: a free port of 127.0.0.1, short timeouts, and credentials from an
     /// authority in memory.
     #[must_use]
@@ -254,89 +180,8 @@ impl Cluster {
         self.0.own.addr
     }
 
-    /// Joins through the seeds, trying all at once; returns when the first has accepted this node. Names are resolved
-    /// again in each round. If the node later loses all others, it also tries these seeds again.
-    ///
-    /// # Errors
-    /// No seed accepted the node: [`JoinError::AllFailed`] lists each seed and the reason.
-    ///
-    /// # Cancel safety
-    /// Safe; the join continues.
-    pub async fn join(&self, seeds: impl IntoIterator<Item = impl Into<JoinSeed>>) -> Result<JoinReport, JoinError> {
-        self.join_with(seeds, false).await
-    }
-
-    /// As [`join`](Self::join), but retries for ever, with pauses from 100 ms to 2 s. Each failed round emits one event
-    /// per seed.
-    ///
-    /// # Errors
-    /// Only that the node is shutting down.
-    ///
-    /// # Cancel safety
-    /// Safe; the join continues.
-    pub async fn join_patiently(
-        &self,
-        seeds: impl IntoIterator<Item = impl Into<JoinSeed>>,
-    ) -> Result<JoinReport, JoinError> {
-        self.join_with(seeds, true).await
-    }
-
-    async fn join_with(
-        &self,
-        seeds: impl IntoIterator<Item = impl Into<JoinSeed>>,
-        retry: bool,
-    ) -> Result<JoinReport, JoinError> {
-        let seeds: Vec<JoinSeed> = seeds.into_iter().map(Into::into).collect();
-        let span = tracing::info_span!("join", node = %self.0.own.node, seeds = seeds.len());
-        self.join_through(seeds, retry).instrument(span).await
-    }
-
-    async fn join_through(&self, seeds: Vec<JoinSeed>, retry: bool) -> Result<JoinReport, JoinError> {
-        let (done, report) = oneshot::channel();
-        self.command(Command::Join { seeds, retry, done }).await.ok_or(JoinError::ShuttingDown)?;
-        let report = report.await.map_err(|_dropped| JoinError::ShuttingDown)?;
-        if report.joined() == 0 { Err(JoinError::AllFailed { report }) } else { Ok(report) }
-    }
-
     async fn command(&self, command: Command) -> Option<()> {
         self.0.commands.send(command).await.ok()
-    }
-
-    /// The members that take part now (alive or suspected), by name, including this node.
-    #[must_use]
-    pub fn live_members(&self) -> Vec<MemberInfo> {
-        self.members().into_iter().filter(|member| member.state.is_live()).collect()
-    }
-
-    /// All known members, by name, including this node, those that have failed (for 72 h) and those that have left (for
-    /// an hour).
-    #[must_use]
-    pub fn members(&self) -> Vec<MemberInfo> {
-        self.0.registry.snapshot().iter().map(|member| self.info(member)).collect()
-    }
-
-    /// One member, by name.
-    #[must_use]
-    pub fn member(&self, node: &str) -> Option<MemberInfo> {
-        self.0.registry.snapshot().member(node).map(|member| self.info(member))
-    }
-
-    fn info(&self, member: &Member) -> MemberInfo {
-        let link = self.0.pool.current(LinkClass::Control, member.node());
-        MemberInfo {
-            state_for: Some(self.0.clock.now().since(member.since)),
-            rtt: link.map(|link| link.rtt()),
-            ..MemberInfo::of(member)
-        }
-    }
-
-    /// The features that may be used: those that this node [supports](ClusterBuilder::features) and that every live
-    /// member has supported for the length of the pause budget. The event `feature_on` announces each one once;
-    /// `feature_off` withdraws it when a member appears that does not support it. Each node decides for itself, within
-    /// about a second of the others.
-    #[must_use]
-    pub fn features_on(&self) -> Features {
-        self.0.registry.snapshot().features_on()
     }
 
     /// A snapshot of the members, then every later event, numbered. A slow subscriber is told how many events it missed
@@ -451,34 +296,6 @@ impl Cluster {
         let classes = [LinkClass::Control, LinkClass::Data, LinkClass::Private, LinkClass::Bulk];
         let links = classes.into_iter().flat_map(|class| self.links(class));
         links.filter(|link| link.remote().node == *node).inspect(|link| link.close(CloseCode::DONE)).count() > 0
-    }
-
-    /// Uses other credentials from now on, and trusts their authorities: after a certificate was renewed or an
-    /// authority replaced. Links stay open, except those to members whose authority is no longer trusted: these are
-    /// drained. A node that was started [from a source](Self::from_source) does this by itself.
-    ///
-    /// # Errors
-    /// The credentials belong to another identity, no peer would accept them now, or they cannot be used: the previous
-    /// ones stay in use.
-    pub fn reload(&self, credentials: &Credentials) -> Result<(), ReloadError> {
-        self.0.certificate.reload(credentials)
-    }
-
-    /// Stops accepting these identities and closes every link to them. The list replaces the one given here before.
-    /// Returns the number of links closed. What the [source](Self::from_source) of the credentials revokes stays
-    /// revoked as well.
-    pub fn revoke(&self, revoked: Revocations) -> usize {
-        self.0.certificate.revoke_by_owner(revoked)
-    }
-
-    /// The addresses of members when this node last ran, from its [state file](ClusterBuilder::state): worth joining
-    /// through, in addition to the seeds. They include members that had left by then: if every seed is either this node
-    /// itself or one of those, and none answers for ten seconds, this node is the first of its cluster, and ready.
-    #[must_use]
-    pub fn remembered(&self) -> Vec<JoinSeed> {
-        let others =
-            self.0.memory.remembered().iter().flat_map(Remembered::places).filter(|addr| *addr != self.0.own.addr);
-        others.map(JoinSeed::Addr).collect()
     }
 
     /// Waits until this node's name turns out to belong to another live process that had it first, and returns that

@@ -15,6 +15,7 @@ use cluster_types::{Blame, Blamed, Facts, Metadata, MetadataError, Seed};
 use humantime::format_duration;
 use serde::{Deserialize, Deserializer};
 
+use crate::planted::Bug;
 use crate::readiness::Readiness;
 
 pub use file::{FileError, Tuning};
@@ -158,10 +159,22 @@ pub struct ClusterConfig {
     pub facts: Facts,
     /// A bug to plant.
     #[cfg(feature = "planted")]
-    pub bug: Option<crate::planted::Bug>,
+    pub bug: Option<Bug>,
 }
 
 impl ClusterConfig {
+    /// The planted bug.
+    #[cfg(feature = "planted")]
+    pub(crate) const fn planted(&self) -> Option<Bug> {
+        self.bug
+    }
+
+    /// No bug can be planted in this build.
+    #[cfg(not(feature = "planted"))]
+    pub(crate) const fn planted(&self) -> Option<Bug> {
+        None
+    }
+
     /// The settings of a profile, bound to a free port of 127.0.0.1.
     #[must_use]
     pub fn new(profile: Profile) -> Self {

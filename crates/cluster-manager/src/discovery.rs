@@ -19,10 +19,10 @@ use cluster_types::{Blame, Blamed};
 
 use crate::join::{Seed, SeedError};
 
+pub use crate::health::DiscoveryStatus;
 #[cfg(feature = "dns")]
 pub use dns::DnsDiscovery;
 pub use file::FileDiscovery;
-pub use search::DiscoveryStatus;
 pub(crate) use search::{Ground, Searches};
 
 /// A source of addresses of other nodes.

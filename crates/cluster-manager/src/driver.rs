@@ -2,9 +2,11 @@
 //! only place that waits.
 
 mod command;
+mod dispatch;
 mod errands;
 mod health;
 mod kernels;
+mod links;
 mod log;
 mod reach;
 
@@ -14,20 +16,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_failure::GapRule;
-use cluster_gossip::seal::Proof;
 use cluster_gossip::swim::FarewellProgress;
-use cluster_gossip::{PeerInfo, RequestToken, Seal as _, SharedNodeRegistry};
-use cluster_pool::{
-    CloseCode, ConnectionPool, DialError, DialTarget, Hello, HelloError, InboundRequest, Link, PoolEvent, Spawner,
-};
-use cluster_types::{EventKind, Incarnation, Instant, JoinFailure, Life, NodeId};
+use cluster_gossip::{RequestToken, SharedNodeRegistry};
+use cluster_pool::{ConnectionPool, Link, PoolEvent, Spawner};
+use cluster_types::{EventKind, Incarnation, Instant, Life, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
 
-use crate::apart;
 use crate::clock::Clock;
-use crate::engine::{DialFailure, Engine, Output};
-use crate::join::{JoinReport, SeedFailure};
+use crate::engine::Engine;
+use crate::join::JoinReport;
 use crate::lifelines::OwnLifelines;
 use crate::planted::Bug;
 use crate::quota::Withheld;
@@ -296,179 +294,13 @@ impl Driver {
         }
     }
 
-    fn handle_pool(&mut self, now: Instant, event: PoolEvent) {
-        match event {
-            PoolEvent::LinkUp(link) => self.handle_link_up(now, link),
-            // The end of a link may be reported after its successor has come up.
-            PoolEvent::LinkDown { link, .. } if self.links.get(link.node()).is_none_or(|l| l.id() != link.id()) => {
-                cluster_sites::reachable!(crate::sites::LINK_END_IS_LATE);
-            }
-            PoolEvent::LinkDown { link, reason, .. } => {
-                cluster_sites::always!(crate::sites::ENDED_LINK_IS_DEAD, link.is_dead());
-                self.links.remove(link.node());
-                self.reach.forget(link.node());
-                self.note_link_of(link.node());
-                self.note(
-                    now,
-                    EventKind::LinkDown { node: link.node().clone(), incarnation: link.remote().incarnation, reason },
-                );
-                if !self.has(Bug::ForgetLinkDown) {
-                    self.engine.handle_link_down(now, link.node(), link.life());
-                }
-            }
-            PoolEvent::Dialled { target, outcome } => {
-                if let Ok(link) = &outcome
-                    && !self.links.contains_key(link.node())
-                    && !link.is_dead()
-                {
-                    self.handle_link_up(now, link.clone());
-                }
-                let outcome = match outcome {
-                    Ok(link) => self.apart(&link).map_or_else(|| Ok(link.node().clone()), Err),
-                    Err(error) => Err(failure(&error)),
-                };
-                if let Err(error) = &outcome {
-                    tracing::debug!(addr = %target.addr, ?error, "dial failed");
-                }
-                self.engine.handle_dialled(now, &target, outcome);
-            }
-            // A datagram from a former life must not count as one from the present life.
-            PoolEvent::Datagram { link, .. } if self.links.get(link.node()).is_none_or(|l| l.life() != link.life()) => {
-                cluster_sites::reachable!(crate::sites::FORMER_LIFE_SPOKE);
-            }
-            PoolEvent::Datagram { link, bytes } => self.engine.handle_datagram(now, link.node(), &bytes),
-            PoolEvent::SendRefused { addr } => {
-                let there: Vec<NodeId> = self
-                    .links
-                    .values()
-                    .filter(|link| link.remote_addr() == addr)
-                    .map(|link| link.node().clone())
-                    .collect();
-                there.iter().for_each(|node| self.engine.handle_send_refused(now, node));
-            }
-            PoolEvent::Request(request) => self.handle_request(now, request),
-            _ => tracing::debug!("an event of the pool that this driver does not know"),
-        }
-    }
-
     fn has(&self, bug: Bug) -> bool {
-        self.bug == Some(bug)
-    }
-
-    /// Used only by a planted bug.
-    fn is_forgotten(&self, target: &DialTarget) -> bool {
-        let held = target.node.as_ref().and_then(|node| self.engine.swim().member(node));
-        self.has(Bug::NeverReconnect) && held.is_some_and(|member| !member.state().is_live())
-    }
-
-    /// Why a peer that was dialled cannot be accepted: its clock or this node's is wrong.
-    fn apart(&self, link: &Link) -> Option<DialFailure> {
-        let own = &self.engine.swim().own().node;
-        let reason = apart::reason(link.remote(), own, self.clock.latest_unix_ms())?;
-        Some(DialFailure::Reason(SeedFailure { failure: JoinFailure::Clock, reason }))
-    }
-
-    fn handle_link_up(&mut self, now: Instant, link: Link) {
-        if self.apart(&link).is_some() {
-            return link.close(CloseCode::REFUSED);
-        }
-        let peer = peer_info(&link);
-        // A certificate can only be rejected here if it expired just after the handshake. The core requests it when it
-        // is needed.
-        let _ = self.seal.learn(&link.remote_certificate());
-        if let Some(look) = self.reach.look_for(&self.pool, &link) {
-            self.spawner.spawn(Box::pin(self.tasks.track_future(look)));
-        }
-        let former = self.links.insert(peer.node.clone(), link);
-        if former.is_none_or(|former| former.life() != peer.life) {
-            let PeerInfo { node, incarnation, addr, .. } = peer.clone();
-            self.note(now, EventKind::LinkUp { node, incarnation, addr });
-        }
-        let node = peer.node.clone();
-        self.engine.handle_link_up(now, peer);
-        self.note_link_of(&node);
-    }
-
-    fn handle_request(&mut self, now: Instant, request: InboundRequest) {
-        if request.frame.kind == reach::KIND {
-            self.reach.note_word(request.link.node(), &request.frame.body);
-            return request.answer(reach::KIND, Vec::new());
-        }
-        let peer = peer_info(&request.link);
-        let answer = self.engine.handle_request(now, &peer, request.frame.kind, &request.frame.body);
-        // A request that cannot be answered is dropped, which resets its stream.
-        if let Some((kind, body)) = answer {
-            request.answer(kind, body);
-        }
+        cfg!(feature = "planted") && self.bug == Some(bug)
     }
 
     fn note(&self, now: Instant, kind: EventKind) {
         log(&kind);
         self.registry.note(now, kind);
-    }
-
-    /// Carries out all outputs of the engine.
-    pub(crate) fn dispatch(&mut self) {
-        while let Some(output) = self.engine.poll_output() {
-            let now = self.clock.now();
-            match output {
-                Output::Datagram { to, bytes } => {
-                    if let Some(link) = self.links.get(&to) {
-                        // The end of a link is reported by an event of its own.
-                        let _ = link.send_datagram(bytes);
-                    }
-                }
-                Output::Request { to, token, kind, body } => self.spawn_request(&to, token, kind, body),
-                Output::Disconnect { node } => {
-                    if let Some(link) = self.links.get(&node) {
-                        link.close(CloseCode::DONE);
-                    }
-                }
-                Output::Resolve { name } => self.spawn_lookup(name),
-                Output::Dial(target) if self.is_forgotten(&target) => {}
-                Output::Dial(target) => {
-                    // The member may not be published yet, because its metadata is still missing.
-                    if let Some(member) = target.node.as_ref().and_then(|node| self.engine.swim().member(node)) {
-                        self.pool.set_second_address(member.node(), member.claim.facts.also_at());
-                    }
-                    self.pool.dial_control(target);
-                }
-                Output::Publish(statement) => {
-                    let claim = statement.claim();
-                    self.pool.set_second_address(&claim.node, claim.facts.also_at());
-                    self.registry.apply(now, statement).iter().for_each(log);
-                }
-                Output::Event(kind) => self.note(now, kind),
-                Output::Forget { node } => {
-                    self.pool.set_second_address(&node, None);
-                    self.registry.forget(now, &node).iter().for_each(log);
-                }
-                Output::OwnChanged { claim, proof } => self.pool.set_hello(|hello| {
-                    (hello.incarnation, hello.meta_version) = (claim.incarnation, claim.meta_version);
-                    hello.proof = proof.map(|proof| proof.as_bytes().to_vec()).unwrap_or_default();
-                }),
-                Output::FindRival { addr } => self.spawn_visit(addr),
-                Output::Knock { node, life, addr } => self.spawn_knock(node, life, addr),
-                // The caller may have gone away.
-                Output::RoundFailed(report) => {
-                    for (_, joining) in self.joining.extract_if(.., |(patient, _)| !*patient) {
-                        let _ = joining.send(report.clone());
-                    }
-                }
-                Output::JoinDone(report) => {
-                    for (_, joining) in self.joining.drain(..) {
-                        let _ = joining.send(report.clone());
-                    }
-                }
-                Output::NameLost { addr } => {
-                    // Callers that wait for a join learn that there will be none.
-                    self.joining.clear();
-                    // There may be no receiver; the core no longer refutes anything either way. The first address
-                    // stays.
-                    self.name_lost.send_if_modified(|lost| lost.replace(addr).is_none());
-                }
-            }
-        }
     }
 
     /// Whether all members have acknowledged that this node leaves.
@@ -482,18 +314,5 @@ impl Driver {
             // The caller may have gone away.
             let _ = leaving.send(progress);
         }
-    }
-}
-
-fn peer_info(link: &Link) -> PeerInfo {
-    let Hello { node, life, incarnation, addr, facts, meta_version, proof, .. } = link.remote().clone();
-    PeerInfo { node, life, incarnation, addr, meta_version, facts, proof: Proof::from_bytes(&proof) }
-}
-
-fn failure(error: &Arc<DialError>) -> DialFailure {
-    match &**error {
-        DialError::Hello(HelloError::NameTaken { holder }) => DialFailure::NameTaken { holder: *holder },
-        DialError::Hello(HelloError::Myself) => DialFailure::Myself,
-        other => DialFailure::Reason(SeedFailure::from(other)),
     }
 }

@@ -1,5 +1,6 @@
 //! A node's health: whether it works, whether it is ready for work, and what is wrong if not.
 
+mod discovery;
 mod problems;
 
 use std::fmt;
@@ -13,8 +14,8 @@ use cluster_pool::Way;
 use cluster_pool::identity::RenewalStatus;
 use cluster_types::NodeId;
 
-use crate::discovery::DiscoveryStatus;
 use crate::readiness::Readiness;
+pub use discovery::DiscoveryStatus;
 
 /// A node's health. Its `Display` is one line, followed by one for each problem.
 ///

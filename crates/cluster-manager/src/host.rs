@@ -1,74 +1,16 @@
 //! The machine that a node runs on, as far as the node sees it: how it reaches its peers, where its tasks run, the wall
 //! clock, and a seed for its randomness. Production uses the system's; a simulated world brings its own.
 
-use std::fmt;
-use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster_pool::{Resolver, RuntimeSpawner, Spawner, SystemResolver, Transport};
 
+#[cfg(feature = "mock")]
+pub use crate::clock::MockWallClock;
 use crate::clock::SystemWallClock;
+pub use crate::clock::WallClock;
 use crate::lifelines::Lifelines;
 use crate::storage::{Storage, SystemStorage};
-
-/// The wall clock and other facts about the machine. Time spans are never computed from the wall clock, only from the
-/// monotonic clock.
-///
-/// ```
-/// use cluster_manager::pool::identity::Validity;
-/// use cluster_manager::pool::{QuicConfig, QuicTransport};
-/// use cluster_manager::{Cluster, Host, Profile, WallClock};
-/// use std::sync::Arc;
-/// use std::time::{Duration, UNIX_EPOCH};
-///
-/// const HOUR: Duration = Duration::from_secs(3_600);
-///
-/// // For a test of a machine whose clock is wrong.
-/// #[derive(Debug)]
-/// struct HourFast;
-///
-/// impl WallClock for HourFast {
-///     fn unix_ms(&self) -> u64 {
-///         (UNIX_EPOCH.elapsed().unwrap() + HOUR).as_millis() as u64
-///     }
-/// }
-///
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let now = UNIX_EPOCH.elapsed()?;
-/// let credentials = Cluster::local_authority("demo")?.issue(&"a".parse()?, Validity::days(now.as_secs(), 30))?;
-/// let transport = QuicTransport::bind(([127, 0, 0, 1], 0).into(), QuicConfig::default(), &credentials)?;
-///
-/// let host = Host { wall_clock: Arc::new(HourFast), ..Host::system(Arc::new(transport))? };
-/// let cluster = Cluster::builder(credentials, Profile::Local).start_on(host)?;
-/// assert!(cluster.life().boot() > now + HOUR - Duration::from_secs(1));
-/// # Ok(())
-/// # }
-/// ```
-#[cfg_attr(feature = "mock", mockall::automock)]
-pub trait WallClock: Send + Sync + fmt::Debug {
-    /// Milliseconds since 1970.
-    fn unix_ms(&self) -> u64;
-
-    /// How long the machine has been suspended since it booted, in total. Default: never. The node treats a suspension
-    /// as a gap, as if its process had been stopped.
-    fn suspended(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    /// Whether an address belongs to this machine now. Default: always. A node whose address has gone reports it in its
-    /// [health](crate::Health::address_gone).
-    fn has_address(&self, _ip: IpAddr) -> bool {
-        true
-    }
-
-    /// How long a CPU quota has kept this process from running, in total. Default: never. A node whose quota is too
-    /// small is slow, and reports it in its [health](crate::Health::withheld).
-    fn withheld(&self) -> Duration {
-        Duration::ZERO
-    }
-}
 
 /// What a node needs from its machine.
 #[derive(Debug, Clone)]

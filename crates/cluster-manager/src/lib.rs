@@ -19,7 +19,6 @@ mod link_plan;
 mod memory;
 pub mod metrics;
 mod name_guard;
-mod observer;
 mod peers;
 mod placement;
 #[cfg_attr(not(feature = "planted"), doc(hidden))]
@@ -37,8 +36,8 @@ pub mod state_file;
 pub mod storage;
 
 pub use cluster::{
-    Change, Cluster, ClusterBuilder, Events, MemberInfo, MemberService, Outcomes, PLACE_KEY, View, ViewChanges, Watch,
-    WeakCluster,
+    Change, Cluster, ClusterBuilder, Events, MemberInfo, MemberService, Observer, Outcomes, PLACE_KEY, View,
+    ViewChanges, Watch, WeakCluster,
 };
 pub use config::{ClusterConfig, InvalidConfig, Profile};
 #[cfg(feature = "dns")]
@@ -52,7 +51,6 @@ pub use host::{Host, WallClock};
 pub use join::{JoinReport, Seed as JoinSeed, SeedError, SeedFailure, SeedOutcome};
 pub use lifelines::{LifelineEnded, Lifelines};
 pub use metrics::Metrics;
-pub use observer::Observer;
 pub use placement::Placement;
 pub use readiness::Readiness;
 pub use shutdown::{Phase, PhaseReport, ShutdownError, ShutdownReport};

@@ -375,28 +375,4 @@ impl Told {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use cluster_failure::BreakerState::{Closed, HalfOpen, Open};
-
-    /// If events were missed, the breaker's present state is published, once.
-    #[test]
-    fn what_was_missed_of_a_breaker_is_told_as_it_is_now() {
-        let mut told = Told::default();
-        let after_missing = |told: &mut Told, now| told.news(&PeerEvent::Lagged(70), || now);
-        assert_eq!(after_missing(&mut told, Some(Closed)), None, "it is what it was");
-        assert_eq!(after_missing(&mut told, Some(Open)), Some(Open));
-        assert_eq!(after_missing(&mut told, Some(Open)), None, "told already");
-        let held = PeerEvent::Breaker { from: Closed, to: Open };
-        assert_eq!(
-            told.news(&held, || unreachable!("nothing was missed")),
-            None,
-            "it was still held, and is told already"
-        );
-        let trial = PeerEvent::Breaker { from: Open, to: HalfOpen };
-        assert_eq!(told.news(&trial, || unreachable!("nothing was missed")), Some(HalfOpen));
-        assert_eq!(after_missing(&mut told, None), None, "there is no such peer any more");
-        assert_eq!(after_missing(&mut told, Some(Closed)), Some(Closed));
-        assert_eq!(told.news(&PeerEvent::Closed, || unreachable!("nothing was missed")), None);
-    }
-}
+mod tests;

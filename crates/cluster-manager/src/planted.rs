@@ -1,8 +1,6 @@
 //! Bugs that can be planted into the loop, to prove that the simulations find them. Only with feature `planted`; a
 //! build without it contains none of this.
 
-use crate::config::ClusterConfig;
-
 /// A bug in this crate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
@@ -33,18 +31,4 @@ impl Bug {
         Self::OverwriteDamaged,
         Self::DiskErrorEndsMemory,
     ];
-}
-
-impl ClusterConfig {
-    /// The planted bug.
-    #[cfg(feature = "planted")]
-    pub(crate) const fn planted(&self) -> Option<Bug> {
-        self.bug
-    }
-
-    /// No bug can be planted in this build.
-    #[cfg(not(feature = "planted"))]
-    pub(crate) const fn planted(&self) -> Option<Bug> {
-        None
-    }
 }

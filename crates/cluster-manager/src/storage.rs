@@ -2,9 +2,9 @@
 //! which can be slow, full, or lost.
 
 mod files;
-#[cfg(test)]
-mod power_cut;
 mod replacing;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::io;

@@ -8,6 +8,8 @@
 //! asked:                                         item | item | ... | outcome: code, words
 //! ```
 
+mod error;
+
 use std::future::{Future, poll_fn};
 use std::io;
 use std::marker::PhantomData;
@@ -17,21 +19,22 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use cluster_types::envelope::{self, HEADER_LEN};
-use cluster_types::{Blame, Blamed};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::client::{ConnectionManager, ManagedConnection, MaybeUnsent, Retry, RetryError};
+use crate::client::{ConnectionManager, ManagedConnection, Retry, RetryError};
 use crate::context::Context;
 use crate::deadline::after;
 use crate::frame::{FrameBuffer, FrameError};
 use crate::link::LinkStream;
 use crate::messaging::{Channel, Headers, wire};
-use crate::peer::{Fate, Peer, PeerError};
+use crate::peer::Peer;
 use crate::router::{ChannelTaken, HandlerError, Router, StreamHandler, stream_fn};
-use crate::transport::{CloseCode, RecvHalf, SendHalf, stream_code};
-use crate::typed::{TypedError, TypedRequest, bare_name_of, decode_named, encode_named, request_body};
+use crate::transport::{CloseCode, RecvHalf, SendHalf};
+use crate::typed::{TypedRequest, bare_name_of, decode_named, encode_named, request_body};
+pub use error::CallError;
+use error::cut_short;
 
 /// The longest item, in bytes (4 MiB). Send anything longer as several items.
 pub const ITEM_LEN_MAX: usize = 4 * 1024 * 1024;
@@ -50,87 +53,6 @@ pub trait StreamingCall: Send + 'static {
     #[must_use]
     fn name() -> &'static str {
         bare_name_of::<Self>()
-    }
-}
-
-/// Why a call failed.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum CallError {
-    /// No stream could be opened. Nothing was sent.
-    #[error(transparent)]
-    Peer(#[from] PeerError),
-    /// The other side rejected the call before doing anything.
-    #[error("the call was rejected: {0}")]
-    Refused(String),
-    /// The handler failed part-way through.
-    #[error("it failed over there: {0}")]
-    Failed(String),
-    /// The link or the stream ended before the outcome was known.
-    #[error("it was cut short: {0}")]
-    CutShort(String),
-    /// The call's deadline has passed.
-    #[error("its deadline has passed")]
-    Late,
-    /// An item could not be encoded, or what was received could not be decoded.
-    #[error(transparent)]
-    Typed(#[from] TypedError),
-    /// The item is too long: send it as several.
-    #[error("{len} bytes at once, and at most {ITEM_LEN_MAX} are said")]
-    TooLong {
-        /// Its length in bytes.
-        len: usize,
-    },
-}
-
-impl CallError {
-    /// What is known about the call: whether the other side may have acted on it.
-    #[must_use]
-    pub const fn fate(&self) -> Fate {
-        match self {
-            Self::Peer(error) => error.fate(),
-            Self::Refused(_) => Fate::NotSent,
-            _ => Fate::MaybeDelivered,
-        }
-    }
-}
-
-impl Blamed for CallError {
-    fn blame(&self) -> Blame {
-        match self {
-            Self::Peer(error) => error.blame(),
-            Self::Typed(error) => error.blame(),
-            Self::TooLong { .. } => Blame::CallerMisused,
-            Self::Failed(_) => Blame::PeerMisbehaved,
-            Self::Refused(_) | Self::CutShort(_) | Self::Late => Blame::EnvironmentFailed,
-        }
-    }
-}
-
-impl MaybeUnsent for CallError {
-    fn is_unsent(&self) -> bool {
-        self.fate() == Fate::NotSent
-    }
-
-    fn is_callers_fault(&self) -> bool {
-        self.blame() == Blame::CallerMisused
-    }
-}
-
-/// For a handler that makes calls of its own and has one fail. The handler may already have done part of its work.
-impl From<CallError> for HandlerError {
-    fn from(error: CallError) -> Self {
-        Self::failed(error.to_string())
-    }
-}
-
-fn cut_short(name: &str, error: io::Error) -> CallError {
-    match stream_code(&error) {
-        Some(CloseCode::DEADLINE) => CallError::Late,
-        Some(CloseCode::UNSUPPORTED) => CallError::Refused(format!("nobody there serves {name}")),
-        Some(CloseCode::DRAINING) => CallError::Refused("it is about to go".into()),
-        Some(code) => CallError::CutShort(code.to_string()),
-        None => CallError::CutShort(error.to_string()),
     }
 }
 

@@ -12,6 +12,7 @@ mod error;
 mod event;
 mod lease;
 mod limits;
+mod opening;
 mod owned;
 mod parting;
 mod pulse;
@@ -47,18 +48,18 @@ use crate::complaints::Complaints;
 use crate::hello::{Hello, hear_hello};
 use crate::identity::{Credentials, CredentialsUser, ReloadError, Revocations};
 use crate::latest::Latest;
-use crate::link::{Kept, Link};
+use crate::link::Link;
 use crate::spawn::{Guest, RuntimeSpawner, Spawner};
 use crate::transport::{CloseCode, LinkClass, Transport};
-use addresses::{Addresses, WantedAt};
-use limits::{Holder, Limits, Max};
+use addresses::Addresses;
+use limits::{Limits, Max};
 use owned::{Owned, Owner};
 use reached::{Limit, Reached};
 use registry::Registry;
 use second::SecondAddresses;
 use shared::{GOODBYES_LATE, Shared};
-use slots::{Slots, Wanted};
-use stats::{Counters, Happened};
+use slots::Slots;
+use stats::Counters;
 
 /// Links to the members of a cluster. Cheap to clone; clones share everything.
 ///
@@ -196,89 +197,6 @@ impl ConnectionPool {
         change(&mut self.0.hello.write().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// The data link to a peer. If there is none, it is dialled at `addr`. Concurrent callers share one dial and its
-    /// outcome.
-    ///
-    /// # Errors
-    /// The dial failed, there is no place for it, or the pool is closing.
-    ///
-    /// # Cancel safety
-    /// Safe: other callers that wait for the same dial still get its outcome.
-    pub async fn get_or_create(&self, node: &NodeId, addr: SocketAddr) -> Result<Lease, PoolError> {
-        if let Some(lease) = self.0.data.lease(node) {
-            lease.note_reused();
-            return Ok(lease);
-        }
-        if self.0.draining.load(Ordering::Acquire) {
-            return Err(PoolError::Closing);
-        }
-        let wanted = self.0.with_room(|| match self.0.data.lease_or_dial(node, &self.0.limits) {
-            Wanted::Full(full) => Err(full),
-            other => Ok(other),
-        });
-        let planted = self.has(crate::planted::Bug::CallerTakesDialWithHim);
-        let dial = match wanted.inspect_err(|_| self.note_full())? {
-            Wanted::There(lease) => {
-                lease.note_reused();
-                return Ok(lease);
-            }
-            Wanted::Dial(dial, None) => dial,
-            Wanted::Dial(dial, Some(place)) => {
-                let target = DialTarget { addr, node: Some(node.clone()) };
-                let run = dial::run(Arc::clone(&self.0), LinkClass::Data, target, Some((Arc::clone(&dial), place)));
-                if planted {
-                    run.await;
-                } else {
-                    self.0.spawn(run);
-                }
-                dial
-            }
-            Wanted::Full(full) => return Err(full.into()),
-        };
-        let failed = |source| PoolError::Dial { node: node.clone(), addr, source };
-        dial.outcome().await.map_err(failed)
-    }
-
-    /// The data link to the node at `addr`, for seeds and for clients that know hosts but not names. Once that node is
-    /// known, this is the same link as that of [`get_or_create`](Self::get_or_create).
-    ///
-    /// # Errors
-    /// As for [`get_or_create`](Self::get_or_create).
-    ///
-    /// # Cancel safety
-    /// Safe: other callers that wait for the same dial still get its outcome.
-    pub async fn get_or_create_at(&self, addr: SocketAddr) -> Result<Lease, PoolError> {
-        if self.0.draining.load(Ordering::Acquire) {
-            return Err(PoolError::Closing);
-        }
-        let shared = &self.0;
-        let lease_or_dial = || shared.addresses.lease_or_dial(addr, &shared.data, &shared.limits, &shared.reached);
-        let dial = match shared.with_room(lease_or_dial).inspect_err(|_| self.note_full())? {
-            WantedAt::There(lease) => {
-                lease.note_reused();
-                return Ok(lease);
-            }
-            WantedAt::Dial(dial, None) => dial,
-            WantedAt::Dial(dial, Some(place)) => {
-                self.0.spawn(dial::run_at(Arc::clone(&self.0), addr, Arc::clone(&dial), place));
-                dial
-            }
-        };
-        dial.outcome().await.map_err(|source| match &*source {
-            DialError::Full { current, max } => {
-                self.note_full();
-                PoolError::PoolFull { current: *current, max: *max }
-            }
-            _ => PoolError::DialAt { addr, source },
-        })
-    }
-
-    /// A lease on the data link to a peer, if there is one.
-    #[must_use]
-    pub fn lease(&self, node: &NodeId) -> Option<Lease> {
-        self.0.data.lease(node)
-    }
-
     /// A number that is unique within this pool.
     pub(crate) fn number(&self) -> u64 {
         self.0.new_link_id().0
@@ -333,55 +251,6 @@ impl ConnectionPool {
         self.0.revoked.replace(revoked);
         self.0.trust_changed.notify_one();
         hit.len()
-    }
-
-    /// Dials a data connection for this caller alone, in addition to the shared one. It is closed when its last lease
-    /// is dropped.
-    ///
-    /// # Errors
-    /// The dial failed, there is no place for it, or the pool is closing.
-    ///
-    /// # Cancel safety
-    /// Safe: the dial is abandoned.
-    pub async fn open_new(&self, node: &NodeId, addr: SocketAddr) -> Result<Lease, PoolError> {
-        self.open_own(LinkClass::Private, Holder::Node(node.clone()), node, addr).await
-    }
-
-    /// Like [`open_new`](Self::open_new), for one large transfer: with a flow-control window for long paths, and
-    /// without delaying anything else. Such connections have a limit of their own.
-    ///
-    /// # Errors
-    /// As for [`open_new`](Self::open_new).
-    ///
-    /// # Cancel safety
-    /// Safe: the dial is abandoned.
-    pub async fn open_bulk(&self, node: &NodeId, addr: SocketAddr) -> Result<Lease, PoolError> {
-        self.open_own(LinkClass::Bulk, Holder::Bulk(node.clone()), node, addr).await
-    }
-
-    async fn open_own(
-        &self,
-        class: LinkClass,
-        holder: Holder,
-        node: &NodeId,
-        addr: SocketAddr,
-    ) -> Result<Lease, PoolError> {
-        if self.0.draining.load(Ordering::Acquire) {
-            return Err(PoolError::Closing);
-        }
-        let place = self.0.with_room(|| self.0.limits.reserve(holder.clone()));
-        let place = place.inspect_err(|_| self.note_full())?;
-        let target = DialTarget { addr, node: Some(node.clone()) };
-        self.0.counters.note(node, Happened::Dialled);
-        let link = dial::attempt(&self.0, class, &target).await.map_err(|error| {
-            self.0.counters.note(node, Happened::Failed);
-            PoolError::Dial { node: node.clone(), addr, source: Arc::new(error) }
-        })?;
-        link.hold_place(Kept::new(place));
-        // Leased first: a link without a lease could be closed at once.
-        let lease = Lease::new(link.clone());
-        dial::install(&self.0, link, None).await;
-        Ok(lease)
     }
 
     /// Statistics of the data connections, by peer and in total.

@@ -4,6 +4,7 @@ mod config;
 mod connection;
 mod connection_ids;
 mod detour;
+mod dialling;
 mod fault;
 mod inquiry;
 mod question;
@@ -34,9 +35,9 @@ use crate::identity::{Credentials, ReloadError, Revocations};
 use crate::spawn::Spawner;
 use crate::transport::{CloseCode, ConnectError, Connection, Incoming, LinkClass, Silence, Transport, TransportDrops};
 use connection::{Common, QuicConnection};
-use detour::{Detour, Detours};
+use detour::Detours;
+use dialling::first_answered;
 use receiver::Receiver;
-use socket::Reply;
 use socket::tunnels::{self, Tunnels};
 use tasks::Mover;
 use threads::Threads;
@@ -206,74 +207,6 @@ impl QuicTransport {
         self.receiver.as_ref().map(|receiver| receiver.socket.stats())
     }
 
-    /// Dials from one of this node's ports.
-    async fn dial(
-        &self,
-        endpoint: &Endpoint,
-        detour: Option<Arc<Detour>>,
-        (addr, class): (SocketAddr, LinkClass),
-    ) -> Result<Arc<dyn Connection>, ConnectError> {
-        let config = self.common.config.client(&self.tls, class);
-        let (connecting, task) = Mover::of(|| endpoint.connect_with(config, addr, SERVER_NAME));
-        let connecting = connecting.map_err(|e| fault::undialled(self.local_addr, addr, &e))?;
-        let connection = connecting.await.map_err(|e| fault::connect_error(addr, e))?;
-        let connection = QuicConnection::dialled((connection, task), addr, Arc::clone(&self.common))?;
-        Ok(Arc::new(connection.by(detour)))
-    }
-
-    /// Dials from a port that has not been used before.
-    async fn dial_elsewhere(&self, reply: &Reply, to: (SocketAddr, LinkClass)) -> Dialled {
-        let config = (self.dialling.clone(), self.common.config.mtu_max);
-        let detour = self.detours.open(self.local_addr, config, Arc::clone(&self.tasks) as _);
-        let detour = detour.map_err(|e| ConnectError::BadAddress { addr: to.0, reason: e.to_string() })?;
-        let dialled = self.dial(&detour.endpoint, Some(Arc::clone(&detour)), to).await?;
-        if reply.has_come() {
-            // The usual way was only slow, and is nearly there.
-            tokio::time::sleep(detour::LATE).await;
-        } else if self.detours.note(to.0) {
-            tracing::warn!(addr = %to.0, port = self.local_addr.port(), "nothing comes back from there to this node's port, and to another one it does: a translation of addresses on the way is out of date, or one of several paths is dead");
-        }
-        Ok(dialled)
-    }
-
-    /// Dials over TCP. If the usual way may only be slow, it is tried once more first: moving to TCP because of a short
-    /// pause would cost the links that were dialled over it.
-    async fn dial_over_tcp(&self, socket: &NodeSocket, usual: Option<&Reply>, to: (SocketAddr, LinkClass)) -> Dialled {
-        let (addr, own) = (to.0, self.local_addr);
-        if !socket.tunnels().carry(addr) {
-            let connected = async {
-                tunnels::connect(addr).await.map_err(|e| {
-                    tracing::debug!(%addr, error = %e, "no packets over TCP");
-                    ConnectError::NoAnswer { addr }
-                })
-            };
-            let gets_through = async { usual.is_some() && inquiry::gets_through(own.ip(), addr).await };
-            let (connected, gets_through) = tokio::join!(connected, gets_through);
-            let stream = connected?;
-            if gets_through || usual.is_some_and(Reply::has_come) {
-                return Err(ConnectError::NoAnswer { addr });
-            }
-            // Another dial may have been faster: one tunnel serves all links.
-            if let Some(mut tunnel) = socket.tunnels().open(own, addr) {
-                let is_forced = usual.is_none();
-                if !is_forced {
-                    tracing::warn!(%addr, "UDP does not get through to there: packets go over TCP until it does");
-                }
-                self.tasks.spawn(Box::pin(async move {
-                    let passes = async {
-                        if is_forced {
-                            std::future::pending::<()>().await;
-                        }
-                        inquiry::passes(own.ip(), addr).await;
-                    };
-                    let ended = tunnel.run_until(stream, passes).await;
-                    tracing::debug!(%addr, ?ended, "packets go over TCP no more");
-                }));
-            }
-        }
-        self.dial(&self.endpoint, None, to).await
-    }
-
     /// Accepts a TCP connection that begins with [`OVER_TCP_WORD`], and takes packets from it. Useful if a TCP listener
     /// has the same port number as this transport's UDP socket.
     pub fn take_tcp(&self, stream: std::net::TcpStream) {
@@ -297,22 +230,6 @@ impl QuicTransport {
         }));
     }
 }
-
-type Dialled = Result<Arc<dyn Connection>, ConnectError>;
-
-/// The outcome of the dial that is answered first. A refusal counts as an answer.
-async fn first_answered(a: impl Future<Output = Dialled>, b: impl Future<Output = Dialled>) -> Dialled {
-    let is_answer = |dialled: &Dialled| matches!(dialled, Ok(_) | Err(ConnectError::Handshake { .. }));
-    let (mut a, mut b) = (pin!(a), pin!(b));
-    tokio::select! {
-        biased;
-        dialled = &mut a => if is_answer(&dialled) { dialled } else { b.await },
-        dialled = &mut b => if is_answer(&dialled) { dialled } else { a.await },
-    }
-}
-
-/// The server name in the ClientHello. Peers are identified by the URI in their certificates, so it names no node.
-const SERVER_NAME: &str = "cluster.invalid";
 
 #[async_trait]
 impl Transport for QuicTransport {

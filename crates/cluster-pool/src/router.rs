@@ -12,6 +12,8 @@ mod guarded;
 mod handlers;
 mod lanes;
 mod requests;
+mod stats;
+mod streams;
 mod table;
 mod turns;
 mod unpacking;
@@ -19,7 +21,6 @@ mod unpacking;
 use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -48,15 +49,16 @@ use unpacking::Unpacked;
 use crate::complaints::Complaints;
 use crate::context::{Context, Origin, Owner};
 use crate::deadline::after;
-use crate::frame::{FrameBuffer, FrameError, SILENCE_MAX};
-use crate::link::stripes::join;
+use crate::frame::{FrameBuffer, FrameError};
 use crate::link::{Link, LinkStream};
 use crate::messaging::{Channel, Headers, Inbox, Received, wire};
 use crate::pool::StreamServer;
 use crate::room::Room;
 use crate::spans;
 use crate::spawn::Spawner;
-use crate::transport::{CloseCode, LinkClass, StreamPriority};
+use crate::transport::CloseCode;
+pub use stats::RouterStats;
+use stats::{Counters, add};
 
 /// Default limit of requests handled at once, per channel.
 const CONCURRENCY: usize = 64;
@@ -85,53 +87,6 @@ struct Table {
     /// round, which rules out a deadlock.
     unpacked: Room,
     counters: Counters,
-}
-
-#[derive(Debug, Default)]
-struct Counters {
-    messages: AtomicU64,
-    requests: AtomicU64,
-    cancelled: AtomicU64,
-    refused: AtomicU64,
-    failures: AtomicU64,
-    panics: AtomicU64,
-    violations: AtomicU64,
-    replies_too_long: AtomicU64,
-    blocked: AtomicU64,
-    unknown: AtomicU64,
-}
-
-fn add(counter: &AtomicU64) {
-    counter.fetch_add(1, Ordering::Relaxed);
-}
-
-/// A router's counters.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct RouterStats {
-    /// Messages passed to a handler or an inbox.
-    pub messages: u64,
-    /// Requests accepted for a handler.
-    pub requests: u64,
-    /// Requests and streams given up before they were done, by the requester or at their deadline.
-    pub cancelled: u64,
-    /// Messages, requests and streams that were refused: they had no handler, a handler rejected them, or they were too
-    /// long.
-    pub refused: u64,
-    /// Messages and requests whose handler returned [`HandlerError::Failed`].
-    pub failures: u64,
-    /// Handlers that panicked.
-    pub panics: u64,
-    /// Streams that violated the protocol.
-    pub violations: u64,
-    /// Replies that were too long to send. Their requesters got
-    /// [`PeerError::ReplyTooLong`](crate::PeerError::ReplyTooLong).
-    pub replies_too_long: u64,
-    /// How often a handler held its thread for 100 ms or more, by blocking or by computing. Everything else on that
-    /// thread had to wait.
-    pub blocked: u64,
-    /// Frames and streams of a kind that this version does not know. They are skipped or refused, and are no error.
-    pub unknown: u64,
 }
 
 /// Serves what peers send. Cheap to clone; clones are the same router.
@@ -220,25 +175,6 @@ impl Router {
         Self(Arc::clone(&self.0), Some(owner))
     }
 
-    /// The router's counters.
-    #[must_use]
-    pub fn stats(&self) -> RouterStats {
-        let counters = &self.0.counters;
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        RouterStats {
-            messages: read(&counters.messages),
-            requests: read(&counters.requests),
-            cancelled: read(&counters.cancelled),
-            refused: read(&counters.refused),
-            failures: read(&counters.failures),
-            panics: read(&counters.panics),
-            violations: read(&counters.violations),
-            replies_too_long: read(&counters.replies_too_long),
-            blocked: read(&counters.blocked),
-            unknown: read(&counters.unknown),
-        }
-    }
-
     pub(crate) fn room(&self) -> &Room {
         &self.0.room
     }
@@ -315,40 +251,6 @@ impl Router {
     fn note_panic(&self, context: &Context, panicked: &str) {
         add(&self.0.counters.panics);
         tracing::error!(peer = %context.node(), channel = %context.channel(), %panicked, "a handler panicked");
-    }
-
-    async fn serve_stream(&self, link: &Link, mut stream: LinkStream, context: &Context, read: &FrameBuffer) {
-        if self.0.streams.has(context.channel()) {
-            // Bytes that were read along with the first frame belong to the handler.
-            stream.recv = Box::new(Ahead::new(read.rest(), stream.recv));
-            stream.send.set_priority(StreamPriority::Bulk);
-            if link.class() == LinkClass::Bulk {
-                let Ok(others) = tokio::time::timeout(SILENCE_MAX, link.stripes()).await else {
-                    self.note_violation(link, &"a large transfer of which a part is missing");
-                    return end(stream, CloseCode::PROTOCOL);
-                };
-                stream = join([stream].into_iter().chain(others).collect());
-            }
-        }
-        self.handle_stream(context, stream).await;
-    }
-
-    /// Passes a stream to its handler, until it returns or the deadline passes.
-    pub(crate) async fn handle_stream(&self, context: &Context, stream: LinkStream) {
-        let Some(handler) = self.0.streams.get(context.channel()) else {
-            add(&self.0.counters.refused);
-            return end(stream, CloseCode::UNSUPPORTED);
-        };
-        let handled = self.guarded(context, handler.handle_stream(context, stream));
-        let ended = match context.deadline() {
-            Some(deadline) => tokio::time::timeout_at(deadline, handled).await,
-            None => Ok(handled.await),
-        };
-        match ended {
-            Ok(Ok(())) => {}
-            Ok(Err(panicked)) => self.note_panic(context, &panicked),
-            Err(_elapsed) => add(&self.0.counters.cancelled),
-        }
     }
 
     fn is_too_long(&self, body: &Bytes) -> bool {

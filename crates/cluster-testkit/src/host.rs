@@ -3,6 +3,7 @@
 pub(crate) mod disk;
 pub(crate) mod gate;
 pub(crate) mod machine;
+pub(crate) mod stops;
 
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
@@ -16,11 +17,11 @@ use cluster_types::Life;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use crate::world::ORIGIN_UNIX_MS;
-use crate::world::stack::numbers::Stops;
+use crate::naming::ORIGIN_UNIX_MS;
 use disk::SimDisk;
 use gate::Gate;
 use machine::Machine;
+use stops::Stops;
 
 /// A wall clock that follows virtual time, and can be changed.
 #[derive(Debug)]

@@ -13,6 +13,7 @@ pub mod links;
 pub mod memory;
 #[cfg(feature = "mocks")]
 pub mod mocks;
+mod naming;
 pub mod net;
 mod panics;
 pub mod paths;
@@ -20,11 +21,13 @@ pub mod picture;
 #[cfg(feature = "planted")]
 pub mod planted;
 pub mod play;
+mod program;
 pub mod relay;
 pub mod scenario;
 pub mod shrink;
 pub mod simulation;
 pub mod standings;
+mod subscriber;
 pub mod trace;
 pub mod world;
 

@@ -1,14 +1,12 @@
 //! Tests of your own system on simulated machines: the system on each node, clients, faults, a nemesis, invariants and
 //! many seeds.
 
-mod client;
 mod environment;
 mod failure;
+mod faults;
 mod nemesis;
-mod node;
 mod run;
 mod seed_run;
-mod system;
 mod verify;
 
 use std::any::Any;
@@ -22,22 +20,22 @@ use cluster_manager::ClusterConfig;
 
 use crate::host::Values;
 use crate::net::LinkModel;
+use crate::program::node;
 use crate::scenario::{Act, Scenario};
 use crate::world::stack::Configure;
 
-pub(crate) use client::ClientProgram;
-pub use client::SimClient;
+use crate::program::client::ClientProgram;
+pub use crate::program::client::SimClient;
+pub use crate::program::node::{BootError, SimNode};
+use crate::program::system::System;
+pub use crate::program::system::WorkloadEnd;
 pub use environment::{
     DIR_VARIABLE, JOBS_VARIABLE, SCHEDULE_VARIABLE, SEED_VARIABLE, SHRINK_VARIABLE, VERIFY_VARIABLE,
 };
 pub use failure::Failure;
 pub use nemesis::Nemesis;
-pub(crate) use node::Live;
-pub use node::{BootError, SimNode};
-pub(crate) use system::System;
-pub use system::WorkloadEnd;
 
-use system::{Ending, ending, system};
+use crate::program::system::{Ending, ending, system};
 
 /// How long, in real time, a seed may run without virtual time passing.
 const LIVELOCK: Duration = Duration::from_secs(30);
@@ -223,24 +221,6 @@ impl Simulation {
         self
     }
 
-    /// Gives each seed random faults within this time span: their kinds, targets and times are drawn from the seed
-    /// (swarm testing). At the end of the span everything is healed, and the quiet time of
-    /// [`then_quiet`](Self::then_quiet) begins.
-    #[must_use]
-    pub fn swarm(mut self, during: Range<Duration>) -> Self {
-        self = self.until_after(during.end);
-        self.swarm = Some(during);
-        self
-    }
-
-    /// Lets a [swarm](Self::swarm) also lose disks, make them acknowledge writes they did not keep, and tear synced
-    /// data. No single replica survives these faults; a majority of them is not required to.
-    #[must_use]
-    pub const fn lying_disks(mut self) -> Self {
-        self.lying_disks = true;
-        self
-    }
-
     /// Marks the end of a span with an act, so that the quiet time begins after it.
     fn until_after(self, end: Duration) -> Self {
         self.at(end, Act::Heal)
@@ -368,40 +348,6 @@ impl Simulation {
         self
     }
 
-    /// Applies an act to the world at this time.
-    #[must_use]
-    pub fn at(mut self, at: Duration, act: Act) -> Self {
-        let after = self.scenario.until_ms - self.scenario.steps.last().map_or(0, |step| step.at_ms);
-        self.scenario = self.scenario.at(at, act);
-        self.then_quiet(Duration::from_millis(after))
-    }
-
-    /// Cuts the paths between two groups of nodes for this time span. At its end, every path is healed.
-    #[must_use]
-    pub fn split(
-        self,
-        during: Range<Duration>,
-        left: impl IntoIterator<Item = usize>,
-        right: impl IntoIterator<Item = usize>,
-    ) -> Self {
-        let split = Act::Split(left.into_iter().collect(), right.into_iter().collect());
-        self.at(during.start, split).at(during.end, Act::Heal)
-    }
-
-    /// Pauses a node's process for this time span.
-    #[must_use]
-    pub fn pause(self, during: Range<Duration>, node: usize) -> Self {
-        self.at(during.start, Act::Pause(node)).at(during.end, Act::Resume(node))
-    }
-
-    /// Crashes a node's machine and boots it again at the end of the span. The node rejoins through the node with the
-    /// next number.
-    #[must_use]
-    pub fn restart(self, during: Range<Duration>, node: usize) -> Self {
-        let again = nemesis::start_again(node, self.scenario.nodes());
-        self.at(during.start, Act::Crash(node)).at(during.end, again)
-    }
-
     /// A condition that must hold for the running nodes at all times. It is checked every 100 ms.
     #[must_use]
     pub fn invariant(mut self, name: &str, holds: impl Fn(&[SimNode]) -> bool + Send + Sync + 'static) -> Self {
@@ -426,23 +372,5 @@ impl Simulation {
     ) -> Self {
         self.checks.at_the_end.push((name.to_owned(), Arc::new(holds)));
         self
-    }
-
-    /// The schedule of a seed, without the nemesis's acts.
-    fn schedule(&self, seed: u64) -> Scenario {
-        let mut scenario = self.scenario.clone();
-        if let Some(during) = &self.swarm {
-            scenario = scenario.with_swarm(seed, during.clone());
-            // The swarm and the nemesis may both have ended the same span: one heal is enough.
-            scenario.steps.dedup();
-        }
-        if self.system.is_some() {
-            // These acts need handlers that only the testkit's own nodes have.
-            scenario.steps.retain(|step| !step.act.needs_our_handlers());
-            if !self.lying_disks {
-                scenario.steps.retain(|step| !step.act.betrays_a_disk());
-            }
-        }
-        scenario
     }
 }

@@ -3,9 +3,7 @@
 pub mod engine;
 pub(crate) mod hashing;
 pub mod loopback;
-mod naming;
 pub mod stack;
-mod subscriber;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,9 +11,9 @@ use std::time::Duration;
 use cluster_gossip::swim::ZONE_KEY;
 use cluster_types::{Claim, Incarnation, Instant, Life, Member, Metadata, State};
 
-pub(crate) use naming::{ORIGIN_UNIX_MS, addr_of, cluster_name};
-pub use naming::{Reported, index_of, name_of};
-pub(crate) use subscriber::Subscriber;
+pub(crate) use crate::naming::{ORIGIN_UNIX_MS, addr_of, cluster_name};
+pub use crate::naming::{Reported, index_of, name_of};
+pub(crate) use crate::subscriber::Subscriber;
 
 use crate::scenario::Act;
 

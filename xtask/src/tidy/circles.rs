@@ -6,9 +6,6 @@ use std::path::Path;
 use super::code::tokens::{Token, tokens};
 use super::files::Source;
 
-/// Crates that still have cycles. Remove a crate from this list once it has none.
-const NOT_YET: [&str; 3] = ["cluster-gossip", "cluster-manager", "cluster-testkit"];
-
 /// Which of a crate's top-level modules uses which others.
 type Uses = BTreeMap<String, BTreeSet<String>>;
 
@@ -24,23 +21,10 @@ pub(super) fn check(sources: &[Source]) -> Vec<String> {
     }
     let mut findings = Vec::new();
     for (name, uses) in &crates {
-        let circle = uses.keys().find(|module| reaches(uses, module, module));
-        match circle {
-            Some(module) if !NOT_YET.contains(&name.as_str()) => {
-                let round: Vec<&str> = uses
-                    .keys()
-                    .map(String::as_str)
-                    .filter(|other| reaches(uses, module, other) && reaches(uses, other, module))
-                    .collect();
-                findings.push(format!("{name} has a circle of modules: {}", round.join(", ")));
-            }
-            None if NOT_YET.contains(&name.as_str()) => {
-                findings.push(format!(
-                    "{name} has no circles any more: take it out of the list in xtask/src/tidy/circles.rs"
-                ));
-            }
-            _ => {}
-        }
+        let Some(module) = uses.keys().find(|module| reaches(uses, module, module)) else { continue };
+        let in_circle = |other: &&str| reaches(uses, module, other) && reaches(uses, other, module);
+        let circle: Vec<&str> = uses.keys().map(String::as_str).filter(in_circle).collect();
+        findings.push(format!("{name} has a circle of modules: {}", circle.join(", ")));
     }
     findings
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// The longest permitted file, in lines. In the best codebases, the median is 90 to 250 lines, and the one file above a
 /// thousand is the one that people fear.
-const LINES_MAX: usize = 500;
+const LINES_MAX: usize = 400;
 
 /// A source file.
 #[derive(Debug)]

@@ -97,13 +97,13 @@ fn a_planted_file_without_a_header_or_too_long_is_found() {
     });
     assert_eq!(found.len(), 2, "{found:?}");
     assert!(found.iter().any(|f| f.contains("planted.rs does not begin with //!")), "{found:?}");
-    assert!(found.iter().any(|f| f.contains("lib.rs has 6") && f.contains("lines, at most 500")), "{found:?}");
+    assert!(found.iter().any(|f| f.contains("lib.rs has 6") && f.contains("lines, at most 400")), "{found:?}");
 }
 
 #[test]
 fn a_planted_snapshot_of_nobody_or_without_a_review_is_found() {
     let found = findings(|at| {
-        let dir = at("crates/cluster-pool/src/snapshots");
+        let dir = at("crates/cluster-pool/src/hello/snapshots");
         let good = dir.join("cluster_pool__hello__tests__golden_bytes.snap");
         let text = fs::read_to_string(&good).unwrap();
         fs::write(dir.join("cluster_pool__hello__tests__gone.snap"), &text).unwrap();

@@ -9,6 +9,7 @@ use cluster_pool::{Credentials, Identity, PkiError, Revocations, Router, Runtime
 use cluster_types::{Facts, Feature, Features, Metadata, MetadataError};
 use tokio::sync::oneshot;
 
+use super::observer;
 use super::weak::{OwnHandle, Served};
 use super::{Cluster, Events, Running};
 use crate::certificate::Revoked;
@@ -16,7 +17,6 @@ use crate::config::{ClusterConfig, Profile};
 use crate::discovery::Discovery;
 use crate::error::StartError;
 use crate::host::Host;
-use crate::observer;
 use crate::start::{Ways, assemble, io_thread};
 
 /// Collects what a node needs to start.

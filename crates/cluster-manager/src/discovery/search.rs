@@ -20,6 +20,7 @@ use super::strangers::Strangers;
 use super::{Discovery, DiscoveryError};
 use crate::clock::Clock;
 use crate::driver::Command;
+use crate::health::DiscoveryStatus;
 use crate::join::Seed;
 
 /// The timeout of one query.
@@ -37,26 +38,6 @@ const PERIOD_MIN: Duration = Duration::from_millis(100);
 
 /// The first pause while the node is alone.
 const ALONE_FIRST: Duration = Duration::from_secs(1);
-
-/// The state of a discovery. [`Health::discoveries`](crate::Health::discoveries) has one for each.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub struct DiscoveryStatus {
-    /// The description of its source.
-    pub what: String,
-    /// How often it has answered.
-    pub answers: u64,
-    /// How often it has failed.
-    pub failures: u64,
-    /// The number of addresses in its last answer.
-    pub found: usize,
-    /// The number of these where no member is known.
-    pub strangers: usize,
-    /// The number of names and addresses that were skipped since the start, because there were too many.
-    pub left_out: u64,
-    /// The error of the last query, if it failed.
-    pub last_error: Option<String>,
-}
 
 /// What searches need from the node.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Joins and searches of one engine, stepped by hand.
 
 use super::*;
-use cluster_types::Incarnation;
+use cluster_types::{Incarnation, Life};
 
 fn at(ms: u64) -> Instant {
     Instant::after_origin(Duration::from_millis(ms))

@@ -1,6 +1,15 @@
 //! Every metric has its source.
 
+use std::time::Duration;
+
+use cluster_pool::peer::PeerMetrics;
+use cluster_pool::router::RouterStats;
+use cluster_pool::{LinkClass, PoolStats};
+use cluster_types::{NodeId, State};
+
+use super::sources::*;
 use super::*;
+use crate::health::Health;
 
 fn sources() -> Sources {
     let discovery = crate::discovery::DiscoveryStatus { what: "dns db:1".into(), ..Default::default() };

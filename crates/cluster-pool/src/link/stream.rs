@@ -206,7 +206,7 @@ fn note<T>(link: &Link, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
 
 impl Drop for WatchedSend {
     fn drop(&mut self) {
-        if self.stream.link.0.bug == Some(Bug::CancelLooksComplete) {
+        if cfg!(feature = "planted") && self.stream.link.0.bug == Some(Bug::CancelLooksComplete) {
             self.half.finish();
         }
     }

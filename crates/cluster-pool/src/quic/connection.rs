@@ -1,20 +1,18 @@
 //! Implements [`Connection`] for quinn's connections.
 
+mod halves;
+
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use quinn::crypto::rustls::HandshakeData;
-use quinn::{ReadError, RecvStream, SendDatagramError, SendStream, VarInt, WriteError};
+use quinn::{SendDatagramError, VarInt};
 use rustls::pki_types::CertificateDer;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::config::{QuicConfig, uni_streams};
 use super::detour::Detour;
@@ -27,8 +25,9 @@ use crate::identity::{Fingerprint, Identity, Role, Shown, Shows, Standing, encod
 use crate::spawn::Spawner;
 use crate::transport::{
     BiStream, CertificateFault, CloseCode, ConnectError, Connection, ConnectionError, LinkClass, PathStats, RecvHalf,
-    SendHalf, Side, StreamEnded, StreamPriority, Way,
+    SendHalf, Side, Way,
 };
+use halves::{QuicRecv, QuicSend};
 
 /// State shared by a transport and its connections.
 #[derive(Debug)]
@@ -279,123 +278,5 @@ impl Connection for QuicConnection {
     async fn closed(&self) -> ConnectionError {
         let error = self.connection.closed().await;
         self.error(error)
-    }
-}
-
-/// quinn finishes a stream that is dropped, which makes a cancelled message look complete. This wrapper resets the
-/// stream instead, unless it was finished.
-struct QuicSend {
-    stream: SendStream,
-    ended: bool,
-    /// Created on first use.
-    stopped: Option<Stopped>,
-}
-
-type Stopped = Pin<Box<dyn Future<Output = Result<Option<VarInt>, quinn::StoppedError>> + Send + Sync>>;
-
-impl QuicSend {
-    const fn new(stream: SendStream) -> Self {
-        Self { stream, ended: false, stopped: None }
-    }
-}
-
-fn code_of(code: VarInt) -> CloseCode {
-    CloseCode(u32::try_from(code.into_inner()).unwrap_or(u32::MAX))
-}
-
-impl Drop for QuicSend {
-    fn drop(&mut self) {
-        if !self.ended {
-            self.reset(CloseCode::CANCELLED);
-        }
-    }
-}
-
-impl SendHalf for QuicSend {
-    fn finish(&mut self) {
-        self.ended = true;
-        // Fails only if the stream is already finished or reset, which is fine.
-        let _ = self.stream.finish();
-    }
-
-    fn reset(&mut self, code: CloseCode) {
-        self.ended = true;
-        // As above.
-        let _ = self.stream.reset(VarInt::from_u32(code.0));
-    }
-
-    fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>> {
-        let stopped = self.stopped.get_or_insert_with(|| Box::pin(self.stream.stopped()));
-        let stopped = std::task::ready!(stopped.as_mut().poll(cx));
-        // The future has completed: the next call needs a new one.
-        self.stopped = None;
-        Poll::Ready(stopped.ok().flatten().map(code_of))
-    }
-
-    fn set_priority(&mut self, priority: StreamPriority) {
-        // Fails only if the stream has ended.
-        let _ = self.stream.set_priority(priority as i32 - StreamPriority::Request as i32);
-    }
-}
-
-impl AsyncWrite for QuicSend {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes).map_err(|e| match e {
-            WriteError::Stopped(code) => StreamEnded(code_of(code)).into(),
-            // This side ended the stream: the connection may still be up.
-            WriteError::ClosedStream => io::ErrorKind::BrokenPipe.into(),
-            other => io::Error::from(other),
-        })
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        AsyncWrite::poll_flush(Pin::new(&mut self.stream), cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.finish();
-        Poll::Ready(Ok(()))
-    }
-}
-
-/// If it is dropped before its end, the peer is told to stop sending.
-#[derive(Debug)]
-struct QuicRecv {
-    stream: RecvStream,
-    ended: bool,
-}
-
-impl QuicRecv {
-    const fn new(stream: RecvStream) -> Self {
-        Self { stream, ended: false }
-    }
-}
-
-impl Drop for QuicRecv {
-    fn drop(&mut self) {
-        if !self.ended {
-            self.stop(CloseCode::CANCELLED);
-        }
-    }
-}
-
-impl RecvHalf for QuicRecv {
-    fn stop(&mut self, code: CloseCode) {
-        self.ended = true;
-        // Fails only if the stream has already ended.
-        let _ = self.stream.stop(VarInt::from_u32(code.0));
-    }
-}
-
-impl AsyncRead for QuicRecv {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
-        let read = std::task::ready!(self.stream.poll_read_buf(cx, buf));
-        self.ended |= read.is_err() || (buf.filled().len() == before && buf.remaining() > 0);
-        Poll::Ready(read.map_err(|e| match e {
-            ReadError::Reset(code) => StreamEnded(code_of(code)).into(),
-            ReadError::ClosedStream => io::ErrorKind::BrokenPipe.into(),
-            other => io::Error::from(other),
-        }))
     }
 }

@@ -19,9 +19,10 @@ use super::gate::Gate;
 use super::{Lives, SimWallClock, Values};
 use crate::Trace;
 use crate::later::LaterTransport;
+use crate::naming::Reported;
 use crate::net::SimNet;
 use crate::panics::Troubles;
-use crate::world::{Reported, Subscriber};
+use crate::subscriber::Subscriber;
 
 /// One process, both before and after it has started its node. Cheap to clone; all clones are the same process.
 #[derive(Clone)]

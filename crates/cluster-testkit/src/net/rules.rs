@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::SimNet;
+use super::fault::PathFault;
 use super::model::LinkModel;
-use crate::scenario::PathFault;
 
 /// A group of hosts, by number.
 #[derive(Debug, Clone, PartialEq, Eq)]

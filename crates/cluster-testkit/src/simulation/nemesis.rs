@@ -18,10 +18,10 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::SimNode;
-use super::node::{Live, shared};
-use super::system::Ending;
 use crate::Trace;
 use crate::host::Values;
+use crate::program::node::{Live, shared};
+use crate::program::system::Ending;
 use crate::scenario::Act;
 use crate::world::stack::StackWorld;
 

@@ -15,6 +15,7 @@ mod ledger;
 mod look;
 mod names;
 pub(crate) mod numbers;
+mod paths;
 mod traffic;
 mod transfer;
 
@@ -36,7 +37,7 @@ use crate::host::machine::{Reports, Starts};
 use crate::host::{SimHost, Values};
 use crate::net::{Guard, LinkModel, SimNet};
 use crate::panics::Troubles;
-use crate::simulation::{Live, System};
+use crate::program::{Live, System};
 use crate::trace::Trace;
 use crate::world::{ORIGIN_UNIX_MS, cluster_name};
 use game::Games;

@@ -4,6 +4,8 @@
 //! and which processes are killed, restarted or stopped, and when. This goes on for half a virtual minute over the
 //! simulated network. Then everything is repaired, and the records of both sides must agree.
 
+mod acts;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,17 +13,16 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_pool::link::LinkStream;
-use cluster_pool::peer::NotSent;
 use cluster_pool::planted::Bug;
 use cluster_pool::{
-    Channel, CloseCode, Compression, Context, Fate, Link, LinkClass, Message, Outcome, Peer, PeerConfig, PoolConfig,
-    Priority, Received, Request, Router, StreamHandler, Ticket, message_fn, request_fn,
+    Channel, Context, Link, LinkClass, Outcome, Peer, PeerConfig, PoolConfig, Priority, Received, Router,
+    StreamHandler, message_fn, request_fn,
 };
-use cluster_testkit::net::{Group, Guard};
+use cluster_testkit::net::Guard;
 use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
 use cluster_types::Seed;
 use cluster_types::seed::Draws;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;
 
 const WORDS: Channel = Channel(1);
@@ -171,191 +172,6 @@ impl Storm {
         let seed = (from * NODES + to) as u64;
         let make = || Peer::clone(&node.peer(other, PeerConfig::default().with_seed(seed)));
         Some(peers.entry((from, self.lives[from], to)).or_insert_with(make).clone())
-    }
-
-    async fn rage(&mut self) -> BTreeMap<(usize, u64, usize), Peer> {
-        let mut peers = BTreeMap::new();
-        let end = tokio::time::Instant::now() + RAGES_FOR;
-        while tokio::time::Instant::now() < end {
-            let from = self.draws.below(NODES as u64) as usize;
-            let to = (from + 1 + self.draws.below(NODES as u64 - 1) as usize) % NODES;
-            let pause = Duration::from_millis(self.draws.below(120));
-            match self.draws.below(21) {
-                0..=6 => self.send(from, to, &mut peers),
-                7..=9 => self.ask(from, to, &mut peers),
-                10 | 11 => self.stream(from, to, &mut peers),
-                12 | 13 => self.race(from, to),
-                14 => self.close_link(from, to),
-                15 => {
-                    if let Some(peer) = self.peer(from, to, &mut peers) {
-                        peer.reconnect();
-                    }
-                }
-                16 => self.cut(from, to),
-                17 => self.cuts.clear(),
-                18 => self.stop_for_a_while(from),
-                19 => self.restart(from),
-                _ => self.drain(from).await,
-            }
-            tokio::time::sleep(pause).await;
-        }
-        peers
-    }
-
-    /// Sends a burst of messages, now and then long ones.
-    fn send(&mut self, from: usize, to: usize, peers: &mut BTreeMap<(usize, u64, usize), Peer>) {
-        let Some(peer) = self.peer(from, to, peers) else { return };
-        for _ in 0..1 + self.draws.below(12) {
-            let number = self.number();
-            let len = if self.draws.below(16) == 0 { 1 << 20 } else { self.draws.below(2_000) as usize };
-            let priority = Priority::ALL[self.draws.below(3) as usize];
-            let mut message = Message::new(WORDS, body_of(number, len)).with_priority(priority);
-            if self.draws.below(4) == 0 {
-                message = message.with_time_to_live(Duration::from_millis(self.draws.below(3_000)));
-            }
-            // Half of the long messages are compressed.
-            if number.is_multiple_of(2) {
-                message = message.with_compression(Compression::Lz4);
-            }
-            match peer.try_send(message) {
-                Ok(ticket) => self.wait_for(number, ticket),
-                Err(_rejected) => {
-                    let refused = Outcome::NotSent(NotSent::Closed);
-                    self.ledger.lock().unwrap().told.insert(number, refused);
-                }
-            }
-        }
-        if self.draws.below(4) == 0 {
-            self.close_link(from, to);
-        }
-    }
-
-    /// Spawns work that ends with the node's process.
-    fn on(&self, i: usize, work: impl Future<Output = ()> + Send + 'static) {
-        if let Some(node) = &self.nodes[i] {
-            node.spawn(work);
-        }
-    }
-
-    fn wait_for(&mut self, number: u64, ticket: Ticket) {
-        let ledger = Arc::clone(&self.ledger);
-        self.work.spawn(async move {
-            let outcome = ticket.await;
-            ledger.lock().unwrap().told.insert(number, outcome);
-        });
-    }
-
-    /// Sends a request, and gives up after a while, perhaps before it is answered.
-    fn ask(&mut self, from: usize, to: usize, peers: &mut BTreeMap<(usize, u64, usize), Peer>) {
-        let Some(peer) = self.peer(from, to, peers) else { return };
-        let (number, ledger) = (self.number(), Arc::clone(&self.ledger));
-        let (patience, given_up) = (self.draws.below(5_000), self.draws.below(3_000));
-        self.on(from, async move {
-            let body = body_of(number, 100);
-            let mut request = Request::new(ASK, body.clone(), Duration::from_millis(patience));
-            if number.is_multiple_of(4) {
-                request = request.with_compression(Compression::Zstd);
-            }
-            let request = peer.call(request);
-            let Ok(outcome) = tokio::time::timeout(Duration::from_millis(given_up), request).await else { return };
-            let handled = || ledger.lock().unwrap().handled.get(&number).copied().unwrap_or(0);
-            match outcome {
-                Ok(reply) if reply.body != body || handled() != 1 => {
-                    find(&ledger, "a reply is that of another request")
-                }
-                Err(error) if error.fate() == Fate::NotSent && handled() > 0 => {
-                    find(&ledger, "a request that was handled is reported as not sent");
-                }
-                _ => {}
-            }
-        });
-    }
-
-    /// Sends a stream that is finished or abandoned half way.
-    fn stream(&mut self, from: usize, to: usize, peers: &mut BTreeMap<(usize, u64, usize), Peer>) {
-        let Some(peer) = self.peer(from, to, peers) else { return };
-        let (len, whole) = (8 + self.draws.below(50_000) as usize, self.draws.below(2) == 0);
-        self.on(from, async move {
-            let Ok(mut stream) = peer.open_stream(RAW, Duration::from_secs(3)).await else { return };
-            let mut bytes = (len as u32).to_le_bytes().to_vec();
-            bytes.resize(if whole { len } else { len / 2 }, 7);
-            if stream.send.write_all(&bytes).await.is_ok() && whole {
-                stream.send.finish();
-                std::future::poll_fn(|cx| stream.send.poll_stopped(cx)).await;
-            }
-        });
-    }
-
-    /// Two callers request the same link, and one of them gives up.
-    fn race(&mut self, from: usize, to: usize) {
-        let (Some(node), Some(other)) = (&self.nodes[from], &self.nodes[to]) else { return };
-        let ledger = Arc::clone(&self.ledger);
-        let given_up = Duration::from_micros(self.draws.below(2_000));
-        let (pool, name, addr) = (node.pool.clone(), other.name().clone(), other.addr);
-        let (impatient, impatient_name) = (pool.clone(), name.clone());
-        // Spawned on the node itself, so that the calls end with its process.
-        node.spawn(async move {
-            let _ = tokio::time::timeout(given_up, impatient.get_or_create(&impatient_name, addr)).await;
-        });
-        node.spawn(async move {
-            // Enough for a dial of 5 s and a stop of the process of 9 s.
-            match tokio::time::timeout(Duration::from_secs(20), pool.get_or_create(&name, addr)).await {
-                Ok(Ok(_lease)) => {}
-                Ok(Err(error)) => {
-                    let cause = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
-                    if cause == "this node is shutting down" && !pool.is_draining() {
-                        find(&ledger, "a caller is told of somebody else's cancellation");
-                    }
-                }
-                Err(_elapsed) => find(&ledger, "a caller waits for a dial that nobody makes"),
-            }
-        });
-    }
-
-    fn close_link(&self, from: usize, to: usize) {
-        if let (Some(node), Some(other)) = (&self.nodes[from], &self.nodes[to])
-            && let Some(link) = node.pool.current(LinkClass::Data, other.name())
-        {
-            link.close(CloseCode::DONE);
-        }
-    }
-
-    fn cut(&mut self, from: usize, to: usize) {
-        let Wire::Simulated(net, _) = self.cluster.wire() else { unreachable!("storms are simulated") };
-        // Hosts are numbered from 1.
-        self.cuts.push(net.cut_one_way(Group::of([from + 1]), Group::of([to + 1])));
-    }
-
-    fn stop_for_a_while(&mut self, i: usize) {
-        let Some(node) = &self.nodes[i] else { return };
-        node.pause();
-        let (resume, span) = (node.resumer(), Duration::from_millis(self.draws.below(9_000)));
-        self.work.spawn(async move {
-            tokio::time::sleep(span).await;
-            resume();
-        });
-    }
-
-    /// Shuts a process down in the middle of everything, and starts another in its place.
-    async fn drain(&mut self, i: usize) {
-        let Some(node) = self.nodes[i].take() else { return };
-        node.resume();
-        let patience = Duration::from_secs(self.draws.below(8));
-        let began = tokio::time::Instant::now();
-        node.stop(patience).await;
-        if began.elapsed() > patience + Duration::from_millis(300) {
-            find(&self.ledger, "a pool takes longer to close than it was given");
-        }
-        let killed = node.kill(&self.cluster);
-        let router = self.router(i);
-        self.nodes[i] = Some(self.cluster.restart(killed, router));
-    }
-
-    fn restart(&mut self, i: usize) {
-        let Some(node) = self.nodes[i].take() else { return };
-        let killed = node.kill(&self.cluster);
-        let router = self.router(i);
-        self.nodes[i] = Some(self.cluster.restart(killed, router));
     }
 
     /// Repairs everything, and waits until all work has ended.

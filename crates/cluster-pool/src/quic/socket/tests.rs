@@ -1,5 +1,7 @@
 //! Tests of a node's socket alone.
 
+use std::time::Duration;
+
 use super::*;
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! Each check gets a run that it must object to, and the same run without the fault.
 
+mod votes;
+
 use std::time::Duration;
 
 use cluster_types::{Accusation, Evidence, Life, Metadata};
@@ -7,7 +9,7 @@ use cluster_types::{Accusation, Evidence, Life, Metadata};
 use self::told::{Told, failed, link, member, s};
 use super::*;
 use crate::judge::finding::FINDINGS_A_CHECK_MAX;
-use crate::scenario::{Act, PathFault};
+use crate::scenario::Act;
 use crate::world::{View, name_of};
 
 mod told;
@@ -180,132 +182,6 @@ fn a_meeting_that_takes_too_long_and_a_cost_that_is_too_high_are_found() {
 
 fn cluster(nodes: usize) -> Scenario {
     Scenario::new("x").cluster(nodes).then_quiet(s(100))
-}
-
-/// A node that is cut off excuses no verdicts but its own.
-#[test]
-fn a_verdict_while_somebody_else_is_cut_off_is_found() {
-    let told = Told::of(5).wrong(s(30), 1, 3);
-    let cut = cluster(5).at(s(20), Act::Split(vec![0], vec![1, 2, 3, 4])).at(s(40), Act::Heal);
-    assert_eq!(checks(&cut, &told), [ANSWERED], "3 is cut off from 0, and 1 hears 3");
-    let one_way = cluster(5).at(s(20), Act::Cut { from: vec![3], to: vec![0] }).at(s(40), Act::Heal);
-    assert_eq!(checks(&one_way, &told), [ANSWERED], "0 does not hear 3 and tells 1, but 3 can answer");
-    let healed = cluster(5).at(s(10), Act::Split(vec![0], vec![1, 2, 3, 4])).at(s(29), Act::Heal);
-    assert_eq!(checks(&healed, &told), [ANSWERED], "who comes back convinces nobody");
-}
-
-/// A node that is cut off from all others has one vote against each and no others to wait for, so P is enough. If it
-/// still hears a node that has not accused anyone, P is not enough.
-#[test]
-fn a_verdict_of_one_who_is_alone_needs_p_and_of_one_who_is_not_long() {
-    let cut = |until| cluster(5).at(s(20), Act::Split(vec![0], vec![1, 2, 3, 4])).at(s(until), Act::Heal);
-    assert!(checks(&cut(29), &Told::of(5).wrong(s(28), 0, 3)).is_empty());
-    assert_eq!(checks(&cut(25), &Told::of(5).wrong(s(24), 0, 3)), [VOTES], "four seconds are not P");
-    // At the moment of the heal it has not heard any node yet.
-    let at = |ms| Told::of(5).wrong(Duration::from_millis(ms), 0, 3);
-    assert!(checks(&cut(26), &at(26_050)).is_empty());
-    assert_eq!(checks(&cut(24), &at(24_050)), [VOTES]);
-    let mute = Act::Cut { from: vec![0], to: vec![1, 2, 3, 4] };
-    let one_ear =
-        cluster(5).at(s(20), mute).at(s(20), Act::Cut { from: vec![2, 3, 4], to: vec![0] }).at(s(30), Act::Heal);
-    assert_eq!(checks(&one_ear, &Told::of(5).wrong(s(27), 0, 3)), [VOTES], "it hears 1, which has not given it up yet");
-    // The others are four nodes that agree, so P is enough.
-    assert!(checks(&cut(29), &Told::of(5).wrong(s(28), 1, 0)).is_empty());
-    assert_eq!(checks(&cut(24), &Told::of(5).wrong(s(23), 1, 0)), [VOTES], "three seconds are not");
-}
-
-/// A node may repeat an allowed verdict of another node if it could have heard of it, and only then.
-#[test]
-fn a_verdict_of_another_counts_where_it_could_be_heard() {
-    // 0 is cut off from the others. 1 declares it failed, and 2 repeats the verdict.
-    let apart = cluster(5).at(s(20), Act::Split(vec![0], vec![1, 2, 3, 4])).at(s(29), Act::Heal);
-    let mut told = Told::of(5).wrong(s(28), 1, 0);
-    told.say(Duration::from_millis(28_100), 2, failed(0));
-    told.say(Duration::from_millis(29_400), 2, EventKind::Alive(member(0, State::Alive, 2)));
-    told.say(s(30), 2, EventKind::Merged { members: 1 });
-    assert!(checks(&apart, &told).is_empty());
-    let late = Told::of(5).wrong(s(28), 1, 0).wrong(s(35), 2, 0);
-    assert_eq!(checks(&apart, &late), [ANSWERED], "six seconds after the heal it could have answered");
-}
-
-/// A voter that has booted since knows of no sign of life. It takes over the silence that it was told of, and starts no
-/// new one.
-#[test]
-fn a_voter_that_has_booted_meanwhile_puts_no_verdict_off() {
-    let scenario = |cut_at| {
-        cluster(3)
-            .at(s(10), Act::Crash(2))
-            .at(s(cut_at), Act::Split(vec![0], vec![1, 2]))
-            .at(s(25), Act::Start { node: 2, seeds: vec![1] })
-            .at(s(40), Act::Heal)
-    };
-    let mut told = Told::three().wrong(s(28), 1, 0);
-    told.say(s(17), 0, failed(2));
-    told.say(s(17), 1, failed(2));
-    let votes = |cut_at| checks(&scenario(cut_at), &told).into_iter().filter(|check| *check == VOTES).count();
-    assert_eq!(votes(11), 0, "1 has heard nothing for 17 s, and 2 since it booted");
-    assert_eq!(votes(25), 1, "three seconds are too few for either");
-}
-
-fn early(scenario: &Scenario, by: usize, about: usize, at_ms: u64) -> usize {
-    let mut told = Told::of(scenario.nodes());
-    told.say(Duration::from_millis(at_ms), by, failed(about));
-    checks(scenario, &told).into_iter().filter(|check| *check == VOTES).count()
-}
-
-/// An observer that was stopped when the subject fell silent has lost no turn by that: the last sign of life is as old
-/// as the others say.
-#[test]
-fn who_slept_when_the_subject_fell_silent_makes_no_verdict_earlier() {
-    let scenario = cluster(5).at(s(19), Act::Pause(4)).at(s(20), Act::Crash(2)).at(s(23), Act::Resume(4));
-    assert_eq!(early(&scenario, 0, 2, 23_500), 1, "three and a half seconds");
-}
-
-/// An observer that was cut off when the subject fell silent had a turn without hearing it, so the last sign of life
-/// may be a second older.
-#[test]
-fn a_turn_of_an_observer_that_was_cut_off_makes_the_last_sign_older() {
-    let scenario = cluster(3).at(s(16), Act::Split(vec![1], vec![0, 2])).at(s(20), Act::Crash(2)).at(s(21), Act::Heal);
-    assert_eq!(early(&scenario, 0, 2, 24_100), 0);
-    assert_eq!(early(&scenario, 0, 2, 23_900), 1);
-}
-
-/// Only the node with the expired certificate is excused, and only for missing new links.
-#[test]
-fn a_lock_of_one_excuses_nobody_else() {
-    let locked = cluster(4).at(s(10), Act::Rotate { node: 3, valid_s: 5 }).at(s(30), Act::Crash(2));
-    let told = Told::of(4);
-    let late = checks(&locked, &told).into_iter().filter(|check| check.starts_with("a death is known")).count();
-    assert!(late > 0, "0 and 1 do not know that 2 is dead");
-}
-
-#[test]
-fn a_verdict_on_one_that_is_stopped_again_and_again_counts_from_its_last_contact() {
-    let mut scenario = cluster(3);
-    for n in 0..5 {
-        scenario = scenario.at(s(20 + 4 * n), Act::Pause(2)).at(s(23 + 4 * n), Act::Resume(2));
-    }
-    assert_eq!(
-        checks(&scenario, &Told::three().wrong(Duration::from_millis(40_500), 0, 2)),
-        [VOTES],
-        "stopped for three seconds"
-    );
-}
-
-/// 1 cannot hear that 2 has heard 0 again, so the earlier vote of 2 still counts for 1.
-#[test]
-fn a_word_that_was_taken_back_stands_where_nobody_can_hear_of_it() {
-    let scenario = |deaf_until| {
-        cluster(3)
-            .at(s(20), Act::Fault { id: 1, from: vec![0], to: vec![1, 2], fault: PathFault::Cut })
-            .at(s(23), Act::Fault { id: 2, from: vec![0, 2], to: vec![1], fault: PathFault::Cut })
-            .at(s(24), Act::Mend(1))
-            .at(s(deaf_until), Act::Mend(2))
-    };
-    let told = Told::three().wrong(s(27), 1, 0);
-    assert!(checks(&scenario(28), &told).is_empty());
-    let late = Told::three().wrong(Duration::from_millis(28_500), 1, 0);
-    assert_eq!(checks(&scenario(25), &late), [ANSWERED], "2 could say so for four seconds");
 }
 
 #[test]

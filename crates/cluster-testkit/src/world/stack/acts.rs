@@ -13,9 +13,9 @@ use super::transfer::Transfer;
 use super::{SHUTDOWN_PATIENCE, StackWorld};
 use crate::host::Process;
 use crate::host::gate::Gate;
-use crate::net::{Effect, Group, LinkModel};
+use crate::net::LinkModel;
 use crate::panics::Troubles;
-use crate::scenario::{DiskFault, PathFault};
+use crate::scenario::DiskFault;
 use crate::sometimes;
 use crate::world::ORIGIN_UNIX_MS;
 
@@ -69,14 +69,6 @@ impl StackWorld {
         self.hosts[i].disk.set_fault(fault);
     }
 
-    /// Delivers the packets that a node sent last once more, even if the process that sent them has ended.
-    pub fn echo(&mut self, i: usize) {
-        self.note(&format!("echo of {i}"));
-        // Sending needs the world's clock.
-        let _entered = self.runtime.enter();
-        self.net.echo(i);
-    }
-
     /// Gives a node a new certificate that is valid for `valid_s` seconds from now. The node presents it at once.
     ///
     /// # Panics
@@ -99,12 +91,6 @@ impl StackWorld {
     pub fn readdress(&mut self, i: usize, addr: SocketAddr) {
         self.net.vacate(self.hosts[i].addr);
         self.hosts[i].addr = addr;
-    }
-
-    /// Changes the address that others see a node send from; see [`Act::Rebind`](crate::Act::Rebind).
-    pub fn rebind(&mut self, i: usize) {
-        self.note(&format!("rebind {i}"));
-        self.net.rebind(self.hosts[i].addr);
     }
 
     /// Makes a node's wall clock run fast by `ppm` parts per million; slow if negative.
@@ -351,32 +337,6 @@ impl StackWorld {
         self.hosts[i].wall_clock.step(by_ms);
     }
 
-    /// Cuts every path between the two groups, in both directions.
-    pub fn partition(&mut self, left: &[usize], right: &[usize]) {
-        self.cut_one_way(left, right);
-        self.cut_one_way(right, left);
-    }
-
-    /// Cuts every path from `from` to `to`. The opposite direction stays open.
-    pub fn cut_one_way(&mut self, from: &[usize], to: &[usize]) {
-        self.note(&format!("cut {from:?} -> {to:?}"));
-        self.net.cut_one_way(Group::of(from.iter().copied()), Group::of(to.iter().copied())).keep();
-    }
-
-    /// Adds a fault to the paths from `from` to `to`. It lasts until [`mend`](Self::mend) is called with the same `id`.
-    pub fn fault(&mut self, id: u32, from: &[usize], to: &[usize], fault: &PathFault) {
-        self.note(&format!("fault {id}: {fault:?} {from:?} -> {to:?}"));
-        let (from, to) = (Group::of(from.iter().copied()), Group::of(to.iter().copied()));
-        self.faults.insert(id, self.net.rule(from, to, Effect::from(fault)));
-    }
-
-    /// Removes one fault.
-    pub fn mend(&mut self, id: u32) {
-        self.note(&format!("mend {id}"));
-        let _entered = self.runtime.enter();
-        self.faults.remove(&id);
-    }
-
     /// Changes a node's metadata.
     pub fn set_metadata(&mut self, i: usize, metadata: Metadata) {
         self.note(&format!("metadata of {i}: {metadata:?}"));
@@ -397,19 +357,5 @@ impl StackWorld {
                 }
             });
         }
-    }
-
-    /// Removes every cut and fault.
-    pub fn heal(&mut self) {
-        self.note("heal");
-        let _entered = self.runtime.enter();
-        self.faults.clear();
-        self.net.heal();
-    }
-
-    /// Applies `model` to all paths.
-    pub fn set_link(&mut self, model: LinkModel) {
-        self.note(&format!("links {model:?}"));
-        self.net.set_model(model);
     }
 }

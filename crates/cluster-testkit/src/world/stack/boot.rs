@@ -9,14 +9,14 @@ use cluster_pool::identity::Validity;
 use cluster_types::Seed;
 
 use super::StackWorld;
-use super::numbers::Stops;
 use super::traffic::{self, Talker};
 use super::transfer::CountingSink;
 use crate::host::disk::SimDisk;
 use crate::host::gate::Gate;
 use crate::host::machine::{Machine, Witness};
+use crate::host::stops::Stops;
 use crate::host::{Lives, Process, SimHost, SimWallClock, Values};
-use crate::simulation::{SimNode, System};
+use crate::program::{SimNode, System};
 use crate::world::{ORIGIN_UNIX_MS, addr_of, name_of};
 
 impl StackWorld {

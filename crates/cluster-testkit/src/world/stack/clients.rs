@@ -9,7 +9,7 @@ use cluster_types::NodeId;
 
 use super::StackWorld;
 use crate::host::SimWallClock;
-use crate::simulation::{ClientProgram, SimClient};
+use crate::program::{ClientProgram, SimClient};
 use crate::world::{ORIGIN_UNIX_MS, cluster_name};
 
 impl StackWorld {

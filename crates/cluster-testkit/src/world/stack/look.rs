@@ -12,7 +12,7 @@ use crate::Trace;
 use crate::host::machine::Started;
 use crate::host::{Process, SimHost};
 use crate::net::NetStats;
-use crate::simulation::SimNode;
+use crate::program::SimNode;
 use crate::world::Reported;
 
 /// The idle timeout of connections, 30 s, with some slack.

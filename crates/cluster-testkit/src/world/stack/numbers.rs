@@ -1,9 +1,5 @@
 //! Compares the metrics of the nodes with what the world counted, when a process ends and at the end of a run.
 
-use std::time::Duration;
-
-use cluster_failure::gap::GAP_MIN;
-use cluster_manager::engine::HEARTBEAT;
 use cluster_manager::{Cluster, Delivery};
 use cluster_pool::LinkClass;
 
@@ -11,28 +7,7 @@ use super::StackWorld;
 use super::counts::Told;
 use crate::host::SimHost;
 use crate::host::machine::Started;
-
-/// How often the loop of a process was held up: the certain and the possible number of times.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Stops {
-    since: Option<Duration>,
-    certain: u64,
-    possible: u64,
-}
-
-impl Stops {
-    pub(crate) fn stop(&mut self, now: Duration) {
-        self.since.get_or_insert(now);
-    }
-
-    /// Ends a stop. The last turn before the stop is known to within one heartbeat, and to within another one where
-    /// turns are late.
-    pub(crate) fn resume(&mut self, now: Duration) {
-        let Some(stopped) = self.since.take().map(|since| now.saturating_sub(since)) else { return };
-        self.certain += u64::from(stopped > GAP_MIN);
-        self.possible += u64::from(stopped + 2 * HEARTBEAT > GAP_MIN);
-    }
-}
+use crate::host::stops::Stops;
 
 impl StackWorld {
     /// Describes the metrics that differ from what the world counted, over all processes so far.

@@ -15,7 +15,8 @@ use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::{Change, Cluster, LiveSet, MemberInfo};
+use super::live::{Change, LiveSet};
+use super::{Cluster, MemberInfo};
 
 /// The channel that serves observers; the application cannot use it.
 const OBSERVE: Channel = Channel(u16::MAX - 1);

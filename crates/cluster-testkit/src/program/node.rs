@@ -14,7 +14,7 @@ use crate::host::Values;
 use crate::host::disk::Disk;
 use crate::host::gate::Gate;
 use crate::host::machine::Machine;
-use crate::world::name_of;
+use crate::naming::name_of;
 
 /// One process on a simulated machine. Cheap to clone; all clones are the same process.
 ///
@@ -167,7 +167,7 @@ impl SimNode {
         self.exposed.get()
     }
 
-    /// The value that [`Simulation::sharing`](super::Simulation::sharing) made for this world. All its processes,
+    /// The value that [`Simulation::sharing`](crate::Simulation::sharing) made for this world. All its processes,
     /// clients and checks share it; other worlds have their own.
     ///
     /// # Panics
@@ -195,7 +195,7 @@ impl SimNode {
     }
 }
 
-pub(super) fn shared<T: Any + Send + Sync>(values: &Values) -> Arc<T> {
+pub(crate) fn shared<T: Any + Send + Sync>(values: &Values) -> Arc<T> {
     let what = std::any::type_name::<T>();
     values
         .get()

@@ -18,8 +18,8 @@ use crate::Trace;
 use crate::host::gate::Gate;
 use crate::host::machine::quic_seed;
 use crate::host::{SimWallClock, Values};
+use crate::naming::addr_of;
 use crate::net::SimNet;
-use crate::world::addr_of;
 
 /// Clients' machines are numbered from here. There are always fewer nodes than this.
 pub(crate) const CLIENTS_FROM: usize = 200_000;
@@ -86,7 +86,7 @@ impl SimClient {
         ConnectionManager::start_on(host, &self.credentials, config).await
     }
 
-    /// The value that [`Simulation::sharing`](super::Simulation::sharing) made for this world.
+    /// The value that [`Simulation::sharing`](crate::Simulation::sharing) made for this world.
     ///
     /// # Panics
     /// This world shares no value of this type.

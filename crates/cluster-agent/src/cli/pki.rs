@@ -1,0 +1,85 @@
+//! The arguments of `cluster pki`.
+
+use std::path::PathBuf;
+
+use clap::{Args, FromArgMatches as _, Subcommand};
+use cluster_manager::{ClusterName, NodeId};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum PkiCommand {
+    /// Create a certificate authority for a cluster
+    Init {
+        /// The directory; created if it does not exist
+        dir: PathBuf,
+        /// The cluster's name
+        #[arg(long, value_name = "NAME")]
+        cluster: ClusterName,
+    },
+    /// Create a key and a certificate for a node or a client; an existing key gets a new certificate
+    Issue {
+        /// The directory created by `pki init`
+        dir: PathBuf,
+        #[command(flatten)]
+        whom: Whom,
+        /// How long the certificate is valid [default: as long as the previous one, or a year]
+        #[arg(long = "for", value_name = "SPAN")]
+        lifetime: Option<humantime::Duration>,
+    },
+    /// Create a key and a certificate signing request (CSR) for another authority
+    Csr {
+        /// The directory for the key and the request; created if it does not exist
+        dir: PathBuf,
+        #[command(flatten)]
+        whom: Whom,
+        /// The cluster's name [default: that of the directory's authority]
+        #[arg(long, value_name = "NAME")]
+        cluster: Option<String>,
+        /// The name to request: a URI or DNS name with * for the node's name, as in the agent's --identity [default:
+        /// cluster://CLUSTER/*]
+        #[arg(long, value_name = "PATTERN")]
+        identity: Vec<String>,
+    },
+    /// Sign a certificate signing request (CSR) with the directory's authority
+    Sign {
+        /// The directory created by `pki init`
+        dir: PathBuf,
+        /// The request, in PEM or DER format
+        request: PathBuf,
+        /// The node to certify [default: the one that the request names]
+        #[arg(long, value_name = "NAME", conflicts_with = "client")]
+        name: Option<NodeId>,
+        /// The client to certify
+        #[arg(long, value_name = "NAME")]
+        client: Option<NodeId>,
+        /// How long the certificate is valid
+        #[arg(long = "for", value_name = "SPAN", default_value = "365days")]
+        lifetime: humantime::Duration,
+    },
+    /// Show the holder, expiry and problems of certificates; fails if there are any problems
+    Show {
+        /// The directory created by `pki init`, or a file with certificates
+        path: PathBuf,
+        /// Print a JSON array instead of sentences
+        #[arg(long)]
+        json: bool,
+    },
+    /// Revoke a node or a client, whatever certificate it presents; agents notice within 30 s, or at once on SIGHUP
+    Revoke {
+        /// The directory created by `pki init`
+        dir: PathBuf,
+        #[command(flatten)]
+        whom: Whom,
+    },
+}
+
+/// A node or a client.
+#[derive(Debug, Clone, Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct Whom {
+    /// The node's name
+    #[arg(long, value_name = "NAME")]
+    pub(crate) name: Option<NodeId>,
+    /// The client's name
+    #[arg(long, value_name = "NAME")]
+    pub(crate) client: Option<NodeId>,
+}

@@ -1,0 +1,112 @@
+//! The passing of time: what is due when, and what a late or stopped loop changes.
+
+use std::time::Duration;
+
+use cluster_sites::{buggify, sometimes};
+use cluster_types::{Instant, NodeId};
+
+use super::Swim;
+use crate::plan::ProbePlan;
+use crate::planted::Bug;
+use crate::sites;
+
+/// How late a timeout may be processed on a busy machine before it counts.
+const LAG_TOLERATED: Duration = Duration::from_millis(100);
+
+impl Swim {
+    /// When [`handle_timeout`](Self::handle_timeout) is due.
+    #[must_use]
+    pub fn next_deadline(&self) -> Instant {
+        let gossip = if self.has_news() { self.next_gossip } else { Instant::END };
+        if let Some(farewell) = &self.farewell {
+            return farewell.next_send().map_or(gossip, |at| at.min(gossip));
+        }
+        let fixed = self.plan.next_turn().min(self.next_chore).min(self.next_sync).min(self.next_judgement);
+        let fixed = fixed.min(self.reputation.next_look()).min(self.bodies.next_deadline());
+        let rounds = self.rounds.next_deadline().unwrap_or(Instant::END);
+        fixed.min(gossip).min(rounds).min(self.deaths.next_deadline()).min(self.reunion_at().unwrap_or(Instant::END))
+    }
+
+    /// Does everything that is due at `now`.
+    pub fn handle_timeout(&mut self, now: Instant) {
+        self.note_lag(now);
+        if let Some(farewell) = &self.farewell {
+            sometimes!(sites::LEAVE_REPEATED, farewell.next_send().is_some_and(|at| now >= at));
+            self.resend_farewell(now);
+        } else {
+            self.advance_rounds(now);
+            self.settle_inquests(now);
+            if now >= self.next_judgement {
+                self.pronounce_verdicts(now);
+            }
+            self.take_turns(now);
+            if now >= self.next_chore {
+                self.next_chore = now + self.config.budget.period();
+                self.check_pulses(now);
+                self.ask_around_if_alone(now);
+                self.suspect_everybody_if_alone(now);
+                self.say_aloud_in_time(now);
+                self.repeat_lonely_accusations(now);
+                self.reap(now);
+                self.give_up_the_expected(now);
+                self.forgive(now);
+                self.forget_witnesses();
+                self.look_at_standing(now);
+            } else if now >= self.reputation.next_look() {
+                self.look_at_standing(now);
+            }
+            self.report_reunion(now);
+            self.look_for_bodies(now);
+            if now >= self.next_sync {
+                self.next_sync = now + self.config.sync_interval.mul_f64(0.75 + self.draws.fraction() / 2.0);
+                self.sync_with_somebody();
+            } else if buggify!(sites::SYNC_EARLY) {
+                self.sync_with_somebody();
+            }
+        }
+        if now >= self.next_gossip && self.has_news() {
+            self.next_gossip = now + self.deaths.next_pause(self.config.gossip_interval);
+            self.gossip(now);
+        }
+        self.flush(now);
+    }
+
+    pub(super) fn has_news(&self) -> bool {
+        !self.queue.is_empty() || !self.user_news.is_empty()
+    }
+
+    /// A late call counts against this node's own health, one point at most. Gaps do not: `handle_gap` counts them.
+    fn note_lag(&mut self, now: Instant) {
+        let late = now.since(self.next_deadline().max(self.excused_until));
+        self.health.note_lag(late.min(LAG_TOLERATED), LAG_TOLERATED);
+    }
+
+    /// The loop did not run for `gap`, and no member is blamed for it. Rounds in flight get that much more time, and
+    /// the silence that this node has counted becomes that much shorter, also in its own accusations. A node that is
+    /// stopped again and again still reaches a verdict.
+    pub fn handle_gap(&mut self, now: Instant, gap: Duration) {
+        if self.config.has(Bug::WakingAccuses) {
+            return self.blame_everybody(now, gap);
+        }
+        self.health.note_late();
+        self.solitude.shift(now, gap);
+        self.excuse(now, gap);
+    }
+
+    /// For `gap`, until now, this node was unable to judge others.
+    pub(super) fn excuse(&mut self, now: Instant, gap: Duration) {
+        self.excused_until = now;
+        sometimes!(sites::GAP_MOVES_ROUNDS, !self.rounds.is_empty());
+        self.rounds.shift(now, gap, self.config.probe_timeout_min);
+        for known in self.view.iter_mut() {
+            if let Some(watch) = known.watch_mut() {
+                watch.shift(now, gap, &self.own.node);
+            }
+        }
+        let suspects: Vec<NodeId> = self.suspects.iter().cloned().collect();
+        suspects.iter().for_each(|suspect| self.sign_accusation(suspect));
+        // Refutations that arrived meanwhile are still in the sockets, so verdicts wait as long as the loop did.
+        self.judge_after = self.judge_after.max(now + gap.min(self.config.budget.total()));
+        self.judge_soon(now);
+    }
+}

@@ -1,0 +1,66 @@
+//! Joining a cluster through seeds.
+
+use tokio::sync::oneshot;
+use tracing::Instrument;
+
+use super::Cluster;
+use crate::driver::Command;
+use crate::error::JoinError;
+use crate::join::{JoinReport, Seed as JoinSeed};
+use crate::state_file::Remembered;
+
+impl Cluster {
+    /// Joins through the seeds, trying all at once; returns when the first has accepted this node. Names are resolved
+    /// again in each round. If the node later loses all others, it also tries these seeds again.
+    ///
+    /// # Errors
+    /// No seed accepted the node: [`JoinError::AllFailed`] lists each seed and the reason.
+    ///
+    /// # Cancel safety
+    /// Safe; the join continues.
+    pub async fn join(&self, seeds: impl IntoIterator<Item = impl Into<JoinSeed>>) -> Result<JoinReport, JoinError> {
+        self.join_with(seeds, false).await
+    }
+
+    /// As [`join`](Self::join), but retries for ever, with pauses from 100 ms to 2 s. Each failed round emits one event
+    /// per seed.
+    ///
+    /// # Errors
+    /// Only that the node is shutting down.
+    ///
+    /// # Cancel safety
+    /// Safe; the join continues.
+    pub async fn join_patiently(
+        &self,
+        seeds: impl IntoIterator<Item = impl Into<JoinSeed>>,
+    ) -> Result<JoinReport, JoinError> {
+        self.join_with(seeds, true).await
+    }
+
+    async fn join_with(
+        &self,
+        seeds: impl IntoIterator<Item = impl Into<JoinSeed>>,
+        retry: bool,
+    ) -> Result<JoinReport, JoinError> {
+        let seeds: Vec<JoinSeed> = seeds.into_iter().map(Into::into).collect();
+        let span = tracing::info_span!("join", node = %self.0.own.node, seeds = seeds.len());
+        self.join_through(seeds, retry).instrument(span).await
+    }
+
+    async fn join_through(&self, seeds: Vec<JoinSeed>, retry: bool) -> Result<JoinReport, JoinError> {
+        let (done, report) = oneshot::channel();
+        self.command(Command::Join { seeds, retry, done }).await.ok_or(JoinError::ShuttingDown)?;
+        let report = report.await.map_err(|_dropped| JoinError::ShuttingDown)?;
+        if report.joined() == 0 { Err(JoinError::AllFailed { report }) } else { Ok(report) }
+    }
+
+    /// The addresses of members when this node last ran, from its [state file](ClusterBuilder::state): worth joining
+    /// through, in addition to the seeds. They include members that had left by then: if every seed is either this node
+    /// itself or one of those, and none answers for ten seconds, this node is the first of its cluster, and ready.
+    #[must_use]
+    pub fn remembered(&self) -> Vec<JoinSeed> {
+        let others =
+            self.0.memory.remembered().iter().flat_map(Remembered::places).filter(|addr| *addr != self.0.own.addr);
+        others.map(JoinSeed::Addr).collect()
+    }
+}

@@ -1,0 +1,80 @@
+//! Carries out the engine's outputs.
+
+use cluster_pool::{CloseCode, DialTarget};
+
+use super::Driver;
+use super::log::log;
+use crate::engine::Output;
+use crate::planted::Bug;
+
+impl Driver {
+    /// Used only by a planted bug.
+    fn is_forgotten(&self, target: &DialTarget) -> bool {
+        let held = target.node.as_ref().and_then(|node| self.engine.swim().member(node));
+        self.has(Bug::NeverReconnect) && held.is_some_and(|member| !member.state().is_live())
+    }
+
+    /// Carries out all outputs of the engine.
+    pub(crate) fn dispatch(&mut self) {
+        while let Some(output) = self.engine.poll_output() {
+            let now = self.clock.now();
+            match output {
+                Output::Datagram { to, bytes } => {
+                    if let Some(link) = self.links.get(&to) {
+                        // The end of a link is reported by an event of its own.
+                        let _ = link.send_datagram(bytes);
+                    }
+                }
+                Output::Request { to, token, kind, body } => self.spawn_request(&to, token, kind, body),
+                Output::Disconnect { node } => {
+                    if let Some(link) = self.links.get(&node) {
+                        link.close(CloseCode::DONE);
+                    }
+                }
+                Output::Resolve { name } => self.spawn_lookup(name),
+                Output::Dial(target) if self.is_forgotten(&target) => {}
+                Output::Dial(target) => {
+                    // The member may not be published yet, because its metadata is still missing.
+                    if let Some(member) = target.node.as_ref().and_then(|node| self.engine.swim().member(node)) {
+                        self.pool.set_second_address(member.node(), member.claim.facts.also_at());
+                    }
+                    self.pool.dial_control(target);
+                }
+                Output::Publish(statement) => {
+                    let claim = statement.claim();
+                    self.pool.set_second_address(&claim.node, claim.facts.also_at());
+                    self.registry.apply(now, statement).iter().for_each(log);
+                }
+                Output::Event(kind) => self.note(now, kind),
+                Output::Forget { node } => {
+                    self.pool.set_second_address(&node, None);
+                    self.registry.forget(now, &node).iter().for_each(log);
+                }
+                Output::OwnChanged { claim, proof } => self.pool.set_hello(|hello| {
+                    (hello.incarnation, hello.meta_version) = (claim.incarnation, claim.meta_version);
+                    hello.proof = proof.map(|proof| proof.as_bytes().to_vec()).unwrap_or_default();
+                }),
+                Output::FindRival { addr } => self.spawn_visit(addr),
+                Output::Knock { node, life, addr } => self.spawn_knock(node, life, addr),
+                // The caller may have gone away.
+                Output::RoundFailed(report) => {
+                    for (_, joining) in self.joining.extract_if(.., |(patient, _)| !*patient) {
+                        let _ = joining.send(report.clone());
+                    }
+                }
+                Output::JoinDone(report) => {
+                    for (_, joining) in self.joining.drain(..) {
+                        let _ = joining.send(report.clone());
+                    }
+                }
+                Output::NameLost { addr } => {
+                    // Callers that wait for a join learn that there will be none.
+                    self.joining.clear();
+                    // There may be no receiver; the core no longer refutes anything either way. The first address
+                    // stays.
+                    self.name_lost.send_if_modified(|lost| lost.replace(addr).is_none());
+                }
+            }
+        }
+    }
+}

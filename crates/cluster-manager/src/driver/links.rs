@@ -1,0 +1,125 @@
+//! Passes what happens on control links to the engine.
+
+use std::sync::Arc;
+
+use cluster_gossip::seal::Proof;
+use cluster_gossip::{PeerInfo, Seal as _};
+use cluster_pool::{CloseCode, DialError, Hello, HelloError, InboundRequest, Link, PoolEvent, Spawner};
+use cluster_types::{EventKind, Instant, JoinFailure, NodeId};
+
+use super::{Driver, reach};
+use crate::apart;
+use crate::engine::DialFailure;
+use crate::join::SeedFailure;
+use crate::planted::Bug;
+
+impl Driver {
+    pub(super) fn handle_pool(&mut self, now: Instant, event: PoolEvent) {
+        match event {
+            PoolEvent::LinkUp(link) => self.handle_link_up(now, link),
+            // The end of a link may be reported after its successor has come up.
+            PoolEvent::LinkDown { link, .. } if self.links.get(link.node()).is_none_or(|l| l.id() != link.id()) => {
+                cluster_sites::reachable!(crate::sites::LINK_END_IS_LATE);
+            }
+            PoolEvent::LinkDown { link, reason, .. } => {
+                cluster_sites::always!(crate::sites::ENDED_LINK_IS_DEAD, link.is_dead());
+                self.links.remove(link.node());
+                self.reach.forget(link.node());
+                self.note_link_of(link.node());
+                self.note(
+                    now,
+                    EventKind::LinkDown { node: link.node().clone(), incarnation: link.remote().incarnation, reason },
+                );
+                if !self.has(Bug::ForgetLinkDown) {
+                    self.engine.handle_link_down(now, link.node(), link.life());
+                }
+            }
+            PoolEvent::Dialled { target, outcome } => {
+                if let Ok(link) = &outcome
+                    && !self.links.contains_key(link.node())
+                    && !link.is_dead()
+                {
+                    self.handle_link_up(now, link.clone());
+                }
+                let outcome = match outcome {
+                    Ok(link) => self.apart(&link).map_or_else(|| Ok(link.node().clone()), Err),
+                    Err(error) => Err(failure(&error)),
+                };
+                if let Err(error) = &outcome {
+                    tracing::debug!(addr = %target.addr, ?error, "dial failed");
+                }
+                self.engine.handle_dialled(now, &target, outcome);
+            }
+            // A datagram from a former life must not count as one from the present life.
+            PoolEvent::Datagram { link, .. } if self.links.get(link.node()).is_none_or(|l| l.life() != link.life()) => {
+                cluster_sites::reachable!(crate::sites::FORMER_LIFE_SPOKE);
+            }
+            PoolEvent::Datagram { link, bytes } => self.engine.handle_datagram(now, link.node(), &bytes),
+            PoolEvent::SendRefused { addr } => {
+                let there: Vec<NodeId> = self
+                    .links
+                    .values()
+                    .filter(|link| link.remote_addr() == addr)
+                    .map(|link| link.node().clone())
+                    .collect();
+                there.iter().for_each(|node| self.engine.handle_send_refused(now, node));
+            }
+            PoolEvent::Request(request) => self.handle_request(now, request),
+            _ => tracing::debug!("an event of the pool that this driver does not know"),
+        }
+    }
+
+    /// Why a peer that was dialled cannot be accepted: its clock or this node's is wrong.
+    pub(super) fn apart(&self, link: &Link) -> Option<DialFailure> {
+        let own = &self.engine.swim().own().node;
+        let reason = apart::reason(link.remote(), own, self.clock.latest_unix_ms())?;
+        Some(DialFailure::Reason(SeedFailure { failure: JoinFailure::Clock, reason }))
+    }
+
+    fn handle_link_up(&mut self, now: Instant, link: Link) {
+        if self.apart(&link).is_some() {
+            return link.close(CloseCode::REFUSED);
+        }
+        let peer = peer_info(&link);
+        // A certificate can only be rejected here if it expired just after the handshake. The core requests it when it
+        // is needed.
+        let _ = self.seal.learn(&link.remote_certificate());
+        if let Some(look) = self.reach.look_for(&self.pool, &link) {
+            self.spawner.spawn(Box::pin(self.tasks.track_future(look)));
+        }
+        let former = self.links.insert(peer.node.clone(), link);
+        if former.is_none_or(|former| former.life() != peer.life) {
+            let PeerInfo { node, incarnation, addr, .. } = peer.clone();
+            self.note(now, EventKind::LinkUp { node, incarnation, addr });
+        }
+        let node = peer.node.clone();
+        self.engine.handle_link_up(now, peer);
+        self.note_link_of(&node);
+    }
+
+    fn handle_request(&mut self, now: Instant, request: InboundRequest) {
+        if request.frame.kind == reach::KIND {
+            self.reach.note_word(request.link.node(), &request.frame.body);
+            return request.answer(reach::KIND, Vec::new());
+        }
+        let peer = peer_info(&request.link);
+        let answer = self.engine.handle_request(now, &peer, request.frame.kind, &request.frame.body);
+        // A request that cannot be answered is dropped, which resets its stream.
+        if let Some((kind, body)) = answer {
+            request.answer(kind, body);
+        }
+    }
+}
+
+fn peer_info(link: &Link) -> PeerInfo {
+    let Hello { node, life, incarnation, addr, facts, meta_version, proof, .. } = link.remote().clone();
+    PeerInfo { node, life, incarnation, addr, meta_version, facts, proof: Proof::from_bytes(&proof) }
+}
+
+pub(super) fn failure(error: &Arc<DialError>) -> DialFailure {
+    match &**error {
+        DialError::Hello(HelloError::NameTaken { holder }) => DialFailure::NameTaken { holder: *holder },
+        DialError::Hello(HelloError::Myself) => DialFailure::Myself,
+        other => DialFailure::Reason(SeedFailure::from(other)),
+    }
+}

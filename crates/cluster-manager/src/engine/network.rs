@@ -1,0 +1,109 @@
+//! What the network tells the engine: links, dials, lifelines, datagrams, requests and answers.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cluster_failure::{Knock, LifelineEnd};
+use cluster_gossip::{PeerInfo, RequestToken};
+use cluster_pool::DialTarget;
+use cluster_types::{Incarnation, Instant, Life, NodeId};
+
+use super::Engine;
+use super::output::DialFailure;
+use crate::join::Seed as JoinSeed;
+
+impl Engine {
+    /// A control link is up.
+    pub fn handle_link_up(&mut self, now: Instant, peer: PeerInfo) {
+        self.links.note_up(&peer.node);
+        self.swim.handle_link_up(now, peer);
+        self.drain_swim(now);
+    }
+
+    /// The process that answers at an address under this node's name: another life of the node, or `None`.
+    pub fn handle_rival(&mut self, now: Instant, addr: SocketAddr, found: Option<(Life, Incarnation)>) {
+        self.swim.handle_rival(addr, found);
+        self.drain_swim(now);
+    }
+
+    /// A control link is gone.
+    pub fn handle_link_down(&mut self, now: Instant, node: &NodeId, life: Life) {
+        self.links.note_down(node);
+        self.swim.handle_link_down(now, node, life);
+        self.drain_swim(now);
+    }
+
+    /// A dial ended, with the peer that answered or with a reason.
+    pub fn handle_dialled(&mut self, now: Instant, target: &DialTarget, outcome: Result<NodeId, DialFailure>) {
+        if let Err(DialFailure::NameTaken { holder }) = outcome {
+            // That is only the peer's word, so this node checks it by itself; a newcomer yields to the process that it
+            // finds there.
+            self.swim.find_rival(now, holder, !self.has_joined);
+        }
+        match &target.node {
+            Some(node) => {
+                self.links.note_dialled(now, node, outcome.is_ok());
+                if let Err(failure) = outcome {
+                    self.links.note_failure(node, failure.into_words());
+                    self.swim.handle_unreachable(now, node);
+                }
+                let life = self.swim.member(node).map(|member| member.claim.life);
+                if let Some(life) = life.filter(|_| self.links.is_answered(node)) {
+                    // An earlier knock may have had another result.
+                    self.swim.handle_knock(now, node, life, Knock::Answered);
+                }
+            }
+            None => {
+                if matches!(outcome, Err(DialFailure::Myself)) {
+                    // This node is no seed for itself: treat it as if it had not been named.
+                    let names = self.join.as_ref().map(|join| join.names_for(target.addr)).unwrap_or_default();
+                    self.joined_through.retain(|seed| *seed != JoinSeed::Addr(target.addr) && !names.contains(seed));
+                }
+                let outcome = outcome.map_err(DialFailure::into_words);
+                if let Some(via) = self.join.as_mut().and_then(|join| join.handle_dialled(target.addr, &outcome)) {
+                    self.swim.join(&via);
+                }
+            }
+        }
+        self.drain_swim(now);
+    }
+
+    /// The system refused to send to a member.
+    pub fn handle_send_refused(&mut self, now: Instant, node: &NodeId) {
+        self.swim.handle_send_refused(now, node);
+        self.drain_swim(now);
+    }
+
+    /// The lifeline to a life of a member has ended. `rtt` is the round trip to it, as the transport has measured it.
+    pub fn handle_lifeline_end(&mut self, now: Instant, node: &NodeId, life: Life, end: LifelineEnd, rtt: Duration) {
+        self.swim.handle_lifeline_end(now, node, life, end, rtt);
+        self.drain_swim(now);
+    }
+
+    /// The result of a new connection to the address at which a life of a member listens.
+    pub fn handle_knock(&mut self, now: Instant, node: &NodeId, life: Life, knock: Knock) {
+        // A member that rejects this node, for example because it is revoked, does not hang.
+        let runs = knock == Knock::Taken && self.links.is_answered(node);
+        self.swim.handle_knock(now, node, life, if runs { Knock::Answered } else { knock });
+        self.drain_swim(now);
+    }
+
+    /// A datagram came over a control link.
+    pub fn handle_datagram(&mut self, now: Instant, from: &NodeId, bytes: &[u8]) {
+        self.swim.handle_datagram(now, from, bytes);
+        self.drain_swim(now);
+    }
+
+    /// A request came over a control link; returns the answer, if the request can be answered.
+    pub fn handle_request(&mut self, now: Instant, peer: &PeerInfo, kind: u16, body: &[u8]) -> Option<(u16, Vec<u8>)> {
+        let answer = self.swim.handle_request(now, peer, kind, body);
+        self.drain_swim(now);
+        answer
+    }
+
+    /// A request of this node was answered, or failed.
+    pub fn handle_answer(&mut self, now: Instant, token: RequestToken, outcome: Result<(u16, Vec<u8>), String>) {
+        self.swim.handle_answer(now, token, outcome);
+        self.drain_swim(now);
+    }
+}

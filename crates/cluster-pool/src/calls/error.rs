@@ -1,0 +1,93 @@
+//! Why a streaming call failed.
+
+use std::io;
+
+use cluster_types::{Blame, Blamed};
+
+use super::ITEM_LEN_MAX;
+use crate::client::MaybeUnsent;
+use crate::peer::{Fate, PeerError};
+use crate::router::HandlerError;
+use crate::transport::{CloseCode, stream_code};
+use crate::typed::TypedError;
+
+/// Why a call failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CallError {
+    /// No stream could be opened. Nothing was sent.
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    /// The other side rejected the call before doing anything.
+    #[error("the call was rejected: {0}")]
+    Refused(String),
+    /// The handler failed part-way through.
+    #[error("it failed over there: {0}")]
+    Failed(String),
+    /// The link or the stream ended before the outcome was known.
+    #[error("it was cut short: {0}")]
+    CutShort(String),
+    /// The call's deadline has passed.
+    #[error("its deadline has passed")]
+    Late,
+    /// An item could not be encoded, or what was received could not be decoded.
+    #[error(transparent)]
+    Typed(#[from] TypedError),
+    /// The item is too long: send it as several.
+    #[error("{len} bytes at once, and at most {ITEM_LEN_MAX} are said")]
+    TooLong {
+        /// Its length in bytes.
+        len: usize,
+    },
+}
+
+impl CallError {
+    /// What is known about the call: whether the other side may have acted on it.
+    #[must_use]
+    pub const fn fate(&self) -> Fate {
+        match self {
+            Self::Peer(error) => error.fate(),
+            Self::Refused(_) => Fate::NotSent,
+            _ => Fate::MaybeDelivered,
+        }
+    }
+}
+
+impl Blamed for CallError {
+    fn blame(&self) -> Blame {
+        match self {
+            Self::Peer(error) => error.blame(),
+            Self::Typed(error) => error.blame(),
+            Self::TooLong { .. } => Blame::CallerMisused,
+            Self::Failed(_) => Blame::PeerMisbehaved,
+            Self::Refused(_) | Self::CutShort(_) | Self::Late => Blame::EnvironmentFailed,
+        }
+    }
+}
+
+impl MaybeUnsent for CallError {
+    fn is_unsent(&self) -> bool {
+        self.fate() == Fate::NotSent
+    }
+
+    fn is_callers_fault(&self) -> bool {
+        self.blame() == Blame::CallerMisused
+    }
+}
+
+/// For a handler that makes calls of its own and has one fail. The handler may already have done part of its work.
+impl From<CallError> for HandlerError {
+    fn from(error: CallError) -> Self {
+        Self::failed(error.to_string())
+    }
+}
+
+pub(super) fn cut_short(name: &str, error: io::Error) -> CallError {
+    match stream_code(&error) {
+        Some(CloseCode::DEADLINE) => CallError::Late,
+        Some(CloseCode::UNSUPPORTED) => CallError::Refused(format!("nobody there serves {name}")),
+        Some(CloseCode::DRAINING) => CallError::Refused("it is about to go".into()),
+        Some(code) => CallError::CutShort(code.to_string()),
+        None => CallError::CutShort(error.to_string()),
+    }
+}

@@ -1,0 +1,56 @@
+//! Waits until the socket can send again.
+
+use std::fmt;
+use std::io::{self};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use quinn::UdpPoller;
+
+use super::NodeSocket;
+use crate::quic::tasks::moves;
+
+type Waiting = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
+
+/// Sending is tried again after this time, because the runtime that reports free space may be blocked.
+const FULL_FOR: Duration = Duration::from_millis(2);
+
+/// Waits until the socket accepts packets again. Each connection has its own poller, because tokio's `poll_send_ready`
+/// would wake only the last caller.
+pub(super) struct WritablePoller {
+    pub(super) socket: Arc<NodeSocket>,
+    pub(super) waiting: Option<Waiting>,
+    /// How often its task had been moved when it began to wait. A timer belongs to one runtime.
+    pub(super) moves: u32,
+}
+
+impl fmt::Debug for WritablePoller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("WritablePoller")
+    }
+}
+
+impl UdpPoller for WritablePoller {
+    fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Some(io) = self.socket.io().clone() else { return Poll::Ready(Ok(())) };
+        if std::mem::replace(&mut self.moves, moves()) != moves() {
+            self.waiting = None;
+        }
+        let waiting = self.waiting.get_or_insert_with(|| {
+            Box::pin(async move {
+                let there_is_room = async {
+                    if io.writable().await.is_err() {
+                        // The runtime that would report it has ended.
+                        std::future::pending::<()>().await;
+                    }
+                };
+                let _or_tried_again = tokio::time::timeout(FULL_FOR, there_is_room).await;
+            })
+        });
+        ready!(waiting.as_mut().poll(cx));
+        self.waiting = None;
+        Poll::Ready(Ok(()))
+    }
+}

@@ -1,0 +1,73 @@
+//! What a router counts.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::Router;
+
+#[derive(Debug, Default)]
+pub(super) struct Counters {
+    pub(super) messages: AtomicU64,
+    pub(super) requests: AtomicU64,
+    pub(super) cancelled: AtomicU64,
+    pub(super) refused: AtomicU64,
+    pub(super) failures: AtomicU64,
+    pub(super) panics: AtomicU64,
+    pub(super) violations: AtomicU64,
+    pub(super) replies_too_long: AtomicU64,
+    pub(super) blocked: AtomicU64,
+    pub(super) unknown: AtomicU64,
+}
+
+pub(super) fn add(counter: &AtomicU64) {
+    counter.fetch_add(1, Ordering::Relaxed);
+}
+
+/// A router's counters.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RouterStats {
+    /// Messages passed to a handler or an inbox.
+    pub messages: u64,
+    /// Requests accepted for a handler.
+    pub requests: u64,
+    /// Requests and streams given up before they were done, by the requester or at their deadline.
+    pub cancelled: u64,
+    /// Messages, requests and streams that were refused: they had no handler, a handler rejected them, or they were too
+    /// long.
+    pub refused: u64,
+    /// Messages and requests whose handler returned [`HandlerError::Failed`].
+    pub failures: u64,
+    /// Handlers that panicked.
+    pub panics: u64,
+    /// Streams that violated the protocol.
+    pub violations: u64,
+    /// Replies that were too long to send. Their requesters got
+    /// [`PeerError::ReplyTooLong`](crate::PeerError::ReplyTooLong).
+    pub replies_too_long: u64,
+    /// How often a handler held its thread for 100 ms or more, by blocking or by computing. Everything else on that
+    /// thread had to wait.
+    pub blocked: u64,
+    /// Frames and streams of a kind that this version does not know. They are skipped or refused, and are no error.
+    pub unknown: u64,
+}
+
+impl Router {
+    /// The router's counters.
+    #[must_use]
+    pub fn stats(&self) -> RouterStats {
+        let counters = &self.0.counters;
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        RouterStats {
+            messages: read(&counters.messages),
+            requests: read(&counters.requests),
+            cancelled: read(&counters.cancelled),
+            refused: read(&counters.refused),
+            failures: read(&counters.failures),
+            panics: read(&counters.panics),
+            violations: read(&counters.violations),
+            replies_too_long: read(&counters.replies_too_long),
+            blocked: read(&counters.blocked),
+            unknown: read(&counters.unknown),
+        }
+    }
+}
