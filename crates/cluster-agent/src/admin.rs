@@ -87,12 +87,13 @@ pub(crate) struct Admin {
 
 impl Admin {
     /// All routes.
-    const ROUTES: [&str; 20] = [
+    const ROUTES: [&str; 21] = [
         "GET /",
         "GET /members",
         "GET /explain/NODE",
         "GET /events",
         "GET /doctor",
+        "GET /doctor/pairs",
         "GET /metrics",
         "GET /healthz",
         "GET /readyz",
@@ -191,6 +192,8 @@ fn routes() -> Router<Shared> {
         .route("/log", post(verbs::log))
         .route("/reload", post(verbs::reload))
         .route("/leave", post(answers::leave))
+        // It makes every agent open connections.
+        .route("/doctor/pairs", get(answers::doctor_with_pairs))
         .route("/debug/settings", get(debug::settings))
         .route("/debug/log", get(debug::recent_log))
         .route_layer(from_fn(visitor::operators));

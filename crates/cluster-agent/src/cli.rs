@@ -225,6 +225,9 @@ pub(crate) struct MembersArgs {
 pub(crate) struct DoctorArgs {
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
+    /// Also try the path between every two members, in both directions; for operators, up to 256 members
+    #[arg(long)]
+    pub(crate) pairs: bool,
     /// Print a JSON object instead of sentences
     #[arg(long)]
     pub(crate) json: bool,

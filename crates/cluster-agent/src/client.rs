@@ -85,7 +85,8 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
 
 /// Succeeds if there is no problem.
 pub(crate) async fn doctor(agent: &Agent, args: DoctorArgs) -> Result<ExitCode, Failure> {
-    let body = Ask::get("/doctor").patient(DOCTOR_PATIENCE).of(agent).await?.success()?;
+    let route = if args.pairs { "/doctor/pairs" } else { "/doctor" };
+    let body = Ask::get(route).patient(DOCTOR_PATIENCE).of(agent).await?.success()?;
     let told: Examination = parsed(&body)?;
     if args.json {
         print(&(String::from_utf8_lossy(&body).into_owned() + "\n"))?;
@@ -94,6 +95,9 @@ pub(crate) async fn doctor(agent: &Agent, args: DoctorArgs) -> Result<ExitCode, 
         let all_is_well = if findings.is_empty() { ": nothing stands out" } else { "" };
         let mut text =
             format!("{answered} of {asked} agents have said how they are, within {took_ms} ms{all_is_well}\n");
+        if args.pairs {
+            text += &format!("{} paths between them were tried\n", told.pairs.len());
+        }
         findings.iter().for_each(|finding| text += &(plain_lines(&finding.to_string()) + "\n"));
         print(&text)?;
     }

@@ -2,6 +2,7 @@
 //! match.
 
 mod findings;
+pub(crate) mod pairs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
@@ -100,6 +101,8 @@ pub(crate) struct Examination {
     pub(crate) took_ms: u64,
     states: States,
     pub(crate) agents: Vec<Agent>,
+    /// Empty unless all pairs were tried.
+    pub(crate) pairs: Vec<pairs::Pair>,
     pub(crate) findings: Vec<Finding>,
 }
 
@@ -184,9 +187,20 @@ pub(crate) async fn examine(cluster: &Cluster) -> Examination {
         answered: agents.len(),
         took_ms: millis(started.elapsed()),
         agents,
+        pairs: Vec::new(),
         findings: findings::of(&patients, &states),
         states,
     }
+}
+
+/// As [`examine`], and then every agent that has answered tries its paths to all members.
+pub(crate) async fn examine_with_pairs(cluster: &Cluster) -> Examination {
+    let mut examination = examine(cluster).await;
+    let agents = examination.agents.iter().filter_map(|agent| agent.node.parse().ok()).collect();
+    examination.pairs = pairs::try_all(cluster, agents).await;
+    examination.findings.extend(pairs::findings(&examination.pairs));
+    examination.findings.sort_by_key(|finding| finding.level);
+    examination
 }
 
 async fn ask(cluster: &Cluster, node: NodeId, states: &States) -> Patient {

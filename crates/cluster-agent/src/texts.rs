@@ -47,6 +47,7 @@ pub(crate) fn router() -> Result<(Router, broadcast::Sender<Arc<Heard>>), Failur
     };
     let echo = |_from: Context, Echo(text): Echo| async move { Ok(text) };
     // These handlers never block, so they run on the links' own tasks.
-    let router = Router::builder().on(take).answer(echo).answer(doctor::checkup).build();
+    let router =
+        Router::builder().on(take).answer(echo).answer(doctor::checkup).answer(doctor::pairs::try_paths).build();
     Ok((router.map_err(|e| Failure::from_error(&e))?, texts))
 }

@@ -10,7 +10,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::PollSemaphore;
-use tower::load_shed::error::Overloaded;
 use tower_service::Service;
 
 use crate::context::Context;
@@ -82,25 +81,37 @@ pub struct Inbound {
     pub body: Bytes,
 }
 
-/// Serves a channel's requests with a service. Each request uses a clone of it and waits until that is ready.
+/// Serves a channel's requests with a service. Each request uses a clone of it and waits until that is ready. If the
+/// clone fails to become ready, the request is answered with [`HandlerError::Rejected`].
 ///
-/// If the clone fails to become ready, or tower's `load_shed` drops the request, the answer is
-/// [`HandlerError::Rejected`], and the caller may safely retry. A [`HandlerError`] is passed on as it is; any other error
-/// is [`HandlerError::Failed`]. That includes an `Overloaded` from a call that the service itself makes, provided that
-/// the service's future holds the request's body. A service that drops the body earlier must convert that error.
+/// A [`HandlerError`] from the call is passed on. Any other error is [`HandlerError::Failed`], even the `Overloaded` of
+/// tower's `load_shed`: it may come from a call that the service made after it had done something. To shed load so that
+/// callers may retry, use [`load_shedding_handler`].
 pub fn service_handler<S>(service: S) -> Arc<dyn RequestHandler>
 where
     S: Service<Inbound, Response = Bytes> + Clone + Send + 'static,
     S::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     S::Future: Send,
 {
-    Arc::new(Serves(Mutex::new(service)))
+    Arc::new(Serves { service: Mutex::new(service), sheds_load: false })
 }
 
-struct Serves<S>(
+/// As [`service_handler`], but a request for which the service is not ready at once is answered with
+/// [`HandlerError::Rejected`]. The service has not seen it, so the caller may send it elsewhere.
+pub fn load_shedding_handler<S>(service: S) -> Arc<dyn RequestHandler>
+where
+    S: Service<Inbound, Response = Bytes> + Clone + Send + 'static,
+    S::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    S::Future: Send,
+{
+    Arc::new(Serves { service: Mutex::new(service), sheds_load: true })
+}
+
+struct Serves<S> {
     /// Locked only to clone it.
-    Mutex<S>,
-);
+    service: Mutex<S>,
+    sheds_load: bool,
+}
 
 impl<S> fmt::Debug for Serves<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -116,25 +127,21 @@ where
     S::Future: Send,
 {
     async fn handle_request(&self, context: &Context, body: Bytes) -> Handled {
-        let mut service = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        poll_fn(|cx| service.poll_ready(cx)).await.map_err(|error| HandlerError::rejected(error.into().to_string()))?;
-        let body = Arc::new(body);
-        let lent = Bytes::from_owner(Lent(Arc::clone(&body)));
-        let answer = service.call(Inbound { context: context.clone(), body: lent });
-        let was_dropped = Arc::into_inner(body).is_some();
-        answer.await.map_err(|error| match error.into().downcast::<HandlerError>() {
-            Ok(error) => *error,
-            Err(shed) if was_dropped && shed.is::<Overloaded>() => HandlerError::rejected(shed.to_string()),
-            Err(other) => HandlerError::failed(other.to_string()),
+        let mut service = self.service.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let ready = poll_fn(|cx| match service.poll_ready(cx) {
+            Poll::Pending if self.sheds_load => Poll::Ready(Err(HandlerError::rejected("the service is overloaded"))),
+            polled => polled.map_err(|error| HandlerError::rejected(error.into().to_string())),
+        });
+        // A task that has used up its share of the scheduler would find every service busy.
+        tokio::task::unconstrained(ready).await?;
+        let answered = service.call(Inbound { context: context.clone(), body }).await;
+        answered.map_err(|error| {
+            let error = error.into();
+            // An error from a handler is passed on unchanged.
+            match error.downcast::<HandlerError>() {
+                Ok(error) => *error,
+                Err(other) => HandlerError::failed(other.to_string()),
+            }
         })
-    }
-}
-
-/// A body whose lender can tell whether a service has kept it.
-struct Lent(Arc<Bytes>);
-
-impl AsRef<[u8]> for Lent {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
     }
 }

@@ -128,6 +128,16 @@ pub(super) async fn doctor(State(shared): State<Shared>) -> Json<Examination> {
     Json(doctor::examine(&shared.cluster).await)
 }
 
+pub(super) async fn doctor_with_pairs(State(cluster): State<Cluster>) -> Answer<Json<Examination>> {
+    let (members, most) = (cluster.live_members().len(), doctor::pairs::MEMBERS_MAX);
+    if members > most {
+        return Err(wrong(format!(
+            "pairs are tried among at most {most} members, and there are {members}: leave out --pairs"
+        )));
+    }
+    Ok(Json(doctor::examine_with_pairs(&cluster).await))
+}
+
 pub(super) async fn metrics(State(cluster): State<Cluster>) -> Response {
     let mut page = cluster.metrics().await.page();
     page += &process::page(cluster.node());

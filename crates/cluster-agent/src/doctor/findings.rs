@@ -42,7 +42,7 @@ impl fmt::Display for Finding {
 }
 
 /// The first few names, and the number of the others.
-fn some<T: AsRef<str>>(nodes: &[T]) -> String {
+pub(super) fn some<T: AsRef<str>>(nodes: &[T]) -> String {
     const SHOWN: usize = 6;
     let first: Vec<&str> = nodes.iter().take(SHOWN).map(AsRef::as_ref).collect();
     let others = nodes.len().saturating_sub(SHOWN);

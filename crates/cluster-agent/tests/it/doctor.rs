@@ -41,3 +41,19 @@ fn a_doctor_hears_everybody_and_says_what_does_not_fit_together() {
     assert!(about("n2", "has not said how it is: no reply of n2 within 1.5s"), "{findings:#?}");
     assert!(about("n4", "silence that is forgiven: 15s at n4, 6s 300ms at n1, n3"), "{findings:#?}");
 }
+
+#[test]
+fn a_doctor_tries_every_pair_in_both_directions() {
+    // The stopped agent stays a member for 15 s.
+    let agents = Site::new("prod").cluster(3, &["--admin", "127.0.0.1:0", "--profile", "wan"]);
+    let admin = agents[0].admin.clone().expect("an admin address");
+    let healthy = cluster(&["doctor", "--pairs", "--json", "--admin", &admin]);
+    let healthy: Value = serde_json::from_slice(&healthy.stdout).expect("a JSON object");
+    let pairs = healthy["pairs"].as_array().expect("a list").iter().filter(|pair| pair["path"]["blocked"].is_null());
+    let pairs: Vec<String> = pairs.map(|pair| format!("{}{}", pair["from"], pair["to"]).replace('"', "")).collect();
+    assert_eq!(pairs, ["n1n2", "n1n3", "n2n1", "n2n3", "n3n1", "n3n2"]);
+
+    agents[1].signal(Signal::STOP);
+    let found = text(&cluster(&["doctor", "--pairs", "--admin", &admin]).stdout);
+    assert!(found.contains("PROBLEM  n2: not reached from n1, n3\n"), "{found}");
+}

@@ -133,10 +133,7 @@ fn a_short_cut_and_a_loose_cable_fail_nobody() {
 #[test]
 #[ignore = "needs networks of its own: cargo xtask integration network"]
 fn a_path_that_works_one_way_costs_one_node_at_most() {
-    // The others hear a deaf node until it has given them up itself, after P, and has closed its links. Over TCP, they
-    // hear it no longer than it hears them.
-    let until = if std::env::var_os(NO_UDP_VARIABLE).is_some() { Duration::ZERO } else { P };
-    for (deaf, word, until) in [(true, "deaf", until), (false, "mute", Duration::ZERO)] {
+    for (deaf, word) in [(true, "deaf"), (false, "mute")] {
         let lan = Lan::new(nodes_or(6));
         let mut agents = lan.cluster();
         let onset = Instant::now();
@@ -150,7 +147,7 @@ fn a_path_that_works_one_way_costs_one_node_at_most() {
                 .until_within(2 * PATIENCE, 0, "failed n4", |line| line["event"] == "failed" && line["node"] == "n4");
         }
         let took = onset.elapsed();
-        assert!(took >= until + P - EARLY * 2 && took <= until + 2 * P, "{word}: {took:?}");
+        assert!(took >= P - EARLY * 2 && took <= 2 * P, "{word}: {took:?}");
         let marks: Vec<usize> = agents.iter_mut().map(|agent| agent.catch_up().len()).collect();
         lan.mend();
         let healed = Instant::now();

@@ -147,10 +147,14 @@ impl Swim {
         Some(*self.view.gone().get(node)? - earlier)
     }
 
-    /// Makes room in a full view by forgetting the member that failed or left first. Returns whether there was one.
+    /// Makes room in a full view by forgetting the member that left first or, if none has left, the one that failed
+    /// first: a failed one may only be behind a partition. Returns whether there was one.
     pub(super) fn reap_oldest(&mut self, now: Instant) -> bool {
         let dead = self.view.gone().iter().filter(|(node, _)| !self.expected.contains_key(*node));
-        let Some(oldest) = dead.min_by_key(|(_, at)| **at).map(|(node, _)| node.clone()) else { return false };
+        let has_failed = |node| self.view.claim(node).is_some_and(|claim| claim.state == State::Failed);
+        let Some(oldest) = dead.min_by_key(|(node, at)| (has_failed(*node), **at)).map(|(node, _)| node.clone()) else {
+            return false;
+        };
         self.bury(now, oldest);
         true
     }

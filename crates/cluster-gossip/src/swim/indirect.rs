@@ -111,9 +111,9 @@ impl Swim {
         let helpers = Helpers { asked: indirect.asked, agreed: indirect.nacks, overdue: round.why == Why::Overdue };
         // Several members are silent, not just one: check the others too.
         let many = indirect.overdue().count() * 2 > helpers.asked || self.suspects.len() >= SEVERAL;
-        // If no node was asked, none has failed to answer.
+        // If no node was asked in time, none has failed to answer.
         let counts = round.sent
-            || helpers.asked > 0
+            || indirect.nacks + indirect.overdue().count() > 0
             || self.unreachable.contains(&round.target)
             || self.observers_are_scarce(&round.target);
         if counts {

@@ -40,12 +40,17 @@ const SOON: Duration = Duration::from_millis(2);
 /// The shortest time between two corrections of the same member about the same subject.
 const CORRECTED_EVERY: Duration = Duration::from_millis(100);
 
+/// A sequence number that no ping has, so that no ack matches it.
+const NO_PING: u64 = 0;
+
 impl Swim {
     /// Sends a message and fills the datagram with news.
     pub(super) fn send(&mut self, now: Instant, to: &NodeId, kind: DatagramKind, seq: u64, target: Option<&NodeId>) {
-        // The ping of a deaf node is no sign of life, so its answer promises nothing about a verdict.
-        if kind == DatagramKind::Ping && self.links.contains_key(to) && !self.hears_nobody(now) {
-            self.reputation.note_asked(now, to, seq);
+        match kind {
+            // The ping of a deaf node is no sign of life, so its answer promises nothing about a verdict.
+            DatagramKind::Ping if self.hears_nobody(now) => self.reputation.note_asked(now, to, NO_PING),
+            DatagramKind::Ping if self.links.contains_key(to) => self.reputation.note_asked(now, to, seq),
+            _ => {}
         }
         let (told, broadcasts) = self.send_filled(now, to, kind, seq, target);
         if told.is_empty() && self.user_news.is_empty() {

@@ -43,8 +43,9 @@ pub(super) struct Reputation {
     answered: BTreeMap<NodeId, Instant>,
     /// The members that accused this node, and when each accusation was last heard.
     accusers: BTreeMap<NodeId, Instant>,
-    /// Members that failed because of silence, until a majority has answered after that.
-    missing: BTreeSet<NodeId>,
+    /// Members that failed because of silence, until a majority has answered after that; and whether this node has
+    /// ever seen each of them present.
+    missing: BTreeMap<NodeId, bool>,
     /// How many members were in doubt at the last check, and when that number last grew.
     doubted: (usize, Instant),
     /// Answers to pings sent before this do not count. A node that declares another one failed asks everyone again,
@@ -149,11 +150,11 @@ impl Swim {
     }
 
     /// How many members may be on the other side of a partition: they failed because of silence, and no majority has
-    /// answered since. Failures that a kernel confirmed do not count.
+    /// answered since. Failures that a kernel confirmed do not count, nor do those from before this node joined.
     #[must_use]
     pub fn missing(&self) -> usize {
-        let is_failed = |node: &&NodeId| self.view.get(node).is_some_and(|known| known.state() == State::Failed);
-        self.reputation.missing.iter().filter(is_failed).count()
+        let is_failed = |node: &NodeId| self.view.get(node).is_some_and(|known| known.state() == State::Failed);
+        self.reputation.missing.iter().filter(|(node, was_present)| **was_present && is_failed(node)).count()
     }
 
     /// Checks which members have answered, and pings more of them if [`keep_standing`](Self::keep_standing) was called.
@@ -174,7 +175,7 @@ impl Swim {
         reputation.asked.retain(|node, _| is_there(node));
         reputation.answered.retain(|node, _| is_there(node));
         reputation.accusers.retain(|_, at| now.since(*at) < budget.total());
-        reputation.missing.retain(|node| view.get(node).is_some_and(|known| known.state() == State::Failed));
+        reputation.missing.retain(|node, _| view.get(node).is_some_and(|known| known.state() == State::Failed));
         let doubted = self.suspects.len() + reputation.missing.len();
         if doubted > reputation.doubted.0 {
             reputation.doubted.1 = now;
@@ -258,7 +259,8 @@ impl Swim {
     pub(super) fn note_missing(&mut self, now: Instant, node: &NodeId) {
         let is_dead = self.view.get(node).is_some_and(|known| self.ended_at(node, known).is_some());
         if !is_dead {
-            self.reputation.missing.insert(node.clone());
+            let was_present = self.view.get(node).is_some_and(|known| known.state().keeps_its_place());
+            *self.reputation.missing.entry(node.clone()).or_default() |= was_present;
             // This gives members that know better the time to say so.
             self.reputation.counts_since = now + self.config.gossip_interval / 2;
             self.reputation.good_until = self.reputation.good_until.min(now);

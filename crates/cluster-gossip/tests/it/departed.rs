@@ -116,15 +116,17 @@ fn a_lost_member_is_sought_by_a_few() {
 
 #[test]
 fn the_oldest_dead_member_makes_room_for_a_newcomer() {
-    let mut hand = Hand::with(&["a"]);
+    let mut hand = Hand::with(&["a", "b"]);
+    ["a", "b"].into_iter().for_each(|teller| hand.hear(teller, &[state(alive("cut-off"), State::Failed)]));
+    assert_eq!(hand.swim.missing(), 0, "this node has never seen it present");
     let left = |name: &str| state(alive(name), State::Left);
     hand.hear("a", &[left("x-first")]);
     hand.now += ms(1);
-    let others: Vec<Claim> = (2..MEMBERS_MAX).map(|i| left(&format!("p{i}"))).collect();
+    let others: Vec<Claim> = (4..MEMBERS_MAX).map(|i| left(&format!("p{i}"))).collect();
     others.chunks(20).for_each(|some| hand.hear("a", some));
     hand.hear("a", &[left("one-too-many")]);
     assert_eq!((forgotten(&mut hand).len(), hand.swim.stats().over_limit), (0, 1), "no room is made for the dead");
     hand.hear("a", &[alive("newcomer")]);
     assert_eq!(forgotten(&mut hand), ["x-first"]);
-    assert_eq!(hand.swim.live_others(), 2);
+    assert_eq!(hand.swim.live_others(), 3);
 }

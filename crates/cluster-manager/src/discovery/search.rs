@@ -169,23 +169,23 @@ impl Search {
         let now = self.ground.clock.now();
         let strange = self.strange(&places);
         let offered = self.strangers.pick(now, &strange);
-        let names_no_stranger = strange.is_empty() && doubt.is_none();
+        let is_complete = doubt.is_none();
         {
             let mut status = lock(&self.status);
             status.answers += 1;
             status.left_out = status.left_out.saturating_add(left_out);
             (status.found, status.strangers, status.last_error) = (places.len(), strange.len(), doubt);
         }
-        if names_no_stranger && !self.offered.is_empty() {
-            let seeds = std::mem::take(&mut self.offered).into_iter().map(Seed::Addr).collect();
-            self.tell(Command::Withdrawn { seeds }).await;
-        } else if !offered.is_empty() {
+        if !offered.is_empty() {
             tracing::debug!(?offered, "found by a discovery");
-            if self.offered.len() >= ADDRESSES_MAX {
-                self.offered.clear();
-            }
             self.offered.extend(&offered);
             self.tell(Command::Discovered { seeds: offered.into_iter().map(Seed::Addr).collect() }).await;
+        }
+        let gone: Vec<Seed> = self.offered.difference(&places).copied().map(Seed::Addr).collect();
+        // A name that could not be resolved may still stand for them.
+        if !gone.is_empty() && (is_complete || gone.len() > ADDRESSES_MAX) {
+            self.offered.retain(|addr| places.contains(addr));
+            self.tell(Command::Withdrawn { seeds: gone }).await;
         }
     }
 

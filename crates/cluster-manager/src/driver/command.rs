@@ -26,7 +26,7 @@ pub(crate) enum Command {
     Discovered {
         seeds: Vec<Seed>,
     },
-    /// A discovery that had found these addresses names no unknown address any more.
+    /// A discovery no longer names these addresses.
     Withdrawn {
         seeds: Vec<Seed>,
     },

@@ -100,7 +100,7 @@ impl Engine {
         self.handle_timeout(now);
     }
 
-    /// A discovery no longer names these addresses, nor any other unknown one: they no longer keep this node unready.
+    /// A discovery no longer names these addresses, so they no longer keep this node unready.
     pub fn withdrawn(&mut self, seeds: &[JoinSeed]) {
         self.discovered.retain(|seed| !seeds.contains(seed));
         if self.is_search && !self.has_joined {
@@ -109,6 +109,9 @@ impl Engine {
     }
 
     fn keep_for_later(&mut self, seeds: Vec<JoinSeed>) {
+        if self.is_search && !self.has_joined {
+            self.wait_for(&seeds);
+        }
         for seed in seeds {
             if self.discovered.contains(&seed) {
                 continue;
@@ -121,9 +124,18 @@ impl Engine {
         }
     }
 
+    /// Adds discovered addresses to those that keep this node unready.
+    fn wait_for(&mut self, seeds: &[JoinSeed]) {
+        for seed in seeds {
+            if self.joined_through.len() < DISCOVERED_MAX && !self.joined_through.contains(seed) {
+                self.joined_through.push(seed.clone());
+            }
+        }
+    }
+
     fn search(&mut self, now: Instant, seeds: Vec<JoinSeed>) {
         if !self.has_joined {
-            self.joined_through.clone_from(&seeds);
+            self.wait_for(&seeds);
             self.joins_since.get_or_insert(now);
         }
         self.join = Some(Join::new(seeds, false, now, self.seed.derive("join", 2)));

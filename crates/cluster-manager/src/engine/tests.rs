@@ -146,3 +146,16 @@ fn places_beyond_those_that_may_wait_are_counted() {
     patient.discovered(at(1), (0..4_100).map(place).collect());
     assert_eq!(patient.health().places_left_out, 4);
 }
+
+#[test]
+fn a_node_waits_until_every_discovered_address_is_withdrawn() {
+    let mut engine = engine();
+    for port in [8, 9] {
+        engine.discovered(at(0), vec![JoinSeed::Addr(addr(port))]);
+        fail(&mut engine, at(0), port, DialFailure::Reason("nobody is there".into()));
+    }
+    engine.withdrawn(&[JoinSeed::Addr(addr(9))]);
+    assert!(engine.health().joining);
+    engine.withdrawn(&[JoinSeed::Addr(addr(8))]);
+    assert!(!engine.health().joining);
+}

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::service::{Inbound, service_handler};
+use cluster_pool::service::{Inbound, load_shedding_handler, service_handler};
 use cluster_pool::{Fate, HandlerError, PeerConfig, PeerError, Reply, Request, Router, request_fn};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -117,8 +117,8 @@ async fn a_router_serves_by_a_service_with_its_layers() {
             }
         })
     };
-    let layered = ServiceBuilder::new().load_shed().concurrency_limit(1).service(service);
-    let (mut a, b) = pair(Router::builder().on_request(ECHO, service_handler(layered)).build().unwrap());
+    let layered = ServiceBuilder::new().concurrency_limit(1).service(service);
+    let (mut a, b) = pair(Router::builder().on_request(ECHO, load_shedding_handler(layered)).build().unwrap());
     let peer = a.peer(&b);
     let mut first = JoinSet::new();
     first.spawn({
@@ -155,7 +155,7 @@ async fn an_overload_behind_a_service_is_not_a_rejection() {
         let mut backend = ServiceBuilder::new().load_shed().concurrency_limit(0).service(backend);
         backend.ready().await?.call(body).await
     });
-    let (mut a, b) = pair(Router::builder().on_request(ECHO, service_handler(forwards)).build().unwrap());
+    let (mut a, b) = pair(Router::builder().on_request(ECHO, load_shedding_handler(forwards)).build().unwrap());
     let error = a.peer(&b).call(asked("x")).await.unwrap_err();
     assert_eq!((error.fate(), error.to_string().contains("overloaded")), (Fate::MaybeDelivered, true), "{error}");
 }
