@@ -16,8 +16,8 @@ use crate::shell::{output, run as shell, text_of};
 use crate::{Outcome, interrupt};
 
 /// How long the agents may take to find each other, and to leave.
-const PATIENCE: Duration = Duration::from_secs(30);
-const FAREWELL: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(30);
+const LEAVE: Duration = Duration::from_secs(10);
 /// The distance between a node's port and that of its admin address.
 const ADMIN_ABOVE: u16 = 100;
 
@@ -130,7 +130,7 @@ impl Place {
 
     /// Waits until each agent lists all of them as alive.
     fn wait_until_met(&self, agents: &[Started]) -> Outcome {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         for agent in agents {
             while !self.is_ours(agent) || self.alive_at(agent) != agents.len() {
                 interrupt::check()?;
@@ -140,7 +140,7 @@ impl Place {
                     return Err(format!("{} ended: {}", agent.name, log.unwrap_or_default().trim()));
                 }
                 if Instant::now() > deadline {
-                    return Err(format!("they have not met within {} s", PATIENCE.as_secs()));
+                    return Err(format!("they have not met within {} s", TIMEOUT.as_secs()));
                 }
                 std::thread::park_timeout(Duration::from_millis(50));
             }
@@ -163,7 +163,7 @@ impl Place {
             return Ok(());
         }
         end(&ours, Signal::TERM);
-        let deadline = Instant::now() + FAREWELL;
+        let deadline = Instant::now() + LEAVE;
         while Instant::now() < deadline && ours.iter().any(|agent| self.is_ours(agent)) {
             std::thread::park_timeout(Duration::from_millis(20));
         }
@@ -173,7 +173,7 @@ impl Place {
         self.forget()?;
         let names = |agents: &[&Started]| agents.iter().map(|a| a.name.as_str()).collect::<Vec<_>>().join(", ");
         if !late.is_empty() {
-            let limit = FAREWELL.as_secs();
+            let limit = LEAVE.as_secs();
             return Err(format!("{} did not end within {limit} s and were ended by force", names(&late)));
         }
         let lost: Vec<&Started> = agents.iter().filter(|a| !gone.iter().any(|gone| gone.id == a.id)).collect();

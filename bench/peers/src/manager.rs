@@ -17,7 +17,7 @@ use crate::links::measure::alternate;
 use crate::links::{Ask, FLAVOURS, Flavour, HEAD, block, echo, grpc, requests_for, row};
 
 const ECHO: Channel = Channel(1);
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn router() -> Router {
     Router::builder()
@@ -55,7 +55,7 @@ fn ask_by_name(cluster: &Cluster, node: &NodeId) -> Ask {
     let (cluster, node) = (cluster.clone(), node.clone());
     Arc::new(move |body| {
         let (cluster, node) = (cluster.clone(), node.clone());
-        Box::pin(async move { cluster.request(&node, ECHO, body, PATIENCE).await.expect("answered").body })
+        Box::pin(async move { cluster.request(&node, ECHO, body, TIMEOUT).await.expect("answered").body })
     })
 }
 
@@ -161,7 +161,7 @@ fn tower() {
         let by_hand = ask_by_name(&a, b.node());
         let alone = ask_of_service(a.service(b.node()));
         requests_beside("the service alone", flavour.name(), &runtime, &alone, &by_hand);
-        let layers = tower::ServiceBuilder::new().concurrency_limit(1_024).timeout(PATIENCE);
+        let layers = tower::ServiceBuilder::new().concurrency_limit(1_024).timeout(TIMEOUT);
         let layers = layers.layer(tower::retry::RetryLayer::new(WhenUnsent));
         let layered = ask_of_service(layers.service(a.service(b.node())));
         requests_beside("with a limit, a timeout and a retry", flavour.name(), &runtime, &layered, &by_hand);
@@ -174,7 +174,7 @@ where
 {
     Arc::new(move |body| {
         let service = service.clone();
-        let request = Request::new(ECHO, body, PATIENCE);
+        let request = Request::new(ECHO, body, TIMEOUT);
         Box::pin(async move { service.oneshot(request).await.expect("answered").body })
     })
 }
@@ -239,7 +239,7 @@ fn under_load() {
             sent as f64 / took.as_secs_f64()
         );
         for node in nodes {
-            node.shutdown(PATIENCE).await;
+            node.shutdown(TIMEOUT).await;
         }
     });
 }
@@ -272,11 +272,11 @@ fn begin_and_end() {
             tokio::time::sleep(Duration::from_millis(500)).await;
             let leaver = nodes.pop().expect("five");
             let began = Instant::now();
-            let report = leaver.shutdown(PATIENCE).await;
+            let report = leaver.shutdown(TIMEOUT).await;
             ended.push(began.elapsed());
             assert!(report.is_clean(), "{report}");
             for node in nodes {
-                node.shutdown(PATIENCE).await;
+                node.shutdown(TIMEOUT).await;
             }
         });
     }

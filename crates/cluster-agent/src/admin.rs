@@ -2,8 +2,8 @@
 //! on loopback, on a Unix socket, and on clients' links.
 
 mod answers;
+mod bounded;
 mod debug;
-mod door;
 mod explained;
 mod links;
 mod listening;
@@ -28,7 +28,7 @@ use crate::Failure;
 use crate::cli::Role;
 use crate::settings::Settings;
 use crate::texts::Heard;
-use door::Door;
+use bounded::BoundedListener;
 pub(crate) use links::{ADMIN, serve as serve_clients};
 pub(crate) use listening::{Listening, Stream};
 pub(crate) use process::note_start;
@@ -114,26 +114,26 @@ impl Admin {
     /// Answers requests on this machine. Callers are not identified on an address: there, all of them have `role`.
     pub(crate) fn start(listening: Listening, cluster: Cluster, parts: Parts, role: Role) -> Result<Self, Failure> {
         let router = match listening {
-            Listening::Address(_) => routes().layer(from_fn(door::guard)).layer(Extension(Visitor::Somebody(role))),
-            Listening::Socket(..) => routes().layer(from_fn(door::whole_question)).layer(Extension(Visitor::Owner)),
+            Listening::Address(_) => routes().layer(from_fn(bounded::guard)).layer(Extension(Visitor::Somebody(role))),
+            Listening::Socket(..) => routes().layer(from_fn(bounded::whole_question)).layer(Extension(Visitor::Owner)),
         };
-        Self::serve(Door::new(listening), router.with_state(parts.of(cluster)))
+        Self::serve(BoundedListener::new(listening), router.with_state(parts.of(cluster)))
     }
 
     /// Serves metrics and health only, to anyone.
     pub(crate) fn start_numbers(listening: Listening, cluster: Cluster) -> Result<Self, Failure> {
-        let router = numbers().fallback(answers::only_numbers).layer(from_fn(door::one_question));
-        Self::serve(Door::for_all(listening), router.with_state(cluster))
+        let router = numbers().fallback(answers::only_numbers).layer(from_fn(bounded::one_question));
+        Self::serve(BoundedListener::for_all(listening), router.with_state(cluster))
     }
 
     /// Serves another agent's status page to browsers on this machine only.
     pub(crate) fn start_page(listening: Listening, router: Router) -> Result<Self, Failure> {
-        Self::serve(Door::new(listening), router.layer(from_fn(door::guard)))
+        Self::serve(BoundedListener::new(listening), router.layer(from_fn(bounded::guard)))
     }
 
-    fn serve(door: Door, router: Router) -> Result<Self, Failure> {
+    fn serve(bounded: BoundedListener, router: Router) -> Result<Self, Failure> {
         let failed = |e| Failure::new(format!("the address cannot be used: {e}"));
-        let place = door.local_addr().map_err(failed)?;
+        let place = bounded.local_addr().map_err(failed)?;
         let (stop, stopped) = oneshot::channel();
         let until = async {
             // A message and a dropped sender both mean: stop.
@@ -141,7 +141,7 @@ impl Admin {
         };
         #[expect(clippy::disallowed_methods, reason = "joined by `stop`")]
         let server = tokio::spawn(async move {
-            if let Err(error) = axum::serve(door, router).with_graceful_shutdown(until).await {
+            if let Err(error) = axum::serve(bounded, router).with_graceful_shutdown(until).await {
                 tracing::warn!(%error, "the admin server ended");
             }
         });

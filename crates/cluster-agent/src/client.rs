@@ -22,16 +22,16 @@ use crate::doctor::{Examination, Level};
 use crate::plain::plain_lines;
 use crate::spans::millis;
 pub(crate) use agent::Agent;
-use ask::{Answer, Ask};
+use ask::{AdminRequest, Answer};
 pub(crate) use page::page;
 pub(crate) use top::top;
 pub(crate) use verbs::{broadcast, debug, forget, join, log, meta, reload};
 
 /// An agent with thousands of members asks them a few at a time.
-const DOCTOR_PATIENCE: Duration = Duration::from_secs(60);
+const DOCTOR_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn members(agent: &Agent, args: MembersArgs) -> Result<(), Failure> {
-    let body = Ask::get("/members").of(agent).await?.success()?;
+    let body = AdminRequest::get("/members").of(agent).await?.success()?;
     let output = if args.json { String::from_utf8_lossy(&body).into_owned() + "\n" } else { table::table(&body)? };
     print(&output)
 }
@@ -39,7 +39,7 @@ pub(crate) async fn members(agent: &Agent, args: MembersArgs) -> Result<(), Fail
 pub(crate) async fn leave(agent: &Agent, args: LeaveArgs) -> Result<(), Failure> {
     let within = args.restart_within.map(|span| *span);
     let told = within.map(|span| json!({ "restart_within_ms": millis(span) }));
-    Ask::post("/leave", told).of(agent).await?.success()?;
+    AdminRequest::post("/leave", told).of(agent).await?.success()?;
     match within {
         None => print("the agent is leaving\n"),
         Some(span) => print(&format!("the agent is leaving, and expected back within {}\n", format_duration(span))),
@@ -47,7 +47,7 @@ pub(crate) async fn leave(agent: &Agent, args: LeaveArgs) -> Result<(), Failure>
 }
 
 pub(crate) async fn explain(agent: &Agent, args: ExplainArgs) -> Result<(), Failure> {
-    let body = Ask::get(format!("/explain/{}", args.node)).of(agent).await?.success()?;
+    let body = AdminRequest::get(format!("/explain/{}", args.node)).of(agent).await?.success()?;
     if args.json {
         return print(&(String::from_utf8_lossy(&body).into_owned() + "\n"));
     }
@@ -58,7 +58,7 @@ pub(crate) async fn explain(agent: &Agent, args: ExplainArgs) -> Result<(), Fail
 /// Succeeds if the node is ready or, with `--live`, if it is live.
 pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failure> {
     #[derive(Deserialize)]
-    struct Told {
+    struct Answered {
         live: bool,
         ready: bool,
         problems: Vec<String>,
@@ -66,8 +66,8 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
         lost: usize,
     }
     let path = if args.live { "/healthz" } else { "/readyz" };
-    let Answer { status, body } = Ask::get(path).of(agent).await?;
-    let told: Told = parsed(&body)?;
+    let Answer { status, body } = AdminRequest::get(path).of(agent).await?;
+    let told: Answered = parsed(&body)?;
     if args.json {
         print(&(String::from_utf8_lossy(&body).into_owned() + "\n"))?;
     } else {
@@ -86,15 +86,15 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
 /// Succeeds if there is no problem.
 pub(crate) async fn doctor(agent: &Agent, args: DoctorArgs) -> Result<ExitCode, Failure> {
     let route = if args.pairs { "/doctor/pairs" } else { "/doctor" };
-    let body = Ask::get(route).patient(DOCTOR_PATIENCE).of(agent).await?.success()?;
+    let body = AdminRequest::get(route).with_timeout(DOCTOR_TIMEOUT).of(agent).await?.success()?;
     let told: Examination = parsed(&body)?;
     if args.json {
         print(&(String::from_utf8_lossy(&body).into_owned() + "\n"))?;
     } else {
         let Examination { asked, answered, took_ms, findings, .. } = &told;
-        let all_is_well = if findings.is_empty() { ": nothing stands out" } else { "" };
+        let all_are_healthy = if findings.is_empty() { ": nothing stands out" } else { "" };
         let mut text =
-            format!("{answered} of {asked} agents have said how they are, within {took_ms} ms{all_is_well}\n");
+            format!("{answered} of {asked} agents have said how they are, within {took_ms} ms{all_are_healthy}\n");
         if args.pairs {
             text += &format!("{} paths between them were tried\n", told.pairs.len());
         }
@@ -112,21 +112,22 @@ pub(crate) async fn send(agent: &Agent, args: SendArgs) -> Result<(), Failure> {
         "priority": args.priority.as_str(),
         "timeout_ms": millis(args.timeout.into()),
     });
-    let body = Ask::post("/send", Some(told)).patient(args.timeout.into()).of(agent).await?.success()?;
+    let body = AdminRequest::post("/send", Some(told)).with_timeout(args.timeout.into()).of(agent).await?.success()?;
     let told: Value = parsed(&body)?;
     print(&format!("{} to {}\n", told["outcome"].as_str().unwrap_or("sent"), args.node))
 }
 
 pub(crate) async fn request(agent: &Agent, args: RequestArgs) -> Result<(), Failure> {
     let told = json!({ "node": args.node.as_str(), "text": args.text, "timeout_ms": millis(args.timeout.into()) });
-    let body = Ask::post("/request", Some(told)).patient(args.timeout.into()).of(agent).await?.success()?;
+    let body =
+        AdminRequest::post("/request", Some(told)).with_timeout(args.timeout.into()).of(agent).await?.success()?;
     let told: Value = parsed(&body)?;
     print(&format!("{}\n", plain_lines(told["reply"].as_str().unwrap_or_default())))
 }
 
 /// Prints events as they arrive, until the agent stops.
 pub(crate) async fn events(agent: &Agent) -> Result<(), Failure> {
-    let mut stream = Ask::get("/events").stream(agent).await?;
+    let mut stream = AdminRequest::get("/events").stream(agent).await?;
     let mut waiting = Vec::new();
     while let Some(frame) = stream.body.frame().await {
         let frame = frame.map_err(|e| Failure::new(format!("the agent at {} went away: {e}", agent.at())))?;

@@ -92,6 +92,6 @@ fn summary(args: DemoArgs, figures: &Figures) -> String {
 }
 
 /// Timeouts of each act, far above what it should take, so that only a defect exceeds them.
-const MEET_PATIENCE: Duration = Duration::from_secs(20);
-const NOTICE_PATIENCE: Duration = Duration::from_secs(30);
-const FAREWELL_PATIENCE: Duration = Duration::from_secs(10);
+const MEET_TIMEOUT: Duration = Duration::from_secs(20);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ use crate::spans::{micros, millis};
 pub(crate) use findings::{Finding, Level};
 
 /// An agent that takes longer to answer has a problem.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Concurrent requests: each may need a new connection.
 const AT_ONCE: usize = 64;
@@ -205,7 +205,7 @@ pub(crate) async fn examine_with_pairs(cluster: &Cluster) -> Examination {
 
 async fn ask(cluster: &Cluster, node: NodeId, states: &States) -> Patient {
     let (began, began_at) = (tokio::time::Instant::now(), unix_ms());
-    let answer = match cluster.ask(&node, &Examine, PATIENCE).await {
+    let answer = match cluster.ask(&node, &Examine, TIMEOUT).await {
         Ok(checkup) => {
             let took = began.elapsed();
             // Assumes that the agent read its clock half way between the request and the reply.

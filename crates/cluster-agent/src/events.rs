@@ -72,13 +72,13 @@ impl Writer {
 
     /// Writes the shutdown report, and waits a moment for the reader.
     pub(crate) async fn finish(self, report: ShutdownReport) {
-        const PATIENCE: Duration = Duration::from_millis(500);
+        const TIMEOUT: Duration = Duration::from_millis(500);
         // Fails only if the thread has ended because the pipe was closed.
         let _ = self.last.try_send(report);
         let thread = self.thread;
         let joined = tokio::task::spawn_blocking(move || thread.join());
         // If the reader is still stalled, the rest of the output is lost.
-        let _ = tokio::time::timeout(PATIENCE, joined).await;
+        let _ = tokio::time::timeout(TIMEOUT, joined).await;
     }
 }
 

@@ -10,6 +10,7 @@ mod config_check;
 mod demo;
 mod discover;
 mod doctor;
+mod echo;
 mod events;
 mod keys;
 mod logging;

@@ -1,12 +1,13 @@
 //! The messages between agents that commands cause: texts, which the receiver prints among its events, echoes, and
 //! checkups.
 
-use cluster_manager::{Channel, Context, HandlerError, NodeId, Router, TypedMessage, TypedRequest};
+use cluster_manager::{Channel, Context, HandlerError, NodeId, Router, TypedMessage};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 use tokio::sync::broadcast;
 
+use crate::echo::Echo;
 use crate::{Failure, doctor};
 
 /// Texts kept for slow readers; a reader that falls further behind is told how many it missed.
@@ -18,15 +19,6 @@ pub(crate) struct Text(pub(crate) String);
 
 impl TypedMessage for Text {
     const CHANNEL: Channel = Channel(1);
-}
-
-/// Is sent back unchanged: `cluster request`.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Echo(pub(crate) String);
-
-impl TypedRequest for Echo {
-    const CHANNEL: Channel = Channel(2);
-    type Reply = String;
 }
 
 /// A received text.

@@ -59,29 +59,29 @@ const AGAIN_AFTER: Duration = Duration::from_millis(1);
 /// use cluster_types::{Finding, Instant};
 /// use std::time::Duration;
 ///
-/// let (now, patience) = (Instant::ORIGIN, Duration::from_millis(300));
-/// let mut inquest = Inquest::new(now, patience);
+/// let (now, timeout) = (Instant::ORIGIN, Duration::from_millis(300));
+/// let mut inquest = Inquest::new(now, timeout);
 /// inquest.handle_end(now, LifelineEnd::Closed);
 /// inquest.handle_knock(now, Knock::Refused);
 /// assert_eq!(inquest.finding(), Some(Finding::ProcessEnded));
-/// assert_eq!(inquest.over_at(), Some(now + patience), "until then it may still answer");
+/// assert_eq!(inquest.over_at(), Some(now + timeout), "until then it may still answer");
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Inquest {
     end: Option<LifelineEnd>,
     knock: Option<Knock>,
     began: Instant,
-    patience: Duration,
+    timeout: Duration,
     /// When to try the next connection, and how many retries there were.
     again_at: Option<Instant>,
     asked_again: u32,
 }
 
 impl Inquest {
-    /// Starts at `now`, when a ping has just been sent. `patience` is the time allowed for its answer.
+    /// Starts at `now`, when a ping has just been sent. `timeout` is the time allowed for its answer.
     #[must_use]
-    pub const fn new(now: Instant, patience: Duration) -> Self {
-        Self { end: None, knock: None, began: now, patience, again_at: None, asked_again: 0 }
+    pub const fn new(now: Instant, timeout: Duration) -> Self {
+        Self { end: None, knock: None, began: now, timeout, again_at: None, asked_again: 0 }
     }
 
     /// A lifeline ended. If there were several, the one with the strongest evidence counts.
@@ -116,14 +116,14 @@ impl Inquest {
 
     /// The time allowed for the answer to the ping.
     #[must_use]
-    pub const fn patience(&self) -> Duration {
-        self.patience
+    pub const fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// When the inquest is complete: the ping has had its time. `None` until there is a conclusive connection attempt.
     #[must_use]
     pub fn over_at(&self) -> Option<Instant> {
-        self.knock.map(|_| self.began + self.patience)
+        self.knock.map(|_| self.began + self.timeout)
     }
 
     /// The conclusion, valid once the inquest [is over](Self::over_at). `None` if the signs contradict each other, as

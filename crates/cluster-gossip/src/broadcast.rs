@@ -28,7 +28,7 @@ pub enum News {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
     /// A member is leaving.
-    Farewell,
+    Leave,
     /// Everything else about members.
     Membership,
 }
@@ -171,7 +171,7 @@ mod tests {
         assert_eq!(order(&queue), "b a");
         queue.note_told(&claim("b"), 9);
         assert_eq!(order(&queue), "a b");
-        queue.push(Rank::Farewell, claim("c"));
+        queue.push(Rank::Leave, claim("c"));
         queue.note_told(&claim("c"), 9);
         assert_eq!(order(&queue), "c a b");
     }

@@ -16,7 +16,7 @@ pub mod seal;
 pub mod sites;
 mod slots;
 pub mod swim;
-pub mod user_news;
+pub mod user_broadcasts;
 pub mod views;
 pub mod wire;
 
@@ -26,4 +26,4 @@ pub use plan::{ProbePlan, RingPlan, RoundRobinPlan};
 pub use registry::{MemberTable, SharedNodeRegistry, Statement};
 pub use seal::{CertificateTag, Checked, NoSeal, Proof, Seal};
 pub use swim::{ForgetError, Grounds, Output, PeerInfo, Probing, RequestToken, Standing, Swim, SwimStats};
-pub use user_news::{Broadcast, BroadcastError};
+pub use user_broadcasts::{Broadcast, BroadcastError};

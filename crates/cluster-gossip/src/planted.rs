@@ -33,7 +33,7 @@ pub enum Bug {
     /// Accusations count even if the wrong node signed them.
     BelievesVotes,
     /// A member counts as left as soon as any node says so.
-    BelievesFarewells,
+    BelievesLeaves,
     /// A node gives up its name because others mention an older process.
     NameLostUnseen,
     /// One observer that was told by the kernel is enough for a verdict.
@@ -61,7 +61,7 @@ impl Bug {
         Self::RefutesOnce,
         Self::NewcomerPutsOff,
         Self::BelievesVotes,
-        Self::BelievesFarewells,
+        Self::BelievesLeaves,
         Self::NameLostUnseen,
         Self::OneKernelConvicts,
         Self::EndConvicts,

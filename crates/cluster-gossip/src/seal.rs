@@ -125,12 +125,12 @@ impl Seal for NoSeal {
 #[must_use]
 pub fn statement_of(claim: &Claim) -> Vec<u8> {
     let Claim { node, life, incarnation, state, meta_version, addr, facts } = claim;
-    let said = (node.as_str(), life.get(), incarnation.get(), farewell(*state), meta_version, addr, facts.encode());
+    let said = (node.as_str(), life.get(), incarnation.get(), leaving(*state), meta_version, addr, facts.encode());
     bytes_of(&("cluster/1 of itself", said))
 }
 
 /// Whether a node says that it is present (0), has left (1), or is away for a moment (2).
-const fn farewell(state: State) -> u8 {
+const fn leaving(state: State) -> u8 {
     match state {
         State::Left => 1,
         State::Away => 2,
@@ -152,7 +152,7 @@ pub fn statement_of_vote(subject: &Claim, vote: &Vote) -> Vec<u8> {
 #[must_use]
 pub(crate) fn is_same_word(a: &Claim, b: &Claim) -> bool {
     (a.life, a.incarnation, a.meta_version, a.addr) == (b.life, b.incarnation, b.meta_version, b.addr)
-        && farewell(a.state) == farewell(b.state)
+        && leaving(a.state) == leaving(b.state)
         && a.facts == b.facts
 }
 

@@ -12,7 +12,7 @@ cluster_sites::sites! {
     STAND_INS: Reachable "others stand in for observers that are suspected themselves";
     VERDICT_BELIEVED_LATER: Reachable "a verdict that was doubted is believed when nobody has refuted it";
     GAP_MOVES_ROUNDS: Sometimes "a node that was stopped gives the probes that it had in flight more time";
-    // swim/accusing.rs
+    // swim/voting.rs
     HEARD_MEANWHILE: Sometimes "a probe goes unanswered, but its subject was heard meanwhile";
     ACCUSER_HEARD_AGAIN: Reachable "a voter has heard the subject since, and votes anew";
     LATE_VOTE: Sometimes "a vote that is known comes again";
@@ -22,13 +22,9 @@ cluster_sites::sites! {
     VERDICT_DELAYED: Sometimes "a node that doubts itself waits longer for its verdict";
     // swim/trust.rs
     UNPROVEN: Reachable "what somebody is said to have said is left out because it is not signed";
-    FORGED: Reachable "what somebody is said to have said was signed by another";
     CERTIFICATE_FETCHED: Reachable "something waits for the certificate that it was signed with";
     BEYOND_ITS_WORD: Reachable "somebody is accused with an incarnation that it has not announced here";
     HEARSAY: Sometimes "one member alone tells of somebody unknown who has failed";
-    MUTED: Reachable "a member that goes on saying what cannot be true is not listened to";
-    // swim/farewell.rs
-    NOT_BACK: Reachable "a member that went away for a moment is not back in time";
     // swim/exchange.rs
     BUCKETS_EVEN_IF_SMALL: Buggify "small views are compared bucket by bucket";
     COMPARED_BY_BUCKETS: Sometimes "large views are compared bucket by bucket";
@@ -45,7 +41,7 @@ cluster_sites::sites! {
     REFUTATION_IS_HIGHER: Always "a refutation goes above what it refutes";
     // swim/probing.rs
     CROSSING_UNHEARD: Sometimes "a subject is overdue while a probe round is open already";
-    SHORT_PATIENCE: Buggify "a probe has a quarter of its timeout";
+    SHORT_TIMEOUT: Buggify "a probe has a quarter of its timeout";
     NOBODY_TO_ASK: Reachable "a helper is asked to probe a node that it does not know to be alive";
     ANSWERED_THROUGH_ANOTHER: Reachable "a subject answers through a helper only";
     PATH_DIED: Reachable "a link is given up because its peer answers others only";
@@ -56,16 +52,21 @@ cluster_sites::sites! {
     HELPERS_DIALLED: Reachable "an observer dials helpers before it accuses";
     // swim/signs.rs
     DEAF_MEMBER_HEARD: Reachable "a member says that it hears no one";
-    // swim/spreading.rs
+    // swim/dissemination.rs
     DATAGRAM_FULL: Reachable "news waits because a datagram is full";
     SMALL_DATAGRAM: Buggify "a datagram holds one piece of news only";
-    // user_news.rs
+    // user_broadcasts.rs
     BROADCAST_TWICE: Sometimes "a broadcast comes a second time";
 }
 
 cluster_sites::sites! {
     /// Sites that only unit tests reach. Simulations are not expected to reach them.
     pub static IN_UNITS;
+    // swim/leaving.rs: no scenario announces a restart
+    NOT_BACK: Reachable "a member that went away for a moment is not back in time";
+    // swim/trust.rs: it takes a lying member, which `sim liars` has and scenarios do not
+    FORGED: Reachable "what somebody is said to have said was signed by another";
+    MUTED: Reachable "a member that goes on saying what cannot be true is not listened to";
     // swim/inbound.rs
     UNKNOWN_KIND: Reachable "a message is of a kind that only later versions know";
     // swim/merging.rs

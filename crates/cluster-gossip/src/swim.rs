@@ -7,6 +7,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `inbound` | decoding what arrives from the network |
+//! | `timers` | what is due when; a loop that was late or stopped |
 //! | `view` | the record of each member |
 //! | `links` | control links: wanted, up, down |
 //! | `merging` | merging incoming updates into the view |
@@ -14,44 +15,44 @@
 //! | `probing` | probe rounds, and their direct stage |
 //! | `indirect` | probing through helpers, and helping |
 //! | `clocks` | wall clocks that disagree |
-//! | `accusing` | suspicions and votes |
+//! | `voting` | suspicions and votes |
 //! | `judging` | verdicts |
 //! | `dying` | what kernels report about processes |
-//! | `spreading` | what each datagram carries, the gossip tick, urgent news |
+//! | `dissemination` | what each datagram carries, the gossip tick, urgent news |
 //! | `exchange` | joining, comparing views, fetching metadata |
 //! | `own` | claims about this node: refuting them, and detecting a second process with its name |
-//! | `farewell` | leaving |
+//! | `leaving` | leaving |
 //! | `explaining` | what is known about a member, and why |
-//! | `solitude` | hearing no other member at all |
+//! | `isolation` | hearing no other member at all |
 //! | `standing` | whether the other members still hear this node |
-//! | `departed` | members that are gone: reaping, tombstones, merges after a partition |
+//! | `reaping` | members that are gone: reaping, tombstones, merges after a partition |
 
-mod accusing;
 mod acquainted;
 mod bodies;
 mod clocks;
-mod departed;
+mod dissemination;
 mod dying;
 mod exchange;
 mod explaining;
-mod farewell;
 mod inbound;
 mod indirect;
+mod isolation;
 mod judging;
+mod leaving;
 mod links;
 mod merging;
 mod output;
 mod own;
 mod probing;
+mod reaping;
 mod round;
 mod signs;
-mod solitude;
-mod spreading;
 mod standing;
 mod suspicion;
 mod timers;
 mod trust;
 mod view;
+mod voting;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -59,34 +60,35 @@ use std::sync::Arc;
 use cluster_failure::LocalHealth;
 use cluster_types::seed::Draws;
 use cluster_types::{Claim, ClusterName, Instant, Member, Metadata, NodeId, Seed};
-use departed::{Reunion, Tombs};
+use reaping::{Merge, Tombstones};
 
 use crate::broadcast::{BroadcastQueue, News, Rank};
 use crate::config::{PlanKind, SwimConfig};
 use crate::plan::{ProbePlan, RingPlan, RoundRobinPlan};
 use crate::planted::Bug;
 use crate::seal::{NoSeal, Proof, Seal};
-use crate::user_news::UserNews;
+use crate::user_broadcasts::UserBroadcasts;
 
 pub use acquainted::Acquainted;
 pub use clocks::ClockOffset;
-pub use departed::ForgetError;
 pub use explaining::{Grounds, Probing};
-pub use farewell::FarewellProgress;
+pub use leaving::LeaveProgress;
 pub use merging::ZONE_KEY;
 pub use output::{Output, PeerInfo, RequestToken, SwimStats};
+pub use reaping::ForgetError;
 pub use standing::Standing;
 
 use bodies::Bodies;
 use clocks::WallClock;
+use dissemination::Urgency;
 use dying::Deaths;
 use exchange::Pending;
-use farewell::Farewell;
+use isolation::Isolation;
+use leaving::Leave;
 use own::Rivals;
 use round::Rounds;
-use solitude::Solitude;
-use spreading::Urgency;
 use standing::Reputation;
+use timers::Timers;
 use trust::Trust;
 use view::View;
 
@@ -98,15 +100,15 @@ pub struct Swim {
     own_metadata: Metadata,
     wall_clock: WallClock,
     view: View,
-    tombs: Tombs,
-    reunion: Option<Reunion>,
+    tombstones: Tombstones,
+    merge: Option<Merge>,
     suspects: BTreeSet<NodeId>,
     /// (peer, member): the peer sent outdated news of the member and is to be corrected.
     corrections: BTreeSet<(NodeId, NodeId)>,
     /// When each correction was last sent.
     corrected: BTreeMap<(NodeId, NodeId), Instant>,
     /// Whether the application says that it is healthy. Acknowledgements carry it.
-    app_well: bool,
+    app_healthy: bool,
     /// Set while a long list is merged: its changes are not gossiped one by one.
     in_bulk: bool,
     /// Set while a list is merged: its verdicts come without votes.
@@ -119,7 +121,7 @@ pub struct Swim {
     /// Helpers that did not answer, and how often. If a helper turns out to be alive, this counts against this node's
     /// own health: the helper was not at fault.
     unanswering: BTreeMap<NodeId, usize>,
-    solitude: Solitude,
+    isolation: Isolation,
     deaths: Deaths,
     reputation: Reputation,
     /// Members that could not be dialled and have had no link since.
@@ -127,7 +129,7 @@ pub struct Swim {
     links: BTreeMap<NodeId, PeerInfo>,
     plan: Box<dyn ProbePlan>,
     queue: BroadcastQueue,
-    user_news: UserNews,
+    user_broadcasts: UserBroadcasts,
     urgency: Urgency,
     health: LocalHealth,
     rounds: Rounds,
@@ -136,23 +138,10 @@ pub struct Swim {
     next_token: u64,
     rivals: Rivals,
     bodies: Bodies,
-    farewell: Option<Farewell>,
+    leaving: Option<Leave>,
     /// Members that are away for a moment, and when each is due back.
     expected: BTreeMap<NodeId, Instant>,
-    /// No verdict before this.
-    judge_after: Instant,
-    next_judgement: Instant,
-    /// Lateness before this has been counted already.
-    excused_until: Instant,
-    next_chore: Instant,
-    /// The next time at which all linked members may be probed at once.
-    look_around_after: Instant,
-    /// Before this, no subject can be overdue by its rhythm.
-    pulses_quiet_until: Instant,
-    next_gossip: Instant,
-    /// Urgent news for a few peers waits until this.
-    urgent_after: Instant,
-    next_sync: Instant,
+    timers: Timers,
     outputs: VecDeque<Output>,
     draws: Draws,
     stats: SwimStats,
@@ -193,35 +182,25 @@ impl Swim {
         plan.insert(now, &own.node, metadata.value(ZONE_KEY).unwrap_or_default());
         let own = Claim { meta_version: u32::from(!metadata.is_empty()), ..own };
         let mut draws = seed.derive("swim", 0).stream();
-        // Spread over the period, so that nodes that start together do not probe together.
-        let phase = config.budget.period().mul_f64(draws.fraction());
         let mut swim = Self {
-            next_chore: now + phase,
-            look_around_after: now,
-            pulses_quiet_until: now,
-            next_gossip: now,
-            urgent_after: now,
-            judge_after: now,
-            next_judgement: Instant::END,
-            excused_until: now,
-            next_sync: now + config.sync_interval.mul_f64(0.5 + draws.fraction()),
+            timers: Timers::new(now, &config, &mut draws),
             config,
             own,
             own_metadata: metadata,
             wall_clock: WallClock::new(origin_unix_ms),
             view: View::new(seed.derive("view", 0)),
-            tombs: Tombs::default(),
-            reunion: None,
+            tombstones: Tombstones::default(),
+            merge: None,
             corrections: BTreeSet::new(),
             corrected: BTreeMap::new(),
-            app_well: true,
+            app_healthy: true,
             in_bulk: false,
             in_list: false,
             seal: Arc::new(NoSeal),
             own_proof: None,
             trust: Trust::default(),
             unanswering: BTreeMap::new(),
-            solitude: Solitude::new(now),
+            isolation: Isolation::new(now),
             deaths: Deaths::default(),
             reputation: Reputation::default(),
             unreachable: BTreeSet::new(),
@@ -229,7 +208,7 @@ impl Swim {
             links: BTreeMap::new(),
             plan,
             queue: BroadcastQueue::default(),
-            user_news: UserNews::default(),
+            user_broadcasts: UserBroadcasts::default(),
             urgency: Urgency::None,
             health: LocalHealth::default(),
             rounds: Rounds::default(),
@@ -238,7 +217,7 @@ impl Swim {
             next_token: 1,
             rivals: Rivals::default(),
             bodies: Bodies::default(),
-            farewell: None,
+            leaving: None,
             expected: BTreeMap::new(),
             outputs: VecDeque::new(),
             draws,
@@ -296,8 +275,9 @@ impl Swim {
     /// Counters since the start.
     #[must_use]
     pub const fn stats(&self) -> SwimStats {
-        let (broadcasts_over_limit, tombs_over_limit) = (self.user_news.over_limit(), self.tombs.over_limit());
-        SwimStats { broadcasts_over_limit, tombs_over_limit, ..self.stats }
+        let (broadcasts_over_limit, tombstones_over_limit) =
+            (self.user_broadcasts.over_limit(), self.tombstones.over_limit());
+        SwimStats { broadcasts_over_limit, tombstones_over_limit, ..self.stats }
     }
 
     /// How little this node trusts its own judgement, from 0 (it trusts it fully) to 8.
@@ -326,14 +306,14 @@ impl Swim {
 
     /// Whether the application is healthy, as it last said.
     #[must_use]
-    pub const fn is_application_well(&self) -> bool {
-        self.app_well
+    pub const fn is_application_healthy(&self) -> bool {
+        self.app_healthy
     }
 
     /// Sets whether the application is healthy. A process whose application hangs still answers probes, so its answers
     /// carry this flag.
     pub fn set_application_health(&mut self, well: bool) {
-        self.app_well = well;
+        self.app_healthy = well;
     }
 
     fn emit(&mut self, output: Output) {

@@ -89,7 +89,7 @@ impl ViewBatcher {
         let Claim { node, life, state, .. } = claim;
         include(&mut self.suspects, node, *state == State::Suspect);
         if self.reported.get(node) == Some(life) {
-            include(&mut self.leaving, node, state.is_farewell());
+            include(&mut self.leaving, node, state.is_leave());
         }
         self.set(now, node, state.keeps_its_place().then_some(*life));
     }

@@ -22,7 +22,7 @@ use crate::wire::{Ends, Keys, QUESTION_LEN};
 const KEPT_MAX: usize = 1_024;
 
 /// Time limit for a new connection to identify itself.
-const QUESTION_PATIENCE: Duration = Duration::from_secs(3);
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How often the thread checks whether to exit, besides being woken.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -261,7 +261,7 @@ impl Kept {
             let token = self.next;
             if self.poll.registry().register(&mut stream, Token(token), Interest::READABLE).is_ok() {
                 self.next += 1;
-                let (ends, asks_until) = (Ends { observer, kept }, Some(now() + QUESTION_PATIENCE));
+                let (ends, asks_until) = (Ends { observer, kept }, Some(now() + QUESTION_TIMEOUT));
                 self.lines.insert(token, Line { stream, ends, question: Vec::new(), asks_until });
             }
         }

@@ -24,10 +24,10 @@ pub use wire::Keys;
 use wire::{ANSWER_LEN, Ends};
 
 /// Time limit for setting up a lifeline: connection, question and answer.
-const SETUP_PATIENCE: Duration = Duration::from_secs(3);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long to wait for the kernel's answer to a new connection.
-const KNOCK_PATIENCE: Duration = Duration::from_millis(500);
+const KNOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The TCP keep-alive interval. Firewalls and NAT devices forget idle connections, the strictest after two minutes.
 const KEEPALIVE: Duration = Duration::from_secs(60);
@@ -79,7 +79,7 @@ impl Lifeline {
             stream.read_exact(&mut answer).await?;
             Ok((stream, keys.read_answer(&answer).map(|seen_there| seen_there == seen_here.canonical())))
         };
-        match timeout(SETUP_PATIENCE, set_up).await.unwrap_or_else(|_elapsed| Err(late())).map_err(io)? {
+        match timeout(SETUP_TIMEOUT, set_up).await.unwrap_or_else(|_elapsed| Err(late())).map_err(io)? {
             (stream, Some(is_direct)) => Ok(Self { stream, is_direct }),
             (_, None) => Err(HoldError::Stranger { addr }),
         }
@@ -111,7 +111,7 @@ impl Lifeline {
 /// # Cancel safety
 /// Safe.
 pub async fn knock(addr: SocketAddr) -> Knock {
-    match timeout(KNOCK_PATIENCE, TcpStream::connect(addr)).await {
+    match timeout(KNOCK_TIMEOUT, TcpStream::connect(addr)).await {
         Ok(Ok(_taken)) => Knock::Taken,
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Knock::Refused,
         Ok(Err(_)) | Err(_) => Knock::Unanswered,

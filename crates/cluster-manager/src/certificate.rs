@@ -25,12 +25,12 @@ pub(crate) struct Certificate {
     wall_clock: Arc<dyn WallClock>,
     users: Users,
     /// Locked to read or to replace them, like `revoked`.
-    held: Mutex<Held>,
+    held: Mutex<InUse>,
     revoked: Mutex<Revoked>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct InUse {
     credentials: Credentials,
     /// Until when peers accept them, in seconds since 1970; cached, because finding out takes several signature checks.
     until: Option<u64>,
@@ -58,11 +58,11 @@ impl Certificate {
         wall_clock: Arc<dyn WallClock>,
         users: Users,
     ) -> Self {
-        let held = Mutex::new(Held { credentials, until: None });
+        let held = Mutex::new(InUse { credentials, until: None });
         Self { wall_clock, users, held, revoked: Mutex::new(revoked) }
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, InUse> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -122,7 +122,7 @@ impl CredentialsUser for Certificate {
             pool.reload(credentials)?;
         }
         self.users.signatures.reload(credentials)?;
-        *self.held() = Held { credentials: credentials.clone(), until: None };
+        *self.held() = InUse { credentials: credentials.clone(), until: None };
         if let Some(commands) = self.users.commands.upgrade() {
             // If the loop is behind or has ended, its earlier signatures stay valid.
             let _ = commands.try_send(Command::Resign);

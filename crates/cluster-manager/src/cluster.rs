@@ -26,9 +26,9 @@ use tokio::sync::{Mutex as AsyncMutex, oneshot, watch};
 use crate::clock::unix_ms;
 use crate::config::Profile;
 use crate::driver::Command;
-use crate::saying::Saying;
+use crate::metadata_change::MetadataChange;
 use crate::shutdown::ShutdownReport;
-use crate::start::{Held, Parts};
+use crate::start::{Handles, Parts};
 use weak::OwnHandle;
 
 pub use builder::ClusterBuilder;
@@ -43,7 +43,7 @@ pub use weak::WeakCluster;
 
 #[derive(Debug)]
 struct Inner {
-    held: Held,
+    held: Handles,
     /// The address of the process that has this node's name, once the name is lost.
     name_lost: watch::Receiver<Option<SocketAddr>>,
     /// Locked for the whole shutdown: a second call waits and gets the same report.
@@ -74,9 +74,9 @@ impl Running {
 }
 
 impl std::ops::Deref for Inner {
-    type Target = Held;
+    type Target = Handles;
 
-    fn deref(&self) -> &Held {
+    fn deref(&self) -> &Handles {
         &self.held
     }
 }
@@ -198,7 +198,7 @@ impl Cluster {
     /// Safe.
     pub async fn set_metadata(&self, metadata: Metadata) {
         // An error means that the node has stopped.
-        let _ = self.command(Command::SetMetadata(Saying::All(metadata))).await;
+        let _ = self.command(Command::SetMetadata(MetadataChange::All(metadata))).await;
     }
 
     /// Changes some keys of this node's metadata and announces it to all members: each key gets a new value, or is
@@ -217,7 +217,7 @@ impl Cluster {
         let (done, outcome) = oneshot::channel();
         let changes = changes.into_iter().collect();
         // An error means that the node has stopped.
-        let _ = self.command(Command::SetMetadata(Saying::Changed(changes, done))).await;
+        let _ = self.command(Command::SetMetadata(MetadataChange::Changed(changes, done))).await;
         outcome.await.unwrap_or(Ok(()))
     }
 

@@ -23,7 +23,7 @@ pub use crate::health::DiscoveryStatus;
 #[cfg(feature = "dns")]
 pub use dns::DnsDiscovery;
 pub use file::FileDiscovery;
-pub(crate) use search::{Ground, Searches};
+pub(crate) use search::{SearchContext, Searches};
 
 /// A source of addresses of other nodes.
 ///

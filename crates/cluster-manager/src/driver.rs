@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_failure::GapRule;
-use cluster_gossip::swim::FarewellProgress;
+use cluster_gossip::swim::LeaveProgress;
 use cluster_gossip::{RequestToken, SharedNodeRegistry};
 use cluster_pool::{ConnectionPool, Link, PoolEvent, Spawner};
 use cluster_types::{EventKind, Incarnation, Instant, Life, NodeId};
@@ -41,7 +41,7 @@ use reach::Reach;
 const ANSWERS_MAX: usize = 256;
 
 /// How long an abandoned node goes on telling the others that it leaves.
-const ABANDONED_PATIENCE: Duration = Duration::from_millis(250);
+const ABANDONED_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// How late a turn is when a simulated run delays it: less than what counts as lag of the loop, and far less than a
 /// gap.
@@ -113,7 +113,7 @@ pub(crate) struct Driver {
     tasks: TaskTracker,
     /// The callers that wait for a join; `true` if the join retries until it succeeds.
     joining: Vec<(bool, oneshot::Sender<JoinReport>)>,
-    leaving: Option<oneshot::Sender<FarewellProgress>>,
+    leaving: Option<oneshot::Sender<LeaveProgress>>,
     name_lost: watch::Sender<Option<SocketAddr>>,
     /// The latest time to end, once all handles are gone.
     abandoned_until: Option<Instant>,
@@ -186,7 +186,7 @@ impl Driver {
                     break Ended::Stopped;
                 }
                 Input::Abandoned => {
-                    self.abandoned_until = Some(now + ABANDONED_PATIENCE);
+                    self.abandoned_until = Some(now + ABANDONED_TIMEOUT);
                     self.engine.leave(now, None);
                 }
                 Input::PoolEnded => break Ended::Stopped,
@@ -212,7 +212,7 @@ impl Driver {
             self.reach.look_at_own(now, |ip| self.clock.has_address(ip));
             self.standing.follow(now, &mut self.engine);
             self.look_at_lifelines();
-            self.report_farewell();
+            self.report_leave();
             if self.abandoned_until.is_some_and(|until| now >= until || self.is_parted()) {
                 self.dispatch();
                 break Ended::Abandoned;
@@ -250,8 +250,8 @@ impl Driver {
             }
             Command::Discovered { seeds } => self.engine.discovered(now, seeds),
             Command::Withdrawn { seeds } => self.engine.withdrawn(&seeds),
-            Command::SetMetadata(saying) => {
-                let told = saying.begin(&mut self.engine, now);
+            Command::SetMetadata(metadata_change) => {
+                let told = metadata_change.begin(&mut self.engine, now);
                 self.dispatch();
                 // The caller may have gone away.
                 told.into_iter().for_each(|(done, outcome)| drop(done.send(outcome)));
@@ -263,14 +263,14 @@ impl Driver {
             Command::Resign => self.engine.resign(now),
             Command::SetHealth(well) => self.engine.set_application_health(well),
             // The caller may have gone away.
-            Command::Leave { done, .. } if self.has(Bug::SkipFarewell) => drop(done.send(FarewellProgress::default())),
+            Command::Leave { done, .. } if self.has(Bug::SkipLeave) => drop(done.send(LeaveProgress::default())),
             Command::Leave { back_within, done } => {
                 self.leaving = Some(done);
                 self.engine.leave(now, back_within);
             }
-            Command::Farewell { reply } => {
+            Command::LeaveProgress { reply } => {
                 // The caller may have gone away.
-                let _ = reply.send(self.engine.swim().farewell().unwrap_or_default());
+                let _ = reply.send(self.engine.swim().leave_progress().unwrap_or_default());
             }
             Command::Forget { node, done } => {
                 let outcome = self.engine.forget(now, &node);
@@ -305,11 +305,13 @@ impl Driver {
 
     /// Whether all members have acknowledged that this node leaves.
     fn is_parted(&self) -> bool {
-        self.engine.swim().farewell().is_some_and(|progress| progress.waiting == 0)
+        self.engine.swim().leave_progress().is_some_and(|progress| progress.waiting == 0)
     }
 
-    fn report_farewell(&mut self) {
-        let Some(progress) = self.engine.swim().farewell().filter(|progress| progress.waiting == 0) else { return };
+    fn report_leave(&mut self) {
+        let Some(progress) = self.engine.swim().leave_progress().filter(|progress| progress.waiting == 0) else {
+            return;
+        };
         if let Some(leaving) = self.leaving.take() {
             // The caller may have gone away.
             let _ = leaving.send(progress);

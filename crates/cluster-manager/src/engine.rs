@@ -162,8 +162,8 @@ impl Engine {
         let missing = wanted.iter().filter(|(node, _)| !swim.is_linked(node));
         Health {
             loop_answers: true,
-            leaving: swim.farewell().is_some(),
-            application_well: swim.is_application_well(),
+            leaving: swim.leave_progress().is_some(),
+            application_healthy: swim.is_application_healthy(),
             joining: self.is_joining(),
             isolated: swim.is_isolated(self.last_turn),
             missing: swim.missing(),
@@ -205,7 +205,7 @@ impl Engine {
     #[must_use]
     pub fn next_work(&self) -> Instant {
         let join = self.join.as_ref().and_then(Join::next_round);
-        let leaving = self.swim.farewell().is_some();
+        let leaving = self.swim.leave_progress().is_some();
         let links = if leaving { Instant::END } else { self.links.next_look() };
         let dials = if self.seeds_to_dial.is_empty() { Instant::END } else { self.next_seeds };
         let work = self
@@ -257,7 +257,7 @@ impl Engine {
         self.drain_swim(now);
     }
 
-    /// Leaves the cluster; `back_within` is set if the node will return. [`Swim::farewell`] reports the progress.
+    /// Leaves the cluster; `back_within` is set if the node will return. [`Swim::leaving`] reports the progress.
     pub fn leave(&mut self, now: Instant, back_within: Option<Duration>) {
         self.join = None;
         match back_within {
@@ -368,9 +368,9 @@ impl Engine {
         self.has_joined |= self.swim.live_others() > 0;
         self.most_seen = self.most_seen.max(self.swim.live_others() + 1);
         self.step_join(now);
-        let settled = !self.is_joining() && self.swim.farewell().is_none();
+        let settled = !self.is_joining() && self.swim.leave_progress().is_none();
         self.outputs.extend(self.features.step(now, settled).into_iter().map(Output::Event));
-        if now >= self.links.next_look() && self.swim.farewell().is_none() {
+        if now >= self.links.next_look() && self.swim.leave_progress().is_none() {
             let dials = self.links.reconcile(now, &self.swim.wanted_links(), &self.swim.lost_members());
             self.outputs.extend(dials.into_iter().map(Output::Dial));
         }

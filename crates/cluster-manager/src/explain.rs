@@ -192,7 +192,7 @@ impl Explanation {
         if grounds.deaf {
             writeln!(f, "  deaf         its packets arrive, but it hears no member: check its inbound firewall rules")?;
         }
-        if grounds.unwell {
+        if grounds.unhealthy {
             writeln!(f, "  application  says that it is not well")?;
         }
         match grounds.probing {
@@ -276,7 +276,7 @@ fn happened(kind: &EventKind) -> String {
         EventKind::HealthCheckFailed { fault: HealthFault::Overdue { phi_milli }, .. } => {
             format!("phi {:.1}", *phi_milli as f64 / 1e3)
         }
-        EventKind::HealthCheckFailed { fault: HealthFault::Unwell, .. } => "its application is not well".into(),
+        EventKind::HealthCheckFailed { fault: HealthFault::Unhealthy, .. } => "its application is not well".into(),
         EventKind::Broadcast { payload, .. } => format!("{} bytes", payload.len()),
         EventKind::FeatureOff { feature, .. } => format!("it does not know {feature}"),
         _ => return kind.as_str().to_owned(),

@@ -56,7 +56,7 @@ pub struct Health {
     /// nodes will not believe this process until the clock has caught up.
     pub from_the_future: bool,
     /// Whether the application is healthy, according to the last [`set_healthy`](crate::Cluster::set_healthy).
-    pub application_well: bool,
+    pub application_healthy: bool,
     /// Whether a join is in progress and no seed has accepted this node yet.
     pub joining: bool,
     /// Whether it has lost contact with all other members. Set within five seconds in `lan`.
@@ -141,7 +141,12 @@ impl Health {
     #[must_use]
     pub const fn is_ready(&self) -> bool {
         let expired = matches!(self.certificate_left, Some(Duration::ZERO));
-        self.is_live() && !self.leaving && !self.joining && self.reaches_enough() && self.application_well && !expired
+        self.is_live()
+            && !self.leaving
+            && !self.joining
+            && self.reaches_enough()
+            && self.application_healthy
+            && !expired
     }
 
     const fn reaches_enough(&self) -> bool {
@@ -172,7 +177,7 @@ mod tests {
     fn well() -> Health {
         Health {
             loop_answers: true,
-            application_well: true,
+            application_healthy: true,
             live_others: 2,
             links_wanted: 2,
             links_up: 2,
@@ -203,7 +208,7 @@ mod tests {
             ("isolated", |h| h.isolated = true),
             ("minority", |h| (h.readiness, h.missing) = (Readiness::Majority, 3)),
             ("clock", |h| h.clock_offset = Some(ClockOffset { ahead_s: -90 })),
-            ("unwell", |h| h.application_well = false),
+            ("unwell", |h| h.application_healthy = false),
             ("busy", |h| h.local_health = 4),
             ("no dns", |h| {
                 let last_error = Some("dns db:1: no such name".into());

@@ -16,16 +16,16 @@ pub mod host;
 mod join;
 pub mod lifelines;
 mod link_plan;
-mod memory;
+mod metadata_change;
 pub mod metrics;
 mod name_guard;
+mod peer_cache;
 mod peers;
 mod placement;
 #[cfg_attr(not(feature = "planted"), doc(hidden))]
 pub mod planted;
 mod quota;
 pub mod readiness;
-mod saying;
 mod seal;
 mod shutdown;
 #[doc(hidden)]

@@ -20,7 +20,7 @@ use crate::apart;
 use crate::clock::Clock;
 
 /// How long the present holder of a name has to answer.
-const HOLDER_PATIENCE: Duration = Duration::from_secs(1);
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct NameGuard {
@@ -42,11 +42,11 @@ impl NameGuard {
         match link {
             Some(link) => {
                 let (kind, body) = Request::Probe.encode();
-                link.request(kind, &body, 64, HOLDER_PATIENCE).await.is_ok()
+                link.request(kind, &body, 64, HOLDER_TIMEOUT).await.is_ok()
             }
             None => {
                 let places = [Some(claim.addr), claim.facts.also_at()].into_iter().flatten();
-                let found = join_all(places.map(|addr| pool.who_is_at(addr, HOLDER_PATIENCE))).await;
+                let found = join_all(places.map(|addr| pool.who_is_at(addr, HOLDER_TIMEOUT))).await;
                 found.into_iter().flatten().any(|hello| hello.life == holder)
             }
         }

@@ -88,7 +88,7 @@ pub(crate) struct Totals {
 }
 
 /// What peers need from the node.
-pub(crate) struct Ground {
+pub(crate) struct PeerContext {
     pub(crate) own: NodeId,
     pub(crate) pool: ConnectionPool,
     pub(crate) router: Router,
@@ -101,8 +101,8 @@ pub(crate) struct Ground {
 }
 
 impl Peers {
-    pub(crate) fn new(ground: Ground) -> Self {
-        let Ground { own, pool, router, registry, spawner, links, config, seed, clock } = ground;
+    pub(crate) fn new(ground: PeerContext) -> Self {
+        let PeerContext { own, pool, router, registry, spawner, links, config, seed, clock } = ground;
         let (peers, ledger, events_missed) = (Mutex::default(), Mutex::default(), AtomicU64::default());
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let shared = Arc::new(Shared {
@@ -332,7 +332,7 @@ async fn follow(shared: Arc<Shared>) {
 
 /// Publishes changes of a peer's breaker as cluster events.
 async fn tell_breaker(shared: Arc<Shared>, node: NodeId, mut events: PeerEvents) {
-    let mut told = Told::default();
+    let mut told = PublishedBreaker::default();
     while let Some(event) = events.next().await {
         if let PeerEvent::Lagged(missed) = event {
             shared.events_missed.fetch_add(missed, Ordering::Relaxed);
@@ -350,15 +350,15 @@ async fn tell_breaker(shared: Arc<Shared>, node: NodeId, mut events: PeerEvents)
 }
 
 /// The last published state of a peer's breaker; breakers begin closed.
-struct Told(BreakerState);
+struct PublishedBreaker(BreakerState);
 
-impl Default for Told {
+impl Default for PublishedBreaker {
     fn default() -> Self {
         Self(BreakerState::Closed)
     }
 }
 
-impl Told {
+impl PublishedBreaker {
     /// The breaker state to publish after a peer event, unless it was the last one published. After missed events, that
     /// is the present state, `now`. Older events that are still queued follow it, and the last of them leads to the
     /// same state.

@@ -7,7 +7,7 @@ pub enum Bug {
     /// The membership core is not told that a link is gone.
     ForgetLinkDown,
     /// A node that is told to leave stops without telling the others.
-    SkipFarewell,
+    SkipLeave,
     /// Members that were declared failed are not dialled any more.
     NeverReconnect,
     /// Peers' answers to requests never reach the core.
@@ -24,7 +24,7 @@ impl Bug {
     /// All bugs.
     pub const ALL: [Self; 7] = [
         Self::ForgetLinkDown,
-        Self::SkipFarewell,
+        Self::SkipLeave,
         Self::NeverReconnect,
         Self::LoseAnswers,
         Self::RememberNobody,

@@ -21,7 +21,7 @@ cluster_sites::sites! {
     HEAL_BACKOFF_CAPPED: Sometimes "a failed member is dialled at the longest interval only";
     DIALS_BOUNDED: Reachable "a dial waits because enough are in flight";
     DIAL_PUT_OFF: Reachable "a dial is put off by a head start or a back-off";
-    // memory.rs
+    // peer_cache.rs
     STATE_NOT_WRITTEN: Sometimes "the members cannot be written to the state file";
     // peers.rs
     PEER_BACK_BY_NOW: Reachable "a member is back before its peer is closed";
@@ -32,7 +32,7 @@ cluster_sites::sites! {
     pub static IN_UNITS;
     // join.rs
     LOOKUP_TOO_LATE: Reachable "a name is resolved after its round is over";
-    // memory.rs
+    // peer_cache.rs
     STATE_SET_ASIDE: Reachable "a damaged state file is set aside";
     // name_guard.rs
     NAME_TAKEN: Sometimes "a newcomer with the name of a living member is rejected";

@@ -20,22 +20,22 @@ use tracing::Instrument;
 use crate::certificate::{Certificate, Revoked, Users};
 use crate::clock::Clock;
 use crate::config::ClusterConfig;
-use crate::discovery::{Discovery, Ground as SearchGround, Searches};
+use crate::discovery::{Discovery, SearchContext, Searches};
 use crate::driver::{COMMANDS_MAX, Command, Driver, Ended};
 use crate::engine::Engine;
 use crate::error::StartError;
 use crate::host::Host;
 use crate::lifelines::{OthersOnly, OwnLifelines};
-use crate::memory::Memory;
 use crate::name_guard::NameGuard;
-use crate::peers::{Ground, Peers};
+use crate::peer_cache::PeerCache;
+use crate::peers::{PeerContext, Peers};
 use crate::planted::Bug;
 use crate::seal::CertificateSeal;
 use crate::standing::OwnStanding;
 
 /// What a started node passes to its handle.
 pub(crate) struct Parts {
-    pub(crate) held: Held,
+    pub(crate) held: Handles,
     /// Subscribed before anything can happen.
     pub(crate) events: Subscription<MemberTable, Event>,
     pub(crate) name_lost: watch::Receiver<Option<SocketAddr>>,
@@ -45,7 +45,7 @@ pub(crate) struct Parts {
 
 /// What the handle keeps for as long as it lives.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct Handles {
     pub(crate) own: Claim,
     pub(crate) cluster: ClusterName,
     pub(crate) pool: ConnectionPool,
@@ -57,7 +57,7 @@ pub(crate) struct Held {
     pub(crate) certificate: Arc<Certificate>,
     /// If the credentials come from a source.
     pub(crate) renewal: Option<Renewal>,
-    pub(crate) memory: Memory,
+    pub(crate) peer_cache: PeerCache,
     pub(crate) standing: Arc<OwnStanding>,
     pub(crate) clock: Clock,
     /// The settings that the node was started with.
@@ -66,7 +66,7 @@ pub(crate) struct Held {
 
 /// The options of a node that are not settings: handlers, discoveries, revocations, the source of its credentials, the
 /// state file.
-pub(crate) struct Ways {
+pub(crate) struct Options {
     pub(crate) streams: Arc<dyn StreamServer>,
     pub(crate) router: Router,
     pub(crate) discoveries: Vec<Arc<dyn Discovery>>,
@@ -79,7 +79,7 @@ pub(crate) struct Ways {
 pub(crate) fn io_thread(
     config: ClusterConfig,
     credentials: &Credentials,
-    ways: Ways,
+    options: Options,
     links: Option<Arc<dyn Spawner>>,
     started: oneshot::Sender<Result<Parts, StartError>>,
 ) {
@@ -90,11 +90,11 @@ pub(crate) fn io_thread(
     };
     runtime.block_on(async {
         let host = bind(&config, credentials).map(|host| Host { links, ..host });
-        match host.and_then(|host| assemble(host, config, credentials, ways)) {
+        match host.and_then(|host| assemble(host, config, credentials, options)) {
             Ok((node, parts)) => match started.send(Ok(parts)) {
                 Ok(()) => node.run().await,
                 // The starter has gone away.
-                Err(_parts) => drop(node.pool.close(ABANDONED_PATIENCE).await),
+                Err(_parts) => drop(node.pool.close(ABANDONED_TIMEOUT).await),
             },
             // As above.
             Err(error) => drop(started.send(Err(error))),
@@ -159,7 +159,7 @@ async fn welcome(visitors: Visitors, transport: Weak<QuicTransport>) {
 }
 
 /// How long an abandoned node may take to close.
-const ABANDONED_PATIENCE: Duration = Duration::from_millis(100);
+const ABANDONED_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A node that is assembled but not yet running.
 pub(crate) struct Node {
@@ -180,7 +180,7 @@ impl Node {
             Ended::Stopped => self.released.await.is_err(),
         };
         if abandoned {
-            self.pool.close(ABANDONED_PATIENCE).await;
+            self.pool.close(ABANDONED_TIMEOUT).await;
             self.registry.close();
         }
     }
@@ -191,7 +191,7 @@ pub(crate) fn assemble(
     host: Host,
     config: ClusterConfig,
     credentials: &Credentials,
-    Ways { streams, router, discoveries, revoked, source, state }: Ways,
+    Options { streams, router, discoveries, revoked, source, state }: Options,
 ) -> Result<(Node, Parts), StartError> {
     let Host { transport, spawner, links, lifelines, wall_clock, resolver, storage, seed: random } = host;
     let identity = credentials.identity();
@@ -222,8 +222,8 @@ pub(crate) fn assemble(
     let registry = registry.with_bug(config.swim.bug);
     let names = (identity.cluster.clone(), node.clone());
     let state = state.filter(|_| config.planted() != Some(Bug::RememberNobody));
-    let memory = match Memory::start((state, config.planted()), storage, names, registry.clone(), &*spawner) {
-        Ok(memory) => memory,
+    let peer_cache = match PeerCache::start((state, config.planted()), storage, names, registry.clone(), &*spawner) {
+        Ok(peer_cache) => peer_cache,
         Err(error) => {
             transport.release();
             return Err(error);
@@ -262,7 +262,7 @@ pub(crate) fn assemble(
         clock.now(),
     );
     let mut engine = Engine::over(swim.with_seal(Arc::clone(&seal) as _), Seed::new(random), clock.now());
-    engine.expect_nobody_at(memory.departed());
+    engine.expect_nobody_at(peer_cache.departed());
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
     let (name_lost_sender, name_lost) = watch::channel(None);
     let standing = Arc::new(OwnStanding::new(clock.clone()));
@@ -280,7 +280,7 @@ pub(crate) fn assemble(
     let first = registry.subscribe();
     let (release, released) = oneshot::channel();
     let node = Node { span, driver, pool: pool.clone(), registry: registry.clone(), released };
-    let peers = Peers::new(Ground {
+    let peers = Peers::new(PeerContext {
         own: own.node.clone(),
         pool: pool.clone(),
         router,
@@ -291,7 +291,7 @@ pub(crate) fn assemble(
         seed: Seed::new(random).derive("peers", 0),
         clock: clock.clone(),
     });
-    let ground = SearchGround {
+    let ground = SearchContext {
         own: own.clone(),
         bound: pool.local_addr(),
         registry: registry.clone(),
@@ -309,7 +309,7 @@ pub(crate) fn assemble(
         let unix_s = move || wall_clock.unix_ms() / 1_000;
         Renewal::start(source, in_use, &*spawner, unix_s, Arc::clone(&certificate) as _)
     });
-    let held = Held {
+    let held = Handles {
         own,
         cluster,
         pool,
@@ -320,7 +320,7 @@ pub(crate) fn assemble(
         searches,
         certificate,
         renewal,
-        memory,
+        peer_cache,
         standing,
         clock,
         config,

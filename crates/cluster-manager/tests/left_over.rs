@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_manager::{Authority, Cluster, Delivery, FileDiscovery};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const LOOK: Duration = Duration::from_millis(5);
 
 /// The number of open descriptors of this process.
@@ -34,14 +34,14 @@ async fn round(authority: &Authority, told: bool) {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, met).await.expect("they meet");
+    tokio::time::timeout(TIMEOUT, met).await.expect("they meet");
     let link = a.link(b.node()).await.expect("a link");
     drop(link.open_bi().await.expect("a stream"));
     drop(link);
     if told {
-        let ended = b.shutdown(PATIENCE).await;
+        let ended = b.shutdown(TIMEOUT).await;
         assert!(ended.is_clean(), "{ended}");
-        let ended = a.shutdown(PATIENCE).await;
+        let ended = a.shutdown(TIMEOUT).await;
         assert!(ended.is_clean(), "{ended}");
     }
 }
@@ -58,7 +58,7 @@ async fn at_rest() -> usize {
         }
         last
     };
-    tokio::time::timeout(PATIENCE, settled).await.expect("it comes to rest")
+    tokio::time::timeout(TIMEOUT, settled).await.expect("it comes to rest")
 }
 
 #[tokio::test]

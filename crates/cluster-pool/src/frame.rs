@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::room::{Held, Room, SHORT, Sender};
+use crate::room::{Reservation, Room, SHORT, Sender};
 
 /// A frame read from a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -151,7 +151,7 @@ pub(crate) struct FrameBuffer {
     /// Bytes to skip as they come.
     to_skip: usize,
     /// Memory reserved for the next frame.
-    held: Option<Held>,
+    held: Option<Reservation>,
 }
 
 impl FrameBuffer {
@@ -193,7 +193,7 @@ impl FrameBuffer {
     }
 
     /// The memory reserved for the last frame. Keep it until the frame is handled.
-    pub(crate) const fn take_held(&mut self) -> Option<Held> {
+    pub(crate) const fn take_held(&mut self) -> Option<Reservation> {
         self.held.take()
     }
 

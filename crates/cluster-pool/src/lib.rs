@@ -3,7 +3,6 @@
 
 pub mod calls;
 pub mod client;
-mod complaints;
 pub mod context;
 mod crypto;
 mod deadline;
@@ -13,6 +12,7 @@ pub mod fuzzing;
 pub mod hello;
 pub mod identity;
 mod latest;
+mod limited_log;
 pub mod link;
 mod messaging;
 mod own;

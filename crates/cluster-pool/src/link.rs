@@ -25,7 +25,7 @@ use crate::planted::Bug;
 use crate::room::Sender;
 use crate::transport::{CloseCode, Connection, ConnectionError, LinkClass, PathStats, Way};
 pub use error::RequestError;
-use parting::Parting;
+use parting::Drain;
 use requests::Requests;
 pub(crate) use stream::{InUse, Kept, OneWay};
 pub use stream::{LinkRecv, LinkSend, LinkStream};
@@ -59,7 +59,7 @@ struct Inner {
     place: Mutex<Option<Kept>>,
     /// Cancelled when the link accepts nothing new any more.
     winding_down: CancellationToken,
-    parting: Parting,
+    parting: Drain,
     /// The streams of a large transfer that the peer has begun.
     stripes: Gathering,
     /// Small requests, which share a stream.
@@ -106,7 +106,7 @@ impl Link {
             reuses: AtomicU64::new(0),
             place,
             winding_down,
-            parting: Parting::default(),
+            parting: Drain::default(),
             stripes: Gathering::default(),
             requests: Requests::default(),
             bug,

@@ -20,7 +20,7 @@ pub use inbox::Received;
 pub(crate) use inbox::{Arrived, Inbox};
 pub(crate) use message::Sender;
 pub use message::{Channel, Message, NotSent, Outcome, Priority, Ticket, Unknown};
-pub(crate) use order::Turns;
+pub(crate) use order::PriorityRotation;
 pub use packing::Compression;
 pub use request::Request;
 pub(crate) use settling::Settling;

@@ -12,7 +12,7 @@ pub enum Bug {
     EndHitsSuccessor,
     /// A dial belongs to the first caller: if that caller goes away, the dial is dropped and the other callers are not
     /// told.
-    CallerTakesDialWithHim,
+    CallerCancelsDial,
     /// A failed dial keeps its place in the pool.
     PermitLeak,
     /// A message that could not be written is sent after later ones.
@@ -29,7 +29,7 @@ impl Bug {
         Self::KeepLoser,
         Self::DropLoserStreams,
         Self::EndHitsSuccessor,
-        Self::CallerTakesDialWithHim,
+        Self::CallerCancelsDial,
         Self::PermitLeak,
         Self::ReorderAfterReconnect,
         Self::CancelLooksComplete,

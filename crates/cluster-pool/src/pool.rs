@@ -7,9 +7,9 @@
 mod addresses;
 mod config;
 mod dial;
-mod door;
 mod error;
 mod event;
+mod handshake_limits;
 mod lease;
 mod limits;
 mod opening;
@@ -44,10 +44,10 @@ pub use lease::Lease;
 pub use reached::LimitsReached;
 pub use stats::{PeerStats, PoolStats};
 
-use crate::complaints::Complaints;
 use crate::hello::{Hello, hear_hello};
 use crate::identity::{Credentials, CredentialsUser, ReloadError, Revocations};
 use crate::latest::Latest;
+use crate::limited_log::RateLimitedLog;
 use crate::link::Link;
 use crate::spawn::{Guest, RuntimeSpawner, Spawner};
 use crate::transport::{CloseCode, LinkClass, Transport};
@@ -147,13 +147,13 @@ impl ConnectionPool {
             events,
             serving,
             dials: Semaphore::new(config.dials_max),
-            handshakes: door::Door::new(config.handshakes_max),
+            handshakes: handshake_limits::HandshakeLimits::new(config.handshakes_max),
             next_link: AtomicU64::new(1),
             dropped_datagrams: AtomicU64::new(0),
             refused_handshakes: AtomicU64::new(0),
             reached: Reached::default(),
             draining: AtomicBool::new(false),
-            complaints: Complaints::default(),
+            limited_log: RateLimitedLog::default(),
             winding_down: CancellationToken::new(),
             revoked: Latest::new(Arc::default()),
             trust_changed: Notify::new(),
@@ -354,14 +354,14 @@ impl ConnectionPool {
         let shared = &self.0;
         let deadline = tokio::time::Instant::now() + timeout;
         let drained = tokio::time::timeout_at(deadline, shared.users_are_done()).await.is_ok();
-        let goodbyes = shared.goodbyes();
+        let leaves = shared.leaves();
         shared.stop.cancel();
         shared.transport.close(CloseCode::SHUTDOWN);
         shared.tasks.close();
         let ended = tokio::time::timeout_at(deadline, shared.tasks.wait()).await.is_ok();
         // Allows a little extra if the given time is already up.
         let left = deadline.saturating_duration_since(tokio::time::Instant::now()) + GOODBYES_LATE;
-        let _ = tokio::time::timeout(timeout.min(goodbyes).min(left), shared.transport.wait_idle()).await;
+        let _ = tokio::time::timeout(timeout.min(leaves).min(left), shared.transport.wait_idle()).await;
         shared.transport.release();
         drained && ended
     }

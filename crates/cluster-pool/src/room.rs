@@ -102,7 +102,7 @@ const SENDERS: usize = 1_024;
 
 /// Memory that is reserved until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct Reservation {
     _of_all: OwnedSemaphorePermit,
     _of_sender: OwnedSemaphorePermit,
 }
@@ -133,11 +133,14 @@ impl Room {
 
     /// Waits for room for a long message. Takes the sender's own share first, so that a sender that has used its share
     /// up does not block others.
-    pub(crate) async fn take(&self, sender: &dyn Sender, len: usize) -> Held {
+    pub(crate) async fn take(&self, sender: &dyn Sender, len: usize) -> Reservation {
         let share = self.share_of(sender.sender());
         // A message longer than the limit takes all of it.
         let of_sender = acquire(share, len.min(self.limits.sender_bytes_max)).await;
-        Held { _of_all: acquire(Arc::clone(&self.all), len.min(self.limits.bytes_max)).await, _of_sender: of_sender }
+        Reservation {
+            _of_all: acquire(Arc::clone(&self.all), len.min(self.limits.bytes_max)).await,
+            _of_sender: of_sender,
+        }
     }
 }
 

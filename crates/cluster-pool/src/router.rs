@@ -46,10 +46,10 @@ pub use table::ChannelTaken;
 use table::Handlers;
 use unpacking::Unpacked;
 
-use crate::complaints::Complaints;
 use crate::context::{Context, Origin, Owner};
 use crate::deadline::after;
 use crate::frame::{FrameBuffer, FrameError};
+use crate::limited_log::RateLimitedLog;
 use crate::link::{Link, LinkStream};
 use crate::messaging::{Channel, Headers, Inbox, Received, wire};
 use crate::pool::StreamServer;
@@ -78,9 +78,9 @@ struct Table {
     /// Where handlers run, if not in the links' own tasks.
     elsewhere: Option<Arc<dyn Spawner>>,
     inboxes: DashMap<NodeId, Arc<Inbox>>,
-    turns: turns::Turns,
-    violations_told: Complaints,
-    blocked_told: Complaints,
+    turns: turns::OrderingQueues,
+    violations_told: RateLimitedLog,
+    blocked_told: RateLimitedLog,
     /// Memory for data that has been read but not handled yet.
     room: Room,
     /// The same for unpacked bodies. It is taken only while holding `room` for the packed form, never the other way

@@ -5,6 +5,7 @@ mod failed;
 mod group;
 mod hearing;
 mod id;
+mod in_flight;
 mod network;
 mod node;
 mod runtime;
@@ -12,7 +13,6 @@ mod serving;
 mod succession;
 mod traffic;
 mod transfer;
-mod under_way;
 mod wire;
 
 pub use id::RaftId;

@@ -19,7 +19,7 @@ use openraft::{LogId, OptionalSend, RaftLogId, RaftNetwork, RaftNetworkFactory, 
 use crate::failed::Failed;
 use crate::group::Group;
 use crate::wire::{self, Appended, Voted};
-use crate::{RaftId, SnapshotData, transfer, under_way};
+use crate::{RaftId, SnapshotData, in_flight, transfer};
 
 /// Delay before an unreachable member is tried again. An attempt costs nothing while the membership considers it gone.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -138,7 +138,7 @@ impl Target {
         let last = request.entries.get(entries.saturating_sub(1)).map(|entry| *entry.get_log_id()).unwrap_or_default();
         self.group.traffic.note_append(entries, body.len());
         let asked = Self::ask(Arc::clone(&self.group), self.node()?, body, APPEND_TIMEOUT);
-        let reply = Box::pin(under_way::begin_for(&*self.group.cluster()?.spawner(), asked));
+        let reply = Box::pin(in_flight::begin_for(&*self.group.cluster()?.spawner(), asked));
         Ok(Append { vote: request.vote, previous: request.prev_log_id, last, entries, reply })
     }
 
@@ -152,9 +152,9 @@ impl Target {
         let empty = AppendEntriesRequest::<C> { vote, prev_log_id, leader_commit, entries: Vec::new() };
         let (body, entries) = wire::append(&empty)?;
         self.group.traffic.note_append(entries, body.len());
-        let asked = Self::ask(Arc::clone(&self.group), self.node()?, body, under_way::BEAT_TIMEOUT);
+        let asked = Self::ask(Arc::clone(&self.group), self.node()?, body, in_flight::BEAT_TIMEOUT);
         let spawner = self.group.cluster()?.spawner();
-        under_way::begin(&*spawner, async move { Ok(wire::read(&asked.await?)?) }).await
+        in_flight::begin(&*spawner, async move { Ok(wire::read(&asked.await?)?) }).await
     }
 
     /// Sends a heartbeat alongside an append. Returns only if the peer has seen a higher vote, so there may be another
@@ -222,10 +222,10 @@ where
             let reply = self.heartbeat(&request).await.map_err(failed)?;
             return self.remote::<C, _, _>(reply);
         }
-        let under_way = self.append.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let under_way = under_way.filter(|append| append.is_part_of(&request));
-        let goes_on = under_way.is_some();
-        let append = match under_way {
+        let in_flight = self.append.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let in_flight = in_flight.filter(|append| append.is_part_of(&request));
+        let goes_on = in_flight.is_some();
+        let append = match in_flight {
             Some(append) => append,
             None => self.begin(&request).map_err(failed)?,
         };

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use cluster_testkit::Trace;
 use cluster_testkit::scenario::{Saved, entry};
 
-use super::worker::{Job, Told, play};
+use super::worker::{Job, WorkerReport, play};
 
 /// Runs a failed job again, keeps every line, and writes all files.
 pub(crate) fn write(bundles: &Path, job: &Job) -> io::Result<PathBuf> {
@@ -19,7 +19,7 @@ pub(crate) fn write(bundles: &Path, job: &Job) -> io::Result<PathBuf> {
     Saved::new(job.level, job.seed, scenario).save(&dir.join("schedule.json"))?;
     // In a separate process, because the run may crash.
     let everything = Job { picture: Some(dir.join("picture.html")), ..job.clone() };
-    let Told { findings, lines, reported, peers, hash, .. } = super::campaign::run_one(&everything);
+    let WorkerReport { findings, lines, reported, peers, hash, .. } = super::campaign::run_one(&everything);
     fs::write(dir.join("trace.txt"), lines.join("\n") + "\n")?;
     let counts: String = reported.iter().map(|(event, count)| format!("{event}: {count}\n")).collect();
     let (findings, peers) = (findings.join("\n"), peers.join("\n"));

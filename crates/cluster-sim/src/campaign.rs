@@ -15,7 +15,7 @@ use cluster_testkit::{Level, LoopbackWorld};
 
 use super::coverage::{Coverage, PRODUCT_FROM, WORLDS_FROM};
 use super::stopwatch::Stopwatch;
-use super::worker::{Job, Told};
+use super::worker::{Job, WorkerReport};
 use super::{bundle, shrink, verify};
 
 /// What to run.
@@ -151,9 +151,9 @@ fn run_from(options: &Options, base: u64, workers: usize) -> bool {
     }
     let (began, watch) = (Instant::now(), Stopwatch::start_with_children());
     let told = work_through(&jobs, workers, options.verify);
-    let results: Vec<(&Job, &Told)> = jobs.iter().zip(&told).collect();
+    let results: Vec<(&Job, &WorkerReport)> = jobs.iter().zip(&told).collect();
     summary(&results, began.elapsed(), watch.seconds());
-    let failed: Vec<&(&Job, &Told)> = results.iter().filter(|(_, told)| !told.findings.is_empty()).collect();
+    let failed: Vec<&(&Job, &WorkerReport)> = results.iter().filter(|(_, told)| !told.findings.is_empty()).collect();
     for (n, (job, told)) in failed.iter().enumerate() {
         println!("\n{} seed {} at {} broke a promise:", job.scenario, job.seed, job.level);
         told.findings.iter().for_each(|finding| println!("  {finding}"));
@@ -191,7 +191,7 @@ pub(crate) fn can_plant(name: &str) -> Result<(), String> {
 }
 
 /// Prints the coverage table; returns whether the coverage is sufficient.
-fn covered(results: &[(&Job, &Told)]) -> bool {
+fn covered(results: &[(&Job, &WorkerReport)]) -> bool {
     let mut coverage = Coverage::default();
     for (job, told) in results {
         coverage.add(job, &told.sites);
@@ -236,12 +236,12 @@ fn jobs(options: &Options, chosen: &[&Entry], base: u64) -> Vec<Job> {
     jobs
 }
 
-fn work_through(jobs: &[Job], workers: usize, twice: bool) -> Vec<Told> {
+fn work_through(jobs: &[Job], workers: usize, twice: bool) -> Vec<WorkerReport> {
     // The longest jobs start first, so that none of them runs alone at the end.
     let mut order: Vec<usize> = (0..jobs.len()).collect();
     order.sort_by_key(|&i| std::cmp::Reverse(length(&jobs[i])));
     let (next, progress) = (AtomicUsize::new(0), Progress::new(jobs.len()));
-    let results: Mutex<Vec<Told>> = Mutex::new(vec![Told::default(); jobs.len()]);
+    let results: Mutex<Vec<WorkerReport>> = Mutex::new(vec![WorkerReport::default(); jobs.len()]);
     std::thread::scope(|scope| {
         for _ in 0..workers.max(1) {
             scope.spawn(|| {
@@ -264,12 +264,12 @@ fn length(job: &Job) -> (bool, bool, bool) {
 }
 
 /// Runs a job in a separate process. A crash of that process counts as a finding.
-pub(crate) fn run_one(job: &Job) -> Told {
+pub(crate) fn run_one(job: &Job) -> WorkerReport {
     run_one_with(job, "off")
 }
 
-pub(crate) fn run_one_with(job: &Job, log: &str) -> Told {
-    let failed = |what: String| Told { findings: vec![what], ..Told::default() };
+pub(crate) fn run_one_with(job: &Job, log: &str) -> WorkerReport {
+    let failed = |what: String| WorkerReport { findings: vec![what], ..WorkerReport::default() };
     let exe = match std::env::current_exe() {
         Ok(exe) => exe,
         Err(error) => return failed(format!("this program does not find itself: {error}")),
@@ -306,7 +306,7 @@ impl Progress {
         Self { all, began: Instant::now(), so_far: Mutex::new((0, 0, 0)) }
     }
 
-    fn note(&self, told: &Told) {
+    fn note(&self, told: &WorkerReport) {
         let mut so_far = self.so_far.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         so_far.0 += 1;
         so_far.1 += usize::from(!told.findings.is_empty());
@@ -336,7 +336,7 @@ impl Progress {
     }
 }
 
-fn summary(results: &[(&Job, &Told)], took: Duration, on_cores: f64) {
+fn summary(results: &[(&Job, &WorkerReport)], took: Duration, on_cores: f64) {
     let mut rows: BTreeMap<(&str, Level), (usize, usize, u64, u64)> = BTreeMap::new();
     for (job, told) in results {
         let row = rows.entry((&job.scenario, job.level)).or_default();

@@ -148,7 +148,7 @@ pub(crate) struct Sample {
 }
 
 const SETTLE: Duration = Duration::from_secs(10);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// How many nodes are paused at once, in clusters of any size: ten observers suspect each of them, and every node
 /// learns of each suspicion.
 const PAUSED_MAX: usize = 20;
@@ -231,7 +231,7 @@ fn reports_until(
 ) -> Vec<Instant> {
     let name = name_of(subject);
     let (mut seen, mut told) = (sim.trace().len(), BTreeMap::new());
-    let until = sim.now() + PATIENCE;
+    let until = sim.now() + TIMEOUT;
     while told.len() < wanted && sim.now() < until {
         sim.run_for(Duration::from_millis(10));
         for reported in &sim.trace()[seen..] {

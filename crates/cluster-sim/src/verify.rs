@@ -4,10 +4,10 @@
 use cluster_testkit::trace::CHECKPOINT_EVERY;
 
 use super::campaign::{run_one, run_one_with};
-use super::worker::{Job, Told};
+use super::worker::{Job, WorkerReport};
 
 /// Runs a job twice; a difference is a finding.
-pub(crate) fn run_twice(job: &Job) -> Told {
+pub(crate) fn run_twice(job: &Job) -> WorkerReport {
     let (first, second) = (run_one(job), run_one_with(job, "trace"));
     if first.hash == second.hash {
         return first;
@@ -19,7 +19,7 @@ pub(crate) fn run_twice(job: &Job) -> Told {
     told
 }
 
-fn first_difference(job: &Job, first: &Told, second: &Told) -> String {
+fn first_difference(job: &Job, first: &WorkerReport, second: &WorkerReport) -> String {
     let pairs = first.checkpoints.iter().zip(&second.checkpoints);
     let equal = pairs.take_while(|(a, b)| a == b).count() as u64;
     let from = equal * CHECKPOINT_EVERY;

@@ -102,7 +102,7 @@ impl Job {
 
 /// The result of a worker.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Told {
+pub(crate) struct WorkerReport {
     pub(crate) findings: Vec<String>,
     pub(crate) hash: String,
     pub(crate) events: u64,
@@ -160,7 +160,7 @@ pub(crate) fn work(job: &Job) -> ExitCode {
 }
 
 /// Runs a scenario with all checks.
-pub(crate) fn play(scenario: &Scenario, level: Level, seed: u64, planted: Option<&str>, trace: &Trace) -> Told {
+pub(crate) fn play(scenario: &Scenario, level: Level, seed: u64, planted: Option<&str>, trace: &Trace) -> WorkerReport {
     tell(run_configured(scenario, level, seed, trace.clone(), planting(planted)), trace)
 }
 
@@ -179,7 +179,7 @@ fn plant(name: &str, config: &mut ClusterConfig) {
 #[cfg(not(feature = "planted"))]
 const fn plant(_name: &str, _config: &mut ClusterConfig) {}
 
-fn tell(outcome: Outcome, trace: &Trace) -> Told {
+fn tell(outcome: Outcome, trace: &Trace) -> WorkerReport {
     let Outcome { findings, hash, events, reports, peers, span, left_out } = outcome;
     let mut findings: Vec<String> = findings.iter().map(ToString::to_string).collect();
     let sites = catalogue();
@@ -195,7 +195,7 @@ fn tell(outcome: Outcome, trace: &Trace) -> Told {
         lines =
             reports.iter().map(|r| format!("{:?} node {} reports {:?}", r.at.since_origin(), r.by, r.kind)).collect();
     }
-    Told {
+    WorkerReport {
         findings,
         hash: format!("{hash:032x}"),
         events,
@@ -246,7 +246,7 @@ impl tracing::Subscriber for FormatsAndForgets {
 const LIVELOCK: Duration = Duration::from_secs(30);
 
 /// No seed takes this long in real time: seven virtual days take a few minutes.
-const PATIENCE: Duration = Duration::from_secs(1_800);
+const TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// Ends the process if the world makes no progress.
 fn watch(trace: Trace) {
@@ -257,9 +257,9 @@ fn watch(trace: Trace) {
             looks += 1;
             let now = (trace.events(), trace.last_at().as_millis());
             // A world of engines has no trace, so only the overall limit applies.
-            if (now == last && now.0 > 0) || LIVELOCK * looks >= PATIENCE {
+            if (now == last && now.0 > 0) || LIVELOCK * looks >= TIMEOUT {
                 let what = format!("livelock: the world does not end, and is at {} ms of virtual time", now.1);
-                let told = Told { findings: vec![what], events: now.0, ..Told::default() };
+                let told = WorkerReport { findings: vec![what], events: now.0, ..WorkerReport::default() };
                 if let Ok(line) = serde_json::to_string(&told) {
                     println!("{line}");
                 }

@@ -29,7 +29,7 @@ pub struct Pair {
 }
 
 /// The time limit of a check, longer than any check takes on any transport.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long to wait to see that something does not happen.
 const QUIET: Duration = Duration::from_millis(100);
@@ -63,8 +63,8 @@ pub async fn check<F: Future<Output = Pair>>(mut fresh: impl FnMut() -> F) {
         let pair = fresh().await;
         // Prints the check's name if it panics, because the panic's own message does not contain it.
         let named = Named(name);
-        let in_time = tokio::time::timeout(PATIENCE, check(pair.clone())).await;
-        assert!(in_time.is_ok(), "{name}: not within {PATIENCE:?}");
+        let in_time = tokio::time::timeout(TIMEOUT, check(pair.clone())).await;
+        assert!(in_time.is_ok(), "{name}: not within {TIMEOUT:?}");
         std::mem::forget(named);
         pair.near.close(CloseCode::DONE);
         pair.far.close(CloseCode::DONE);

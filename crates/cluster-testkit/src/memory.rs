@@ -35,7 +35,7 @@ const fn streams_of(class: LinkClass) -> u32 {
 
 #[derive(Debug, Default)]
 struct Net {
-    doors: HashMap<SocketAddr, Arc<Door>>,
+    doors: HashMap<SocketAddr, Arc<Listener>>,
     last_port: u16,
 }
 
@@ -94,20 +94,20 @@ impl MemoryNet {
     pub fn transport_at(&self, addr: SocketAddr, credentials: &Credentials) -> MemoryTransport {
         let (knock, incoming) = mpsc::channel(BACKLOG);
         let trust = RwLock::new((credentials.clone(), Arc::new(Revocations::none())));
-        let door = Arc::new(Door { addr, trust, knock, connections: Mutex::default() });
+        let door = Arc::new(Listener { addr, trust, knock, connections: Mutex::default() });
         self.lock().doors.insert(addr, Arc::clone(&door));
         let incoming = tokio::sync::Mutex::new(incoming);
         MemoryTransport { net: self.clone(), door, incoming, dials: AtomicU64::new(0) }
     }
 
-    fn door(&self, addr: SocketAddr) -> Option<Arc<Door>> {
+    fn door(&self, addr: SocketAddr) -> Option<Arc<Listener>> {
         self.lock().doors.get(&addr).cloned()
     }
 }
 
 /// The listening side of a transport.
 #[derive(Debug)]
-struct Door {
+struct Listener {
     addr: SocketAddr,
     trust: RwLock<(Credentials, Arc<Revocations>)>,
     knock: mpsc::Sender<Knock>,
@@ -123,7 +123,7 @@ struct Knock {
     accepted: oneshot::Sender<Result<(), ConnectionError>>,
 }
 
-impl Door {
+impl Listener {
     fn credentials(&self) -> Credentials {
         self.trust.read().unwrap_or_else(PoisonError::into_inner).0.clone()
     }
@@ -160,7 +160,7 @@ impl Door {
 #[derive(Debug)]
 pub struct MemoryTransport {
     net: MemoryNet,
-    door: Arc<Door>,
+    door: Arc<Listener>,
     /// Only one task accepts at a time.
     incoming: tokio::sync::Mutex<mpsc::Receiver<Knock>>,
     dials: AtomicU64,

@@ -102,7 +102,7 @@ struct Net {
     recent: HashMap<usize, VecDeque<Packet>>,
     /// Packets waiting on clogged paths, with their senders, in order.
     held: Vec<(usize, Packet)>,
-    under_way: BTreeMap<(Duration, u64), Packet>,
+    in_flight: BTreeMap<(Duration, u64), Packet>,
     next_packet: u64,
     stats: NetStats,
     trace: Trace,
@@ -140,7 +140,7 @@ impl SimNet {
             forged: kernels::Forged::default(),
             recent: HashMap::new(),
             held: Vec::new(),
-            under_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             next_packet: 0,
             stats: NetStats::default(),
             trace,
@@ -280,7 +280,7 @@ impl SimNet {
     fn deliver_due(&self) -> Option<Instant> {
         let mut net = self.lock();
         let now = net.origin.elapsed();
-        while let Some(entry) = net.under_way.first_entry() {
+        while let Some(entry) = net.in_flight.first_entry() {
             let due = entry.key().0;
             if due > now {
                 return Some(net.origin + due);
@@ -302,9 +302,9 @@ impl SimNet {
         if net.ports.get(&addr).is_none_or(|port| port.life != life) {
             return;
         }
-        let head = net.under_way.first_key_value().map(|(key, _)| *key);
+        let head = net.in_flight.first_key_value().map(|(key, _)| *key);
         net.send(host, Packet { from: addr, to, bytes: bytes.to_vec(), ecn });
-        let earlier = net.under_way.first_key_value().map(|(key, _)| *key) != head;
+        let earlier = net.in_flight.first_key_value().map(|(key, _)| *key) != head;
         drop(net);
         if earlier {
             self.earlier.notify_one();

@@ -31,14 +31,14 @@ const LINKS: &str = "one live link a pair";
 const KERNELS: &str = "nobody is dead whose process runs";
 const NUMBERS: &str = "a node's numbers are what the world counted";
 const MET: &str = "all meet in time";
-const FAREWELL: &str = "a farewell is known to all";
+const LEAVE: &str = "a farewell is known to all";
 
 /// Every bug, with the scenario that finds it.
 pub const SHOWN: &[Shown] = &[
     at("SkipRefutation", "isolate-short", Level::L1, AGREE),
     at("AcceptEqualIncarnation", "halves", Level::L1, AGREE),
     at("RingMissesMember", "crash-one", Level::L0, "a death is known as soon as the rule allows"),
-    at("StarvedLeave", "rolling-restart", Level::L1, FAREWELL),
+    at("StarvedLeave", "rolling-restart", Level::L1, LEAVE),
     at("VerdictBeforeP", "halves", Level::L1, VOTES),
     at("WakingAccuses", "pauses", Level::L1, "who wakes accuses nobody"),
     at("RootsNeverMatch", "quiet", Level::L0, "quiet costs little"),
@@ -59,7 +59,7 @@ pub const SHOWN: &[Shown] = &[
     at("CancelLooksComplete", "crash-one", Level::L1, LEFT),
     at("RejectedUncounted", "bursts-of-messages", Level::L1, NUMBERS),
     at("ForgetLinkDown", "closed-links", Level::L1, VOTES),
-    at("SkipFarewell", "rolling-restart", Level::L1, FAREWELL),
+    at("SkipFarewell", "rolling-restart", Level::L1, LEAVE),
     at("NeverReconnect", "halves", Level::L1, AGREE),
     at("LoseAnswers", "quick-restart", Level::L1, MET),
     at("RememberNobody", "power-cut", Level::L1, MET),

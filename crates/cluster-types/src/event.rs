@@ -21,7 +21,7 @@ pub use evidence::{Accusation, Evidence, Finding};
 /// fn in_words(fault: HealthFault) -> String {
 ///     match fault {
 ///         HealthFault::Overdue { phi_milli } => format!("answers late: phi {:.1}", phi_milli as f64 / 1e3),
-///         HealthFault::Unwell => "its application is unhealthy".to_owned(),
+///         HealthFault::Unhealthy => "its application is unhealthy".to_owned(),
 ///         _ => "unhealthy".to_owned(),
 ///     }
 /// }
@@ -36,7 +36,7 @@ pub enum HealthFault {
         phi_milli: u64,
     },
     /// The member answers, and reports that its application is unhealthy.
-    Unwell,
+    Unhealthy,
 }
 
 /// Why a node could not join through a seed.

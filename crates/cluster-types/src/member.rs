@@ -64,7 +64,7 @@ impl State {
 
     /// Whether the node has left, for good or temporarily.
     #[must_use]
-    pub const fn is_farewell(self) -> bool {
+    pub const fn is_leave(self) -> bool {
         matches!(self, Self::Away | Self::Left)
     }
 

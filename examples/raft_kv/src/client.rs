@@ -32,10 +32,10 @@ const STATUS: Asked = Asked { operation: Operation::Status, forwarded: false };
 
 /// The operation did not succeed in time.
 #[derive(Debug, thiserror::Error)]
-#[error("not within {patience:?}: {last}")]
+#[error("not within {timeout:?}: {last}")]
 pub struct GivenUp {
     /// How long the client has tried.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// Why the last attempt failed.
     pub last: String,
     /// Whether a change may have been applied, or may still be.
@@ -49,7 +49,7 @@ pub struct Client {
     draw: Box<dyn Fn() -> u64 + Send + Sync>,
     /// Unused tickets. Locked only to take a ticket or to return it.
     free: Mutex<Vec<Ticket>>,
-    patience: Duration,
+    timeout: Duration,
     /// The leader, as last reported by a node.
     leader: watch::Sender<Option<NodeId>>,
     /// Held by the task that looks for the new leader, on behalf of all others.
@@ -58,24 +58,24 @@ pub struct Client {
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("patience", &self.patience).finish_non_exhaustive()
+        f.debug_struct("Client").field("patience", &self.timeout).finish_non_exhaustive()
     }
 }
 
 impl Client {
-    /// A client that tries each operation for up to `patience`. `draw` must return numbers that no other client draws,
+    /// A client that tries each operation for up to `timeout`. `draw` must return numbers that no other client draws,
     /// such as random ones.
     #[must_use]
     pub fn new(
         connections: ConnectionManager,
-        patience: Duration,
+        timeout: Duration,
         draw: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> Self {
         Self {
             connections,
             draw: Box::new(draw),
             free: Mutex::new(Vec::new()),
-            patience,
+            timeout,
             leader: watch::Sender::default(),
             looks: tokio::sync::Mutex::default(),
         }
@@ -175,7 +175,7 @@ impl Client {
     }
 
     fn nonsense(&self, answer: &Answer) -> GivenUp {
-        GivenUp { patience: self.patience, last: format!("{answer:?} is no answer to that"), maybe_done: true }
+        GivenUp { timeout: self.timeout, last: format!("{answer:?} is no answer to that"), maybe_done: true }
     }
 
     /// Sends one request. An error includes whether the operation may have been carried out.
@@ -183,9 +183,9 @@ impl Client {
         &self,
         connection: &ManagedConnection,
         body: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Answer, (String, bool)> {
-        let reply = connection.request(Asked::CHANNEL, body, patience).await;
+        let reply = connection.request(Asked::CHANNEL, body, timeout).await;
         let reply = reply.map_err(|error| (error.to_string(), true))?;
         let Replied { outcome, leader } = reply.read::<Asked>().map_err(|error| (error.to_string(), true))?;
         if let Some(leader) = leader.and_then(|leader| leader.node()) {
@@ -223,9 +223,9 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped, a change may still be applied.
     pub async fn ask(&self, operation: Operation) -> Result<Answer, GivenUp> {
-        let ends = Instant::now() + self.patience;
+        let ends = Instant::now() + self.timeout;
         let asked = Asked { operation, forwarded: false };
-        let given_up = |last, maybe_done| GivenUp { patience: self.patience, last, maybe_done };
+        let given_up = |last, maybe_done| GivenUp { timeout: self.timeout, last, maybe_done };
         let body = request_body(&asked).map_err(|error| given_up(error.to_string(), false))?;
         let mut maybe_done = false;
         loop {

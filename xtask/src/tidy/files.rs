@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 /// thousand is the one that people fear.
 const LINES_MAX: usize = 400;
 
+/// Nine of ten functions are at most this long, in lines. Tests do not count.
+const FUNCTION_P90_MAX: usize = 28;
+
 /// A source file.
 #[derive(Debug)]
 pub(super) struct Source {
@@ -53,20 +56,67 @@ pub(super) fn check(sources: &[Source]) -> Vec<String> {
             findings.push(format!("{path} has {lines} lines, at most {LINES_MAX}: split it by its ideas"));
         }
     }
+    let p90 = function_p90(sources);
+    if p90 > FUNCTION_P90_MAX {
+        findings
+            .push(format!("a tenth of the functions have {p90} lines or more, at most {FUNCTION_P90_MAX}: split some"));
+    }
     findings
 }
 
-/// The number of lines in a file, without its unit tests.
-fn lines(source: &Source) -> usize {
-    source.text.lines().take_while(|line| !line.starts_with("#[cfg(test)]")).count()
+/// The length of each function with a body. It relies on rustfmt: a function ends at its own indentation.
+fn function_lengths(lines: &[&str]) -> Vec<usize> {
+    let length = |(at, line): (usize, &&str)| {
+        let is_qualifier = |word: &&str| word.starts_with("pub") || matches!(*word, "const" | "async");
+        line.split_whitespace().find(|word| !is_qualifier(word)).filter(|word| *word == "fn")?;
+        lines[at..].iter().find(|line| line.ends_with([';', '{', '}'])).filter(|line| line.ends_with('{'))?;
+        let end = format!("{}}}", &line[..line.len() - line.trim_start().len()]);
+        Some(lines[at..].iter().position(|line| *line == end)? + 1)
+    };
+    lines.iter().enumerate().filter_map(length).collect()
+}
+
+fn function_p90(sources: &[Source]) -> usize {
+    let is_test = |source: &&Source| source.path.iter().any(|part| part == "tests" || part == "tests.rs");
+    let of_one = |source: &Source| function_lengths(&Vec::from_iter(code(source)));
+    let mut lengths: Vec<usize> = sources.iter().filter(|source| !is_test(source)).flat_map(of_one).collect();
+    lengths.sort_unstable();
+    lengths.get(lengths.len() * 9 / 10).copied().unwrap_or(0)
+}
+
+/// The lines of a file, without its unit tests.
+fn code(source: &Source) -> std::str::Lines<'_> {
+    source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().lines()
 }
 
 /// An overview of the sizes: median, 90th percentile and maximum, then the ten longest files.
 pub(super) fn table(sources: &[Source]) -> String {
-    let mut sizes: Vec<(usize, String)> = sources.iter().map(|s| (lines(s), s.path.display().to_string())).collect();
+    let mut sizes: Vec<(usize, String)> =
+        sources.iter().map(|s| (code(s).count(), s.path.display().to_string())).collect();
     sizes.sort_unstable();
     let at = |part: usize| sizes.get(sizes.len() * part / 10).map_or(0, |(lines, _)| *lines);
     let longest = sizes.iter().rev().take(10).map(|(lines, path)| format!("{lines:>6}  {path}\n"));
-    let head = format!("files {}, lines without tests: median {}, p90 {}\n", sizes.len(), at(5), at(9));
+    let head = format!(
+        "files {}, lines without tests: median {}, p90 {}; functions: p90 {}\n",
+        sizes.len(),
+        at(5),
+        at(9),
+        function_p90(sources)
+    );
     std::iter::once(head).chain(longest).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn functions_that_are_too_long_are_found() {
+        let found = |path: &str, lines: usize| {
+            let body = "        step();\n".repeat(lines - 2);
+            let text = format!("//!\ntrait T {{\n    fn declared();\n    async fn long() {{\n{body}    }}\n}}\n");
+            check(&[Source { path: path.into(), text }]).len()
+        };
+        assert_eq!([found("src/a.rs", 28), found("src/a.rs", 29), found("tests/a.rs", 29)], [0, 1, 0]);
+    }
 }

@@ -23,7 +23,7 @@ use super::paths::{Counted, Ends, Going};
 const WORDS: Channel = Channel(2);
 const BULK: Channel = Channel(3);
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads a stream to its end, and confirms it.
 #[derive(Debug)]
@@ -111,7 +111,7 @@ const CHUNKS: usize = 256;
 
 /// Sends 64 MiB, either on a separate connection or on the shared link.
 async fn transfer(peer: &Peer, own: bool) {
-    let opened = if own { peer.open_bulk(BULK, PATIENCE).await } else { peer.open_stream(BULK, PATIENCE).await };
+    let opened = if own { peer.open_bulk(BULK, TIMEOUT).await } else { peer.open_stream(BULK, TIMEOUT).await };
     let mut stream = opened.expect("a stream");
     for _ in 0..CHUNKS {
         stream.send.write_all(&[7; READ]).await.expect("it is open");
@@ -193,7 +193,7 @@ pub(super) fn over_path(counted: Counted, config: QuicConfig, near_at: SocketAdd
             let peer = Peer::new(&node.pool, &node.router, name, far_at, PeerConfig::default());
             let (peer, driver) = peer.expect("an address");
             let send = async {
-                let mut stream = peer.open_bulk(BULK, PATIENCE).await.expect("a stream");
+                let mut stream = peer.open_bulk(BULK, TIMEOUT).await.expect("a stream");
                 while stream.send.write_all(&[7; READ]).await.is_ok() {}
             };
             tokio::join!(driver.drive(), send);

@@ -17,7 +17,7 @@ use super::group::{Between, Group};
 use super::node::name;
 use super::over_tonic;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The delay before a client that has found no leader tries again.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -95,7 +95,7 @@ pub(super) async fn client(dir: &std::path::Path, addrs: &[std::net::SocketAddr]
     let config = ConnectionConfig::new(addrs.iter().map(ToString::to_string));
     let connections = ConnectionManager::start(&credentials, config).await.expect("a client");
     let drawn = AtomicU64::new(1);
-    Client::new(connections, PATIENCE, move || drawn.fetch_add(1, Ordering::Relaxed))
+    Client::new(connections, TIMEOUT, move || drawn.fetch_add(1, Ordering::Relaxed))
 }
 
 /// The value below which this many per hundred lie.

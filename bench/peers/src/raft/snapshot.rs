@@ -36,7 +36,7 @@ const WRITERS: u64 = 16;
 
 /// The delay between two writes of one writer: all writers together use a third of what the nodes can do.
 const PACE: Duration = Duration::from_millis(20);
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The snapshot's rate limit in the second run, in bytes per second.
 const RATE: u64 = 32 << 20;
@@ -102,7 +102,7 @@ async fn put(leader: &Node, writer: u64, number: u64, (key, value): (String, Byt
     let asked = Asked { operation: Operation::Write(write), forwarded: false };
     let began = Instant::now();
     while let Err(refusal) = leader.answer(asked.clone()).await {
-        assert!(began.elapsed() < PATIENCE, "{refusal}");
+        assert!(began.elapsed() < TIMEOUT, "{refusal}");
         tokio::time::sleep(PACE).await;
     }
 }
@@ -128,7 +128,7 @@ async fn fill(leader: &Node) {
     let made = raft.wait(Some(Duration::from_secs(300)));
     made.metrics(|metrics| metrics.snapshot.is_some_and(|id| id.index >= last), "a snapshot").await.expect("made");
     raft.trigger().purge_log(last).await.expect("asked for");
-    let gone = raft.wait(Some(PATIENCE));
+    let gone = raft.wait(Some(TIMEOUT));
     gone.metrics(|metrics| metrics.purged.is_some_and(|id| id.index >= last), "a short log").await.expect("purged");
 }
 
@@ -169,7 +169,7 @@ fn print(what: &str, mib_per_second: Option<f64>, ([half, most], per_second): ([
 
 async fn bulk(from: &Cluster, to: &NodeId, channel: Channel) -> f64 {
     let (piece, began) = (vec![7; MIB], Instant::now());
-    let mut stream = from.open_bulk(to, channel, PATIENCE).await.expect("it takes streams");
+    let mut stream = from.open_bulk(to, channel, TIMEOUT).await.expect("it takes streams");
     for _ in 0..VALUES {
         stream.write_all(&piece).await.expect("written");
     }
@@ -223,7 +223,7 @@ async fn compare(rate: Option<u64>) {
         (took, rate),
     );
     for (cluster, _node) in &nodes {
-        cluster.shutdown(PATIENCE).await;
+        cluster.shutdown(TIMEOUT).await;
     }
 }
 

@@ -9,7 +9,7 @@ use crate::spread::Spread;
 
 const SETTLE: Duration = Duration::from_secs(20);
 const REST: Duration = Duration::from_secs(300);
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 struct Found {
     wire: f64,
@@ -69,7 +69,7 @@ fn crash(world: &mut dyn Contender, nodes: usize, phase: Duration) -> Found {
     let wrong = world.take_changes().iter().filter(|change| !change.up).count();
     let (since, victim) = (world.now(), nodes / 2);
     world.crash(victim);
-    world.run_for(PATIENCE);
+    world.run_for(TIMEOUT);
     let changes = world.take_changes();
     let mut told = BTreeMap::new();
     for change in changes.iter().filter(|change| change.about == victim && !change.up) {

@@ -158,7 +158,7 @@ struct Begun {
 }
 
 fn bootstrap(make: Make, nodes: usize, seed: u64) -> Begun {
-    const PATIENCE_S: u32 = 180;
+    const TIMEOUT_S: u32 = 180;
     let mut world = make(Setting { nodes, links: Links::lan(0.0), seed, joined: false });
     let world = &mut *world;
     world.run_for(10 * SECOND);
@@ -171,7 +171,7 @@ fn bootstrap(make: Make, nodes: usize, seed: u64) -> Begun {
     }
     let mut begun = Begun { half: None, all: None, views: 0, wrong: 0, bytes: 0.0 };
     let mut seen = BTreeSet::new();
-    for _ in 0..PATIENCE_S {
+    for _ in 0..TIMEOUT_S {
         views.follow(world);
         seen.extend(views.of(&all));
         let right = all.iter().filter(|i| views.are(&[**i], &all)).count();

@@ -17,8 +17,9 @@ use serde_json::{Value, json};
 
 use super::{Admin, Leave, Shared, explained, process};
 use crate::doctor::{self, Examination};
+use crate::echo::Echo;
 use crate::spans::{micros, millis};
-use crate::texts::{Echo, Text};
+use crate::texts::Text;
 
 /// The longest that a caller may wait for the outcome of a text, or for a reply.
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
@@ -76,13 +77,13 @@ pub(super) fn member(info: &MemberInfo) -> Value {
 /// The body of `POST /leave`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Farewell {
+pub(super) struct LeaveBody {
     restart_within_ms: Option<u64>,
 }
 
 pub(super) async fn leave(State(shared): State<Shared>, told: Bytes) -> Answer<StatusCode> {
-    let told: Farewell = match &told[..] {
-        [] => Farewell::default(),
+    let told: LeaveBody = match &told[..] {
+        [] => LeaveBody::default(),
         told => serde_json::from_slice(told)
             .map_err(|e| wrong(format!("{e}; send nothing, or {{\"restart_within_ms\": MS}}")))?,
     };
@@ -160,7 +161,7 @@ fn parse(node: &str) -> Answer<NodeId> {
 /// The body of `POST /send` and `POST /request`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Told {
+pub(super) struct MessageBody {
     node: String,
     text: String,
     /// `high`, `normal` or `low`; for texts only.
@@ -169,7 +170,7 @@ pub(super) struct Told {
     timeout_ms: Option<u64>,
 }
 
-impl Told {
+impl MessageBody {
     fn timeout(&self) -> Duration {
         self.timeout_ms.map_or(Duration::from_secs(5), Duration::from_millis).min(TIMEOUT_MAX)
     }
@@ -184,12 +185,15 @@ impl Told {
     }
 }
 
-fn body(told: Result<Json<Told>, JsonRejection>) -> Answer<Told> {
+fn body(told: Result<Json<MessageBody>, JsonRejection>) -> Answer<MessageBody> {
     let Json(told) = told.map_err(|e| wrong(format!("{}; send {{\"node\": NAME, \"text\": TEXT}}", e.body_text())))?;
     Ok(told)
 }
 
-pub(super) async fn send(State(shared): State<Shared>, told: Result<Json<Told>, JsonRejection>) -> Answer<Json<Value>> {
+pub(super) async fn send(
+    State(shared): State<Shared>,
+    told: Result<Json<MessageBody>, JsonRejection>,
+) -> Answer<Json<Value>> {
     let told = body(told)?;
     let (node, timeout, priority) = (parse(&told.node)?, told.timeout(), told.priority()?);
     let message = Message::of(&Text(told.text)).map_err(wrong)?.with_priority(priority).with_time_to_live(timeout);
@@ -207,7 +211,7 @@ pub(super) async fn send(State(shared): State<Shared>, told: Result<Json<Told>, 
 
 pub(super) async fn request(
     State(shared): State<Shared>,
-    told: Result<Json<Told>, JsonRejection>,
+    told: Result<Json<MessageBody>, JsonRejection>,
 ) -> Answer<Json<Value>> {
     let told = body(told)?;
     let (node, timeout) = (parse(&told.node)?, told.timeout());

@@ -48,7 +48,7 @@ pub(super) fn json(explanation: &Explanation) -> Value {
         "link_failure": explanation.link_failure,
         "heard_ms_ago": grounds.last_sign.map(millis),
         "phi": grounds.phi_milli.map(|phi| phi as f64 / 1e3),
-        "unwell": grounds.unwell,
+        "unwell": grounds.unhealthy,
         "deaf": grounds.deaf,
         "clock_ahead_s": grounds.clock_offset.map(|offset| offset.ahead_s),
         "unreachable": grounds.unreachable,

@@ -12,7 +12,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 
 use super::visitor::Visitor;
-use super::{Parts, door, routes};
+use super::{Parts, bounded, routes};
 use crate::cli::Role;
 
 /// The channel on which agents answer clients.
@@ -28,11 +28,11 @@ pub(crate) fn serve(cluster: &Cluster, operators: Vec<NodeId>, parts: Parts) -> 
         async move {
             // `None` if the node is about to stop.
             let Some(cluster) = Cluster::of(&context) else { return };
-            let router = routes().layer(from_fn(door::whole_question)).layer(Extension(visitor));
+            let router = routes().layer(from_fn(bounded::whole_question)).layer(Extension(visitor));
             let router = router.with_state(parts.of(cluster));
             let service = TowerToHyperService::new(router);
             let mut http = http1::Builder::new();
-            http.timer(TokioTimer::new()).header_read_timeout(door::QUESTION);
+            http.timer(TokioTimer::new()).header_read_timeout(bounded::QUESTION);
             let mut answering = std::pin::pin!(http.serve_connection(TokioIo::new(stream), service));
             let ended = tokio::select! {
                 ended = answering.as_mut() => ended,

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, FromArgMatches as _, Subcommand};
+use clap::{Args, Subcommand};
 use cluster_manager::{ClusterName, NodeId};
 
 #[derive(Debug, Subcommand)]

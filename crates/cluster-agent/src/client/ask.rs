@@ -14,18 +14,18 @@ use super::agent::Agent;
 use crate::Failure;
 
 /// An agent on the same machine answers at once unless something is wrong with it.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Room for 20,000 members with their metadata.
 const ANSWER_MAX: usize = 64 * 1024 * 1024;
 
 /// A request.
 #[derive(Debug)]
-pub(super) struct Ask {
+pub(super) struct AdminRequest {
     method: Method,
     path: String,
     body: Option<Value>,
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// A response.
@@ -56,39 +56,39 @@ fn refused(status: StatusCode, body: &[u8]) -> Failure {
     Failure::new(reason.map_or_else(|| format!("the agent answers {status}"), str::to_owned))
 }
 
-impl Ask {
+impl AdminRequest {
     pub(super) fn get(path: impl Into<String>) -> Self {
-        Self { method: Method::GET, path: path.into(), body: None, patience: PATIENCE }
+        Self { method: Method::GET, path: path.into(), body: None, timeout: TIMEOUT }
     }
 
     pub(super) fn post(path: impl Into<String>, body: Option<Value>) -> Self {
-        Self { method: Method::POST, path: path.into(), body, patience: PATIENCE }
+        Self { method: Method::POST, path: path.into(), body, timeout: TIMEOUT }
     }
 
     /// Allows for the time that the agent itself may take.
-    pub(super) fn patient(mut self, patience: Duration) -> Self {
-        self.patience = PATIENCE.saturating_add(patience);
+    pub(super) fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = TIMEOUT.saturating_add(timeout);
         self
     }
 
     /// Sends the request and reads the whole response.
     pub(super) async fn of(self, agent: &Agent) -> Result<Answer, Failure> {
-        let patience = self.patience;
+        let timeout = self.timeout;
         let exchange = async {
             let (response, _connection) = self.begin(agent).await?;
             let status = response.status();
             let body = Limited::new(response.into_body(), ANSWER_MAX).collect().await;
             Ok(Answer { status, body: body.map_err(|e| broken(agent, &e))?.to_bytes() })
         };
-        let late = || Err(Failure::new(format!("the agent at {} did not answer within {patience:?}", agent.at())));
-        tokio::time::timeout(patience, exchange).await.unwrap_or_else(|_elapsed| late())
+        let late = || Err(Failure::new(format!("the agent at {} did not answer within {timeout:?}", agent.at())));
+        tokio::time::timeout(timeout, exchange).await.unwrap_or_else(|_elapsed| late())
     }
 
     /// Sends a request whose response has no end.
     pub(super) async fn stream(self, agent: &Agent) -> Result<Streaming, Failure> {
-        let patience = self.patience;
-        let late = || Err(Failure::new(format!("the agent at {} did not answer within {patience:?}", agent.at())));
-        let begun = tokio::time::timeout(patience, self.begin(agent)).await.unwrap_or_else(|_elapsed| late());
+        let timeout = self.timeout;
+        let late = || Err(Failure::new(format!("the agent at {} did not answer within {timeout:?}", agent.at())));
+        let begun = tokio::time::timeout(timeout, self.begin(agent)).await.unwrap_or_else(|_elapsed| late());
         let (response, connection) = begun?;
         if response.status().is_success() {
             return Ok(Streaming { body: response.into_body(), _connection: connection });

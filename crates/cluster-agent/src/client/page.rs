@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 
-use super::ask::Ask;
+use super::ask::AdminRequest;
 use super::{Agent, print};
 use crate::Failure;
 use crate::admin::{Admin, Listening};
@@ -14,7 +14,7 @@ use crate::cli::PageArgs;
 
 pub(crate) async fn page(agent: &Agent, args: PageArgs) -> Result<(), Failure> {
     // Fails early if the agent cannot be reached.
-    Ask::get("/healthz").of(agent).await?;
+    AdminRequest::get("/healthz").of(agent).await?;
     let pass_on = get(pass_on).fallback(|| async { StatusCode::METHOD_NOT_ALLOWED });
     let router = Router::new().fallback_service(pass_on.with_state(agent.clone()));
     let server = Admin::start_page(Listening::at("page's", args.at).await?, router)?;
@@ -26,7 +26,7 @@ pub(crate) async fn page(agent: &Agent, args: PageArgs) -> Result<(), Failure> {
 
 async fn pass_on(State(agent): State<Agent>, question: Request) -> Response {
     let path = question.uri().path_and_query().map_or("/", |path| path.as_str());
-    match Ask::get(path).pass(&agent).await {
+    match AdminRequest::get(path).pass(&agent).await {
         Ok(answer) => answer,
         Err(failure) => (StatusCode::BAD_GATEWAY, failure.to_string()).into_response(),
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::Deserialize;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::ask::{Answer, Ask};
+use super::ask::{AdminRequest, Answer};
 use super::table::{self, Row};
 use super::{Agent, parsed, print};
 use crate::Failure;
@@ -45,8 +45,8 @@ impl Drop for Screen {
 
 pub(crate) async fn top(agent: &Agent, args: TopArgs) -> Result<(), Failure> {
     let look = async || -> Result<Vec<String>, Failure> {
-        let Answer { body, .. } = Ask::get("/readyz").of(agent).await?;
-        let members = Ask::get("/members").of(agent).await?.success()?;
+        let Answer { body, .. } = AdminRequest::get("/readyz").of(agent).await?;
+        let members = AdminRequest::get("/members").of(agent).await?.success()?;
         Ok(lines(&parsed(&body)?, table::rows(&members)?))
     };
     let mut seen = look().await?;

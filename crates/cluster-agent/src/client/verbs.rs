@@ -4,25 +4,25 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::ask::{Answer, Ask};
-use super::{Agent, DOCTOR_PATIENCE, parsed, print};
+use super::ask::{AdminRequest, Answer};
+use super::{Agent, DOCTOR_TIMEOUT, parsed, print};
 use crate::Failure;
 use crate::cli::{BroadcastArgs, DebugArgs, ForgetArgs, JoinArgs, LogArgs, MetaArgs};
 use crate::plain::plain_lines;
 
 /// How long a join takes if no seed answers, including name resolution.
-const JOIN_PATIENCE: Duration = Duration::from_secs(30);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) async fn join(agent: &Agent, args: JoinArgs) -> Result<(), Failure> {
     let seeds: Vec<String> = args.seeds.iter().map(ToString::to_string).collect();
-    let ask = Ask::post("/join", Some(json!({ "seeds": seeds }))).patient(JOIN_PATIENCE);
+    let ask = AdminRequest::post("/join", Some(json!({ "seeds": seeds }))).with_timeout(JOIN_TIMEOUT);
     let told: Value = parsed(&ask.of(agent).await?.success()?)?;
     print(&format!("joined through {}\n", told["through"].as_str().unwrap_or("a member")))
 }
 
 pub(crate) async fn forget(agent: &Agent, args: ForgetArgs) -> Result<(), Failure> {
     let told = json!({ "node": args.node.as_str() });
-    Ask::post("/forget", Some(told)).of(agent).await?.success()?;
+    AdminRequest::post("/forget", Some(told)).of(agent).await?.success()?;
     print(&format!("{} is forgotten; the others hear of it within half a minute\n", args.node))
 }
 
@@ -30,7 +30,7 @@ pub(crate) async fn meta(agent: &Agent, args: MetaArgs) -> Result<(), Failure> {
     let set = args.set.into_iter().map(|(key, value)| (key, Value::from(value)));
     let unset = args.unset.into_iter().map(|key| (key, Value::Null));
     let changes: serde_json::Map<String, Value> = set.chain(unset).collect();
-    let body = Ask::post("/meta", Some(json!({ "meta": changes }))).of(agent).await?.success()?;
+    let body = AdminRequest::post("/meta", Some(json!({ "meta": changes }))).of(agent).await?.success()?;
     let all: serde_json::Map<String, Value> = parsed(&body)?;
     let lines: String =
         all.iter().map(|(key, value)| format!("{key}={}\n", value.as_str().unwrap_or_default())).collect();
@@ -39,18 +39,18 @@ pub(crate) async fn meta(agent: &Agent, args: MetaArgs) -> Result<(), Failure> {
 
 pub(crate) async fn broadcast(agent: &Agent, args: BroadcastArgs) -> Result<(), Failure> {
     let told = json!({ "text": args.text });
-    Ask::post("/broadcast", Some(told)).of(agent).await?.success()?;
+    AdminRequest::post("/broadcast", Some(told)).of(agent).await?.success()?;
     print("told to all, who do not answer\n")
 }
 
 pub(crate) async fn log(agent: &Agent, args: LogArgs) -> Result<(), Failure> {
     let told = json!({ "levels": args.levels });
-    Ask::post("/log", Some(told)).of(agent).await?.success()?;
+    AdminRequest::post("/log", Some(told)).of(agent).await?.success()?;
     print(&format!("the agent logs {} until it ends\n", args.levels))
 }
 
 pub(crate) async fn reload(agent: &Agent) -> Result<(), Failure> {
-    let told: Value = parsed(&Ask::post("/reload", None).of(agent).await?.success()?)?;
+    let told: Value = parsed(&AdminRequest::post("/reload", None).of(agent).await?.success()?)?;
     print(if told["new"] == true { "read again, and what is new is in use\n" } else { "read again: nothing is new\n" })
 }
 
@@ -69,13 +69,13 @@ pub(crate) async fn debug(agent: &Agent, args: DebugArgs) -> Result<(), Failure>
     let dir = &args.dir;
     let failed = |e: std::io::Error| Failure::new(format!("{}: {e}", dir.display()));
     std::fs::create_dir_all(dir).map_err(failed)?;
-    let members = Ask::get("/members").of(agent).await?.success()?;
+    let members = AdminRequest::get("/members").of(agent).await?.success()?;
     let all: Vec<Value> = parsed(&members)?;
     std::fs::write(dir.join("members.json"), &members).map_err(failed)?;
     std::fs::write(dir.join("version-of-command.txt"), concat!(env!("CARGO_PKG_VERSION"), "\n")).map_err(failed)?;
     // A missing response may be the problem itself, so its error is saved in its place.
     let mut unanswered = 0;
-    let mut keep = async |ask: Ask, file: std::path::PathBuf| {
+    let mut keep = async |ask: AdminRequest, file: std::path::PathBuf| {
         let (bytes, is_there) = match ask.of(agent).await {
             Ok(Answer { body, .. }) => (body.to_vec(), true),
             Err(failure) => (format!("{failure}\n").into_bytes(), false),
@@ -84,13 +84,13 @@ pub(crate) async fn debug(agent: &Agent, args: DebugArgs) -> Result<(), Failure>
         std::fs::write(file, bytes).map_err(failed).map(|()| is_there)
     };
     for (path, file) in BUNDLE {
-        keep(Ask::get(path).patient(DOCTOR_PATIENCE), dir.join(file)).await?;
+        keep(AdminRequest::get(path).with_timeout(DOCTOR_TIMEOUT), dir.join(file)).await?;
     }
     let explained = dir.join("explained");
     std::fs::create_dir_all(&explained).map_err(failed)?;
     for node in all.iter().filter_map(|member| member["node"].as_str()) {
         // An agent that does not explain one member will not explain the next one, either.
-        if !keep(Ask::get(format!("/explain/{node}")), explained.join(format!("{node}.json"))).await? {
+        if !keep(AdminRequest::get(format!("/explain/{node}")), explained.join(format!("{node}.json"))).await? {
             break;
         }
     }

@@ -90,16 +90,16 @@ impl Agent {
         }
     }
 
-    /// Waits for the process and checks its exit code. Kills it after `patience`.
-    pub(super) async fn wait(&mut self, patience: Duration) -> Result<(), String> {
-        match tokio::time::timeout(patience, self.process.wait()).await {
+    /// Waits for the process and checks its exit code. Kills it after `timeout`.
+    pub(super) async fn wait(&mut self, timeout: Duration) -> Result<(), String> {
+        match tokio::time::timeout(timeout, self.process.wait()).await {
             Ok(Ok(status)) if status.success() => Ok(()),
             Ok(Ok(status)) => Err(format!("{} ended with {status}", self.name)),
             Ok(Err(e)) => Err(format!("{} cannot be waited for: {e}", self.name)),
             Err(_elapsed) => {
                 // Kills and waits. If that fails, there is nothing else to try.
                 let _ = self.process.kill().await;
-                Err(format!("{} did not end within {patience:?} and was killed", self.name))
+                Err(format!("{} did not end within {timeout:?} and was killed", self.name))
             }
         }
     }

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::child::{Agent, Heard};
-use super::{FAREWELL_PATIENCE, Figures, MEET_PATIENCE, NOTICE_PATIENCE};
+use super::{Figures, LEAVE_TIMEOUT, MEET_TIMEOUT, NOTICE_TIMEOUT};
 use crate::Failure;
 use crate::cli::DemoArgs;
 use crate::spans::millis;
@@ -141,7 +141,7 @@ impl Story {
         for place in 0..self.agents.len() {
             let others: BTreeSet<usize> = everybody.iter().copied().filter(|other| *other != place).collect();
             let name = self.agents[place].name.clone();
-            let met = self.until_all_say(&others, "joined", &name, MEET_PATIENCE).await?;
+            let met = self.until_all_say(&others, "joined", &name, MEET_TIMEOUT).await?;
             last = last.max(met.1);
         }
         let took = millis(last - self.started);
@@ -158,7 +158,7 @@ impl Story {
 
     /// The address to join the first agent at, and that of its status page.
     async fn first_addresses(&mut self) -> Result<(String, String), Failure> {
-        let heard = self.next_line(Instant::now() + MEET_PATIENCE, "n1 to be ready").await?;
+        let heard = self.next_line(Instant::now() + MEET_TIMEOUT, "n1 to be ready").await?;
         match (heard.line["event"].as_str(), heard.line["bind"].as_str(), heard.line["admin"].as_str()) {
             (Some("ready"), Some(bind), Some(admin)) => Ok((bind.to_owned(), format!("http://{admin}/"))),
             _ => Err(Failure::new(format!("n1 said {} instead of being ready", heard.line))),
@@ -177,7 +177,7 @@ impl Story {
         let name = self.agents[place].name.clone();
         // Waits until every observer has a link to the agent: without one, an observer notices only silence.
         let watching = place.min(OBSERVERS);
-        let deadline = Instant::now() + MEET_PATIENCE;
+        let deadline = Instant::now() + MEET_TIMEOUT;
         while self.ledger.count("link_up", &name) < watching {
             self.next_line(deadline, &format!("{watching} links to {name}")).await?;
         }
@@ -191,7 +191,7 @@ impl Story {
         let killed = Instant::now();
         self.agents[place].signal(signal);
         let survivors: BTreeSet<usize> = (0..place).collect();
-        let (first, last) = self.until_all_say(&survivors, "failed", &name, NOTICE_PATIENCE).await?;
+        let (first, last) = self.until_all_say(&survivors, "failed", &name, NOTICE_TIMEOUT).await?;
         let (first, last) = (millis(first - killed), millis(last - killed));
         self.say(&format!("{name} is reported failed by the first after {first} ms, by all after {last} ms"));
         self.say(why(self.ledger.finding.as_deref()));
@@ -210,9 +210,9 @@ impl Story {
         let told = Instant::now();
         self.agents[place].signal(Signal::TERM);
         let others: BTreeSet<usize> = (0..place).collect();
-        let (_, last) = self.until_all_say(&others, "left", &name, FAREWELL_PATIENCE).await?;
+        let (_, last) = self.until_all_say(&others, "left", &name, LEAVE_TIMEOUT).await?;
         let took = millis(last - told);
-        self.agents[place].wait(FAREWELL_PATIENCE).await.map_err(Failure::new)?;
+        self.agents[place].wait(LEAVE_TIMEOUT).await.map_err(Failure::new)?;
         self.say(&format!("{name} left and ended; everybody saw it after {took} ms"));
         Ok(took)
     }
@@ -223,7 +223,7 @@ impl Story {
         self.say(&format!("stopping the other {rest}"));
         self.agents[..rest].iter().for_each(|agent| agent.signal(Signal::TERM));
         for place in 0..rest {
-            self.agents[place].wait(FAREWELL_PATIENCE).await.map_err(Failure::new)?;
+            self.agents[place].wait(LEAVE_TIMEOUT).await.map_err(Failure::new)?;
         }
         while let Ok(heard) = self.heard.try_recv() {
             self.note(&heard);
@@ -236,9 +236,9 @@ impl Story {
         reporters: &BTreeSet<usize>,
         event: &str,
         node: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(Instant, Instant), Failure> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         loop {
             if let Some(times) = self.ledger.all_said(reporters, event, node) {
                 return Ok(times);

@@ -10,8 +10,8 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::findings::{Finding, Level, some};
+use crate::echo::Echo;
 use crate::spans::micros;
-use crate::texts::Echo;
 
 /// The largest cluster whose pairs are tried: each agent opens that many connections at once.
 pub(crate) const MEMBERS_MAX: usize = 256;

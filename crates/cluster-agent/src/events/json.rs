@@ -137,7 +137,7 @@ fn details(kind: &EventKind) -> Value {
         EventKind::HealthCheckFailed { fault: HealthFault::Overdue { phi_milli }, .. } => {
             json!({ "fault": "overdue", "phi": *phi_milli as f64 / 1_000.0 })
         }
-        EventKind::HealthCheckFailed { fault: HealthFault::Unwell, .. } => json!({ "fault": "unwell" }),
+        EventKind::HealthCheckFailed { fault: HealthFault::Unhealthy, .. } => json!({ "fault": "unwell" }),
         EventKind::LinkUp { addr, .. } => json!({ "addr": addr }),
         EventKind::LinkDown { reason, .. } => json!({ "reason": reason }),
         EventKind::Broadcast { payload, .. } => json!({ "text": String::from_utf8_lossy(payload) }),

@@ -9,12 +9,12 @@ use std::time::Instant;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::agent::{PATIENCE, Site, cluster, cluster_command, text};
+use crate::agent::{Site, TIMEOUT, cluster, cluster_command, text};
 
 /// Sends one request, as any HTTP client does; returns the status and the body.
 pub(crate) fn http(admin: &str, method: &str, path: &str, body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(admin).expect("the agent answers");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
     let head =
         format!("{method} {path} HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\nContent-Type: application/json");
     write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("written");
@@ -68,7 +68,7 @@ fn health_numbers_and_explanations_follow_what_happens() {
     let mut agents = site.cluster(3, &["--profile", "local", "--admin", "127.0.0.1:0"]);
     let admin = agents[0].admin.clone().expect("an admin address");
     assert_eq!(get(&admin, "/healthz").0, 200);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while get(&admin, "/readyz").0 != 200 {
         assert!(Instant::now() < deadline, "{:?}", get(&admin, "/readyz"));
     }
@@ -122,7 +122,7 @@ fn the_survivor_of_two_is_ready() {
     let site = Site::new("prod");
     let mut agents = site.cluster(2, &["--admin", "127.0.0.1:0"]);
     let admin = agents[0].admin.clone().expect("an admin address");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while number(&admin, "cluster_lifelines{node=\"n1\"}") != Some(1.0) {
         assert!(Instant::now() < deadline, "no kernel is asked");
     }

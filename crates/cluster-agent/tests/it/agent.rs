@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::Value;
 
 /// Longer than anything may take on a loaded machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn cluster_command() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_cluster"));
@@ -189,13 +189,13 @@ impl Agent {
 
     /// The same, after skipping `from` lines.
     pub(crate) fn until_from(&mut self, from: usize, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        self.until_within(PATIENCE, from, what, wanted)
+        self.until_within(TIMEOUT, from, what, wanted)
     }
 
     /// The same, with a timeout.
     pub(crate) fn until_within(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
         from: usize,
         what: &str,
         wanted: impl Fn(&Value) -> bool,
@@ -203,7 +203,7 @@ impl Agent {
         if let Some(line) = self.said.iter().skip(from).find(|line| wanted(line)) {
             return line.clone();
         }
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         loop {
             match self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                 Ok(line) => {
@@ -230,7 +230,7 @@ impl Agent {
 
     /// Waits for a line in its log.
     pub(crate) fn until_error(&self, words: &str) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let mut logged = Vec::new();
         while let Ok(line) = self.errors.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
             if line.contains(words) {
@@ -277,7 +277,7 @@ impl Agent {
 
     /// Waits for its end; returns the exit code, the remaining output and the log.
     pub(crate) fn wait(mut self) -> (Option<i32>, Vec<Value>, String) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let status = loop {
             if let Some(status) = self.child.try_wait().expect("it can be waited for") {
                 break status;

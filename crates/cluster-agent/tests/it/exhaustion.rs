@@ -7,7 +7,7 @@ use std::time::Instant;
 use rustix::process::Signal;
 
 use crate::admin::get;
-use crate::agent::{PATIENCE, Site, checked, cluster, cluster_command_by, text};
+use crate::agent::{Site, TIMEOUT, checked, cluster, cluster_command_by, text};
 
 /// The agent's descriptor limit: it needs about thirty, and the rest are fewer than its admin server admits
 /// connections.
@@ -42,7 +42,7 @@ fn an_agent_without_descriptors_lives_says_so_and_recovers() {
     third.until_event("link_up", "n2");
 
     drop(held);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let answered = || {
         let members = cluster(&["members", "--admin", &admin]);
         members.status.success().then(|| text(&members.stdout))
@@ -114,7 +114,7 @@ fn an_agent_that_a_quota_of_cpu_holds_up_lives_and_says_so() {
     let mut agents = site.cluster(3, &["--admin", "127.0.0.1:0"]);
     quota.hold(agents[1].id());
     let admin = agents[1].admin.clone().expect("an admin address");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     // Constant requests, which need more CPU time than the quota allows.
     let told = loop {
         assert_eq!(get(&admin, "/metrics").0, 200);

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::admin::number;
-use crate::agent::{Agent, PATIENCE, Site, cluster, cluster_command, rest, temporary_files, text};
+use crate::agent::{Agent, Site, TIMEOUT, cluster, cluster_command, rest, temporary_files, text};
 
 fn events_about(agent: &mut Agent, node: &str) -> Vec<String> {
     let about = |line: &&Value| line["node"] == node;
@@ -16,7 +16,7 @@ fn events_about(agent: &mut Agent, node: &str) -> Vec<String> {
 
 /// The members that an agent lists, once `wanted` accepts them.
 fn until_members(admin: &str, wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let listed = cluster(&["members", "--admin", admin, "--json"]);
         assert!(listed.status.success(), "{}", text(&listed.stderr));
@@ -63,7 +63,7 @@ fn lifelines_of(agent: &Agent) -> Option<f64> {
 fn a_killed_agent_is_reported_failed_by_all_with_evidence_and_nobody_else_is() {
     let site = Site::new("prod");
     let mut agents = site.cluster(4, &["--profile", "local", "--admin", "127.0.0.1:0"]);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while agents.iter().any(|agent| lifelines_of(agent) != Some(3.0)) {
         assert!(Instant::now() < deadline, "{:?}", agents.iter().map(lifelines_of).collect::<Vec<_>>());
     }
@@ -184,7 +184,7 @@ fn a_restart_that_was_announced_is_no_end() {
 fn whoever_started_the_agent_is_told_how_it_is() {
     let (site, place) = (Site::new("prod"), tempfile::tempdir().expect("a place"));
     let socket = UnixDatagram::bind(place.path().join("notify")).expect("a socket");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a limit");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a limit");
     let mut words = std::iter::repeat_with(|| {
         let mut word = [0; 256];
         let len = socket.recv(&mut word).expect("a word in time");

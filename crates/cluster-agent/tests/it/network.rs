@@ -14,7 +14,7 @@ use cluster_testkit::lan::{NO_UDP_VARIABLE, run};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::agent::{Agent, PATIENCE, checked, nodes_or, rest, text};
+use crate::agent::{Agent, TIMEOUT, checked, nodes_or, rest, text};
 use lan::Lan;
 
 /// The pause budget of the `lan` profile: a node that is heard again within it is never declared failed.
@@ -144,7 +144,7 @@ fn a_path_that_works_one_way_costs_one_node_at_most() {
         }
         for i in (0..agents.len()).filter(|i| *i != 3) {
             agents[i]
-                .until_within(2 * PATIENCE, 0, "failed n4", |line| line["event"] == "failed" && line["node"] == "n4");
+                .until_within(2 * TIMEOUT, 0, "failed n4", |line| line["event"] == "failed" && line["node"] == "n4");
         }
         let took = onset.elapsed();
         assert!(took >= P - EARLY * 2 && took <= 2 * P, "{word}: {took:?}");
@@ -280,7 +280,7 @@ fn an_agent_whose_address_is_gone_says_so() {
         if !answer.status.success() {
             break text(&answer.stdout) + &text(&answer.stderr);
         }
-        assert!(taken.elapsed() < PATIENCE, "it never noticed");
+        assert!(taken.elapsed() < TIMEOUT, "it never noticed");
     };
     let words = format!("the others know this node by {}, which this machine has no more", Lan::ip(2));
     assert!(said.contains(&words), "{said}");
@@ -310,7 +310,7 @@ fn names_are_looked_up_where_the_system_says_now() {
             if health.contains(words) {
                 return assert!(health.contains("not ready"), "{health}");
             }
-            assert!(started.elapsed() < PATIENCE, "never {words:?}: {health}");
+            assert!(started.elapsed() < TIMEOUT, "never {words:?}: {health}");
         }
     };
     until_said(2, "a discovery fails");
@@ -318,7 +318,7 @@ fn names_are_looked_up_where_the_system_says_now() {
     names::serve(me, "db.test", Lan::ip(1));
     servers(me);
     let (mended, from) = (Instant::now(), second.catch_up().len());
-    second.until_within(2 * PATIENCE, from, "joined n1", |line| line["event"] == "joined" && line["node"] == "n1");
+    second.until_within(2 * TIMEOUT, from, "joined n1", |line| line["event"] == "joined" && line["node"] == "n1");
     let found = mended.elapsed();
     until_said(3, "there is no name db.tset");
     checked(

@@ -11,7 +11,7 @@ use axum::{Json, Router};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::agent::{PATIENCE, Site, rest};
+use crate::agent::{Site, TIMEOUT, rest};
 
 /// A script for the cells of the matrix that differ from what most members see.
 const DISAGREEMENTS: &str = "[...document.querySelectorAll('.matrix .odd')].map(cell => cell.ariaLabel).join()";
@@ -37,7 +37,7 @@ impl Browser {
         let driver = command.spawn().ok()?;
         let profile = tempfile::tempdir().expect("a temporary directory");
         let mut browser = Self { driver, addr: free.to_string(), session: String::new(), _profile: profile };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while TcpStream::connect(free).is_err() {
             assert!(Instant::now() < deadline, "the driver never listens");
             rest(Duration::from_millis(20));
@@ -62,7 +62,7 @@ impl Browser {
     /// The driver keeps connections open in any case, so this reads as many bytes as the response announces.
     fn ask(&self, method: &str, path: &str, body: &str) -> std::io::Result<String> {
         let mut stream = TcpStream::connect(&self.addr)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         let (host, len) = (&self.addr, body.len());
         write!(stream, "{method} {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {len}\r\n\r\n{body}")?;
         let (mut answer, mut len, mut line) = (BufReader::new(stream), 0, String::new());
@@ -96,7 +96,7 @@ impl Browser {
 
     /// Waits until an element contains these words.
     fn until(&self, selector: &str, words: &str) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let text = self.read(&format!("document.querySelector('{selector}')?.textContent"));
             if text.contains(words) {

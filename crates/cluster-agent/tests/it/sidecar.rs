@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::agent::{Agent, PATIENCE, Site, rest};
+use crate::agent::{Agent, Site, TIMEOUT, rest};
 
 /// How often a thread that waits for packets checks whether to stop.
 const LOOK: Duration = Duration::from_millis(20);
@@ -146,7 +146,7 @@ fn watched_through_a_sidecar() -> (Site, Sidecar, Vec<Agent>, Agent) {
         agent.until_event("joined", "behind");
         agent.until_event("link_up", "behind");
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     // Each lifeline has two ends.
     while sidecar.streams.lock().unwrap_or_else(PoisonError::into_inner).len() < 2 * agents.len() {
         assert!(Instant::now() < deadline, "nobody holds a lifeline through it");

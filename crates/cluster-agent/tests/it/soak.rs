@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::agent::{Agent, PATIENCE, Site, checked, cluster, nodes_or, rest, text};
+use crate::agent::{Agent, Site, TIMEOUT, checked, cluster, nodes_or, rest, text};
 
 /// How much more the longest-running agent may use at the end than early on, in bytes and descriptors.
 const MORE_BYTES: u64 = 8 << 20;
@@ -59,7 +59,7 @@ impl Soak {
     /// Waits until every agent lists all agents as alive.
     fn agree(&self) {
         for agent in &self.agents {
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             let admin = agent.admin.as_deref().expect("an admin address");
             loop {
                 let listed = cluster(&["members", "--admin", admin, "--json"]);

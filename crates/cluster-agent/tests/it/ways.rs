@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Output, Stdio};
 
-use crate::agent::{PATIENCE, Site, cluster, cluster_command, text};
+use crate::agent::{Site, TIMEOUT, cluster, cluster_command, text};
 
 /// Every user of the machine can reach an address, but only the agent's own user can open its socket.
 #[test]
@@ -90,7 +90,7 @@ fn the_page_of_an_agent_comes_to_this_machine() {
     let place = line.split("http://").nth(1).and_then(|rest| rest.split('/').next()).expect("an address");
     let ask = |question: &str| {
         let mut stream = TcpStream::connect(place).expect("it listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a limit");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a limit");
         stream.write_all(question.as_bytes()).expect("it is read");
         let mut answer = String::new();
         stream.read_to_string(&mut answer).expect("text");

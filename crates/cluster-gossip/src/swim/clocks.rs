@@ -80,7 +80,7 @@ impl Swim {
     }
 
     fn seconds_ahead(&self, node: &NodeId) -> Option<i64> {
-        let theirs = self.view.get(node)?.watch()?.origin_unix_s?;
+        let theirs = self.view.get(node)?.contact()?.origin_unix_s?;
         Some(theirs.saturating_sub_unsigned(self.wall_clock.origin_ms / 1_000))
     }
 
@@ -88,7 +88,7 @@ impl Swim {
     pub(super) fn note_clock(&mut self, now: Instant, node: &NodeId, unix_s: u64) {
         if let Some(known) = self.view.get_mut(node) {
             let unix_s = i64::try_from(unix_s).unwrap_or(i64::MAX);
-            known.watched().origin_unix_s = Some(unix_s.saturating_sub_unsigned(now.since_origin().as_secs()));
+            known.ensure_contact().origin_unix_s = Some(unix_s.saturating_sub_unsigned(now.since_origin().as_secs()));
         }
     }
 }

@@ -14,9 +14,9 @@ use std::time::Duration;
 use cluster_failure::{Inquest, Knock, LifelineEnd};
 use cluster_types::{Claim, Finding, Instant, Life, NodeId, State};
 
-use super::spreading::Urgency;
+use super::dissemination::Urgency;
 use super::suspicion::{Helpers, Suspicion};
-use super::view::Known;
+use super::view::MemberRecord;
 use super::{Output, Swim};
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
@@ -72,12 +72,12 @@ impl Swim {
     /// the round-trip time to the member as the transport measured it, for members that this node has not probed yet.
     pub fn handle_lifeline_end(&mut self, now: Instant, node: &NodeId, life: Life, end: LifelineEnd, rtt: Duration) {
         let is_its = self.view.claim(node).is_some_and(|claim| claim.life == life && claim.state.is_live());
-        if is_its && self.farewell.is_none() {
+        if is_its && self.leaving.is_none() {
             self.stats.lifelines_ended += 1;
             let seq = self.next_seq;
             self.next_seq += 1;
             self.send(now, node, DatagramKind::Ping, seq, None);
-            self.inquire(now, node, self.patience_with(node, rtt));
+            self.inquire(now, node, self.timeout_for(node, rtt));
             if let Some(inquest) = self.deaths.inquests.get_mut(node) {
                 inquest.handle_end(now, end);
                 if self.config.has(Bug::EndConvicts) {
@@ -100,16 +100,18 @@ impl Swim {
         }
         if is_its && knock == Knock::Answered {
             // The process answers after all, so it does not hang.
-            let watch = self.view.get_mut(node).and_then(Known::watch_mut);
-            watch.into_iter().for_each(|watch| watch.finding = watch.finding.filter(|f| *f != Finding::ProcessHangs));
+            let contact = self.view.get_mut(node).and_then(MemberRecord::contact_mut);
+            contact
+                .into_iter()
+                .for_each(|contact| contact.finding = contact.finding.filter(|f| *f != Finding::ProcessHangs));
         }
         self.flush(now);
     }
 
     /// Asks the kernel of a member's machine whether the process is still there.
-    pub(super) fn inquire(&mut self, now: Instant, node: &NodeId, patience: Duration) {
+    pub(super) fn inquire(&mut self, now: Instant, node: &NodeId, timeout: Duration) {
         if self.config.lifelines && !self.deaths.inquests.contains_key(node) {
-            self.deaths.inquests.insert(node.clone(), Inquest::new(now, patience));
+            self.deaths.inquests.insert(node.clone(), Inquest::new(now, timeout));
             self.knock(node);
         }
     }
@@ -127,8 +129,8 @@ impl Swim {
     }
 
     /// How long to wait for the answer to a ping that is sent together with a question to the kernel.
-    fn patience_with(&self, node: &NodeId, measured: Duration) -> Duration {
-        let rtt = self.view.get(node).and_then(Known::watch).and_then(|watch| watch.rtt.shortest());
+    fn timeout_for(&self, node: &NodeId, measured: Duration) -> Duration {
+        let rtt = self.view.get(node).and_then(MemberRecord::contact).and_then(|contact| contact.rtt.shortest());
         (self.config.death_grace / 2).max(rtt.unwrap_or(measured) * 2)
     }
 
@@ -149,11 +151,11 @@ impl Swim {
             let Some(inquest) = self.deaths.inquests.remove(&node) else { continue };
             let finding = inquest.finding();
             if let Some(known) = self.view.get_mut(&node) {
-                known.watched().finding = finding;
+                known.ensure_contact().finding = finding;
             }
             if finding == Some(Finding::ProcessEnded) {
                 // The vote's `unanswered` tells others how long the path is.
-                self.accuse_because(now, &node, now - inquest.patience(), Helpers::default(), true);
+                self.accuse_because(now, &node, now - inquest.timeout(), Helpers::default(), true);
             }
         }
     }
@@ -162,7 +164,8 @@ impl Swim {
     /// those that do this. The votes of others go to a few members, as far as they are needed.
     pub(super) fn tell_end(&mut self, now: Instant, subject: &NodeId, accuser: &NodeId) {
         let news = News::Vote { subject: subject.clone(), accuser: accuser.clone() };
-        let known = self.view.get(subject).and_then(Known::watch).map_or(0, |watch| watch.suspicion.ended.len());
+        let known =
+            self.view.get(subject).and_then(MemberRecord::contact).map_or(0, |contact| contact.suspicion.ended.len());
         self.queue.push(Rank::Membership, news);
         let urgency = match *accuser == self.own.node {
             true if self.tells_everybody_of(subject) => Urgency::Everybody,
@@ -178,10 +181,10 @@ impl Swim {
     /// before they are back at their usual pace.
     fn hurry(&mut self, now: Instant) {
         // There are no ticks without news, however fast the last ones were.
-        let at_rest = self.deaths.pace.is_none() || self.next_gossip <= now;
+        let at_rest = self.deaths.pace.is_none() || self.timers.next_gossip <= now;
         if at_rest {
             self.deaths.pace = Some(FIRST_TICK * 2);
-            self.next_gossip = now + FIRST_TICK;
+            self.timers.next_gossip = now + FIRST_TICK;
         }
     }
 
@@ -203,8 +206,8 @@ impl Swim {
 
     /// When a suspect is declared failed because its process has ended, if nothing more is heard. `None` if too few
     /// observers say so, or if this node has heard it since.
-    pub(super) fn ended_at(&self, subject: &NodeId, known: &Known) -> Option<Instant> {
-        let suspicion = &known.watch()?.suspicion;
+    pub(super) fn ended_at(&self, subject: &NodeId, known: &MemberRecord) -> Option<Instant> {
+        let suspicion = &known.contact()?.suspicion;
         let witnesses = self.witnesses(subject, suspicion)?;
         let since = witnesses.iter().filter_map(|node| suspicion.ended.get(*node)).max()?;
         if known.last_sign() > *since {
@@ -212,9 +215,9 @@ impl Swim {
             return None;
         }
         // The suspect is told of the first vote and may answer. It has four round trips, as measured by its accusers.
-        let waited = witnesses.iter().filter_map(|node| suspicion.charges.get(*node)).map(|charge| charge.unanswered);
+        let waited = witnesses.iter().filter_map(|node| suspicion.votes.get(*node)).map(|record| record.unanswered);
         let grace = self.config.death_grace.max(waited.max()? * 2).min(self.config.budget.total());
-        Some((*since + grace).max(self.judge_after))
+        Some((*since + grace).max(self.timers.judge_after))
     }
 
     /// The first observers whose votes on the end of a process are enough for a verdict: two, on different machines if
@@ -247,9 +250,9 @@ impl Swim {
 
     /// The votes behind a verdict, so that nodes that have not heard them can reach it as well.
     pub(super) fn words_of_witnesses(&self, now: Instant, subject: &NodeId) -> Vec<(Vote, Option<Proof>)> {
-        let Some(watch) = self.view.get(subject).and_then(Known::watch) else { return Vec::new() };
-        let witnesses = self.witnesses(subject, &watch.suspicion).unwrap_or_default();
-        let words = witnesses.into_iter().filter_map(|accuser| watch.suspicion.vote_of(accuser, now));
+        let Some(contact) = self.view.get(subject).and_then(MemberRecord::contact) else { return Vec::new() };
+        let witnesses = self.witnesses(subject, &contact.suspicion).unwrap_or_default();
+        let words = witnesses.into_iter().filter_map(|accuser| contact.suspicion.vote_of(accuser, now));
         words.filter(|(vote, proof)| vote.accuser == self.own.node || self.can_tell(proof.as_ref())).collect()
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_sites::{buggify, reachable, sometimes};
 use cluster_types::{Claim, Instant, Metadata, NodeId, State};
 
-use super::spreading::Urgency;
+use super::dissemination::Urgency;
 use super::{Output, PeerInfo, RequestToken, Swim};
 use crate::digest::{Digest, bucket_of};
 use crate::planted::Bug;
@@ -64,7 +64,7 @@ impl Swim {
     /// Compares views soon rather than at the next regular time, because a link came up or a difference was found.
     pub(super) fn sync_soon(&mut self, now: Instant) {
         const SOON: Duration = Duration::from_millis(250);
-        self.next_sync = self.next_sync.min(now + SOON.mul_f64(1.0 + self.draws.fraction()));
+        self.timers.next_sync = self.timers.next_sync.min(now + SOON.mul_f64(1.0 + self.draws.fraction()));
     }
 
     pub(super) fn any_of(&mut self, nodes: &[NodeId]) -> Option<NodeId> {

@@ -7,7 +7,7 @@ use cluster_types::{Evidence, Instant, Member, NodeId, State};
 
 use super::Swim;
 use super::clocks::ClockOffset;
-use super::view::Known;
+use super::view::MemberRecord;
 use crate::wire::Vote;
 
 /// What the core knows about one member. Durations are as of the moment of the call.
@@ -66,7 +66,7 @@ pub struct Grounds {
     /// How unusual its silence is, in thousandths of phi, if this node probes it. It is overdue at 8,000.
     pub phi_milli: Option<u64>,
     /// Whether it says that its application is unhealthy.
-    pub unwell: bool,
+    pub unhealthy: bool,
     /// Whether it says that it hears no member. Its packets are then no signs of life.
     pub deaf: bool,
     /// How far its wall clock is from this node's, if this node observes it and they differ by more than a minute. For
@@ -112,20 +112,20 @@ impl Swim {
         Some(self.grounds(now, &known.member, Some(known)))
     }
 
-    fn grounds(&self, now: Instant, member: &Arc<Member>, known: Option<&Known>) -> Grounds {
+    fn grounds(&self, now: Instant, member: &Arc<Member>, known: Option<&MemberRecord>) -> Grounds {
         let node = member.node();
-        let watch = known.and_then(Known::watch);
+        let contact = known.and_then(MemberRecord::contact);
         let suspect = known.filter(|known| known.state() == State::Suspect);
-        let votes = watch.filter(|_| suspect.is_some()).map(|watch| watch.suspicion.votes(now));
+        let votes = contact.filter(|_| suspect.is_some()).map(|contact| contact.suspicion.votes(now));
         Grounds {
             member: Arc::clone(member),
             held_for: now.since(member.since),
             observers: self.plan.observers_of(node),
             linked: self.links.contains_key(node),
-            last_sign: watch.map(|watch| now.since(watch.last_sign)),
-            rtt: watch.and_then(|watch| watch.rtt.smoothed()),
-            phi_milli: watch.and_then(|watch| watch.pulse.as_ref()).map(|pulse| pulse.phi_milli(now)),
-            unwell: watch.is_some_and(|watch| watch.unwell),
+            last_sign: contact.map(|contact| now.since(contact.last_sign)),
+            rtt: contact.and_then(|contact| contact.rtt.smoothed()),
+            phi_milli: contact.and_then(|contact| contact.pulse.as_ref()).map(|pulse| pulse.phi_milli(now)),
+            unhealthy: contact.is_some_and(|contact| contact.unhealthy),
             deaf: self.is_deaf(node),
             clock_offset: if known.is_some() { self.clock_offset_of(node) } else { self.clock_offset() },
             unreachable: self.unreachable.contains(node),

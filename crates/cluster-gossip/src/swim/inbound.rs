@@ -20,10 +20,10 @@ impl Swim {
         if *from == self.own.node {
             return;
         }
-        let Datagram { kind, seq, target, turn, unwell, deaf, unix_s, updates, broadcasts, skipped } = datagram;
+        let Datagram { kind, seq, target, turn, unhealthy, deaf, unix_s, updates, broadcasts, skipped } = datagram;
         self.stats.unknown += skipped;
         if kind == DatagramKind::Ack {
-            self.hear_ack(now, from, seq, turn, unwell);
+            self.hear_ack(now, from, seq, turn, unhealthy);
         }
         if let Some(unix_s) = unix_s {
             self.note_clock(now, from, unix_s);

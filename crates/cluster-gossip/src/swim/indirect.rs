@@ -12,7 +12,7 @@ use cluster_types::{Instant, NodeId};
 
 use super::round::{Indirect, Round, Stage, Why};
 use super::suspicion::Helpers;
-use super::view::Known;
+use super::view::MemberRecord;
 use super::{Output, Swim};
 use crate::sites;
 use crate::wire::{DatagramKind, Request};
@@ -124,7 +124,7 @@ impl Swim {
         } else {
             reachable!(sites::NOBODY_FAILED_TO_ANSWER);
             if let Some(known) = self.view.get_mut(&round.target) {
-                known.watched().waiting_since.get_or_insert(round.started);
+                known.ensure_contact().waiting_since.get_or_insert(round.started);
             }
         }
     }
@@ -132,14 +132,17 @@ impl Swim {
     /// Probes all linked members, at most once per period. When many members die at once, waiting for their turns would
     /// take too long, and few nodes are left to find those whose observers are dead as well.
     fn look_around(&mut self, now: Instant) {
-        if now < self.look_around_after {
+        if now < self.timers.look_around_after {
             return;
         }
-        self.look_around_after = now + self.config.budget.period();
+        self.timers.look_around_after = now + self.config.budget.period();
         reachable!(sites::LOOKED_AROUND);
         for node in self.warm() {
-            let in_vain =
-                self.view.get(&node).and_then(Known::watch).is_some_and(|w| w.suspicion.accuses(&self.own.node));
+            let in_vain = self
+                .view
+                .get(&node)
+                .and_then(MemberRecord::contact)
+                .is_some_and(|w| w.suspicion.accuses(&self.own.node));
             if !in_vain {
                 self.start_round_because(now, &node, Why::LookingAround);
             }
@@ -158,7 +161,7 @@ impl Swim {
     /// Probes the target on behalf of `asker`. The result is sent before the asker's own deadline, so that a nack
     /// arrives in time to say "I am healthy, the target is not".
     pub(super) fn help(&mut self, now: Instant, asker: &NodeId, seq: u64, target: &NodeId) {
-        if *target == self.own.node || self.farewell.is_some() {
+        if *target == self.own.node || self.leaving.is_some() {
             return;
         }
         if !self.view.is_live(target) {
@@ -167,8 +170,8 @@ impl Swim {
             // itself.
             return self.send(now, asker, DatagramKind::Nack, seq, None);
         }
-        let patience = self.probe_timeout(target).min(self.config.probe_timeout.mul_f64(0.8));
-        let stage = Stage::Helping { deadline: now + patience, asker: asker.clone(), seq };
+        let timeout = self.probe_timeout(target).min(self.config.probe_timeout.mul_f64(0.8));
+        let stage = Stage::Helping { deadline: now + timeout, asker: asker.clone(), seq };
         self.open_round(now, target, stage, Why::Helping);
     }
 
@@ -192,11 +195,11 @@ impl Swim {
         if !self.links.contains_key(target) {
             return;
         }
-        let Some(watch) = self.view.get_mut(target).and_then(Known::watch_mut) else { return };
-        let since = *watch.apart_since.get_or_insert(began);
+        let Some(contact) = self.view.get_mut(target).and_then(MemberRecord::contact_mut) else { return };
+        let since = *contact.apart_since.get_or_insert(began);
         if now.since(since) >= APART {
             reachable!(sites::PATH_DIED);
-            watch.apart_since = None;
+            contact.apart_since = None;
             self.emit(Output::Disconnect { node: target.clone() });
         } else {
             self.plan.note_told_turn(now, target, APART_AGAIN);
@@ -205,9 +208,9 @@ impl Swim {
 
     fn note_life_through_others(&mut self, now: Instant, target: &NodeId) {
         if let Some(known) = self.view.get_mut(target) {
-            let watch = known.watched();
-            watch.last_sign = watch.last_sign.max(now);
-            watch.missed_since = None;
+            let contact = known.ensure_contact();
+            contact.last_sign = contact.last_sign.max(now);
+            contact.missed_since = None;
         }
     }
 

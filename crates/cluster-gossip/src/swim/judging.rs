@@ -10,9 +10,9 @@ use cluster_sites::{reachable, sometimes};
 use cluster_types::{Accusation, Claim, Evidence, Finding, Instant, NodeId, State};
 
 use super::Swim;
-use super::spreading::Urgency;
-use super::suspicion::{Charge, Suspicion};
-use super::view::Known;
+use super::dissemination::Urgency;
+use super::suspicion::{Suspicion, VoteRecord};
+use super::view::MemberRecord;
 use crate::planted::Bug;
 use crate::sites;
 use crate::wire::DatagramKind;
@@ -27,29 +27,29 @@ const JUDGE_AGAIN: Duration = Duration::from_millis(250);
 impl Swim {
     /// When this node believes the verdict of others, if there is one. P must have passed since the last sign of life
     /// that this node, or an accuser that it knows of, has heard: the others may have judged while they were isolated.
-    fn believes_at(&self, suspect: &NodeId, known: &Known) -> Option<Instant> {
-        let suspicion = &known.watch()?.suspicion;
-        let at = suspicion.believed_at?.max(self.judge_after);
-        let others = suspicion.charges.iter().filter(|(accuser, _)| **accuser != self.own.node);
-        let signs = others.map(|(accuser, charge)| self.counted_sign(suspicion, accuser, charge));
+    fn believes_at(&self, suspect: &NodeId, known: &MemberRecord) -> Option<Instant> {
+        let suspicion = &known.contact()?.suspicion;
+        let at = suspicion.believed_at?.max(self.timers.judge_after);
+        let others = suspicion.votes.iter().filter(|(accuser, _)| **accuser != self.own.node);
+        let signs = others.map(|(accuser, record)| self.counted_sign(suspicion, accuser, record));
         // Without a link, this node only knows the member from others.
         let own = self.links.contains_key(suspect).then(|| known.last_sign());
         Some(signs.chain(own).max().map_or(at, |last_sign| at.max(last_sign + self.config.budget.total())))
     }
 
-    fn case(&self, now: Instant, subject: &NodeId, known: &Known) -> Option<Case> {
-        let suspicion = &known.watch()?.suspicion;
-        let charges = &suspicion.charges;
-        let last_voter = charges.iter().map(|(accuser, charge)| self.counted_sign(suspicion, accuser, charge)).max()?;
+    fn case(&self, now: Instant, subject: &NodeId, known: &MemberRecord) -> Option<Case> {
+        let suspicion = &known.contact()?.suspicion;
+        let votes = &suspicion.votes;
+        let last_voter = votes.iter().map(|(accuser, record)| self.counted_sign(suspicion, accuser, record)).max()?;
         let last_sign = last_voter.max(known.last_sign());
         // A probe that stayed unanswered before the last sign of life does not belong to this silence.
         let unanswered =
-            charges.iter().map(|(accuser, charge)| self.counted_unanswered(suspicion.began, accuser, charge));
+            votes.iter().map(|(accuser, record)| self.counted_unanswered(suspicion.began, accuser, record));
         let unanswered = unanswered.filter(|since| *since >= last_sign);
         let first_unanswered = unanswered.min().unwrap_or(last_sign);
         let observers = self.plan.observers_of(subject);
-        let explicit_votes = observers.iter().filter(|o| charges.contains_key(*o)).count();
-        let impaired = |o: &&NodeId| self.suspects.contains(*o) && !charges.contains_key(*o);
+        let explicit_votes = observers.iter().filter(|o| votes.contains_key(*o)).count();
+        let impaired = |o: &&NodeId| self.suspects.contains(*o) && !votes.contains_key(*o);
         Some(Case {
             last_sign,
             first_unanswered,
@@ -63,12 +63,12 @@ impl Swim {
     /// The sign of life from which an accusation counts. What other nodes say they have heard is believed only within
     /// bounds. Silence from before the first accusation counts for at most one pause budget. And signs of life that
     /// only its accusers hear do not save a suspect that does not answer the accusation.
-    pub(super) fn counted_sign(&self, suspicion: &Suspicion, accuser: &NodeId, charge: &Charge) -> Instant {
-        let silent_since = charge.silent_since();
+    pub(super) fn counted_sign(&self, suspicion: &Suspicion, accuser: &NodeId, record: &VoteRecord) -> Instant {
+        let silent_since = record.silent_since();
         match suspicion.began {
             Some(began) if *accuser != self.own.node => {
                 let budget = &self.config.budget;
-                silent_since.clamp(began - budget.total(), self.latest_sign(began, accuser, charge))
+                silent_since.clamp(began - budget.total(), self.latest_sign(began, accuser, record))
             }
             _ => silent_since,
         }
@@ -76,10 +76,10 @@ impl Swim {
 
     /// When an accuser sent its first unanswered probe, within the same bounds. An accuser cannot postpone the verdict
     /// by saying again and again that it has only just started to probe.
-    fn counted_unanswered(&self, began: Option<Instant>, accuser: &NodeId, charge: &Charge) -> Instant {
-        let since = charge.unanswered_since();
+    fn counted_unanswered(&self, began: Option<Instant>, accuser: &NodeId, record: &VoteRecord) -> Instant {
+        let since = record.unanswered_since();
         match began {
-            Some(began) if *accuser != self.own.node => since.min(self.latest_sign(began, accuser, charge)),
+            Some(began) if *accuser != self.own.node => since.min(self.latest_sign(began, accuser, record)),
             _ => since,
         }
     }
@@ -87,39 +87,40 @@ impl Swim {
     /// The latest time at which an accuser can have heard the suspect. An accuser that was present all along was asked
     /// about the suspect like everyone else; a later sign only means that the accuser was stopped itself. An accuser
     /// that has returned since the first accusation may have heard the suspect until it accused it.
-    fn latest_sign(&self, began: Instant, accuser: &NodeId, charge: &Charge) -> Instant {
+    fn latest_sign(&self, began: Instant, accuser: &NodeId, record: &VoteRecord) -> Instant {
         let is_back = self.view.get(accuser).is_some_and(|known| known.member.since > began);
-        let since = if is_back { charge.accuses_since.max(began) } else { began };
+        let since = if is_back { record.accuses_since.max(began) } else { began };
         since + self.config.budget.period() / 2
     }
 
     /// When a suspect is declared failed, if nothing more is heard.
-    pub(super) fn verdict_at(&self, now: Instant, subject: &NodeId, known: &Known) -> Option<Instant> {
+    pub(super) fn verdict_at(&self, now: Instant, subject: &NodeId, known: &MemberRecord) -> Option<Instant> {
         let case = self.case(now, subject, known)?;
         let due = (self.config.budget.deadline(&case) + self.doubt(&case, known)).max(self.refutable_until(known));
-        Some(due.max(self.judge_after))
+        Some(due.max(self.timers.judge_after))
     }
 
     /// A suspect is not declared failed before this, however old the known accusations are, so that it can hear of them
     /// and refute them. Half the pause budget is many times what any news takes. It only matters when an accuser
     /// returns that was away: a member that is accused as soon as it falls silent has been a suspect for longer than
     /// this when its verdict is due.
-    fn refutable_until(&self, known: &Known) -> Instant {
-        let began = known.watch().and_then(|watch| watch.suspicion.began);
+    fn refutable_until(&self, known: &MemberRecord) -> Instant {
+        let began = known.contact().and_then(|contact| contact.suspicion.began);
         began.map_or(Instant::ORIGIN, |began| began + self.config.budget.total() / 2)
     }
 
     /// The evidence has changed: judge the suspects soon.
     pub(super) fn judge_soon(&mut self, now: Instant) {
-        self.next_judgement = self.next_judgement.min(now + JUDGE_SOON);
+        self.timers.next_judgement = self.timers.next_judgement.min(now + JUDGE_SOON);
     }
 
     /// How long a verdict waits because this node may be unhealthy itself: one period for each point of its local
     /// health score, so that others can speak first. If others have accused the suspect as well, and there are enough
     /// votes, this node's health does not matter.
-    fn doubt(&self, case: &Case, known: &Known) -> Duration {
-        let own_alone =
-            known.watch().is_none_or(|watch| watch.suspicion.charges.keys().all(|accuser| *accuser == self.own.node));
+    fn doubt(&self, case: &Case, known: &MemberRecord) -> Duration {
+        let own_alone = known
+            .contact()
+            .is_none_or(|contact| contact.suspicion.votes.keys().all(|accuser| *accuser == self.own.node));
         let enough = !own_alone && self.budget().has_votes(case);
         self.config.budget.period() * if enough { 0 } else { u32::from(self.health.score()) }
     }
@@ -138,7 +139,7 @@ impl Swim {
             return None;
         }
         let (answers_within, period) = (self.config.probe_timeout, self.config.budget.period());
-        let suspicion = &mut self.view.get_mut(suspect)?.watched().suspicion;
+        let suspicion = &mut self.view.get_mut(suspect)?.ensure_contact().suspicion;
         let waited = suspicion.asked_at.map_or(Duration::MAX, |asked_at| now.since(asked_at));
         let (is_due, in_time) = (due <= now, now + answers_within <= due);
         let asks = if is_due { waited >= period * 2 } else { waited >= period && in_time };
@@ -156,10 +157,10 @@ impl Swim {
 
     /// Declares every suspect failed whose time is over.
     pub(super) fn pronounce_verdicts(&mut self, now: Instant) {
-        self.next_judgement = Instant::END;
-        if now < self.judge_after && !self.suspects.is_empty() {
+        self.timers.next_judgement = Instant::END;
+        if now < self.timers.judge_after && !self.suspects.is_empty() {
             reachable!(sites::VERDICTS_WAIT);
-            self.next_judgement = self.judge_after;
+            self.timers.next_judgement = self.timers.judge_after;
             return;
         }
         let suspects: Vec<NodeId> = self.suspects.iter().cloned().collect();
@@ -172,7 +173,7 @@ impl Swim {
                     self.declare_ended(now, &suspect);
                     continue;
                 }
-                Some(at) => self.next_judgement = self.next_judgement.min(at),
+                Some(at) => self.timers.next_judgement = self.timers.next_judgement.min(at),
                 None => {}
             }
             match self.believes_at(&suspect, known) {
@@ -182,12 +183,12 @@ impl Swim {
                     self.declare_failed(now, &suspect, false);
                     continue;
                 }
-                Some(at) => self.next_judgement = self.next_judgement.min(at),
+                Some(at) => self.timers.next_judgement = self.timers.next_judgement.min(at),
                 None => {}
             }
-            let look_at = known.watch().map_or(Instant::ORIGIN, |watch| watch.suspicion.look_at);
+            let look_at = known.contact().map_or(Instant::ORIGIN, |contact| contact.suspicion.look_at);
             if now < look_at {
-                self.next_judgement = self.next_judgement.min(look_at);
+                self.timers.next_judgement = self.timers.next_judgement.min(look_at);
                 continue;
             }
             let Some(case) = self.case(now, &suspect, known) else {
@@ -223,9 +224,9 @@ impl Swim {
             // The observers and this node's own health count too, and may change without any news.
             (false, _) => due.min(now + JUDGE_AGAIN),
         };
-        self.next_judgement = self.next_judgement.min(again);
+        self.timers.next_judgement = self.timers.next_judgement.min(again);
         if let Some(known) = self.view.get_mut(suspect) {
-            known.watched().suspicion.look_at = again;
+            known.ensure_contact().suspicion.look_at = again;
         }
     }
 
@@ -246,7 +247,7 @@ impl Swim {
         let before = Arc::clone(&known.member);
         let claim = Claim { state: State::Failed, ..before.claim.clone() };
         if quietly {
-            self.solitude.note_before(&before.claim);
+            self.isolation.note_before(&before.claim);
             let bulk = std::mem::replace(&mut self.in_bulk, true);
             self.adopt(now, claim, Some(&before));
             self.in_bulk = bulk;
@@ -259,32 +260,33 @@ impl Swim {
     }
 
     /// All evidence against a member, for the event.
-    pub(super) fn evidence(&self, now: Instant, subject: &NodeId, known: &Known) -> Evidence {
+    pub(super) fn evidence(&self, now: Instant, subject: &NodeId, known: &MemberRecord) -> Evidence {
         let none = BTreeMap::new();
-        let charges = known.watch().map_or(&none, |watch| &watch.suspicion.charges);
-        let own = charges.get(&self.own.node);
-        let last_voter = charges.values().map(Charge::silent_since).max().unwrap_or(known.last_sign());
-        let votes = self.config.budget.votes().needed(self.plan.observers_of(subject).len().min(self.config.observers));
-        let helpers = own.map(|charge| charge.helpers).unwrap_or_default();
+        let votes = known.contact().map_or(&none, |contact| &contact.suspicion.votes);
+        let own = votes.get(&self.own.node);
+        let last_voter = votes.values().map(VoteRecord::silent_since).max().unwrap_or(known.last_sign());
+        let needed =
+            self.config.budget.votes().needed(self.plan.observers_of(subject).len().min(self.config.observers));
+        let helpers = own.map(|record| record.helpers).unwrap_or_default();
         Evidence {
             accusation: match own {
-                Some(charge) if charge.ended => Accusation::ProcessEnded,
-                Some(charge) if charge.helpers.overdue => Accusation::Phi,
+                Some(record) if record.ended => Accusation::ProcessEnded,
+                Some(record) if record.helpers.overdue => Accusation::Phi,
                 Some(_) => Accusation::ProbeUnanswered,
                 None => Accusation::Gossip,
             },
-            accusers: charges.keys().cloned().collect(),
-            votes_needed: u8::try_from(votes.short).unwrap_or(u8::MAX),
+            accusers: votes.keys().cloned().collect(),
+            votes_needed: u8::try_from(needed.short).unwrap_or(u8::MAX),
             silence: now.since(last_voter.max(known.last_sign())),
-            unanswered_for: own.map(|charge| now.since(charge.unanswered_since())),
+            unanswered_for: own.map(|record| now.since(record.unanswered_since())),
             helpers_asked: helpers.asked,
             helpers_agreed: helpers.agreed,
-            rtt: known.watch().and_then(|watch| watch.rtt.smoothed()),
+            rtt: known.contact().and_then(|contact| contact.rtt.smoothed()),
             local_health: self.health.score(),
-            send_refused: known.watch().is_some_and(|watch| watch.refusals > 0),
-            finding: match known.watch() {
-                Some(watch) if !watch.suspicion.ended.is_empty() => Some(Finding::ProcessEnded),
-                Some(watch) => watch.finding,
+            send_refused: known.contact().is_some_and(|contact| contact.refusals > 0),
+            finding: match known.contact() {
+                Some(contact) if !contact.suspicion.ended.is_empty() => Some(Finding::ProcessEnded),
+                Some(contact) => contact.finding,
                 None => None,
             },
         }

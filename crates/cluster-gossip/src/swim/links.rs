@@ -33,12 +33,12 @@ impl Swim {
             return;
         }
         self.links.remove(node);
-        self.trust.offences.remove(node);
-        self.note_farewell_moot(node);
+        self.trust.violations.remove(node);
+        self.note_leave_moot(node);
         let live = self.view.is_live(node);
         // A link that is not needed, for example one that was used to join, ends by itself. That says nothing about the
         // peer.
-        if live && self.farewell.is_none() && self.plan.is_neighbour(node) {
+        if live && self.leaving.is_none() && self.plan.is_neighbour(node) {
             // This is not a verdict but a reason to probe the member now rather than at its next turn.
             self.start_round_because(now, node, Why::LinkLost);
         }
@@ -48,13 +48,13 @@ impl Swim {
     /// Handles a failed attempt to dial a member. Until a link comes up, this counts as an unanswered probe, and if a
     /// probe was waiting for the link, from the start of that probe.
     pub fn handle_unreachable(&mut self, now: Instant, node: &NodeId) {
-        let is_wanted = self.view.is_live(node) && self.plan.is_neighbour(node) && self.farewell.is_none();
+        let is_wanted = self.view.is_live(node) && self.plan.is_neighbour(node) && self.leaving.is_none();
         if !is_wanted || self.links.contains_key(node) {
             return;
         }
         self.unreachable.insert(node.clone());
-        let waiting = self.view.get_mut(node).and_then(view::Known::watch_mut);
-        if let Some(since) = waiting.and_then(|watch| watch.waiting_since.take()) {
+        let waiting = self.view.get_mut(node).and_then(view::MemberRecord::contact_mut);
+        if let Some(since) = waiting.and_then(|contact| contact.waiting_since.take()) {
             self.accuse(now, node, since, Helpers::default());
         }
         self.start_round(now, node);

@@ -7,7 +7,7 @@ use cluster_sites::{reachable, sometimes};
 use cluster_types::limits::MEMBERS_MAX;
 use cluster_types::{Claim, Evidence, Instant, Member, Metadata, NodeId, State};
 
-use super::spreading::Urgency;
+use super::dissemination::Urgency;
 use super::{Output, PeerInfo, Swim};
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
@@ -106,7 +106,7 @@ impl Swim {
         if doubtful {
             self.doubt_verdict(now, &node, &said, from);
             // A leaving node does not wait for members that may be dead.
-            self.note_farewell_moot(&node);
+            self.note_leave_moot(&node);
         }
         let can_be_told = vote.is_some() && self.can_tell(proof.as_ref());
         if wins && said.state == State::Suspect && !can_be_told {
@@ -170,7 +170,7 @@ impl Swim {
     /// through this node's vote, everywhere else.
     fn take_sign_of(&mut self, now: Instant, node: &NodeId, vote: &Vote) {
         if let Some(known) = self.view.get_mut(node) {
-            known.watched().last_sign = now - vote.age - vote.silence;
+            known.ensure_contact().last_sign = now - vote.age - vote.silence;
         }
     }
 
@@ -194,12 +194,12 @@ impl Swim {
         let heard_lately = self.links.contains_key(&claim.node)
             && self.view.get(&claim.node).is_some_and(|known| known.last_sign() + budget.total() > now);
         let long_suspect = known.state() == State::Suspect && known.since + self.time_to_refute() <= now;
-        let suspicion = self.view.get(&claim.node).and_then(|known| known.watch()).map(|watch| &watch.suspicion);
+        let suspicion = self.view.get(&claim.node).and_then(|known| known.contact()).map(|contact| &contact.suspicion);
         let another = suspicion.is_some_and(|suspicion| {
             let silent =
-                |accuser: &NodeId, charge| self.counted_sign(suspicion, accuser, charge) + budget.total() <= now;
+                |accuser: &NodeId, record| self.counted_sign(suspicion, accuser, record) + budget.total() <= now;
             suspicion.verdict_by.iter().any(|teller| teller != from)
-                || suspicion.charges.iter().any(|(accuser, charge)| accuser != from && silent(accuser, charge))
+                || suspicion.votes.iter().any(|(accuser, record)| accuser != from && silent(accuser, record))
         });
         heard_lately || !long_suspect || !another
     }
@@ -214,7 +214,7 @@ impl Swim {
     /// Whether an unknown node is added. It is not if it was reaped and this is outdated news of it, nor if the view is
     /// full. Dead members make room for live ones.
     fn may_enter(&mut self, now: Instant, claim: &Claim, from: &NodeId) -> bool {
-        if self.tombs.get(&claim.node).is_some_and(|last| !claim.state.is_live() || !claim.supersedes(last)) {
+        if self.tombstones.get(&claim.node).is_some_and(|last| !claim.state.is_live() || !claim.supersedes(last)) {
             reachable!(sites::TOMBSTONE_REJECTS);
             if claim.state == State::Alive {
                 self.corrections.insert((from.clone(), claim.node.clone()));
@@ -226,7 +226,7 @@ impl Swim {
             self.stats.over_limit += 1;
             return false;
         }
-        self.tombs.remove(&claim.node);
+        self.tombstones.remove(&claim.node);
         true
     }
 
@@ -256,7 +256,7 @@ impl Swim {
         let zone = member.metadata.value(ZONE_KEY).unwrap_or_default().to_owned();
         if let Some(known) = self.view.get_mut(&node).filter(|_| state == State::Suspect) {
             // Its silence matters from now on. It counts from the last known sign of life, not from the suspicion.
-            known.watched();
+            known.ensure_contact();
         }
         if state == State::Failed {
             self.note_missing(now, &node);
@@ -267,18 +267,18 @@ impl Swim {
             sites::REFUTATION_BELIEVED,
             new_incarnation && state == State::Alive && same_life.is_some_and(|b| b.state() == State::Suspect)
         );
-        if let Some(watch) = self.view.get_mut(&node).and_then(|known| known.watch_mut()) {
+        if let Some(contact) = self.view.get_mut(&node).and_then(|known| known.contact_mut()) {
             if new_incarnation && state == State::Alive {
                 // Only the node itself raises its incarnation, so it was alive a moment ago.
-                watch.last_sign = now;
-                watch.missed_since = None;
+                contact.last_sign = now;
+                contact.missed_since = None;
             }
             if new_incarnation || state != State::Suspect {
-                watch.suspicion.clear();
+                contact.suspicion.clear();
             }
             if same_life.is_none() {
-                watch.pulse = None;
-                watch.unwell = false;
+                contact.pulse = None;
+                contact.unhealthy = false;
             }
         }
         if new_incarnation || state != State::Suspect {
@@ -302,7 +302,7 @@ impl Swim {
             self.forget_rounds(now, &node);
             self.deaths.void(&node);
             // Members that have left or died will not acknowledge anything.
-            if state.is_farewell() { self.note_farewell_heard(&node) } else { self.note_farewell_moot(&node) }
+            if state.is_leave() { self.note_leave_acked(&node) } else { self.note_leave_moot(&node) }
         }
         self.note_away(now, &node);
         if state == State::Failed && self.links.contains_key(&node) {
@@ -310,14 +310,14 @@ impl Swim {
         }
         if state == State::Alive && same_life.is_some_and(|before| before.state() == State::Failed) {
             reachable!(sites::MERGED);
-            self.note_reunion(now);
+            self.note_merge(now);
         }
         self.spread(&node, before.map(Member::state), state);
     }
 
     /// Queues the news of a change, and decides whether it can wait for the tick.
     fn spread(&mut self, node: &NodeId, before: Option<State>, after: State) {
-        let rank = if after.is_farewell() { Rank::Farewell } else { Rank::Membership };
+        let rank = if after.is_leave() { Rank::Leave } else { Rank::Membership };
         match after {
             // A suspicion is gossiped as its votes.
             State::Suspect => self.queue.remove(&News::Claim(node.clone())),
@@ -369,7 +369,7 @@ impl Swim {
 
     /// A link to a known member came up. What its hello says counts as the member's own claim.
     pub(super) fn greet(&mut self, now: Instant, peer: &PeerInfo) {
-        let Some(known) = self.view.claim(&peer.node).or_else(|| self.tombs.get(&peer.node)) else {
+        let Some(known) = self.view.claim(&peer.node).or_else(|| self.tombstones.get(&peer.node)) else {
             return;
         };
         let (state, life) = (known.state, known.life);

@@ -227,5 +227,5 @@ pub struct SwimStats {
     /// Claims to this node's name that were not followed up because there are too many others.
     pub rivals_over_limit: u64,
     /// Tombstones that were dropped early to make room for newer ones.
-    pub tombs_over_limit: u64,
+    pub tombstones_over_limit: u64,
 }

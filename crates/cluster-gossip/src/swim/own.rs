@@ -13,7 +13,7 @@ use std::time::Duration;
 use cluster_sites::{always, reachable};
 use cluster_types::{Claim, EventKind, Incarnation, Instant, Life, Member, NodeId, State};
 
-use super::spreading::Urgency;
+use super::dissemination::Urgency;
 use super::{Output, PeerInfo, Swim};
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
@@ -66,7 +66,7 @@ impl Swim {
     }
 
     pub(super) fn hear_about_self(&mut self, now: Instant, heard: &Claim, from: &NodeId) {
-        if self.farewell.is_some() || self.rivals.lost {
+        if self.leaving.is_some() || self.rivals.lost {
             return;
         }
         if heard.incarnation < self.own.incarnation {
@@ -135,7 +135,7 @@ impl Swim {
     pub fn handle_rival(&mut self, addr: SocketAddr, found: Option<(Life, Incarnation)>) {
         let yields = self.rivals.sought.get(&addr).is_some_and(|sought| sought.yields);
         let Some((life, incarnation)) = found.filter(|(life, _)| *life != self.own.life) else { return };
-        if self.farewell.is_some() || self.rivals.lost {
+        if self.leaving.is_some() || self.rivals.lost {
             return;
         }
         if self.rivals.found.len() < RIVALS_MAX && self.rivals.found.insert(life) {
@@ -171,7 +171,7 @@ impl Swim {
         self.publish_own();
         self.queue.push(Rank::Membership, News::Claim(self.own.node.clone()));
         self.urgency = Urgency::Everybody;
-        self.next_gossip = self.next_gossip.min(now);
+        self.timers.next_gossip = self.timers.next_gossip.min(now);
     }
 
     /// This node's claim has changed: it is signed, and used in hellos from now on.

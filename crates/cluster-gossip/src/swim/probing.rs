@@ -8,7 +8,7 @@ use cluster_sites::{buggify, reachable, sometimes};
 use cluster_types::{EventKind, HealthFault, Instant, NodeId};
 
 use super::round::{Round, Stage, Why};
-use super::view::Known;
+use super::view::MemberRecord;
 use super::{Output, Swim};
 use crate::health::Pulse;
 use crate::sites;
@@ -37,15 +37,15 @@ impl Swim {
             sometimes!(sites::CROSSING_UNHEARD, why == Why::Overdue);
             return;
         }
-        let patience = self.probe_timeout(target);
-        let patience = if buggify!(sites::SHORT_PATIENCE) { patience / 4 } else { patience };
-        let stage = Stage::Direct { deadline: now + patience, again: Some(now + patience / 2) };
+        let timeout = self.probe_timeout(target);
+        let timeout = if buggify!(sites::SHORT_TIMEOUT) { timeout / 4 } else { timeout };
+        let stage = Stage::Direct { deadline: now + timeout, again: Some(now + timeout / 2) };
         self.open_round(now, target, stage, why);
     }
 
     pub(super) fn open_round(&mut self, now: Instant, target: &NodeId, stage: Stage, why: Why) {
         let Some(known) = self.view.get_mut(target) else { return };
-        known.watched();
+        known.ensure_contact();
         let seq = self.next_seq;
         self.next_seq += 1;
         let sent = self.links.contains_key(target);
@@ -58,8 +58,8 @@ impl Swim {
     /// The timeout that the measured round trip allows, stretched by local health.
     pub(super) fn probe_timeout(&self, target: &NodeId) -> Duration {
         let (floor, ceiling) = (self.config.probe_timeout_min, self.config.probe_timeout);
-        let watch = self.view.get(target).and_then(|known| known.watch());
-        let adapted = watch.map_or(ceiling, |watch| watch.rtt.timeout(floor, ceiling));
+        let contact = self.view.get(target).and_then(|known| known.contact());
+        let adapted = contact.map_or(ceiling, |contact| contact.rtt.timeout(floor, ceiling));
         self.health.stretch(adapted)
     }
 
@@ -96,14 +96,14 @@ impl Swim {
             }
             DatagramKind::Relayed => self.hear_relayed(now, seq),
             DatagramKind::Nack => self.hear_nack(seq, from),
-            DatagramKind::Leave => self.hear_farewell(now, from, seq, span),
-            DatagramKind::LeaveAck => self.note_farewell_heard(from),
+            DatagramKind::Leave => self.hear_leave(now, from, seq, span),
+            DatagramKind::LeaveAck => self.note_leave_acked(from),
         }
     }
 
     /// Handles an acknowledgement. It yields a round-trip sample if possible, and says when the subject wants this node
     /// to probe it again and whether its application is healthy.
-    pub(super) fn hear_ack(&mut self, now: Instant, from: &NodeId, seq: u64, turn: Option<Duration>, unwell: bool) {
+    pub(super) fn hear_ack(&mut self, now: Instant, from: &NodeId, seq: u64, turn: Option<Duration>, unhealthy: bool) {
         if let Some(turn_in) = turn {
             self.plan.note_told_turn(now, from, turn_in);
         }
@@ -111,40 +111,40 @@ impl Swim {
         let round = self.rounds.get(seq).filter(|round| round.target == *from);
         let answered = round.map(|round| (round.sample(now), round.is_scheduled(), self.plan.spacing(from)));
         let Some(known) = self.view.get_mut(from) else { return };
-        let watch = known.watched();
+        let contact = known.ensure_contact();
         if let Some((sample, scheduled, spacing)) = answered {
-            sample.into_iter().for_each(|sample| watch.rtt.note_sample(sample));
+            sample.into_iter().for_each(|sample| contact.rtt.note_sample(sample));
             match spacing {
                 Some(spacing) if scheduled => {
-                    let pulse = watch.pulse.get_or_insert_with(|| Pulse::new(spacing, now));
+                    let pulse = contact.pulse.get_or_insert_with(|| Pulse::new(spacing, now));
                     pulse.beat_of(now, spacing);
-                    self.pulses_quiet_until = self.pulses_quiet_until.min(pulse.quiet_until());
+                    self.timers.pulses_quiet_until = self.timers.pulses_quiet_until.min(pulse.quiet_until());
                 }
                 Some(_) => {}
                 // This node does not probe it on a schedule.
-                None => watch.pulse = None,
+                None => contact.pulse = None,
             }
         }
-        let news = unwell && !watch.unwell;
-        watch.unwell = unwell;
+        let news = unhealthy && !contact.unhealthy;
+        contact.unhealthy = unhealthy;
         if news {
             let member = Arc::clone(&known.member);
-            self.emit(Output::Event(EventKind::HealthCheckFailed { member, fault: HealthFault::Unwell }));
+            self.emit(Output::Event(EventKind::HealthCheckFailed { member, fault: HealthFault::Unhealthy }));
         }
     }
 
     /// Checks the rhythm of every subject. An overdue subject is probed out of turn, and suspected only if neither this
     /// node nor a helper gets an answer.
     pub(super) fn check_pulses(&mut self, now: Instant) {
-        if now < self.pulses_quiet_until {
+        if now < self.timers.pulses_quiet_until {
             return;
         }
-        self.pulses_quiet_until = Instant::END;
+        self.timers.pulses_quiet_until = Instant::END;
         for subject in self.plan.neighbours() {
             let Some(known) = self.view.get_mut(&subject) else { continue };
             let member = Arc::clone(&known.member);
-            let Some(pulse) = known.watch_mut().and_then(|watch| watch.pulse.as_mut()) else { continue };
-            self.pulses_quiet_until = self.pulses_quiet_until.min(pulse.quiet_until());
+            let Some(pulse) = known.contact_mut().and_then(|contact| contact.pulse.as_mut()) else { continue };
+            self.timers.pulses_quiet_until = self.timers.pulses_quiet_until.min(pulse.quiet_until());
             if self.plan.spacing(&subject).is_none() {
                 continue;
             }
@@ -159,9 +159,9 @@ impl Swim {
     /// votes of its observers within one round, although most of them are not linked to each other. An answer refutes
     /// the accusation at once.
     pub(super) fn look_at_accused(&mut self, now: Instant, subject: &NodeId) {
-        let charged = self.view.get(subject).and_then(|known| known.watch());
+        let charged = self.view.get(subject).and_then(|known| known.contact());
         let settled = charged.is_some_and(|w| w.suspicion.accuses(&self.own.node) || w.missed_since.is_some());
-        if !settled && self.plan.spacing(subject).is_some() && self.farewell.is_none() {
+        if !settled && self.plan.spacing(subject).is_some() && self.leaving.is_none() {
             self.start_round(now, subject);
         }
     }
@@ -171,15 +171,15 @@ impl Swim {
         if self.plan.settle(now) {
             self.emit(Output::LinksChanged);
             // A new subject may have an old pulse.
-            self.pulses_quiet_until = now;
+            self.timers.pulses_quiet_until = now;
             // Members that only observe this node have no rhythm to check.
             for node in self.plan.neighbours().iter().filter(|node| self.plan.spacing(node).is_none()) {
-                if let Some(watch) = self.view.get_mut(node).and_then(Known::watch_mut) {
-                    watch.pulse = None;
+                if let Some(contact) = self.view.get_mut(node).and_then(MemberRecord::contact_mut) {
+                    contact.pulse = None;
                 }
             }
             let (neighbours, links, rounds) = (self.plan.neighbours(), &self.links, &self.rounds);
-            self.view.watch_only(|node| {
+            self.view.retain_contacts(|node| {
                 neighbours.contains(node)
                     || links.contains_key(node)
                     || rounds.values().any(|round| round.target == *node)
@@ -244,7 +244,7 @@ impl Swim {
     /// silence, this is not a verdict. But if it happens repeatedly, waiting for an answer is pointless, and the other
     /// observers are asked at once.
     pub fn handle_send_refused(&mut self, now: Instant, node: &NodeId) {
-        if self.view.is_live(node) && self.farewell.is_none() && self.plan.is_neighbour(node) {
+        if self.view.is_live(node) && self.leaving.is_none() && self.plan.is_neighbour(node) {
             self.note_send_refused(now, node);
             self.flush(now);
         }
@@ -254,9 +254,9 @@ impl Swim {
     /// may just be full. After `REFUSED_FOR_GOOD` refusals in a row, the round no longer waits for an answer.
     pub(super) fn note_send_refused(&mut self, now: Instant, node: &NodeId) {
         let Some(known) = self.view.get_mut(node) else { return };
-        let watch = known.watched();
-        watch.refusals = watch.refusals.saturating_add(1);
-        let in_a_row = watch.refusals;
+        let contact = known.ensure_contact();
+        contact.refusals = contact.refusals.saturating_add(1);
+        let in_a_row = contact.refusals;
         let open = self.rounds.numbers(|round| round.target == *node && round.sent);
         self.start_round(now, node);
         if in_a_row < REFUSED_FOR_GOOD {

@@ -8,7 +8,7 @@ use cluster_sites::reachable;
 use cluster_types::{Instant, NodeId};
 
 use super::Swim;
-use super::view::Known;
+use super::view::MemberRecord;
 use crate::sites;
 
 impl Swim {
@@ -20,13 +20,13 @@ impl Swim {
         reachable!(sites::DEAF_MEMBER_HEARD);
         self.hear_somebody(now, node, self.links.get(node).map(|peer| peer.life));
         if let Some(known) = self.view.get_mut(node) {
-            known.watched().deaf = true;
+            known.ensure_contact().deaf = true;
         }
     }
 
     /// Whether a member has said, since its last sign of life, that it hears no one.
     pub(super) fn is_deaf(&self, node: &NodeId) -> bool {
-        self.view.get(node).and_then(Known::watch).is_some_and(|watch| watch.deaf)
+        self.view.get(node).and_then(MemberRecord::contact).is_some_and(|contact| contact.deaf)
     }
 
     /// Records an authenticated sign of life. It ends this node's open rounds about the member, and restarts the
@@ -35,16 +35,16 @@ impl Swim {
         let life = self.links.get(node).map(|peer| peer.life);
         self.hear_somebody(now, node, life);
         if let Some(known) = self.view.get_mut(node) {
-            let watch = known.watched();
-            watch.last_sign = watch.last_sign.max(now);
-            watch.missed_since = None;
-            watch.waiting_since = None;
-            watch.apart_since = None;
-            watch.refusals = 0;
-            watch.finding = None;
-            watch.deaf = false;
-            let news = watch.suspicion.renew(&self.own.node, now);
-            if let Some(pulse) = &mut watch.pulse {
+            let contact = known.ensure_contact();
+            contact.last_sign = contact.last_sign.max(now);
+            contact.missed_since = None;
+            contact.waiting_since = None;
+            contact.apart_since = None;
+            contact.refusals = 0;
+            contact.finding = None;
+            contact.deaf = false;
+            let news = contact.suspicion.renew(&self.own.node, now);
+            if let Some(pulse) = &mut contact.pulse {
                 pulse.sign(now);
             }
             if news {

@@ -189,7 +189,7 @@ impl Swim {
         self.reputation.settle(now, until, confirmed, returns_after);
         if self.reputation.returns_at.is_some_and(|at| now < at) {
             // The news missed meanwhile is fetched from one member after another.
-            self.next_sync = self.next_sync.min(now + budget.period());
+            self.timers.next_sync = self.timers.next_sync.min(now + budget.period());
         }
         all.needed()
     }

@@ -25,7 +25,7 @@ impl Sign {
 
 /// One accuser's accusation.
 #[derive(Debug, Clone)]
-pub(super) struct Charge {
+pub(super) struct VoteRecord {
     /// The sign of life that the accuser counts from.
     pub(super) sign: Sign,
     /// How long ago that sign was, and the first unanswered probe, when the accusation was signed.
@@ -59,7 +59,7 @@ pub(super) struct Helpers {
     pub(super) overdue: bool,
 }
 
-impl Charge {
+impl VoteRecord {
     /// This node's own accusation at `now`, not signed yet.
     pub(super) fn own(now: Instant, sign: Sign, silent_since: Instant, unanswered_since: Instant) -> Self {
         Self {
@@ -142,7 +142,7 @@ impl Charge {
 /// All accusations of one member in its current incarnation.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Suspicion {
-    pub(super) charges: BTreeMap<NodeId, Charge>,
+    pub(super) votes: BTreeMap<NodeId, VoteRecord>,
     /// When to judge the member again, if the evidence stays the same.
     pub(super) look_at: Instant,
     /// When this node last asked the suspect itself whether it is alive.
@@ -165,7 +165,7 @@ pub(super) enum Heard {
     /// It differs from the accuser's previous one so much that others should know.
     Renewed,
     /// It contains nothing new.
-    Known,
+    MemberRecord,
 }
 
 impl Suspicion {
@@ -176,11 +176,11 @@ impl Suspicion {
     /// The accuser was stopped for `gap`, so its silence counts from that much later. Its accusation has to be signed
     /// again.
     pub(super) fn shift(&mut self, accuser: &NodeId, now: Instant, gap: Duration) {
-        if let Some(charge) = self.charges.get_mut(accuser) {
+        if let Some(record) = self.votes.get_mut(accuser) {
             let later = |since: Instant| now.since((since + gap).min(now));
-            (charge.silence, charge.unanswered) = (later(charge.silent_since()), later(charge.unanswered_since()));
-            (charge.signed_at, charge.proof) = (now, None);
-            charge.sign = Sign::own(charge.sign.life, charge.silent_since());
+            (record.silence, record.unanswered) = (later(record.silent_since()), later(record.unanswered_since()));
+            (record.signed_at, record.proof) = (now, None);
+            record.sign = Sign::own(record.sign.life, record.silent_since());
             self.look_at = Instant::ORIGIN;
         }
     }
@@ -188,25 +188,26 @@ impl Suspicion {
     /// The accuser has heard the subject after all. If others should know, its silence counts from now, and its
     /// accusation has to be signed again.
     pub(super) fn renew(&mut self, accuser: &NodeId, now: Instant) -> bool {
-        let Some(charge) = self.charges.get_mut(accuser) else { return false };
-        let sign = Sign::own(charge.sign.life, now);
-        let mut renewed = Charge { told: charge.told, helpers: charge.helpers, ..Charge::own(now, sign, now, now) };
-        let news = renewed.note_told() || charge.ended;
+        let Some(record) = self.votes.get_mut(accuser) else { return false };
+        let sign = Sign::own(record.sign.life, now);
+        let mut renewed =
+            VoteRecord { told: record.told, helpers: record.helpers, ..VoteRecord::own(now, sign, now, now) };
+        let news = renewed.note_told() || record.ended;
         if news {
             self.ended.remove(accuser);
-            *charge = renewed;
+            *record = renewed;
             self.look_at = Instant::ORIGIN;
         }
         news
     }
 
     pub(super) fn accuses(&self, accuser: &NodeId) -> bool {
-        self.charges.contains_key(accuser)
+        self.votes.contains_key(accuser)
     }
 
     /// Every accuser's vote, as if it were signed now.
     pub(super) fn votes(&self, now: Instant) -> Vec<Vote> {
-        let votes = self.charges.keys().filter_map(|accuser| self.vote_of(accuser, now));
+        let votes = self.votes.keys().filter_map(|accuser| self.vote_of(accuser, now));
         let said_now = |(vote, _): (Vote, _)| Vote {
             silence: vote.silence + vote.age,
             unanswered: vote.unanswered + vote.age,
@@ -217,40 +218,40 @@ impl Suspicion {
     }
 
     /// Records an accusation at `now`. Two that count from the same sign are copies of each other.
-    pub(super) fn enter(&mut self, now: Instant, accuser: NodeId, charge: Charge) -> Heard {
+    pub(super) fn enter(&mut self, now: Instant, accuser: NodeId, record: VoteRecord) -> Heard {
         self.began.get_or_insert(now);
-        let (heard, charge) = match self.charges.get(&accuser) {
-            None => (Heard::New, charge),
-            Some(held) if held.word() < charge.word() => {
-                let differs = held.ended != charge.ended;
-                let mut charge = Charge { told: held.told, accuses_since: held.accuses_since, ..charge };
-                (if charge.note_told() || differs { Heard::Renewed } else { Heard::Known }, charge)
+        let (heard, record) = match self.votes.get(&accuser) {
+            None => (Heard::New, record),
+            Some(held) if held.word() < record.word() => {
+                let differs = held.ended != record.ended;
+                let mut record = VoteRecord { told: held.told, accuses_since: held.accuses_since, ..record };
+                (if record.note_told() || differs { Heard::Renewed } else { Heard::MemberRecord }, record)
             }
-            Some(held) if held.word() == charge.word() => {
+            Some(held) if held.word() == record.word() => {
                 let mut held = held.clone();
-                held.helpers = charge.helpers;
-                held.confirm(charge);
-                (Heard::Known, held)
+                held.helpers = record.helpers;
+                held.confirm(record);
+                (Heard::MemberRecord, held)
             }
-            Some(_) => return Heard::Known,
+            Some(_) => return Heard::MemberRecord,
         };
-        if charge.ended {
+        if record.ended {
             self.ended.entry(accuser.clone()).or_insert(now);
         } else {
             self.ended.remove(&accuser);
         }
-        self.charges.insert(accuser, charge);
+        self.votes.insert(accuser, record);
         self.look_at = Instant::ORIGIN;
         heard
     }
 
     /// An accuser's vote in wire form, with its signature.
     pub(super) fn vote_of(&self, accuser: &NodeId, now: Instant) -> Option<(Vote, Option<Proof>)> {
-        let charge = self.charges.get(accuser)?;
-        let Sign { life, ms: sign_ms } = charge.sign;
-        let (silence, unanswered, age) = (charge.silence, charge.unanswered, now.since(charge.signed_at));
-        let vote = Vote { accuser: accuser.clone(), life, sign_ms, silence, unanswered, age, ended: charge.ended };
-        Some((vote, charge.proof.clone()))
+        let record = self.votes.get(accuser)?;
+        let Sign { life, ms: sign_ms } = record.sign;
+        let (silence, unanswered, age) = (record.silence, record.unanswered, now.since(record.signed_at));
+        let vote = Vote { accuser: accuser.clone(), life, sign_ms, silence, unanswered, age, ended: record.ended };
+        Some((vote, record.proof.clone()))
     }
 }
 
@@ -278,13 +279,13 @@ mod tests {
 
     /// Delivers a vote that `teller` passes on.
     fn heard(suspicion: &mut Suspicion, now: u64, teller: &str, vote: Vote) -> Heard {
-        let charge = Charge::told_by(&teller.parse().unwrap(), at(now), &vote, None);
-        suspicion.enter(at(now), vote.accuser, charge)
+        let record = VoteRecord::told_by(&teller.parse().unwrap(), at(now), &vote, None);
+        suspicion.enter(at(now), vote.accuser, record)
     }
 
     /// Since when the accuser has heard nothing, by this node's clock.
     fn silent_since(suspicion: &Suspicion) -> Instant {
-        suspicion.charges[&accuser()].silent_since()
+        suspicion.votes[&accuser()].silent_since()
     }
 
     #[test]
@@ -293,10 +294,10 @@ mod tests {
         let mut suspicion = Suspicion::default();
         assert!(!suspicion.accuses(&a));
         assert_eq!(heard(&mut suspicion, 2_100, "a", vote(1, 1_000, 0)), Heard::New);
-        assert_eq!(heard(&mut suspicion, 2_200, "a", vote(1, 1_000, 100)), Heard::Known, "the same word again");
+        assert_eq!(heard(&mut suspicion, 2_200, "a", vote(1, 1_000, 100)), Heard::MemberRecord, "the same word again");
         let sign = Sign::own(Life::new(1, 2), at(1_500));
         assert_eq!(
-            suspicion.enter(at(2_600), b.clone(), Charge::own(at(2_600), sign, at(1_500), at(2_500))),
+            suspicion.enter(at(2_600), b.clone(), VoteRecord::own(at(2_600), sign, at(1_500), at(2_500))),
             Heard::New
         );
         assert!(suspicion.accuses(&a) && suspicion.accuses(&b));
@@ -355,10 +356,10 @@ mod tests {
         let mut suspicion = Suspicion::default();
         assert_eq!(heard(&mut suspicion, 9_000, "a", vote(1, 5_000, 7_000)), Heard::New);
         assert_eq!(heard(&mut suspicion, 9_000, "a", vote(1, 5_251, 6_900)), Heard::Renewed);
-        assert_eq!(heard(&mut suspicion, 9_000, "a", vote(1, 5_000, 7_100)), Heard::Known);
+        assert_eq!(heard(&mut suspicion, 9_000, "a", vote(1, 5_000, 7_100)), Heard::MemberRecord);
         assert_eq!(silent_since(&suspicion), at(1_100), "it came too late");
         assert_eq!(heard(&mut suspicion, 9_000, "a", vote(2, 7, 5_000)), Heard::Renewed, "another process of it");
-        assert_eq!(heard(&mut suspicion, 9_000, "a", vote(1, 9_000, 7_500)), Heard::Known, "a former one");
+        assert_eq!(heard(&mut suspicion, 9_000, "a", vote(1, 9_000, 7_500)), Heard::MemberRecord, "a former one");
         assert_eq!(silent_since(&suspicion), at(3_000));
     }
 
@@ -367,13 +368,13 @@ mod tests {
     fn many_small_steps_are_news_when_they_add_up() {
         let own: NodeId = "b".parse().unwrap();
         let mut suspicion = Suspicion::default();
-        suspicion.enter(at(0), own.clone(), Charge::own(at(0), Sign::own(Life::new(1, 2), at(0)), at(0), at(0)));
+        suspicion.enter(at(0), own.clone(), VoteRecord::own(at(0), Sign::own(Life::new(1, 2), at(0)), at(0), at(0)));
         let renewed: Vec<bool> = [200, 400, 600].map(|ms| suspicion.renew(&own, at(ms))).to_vec();
         assert_eq!(renewed, [false, true, false]);
         heard(&mut suspicion, 1_000, "a", vote(1, 0, 0));
         let heard = [100, 200, 300, 400, 560].map(|sign| heard(&mut suspicion, 1_000, "a", vote(1, sign, 0)));
-        use Heard::{Known, Renewed};
-        assert_eq!(heard, [Known, Known, Renewed, Known, Renewed], "each by what was told last");
+        use Heard::{MemberRecord, Renewed};
+        assert_eq!(heard, [MemberRecord, MemberRecord, Renewed, MemberRecord, Renewed], "each by what was told last");
     }
 
     #[test]
@@ -382,11 +383,11 @@ mod tests {
         let mut suspicion = Suspicion::default();
         heard(&mut suspicion, 5_000, "a", vote(1, 1_000, 3_000));
         let sign = Sign::own(Life::new(1, 2), at(1_000));
-        suspicion.enter(at(5_000), own.clone(), Charge::own(at(5_000), sign, at(1_000), at(2_000)));
+        suspicion.enter(at(5_000), own.clone(), VoteRecord::own(at(5_000), sign, at(1_000), at(2_000)));
         suspicion.shift(&own, at(5_000), ms(300));
-        let charge = |of: &NodeId| suspicion.charges[of].clone();
-        assert_eq!((charge(&accuser()).silent_since(), charge(&own).silent_since()), (at(1_000), at(1_300)));
-        assert_eq!((charge(&own).unanswered_since(), charge(&own).sign.ms), (at(2_300), 1_300));
+        let record = |of: &NodeId| suspicion.votes[of].clone();
+        assert_eq!((record(&accuser()).silent_since(), record(&own).silent_since()), (at(1_000), at(1_300)));
+        assert_eq!((record(&own).unanswered_since(), record(&own).sign.ms), (at(2_300), 1_300));
         suspicion.shift(&own, at(5_000), Duration::from_secs(60));
         let (vote, proof) = suspicion.vote_of(&own, at(5_000)).unwrap();
         assert_eq!((vote.unanswered, proof), (Duration::ZERO, None), "nothing begins in the future");

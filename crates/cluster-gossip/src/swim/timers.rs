@@ -3,81 +3,129 @@
 use std::time::Duration;
 
 use cluster_sites::{buggify, sometimes};
+use cluster_types::seed::Draws;
 use cluster_types::{Instant, NodeId};
 
 use super::Swim;
-use crate::plan::ProbePlan;
+use crate::config::SwimConfig;
 use crate::planted::Bug;
 use crate::sites;
 
 /// How late a timeout may be processed on a busy machine before it counts.
 const LAG_TOLERATED: Duration = Duration::from_millis(100);
 
+/// The deadlines of the core that belong to no single member.
+#[derive(Debug)]
+pub(super) struct Timers {
+    /// No verdict before this.
+    pub(super) judge_after: Instant,
+    pub(super) next_judgement: Instant,
+    /// Lateness before this has been counted already.
+    pub(super) excused_until: Instant,
+    pub(super) next_chore: Instant,
+    /// The next time at which all linked members may be probed at once.
+    pub(super) look_around_after: Instant,
+    /// Before this, no subject can be overdue by its rhythm.
+    pub(super) pulses_quiet_until: Instant,
+    pub(super) next_gossip: Instant,
+    /// Urgent news for a few peers waits until this.
+    pub(super) urgent_after: Instant,
+    pub(super) next_sync: Instant,
+}
+
+impl Timers {
+    pub(super) fn new(now: Instant, config: &SwimConfig, draws: &mut Draws) -> Self {
+        // Spread over the period, so that nodes that start together do not probe together.
+        let phase = config.budget.period().mul_f64(draws.fraction());
+        Self {
+            next_chore: now + phase,
+            look_around_after: now,
+            pulses_quiet_until: now,
+            next_gossip: now,
+            urgent_after: now,
+            judge_after: now,
+            next_judgement: Instant::END,
+            excused_until: now,
+            next_sync: now + config.sync_interval.mul_f64(0.5 + draws.fraction()),
+        }
+    }
+}
+
 impl Swim {
     /// When [`handle_timeout`](Self::handle_timeout) is due.
     #[must_use]
     pub fn next_deadline(&self) -> Instant {
-        let gossip = if self.has_news() { self.next_gossip } else { Instant::END };
-        if let Some(farewell) = &self.farewell {
-            return farewell.next_send().map_or(gossip, |at| at.min(gossip));
+        let gossip = if self.has_news() { self.timers.next_gossip } else { Instant::END };
+        if let Some(leaving) = &self.leaving {
+            return leaving.next_send().map_or(gossip, |at| at.min(gossip));
         }
-        let fixed = self.plan.next_turn().min(self.next_chore).min(self.next_sync).min(self.next_judgement);
+        let fixed = self
+            .plan
+            .next_turn()
+            .min(self.timers.next_chore)
+            .min(self.timers.next_sync)
+            .min(self.timers.next_judgement);
         let fixed = fixed.min(self.reputation.next_look()).min(self.bodies.next_deadline());
         let rounds = self.rounds.next_deadline().unwrap_or(Instant::END);
-        fixed.min(gossip).min(rounds).min(self.deaths.next_deadline()).min(self.reunion_at().unwrap_or(Instant::END))
+        fixed.min(gossip).min(rounds).min(self.deaths.next_deadline()).min(self.merge_at().unwrap_or(Instant::END))
     }
 
     /// Does everything that is due at `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.note_lag(now);
-        if let Some(farewell) = &self.farewell {
-            sometimes!(sites::LEAVE_REPEATED, farewell.next_send().is_some_and(|at| now >= at));
-            self.resend_farewell(now);
+        if let Some(leaving) = &self.leaving {
+            sometimes!(sites::LEAVE_REPEATED, leaving.next_send().is_some_and(|at| now >= at));
+            self.resend_leave(now);
         } else {
             self.advance_rounds(now);
             self.settle_inquests(now);
-            if now >= self.next_judgement {
+            if now >= self.timers.next_judgement {
                 self.pronounce_verdicts(now);
             }
             self.take_turns(now);
-            if now >= self.next_chore {
-                self.next_chore = now + self.config.budget.period();
-                self.check_pulses(now);
-                self.ask_around_if_alone(now);
-                self.suspect_everybody_if_alone(now);
-                self.say_aloud_in_time(now);
-                self.repeat_lonely_accusations(now);
-                self.reap(now);
-                self.give_up_the_expected(now);
-                self.forgive(now);
-                self.forget_witnesses();
-                self.look_at_standing(now);
+            if now >= self.timers.next_chore {
+                self.do_chores(now);
             } else if now >= self.reputation.next_look() {
                 self.look_at_standing(now);
             }
-            self.report_reunion(now);
+            self.report_merge(now);
             self.look_for_bodies(now);
-            if now >= self.next_sync {
-                self.next_sync = now + self.config.sync_interval.mul_f64(0.75 + self.draws.fraction() / 2.0);
+            if now >= self.timers.next_sync {
+                self.timers.next_sync = now + self.config.sync_interval.mul_f64(0.75 + self.draws.fraction() / 2.0);
                 self.sync_with_somebody();
             } else if buggify!(sites::SYNC_EARLY) {
                 self.sync_with_somebody();
             }
         }
-        if now >= self.next_gossip && self.has_news() {
-            self.next_gossip = now + self.deaths.next_pause(self.config.gossip_interval);
+        if now >= self.timers.next_gossip && self.has_news() {
+            self.timers.next_gossip = now + self.deaths.next_pause(self.config.gossip_interval);
             self.gossip(now);
         }
         self.flush(now);
     }
 
-    pub(super) fn has_news(&self) -> bool {
-        !self.queue.is_empty() || !self.user_news.is_empty()
+    /// What is done once a probe period.
+    fn do_chores(&mut self, now: Instant) {
+        self.timers.next_chore = now + self.config.budget.period();
+        self.check_pulses(now);
+        self.ask_around_if_alone(now);
+        self.suspect_everybody_if_alone(now);
+        self.say_aloud_in_time(now);
+        self.repeat_lonely_accusations(now);
+        self.reap(now);
+        self.give_up_the_expected(now);
+        self.forgive(now);
+        self.forget_witnesses();
+        self.look_at_standing(now);
+    }
+
+    fn has_news(&self) -> bool {
+        !self.queue.is_empty() || !self.user_broadcasts.is_empty()
     }
 
     /// A late call counts against this node's own health, one point at most. Gaps do not: `handle_gap` counts them.
     fn note_lag(&mut self, now: Instant) {
-        let late = now.since(self.next_deadline().max(self.excused_until));
+        let late = now.since(self.next_deadline().max(self.timers.excused_until));
         self.health.note_lag(late.min(LAG_TOLERATED), LAG_TOLERATED);
     }
 
@@ -89,24 +137,24 @@ impl Swim {
             return self.blame_everybody(now, gap);
         }
         self.health.note_late();
-        self.solitude.shift(now, gap);
+        self.isolation.shift(now, gap);
         self.excuse(now, gap);
     }
 
     /// For `gap`, until now, this node was unable to judge others.
     pub(super) fn excuse(&mut self, now: Instant, gap: Duration) {
-        self.excused_until = now;
+        self.timers.excused_until = now;
         sometimes!(sites::GAP_MOVES_ROUNDS, !self.rounds.is_empty());
         self.rounds.shift(now, gap, self.config.probe_timeout_min);
         for known in self.view.iter_mut() {
-            if let Some(watch) = known.watch_mut() {
-                watch.shift(now, gap, &self.own.node);
+            if let Some(contact) = known.contact_mut() {
+                contact.shift(now, gap, &self.own.node);
             }
         }
         let suspects: Vec<NodeId> = self.suspects.iter().cloned().collect();
         suspects.iter().for_each(|suspect| self.sign_accusation(suspect));
         // Refutations that arrived meanwhile are still in the sockets, so verdicts wait as long as the loop did.
-        self.judge_after = self.judge_after.max(now + gap.min(self.config.budget.total()));
+        self.timers.judge_after = self.timers.judge_after.max(now + gap.min(self.config.budget.total()));
         self.judge_soon(now);
     }
 }

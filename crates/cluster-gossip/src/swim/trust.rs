@@ -20,8 +20,8 @@ use cluster_sites::{reachable, sometimes};
 use cluster_types::{Claim, Instant, NodeId, State};
 
 use super::Swim;
-use super::spreading::Urgency;
-use super::view::Known;
+use super::dissemination::Urgency;
+use super::view::MemberRecord;
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
 use crate::seal::{CertificateTag, Checked, Proof, statement_of, statement_of_vote};
@@ -42,14 +42,14 @@ const ASKED_AGAIN: Duration = Duration::from_secs(1);
 const HEARSAY_MAX: usize = 1_024;
 
 /// How many impossible statements a member may make within a minute before it is ignored.
-const OFFENCES_TOLERATED: u32 = 8;
+const VIOLATIONS_TOLERATED: u32 = 8;
 
 /// The period in which they are counted.
-const OFFENCES_WITHIN: Duration = Duration::from_secs(60);
+const VIOLATIONS_WITHIN: Duration = Duration::from_secs(60);
 
 /// The impossible statements of one peer.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Offences {
+pub(super) struct Violations {
     /// How many since its link came up.
     pub(super) total: u64,
     lately: u32,
@@ -65,7 +65,7 @@ pub(super) struct Trust {
     asked_words: BTreeMap<(NodeId, NodeId), Instant>,
     /// Unknown nodes that have failed according to one member, and since when it says so.
     hearsay: BTreeMap<NodeId, (NodeId, Instant)>,
-    pub(super) offences: BTreeMap<NodeId, Offences>,
+    pub(super) violations: BTreeMap<NodeId, Violations>,
     muted: BTreeMap<NodeId, Instant>,
 }
 
@@ -140,7 +140,7 @@ impl Swim {
     /// so.
     fn is_hearsay(&self, said: &Claim) -> bool {
         let held = self.view.get(&said.node).filter(|held| held.proof.is_none() && !held.first_hand);
-        held.map(Known::claim).is_some_and(|held| held.life == said.life && held.incarnation > said.incarnation)
+        held.map(MemberRecord::claim).is_some_and(|held| held.life == said.life && held.incarnation > said.incarnation)
     }
 
     /// Corrects a peer that says more about a member than the member itself has said, if the member's own claim is
@@ -159,7 +159,7 @@ impl Swim {
     /// Checks a claim that a node is said to have made about itself.
     fn weigh_word(&mut self, now: Instant, mut entry: Entry, from: &NodeId, first_hand: bool) -> Option<Entry> {
         let claim = &entry.update.claim;
-        let held = self.view.claim(&claim.node).or_else(|| self.tombs.get(&claim.node));
+        let held = self.view.claim(&claim.node).or_else(|| self.tombstones.get(&claim.node));
         let unheard_of = held.is_none() && claim.state == State::Alive;
         let known = self.view.get(&claim.node);
         if known.is_some_and(|known| known.proof.is_some() && known.word() == entry.update) {
@@ -172,7 +172,7 @@ impl Swim {
             entry.update.proof = None;
             return Some(entry);
         }
-        if claim.state.is_farewell() && self.config.has(Bug::BelievesFarewells) {
+        if claim.state.is_leave() && self.config.has(Bug::BelievesLeaves) {
             return Some(entry);
         }
         let statement = statement_of(&entry.update.claim);
@@ -244,13 +244,13 @@ impl Swim {
         if claim.state != State::Failed {
             return Some(entry);
         }
-        if self.view.claim(&claim.node).is_some() || self.tombs.get(&claim.node).is_some() {
+        if self.view.claim(&claim.node).is_some() || self.tombstones.get(&claim.node).is_some() {
             return Some(entry);
         }
-        let patience = self.hearsay_patience();
+        let timeout = self.hearsay_timeout();
         let crowded = self.trust.hearsay.len() >= HEARSAY_MAX;
         match self.trust.hearsay.get(&claim.node) {
-            Some((teller, since)) if teller != from || now.since(*since) >= patience => {
+            Some((teller, since)) if teller != from || now.since(*since) >= timeout => {
                 self.trust.hearsay.remove(&claim.node);
                 Some(entry)
             }
@@ -333,13 +333,13 @@ impl Swim {
         if !self.links.contains_key(peer) {
             return;
         }
-        let offences = self.trust.offences.entry(peer.clone()).or_default();
-        offences.total += 1;
-        if now.since(offences.counted_since) >= OFFENCES_WITHIN {
-            (offences.lately, offences.counted_since) = (0, now);
+        let violations = self.trust.violations.entry(peer.clone()).or_default();
+        violations.total += 1;
+        if now.since(violations.counted_since) >= VIOLATIONS_WITHIN {
+            (violations.lately, violations.counted_since) = (0, now);
         }
-        offences.lately += 1;
-        if offences.lately > OFFENCES_TOLERATED {
+        violations.lately += 1;
+        if violations.lately > VIOLATIONS_TOLERATED {
             reachable!(sites::MUTED);
             self.trust.muted.insert(peer.clone(), now + self.config.mute);
         }
@@ -361,7 +361,7 @@ impl Swim {
     }
 
     /// How long one member's word that an unknown node has failed waits for a second one.
-    fn hearsay_patience(&self) -> Duration {
+    fn hearsay_timeout(&self) -> Duration {
         self.config.budget.total() * 6
     }
 
@@ -369,14 +369,14 @@ impl Swim {
     /// or whose subject is known by now.
     pub(super) fn forgive(&mut self, now: Instant) {
         self.trust.muted.retain(|_, until| now < *until);
-        let (kept, view) = (self.hearsay_patience() * 2, &self.view);
+        let (kept, view) = (self.hearsay_timeout() * 2, &self.view);
         self.trust.hearsay.retain(|node, (_, since)| now.since(*since) < kept && view.get(node).is_none());
     }
 
     /// How often a linked peer has sent something invalid or impossible since its link came up.
     #[must_use]
-    pub fn offences(&self, peer: &NodeId) -> u64 {
-        self.trust.offences.get(peer).map_or(0, |offences| offences.total)
+    pub fn violations(&self, peer: &NodeId) -> u64 {
+        self.trust.violations.get(peer).map_or(0, |violations| violations.total)
     }
 }
 

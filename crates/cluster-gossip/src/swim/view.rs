@@ -17,18 +17,18 @@ use crate::wire::Update;
 
 /// The record of one member: 32 bytes besides the shared data.
 #[derive(Debug, Clone)]
-pub(super) struct Known {
+pub(super) struct MemberRecord {
     pub(super) member: Arc<Member>,
     /// The member's signature of its own claim, if this node has verified one.
     pub(super) proof: Option<Proof>,
     /// Whether the member made this claim to this node directly, over its own link.
     pub(super) first_hand: bool,
-    watch: Option<Box<Watch>>,
+    contact: Option<Box<Contact>>,
 }
 
 /// Further state for a member that this node is linked to, probes or suspects.
 #[derive(Debug, Clone)]
-pub(super) struct Watch {
+pub(super) struct Contact {
     /// The last sign of life: an authenticated packet from the member, or an answer that it gave to others.
     pub(super) last_sign: Instant,
     pub(super) rtt: RttEstimator,
@@ -48,20 +48,20 @@ pub(super) struct Watch {
     /// The rhythm of its answers, if this node probes it.
     pub(super) pulse: Option<Pulse>,
     /// Whether it says that its application is unhealthy.
-    pub(super) unwell: bool,
+    pub(super) unhealthy: bool,
     /// Whether it has said, since the last sign of life, that it hears no member.
     pub(super) deaf: bool,
     /// What its wall clock showed at this node's [`Instant::ORIGIN`], in seconds since 1970, going by its last ack.
     pub(super) origin_unix_s: Option<i64>,
 }
 
-impl Named for Known {
+impl Named for MemberRecord {
     fn name(&self) -> &NodeId {
         self.member.node()
     }
 }
 
-impl Known {
+impl MemberRecord {
     pub(super) fn claim(&self) -> &Claim {
         &self.member.claim
     }
@@ -77,20 +77,20 @@ impl Known {
         self.member.state()
     }
 
-    pub(super) fn watch(&self) -> Option<&Watch> {
-        self.watch.as_deref()
+    pub(super) fn contact(&self) -> Option<&Contact> {
+        self.contact.as_deref()
     }
 
-    pub(super) fn watch_mut(&mut self) -> Option<&mut Watch> {
-        self.watch.as_deref_mut()
+    pub(super) fn contact_mut(&mut self) -> Option<&mut Contact> {
+        self.contact.as_deref_mut()
     }
 
-    /// Starts watching the member, if it is not watched yet. If this node has never heard it, its silence counts from
+    /// The member's contact state, which is created if there is none. If this node has never heard it, its silence counts from
     /// when it entered its current state.
-    pub(super) fn watched(&mut self) -> &mut Watch {
+    pub(super) fn ensure_contact(&mut self) -> &mut Contact {
         let since = self.member.since;
-        self.watch.get_or_insert_with(|| {
-            Box::new(Watch {
+        self.contact.get_or_insert_with(|| {
+            Box::new(Contact {
                 last_sign: since,
                 rtt: RttEstimator::default(),
                 suspicion: Suspicion::default(),
@@ -100,7 +100,7 @@ impl Known {
                 refusals: 0,
                 finding: None,
                 pulse: None,
-                unwell: false,
+                unhealthy: false,
                 deaf: false,
                 origin_unix_s: None,
             })
@@ -108,7 +108,7 @@ impl Known {
     }
 
     pub(super) fn last_sign(&self) -> Instant {
-        self.watch.as_ref().map_or(self.member.since, |watch| watch.last_sign)
+        self.contact.as_ref().map_or(self.member.since, |contact| contact.last_sign)
     }
 
     pub(super) fn lacks_metadata(&self) -> bool {
@@ -116,7 +116,7 @@ impl Known {
     }
 }
 
-impl Watch {
+impl Contact {
     /// Deducts `gap` from the silence that this node has counted, also in its own accusation. The accusations of others
     /// stay as they are.
     pub(super) fn shift(&mut self, now: Instant, gap: Duration, own: &NodeId) {
@@ -135,7 +135,7 @@ impl Watch {
 /// All known members except this node.
 #[derive(Debug, Clone)]
 pub(super) struct View {
-    slots: Slots<Known>,
+    slots: Slots<MemberRecord>,
     live: usize,
     digest: Digest,
     /// Members whose metadata still has to be fetched.
@@ -155,28 +155,28 @@ impl View {
         }
     }
 
-    pub(super) fn get(&self, node: &NodeId) -> Option<&Known> {
+    pub(super) fn get(&self, node: &NodeId) -> Option<&MemberRecord> {
         self.slots.get(node)
     }
 
     /// For the state attached to a member. The record itself only changes through [`set`](Self::set).
-    pub(super) fn get_mut(&mut self, node: &NodeId) -> Option<&mut Known> {
+    pub(super) fn get_mut(&mut self, node: &NodeId) -> Option<&mut MemberRecord> {
         self.slots.get_mut(node)
     }
 
     pub(super) fn claim(&self, node: &NodeId) -> Option<&Claim> {
-        self.get(node).map(Known::claim)
+        self.get(node).map(MemberRecord::claim)
     }
 
     pub(super) fn is_live(&self, node: &NodeId) -> bool {
         self.get(node).is_some_and(|known| known.state().is_live())
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Known> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &MemberRecord> {
         self.slots.iter()
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Known> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut MemberRecord> {
         self.slots.iter_mut()
     }
 
@@ -232,10 +232,10 @@ impl View {
                 known.member = member;
             }
             None => {
-                self.slots.insert(Known { member, proof: None, first_hand: false, watch: None });
+                self.slots.insert(MemberRecord { member, proof: None, first_hand: false, contact: None });
             }
         }
-        if self.slots.get(&node).is_some_and(Known::lacks_metadata) {
+        if self.slots.get(&node).is_some_and(MemberRecord::lacks_metadata) {
             self.lacking.insert(node);
         } else {
             self.lacking.remove(&node);
@@ -256,11 +256,11 @@ impl View {
         self.digest.subtract(&former.claim);
     }
 
-    /// Stops watching members that are neither wanted nor suspected.
-    pub(super) fn watch_only(&mut self, wanted: impl Fn(&NodeId) -> bool) {
-        for known in self.slots.iter_mut().filter(|known| known.watch.is_some() && known.state() != State::Suspect) {
+    /// Drops the contact state of members that are neither wanted nor suspected.
+    pub(super) fn retain_contacts(&mut self, wanted: impl Fn(&NodeId) -> bool) {
+        for known in self.slots.iter_mut().filter(|known| known.contact.is_some() && known.state() != State::Suspect) {
             if !wanted(known.member.node()) {
-                known.watch = None;
+                known.contact = None;
             }
         }
     }
@@ -273,8 +273,8 @@ mod tests {
 
     #[test]
     fn what_is_held_of_a_member_is_four_words() {
-        assert_eq!(size_of::<Known>(), 32);
-        assert_eq!(size_of::<Option<Known>>(), 32);
+        assert_eq!(size_of::<MemberRecord>(), 32);
+        assert_eq!(size_of::<Option<MemberRecord>>(), 32);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::update::Update;
 use super::{WireError, body, body_and_rest, bytes_of};
-use crate::user_news::{BROADCAST_LEN_MAX, Broadcast, BroadcastId};
+use crate::user_broadcasts::{BROADCAST_LEN_MAX, Broadcast, BroadcastId};
 
 /// The most updates in one datagram. The count is written as one byte.
 pub const UPDATES_MAX: usize = 20;
@@ -87,7 +87,7 @@ pub struct Datagram {
     /// will be back, if it will. At least a millisecond.
     pub turn: Option<Duration>,
     /// In an ack: whether the subject says that its application is unhealthy.
-    pub unwell: bool,
+    pub unhealthy: bool,
     /// Whether the sender has heard no member for two probe periods.
     pub deaf: bool,
     /// In an ack: the sender's wall clock, in seconds since 1970.
@@ -101,7 +101,7 @@ pub struct Datagram {
 }
 
 /// The flag of an ack that says that the application is unhealthy.
-const UNWELL: u8 = 1;
+const UNHEALTHY: u8 = 1;
 
 /// The flag of a sender that hears no member.
 const DEAF: u8 = 2;
@@ -168,10 +168,10 @@ impl Datagram {
         let skipped = (wire.updates.len() - updates.len()) as u64;
         let turn = (wire.turn_ms > 0).then(|| Duration::from_millis(u64::from(wire.turn_ms)));
         let broadcasts = wire.broadcasts.iter().map(|bytes| read_broadcast(bytes)).collect::<Result<_, _>>()?;
-        let unwell = wire.flags & UNWELL != 0;
+        let unhealthy = wire.flags & UNHEALTHY != 0;
         let deaf = wire.flags & DEAF != 0;
         let unix_s = (wire.flags & CLOCK != 0).then(|| body(rest)).transpose()?;
-        Ok(Self { kind, seq: wire.seq, target, turn, unwell, deaf, unix_s, updates, broadcasts, skipped })
+        Ok(Self { kind, seq: wire.seq, target, turn, unhealthy, deaf, unix_s, updates, broadcasts, skipped })
     }
 }
 
@@ -252,8 +252,8 @@ impl DatagramWriter {
 
     /// Creates an ack that says when the observer's next turn is, and whether the application is unhealthy.
     #[must_use]
-    pub fn ack(seq: u64, turn: Option<Duration>, unwell: bool) -> Self {
-        let head = head(seq, "", millis(turn), if unwell { UNWELL } else { 0 });
+    pub fn ack(seq: u64, turn: Option<Duration>, unhealthy: bool) -> Self {
+        let head = head(seq, "", millis(turn), if unhealthy { UNHEALTHY } else { 0 });
         Self::with_head(DatagramKind::Ack, head)
     }
 

@@ -64,7 +64,7 @@ fn datagrams_of_the_first_release_are_understood() {
         seq,
         target: None,
         turn: None,
-        unwell: false,
+        unhealthy: false,
         deaf: false,
         unix_s: None,
         updates,
@@ -79,7 +79,7 @@ fn datagrams_of_the_first_release_are_understood() {
         ("Gossip".to_owned(), plain(Gossip, 300, Vec::new())),
         (
             "Ack with a turn, unwell".to_owned(),
-            Datagram { turn: Some(ms(9_700)), unwell: true, ..plain(Ack, 300, Vec::new()) },
+            Datagram { turn: Some(ms(9_700)), unhealthy: true, ..plain(Ack, 300, Vec::new()) },
         ),
     ];
     for (what, meant) in full.into_iter().chain(others) {

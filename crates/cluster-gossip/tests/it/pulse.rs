@@ -134,13 +134,13 @@ fn a_crossing_whose_round_is_answered_is_no_suspicion() {
 #[test]
 fn an_unwell_application_is_reported_once_until_it_is_well() {
     let mut hand = Hand::with(&["a", "b"]);
-    let ack = |hand: &mut Hand, unwell| {
-        let bytes = DatagramWriter::ack(1, None, unwell).finish();
+    let ack = |hand: &mut Hand, unhealthy| {
+        let bytes = DatagramWriter::ack(1, None, unhealthy).finish();
         hand.swim.handle_datagram(hand.now, &node("a"), &bytes);
         faults(hand)
     };
     assert_eq!(ack(&mut hand, false), []);
-    assert_eq!(ack(&mut hand, true), [("a".to_owned(), HealthFault::Unwell)]);
+    assert_eq!(ack(&mut hand, true), [("a".to_owned(), HealthFault::Unhealthy)]);
     assert_eq!(ack(&mut hand, true), []);
     assert_eq!(ack(&mut hand, false), []);
     assert_eq!(ack(&mut hand, true).len(), 1);
@@ -149,11 +149,11 @@ fn an_unwell_application_is_reported_once_until_it_is_well() {
 #[test]
 fn a_node_that_is_not_well_says_so_when_it_answers() {
     let mut hand = Hand::with(&["a"]);
-    for (well, unwell) in [(true, false), (false, true), (true, false)] {
+    for (well, unhealthy) in [(true, false), (false, true), (true, false)] {
         hand.swim.set_application_health(well);
         hand.receive("a", Ping, 7, None, &[]);
         let (_, answer) = hand.sent().remove(0);
-        assert_eq!((answer.kind, answer.seq, answer.unwell), (Ack, 7, unwell));
+        assert_eq!((answer.kind, answer.seq, answer.unhealthy), (Ack, 7, unhealthy));
     }
 }
 

@@ -76,10 +76,10 @@ fn a_list_longer_than_a_view_fills_it_and_no_more_and_its_sender_is_known() {
     // A list that is longer than allowed is rejected as a whole, and held against its sender.
     let before = hand.swim.stats().malformed;
     assert!(hand.swim.handle_request(hand.now, &peer("a"), 34, &[0xff; 64]).is_none());
-    assert_eq!((hand.swim.stats().malformed - before, hand.swim.offences(&node("a"))), (1, 1));
+    assert_eq!((hand.swim.stats().malformed - before, hand.swim.violations(&node("a"))), (1, 1));
     hand.hear("a", &[raised(alive("a"), 1 << 60)]);
-    assert_eq!((hand.swim.stats().implausible, hand.swim.offences(&node("a"))), (1, 2));
-    assert_eq!(hand.swim.offences(&node("stranger")), 0);
+    assert_eq!((hand.swim.stats().implausible, hand.swim.violations(&node("a"))), (1, 2));
+    assert_eq!(hand.swim.violations(&node("stranger")), 0);
 }
 
 #[test]

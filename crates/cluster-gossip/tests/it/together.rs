@@ -1,7 +1,7 @@
 //! What cores do together: joining, gossiping, leaving, and agreeing that a member is gone.
 
 use cluster_gossip::Output;
-use cluster_gossip::swim::FarewellProgress;
+use cluster_gossip::swim::LeaveProgress;
 use cluster_gossip::wire::DatagramKind::{Gossip, Leave, LeaveAck, Ping};
 use cluster_gossip::wire::Request;
 use cluster_types::{Incarnation, Instant, Metadata, State};
@@ -90,11 +90,11 @@ fn metadata_short_and_long_reaches_all_and_each_change_is_one_version() {
 fn a_farewell_is_known_to_all_at_once_and_counted() {
     let mut cores = Cores::met(&FIVE);
     let now = cores.now;
-    assert_eq!(cores.core("b").farewell(), None);
+    assert_eq!(cores.core("b").leave_progress(), None);
     cores.core("b").leave(now);
     cores.carry();
-    let all = FarewellProgress { asked: 4, acknowledged: 4, waiting: 0 };
-    assert_eq!(cores.core("b").farewell(), Some(all));
+    let all = LeaveProgress { asked: 4, acknowledged: 4, waiting: 0 };
+    assert_eq!(cores.core("b").leave_progress(), Some(all));
     assert_eq!((cores.count(Leave), cores.count(LeaveAck)), (4, 4));
     for other in ["a", "c", "d", "e"] {
         let held = cores.held(other, "b").unwrap();
@@ -113,12 +113,12 @@ fn a_farewell_is_repeated_to_the_silent_until_they_are_gone() {
     let now = cores.now;
     cores.core("b").leave(now);
     cores.pass(ms(1_050));
-    assert_eq!(cores.core("b").farewell(), Some(FarewellProgress { asked: 4, acknowledged: 3, waiting: 1 }));
+    assert_eq!(cores.core("b").leave_progress(), Some(LeaveProgress { asked: 4, acknowledged: 3, waiting: 1 }));
     let to_silent = cores.datagrams.iter().filter(|seen| seen.what.0 == "e" && seen.what.1.kind == Leave);
     assert_eq!(to_silent.map(|seen| seen.by.as_str()).filter(|by| *by == "b").count(), 11, "every 100 ms");
     let now = cores.now;
     cores.core("b").handle_link_down(now, &node("e"), alive("e").life);
-    assert_eq!(cores.core("b").farewell(), Some(FarewellProgress { asked: 4, acknowledged: 3, waiting: 0 }));
+    assert_eq!(cores.core("b").leave_progress(), Some(LeaveProgress { asked: 4, acknowledged: 3, waiting: 0 }));
     cores.forget();
     cores.pass(ms(1_000));
     assert_eq!(cores.count(Leave), 0);
@@ -133,16 +133,16 @@ fn a_farewell_that_others_know_waits_two_seconds_for_the_last() {
     let now = cores.now;
     cores.core("b").leave(now);
     cores.pass(ms(1_900));
-    assert_eq!(cores.core("b").farewell().unwrap().waiting, 1);
+    assert_eq!(cores.core("b").leave_progress().unwrap().waiting, 1);
     cores.pass(ms(200));
-    assert_eq!(cores.core("b").farewell(), Some(FarewellProgress { asked: 4, acknowledged: 3, waiting: 0 }));
+    assert_eq!(cores.core("b").leave_progress(), Some(LeaveProgress { asked: 4, acknowledged: 3, waiting: 0 }));
     // If no member has acknowledged, none knows, and the leave is repeated.
     let mut alone = Cores::met(&["a", "b"]);
     alone.down.insert(node("a"));
     let now = alone.now;
     alone.core("b").leave(now);
     alone.pass(ms(4_000));
-    assert_eq!(alone.core("b").farewell().unwrap().waiting, 1);
+    assert_eq!(alone.core("b").leave_progress().unwrap().waiting, 1);
 }
 
 /// The other member's own leave was lost, and it is gone: others report it.
@@ -152,10 +152,10 @@ fn nobody_waits_for_the_acknowledgement_of_one_that_has_left_or_failed() {
         let mut hand = Hand::with(&["a", "b"]);
         hand.pass(ms(10_000), &["a"]);
         hand.swim.leave(hand.now);
-        assert_eq!(hand.swim.farewell().unwrap().waiting, 2);
+        assert_eq!(hand.swim.leave_progress().unwrap().waiting, 2);
         hand.hear("a", &[state(raised(alive("b"), 1), gone)]);
         let acknowledged = usize::from(gone == State::Left);
-        assert_eq!(hand.swim.farewell(), Some(FarewellProgress { asked: 2, acknowledged, waiting: 1 }), "{gone}");
+        assert_eq!(hand.swim.leave_progress(), Some(LeaveProgress { asked: 2, acknowledged, waiting: 1 }), "{gone}");
     }
 }
 
@@ -168,7 +168,7 @@ fn all_can_leave_at_once() {
     }
     cores.carry();
     for name in FIVE {
-        assert_eq!(cores.core(name).farewell().unwrap().waiting, 0, "{name}");
+        assert_eq!(cores.core(name).leave_progress().unwrap().waiting, 0, "{name}");
     }
 }
 
@@ -182,7 +182,7 @@ fn who_lost_its_name_leaves_without_a_word() {
     cores.core("a").handle_rival(holder, Some((cluster_types::Life::new(1, 9), Incarnation::from_raw(9))));
     cores.core("a").leave(now);
     cores.pass(ms(500));
-    assert_eq!(cores.core("a").farewell(), Some(FarewellProgress::default()));
+    assert_eq!(cores.core("a").leave_progress(), Some(LeaveProgress::default()));
     assert_eq!((cores.count(Leave), cores.state("b", "a")), (0, Some(State::Alive)));
 }
 

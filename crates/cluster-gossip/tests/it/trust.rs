@@ -104,7 +104,7 @@ fn a_farewell_counts_when_it_is_its_own_or_signed() {
         assert_eq!(held(&hand, "x").unwrap().0, State::Alive);
     }
     let stats = hand.swim.stats();
-    assert_eq!((stats.unproven, stats.forged, hand.swim.offences(&node("a"))), (1, 2, 2), "unsigned is no lie");
+    assert_eq!((stats.unproven, stats.forged, hand.swim.violations(&node("a"))), (1, 2, 2), "unsigned is no lie");
     tell(&mut hand, "a", word(left.clone()));
     assert_eq!(held(&hand, "x").unwrap().0, State::Left);
     // Over the member's own link, it needs no signature.
@@ -123,7 +123,7 @@ fn a_members_word_is_its_own_and_nobody_elses() {
         tell(&mut hand, "b", Update::unproven(claim.clone()));
         assert_eq!(hand.swim.member(&node("x")).cloned(), before, "{claim:?}");
     }
-    assert_eq!(hand.swim.offences(&node("b")), 0, "whoever joined through others has no signatures");
+    assert_eq!(hand.swim.violations(&node("b")), 0, "whoever joined through others has no signatures");
     tell(&mut hand, "b", word(reborn.clone()));
     assert_eq!(hand.swim.member(&node("x")).unwrap().claim, reborn);
     // It is passed on with its signature.
@@ -155,7 +155,7 @@ fn an_accusation_counts_in_the_name_of_whoever_signed_it() {
         tell(&mut hand, "a", other.clone());
         assert_eq!((votes(&hand), held(&hand, "x").unwrap().0), (0, State::Alive), "{other:?}");
     }
-    assert_eq!(hand.swim.offences(&node("a")), 3);
+    assert_eq!(hand.swim.violations(&node("a")), 3);
     tell(&mut hand, "a", genuine.clone());
     assert_eq!((votes(&hand), held(&hand, "x").unwrap().0), (1, State::Suspect));
     // It is passed on with its signature.
@@ -305,7 +305,7 @@ fn an_accusation_of_a_former_life_is_old_news_and_no_lie() {
     assert_eq!(held(&hand, "x").unwrap().0, State::Suspect);
     tell(&mut hand, "a", vote_of("b", raised(former, 1), ms(2_000)));
     assert_eq!(hand.swim.explain(hand.now, &node("x")).unwrap().votes.len(), 1, "of another process");
-    assert_eq!((hand.swim.offences(&node("a")), hand.swim.stats().forged), (0, 0));
+    assert_eq!((hand.swim.violations(&node("a")), hand.swim.stats().forged), (0, 0));
 }
 
 /// A key that cannot sign: what its holder says itself counts here, but is not passed on, because no other member could
@@ -339,7 +339,7 @@ fn a_hello_of_a_leaver_is_no_lie() {
     assert_eq!(hello.proof, None, "it signs that it leaves, and a hello says that it is there");
     let mut hand = sealed();
     hand.swim.handle_link_up(hand.now, PeerInfo { incarnation: raised(alive("x"), 1).incarnation, ..hello });
-    assert_eq!((hand.swim.offences(&node("x")), hand.swim.stats().forged), (0, 0));
+    assert_eq!((hand.swim.violations(&node("x")), hand.swim.stats().forged), (0, 0));
 }
 
 /// What one member says about unknown nodes is forgotten if no other member confirms it, or if the nodes turn out to be

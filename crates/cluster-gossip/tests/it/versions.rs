@@ -32,7 +32,7 @@ fn a_message_of_an_unknown_kind_between_two_known_ones_is_skipped_and_counted() 
     let states: Vec<State> = hand.published().iter().map(|s| s.claim().state).collect();
     assert_eq!(states, [State::Alive, State::Left]);
     let stats = hand.swim.stats();
-    assert_eq!((stats.unknown, stats.malformed, hand.swim.offences(&node("a"))), (1, 0, 0));
+    assert_eq!((stats.unknown, stats.malformed, hand.swim.violations(&node("a"))), (1, 0, 0));
 }
 
 /// It is authenticated, so its sender is alive, whatever the message means.
@@ -55,7 +55,7 @@ fn a_request_of_an_unknown_kind_is_answered_and_held_against_nobody() {
     let (kind, body) = hand.swim.handle_request(hand.now, &peer, 39, b"?").expect("an answer");
     assert_eq!(Answer::decode(kind, &body), Ok(Read { value: Answer::Unsupported, skipped: 0 }));
     assert_eq!((hand.swim.stats().unknown, hand.swim.stats().malformed), (1, 0));
-    assert_eq!(hand.swim.offences(&node("a")), 0);
+    assert_eq!(hand.swim.violations(&node("a")), 0);
 }
 
 /// A node that wants to join in a state of a later version is told that this is not supported.
@@ -77,7 +77,7 @@ fn a_join_in_an_unknown_state_is_answered_and_held_against_nobody() {
     let (kind, answer) = hand.swim.handle_request(hand.now, &peer, kind, &body).expect("an answer");
     assert_eq!(Answer::decode(kind, &answer), Ok(Read { value: Answer::Unsupported, skipped: 0 }));
     assert_eq!((hand.swim.stats().unknown, hand.swim.stats().malformed), (1, 0));
-    assert_eq!(hand.swim.offences(&node("a")), 0);
+    assert_eq!(hand.swim.violations(&node("a")), 0);
 }
 
 /// State 9 of a later version, in the middle of a list.

@@ -17,7 +17,7 @@ use crate::config::{ClusterConfig, Profile};
 use crate::discovery::Discovery;
 use crate::error::StartError;
 use crate::host::Host;
-use crate::start::{Ways, assemble, io_thread};
+use crate::start::{Options, assemble, io_thread};
 
 /// Collects what a node needs to start.
 ///
@@ -177,7 +177,7 @@ impl ClusterBuilder {
     }
 
     /// Checks the settings and returns the parts of the node, with the slot in which its handlers find its handle.
-    fn parts(self) -> Result<(Credentials, ClusterConfig, Ways, Arc<OwnHandle>), StartError> {
+    fn parts(self) -> Result<(Credentials, ClusterConfig, Options, Arc<OwnHandle>), StartError> {
         let Self { credentials, config, streams, router, discoveries, revoked, source, state, unsayable } = self;
         unsayable.map_or(Ok(()), Err)?;
         config.check()?;
@@ -186,7 +186,7 @@ impl ClusterBuilder {
         let router = router.owned_by(Arc::clone(&handle) as _);
         let served = Served { router: router.clone(), handle: Arc::clone(&handle) };
         let streams = streams.unwrap_or_else(|| Arc::new(served));
-        Ok((credentials?, config, Ways { streams, router, discoveries, revoked, source, state }, handle))
+        Ok((credentials?, config, Options { streams, router, discoveries, revoked, source, state }, handle))
     }
 
     /// Starts the node: it binds its port and begins to accept members. It is alone until it joins.
@@ -239,13 +239,14 @@ impl ClusterBuilder {
     /// # Cancel safety
     /// As for [`start`](Self::start).
     pub async fn start_subscribed(self) -> Result<(Cluster, Events), StartError> {
-        let (credentials, config, ways, handle) = self.parts()?;
+        let (credentials, config, options, handle) = self.parts()?;
         // Links with threads of their own do not use this runtime.
         let links = (config.quic.threads == 0).then(|| Arc::new(RuntimeSpawner::current()) as Arc<dyn Spawner>);
         let (started, ready) = oneshot::channel();
         let name = format!("cluster {}", credentials.name());
-        let thread =
-            std::thread::Builder::new().name(name).spawn(move || io_thread(config, &credentials, ways, links, started));
+        let thread = std::thread::Builder::new()
+            .name(name)
+            .spawn(move || io_thread(config, &credentials, options, links, started));
         let thread = thread.map_err(StartError::Thread)?;
         match ready.await {
             Ok(Ok(parts)) => Ok(Cluster::assembled(parts, Running::Thread(thread), &handle)),
@@ -265,9 +266,9 @@ impl ClusterBuilder {
     /// # Errors
     /// See [`StartError`].
     pub fn start_on(self, host: Host) -> Result<Cluster, StartError> {
-        let (credentials, config, ways, handle) = self.parts()?;
+        let (credentials, config, options, handle) = self.parts()?;
         let spawner = Arc::clone(&host.spawner);
-        let (node, parts) = assemble(host, config, &credentials, ways)?;
+        let (node, parts) = assemble(host, config, &credentials, options)?;
         let (ended, running) = oneshot::channel();
         spawner.spawn(Box::pin(async move {
             node.run().await;

@@ -3,7 +3,7 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use cluster_gossip::swim::FarewellProgress;
+use cluster_gossip::swim::LeaveProgress;
 use cluster_pool::identity::Renewal;
 use tokio::sync::oneshot;
 use tokio::time::Instant as Moment;
@@ -59,7 +59,7 @@ impl Cluster {
         // More than a year counts as a year, because some clocks would overflow.
         let deadline = Moment::now() + timeout.min(Duration::from_secs(365 * 24 * 60 * 60));
         // Before the others learn that this node leaves: the state file must keep the members that are there now.
-        self.0.memory.finish();
+        self.0.peer_cache.finish();
         let mut report = ShutdownReport::default();
         for phase in Phase::ALL {
             let started = Moment::now();
@@ -80,7 +80,7 @@ impl Cluster {
     ) -> (bool, Option<(usize, usize)>) {
         match phase {
             Phase::Leave => {
-                let (ok, progress) = self.say_goodbye(limit, back_within).await;
+                let (ok, progress) = self.announce_leave(limit, back_within).await;
                 (ok, Some((progress.acknowledged, progress.asked)))
             }
             Phase::Gossip => {
@@ -116,7 +116,7 @@ impl Cluster {
         }
     }
 
-    async fn say_goodbye(&self, limit: Moment, back_within: Option<Duration>) -> (bool, FarewellProgress) {
+    async fn announce_leave(&self, limit: Moment, back_within: Option<Duration>) -> (bool, LeaveProgress) {
         let (done, acknowledged) = oneshot::channel();
         let leave = async {
             self.command(Command::Leave { back_within, done }).await?;
@@ -124,18 +124,18 @@ impl Cluster {
         };
         match tokio::time::timeout_at(limit, leave).await {
             Ok(Some(progress)) => (true, progress),
-            Ok(None) => (true, FarewellProgress::default()),
+            Ok(None) => (true, LeaveProgress::default()),
             Err(_elapsed) => {
                 cluster_sites::reachable!(crate::sites::LEAVE_CUT_SHORT);
-                (false, self.farewell_progress().await)
+                (false, self.leave_progress().await)
             }
         }
     }
 
-    async fn farewell_progress(&self) -> FarewellProgress {
+    async fn leave_progress(&self) -> LeaveProgress {
         let (reply, progress) = oneshot::channel();
         let ask = async {
-            self.command(Command::Farewell { reply }).await?;
+            self.command(Command::LeaveProgress { reply }).await?;
             progress.await.ok()
         };
         tokio::time::timeout(Duration::from_millis(100), ask).await.ok().flatten().unwrap_or_default()
@@ -159,7 +159,7 @@ impl Cluster {
         let flushed = tokio::time::timeout(timeout / 2, flush).await.is_ok();
         self.0.peers.close();
         // At the same time: a disk that hangs takes no time from the links.
-        let saving = async { tokio::time::timeout_at(limit, self.0.memory.ended()).await.is_ok() };
+        let saving = async { tokio::time::timeout_at(limit, self.0.peer_cache.ended()).await.is_ok() };
         let closing = async {
             // Peers run on the application's runtime, which may be blocked: keep enough time for what follows.
             let left = limit.saturating_duration_since(Moment::now()).saturating_sub(CLOSING_GRACE);

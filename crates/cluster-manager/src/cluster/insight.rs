@@ -17,7 +17,7 @@ use crate::metrics::{Metrics, Sources};
 use crate::standing::Standing;
 
 /// A loop that works answers within microseconds.
-const LOOP_PATIENCE: Duration = Duration::from_secs(1);
+const LOOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Cluster {
     /// Explains why a member is in its state: what is known about it, from whom, since when, and what would change it.
@@ -139,7 +139,7 @@ impl Cluster {
             self.command(Command::Health { reply }).await?;
             health.await.ok()
         };
-        let answer = tokio::time::timeout(LOOP_PATIENCE, ask).await;
+        let answer = tokio::time::timeout(LOOP_TIMEOUT, ask).await;
         let health = match answer {
             Ok(Some(health)) => health,
             Ok(None) => Health { leaving: true, ..Health::default() },
@@ -167,7 +167,7 @@ impl Cluster {
             certificate_span: Some(certificate.span()),
             renewal: self.0.renewal.as_ref().map(Renewal::status),
             outdated_lists: certificate.outdated_lists(),
-            state_set_aside: self.0.memory.set_aside(),
+            state_set_aside: self.0.peer_cache.set_aside(),
             ..health
         }
     }

@@ -54,13 +54,13 @@ impl Cluster {
         if report.joined() == 0 { Err(JoinError::AllFailed { report }) } else { Ok(report) }
     }
 
-    /// The addresses of members when this node last ran, from its [state file](ClusterBuilder::state): worth joining
+    /// The addresses of members when this node last ran, from its [state file](crate::ClusterBuilder::state): worth joining
     /// through, in addition to the seeds. They include members that had left by then: if every seed is either this node
     /// itself or one of those, and none answers for ten seconds, this node is the first of its cluster, and ready.
     #[must_use]
     pub fn remembered(&self) -> Vec<JoinSeed> {
         let others =
-            self.0.memory.remembered().iter().flat_map(Remembered::places).filter(|addr| *addr != self.0.own.addr);
+            self.0.peer_cache.remembered().iter().flat_map(Remembered::places).filter(|addr| *addr != self.0.own.addr);
         others.map(JoinSeed::Addr).collect()
     }
 }

@@ -22,8 +22,8 @@ pub struct MemberInfo {
     pub also_at: Option<SocketAddr>,
     /// Its state, as this node judges it.
     pub state: State,
-    /// How long it has been in that state for this node. `None` in what a [`Watch`] or an [`Observer`](crate::Observer)
-    /// reports.
+    /// How long it has been in that state for this node. `None` in what a [`Watch`](crate::Watch) or an
+    /// [`Observer`](crate::Observer) reports.
     pub state_for: Option<Duration>,
     /// The incarnation that the state belongs to; a higher one is more recent.
     pub incarnation: Incarnation,
@@ -91,7 +91,7 @@ impl Cluster {
         }
     }
 
-    /// The features that may be used: those that this node [supports](ClusterBuilder::features) and that every live
+    /// The features that may be used: those that this node [supports](crate::ClusterBuilder::features) and that every live
     /// member has supported for the length of the pause budget. The event `feature_on` announces each one once;
     /// `feature_off` withdraws it when a member appears that does not support it. Each node decides for itself, within
     /// about a second of the others.

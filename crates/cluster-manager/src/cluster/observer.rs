@@ -34,12 +34,12 @@ struct Observe;
 impl StreamingCall for Observe {
     const CHANNEL: Channel = OBSERVE;
     type Request = ();
-    type Reply = (u64, Told);
+    type Reply = (u64, Update);
 }
 
 /// What an observer is told, after a sequence number. New variants go at the end.
 #[derive(Debug, Serialize, Deserialize)]
-enum Told {
+enum Update {
     /// A live member, as it is now.
     There(Seen),
     /// This life of the node of that name is gone.
@@ -104,7 +104,7 @@ pub(crate) fn serve(router: &Router) {
     }
 }
 
-async fn tell(context: Context, mut told: ItemSender<(u64, Told)>) -> Result<(), HandlerError> {
+async fn tell(context: Context, mut told: ItemSender<(u64, Update)>) -> Result<(), HandlerError> {
     // The call must not keep the node alive.
     let mut watch = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this node is about to end"))?.watch();
     let mut number = 0;
@@ -115,7 +115,7 @@ async fn tell(context: Context, mut told: ItemSender<(u64, Told)>) -> Result<(),
             None if !is_complete => {
                 is_complete = true;
                 number += 1;
-                send(&mut told, number, Told::Complete).await?;
+                send(&mut told, number, Update::Complete).await?;
                 continue;
             }
             None => tokio::select! {
@@ -126,8 +126,8 @@ async fn tell(context: Context, mut told: ItemSender<(u64, Told)>) -> Result<(),
             },
         };
         let news = match change {
-            Some(Change::Up(member) | Change::Updated(member)) => Told::There(Seen::of(&member)),
-            Some(Change::Down(member)) => Told::Gone(member.node.to_string(), member.life.get()),
+            Some(Change::Up(member) | Change::Updated(member)) => Update::There(Seen::of(&member)),
+            Some(Change::Down(member)) => Update::Gone(member.node.to_string(), member.life.get()),
             None => return Ok(()),
         };
         number += 1;
@@ -135,7 +135,7 @@ async fn tell(context: Context, mut told: ItemSender<(u64, Told)>) -> Result<(),
     }
 }
 
-async fn send(told: &mut ItemSender<(u64, Told)>, number: u64, news: Told) -> Result<(), HandlerError> {
+async fn send(told: &mut ItemSender<(u64, Update)>, number: u64, news: Update) -> Result<(), HandlerError> {
     Ok(told.send(&(number, news)).await?)
 }
 
@@ -164,7 +164,7 @@ async fn send(told: &mut ItemSender<(u64, Told)>, number: u64, news: Told) -> Re
 #[must_use = "nothing happens unless it is read"]
 pub struct Observer {
     connections: ConnectionManager,
-    heard: Option<ItemReceiver<(u64, Told)>>,
+    heard: Option<ItemReceiver<(u64, Update)>>,
     known: Known,
     /// The number of changes returned to the application.
     taken: u64,
@@ -279,16 +279,16 @@ impl Known {
         (self.named, self.named_by) = (Some(BTreeSet::new()), None);
     }
 
-    fn take(&mut self, now: Instant, told: Told) {
+    fn take(&mut self, now: Instant, told: Update) {
         match told {
-            Told::There(seen) => {
+            Update::There(seen) => {
                 let Some(member) = seen.read() else { return };
                 self.named.iter_mut().for_each(|named| _ = named.insert(member.node.clone()));
                 if !self.set.members().any(|known| known.node == member.node && is_before(&member, known)) {
                     self.set.see(member);
                 }
             }
-            Told::Gone(node, life) => {
+            Update::Gone(node, life) => {
                 let Ok(node) = node.parse() else { return };
                 self.named.iter_mut().for_each(|named| _ = named.remove(&node));
                 // The end of an earlier process than the known one does not matter.
@@ -296,7 +296,7 @@ impl Known {
                     self.set.lose(&node);
                 }
             }
-            Told::Complete => (self.named_by, self.is_complete) = (Some(now + CATCHES_UP), true),
+            Update::Complete => (self.named_by, self.is_complete) = (Some(now + CATCHES_UP), true),
         }
     }
 
@@ -322,10 +322,10 @@ fn is_before(said: &MemberInfo, known: &MemberInfo) -> bool {
 mod tests {
     use super::*;
 
-    fn seen(node: &str, life: u64, metadata_version: u32) -> Told {
+    fn seen(node: &str, life: u64, metadata_version: u32) -> Update {
         let said = vec![("said".to_owned(), metadata_version.to_string())];
         let (addr, facts) = ("10.0.0.1:1".parse().unwrap(), Facts::NONE.encode());
-        Told::There(Seen {
+        Update::There(Seen {
             node: node.to_owned(),
             life,
             incarnation: life,
@@ -350,7 +350,7 @@ mod tests {
     fn a_node_that_knows_less_takes_nothing_back() {
         let (mut known, now) = (Known::default(), Instant::now());
         known.begin_anew();
-        for told in [seen("a", 1, 1), seen("b", 7, 2), seen("c", 1, 1), seen("d", 1, 1), Told::Complete] {
+        for told in [seen("a", 1, 1), seen("b", 7, 2), seen("c", 1, 1), seen("d", 1, 1), Update::Complete] {
             known.take(now, told);
         }
         known.lose_unnamed();
@@ -358,18 +358,18 @@ mod tests {
         // The next node knows an earlier process of one member and older metadata of another, and has not heard of the
         // last two.
         known.begin_anew();
-        for told in [seen("a", 1, 0), seen("b", 6, 9), Told::Complete] {
+        for told in [seen("a", 1, 0), seen("b", 6, 9), Update::Complete] {
             known.take(now, told);
         }
         assert_eq!(changes(&mut known), [""; 0]);
         assert_eq!(known.named_by, Some(now + CATCHES_UP));
         // Then it catches up.
-        for told in [Told::Gone("b".to_owned(), 6), seen("b", 7, 2), seen("a", 1, 2), seen("c", 1, 1)] {
+        for told in [Update::Gone("b".to_owned(), 6), seen("b", 7, 2), seen("a", 1, 2), seen("c", 1, 1)] {
             known.take(now, told);
         }
         known.lose_unnamed();
         assert_eq!(changes(&mut known), ["a says 2", "d down"], "the last one has gone indeed");
-        known.take(now, Told::Gone("b".to_owned(), 7));
+        known.take(now, Update::Gone("b".to_owned(), 7));
         assert_eq!(changes(&mut known), ["b down"]);
     }
 }

@@ -19,7 +19,7 @@ use crate::join::Seed;
 const TARGETS_MAX: usize = 256;
 
 /// The timeout for resolving one target of an SRV record.
-const TARGET_PATIENCE: Duration = Duration::from_secs(4);
+const TARGET_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Clone)]
 enum Asked {
@@ -184,9 +184,8 @@ impl DnsDiscovery {
             _ => None,
         });
         let targets = self.some_of(services.collect()).into_iter().map(|(target, port)| async move {
-            let lookup = tokio::time::timeout(TARGET_PATIENCE, self.addresses_of(&target, port)).await;
-            lookup
-                .unwrap_or_else(|_elapsed| Err(self.failed(format!("{target}: no answer within {TARGET_PATIENCE:?}"))))
+            let lookup = tokio::time::timeout(TARGET_TIMEOUT, self.addresses_of(&target, port)).await;
+            lookup.unwrap_or_else(|_elapsed| Err(self.failed(format!("{target}: no answer within {TARGET_TIMEOUT:?}"))))
         });
         let (mut found, mut last) = (Vec::new(), None);
         // All at the same time, so that targets that do not answer do not delay the others.

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::strangers::Strangers;
+use super::strangers::UnknownAddresses;
 use super::{Discovery, DiscoveryError};
 use crate::clock::Clock;
 use crate::driver::Command;
@@ -24,10 +24,10 @@ use crate::health::DiscoveryStatus;
 use crate::join::Seed;
 
 /// The timeout of one query.
-const FIND_PATIENCE: Duration = Duration::from_secs(10);
+const FIND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for resolving a name in an answer. It does not affect the other names.
-const NAME_PATIENCE: Duration = Duration::from_secs(5);
+const NAME_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The number of names that one answer may contain, and of addresses in total.
 const NAMES_MAX: usize = 256;
@@ -41,7 +41,7 @@ const ALONE_FIRST: Duration = Duration::from_secs(1);
 
 /// What searches need from the node.
 #[derive(Debug)]
-pub(crate) struct Ground {
+pub(crate) struct SearchContext {
     pub(crate) own: Claim,
     /// The bound address, which may differ from the advertised one.
     pub(crate) bound: SocketAddr,
@@ -70,13 +70,13 @@ impl Drop for Searches {
 
 impl Searches {
     /// Starts one search for each discovery.
-    pub(crate) fn start(ground: Ground, discoveries: Vec<Arc<dyn Discovery>>) -> Self {
+    pub(crate) fn start(ground: SearchContext, discoveries: Vec<Arc<dyn Discovery>>) -> Self {
         let (ground, stop, tasks) = (Arc::new(ground), CancellationToken::new(), TaskTracker::new());
         let begin = |(nth, discovery): (usize, Arc<dyn Discovery>)| {
             let status = DiscoveryStatus { what: discovery.describe(), ..DiscoveryStatus::default() };
             let status = Arc::new(Mutex::new(status));
             let (seed, until) = (ground.seed.derive("search", nth as u64), stop.clone());
-            let strangers = Strangers::new(ground.seed.derive("strangers", nth as u64));
+            let strangers = UnknownAddresses::new(ground.seed.derive("strangers", nth as u64));
             let search = Search {
                 ground: Arc::clone(&ground),
                 discovery,
@@ -126,10 +126,10 @@ struct Places {
 }
 
 struct Search {
-    ground: Arc<Ground>,
+    ground: Arc<SearchContext>,
     discovery: Arc<dyn Discovery>,
     status: Arc<Mutex<DiscoveryStatus>>,
-    strangers: Strangers,
+    strangers: UnknownAddresses,
     /// The addresses that the node may still be waiting for.
     offered: BTreeSet<SocketAddr>,
 }
@@ -200,10 +200,10 @@ impl Search {
     async fn ask(&self) -> Result<Vec<Seed>, DiscoveryError> {
         let unavailable = |reason: String| DiscoveryError::Unavailable { what: self.what(), reason };
         let finding = AssertUnwindSafe(async { self.discovery.find().await }).catch_unwind();
-        match tokio::time::timeout(FIND_PATIENCE, finding).await {
+        match tokio::time::timeout(FIND_TIMEOUT, finding).await {
             Ok(Ok(found)) => found,
             Ok(Err(_panic)) => Err(unavailable("it panicked".to_owned())),
-            Err(_elapsed) => Err(unavailable(format!("no answer within {FIND_PATIENCE:?}"))),
+            Err(_elapsed) => Err(unavailable(format!("no answer within {FIND_TIMEOUT:?}"))),
         }
     }
 
@@ -234,8 +234,8 @@ impl Search {
         }
         let mut left_out = names.len().saturating_sub(NAMES_MAX) + self.discovery.take_left_out();
         let resolved = names.into_iter().take(NAMES_MAX).map(|name| async move {
-            let lookup = tokio::time::timeout(NAME_PATIENCE, self.ground.resolver.resolve(&name)).await;
-            let found = lookup.unwrap_or_else(|_elapsed| Err(format!("no answer within {NAME_PATIENCE:?}")));
+            let lookup = tokio::time::timeout(NAME_TIMEOUT, self.ground.resolver.resolve(&name)).await;
+            let found = lookup.unwrap_or_else(|_elapsed| Err(format!("no answer within {NAME_TIMEOUT:?}")));
             found.map_err(|reason| format!("{name} cannot be resolved: {reason}"))
         });
         let mut doubt = None;

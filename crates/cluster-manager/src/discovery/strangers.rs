@@ -16,13 +16,13 @@ const AGAIN_FIRST: Duration = Duration::from_secs(1);
 const AGAIN_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
-pub(super) struct Strangers {
+pub(super) struct UnknownAddresses {
     draws: Draws,
     /// How often each address was tried, and when it may be tried again.
     tried: BTreeMap<SocketAddr, (u32, Instant)>,
 }
 
-impl Strangers {
+impl UnknownAddresses {
     pub(super) fn new(seed: Seed) -> Self {
         Self { draws: seed.stream(), tried: BTreeMap::new() }
     }
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn the_dead_do_not_hide_the_living() {
-        let mut strangers = Strangers::new(Seed::new(1));
+        let mut strangers = UnknownAddresses::new(Seed::new(1));
         let all = places(80);
         let mut tried = BTreeSet::new();
         for round in 0..5 {
@@ -72,13 +72,13 @@ mod tests {
             tried.extend(picked);
         }
         assert_eq!(tried, all, "everybody had a turn before anybody had two");
-        let orders = [2, 3].map(|seed| Strangers::new(Seed::new(seed)).pick(at(0), &all));
+        let orders = [2, 3].map(|seed| UnknownAddresses::new(Seed::new(seed)).pick(at(0), &all));
         assert_ne!(orders[0], orders[1], "two nodes do not begin with the same");
     }
 
     #[test]
     fn a_place_where_nobody_answers_is_tried_more_and_more_rarely_and_forgotten_with_its_name() {
-        let mut strangers = Strangers::new(Seed::new(1));
+        let mut strangers = UnknownAddresses::new(Seed::new(1));
         let one = places(1);
         let tries: Vec<u64> = (0..400).filter(|s| !strangers.pick(at(*s), &one).is_empty()).collect();
         assert_eq!(tries, [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 303, 363]);

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use cluster_gossip::swim::FarewellProgress;
+use cluster_gossip::swim::LeaveProgress;
 use cluster_gossip::{BroadcastError, ForgetError, Grounds};
 use cluster_types::{Instant, NodeId};
 use tokio::sync::oneshot;
 
 use crate::health::Health;
 use crate::join::{JoinReport, Seed};
-use crate::saying::Saying;
+use crate::metadata_change::MetadataChange;
 
 /// The number of commands that may wait for the loop. They are rare and short; further callers wait.
 pub(crate) const COMMANDS_MAX: usize = 64;
@@ -30,7 +30,7 @@ pub(crate) enum Command {
     Withdrawn {
         seeds: Vec<Seed>,
     },
-    SetMetadata(Saying),
+    SetMetadata(MetadataChange),
     SetHealth(bool),
     Broadcast {
         payload: Vec<u8>,
@@ -45,11 +45,11 @@ pub(crate) enum Command {
     Leave {
         /// Set if the node will return within this time.
         back_within: Option<Duration>,
-        done: oneshot::Sender<FarewellProgress>,
+        done: oneshot::Sender<LeaveProgress>,
     },
     /// The progress of the leave, for a caller that stops waiting for it.
-    Farewell {
-        reply: oneshot::Sender<FarewellProgress>,
+    LeaveProgress {
+        reply: oneshot::Sender<LeaveProgress>,
     },
     /// What the core knows about a member, and when.
     Explain {

@@ -11,14 +11,14 @@ use cluster_types::limits::CONTROL_FRAME_LEN_MAX;
 use super::Driver;
 
 /// A request to a peer fails if it is not answered within this time.
-const REQUEST_PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout of a name lookup.
-const LOOKUP_PATIENCE: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a process at an address has to identify itself: enough for a handshake over the longest path, with a lost
 /// packet.
-const RIVAL_PATIENCE: Duration = Duration::from_secs(3);
+const RIVAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Driver {
     pub(super) fn spawn_request(&self, to: &NodeId, token: RequestToken, kind: u16, body: Vec<u8>) {
@@ -32,7 +32,7 @@ impl Driver {
         };
         let answers = self.answer_sender.clone();
         self.spawner.spawn(Box::pin(self.tasks.track_future(async move {
-            let answer = link.request(kind, &body, CONTROL_FRAME_LEN_MAX, REQUEST_PATIENCE).await;
+            let answer = link.request(kind, &body, CONTROL_FRAME_LEN_MAX, REQUEST_TIMEOUT).await;
             cluster_sites::sometimes!(crate::sites::CONTROL_REQUEST_FAILED, answer.is_err());
             let outcome = answer.map(|frame| (frame.kind, frame.body)).map_err(|e| e.to_string());
             // If the loop is gone, no one needs the answer.
@@ -43,7 +43,7 @@ impl Driver {
     pub(super) fn spawn_visit(&self, addr: SocketAddr) {
         let (pool, rivals, own) = (self.pool.clone(), self.rival_sender.clone(), self.engine.swim().own().node.clone());
         self.spawner.spawn(Box::pin(self.tasks.track_future(async move {
-            let found = pool.who_is_at(addr, RIVAL_PATIENCE).await.filter(|hello| hello.node == own && !hello.client);
+            let found = pool.who_is_at(addr, RIVAL_TIMEOUT).await.filter(|hello| hello.node == own && !hello.client);
             // As below.
             let _ = rivals.send((addr, found.map(|hello| (hello.life, hello.incarnation)))).await;
         })));
@@ -52,8 +52,8 @@ impl Driver {
     pub(super) fn spawn_lookup(&self, name: String) {
         let (resolver, resolved) = (Arc::clone(&self.resolver), self.resolved_sender.clone());
         self.spawner.spawn(Box::pin(self.tasks.track_future(async move {
-            let found = tokio::time::timeout(LOOKUP_PATIENCE, resolver.resolve(&name)).await;
-            let found = found.unwrap_or_else(|_elapsed| Err(format!("no answer within {LOOKUP_PATIENCE:?}")));
+            let found = tokio::time::timeout(LOOKUP_TIMEOUT, resolver.resolve(&name)).await;
+            let found = found.unwrap_or_else(|_elapsed| Err(format!("no answer within {LOOKUP_TIMEOUT:?}")));
             // As below.
             let _ = resolved.send((name, found)).await;
         })));

@@ -48,7 +48,7 @@ pub(super) struct Kernels {
     lifelines: OwnLifelines,
     /// The keys that both ends of each link share: they admit a lifeline to this process.
     admitted: BTreeMap<NodeId, (LinkId, Keys)>,
-    held: BTreeMap<NodeId, Held>,
+    held: BTreeMap<NodeId, Lifeline>,
     counts: Counts,
     /// The number of the plan that the lifelines follow; `None` if links have changed since.
     looked_at: Option<u64>,
@@ -58,7 +58,7 @@ pub(super) struct Kernels {
 
 /// A lifeline that is held, or tried again and again. Ends when this is dropped.
 #[derive(Debug)]
-struct Held {
+struct Lifeline {
     life: Life,
     /// The keys of the latest link: the other side has forgotten earlier ones.
     keys: watch::Sender<Keys>,
@@ -137,7 +137,7 @@ impl Driver {
         self.kernels.looked_at = plan;
         let observed = |node: &NodeId| self.engine.swim().observes(node);
         let links = &self.links;
-        let is_its = |node: &NodeId, held: &Held| links.get(node).is_some_and(|link| link.life() == held.life);
+        let is_its = |node: &NodeId, held: &Lifeline| links.get(node).is_some_and(|link| link.life() == held.life);
         self.kernels.held.retain(|node, held| is_its(node, held) && observed(node));
         for (node, link) in self.links.iter().filter(|(node, _)| observed(node)) {
             let Some((_, keys)) = self.kernels.admitted.get(node) else { continue };
@@ -158,7 +158,7 @@ impl Driver {
                 // Ends with the link, or with the loop.
                 let _ = held.await;
             })));
-            self.kernels.held.insert(node.clone(), Held { life, keys: sender, _guard: token.drop_guard() });
+            self.kernels.held.insert(node.clone(), Lifeline { life, keys: sender, _guard: token.drop_guard() });
         }
     }
 

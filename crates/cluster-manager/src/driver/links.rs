@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster_gossip::seal::Proof;
 use cluster_gossip::{PeerInfo, Seal as _};
-use cluster_pool::{CloseCode, DialError, Hello, HelloError, InboundRequest, Link, PoolEvent, Spawner};
+use cluster_pool::{CloseCode, DialError, Hello, HelloError, InboundRequest, Link, PoolEvent};
 use cluster_types::{EventKind, Instant, JoinFailure, NodeId};
 
 use super::{Driver, reach};

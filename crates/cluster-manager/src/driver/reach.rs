@@ -21,7 +21,7 @@ pub(super) const KIND: u16 = 64;
 const FRAME_LEN_MAX: usize = 128;
 
 /// How long a member has to answer at its address: enough for a dial that needs another local port.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time between two checks.
 const AGAIN: Duration = Duration::from_secs(60);
@@ -131,12 +131,12 @@ async fn look_for(pool: ConnectionPool, link: Link, news: mpsc::Sender<Word>) {
     let mut was_told = false;
     loop {
         let places = [Some(addr), link.remote().facts.also_at()].into_iter().flatten();
-        let found = join_all(places.map(|addr| pool.who_is_at(addr, PATIENCE))).await;
+        let found = join_all(places.map(|addr| pool.who_is_at(addr, TIMEOUT))).await;
         let reached = found.into_iter().flatten().any(|hello| hello.node == node);
         if reached == was_told {
             let body = [&[u8::from(reached)], addr.to_string().as_bytes()].concat();
             // An older node does not understand this; a member that is gone does not need it.
-            let _ = link.request(KIND, &body, FRAME_LEN_MAX, PATIENCE).await;
+            let _ = link.request(KIND, &body, FRAME_LEN_MAX, TIMEOUT).await;
             was_told = true;
         }
         // If the loop is gone, no one needs the result.

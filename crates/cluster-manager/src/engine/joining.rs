@@ -48,7 +48,7 @@ impl Engine {
     /// dials their last addresses, and also tries the seeds through which it once joined.
     pub(super) fn look_for_cluster(&mut self, now: Instant) {
         let alone = self.swim.live_others() == 0 && !self.swim.lost_members().is_empty();
-        let can_look = !self.joined_through.is_empty() && self.join.is_none() && self.swim.farewell().is_none();
+        let can_look = !self.joined_through.is_empty() && self.join.is_none() && self.swim.leave_progress().is_none();
         if !alone || !can_look {
             self.look_for_cluster = Instant::END;
         } else if self.look_for_cluster == Instant::END {
@@ -85,7 +85,7 @@ impl Engine {
 
     /// Joins through addresses where no known member is, during or after a join in progress.
     pub fn discovered(&mut self, now: Instant, seeds: Vec<JoinSeed>) {
-        if self.swim.farewell().is_some() {
+        if self.swim.leave_progress().is_some() {
             return;
         }
         match &mut self.join {
@@ -188,7 +188,7 @@ impl Engine {
                 report
             }
         };
-        if self.join.is_none() && !self.discovered.is_empty() && self.swim.farewell().is_none() {
+        if self.join.is_none() && !self.discovered.is_empty() && self.swim.leave_progress().is_none() {
             let next = std::mem::take(&mut self.discovered);
             self.search(now, next);
         }

@@ -57,7 +57,7 @@ impl Health {
                     "its state file could not be read, and is kept as {kept}: use `cluster join` to find the others"
                 )
             }),
-            (!self.application_well).then(|| "the application says that it is unhealthy: see its log".into()),
+            (!self.application_healthy).then(|| "the application says that it is unhealthy: see its log".into()),
         ]);
         let failing = self.discoveries.iter().filter_map(|discovery| discovery.last_error.as_ref());
         problems.extend(failing.map(|error| format!("a discovery fails: {error}; check its name or path")));

@@ -67,7 +67,7 @@ fn limits_reached(from: &Sources) -> Vec<(&'static str, u64)> {
         swim.broadcasts_over_limit,
         swim.rivals_over_limit,
         swim.parked_over_limit,
-        swim.tombs_over_limit,
+        swim.tombstones_over_limit,
         health.places_left_out,
         health.discoveries.iter().map(|discovery| discovery.left_out).sum(),
         pool.callers,

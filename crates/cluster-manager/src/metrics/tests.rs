@@ -85,7 +85,7 @@ fn each_limit_has_the_number_of_its_own_count() {
     only("broadcasts", |from| from.health.stats.broadcasts_over_limit = 3);
     only("rivals", |from| from.health.stats.rivals_over_limit = 3);
     only("certificates", |from| from.health.stats.parked_over_limit = 3);
-    only("tombstones", |from| from.health.stats.tombs_over_limit = 3);
+    only("tombstones", |from| from.health.stats.tombstones_over_limit = 3);
     only("join_places", |from| from.health.places_left_out = 3);
     only("discovery", |from| from.health.discoveries[0].left_out = 3);
     only("pool_callers", |from| from.pool.limits.callers = 3);

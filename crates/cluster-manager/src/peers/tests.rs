@@ -6,8 +6,8 @@ use cluster_failure::BreakerState::{Closed, HalfOpen, Open};
 /// If events were missed, the breaker's present state is published, once.
 #[test]
 fn what_was_missed_of_a_breaker_is_told_as_it_is_now() {
-    let mut told = Told::default();
-    let after_missing = |told: &mut Told, now| told.news(&PeerEvent::Lagged(70), || now);
+    let mut told = PublishedBreaker::default();
+    let after_missing = |told: &mut PublishedBreaker, now| told.news(&PeerEvent::Lagged(70), || now);
     assert_eq!(after_missing(&mut told, Some(Closed)), None, "it is what it was");
     assert_eq!(after_missing(&mut told, Some(Open)), Some(Open));
     assert_eq!(after_missing(&mut told, Some(Open)), None, "told already");

@@ -235,13 +235,13 @@ fn what_was_cut_short_is_cleared_away_and_nothing_else() {
     let names =
         ["state.json.tmp-1-0", "state.json.tmp-77-12", "state.json.tmp-notes", "state.damaged", "other.json.tmp-1-0"];
     names.iter().for_each(|name| fs::write(directory.path().join(name), "x").unwrap());
-    let under_way = Temporary::beside(&path);
-    fs::write(&under_way.0, "x").unwrap();
+    let in_flight = Temporary::beside(&path);
+    fs::write(&in_flight.0, "x").unwrap();
     assert_eq!(remove_unfinished(&SystemFiles, &path).unwrap(), 2);
     assert!(names[2..].iter().all(|name| directory.path().join(name).exists()), "what is not its own stays");
-    assert!(under_way.0.exists(), "somebody in this process is at it");
-    let left = under_way.0.clone();
-    drop(under_way);
+    assert!(in_flight.0.exists(), "somebody in this process is at it");
+    let left = in_flight.0.clone();
+    drop(in_flight);
     assert_eq!(remove_unfinished(&SystemFiles, &path).unwrap(), 1);
     assert!(!left.exists());
     assert_eq!(remove_unfinished(&SystemFiles, &directory.path().join("nowhere").join(NAME)).unwrap(), 0);

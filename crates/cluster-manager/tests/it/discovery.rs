@@ -7,7 +7,7 @@ use cluster_manager::{Authority, Cluster, Discovery, FileDiscovery, FixedDiscove
 
 use tokio::sync::mpsc;
 
-use crate::handle::{PATIENCE, about, until};
+use crate::handle::{TIMEOUT, about, until};
 
 /// The time between two checks of something that another thread does.
 const LOOK: std::time::Duration = std::time::Duration::from_millis(5);
@@ -40,7 +40,7 @@ async fn until_ready(node: &Cluster) {
             tokio::time::sleep(LOOK).await;
         }
     };
-    tokio::time::timeout(PATIENCE, ready).await.expect("it is ready");
+    tokio::time::timeout(TIMEOUT, ready).await.expect("it is ready");
 }
 
 #[tokio::test]
@@ -74,7 +74,7 @@ async fn a_list_is_asked_until_somebody_is_there() {
     // Wait until the node is ready: its join may end a moment after the event.
     until_ready(&first).await;
     for node in [first, second] {
-        assert!(node.shutdown(PATIENCE).await.is_clean());
+        assert!(node.shutdown(TIMEOUT).await.is_clean());
     }
 }
 
@@ -105,7 +105,7 @@ async fn two_clusters_become_one_when_one_is_told_of_the_other() {
     let status = c.health().await.discoveries.pop().expect("it has one");
     assert_eq!((status.found, status.last_error), (2, None), "itself, and one it did not know");
     for node in [a, b, c, d] {
-        assert!(node.shutdown(PATIENCE).await.is_clean());
+        assert!(node.shutdown(TIMEOUT).await.is_clean());
     }
 }
 
@@ -118,12 +118,12 @@ async fn who_takes_the_place_of_one_who_left_is_found() {
     let a = start("a", &authority, FixedDiscovery::new([place])).await;
     until_alive(&a, "gone").await;
     let mut events = a.subscribe();
-    assert!(gone.shutdown(PATIENCE).await.is_clean());
+    assert!(gone.shutdown(TIMEOUT).await.is_clean());
     until(&mut events, "the farewell", about("left", "gone")).await;
     let heir = Cluster::local("heir", &authority).bind(place).start().await.expect("it starts");
     until(&mut events, "the heir", about("joined", "heir")).await;
     for node in [a, heir] {
-        assert!(node.shutdown(PATIENCE).await.is_clean());
+        assert!(node.shutdown(TIMEOUT).await.is_clean());
     }
 }
 
@@ -153,10 +153,10 @@ async fn a_discovery_that_panics_has_failed_and_is_asked_again() {
             tokio::time::sleep(LOOK).await;
         }
     };
-    tokio::time::timeout(PATIENCE, asked_twice).await.expect("it is asked again");
+    tokio::time::timeout(TIMEOUT, asked_twice).await.expect("it is asked again");
     let health = node.health().await;
     assert!(health.to_string().contains("a discovery fails: a planted panic: it panicked"), "{health}");
-    assert!(node.shutdown(PATIENCE).await.is_clean());
+    assert!(node.shutdown(TIMEOUT).await.is_clean());
 }
 
 /// Whether this process has a thread of that name.
@@ -195,15 +195,15 @@ impl Discovery for Hangs {
 #[tokio::test]
 async fn a_disk_that_hangs_holds_up_no_shutdown() {
     let authority = authority();
-    for (name, patience) in [("hung-1", PATIENCE), ("hung-2", std::time::Duration::ZERO)] {
+    for (name, timeout) in [("hung-1", TIMEOUT), ("hung-2", std::time::Duration::ZERO)] {
         let (begun, mut reading) = mpsc::channel(1);
         // Kept until the end of the round, so that the read blocks until then.
         let (_come, never) = std::sync::mpsc::sync_channel::<()>(1);
         let never = Arc::new(Mutex::new(never));
         let node = start(name, &authority, Hangs { begun, never }).await;
         reading.recv().await.expect("it reads");
-        let report = node.shutdown(patience).await;
-        assert!(patience.is_zero() || report.is_clean(), "{report}");
+        let report = node.shutdown(timeout).await;
+        assert!(timeout.is_zero() || report.is_clean(), "{report}");
         // The loop has been told to stop, although the handle still exists.
         let thread = format!("cluster {name}");
         let gone = async {
@@ -211,7 +211,7 @@ async fn a_disk_that_hangs_holds_up_no_shutdown() {
                 tokio::time::sleep(LOOK).await;
             }
         };
-        tokio::time::timeout(PATIENCE, gone).await.unwrap_or_else(|_| panic!("{thread} is still there"));
+        tokio::time::timeout(TIMEOUT, gone).await.unwrap_or_else(|_| panic!("{thread} is still there"));
     }
 }
 
@@ -338,13 +338,13 @@ mod dns {
                 tokio::time::sleep(LOOK).await;
             }
         };
-        tokio::time::timeout(PATIENCE, asked_once).await.expect("it asks");
+        tokio::time::timeout(TIMEOUT, asked_once).await.expect("it asks");
         records.send_replace(vec![
             (name("_cluster._udp.test."), RData::SRV(SRV::new(0, 0, port, name("a.test.")))),
             (name("a.test."), RData::A(A(LOOPBACK))),
         ]);
         until(&mut events, "the one that was found", about("joined", "a")).await;
-        assert!(a.shutdown(PATIENCE).await.is_clean());
-        assert!(b.shutdown(PATIENCE).await.is_clean());
+        assert!(a.shutdown(TIMEOUT).await.is_clean());
+        assert!(b.shutdown(TIMEOUT).await.is_clean());
     }
 }

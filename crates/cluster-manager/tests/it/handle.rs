@@ -8,7 +8,7 @@ use cluster_manager::{
     Subscription,
 };
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn authority() -> Authority {
     Cluster::local_authority("test").expect("an authority")
@@ -33,7 +33,7 @@ pub(crate) async fn until(
             }
         }
     };
-    tokio::time::timeout(PATIENCE, find).await.unwrap_or_else(|_| panic!("no {what}"));
+    tokio::time::timeout(TIMEOUT, find).await.unwrap_or_else(|_| panic!("no {what}"));
 }
 
 pub(crate) fn about<'a>(event: &'a str, node: &'a str) -> impl Fn(&EventKind) -> bool + 'a {
@@ -61,8 +61,8 @@ async fn a_seed_may_be_a_name() {
     let nowhere: cluster_manager::JoinSeed = "nowhere.invalid:7000".parse().expect("a seed");
     let error = b.join([nowhere]).await.expect_err("nobody is there").to_string();
     assert!(error.contains("nowhere.invalid:7000: the name cannot be resolved"), "{error}");
-    a.shutdown(PATIENCE).await;
-    b.shutdown(PATIENCE).await;
+    a.shutdown(TIMEOUT).await;
+    b.shutdown(TIMEOUT).await;
 }
 
 #[tokio::test]
@@ -102,7 +102,7 @@ async fn the_first_event_is_not_missed_by_who_asks_from_the_start() {
     let mut first = true;
     let joined = |kind: &EventKind| about("joined", "a")(kind);
     loop {
-        match tokio::time::timeout(PATIENCE, events.recv()).await.expect("in time").expect("events") {
+        match tokio::time::timeout(TIMEOUT, events.recv()).await.expect("in time").expect("events") {
             Delivery::Snapshot { seq, state } => {
                 assert!(first && seq == 0 && state.member("a").is_none(), "the beginning comes first");
                 first = false;
@@ -194,21 +194,21 @@ async fn a_link_is_for_live_members_only() {
     tokio::io::AsyncWriteExt::write_all(&mut stream.send, b"hello?").await.expect("written");
     let mut answer = Vec::new();
     let read = tokio::io::AsyncReadExt::read_to_end(&mut stream.recv, &mut answer);
-    tokio::time::timeout(PATIENCE, read).await.expect("answered").expect_err("reset");
+    tokio::time::timeout(TIMEOUT, read).await.expect("answered").expect_err("reset");
 }
 
 #[tokio::test]
 async fn shutdown_goes_through_its_phases_once() {
     let (a, b) = pair(&authority()).await;
     let (mut of_a, mut of_b) = (a.subscribe(), b.subscribe());
-    let (first, second) = tokio::join!(b.shutdown(PATIENCE), b.shutdown(PATIENCE));
+    let (first, second) = tokio::join!(b.shutdown(TIMEOUT), b.shutdown(TIMEOUT));
     assert_eq!(first, second, "the second call waits for the first");
     assert_eq!(first.phases.iter().map(|phase| phase.phase).collect::<Vec<_>>(), Phase::ALL);
     assert!(first.is_clean(), "{first}");
     assert_eq!(first.phases[0].acks, Some((1, 1)));
     until(&mut of_a, "b left", about("left", "b")).await;
     let ended = async { while of_b.recv().await.is_some() {} };
-    tokio::time::timeout(PATIENCE, ended).await.expect("the events of a node that is down end");
+    tokio::time::timeout(TIMEOUT, ended).await.expect("the events of a node that is down end");
     assert!(b.members().is_empty());
     assert!(matches!(b.join([a.local_addr()]).await, Err(JoinError::ShuttingDown)));
     assert!(UdpSocket::bind(b.local_addr()).is_ok(), "the port is free again");
@@ -246,7 +246,7 @@ async fn a_dropped_handle_says_goodbye_and_leaves_no_thread_and_no_socket() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, gone).await.expect("the thread ends and lets go of the port");
+    tokio::time::timeout(TIMEOUT, gone).await.expect("the thread ends and lets go of the port");
 }
 
 #[tokio::test]
@@ -255,11 +255,11 @@ async fn a_taken_name_ends_the_join_and_the_loser_says_no_goodbye() {
     let (a, b) = pair(&authority).await;
     let second = start("b", &authority).await;
     let mut events = a.subscribe();
-    let joined = tokio::time::timeout(PATIENCE, second.join_patiently([a.local_addr()])).await.expect("it ends");
+    let joined = tokio::time::timeout(TIMEOUT, second.join_patiently([a.local_addr()])).await.expect("it ends");
     assert!(matches!(joined, Err(JoinError::ShuttingDown)), "{joined:?}");
-    assert_eq!(tokio::time::timeout(PATIENCE, second.name_lost()).await.expect("it is told"), b.advertised_addr());
-    second.shutdown(PATIENCE).await;
-    b.shutdown(PATIENCE).await;
+    assert_eq!(tokio::time::timeout(TIMEOUT, second.name_lost()).await.expect("it is told"), b.advertised_addr());
+    second.shutdown(TIMEOUT).await;
+    b.shutdown(TIMEOUT).await;
     // The first event about "b" is that the node that held the name has left.
     until(&mut events, "left", |kind| kind.as_str() == "left").await;
 }

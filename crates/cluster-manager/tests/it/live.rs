@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::handle::PATIENCE;
+use crate::handle::TIMEOUT;
 
 const NEWS: Channel = Channel(1);
 
@@ -25,7 +25,7 @@ async fn start(authority: &cluster_manager::Authority, name: &str, role: &str) -
 }
 
 async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("never: {what}"))
+    tokio::time::timeout(TIMEOUT, future).await.unwrap_or_else(|_| panic!("never: {what}"))
 }
 
 #[tokio::test]
@@ -73,7 +73,7 @@ async fn members_are_waited_for_followed_and_told_by_role() {
         let d = d.clone();
         async move { (d.stopped().await, d.wait_for(100).await) }
     });
-    d.shutdown(PATIENCE).await;
+    d.shutdown(TIMEOUT).await;
     let ((), reached) = in_time("its end", waiting.join_next()).await.expect("one").expect("no panic");
     assert!(!reached, "nobody waits for members of a node that has ended");
     match in_time("a store less", stores.next()).await {
@@ -82,6 +82,6 @@ async fn members_are_waited_for_followed_and_told_by_role() {
     }
     let first = a.events().next().await;
     assert!(matches!(first, Some(Delivery::Snapshot { .. })), "{first:?}");
-    a.shutdown(PATIENCE).await;
+    a.shutdown(TIMEOUT).await;
     assert_eq!(in_time("the end", stores.into_stream().count()).await, 0);
 }

@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::{Service, ServiceExt};
 
-use crate::handle::{PATIENCE, about, until};
+use crate::handle::{TIMEOUT, about, until};
 
 const WORDS: Channel = Channel(1);
 const ECHO: Channel = Channel(2);
@@ -79,9 +79,9 @@ async fn members_talk_by_name() {
     let (from, message) = heard.recv().await.expect("it arrives");
     assert_eq!((from.as_str(), &message.body[..], message.life), ("a", &b"hello"[..], a.life()));
     assert_eq!(ticket.await, Outcome::Delivered { life: b.life() });
-    let reply = a.request(to_b, ECHO, "well?", PATIENCE).await.expect("answered");
+    let reply = a.request(to_b, ECHO, "well?", TIMEOUT).await.expect("answered");
     assert_eq!((reply.body, reply.life), ("well?".into(), b.life()));
-    let mut stream = a.open_stream(to_b, UPPER, PATIENCE).await.expect("opened");
+    let mut stream = a.open_stream(to_b, UPPER, TIMEOUT).await.expect("opened");
     stream.send.write_all(b"shout").await.expect("open");
     stream.send.finish();
     let mut answer = String::new();
@@ -98,19 +98,19 @@ async fn members_talk_by_name() {
     assert!(a.peers()[0].to_string().starts_with(&format!("b at {} is connected", b.local_addr())));
 
     let mut service = a.service(to_b);
-    let reply = service.ready().await.expect("there is room").call(Request::new(ECHO, "tower", PATIENCE)).await;
+    let reply = service.ready().await.expect("there is room").call(Request::new(ECHO, "tower", TIMEOUT)).await;
     assert_eq!(reply.expect("answered").body, "tower");
     drop(service);
 
     let nobody: NodeId = "nobody".parse().expect("a name");
-    let error = a.request(&nobody, ECHO, "x", PATIENCE).await.expect_err("nobody to ask");
+    let error = a.request(&nobody, ECHO, "x", TIMEOUT).await.expect_err("nobody to ask");
     assert_eq!((error.fate(), error.is_unreachable()), (Fate::NotSent, true), "{error}");
-    let refused = a.request(to_b, Channel(99), "x", PATIENCE).await.expect_err("nobody serves it");
+    let refused = a.request(to_b, Channel(99), "x", TIMEOUT).await.expect_err("nobody serves it");
     assert_eq!((refused.fate(), refused.is_unreachable()), (Fate::NotSent, false), "{refused}");
-    let service = a.service(&nobody).oneshot(Request::new(ECHO, "x", PATIENCE)).await;
+    let service = a.service(&nobody).oneshot(Request::new(ECHO, "x", TIMEOUT)).await;
     assert_eq!(service.expect_err("nobody to ask").to_string(), error.to_string());
     for node in [&a, &b] {
-        let report = node.shutdown(PATIENCE).await;
+        let report = node.shutdown(TIMEOUT).await;
         assert!(report.phases.iter().all(|phase| phase.ok), "{report}");
     }
     assert!(matches!(a.peer(to_b), Err(MessageError::ShuttingDown)));
@@ -133,14 +133,14 @@ async fn a_node_talks_with_itself() {
     for ticket in tickets {
         assert_eq!(ticket.await, Outcome::Delivered { life: a.life() });
     }
-    assert_eq!(a.request(a.node(), ECHO, "well?", PATIENCE).await.expect("answered").body, "well?");
-    let served = a.service(a.node()).oneshot(Request::new(ECHO, "tower", PATIENCE)).await;
+    assert_eq!(a.request(a.node(), ECHO, "well?", TIMEOUT).await.expect("answered").body, "well?");
+    let served = a.service(a.node()).oneshot(Request::new(ECHO, "tower", TIMEOUT)).await;
     assert_eq!(served.expect("answered").body, "tower");
-    let refused = a.request(a.node(), WORDS, "x", PATIENCE).await.expect_err("nobody serves it");
+    let refused = a.request(a.node(), WORDS, "x", TIMEOUT).await.expect_err("nobody serves it");
     assert_eq!(refused.to_string(), format!("a refused it (unsupported): nobody there serves {WORDS}"));
     let refused = a.send(a.node(), Message::new(ECHO, "x")).await.expect("taken").await;
     assert_eq!(refused.to_string(), "not sent: the receiver refused it: unsupported");
-    let shouted = [a.open_stream(a.node(), UPPER, PATIENCE).await, a.open_bulk(a.node(), UPPER, PATIENCE).await];
+    let shouted = [a.open_stream(a.node(), UPPER, TIMEOUT).await, a.open_bulk(a.node(), UPPER, TIMEOUT).await];
     for stream in shouted {
         let mut stream = stream.expect("opened");
         stream.send.write_all(b"shout").await.expect("open");
@@ -149,14 +149,14 @@ async fn a_node_talks_with_itself() {
         stream.recv.read_to_string(&mut answer).await.expect("answered");
         assert_eq!(answer, "SHOUT");
     }
-    let mut nobodys = a.open_stream(a.node(), WORDS, PATIENCE).await.expect("opened");
+    let mut nobodys = a.open_stream(a.node(), WORDS, TIMEOUT).await.expect("opened");
     let refused = nobodys.recv.read_u8().await.expect_err("nobody serves it");
     assert_eq!(stream_code(&refused), Some(CloseCode::UNSUPPORTED));
     assert!(matches!(a.peer(a.node()), Err(MessageError::Myself)), "no link leads there");
     // A stream that is open when the node ends is cut off.
-    let mut held = a.open_stream(a.node(), UPPER, PATIENCE).await.expect("opened");
-    a.shutdown(PATIENCE).await;
-    let ended = a.request(a.node(), ECHO, "x", PATIENCE).await.expect_err("it has ended");
+    let mut held = a.open_stream(a.node(), UPPER, TIMEOUT).await.expect("opened");
+    a.shutdown(TIMEOUT).await;
+    let ended = a.request(a.node(), ECHO, "x", TIMEOUT).await.expect_err("it has ended");
     assert_eq!(ended.fate(), Fate::NotSent, "{ended}");
     assert_eq!(stream_code(&held.recv.read_u8().await.expect_err("it is over")), Some(CloseCode::CANCELLED));
 }
@@ -186,7 +186,7 @@ async fn what_a_node_says_to_itself_is_over_before_it_ends() {
     });
     let serving = Router::builder().on_message(WORDS, slow).on_stream(UPPER, talk).build().expect("two channels");
     let a = start("a", &authority, serving).await;
-    let mut stream = a.open_stream(a.node(), UPPER, PATIENCE).await.expect("opened");
+    let mut stream = a.open_stream(a.node(), UPPER, TIMEOUT).await.expect("opened");
     let mut tickets = Vec::new();
     for n in 0..20 {
         tickets.push(a.send(a.node(), Message::new(WORDS, n.to_string())).await.expect("taken"));
@@ -196,7 +196,7 @@ async fn what_a_node_says_to_itself_is_over_before_it_ends() {
         stream.recv.read_to_string(&mut last).await.expect("its end");
         last
     };
-    let (report, last) = tokio::join!(a.shutdown(PATIENCE), hearing);
+    let (report, last) = tokio::join!(a.shutdown(TIMEOUT), hearing);
     assert!(report.is_clean(), "{report}");
     assert_eq!(last, "goodbye");
     for ticket in tickets {
@@ -221,7 +221,7 @@ async fn a_handler_has_its_node_and_does_not_keep_it() {
                 std::future::pending::<()>().await;
             }
             let c = "c".parse().expect("a name");
-            let reply = cluster.request(&c, ECHO, body, PATIENCE).await;
+            let reply = cluster.request(&c, ECHO, body, TIMEOUT).await;
             reply.map(|reply| reply.body).map_err(|e| HandlerError::failed(e.to_string()))
         }
     });
@@ -230,21 +230,21 @@ async fn a_handler_has_its_node_and_does_not_keep_it() {
     b.router().on_request(ECHO, pass_on).expect("nobody serves it yet");
     join(&b, &a).await;
     join(&c, &b).await;
-    assert_eq!(a.request(b.node(), ECHO, "well?", PATIENCE).await.expect("answered").body, "well?");
+    assert_eq!(a.request(b.node(), ECHO, "well?", TIMEOUT).await.expect("answered").body, "well?");
 
     let (mut events, node) = (a.subscribe(), b.node().clone());
     let mut waits = JoinSet::new();
     waits.spawn({
         let (a, node) = (a.clone(), node.clone());
-        async move { a.request(&node, ECHO, "wait", PATIENCE).await }
+        async move { a.request(&node, ECHO, "wait", TIMEOUT).await }
     });
     begun.recv().await.expect("the handler runs");
     drop(b);
-    assert!(a.request(&node, ECHO, "still there?", PATIENCE).await.is_ok(), "the handler holds it");
+    assert!(a.request(&node, ECHO, "still there?", TIMEOUT).await.is_ok(), "the handler holds it");
     waits.abort_all();
     until(&mut events, "its end", about("left", "b")).await;
     for node in [a, c] {
-        node.shutdown(PATIENCE).await;
+        node.shutdown(TIMEOUT).await;
     }
 }
 
@@ -264,7 +264,7 @@ async fn what_is_sent_to_all_ends_for_each() {
         assert_eq!(heard.recv().await.expect("it arrives").1.body, "all of you");
     }
     for node in [a, b, c] {
-        node.shutdown(PATIENCE).await;
+        node.shutdown(TIMEOUT).await;
     }
 }
 
@@ -286,13 +286,13 @@ async fn a_member_that_leaves_takes_its_peer_with_it() {
     let (node, mut events) = (b.node().clone(), a.subscribe());
     // It accepts no connection, so the message waits.
     let ticket = a.send(&node, Message::new(WORDS, "too late")).await.expect("taken");
-    let report = b.shutdown(PATIENCE).await;
+    let report = b.shutdown(TIMEOUT).await;
     assert!(report.phases.iter().all(|phase| phase.ok), "{report}");
     until(&mut events, "b left", about("left", "b")).await;
-    assert_eq!(tokio::time::timeout(PATIENCE, ticket).await.expect("told"), Outcome::NotSent(NotSent::Closed));
-    let gone = a.request(&node, ECHO, "x", PATIENCE).await.expect_err("it has left");
+    assert_eq!(tokio::time::timeout(TIMEOUT, ticket).await.expect("told"), Outcome::NotSent(NotSent::Closed));
+    let gone = a.request(&node, ECHO, "x", TIMEOUT).await.expect_err("it has left");
     assert!(matches!(gone, MessageError::NotAMember { .. }), "{gone}");
-    a.shutdown(PATIENCE).await;
+    a.shutdown(TIMEOUT).await;
 }
 
 /// A member that is alive but accepts no messages: its breaker is published as an event, and membership does not hold
@@ -301,7 +301,7 @@ async fn a_member_that_leaves_takes_its_peer_with_it() {
 async fn the_breaker_of_a_member_is_an_event_and_no_verdict() {
     let (a, b) = with_one_who_has_no_room().await;
     let mut events = a.subscribe();
-    let error = a.request(b.node(), ECHO, "x", PATIENCE).await.expect_err("it has no place for anybody");
+    let error = a.request(b.node(), ECHO, "x", TIMEOUT).await.expect_err("it has no place for anybody");
     assert!(error.to_string().contains("the peer has all the connections it may have"), "{error}");
     assert_eq!(error.fate(), Fate::NotSent);
     until(&mut events, "the breaker", about("breaker_open", "b")).await;
@@ -309,8 +309,8 @@ async fn the_breaker_of_a_member_is_an_event_and_no_verdict() {
     // A new link from it justifies another attempt.
     a.peer(b.node()).expect("a member").note_alive();
     until(&mut events, "the breaker again", about("breaker_closed", "b")).await;
-    a.shutdown(PATIENCE).await;
-    b.shutdown(PATIENCE).await;
+    a.shutdown(TIMEOUT).await;
+    b.shutdown(TIMEOUT).await;
 }
 
 /// As for an upgrade: the node keeps its keys, and messages to it wait.
@@ -326,8 +326,8 @@ async fn who_restarts_keeps_its_place_and_its_messages() {
     assert!(before.contains(&Some(to_b.clone())));
 
     let mut events = a.subscribe();
-    let farewell = b.shutdown_to_restart(Duration::from_secs(60), PATIENCE).await;
-    assert!(farewell.is_clean(), "{farewell}");
+    let leaving = b.shutdown_to_restart(Duration::from_secs(60), TIMEOUT).await;
+    assert!(leaving.is_clean(), "{leaving}");
     until(&mut events, "the farewell", about("away", "b")).await;
     assert_eq!(owners(), before);
     let ticket = a.send(&to_b, Message::new(WORDS, "welcome back")).await.expect("taken");

@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_gossip::user_news::BROADCASTS_MAX;
+use cluster_gossip::user_broadcasts::BROADCASTS_MAX;
 use cluster_manager::pool::MESSAGE_LEN_MAX;
 use cluster_manager::{
     Channel, Cluster, ClusterConfig, Headers, Message, Metrics, NodeId, Request, Router, message_fn, request_fn,
 };
 use metrics_exporter_prometheus::PrometheusBuilder;
 
-use crate::handle::{PATIENCE, about, until};
+use crate::handle::{TIMEOUT, about, until};
 
 /// Everything that was logged.
 #[derive(Debug, Clone, Default)]
@@ -53,17 +53,17 @@ async fn what_happens_is_counted_and_told_within_the_span_of_its_node() {
     b.join([a.local_addr()]).await.expect("joined");
     until(&mut events, "the newcomer", about("joined", "b")).await;
     a.send(b.node(), Message::new(Channel(1), "x")).await.expect("taken").await;
-    a.request(b.node(), Channel(1), "x", PATIENCE).await.expect("answered");
-    let failed = a.request(b.node(), Channel(2), "x", PATIENCE).await.expect_err("the handler panics");
+    a.request(b.node(), Channel(1), "x", TIMEOUT).await.expect("answered");
+    let failed = a.request(b.node(), Channel(2), "x", TIMEOUT).await.expect_err("the handler panics");
     assert!(failed.to_string().contains("the handler panicked"), "{failed}");
     let mut headers = Headers::new();
     headers.insert("traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01").expect("short");
-    a.call(b.node(), Request::new(Channel(3), "x", PATIENCE).with_headers(headers)).await.expect("answered");
+    a.call(b.node(), Request::new(Channel(3), "x", TIMEOUT).with_headers(headers)).await.expect("answered");
     let logged = String::from_utf8(log.0.lock().expect("no panic").clone()).expect("text");
     let line = logged.lines().find(|line| line.contains("a traced one")).expect("it is logged");
     assert!(line.contains("handle{peer=a channel=channel 3 trace_id=0af7651916cd43dd8448eb211c80319c}"), "{line}");
     let nobody: NodeId = "nobody".parse().expect("a name");
-    assert!(a.request(&nobody, Channel(1), "x", PATIENCE).await.is_err());
+    assert!(a.request(&nobody, Channel(1), "x", TIMEOUT).await.is_err());
 
     let (of_a, of_b) = (a.metrics().await, b.metrics().await);
     for (name, label, value) in [
@@ -92,7 +92,7 @@ async fn what_happens_is_counted_and_told_within_the_span_of_its_node() {
     assert!(page.contains("# HELP cluster_ready "), "{page}");
 
     // The counters of a peer that is gone stay included.
-    assert!(b.shutdown(PATIENCE).await.is_clean());
+    assert!(b.shutdown(TIMEOUT).await.is_clean());
     until(&mut events, "b left", about("left", "b")).await;
     let forgotten = async {
         while a.metrics().await.value("cluster_peers", "") != Some(0.0) {
@@ -100,7 +100,7 @@ async fn what_happens_is_counted_and_told_within_the_span_of_its_node() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, forgotten).await.expect("its peer goes with it");
+    tokio::time::timeout(TIMEOUT, forgotten).await.expect("its peer goes with it");
     assert_eq!(
         a.metrics().await.value("cluster_messages_total", "delivered"),
         Some(1.0),
@@ -151,10 +151,10 @@ async fn a_limit_that_is_reached_is_read_from_the_numbers() {
         node.join([a.local_addr()]).await.expect("joined");
         until(&mut events, "the newcomer", about("joined", name)).await;
     }
-    let reply = a.request(b.node(), Channel(1), "x", PATIENCE).await.expect_err("it is too long");
+    let reply = a.request(b.node(), Channel(1), "x", TIMEOUT).await.expect_err("it is too long");
     assert!(reply.to_string().contains("bytes"), "{reply}");
-    a.request(b.node(), Channel(2), vec![7; MESSAGE_LEN_MAX + 1], PATIENCE).await.expect_err("it is too long");
-    let waits = a.request(b.node(), Channel(2), "x", PATIENCE);
+    a.request(b.node(), Channel(2), vec![7; MESSAGE_LEN_MAX + 1], TIMEOUT).await.expect_err("it is too long");
+    let waits = a.request(b.node(), Channel(2), "x", TIMEOUT);
     let meanwhile = async {
         while b.metrics().await.value("cluster_handled_total", "requests") != Some(2.0) {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -162,7 +162,7 @@ async fn a_limit_that_is_reached_is_read_from_the_numbers() {
         a.request(b.node(), Channel(2), "x", Duration::from_millis(20)).await.expect_err("one at a time");
         // The pool's only connection is in use, so both nodes fail to get another one.
         let (to_c, from_c) =
-            (a.request(c.node(), Channel(2), "x", PATIENCE), c.request(a.node(), Channel(2), "x", PATIENCE));
+            (a.request(c.node(), Channel(2), "x", TIMEOUT), c.request(a.node(), Channel(2), "x", TIMEOUT));
         let reached = async {
             loop {
                 let metrics = a.metrics().await;
@@ -192,6 +192,6 @@ async fn a_limit_that_is_reached_is_read_from_the_numbers() {
         assert_eq!(limit(&of_a, other), 0.0, "{other}");
     }
     for node in [a, b, c] {
-        node.shutdown(PATIENCE).await;
+        node.shutdown(TIMEOUT).await;
     }
 }

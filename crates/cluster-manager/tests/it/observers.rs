@@ -4,7 +4,7 @@ use cluster_manager::pool::identity::Validity;
 use cluster_manager::pool::{ConnectionConfig, ConnectionManager, Identity, Role};
 use cluster_manager::{Authority, Change, Cluster, Metadata, Observer};
 
-use crate::handle::PATIENCE;
+use crate::handle::TIMEOUT;
 
 async fn observer(authority: &Authority, hosts: &[&Cluster]) -> Observer {
     let role = Role::Client("balancer".parse().expect("a name"));
@@ -16,7 +16,7 @@ async fn observer(authority: &Authority, hosts: &[&Cluster]) -> Observer {
 }
 
 async fn next(observer: &mut Observer) -> (&'static str, String) {
-    let change = tokio::time::timeout(PATIENCE, observer.next()).await.expect("a change");
+    let change = tokio::time::timeout(TIMEOUT, observer.next()).await.expect("a change");
     let word = match change {
         Change::Up(_) => "up",
         Change::Updated(_) => "updated",
@@ -44,7 +44,7 @@ async fn a_client_follows_the_membership_though_its_node_ends() {
     }
     assert!(a.members().len() == 3, "it is no member itself");
     let mut other = self::observer(&authority, &[&b]).await;
-    let names = tokio::time::timeout(PATIENCE, other.snapshot()).await.expect("all of it");
+    let names = tokio::time::timeout(TIMEOUT, other.snapshot()).await.expect("all of it");
     assert_eq!(names.iter().map(|member| member.node.as_str()).collect::<Vec<_>>(), ["a", "b", "c"]);
     assert_eq!((other.revision(), observer.revision()), (3, 3));
     c.set_metadata(Metadata::new([("role".to_owned(), "store".to_owned())]).expect("short")).await;
@@ -54,7 +54,7 @@ async fn a_client_follows_the_membership_though_its_node_ends() {
     assert_eq!(role, Some("store"));
 
     // One of its two hosts ends: whichever it used, it continues with the other one, and reports only this change.
-    let ended = a.shutdown(PATIENCE).await;
+    let ended = a.shutdown(TIMEOUT).await;
     assert!(ended.is_clean(), "{ended}");
     assert_eq!(next(&mut observer).await, ("down", "a".to_owned()));
     let d = start("d").await.expect("started");
@@ -62,7 +62,7 @@ async fn a_client_follows_the_membership_though_its_node_ends() {
     assert_eq!(next(&mut observer).await, ("up", "d".to_owned()));
     assert_eq!(observer.members().count(), 3);
     for node in [b, c, d] {
-        let ended = node.shutdown(PATIENCE).await;
+        let ended = node.shutdown(TIMEOUT).await;
         assert!(ended.is_clean(), "{ended}");
     }
 }

@@ -6,7 +6,7 @@ use cluster_manager::{
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use crate::handle::{PATIENCE, about, until};
+use crate::handle::{TIMEOUT, about, until};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Deposit {
@@ -91,31 +91,31 @@ async fn values_go_as_they_are_and_come_as_they_were() {
     assert_eq!(heard.recv().await.expect("it arrives"), ("a".to_owned(), deposit));
     assert_eq!(ticket.await, Outcome::Delivered { life: b.life() });
     let asked = Balance::Of("ann".into());
-    assert_eq!(a.ask(b.node(), &asked, PATIENCE).await.expect("answered"), [("ann".to_owned(), 12)]);
-    assert!(a.ask(b.node(), &Balance::OfEverybody, PATIENCE).await.expect("answered").is_empty());
+    assert_eq!(a.ask(b.node(), &asked, TIMEOUT).await.expect("answered"), [("ann".to_owned(), 12)]);
+    assert!(a.ask(b.node(), &Balance::OfEverybody, TIMEOUT).await.expect("answered").is_empty());
     let ticket = a.tell(b.node(), &Deposit { account: "ann".into(), cents: 0 }).await.expect("taken");
     let Outcome::NotSent(why) = ticket.await else { panic!("it was turned away") };
     assert!(format!("{why:?}").contains("Refused"), "{why:?}");
-    a.shutdown(PATIENCE).await;
-    b.shutdown(PATIENCE).await;
+    a.shutdown(TIMEOUT).await;
+    b.shutdown(TIMEOUT).await;
 }
 
 #[tokio::test]
 async fn who_means_another_type_by_a_channel_is_told_so() {
     let (a, b, _heard) = pair().await;
     // A variant that the other side does not know yet: nothing was done.
-    let error = a.ask(b.node(), &LaterBalance::Since(3), PATIENCE).await.expect_err("not known over there");
+    let error = a.ask(b.node(), &LaterBalance::Since(3), TIMEOUT).await.expect_err("not known over there");
     assert_eq!(error.fate(), Fate::NotSent);
     let words = error.to_string();
     assert!(words.contains("bytes are no Balance") && words.contains("same version"), "{words}");
     // An unrelated type: the two bytes derived from its name give it away.
-    let error = a.ask(b.node(), &Weather, PATIENCE).await.expect_err("nobody knows the weather there");
+    let error = a.ask(b.node(), &Weather, TIMEOUT).await.expect_err("nobody knows the weather there");
     assert!(error.to_string().contains("are no Balance: whoever sent them means another type"), "{error}");
     // A variant that it knows, but a reply that this side cannot decode: the request was handled.
-    let error = a.ask(b.node(), &LaterBalance::Of("ann".into()), PATIENCE).await.expect_err("not to be read");
+    let error = a.ask(b.node(), &LaterBalance::Of("ann".into()), TIMEOUT).await.expect_err("not to be read");
     assert!(matches!(error, MessageError::Unreadable { .. }), "{error}");
     assert_eq!(error.fate(), Fate::MaybeDelivered);
     assert!(error.to_string().starts_with("the reply of b: "), "{error}");
-    a.shutdown(PATIENCE).await;
-    b.shutdown(PATIENCE).await;
+    a.shutdown(TIMEOUT).await;
+    b.shutdown(TIMEOUT).await;
 }

@@ -18,7 +18,7 @@ pub(super) struct Attempts<'a, T, O> {
     /// Candidates not tried yet.
     rest: std::vec::IntoIter<T>,
     attempt: Box<dyn Fn(T) -> Attempt<'a, T, O> + Send + 'a>,
-    under_way: Vec<Attempt<'a, T, O>>,
+    in_flight: Vec<Attempt<'a, T, O>>,
     next_at: Instant,
 }
 
@@ -31,29 +31,29 @@ impl<'a, T: Send + 'a, O> Attempts<'a, T, O> {
             let outcome = attempt(&one);
             Box::pin(async move { (one, outcome.await) })
         };
-        Self { rest: all.into_iter(), attempt: Box::new(attempt), under_way: Vec::new(), next_at: Instant::now() }
+        Self { rest: all.into_iter(), attempt: Box::new(attempt), in_flight: Vec::new(), next_at: Instant::now() }
     }
 
     fn begin_next(&mut self) {
         self.next_at = Instant::now() + BESIDE_AFTER;
         if let Some(next) = self.rest.next() {
-            self.under_way.push((self.attempt)(next));
+            self.in_flight.push((self.attempt)(next));
         }
     }
 
     /// The next attempt to end, or `None` when all have ended.
     pub(super) async fn next(&mut self) -> Option<(T, O)> {
         loop {
-            if self.under_way.is_empty() {
+            if self.in_flight.is_empty() {
                 self.begin_next();
             }
-            if self.under_way.is_empty() {
+            if self.in_flight.is_empty() {
                 return None;
             }
-            let (under_way, next_at) = (&mut self.under_way, self.next_at);
+            let (in_flight, next_at) = (&mut self.in_flight, self.next_at);
             let any = std::future::poll_fn(|cx| {
                 let ended =
-                    under_way.iter_mut().enumerate().find_map(|(at, attempt)| match attempt.as_mut().poll(cx) {
+                    in_flight.iter_mut().enumerate().find_map(|(at, attempt)| match attempt.as_mut().poll(cx) {
                         Poll::Ready(outcome) => Some((at, outcome)),
                         Poll::Pending => None,
                     });
@@ -66,7 +66,7 @@ impl<'a, T: Send + 'a, O> Attempts<'a, T, O> {
             };
             match ended {
                 Some((at, outcome)) => {
-                    drop(self.under_way.remove(at));
+                    drop(self.in_flight.remove(at));
                     return Some(outcome);
                 }
                 None => self.begin_next(),

@@ -13,7 +13,7 @@ use super::stream::{Kept, OneWay};
 use super::stream::{LinkRecv, LinkSend, LinkStream};
 use super::{Link, stripes};
 use crate::frame::{Frame, FrameError, read_frame, write_frame};
-use crate::transport::{Connection, ConnectionError, LinkClass};
+use crate::transport::{ConnectionError, LinkClass};
 
 impl Link {
     /// Opens a stream. The peer sees it once data arrives on it. Waits while the peer's limit on streams is reached:

@@ -17,7 +17,7 @@ use crate::transport::{CloseCode, ConnectionError, LinkClass};
 
 /// One side's report on a link that is about to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct StreamCounts {
     /// Streams that it has opened. It opens no more.
     opened: u64,
     /// Streams of the other side that it has seen.
@@ -29,7 +29,7 @@ pub(crate) struct Told {
 /// Its length in a datagram, in bytes.
 const LEN: usize = 17;
 
-impl Told {
+impl StreamCounts {
     pub(crate) fn encode(self, kind: u8) -> Bytes {
         let mut bytes = Vec::with_capacity(1 + LEN);
         bytes.push(kind);
@@ -54,17 +54,17 @@ impl Told {
 
 /// The state of a link's end.
 #[derive(Debug, Default)]
-pub(super) struct Parting {
+pub(super) struct Drain {
     opened: AtomicU64,
     seen: AtomicU64,
     /// The other side's last report. Locked only for a copy.
-    theirs: Mutex<Option<Told>>,
+    theirs: Mutex<Option<StreamCounts>>,
     heard: Notify,
     /// The code that the link is closed with.
     code: AtomicU32,
 }
 
-impl Parting {
+impl Drain {
     /// Counts a stream that is about to be opened. If that fails, `note_unopened` takes it back.
     fn note_opened(&self) {
         self.opened.fetch_add(1, Ordering::AcqRel);
@@ -92,12 +92,12 @@ impl Parting {
         (self.opened.load(Ordering::Acquire), self.seen.load(Ordering::Acquire))
     }
 
-    fn say(&self, idle: bool) -> Told {
+    fn say(&self, idle: bool) -> StreamCounts {
         let (opened, seen) = self.streams();
-        Told { opened, seen, idle }
+        StreamCounts { opened, seen, idle }
     }
 
-    fn hear(&self, told: Told) {
+    fn hear(&self, told: StreamCounts) {
         *self.theirs.lock().unwrap_or_else(PoisonError::into_inner) = Some(told);
         self.heard.notify_one();
     }
@@ -108,7 +108,7 @@ impl Parting {
     }
 
     /// Whether nothing is in flight any more, given this side's report.
-    fn is_settled(&self, own: Told) -> bool {
+    fn is_settled(&self, own: StreamCounts) -> bool {
         self.theirs.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|theirs| own.settles(theirs))
     }
 }
@@ -122,18 +122,18 @@ impl Link {
     }
 
     /// This side's report.
-    pub(crate) fn part(&self) -> Told {
+    pub(crate) fn part(&self) -> StreamCounts {
         self.0.parting.say(self.active_streams() == 0)
     }
 
     /// Notes the other side's report.
-    pub(crate) fn note_parting(&self, told: Told) {
+    pub(crate) fn note_drain(&self, told: StreamCounts) {
         self.0.parting.hear(told);
         self.wind_down(CloseCode::DONE);
     }
 
     /// Waits for the other side's next report.
-    pub(crate) async fn parting_heard(&self) {
+    pub(crate) async fn drain_heard(&self) {
         self.0.parting.heard().await;
     }
 
@@ -147,7 +147,7 @@ impl Link {
     }
 
     /// The code that the link will be closed with.
-    pub(crate) fn parting_code(&self) -> CloseCode {
+    pub(crate) fn drain_code(&self) -> CloseCode {
         self.0.parting.code()
     }
 
@@ -163,10 +163,10 @@ impl Link {
 }
 
 /// A stream that is being opened. Taken out of the count if that fails.
-pub(super) struct Opening<'a>(&'a Parting, bool);
+pub(super) struct Opening<'a>(&'a Drain, bool);
 
 impl<'a> Opening<'a> {
-    pub(super) fn new(parting: &'a Parting) -> Self {
+    pub(super) fn new(parting: &'a Drain) -> Self {
         parting.note_opened();
         Self(parting, false)
     }
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_link_is_settled_when_both_sides_have_seen_all_and_none_is_open() {
-        let told = |opened, seen, idle| Told { opened, seen, idle };
+        let told = |opened, seen, idle| StreamCounts { opened, seen, idle };
         assert!(told(3, 1, true).settles(told(1, 3, true)));
         for (own, theirs) in [
             (told(3, 1, true), told(1, 3, false)),
@@ -207,11 +207,11 @@ mod tests {
     proptest! {
         #[test]
         fn what_is_told_is_heard_and_no_bytes_panic(opened: u64, seen: u64, idle: bool, later: Vec<u8>) {
-            let told = Told { opened, seen, idle };
+            let told = StreamCounts { opened, seen, idle };
             let bytes = [&told.encode(3)[1..], &later].concat();
-            prop_assert_eq!(Told::decode(&bytes), Some(told));
-            prop_assert!(Told::decode(&bytes[..LEN - 1]).is_none());
-            let _ = Told::decode(&later);
+            prop_assert_eq!(StreamCounts::decode(&bytes), Some(told));
+            prop_assert!(StreamCounts::decode(&bytes[..LEN - 1]).is_none());
+            let _ = StreamCounts::decode(&later);
         }
     }
 }

@@ -10,9 +10,9 @@ use tokio::sync::Notify;
 
 use super::headers::Headers;
 use super::message::{Channel, Priority};
-use super::order::Turns;
+use super::order::PriorityRotation;
 use super::settling::Settling;
-use crate::room::Held;
+use crate::room::Reservation;
 use crate::transport::CloseCode;
 
 /// How many messages of each priority may wait here; further ones wait at their senders. As many as a sender's own
@@ -42,14 +42,14 @@ pub(crate) struct Arrived {
     pub(crate) number: u64,
     pub(crate) settling: Arc<Settling>,
     /// The room reserved for a long message, until the application has it.
-    pub(crate) _held: Option<Held>,
+    pub(crate) _held: Option<Reservation>,
 }
 
 #[derive(Debug, Default)]
 struct Waiting {
     /// By index of the priority.
     lanes: [VecDeque<Arrived>; 3],
-    turns: Turns,
+    turns: PriorityRotation,
     /// Peers that share this inbox.
     peers: usize,
     closed: bool,

@@ -6,9 +6,9 @@ const ORDER: [usize; 10] = [0, 1, 0, 0, 1, 0, 2, 0, 1, 0];
 
 /// The position in the rotation.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Turns(usize);
+pub(crate) struct PriorityRotation(usize);
 
-impl Turns {
+impl PriorityRotation {
     /// The next of the priorities that are ready, by index.
     pub(crate) fn next(&mut self, ready: [bool; 3]) -> Option<usize> {
         if !ready.contains(&true) {

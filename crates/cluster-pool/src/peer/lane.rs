@@ -97,14 +97,14 @@ impl Lane {
 
     /// Whether a message of this length may be written now. One that exceeds the window by itself is sent alone.
     pub(super) fn is_ready_for(&self, len: usize) -> bool {
-        let under_way = self.unsettled + self.writing.len();
-        let room = under_way < self.window.len && self.in_flight_bytes + len <= self.window.bytes;
+        let in_flight = self.unsettled + self.writing.len();
+        let room = in_flight < self.window.len && self.in_flight_bytes + len <= self.window.bytes;
         // Each settled message triggers another look, so a smaller window cannot stall the lane for good.
-        let full = under_way > 0 && cluster_sites::buggify!(crate::sites::WINDOW_OF_ONE);
+        let full = in_flight > 0 && cluster_sites::buggify!(crate::sites::WINDOW_OF_ONE);
         let unwritten = self.given - self.written;
         // Little is handed over at a time, so that little has to be put back when the link ends. Long messages go
         // alone.
-        (self.writing.is_empty() || unwritten + (len as u64) < TOGETHER_MAX) && !full && (room || under_way == 0)
+        (self.writing.is_empty() || unwritten + (len as u64) < TOGETHER_MAX) && !full && (room || in_flight == 0)
     }
 
     /// Starts to write a message. Its number must be higher than all before it.

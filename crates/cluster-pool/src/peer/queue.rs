@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster_sites::{always, sometimes};
 use cluster_types::{Instant, Life};
 
-use crate::messaging::{Message, NotSent, Outcome, Priority, Sender, Turns, Unknown};
+use crate::messaging::{Message, NotSent, Outcome, Priority, PriorityRotation, Sender, Unknown};
 use crate::sites;
 
 /// What happens to a message that finds the queue full.
@@ -84,12 +84,12 @@ pub(super) struct SendQueue {
     bytes: usize,
     /// Nothing expires before this. Recomputed only once it has passed.
     earliest: Instant,
-    turns: Turns,
+    turns: PriorityRotation,
 }
 
 impl SendQueue {
     pub(super) fn new(bounds: Bounds) -> Self {
-        Self { bounds, lanes: Default::default(), bytes: 0, earliest: Instant::END, turns: Turns::default() }
+        Self { bounds, lanes: Default::default(), bytes: 0, earliest: Instant::END, turns: PriorityRotation::default() }
     }
 
     pub(super) fn len(&self) -> usize {

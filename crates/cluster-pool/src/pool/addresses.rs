@@ -24,7 +24,7 @@ struct Entry {
 
 /// What a caller that wants a link to an address gets.
 #[derive(Debug)]
-pub(super) enum WantedAt {
+pub(super) enum AddressLookup {
     /// The existing link.
     There(Lease),
     /// The outcome of a dial. A permit means that the dial is new, and the caller must run it.
@@ -44,19 +44,19 @@ impl Addresses {
         slots: &Slots,
         limits: &Limits,
         reached: &Reached,
-    ) -> Result<WantedAt, Full> {
+    ) -> Result<AddressLookup, Full> {
         reached.note_many(Limit::Addresses, self.make_room());
         let mut entry = self.0.entry(addr).or_default();
         if let Some(lease) = entry.node.as_ref().and_then(|node| slots.lease(node)) {
-            return Ok(WantedAt::There(lease));
+            return Ok(AddressLookup::There(lease));
         }
         if let Some(dial) = &entry.dial {
-            return Ok(WantedAt::Dial(Arc::clone(dial), None));
+            return Ok(AddressLookup::Dial(Arc::clone(dial), None));
         }
         let place = limits.reserve(Holder::At(addr))?;
         let dial = Arc::new(Dial::default());
         entry.dial = Some(Arc::clone(&dial));
-        Ok(WantedAt::Dial(dial, Some(place)))
+        Ok(AddressLookup::Dial(dial, Some(place)))
     }
 
     /// When there are too many addresses, forgets those that are not being dialled. Returns how many it forgot.
@@ -90,7 +90,7 @@ mod tests {
         let wanted = |n| addresses.lease_or_dial(addr(n), &slots, &limits, &reached);
         let count = || reached.read(0, Default::default()).addresses;
         // Two are being dialled: they are not forgotten.
-        let dials: Vec<WantedAt> = (0..2).map(|n| wanted(n).unwrap()).collect();
+        let dials: Vec<AddressLookup> = (0..2).map(|n| wanted(n).unwrap()).collect();
         (2..ADDRESSES_MAX).for_each(|n| addresses.end_dial(addr(n), Some("a".parse().unwrap())));
         assert_eq!(count(), 0);
         let more = wanted(ADDRESSES_MAX).unwrap();

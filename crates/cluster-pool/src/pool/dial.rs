@@ -12,7 +12,7 @@ use super::lease::Lease;
 use super::limits::Permit;
 use super::serve::{self, code_of_loser};
 use super::slots::{Arriving, Dial, Installed};
-use super::stats::Happened;
+use super::stats::Counted;
 use crate::hello::{Hello, HelloError, greet_as_client};
 use crate::link::Link;
 use crate::planted::Bug;
@@ -29,9 +29,9 @@ pub(super) async fn run(
     let (waiting, kept) = waiting.map(|(dial, kept)| (Waiting(dial), kept)).unzip();
     let outcome = attempt(&shared, class, &target).await.map_err(Arc::new);
     if let (LinkClass::Data, Some(node)) = (class, &target.node) {
-        shared.counters.note(node, Happened::Dialled);
+        shared.counters.note(node, Counted::Dialled);
         if outcome.is_err() {
-            shared.counters.note(node, Happened::Failed);
+            shared.counters.note(node, Counted::Failed);
         }
     }
     let outcome = match outcome {
@@ -147,7 +147,7 @@ pub(super) async fn run_at(shared: Arc<Shared>, addr: SocketAddr, dial: Arc<Dial
 /// Assigns the place to the node that answered, and installs the link in its slot.
 async fn settle(shared: &Arc<Shared>, link: Link, place: Permit) -> Result<Lease, DialError> {
     let node = link.node().clone();
-    shared.counters.note(&node, Happened::Dialled);
+    shared.counters.note(&node, Counted::Dialled);
     match shared.data.settle(&node, place) {
         Ok(arriving) => Ok(Lease::new(install(shared, link, Some(arriving)).await)),
         Err(full) => {

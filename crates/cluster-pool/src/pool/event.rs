@@ -63,7 +63,7 @@ pub enum PoolEvent {
         /// Why it ended, as text.
         reason: String,
         /// Whether the peer announced that it is shutting down.
-        farewell: bool,
+        leaving: bool,
     },
     /// A control dial ended. If it succeeded, `LinkUp` came before.
     Dialled {

@@ -6,16 +6,15 @@ use std::sync::atomic::Ordering;
 
 use cluster_types::NodeId;
 
-use super::addresses::WantedAt;
+use super::addresses::AddressLookup;
 use super::error::{DialError, PoolError};
 use super::event::DialTarget;
 use super::lease::Lease;
 use super::limits::Holder;
 use super::slots::Wanted;
-use super::stats::Happened;
+use super::stats::Counted;
 use super::{ConnectionPool, dial};
 use crate::link::Kept;
-use crate::spawn::Spawner;
 use crate::transport::LinkClass;
 
 impl ConnectionPool {
@@ -39,7 +38,7 @@ impl ConnectionPool {
             Wanted::Full(full) => Err(full),
             other => Ok(other),
         });
-        let planted = self.has(crate::planted::Bug::CallerTakesDialWithHim);
+        let planted = self.has(crate::planted::Bug::CallerCancelsDial);
         let dial = match wanted.inspect_err(|_| self.note_full())? {
             Wanted::There(lease) => {
                 lease.note_reused();
@@ -77,12 +76,12 @@ impl ConnectionPool {
         let shared = &self.0;
         let lease_or_dial = || shared.addresses.lease_or_dial(addr, &shared.data, &shared.limits, &shared.reached);
         let dial = match shared.with_room(lease_or_dial).inspect_err(|_| self.note_full())? {
-            WantedAt::There(lease) => {
+            AddressLookup::There(lease) => {
                 lease.note_reused();
                 return Ok(lease);
             }
-            WantedAt::Dial(dial, None) => dial,
-            WantedAt::Dial(dial, Some(place)) => {
+            AddressLookup::Dial(dial, None) => dial,
+            AddressLookup::Dial(dial, Some(place)) => {
                 self.0.spawn(dial::run_at(Arc::clone(&self.0), addr, Arc::clone(&dial), place));
                 dial
             }
@@ -139,9 +138,9 @@ impl ConnectionPool {
         let place = self.0.with_room(|| self.0.limits.reserve(holder.clone()));
         let place = place.inspect_err(|_| self.note_full())?;
         let target = DialTarget { addr, node: Some(node.clone()) };
-        self.0.counters.note(node, Happened::Dialled);
+        self.0.counters.note(node, Counted::Dialled);
         let link = dial::attempt(&self.0, class, &target).await.map_err(|error| {
-            self.0.counters.note(node, Happened::Failed);
+            self.0.counters.note(node, Counted::Failed);
             PoolError::Dial { node: node.clone(), addr, source: Arc::new(error) }
         })?;
         link.hold_place(Kept::new(place));

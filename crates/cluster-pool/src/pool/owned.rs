@@ -41,14 +41,14 @@ impl Drop for Owner {
         if shared.stop.is_cancelled() {
             return;
         }
-        let goodbyes = shared.goodbyes();
+        let leaves = shared.leaves();
         shared.stop.cancel();
         shared.transport.close(CloseCode::SHUTDOWN);
         shared.tasks.close();
         // The close frames need a moment, and a runtime. Without a runtime they cannot be sent at all.
         let left = Arc::clone(shared);
         shared.spawner.spawn(Box::pin(async move {
-            let _ = tokio::time::timeout(goodbyes, left.transport.wait_idle()).await;
+            let _ = tokio::time::timeout(leaves, left.transport.wait_idle()).await;
             left.transport.release();
         }));
     }

@@ -26,7 +26,7 @@ pub(super) async fn see_off(link: &Link, kind: u8) -> ConnectionError {
         }
         if heard_at.elapsed() >= SILENCE_MAX && link.active_streams() == 0 {
             cluster_sites::reachable!(crate::sites::ENDED_WITHOUT_A_WORD);
-            link.close(link.parting_code());
+            link.close(link.drain_code());
             return ended(link);
         }
         // Sent when it has changed, and again after the interval. Answering every answer would never end.
@@ -39,7 +39,7 @@ pub(super) async fn see_off(link: &Link, kind: u8) -> ConnectionError {
         said = Some(own);
         tokio::select! {
             biased;
-            () = link.parting_heard() => heard_at = Instant::now(),
+            () = link.drain_heard() => heard_at = Instant::now(),
             // What this side says changes when its last stream ends.
             () = link.wait_idle(), if link.active_streams() > 0 => {}
             () = tokio::time::sleep(again) => {
@@ -51,5 +51,5 @@ pub(super) async fn see_off(link: &Link, kind: u8) -> ConnectionError {
 }
 
 fn ended(link: &Link) -> ConnectionError {
-    ConnectionError::ClosedHere { code: link.parting_code() }
+    ConnectionError::ClosedHere { code: link.drain_code() }
 }

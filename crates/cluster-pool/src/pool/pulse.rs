@@ -12,14 +12,14 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::link::Link;
-use crate::link::parting::Told;
+use crate::link::parting::StreamCounts;
 use crate::transport::{CloseCode, ConnectionError};
 
 /// How often a question is sent.
 const EVERY: Duration = Duration::from_secs(1);
 /// A path without an answer for this long is replaced. With one second before the first question and one until the
 /// check: 9 s.
-const PATIENCE: Duration = Duration::from_secs(7);
+const TIMEOUT: Duration = Duration::from_secs(7);
 /// If this side's own timer was late by this much, the time before does not count against the peer.
 const OWN_GAP: Duration = Duration::from_secs(2);
 /// Received within the timeout, this many bytes prove that the peer is alive: retransmissions of lost packets amount to
@@ -49,7 +49,7 @@ impl Pulse {
     pub(super) fn handle(&self, link: &Link, bytes: &[u8]) {
         if let Some((&PARTING, told)) = bytes.split_first() {
             // One that is too short is ignored.
-            return Told::decode(told).into_iter().for_each(|told| link.note_parting(told));
+            return StreamCounts::decode(told).into_iter().for_each(|told| link.note_drain(told));
         }
         let Some((kind, Some(number))) = bytes.split_first().map(|(kind, rest)| (*kind, rest.first_chunk())) else {
             return;
@@ -84,7 +84,7 @@ impl Pulse {
                 continue;
             }
             if let Some((_, asked_at, received)) = &mut unanswered
-                && asked_at.elapsed() >= PATIENCE
+                && asked_at.elapsed() >= TIMEOUT
             {
                 let now = link.bytes().1;
                 if now.saturating_sub(*received) < BUSY {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use cluster_sites::{buggify, reachable, sometimes};
 
-use super::door::Knock;
 use super::event::PoolEvent;
+use super::handshake_limits::Knock;
 use super::limits::{Holder, Permit};
 use super::pulse::{self, Pulse};
 use super::reached::Limit;
@@ -29,7 +29,7 @@ use streams::accept_streams;
 /// opened before it knew have arrived.
 const LOSER_GRACE: Duration = Duration::from_millis(500);
 /// A replaced control link is closed after this time at the latest, even if it has streams.
-const LOSER_PATIENCE: Duration = Duration::from_secs(10);
+const LOSER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn accept_loop(shared: Arc<Shared>) {
     loop {
@@ -52,7 +52,7 @@ pub(super) async fn accept_loop(shared: Arc<Shared>) {
                 let from = incoming.remote_addr;
                 shared.refused_handshakes.fetch_add(1, Ordering::Relaxed);
                 shared
-                    .complaints
+                    .limited_log
                     .say(|held_back| tracing::warn!(%from, held_back, "too many handshakes at once: refused"));
                 (incoming.refuse)();
             }
@@ -150,9 +150,9 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, _knock: Knock) {
             dial::install(&shared, link, kept).await;
         }
         Ok(Err(reason)) => {
-            shared.complaints.say(|held_back| tracing::warn!(%from, %reason, held_back, "a peer did not get in"))
+            shared.limited_log.say(|held_back| tracing::warn!(%from, %reason, held_back, "a peer did not get in"))
         }
-        Err(_elapsed) => shared.complaints.say(
+        Err(_elapsed) => shared.limited_log.say(
             |held_back| tracing::warn!(%from, ?timeout, held_back, "a peer began a handshake and did not finish it"),
         ),
     }
@@ -241,7 +241,7 @@ pub(super) async fn retire(shared: Arc<Shared>, loser: Link, code: CloseCode) {
         biased;
         () = shared.stop.cancelled() => {}
         _ = loser.connection().closed() => {}
-        _done_or_late = tokio::time::timeout(LOSER_PATIENCE, drained) => {}
+        _done_or_late = tokio::time::timeout(LOSER_TIMEOUT, drained) => {}
     }
     loser.close(code);
 }
@@ -296,9 +296,9 @@ pub(super) async fn run_link(running: Running) {
     let was_current = shared.slots(link.class()).remove(&link, shared.config.has(Bug::EndHitsSuccessor));
     tracing::debug!(?link, reason = %ended, "link ended");
     if was_current && link.class() == LinkClass::Control {
-        let farewell = ended == ConnectionError::ClosedByPeer { code: CloseCode::SHUTDOWN };
+        let leaving = ended == ConnectionError::ClosedByPeer { code: CloseCode::SHUTDOWN };
         // The receiver is gone only during shutdown.
-        let _ = shared.events.send(PoolEvent::LinkDown { link, reason: ended.to_string(), farewell }).await;
+        let _ = shared.events.send(PoolEvent::LinkDown { link, reason: ended.to_string(), leaving }).await;
     }
 }
 

@@ -12,19 +12,19 @@ use tokio_util::task::TaskTracker;
 use super::Serving;
 use super::addresses::Addresses;
 use super::config::PoolConfig;
-use super::door::Door;
 use super::event::PoolEvent;
+use super::handshake_limits::HandshakeLimits;
 use super::limits::{Full, Limits};
 use super::reached::Reached;
 use super::registry::Registry;
 use super::second::SecondAddresses;
 use super::serve;
 use super::slots::Slots;
-use super::stats::{Counters, Happened};
-use crate::complaints::Complaints;
+use super::stats::{Counted, Counters};
 use crate::hello::Hello;
 use crate::identity::Revocations;
 use crate::latest::Latest;
+use crate::limited_log::RateLimitedLog;
 use crate::link::{Link, LinkId};
 use crate::messaging::packing;
 use crate::sites;
@@ -64,13 +64,13 @@ pub(super) struct Shared {
     pub(super) events: mpsc::Sender<PoolEvent>,
     pub(super) serving: Serving,
     pub(super) dials: Semaphore,
-    pub(super) handshakes: Arc<Door>,
+    pub(super) handshakes: Arc<HandshakeLimits>,
     pub(super) next_link: AtomicU64,
     pub(super) dropped_datagrams: AtomicU64,
     pub(super) refused_handshakes: AtomicU64,
     pub(super) reached: Reached,
     pub(super) draining: AtomicBool,
-    pub(super) complaints: Complaints,
+    pub(super) limited_log: RateLimitedLog,
     /// Cancelled when nothing new may begin; each link has a child token.
     pub(super) winding_down: CancellationToken,
     pub(super) revoked: Latest<Arc<Revocations>>,
@@ -143,7 +143,7 @@ impl Shared {
         let gone = if link.remote().client { link.is_idle() } else { self.data.remove_idle(link) };
         sometimes!(sites::EVICTION_LOST_THE_RACE, !gone);
         if gone {
-            self.counters.note(link.node(), Happened::Evicted);
+            self.counters.note(link.node(), Counted::Evicted);
             link.give_up_place();
             link.wind_down(code);
         }
@@ -174,7 +174,7 @@ impl Shared {
     /// How long connections have to send their close frame, and to repeat it to peers that have not received it: three
     /// probe timeouts (RFC 9000, 10.2) on the longest path. quinn may take seconds after an abandoned dial, and is not
     /// waited for.
-    pub(super) fn goodbyes(&self) -> Duration {
+    pub(super) fn leaves(&self) -> Duration {
         let longest = self.open.all().iter().map(Link::rtt).max().unwrap_or_default();
         (GOODBYES_MIN + 8 * longest).min(GOODBYES_MAX)
     }

@@ -69,7 +69,7 @@ pub struct PoolStats {
 
 /// An event that is counted when it happens.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Happened {
+pub(super) enum Counted {
     Dialled,
     Failed,
     Evicted,
@@ -84,12 +84,12 @@ impl Counters {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn note(&self, peer: &NodeId, happened: Happened) {
+    pub(super) fn note(&self, peer: &NodeId, happened: Counted) {
         let mut stats = self.lock();
         let count = |stats: &mut PeerStats| match happened {
-            Happened::Dialled => stats.dials += 1,
-            Happened::Failed => stats.failures += 1,
-            Happened::Evicted => stats.evictions += 1,
+            Counted::Dialled => stats.dials += 1,
+            Counted::Failed => stats.failures += 1,
+            Counted::Evicted => stats.evictions += 1,
         };
         count(&mut stats.total);
         if stats.peers.len() < PEERS_MAX || stats.peers.contains_key(peer) {
@@ -155,8 +155,8 @@ mod tests {
     fn what_is_not_counted_by_peer_is_counted_as_such() {
         let counters = Counters::default();
         let peer = |n: usize| format!("p{n}").parse().unwrap();
-        (0..PEERS_MAX + 2).for_each(|n| counters.note(&peer(n), Happened::Dialled));
-        counters.note(&peer(0), Happened::Failed);
+        (0..PEERS_MAX + 2).for_each(|n| counters.note(&peer(n), Counted::Dialled));
+        counters.note(&peer(0), Counted::Failed);
         counters.note_nobody();
         let stats = counters.with(&[]);
         assert_eq!((stats.total.dials, stats.total.failures), (PEERS_MAX as u64 + 3, 2));

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 
-use quinn::{AsyncUdpSocket, Endpoint, Runtime};
+use quinn::{Endpoint, Runtime};
 
 use super::connection::QuicConnection;
 use super::detour::Detour;
@@ -13,8 +13,7 @@ use super::socket::Reply;
 use super::socket::tunnels::{self};
 use super::tasks::Mover;
 use super::{QuicTransport, detour, fault, inquiry};
-use crate::spawn::Spawner;
-use crate::transport::{ConnectError, Connection, LinkClass, Transport};
+use crate::transport::{ConnectError, Connection, LinkClass};
 
 impl QuicTransport {
     /// Dials from one of this node's ports.

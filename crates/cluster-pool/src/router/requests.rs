@@ -41,7 +41,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         stream,
         reader,
         ended: false,
-        under_way: FuturesUnordered::new(),
+        in_flight: FuturesUnordered::new(),
         by_number: BTreeMap::new(),
         out: BytesMut::new(),
         writing: Bytes::new(),
@@ -57,7 +57,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
             in_use = Some(link.in_use());
         }
         // The reader would notice this, but with too many requests in flight nothing is read.
-        if !lane.under_way.is_empty() && closed.as_mut().poll(cx).is_ready() {
+        if !lane.in_flight.is_empty() && closed.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::Error::from(io::ErrorKind::NotConnected).into()));
         }
         lane.poll(cx)
@@ -81,7 +81,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
 }
 
 /// A request in flight: resolves to its number and the answer for the lane, if any.
-type UnderWay<'a> = Pin<Box<dyn Future<Output = (u64, Option<Answer>)> + Send + 'a>>;
+type InFlight<'a> = Pin<Box<dyn Future<Output = (u64, Option<Answer>)> + Send + 'a>>;
 
 struct Lane<'a> {
     router: &'a Router,
@@ -91,7 +91,7 @@ struct Lane<'a> {
     /// The requester will send nothing more.
     ended: bool,
     /// Requests that were not answered at once.
-    under_way: FuturesUnordered<Abortable<Counted<'a>>>,
+    in_flight: FuturesUnordered<Abortable<Counted<'a>>>,
     by_number: BTreeMap<u64, AbortHandle>,
     out: BytesMut,
     writing: Bytes,
@@ -101,7 +101,7 @@ struct Lane<'a> {
 
 /// Keeps the link in use.
 struct Counted<'a> {
-    work: UnderWay<'a>,
+    work: InFlight<'a>,
     _in_use: InUse<'a>,
 }
 
@@ -121,7 +121,7 @@ impl Lane<'_> {
         // Polls the requests that were just started, so that they register their wakers here.
         self.poll_answers(cx);
         self.poll_write(cx)?;
-        if self.ended && self.under_way.is_empty() && self.out.is_empty() && self.writing.is_empty() {
+        if self.ended && self.in_flight.is_empty() && self.out.is_empty() && self.writing.is_empty() {
             return Poll::Ready(Ok(()));
         }
         // More requests may be waiting in the buffer, and nothing else would wake this task.
@@ -134,11 +134,11 @@ impl Lane<'_> {
     /// Whether no more requests are started until answers have been sent.
     fn is_full(&self) -> bool {
         // Reads one more than the limit: that frame may cancel one of the requests.
-        self.under_way.len() > ASKED_MAX || self.out.len() + self.writing.len() >= UNREAD_MAX
+        self.in_flight.len() > ASKED_MAX || self.out.len() + self.writing.len() >= UNREAD_MAX
     }
 
     fn poll_answers(&mut self, cx: &mut Context<'_>) {
-        while let Poll::Ready(Some(ended)) = Pin::new(&mut self.under_way).poll_next(cx) {
+        while let Poll::Ready(Some(ended)) = Pin::new(&mut self.in_flight).poll_next(cx) {
             match ended {
                 Ok((number, answer)) => {
                     self.by_number.remove(&number);
@@ -198,7 +198,7 @@ impl Lane<'_> {
         let (number, asked) = wire::read_ask(body)?;
         let (router, link) = (self.router, self.link);
         let deadline = after_ms(asked.deadline_ms);
-        let mut work: UnderWay<'_> = Box::pin(async move {
+        let mut work: InFlight<'_> = Box::pin(async move {
             match router.answer_on(link, asked).await {
                 Answer::Reply(reply) if reply.len() > ANSWER_LEN_MAX => {
                     (number, send_alone(link, number, &reply, deadline).await)
@@ -211,7 +211,7 @@ impl Lane<'_> {
             Poll::Pending => {
                 let (handle, registration) = AbortHandle::new_pair();
                 let counted = Counted { work, _in_use: link.in_use() };
-                self.under_way.push(Abortable::new(counted, registration));
+                self.in_flight.push(Abortable::new(counted, registration));
                 self.by_number.insert(number, handle);
             }
         }

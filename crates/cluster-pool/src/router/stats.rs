@@ -35,7 +35,7 @@ pub struct RouterStats {
     /// Messages, requests and streams that were refused: they had no handler, a handler rejected them, or they were too
     /// long.
     pub refused: u64,
-    /// Messages and requests whose handler returned [`HandlerError::Failed`].
+    /// Messages and requests whose handler returned [`HandlerError::Failed`](crate::HandlerError::Failed).
     pub failures: u64,
     /// Handlers that panicked.
     pub panics: u64,

@@ -1,7 +1,6 @@
 //! Passes raw streams to their handlers.
 
 use super::ahead::Ahead;
-use super::handlers::StreamHandler;
 use super::stats::add;
 use super::{Router, end};
 use crate::context::Context;

@@ -26,7 +26,7 @@ type Guard = Arc<OwnedMutexGuard<()>>;
 pub(super) struct Turn<'a> {
     pub(super) settling: Arc<Settling>,
     _guard: Guard,
-    turns: &'a Turns,
+    turns: &'a OrderingQueues,
     sender: Sender,
 }
 
@@ -86,7 +86,7 @@ impl Entry {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Turns(DashMap<Sender, Entry>);
+pub(super) struct OrderingQueues(DashMap<Sender, Entry>);
 
 /// With more entries than this, those of senders that have gone are removed.
 const SENDERS: usize = 1_024;
@@ -94,7 +94,7 @@ const SENDERS: usize = 1_024;
 /// Senders repeat messages only for as long as their queues keep them.
 const KEPT: Duration = Duration::from_secs(3_600);
 
-impl Turns {
+impl OrderingQueues {
     /// Waits until the lane's link has the turn. It keeps the turn until the last of its lanes is dropped.
     pub(super) async fn take(&self, link: &Link, priority: Priority, series: u64) -> Turn<'_> {
         let sender = (link.remote_identity().uri(), link.life(), priority);

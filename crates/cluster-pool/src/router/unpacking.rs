@@ -6,7 +6,7 @@ use super::Router;
 use crate::frame::FrameError;
 use crate::link::Link;
 use crate::messaging::{Compression, packing, wire};
-use crate::room::{Held, SHORT};
+use crate::room::{Reservation, SHORT};
 
 const fn unreadable(reason: String) -> FrameError {
     FrameError::Body { what: "a packed body", reason }
@@ -22,8 +22,8 @@ pub(super) async fn unpack(
     router: &Router,
     link: &Link,
     packed: Bytes,
-    held: Option<Held>,
-) -> Result<(Bytes, Option<Held>), FrameError> {
+    held: Option<Reservation>,
+) -> Result<(Bytes, Option<Reservation>), FrameError> {
     let len = len_of(&packed)?;
     if packing::is_plain(&packed) {
         return Ok((packing::unpack(&packed).map_err(unreadable)?, held));
@@ -37,14 +37,19 @@ pub(super) async fn unpack(
 /// A request that came packed.
 pub(super) enum Unpacked {
     /// The request, the compression wanted for its reply, and the memory that it holds.
-    Asked(wire::Asked, Option<Compression>, Option<Held>),
+    Asked(wire::Asked, Option<Compression>, Option<Reservation>),
     /// The request would have this length, and is not unpacked.
     TooLong(usize),
 }
 
 impl Router {
     /// Returns an error message if it is not a valid request.
-    pub(super) async fn read_packed(&self, link: &Link, body: Bytes, held: Option<Held>) -> Result<Unpacked, String> {
+    pub(super) async fn read_packed(
+        &self,
+        link: &Link,
+        body: Bytes,
+        held: Option<Reservation>,
+    ) -> Result<Unpacked, String> {
         let mut asked = wire::read_request(body).map_err(|e| e.to_string())?;
         let (wanted, packed) = packing::split_request(&asked.body);
         let len = packing::len_of(&packed)?;

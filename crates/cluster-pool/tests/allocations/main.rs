@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 const ECHO: Channel = Channel(1);
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
@@ -40,7 +40,7 @@ async fn ask(peer: &Peer, requests: usize) {
         asking.spawn(async move {
             for _ in 0..requests / 64 {
                 let body = Bytes::from_static(&[7; 64]);
-                assert_eq!(peer.request(ECHO, body.clone(), PATIENCE).await.unwrap().body, body);
+                assert_eq!(peer.request(ECHO, body.clone(), TIMEOUT).await.unwrap().body, body);
             }
         });
     }

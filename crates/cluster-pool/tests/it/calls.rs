@@ -10,7 +10,7 @@ use cluster_pool::{
 };
 use tokio::sync::Notify;
 
-use crate::node::{PATIENCE, until};
+use crate::node::{TIMEOUT, until};
 use crate::speakers::{Speaker, in_time, pair};
 
 /// Receives numbers and sends back sums.
@@ -46,7 +46,7 @@ fn adding() -> (Speaker, Speaker, OwnedPeer) {
 }
 
 async fn open(peer: &Peer, lasts: Option<Duration>) -> (ItemSender<i64>, ItemReceiver<(i64, String)>) {
-    in_time("a call", peer.open_call::<Sums>(Headers::new(), lasts, PATIENCE)).await.unwrap()
+    in_time("a call", peer.open_call::<Sums>(Headers::new(), lasts, TIMEOUT)).await.unwrap()
 }
 
 #[tokio::test]
@@ -110,7 +110,7 @@ impl StreamingCall for Echoes {
 #[tokio::test]
 async fn who_means_another_call_by_a_channel_is_told_at_the_first_item() {
     let (_a, b, peer) = adding();
-    let open = || peer.open_call::<Echoes>(Headers::new(), None, PATIENCE);
+    let open = || peer.open_call::<Echoes>(Headers::new(), None, TIMEOUT);
     let (mut numbers, mut echoes) = in_time("a call", open()).await.unwrap();
     numbers.send(&5).await.unwrap();
     let error = in_time("an end", echoes.next()).await.unwrap_err();

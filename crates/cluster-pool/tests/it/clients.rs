@@ -8,7 +8,7 @@ use cluster_pool::{
     Revocations, Role, Transport,
 };
 
-use crate::node::{Node, PATIENCE, authority, credentials, echo, unix_s, until};
+use crate::node::{Node, TIMEOUT, authority, credentials, echo, unix_s, until};
 
 fn client(authority: &Authority, name: &str) -> Credentials {
     let identity = Identity { role: Role::Client(name.parse().unwrap()), cluster: authority.cluster().clone() };
@@ -31,7 +31,7 @@ async fn a_client_comes_in_by_its_own_door_and_is_nobodys_peer() {
     assert_eq!(member.pool.open_links(LinkClass::Data), 2);
     for client in &clients {
         assert_eq!(client.data_links(), 1, "by address and by name it is one link");
-        client.pool.close(PATIENCE).await;
+        client.pool.close(TIMEOUT).await;
     }
     until("their places are free", || member.pool.open_links(LinkClass::Data) == 0).await;
 }
@@ -94,7 +94,7 @@ async fn whoever_knows_an_address_and_whoever_knows_a_name_share_one_link() {
     let again = a.pool.get_or_create_at(b.addr).await.unwrap();
     assert_eq!(echo(&again, b"again?").await, b"again?");
     drop(again);
-    b.pool.close(PATIENCE).await;
+    b.pool.close(TIMEOUT).await;
     until("the end is noticed", || a.data_links() == 0).await;
     let gone = a.pool.get_or_create_at(b.addr).await.unwrap_err();
     assert!(matches!(gone, PoolError::DialAt { .. }), "an address where nobody is takes no place: {gone}");
@@ -169,7 +169,7 @@ async fn whoever_is_revoked_is_out_at_once_and_does_not_come_back() {
         a.pool.current(LinkClass::Data, &b.name).is_none() && a.pool.current(LinkClass::Control, &b.name).is_none()
     );
     for link in [data.link(), private.0.link(), of_app.link()] {
-        let ended = tokio::time::timeout(PATIENCE, link.closed()).await.unwrap().to_string();
+        let ended = tokio::time::timeout(TIMEOUT, link.closed()).await.unwrap().to_string();
         assert!(ended.ends_with("certificate revoked"), "{ended}");
     }
     // Neither side can dial the other.

@@ -6,7 +6,7 @@ use cluster_pool::{
 };
 use tokio::sync::mpsc;
 
-use crate::node::PATIENCE;
+use crate::node::TIMEOUT;
 use crate::speakers::{ECHO, Speaker, WORDS, in_time, outcome, pair, words};
 
 const WAYS: [Compression; 2] = [Compression::Lz4, Compression::Zstd];
@@ -48,7 +48,7 @@ async fn long_bodies_are_short_on_their_way_in_both_directions() {
         let sent = peer.send(Message::new(WORDS, rows.clone()).with_compression(way)).await.unwrap();
         assert!(matches!(outcome(sent).await, Outcome::Delivered { .. }));
         assert!(in_time("the rows", heard.recv()).await.unwrap() == rows);
-        let reply = peer.call(Request::new(ECHO, rows.clone(), PATIENCE).with_compression(way)).await.unwrap();
+        let reply = peer.call(Request::new(ECHO, rows.clone(), TIMEOUT).with_compression(way)).await.unwrap();
         assert!(reply.body == rows);
         // Each body is transferred three times.
         let share = (moved() - before) as f64 / (3 * rows.len()) as f64;
@@ -68,7 +68,7 @@ async fn what_fills_the_room_of_its_sender_gets_through() {
     for way in WAYS {
         // One body does not shrink, the other shrinks but is longer than the whole room; many are sent at once.
         for body in [&noise, &rows(20_000)] {
-            let ask = || async { peer.call(Request::new(ECHO, body.clone(), PATIENCE).with_compression(way)).await };
+            let ask = || async { peer.call(Request::new(ECHO, body.clone(), TIMEOUT).with_compression(way)).await };
             for reply in futures_util::future::join_all((0..8).map(|_| ask())).await {
                 assert!(reply.unwrap().body == *body);
             }
@@ -84,7 +84,7 @@ async fn what_would_be_too_long_is_not_unpacked() {
     for way in WAYS {
         let refused = outcome(peer.send(Message::new(WORDS, bomb.clone()).with_compression(way)).await.unwrap()).await;
         assert_eq!(refused.to_string(), "not sent: the receiver refused it: too large");
-        let refused = peer.call(Request::new(ECHO, bomb.clone(), PATIENCE).with_compression(way)).await.unwrap_err();
+        let refused = peer.call(Request::new(ECHO, bomb.clone(), TIMEOUT).with_compression(way)).await.unwrap_err();
         assert!(matches!(refused, PeerError::Refused { .. }), "{refused}");
         // The next message is not affected.
         assert!(matches!(outcome(peer.send(words("next")).await.unwrap()).await, Outcome::Delivered { .. }));

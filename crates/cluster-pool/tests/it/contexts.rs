@@ -13,7 +13,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio_util::task::TaskTracker;
 
-use crate::node::{PATIENCE, authority, credentials, until};
+use crate::node::{TIMEOUT, authority, credentials, until};
 use crate::speakers::{ECHO, Speaker, WORDS, in_time, outcome, pair};
 
 const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
@@ -62,7 +62,7 @@ async fn a_handler_knows_from_whom_it_is_and_what_was_said_beside_it() {
 
     for (ends, left) in [(None, "None"), (Some(Duration::from_secs(45)), "Some(40)")] {
         let ends = ends.map(|span| tokio::time::Instant::now() + span);
-        let mut stream = peer.open_stream_with(WORDS, tenant(), ends, PATIENCE).await.unwrap();
+        let mut stream = peer.open_stream_with(WORDS, tenant(), ends, TIMEOUT).await.unwrap();
         let mut text = String::new();
         in_time("its words", stream.recv.read_to_string(&mut text)).await.unwrap();
         assert_eq!(text, format!(r#"a on channel 1, {{"tenant": "acme"}}, {left} s"#));
@@ -113,7 +113,7 @@ async fn a_trace_is_what_the_header_says_or_nothing() {
     let peer = a.peer(&b);
     let place: TraceParent = TRACE.parse().unwrap();
     for (text, trace) in [(TRACE, Some(place)), ("yes", None)] {
-        let request = Request::new(ECHO, "", PATIENCE).with_headers(headers(&[("traceparent", text)]));
+        let request = Request::new(ECHO, "", TIMEOUT).with_headers(headers(&[("traceparent", text)]));
         assert_eq!(peer.call(request).await.unwrap().body, format!("{trace:?}"));
     }
 }
@@ -145,7 +145,7 @@ async fn whatever_a_handler_has_spawned_is_told_of_its_end() {
 async fn handlers_come_and_go_while_a_node_runs() {
     let (mut a, b) = pair(Router::new());
     let peer = a.peer(&b);
-    let refused = peer.request(ECHO, "1", PATIENCE).await.unwrap_err();
+    let refused = peer.request(ECHO, "1", TIMEOUT).await.unwrap_err();
     assert_eq!(refused.fate(), Fate::NotSent, "{refused}");
 
     let (go_on, begun) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
@@ -166,12 +166,12 @@ async fn handlers_come_and_go_while_a_node_runs() {
     let mut asked = JoinSet::new();
     asked.spawn({
         let peer = peer.clone();
-        async move { peer.request(ECHO, "2", PATIENCE).await }
+        async move { peer.request(ECHO, "2", TIMEOUT).await }
     });
     in_time("the handler", begun.notified()).await;
     assert!(b.router.remove(ECHO));
     assert!(!b.router.remove(ECHO), "it is gone");
-    let refused = peer.request(ECHO, "3", PATIENCE).await.unwrap_err();
+    let refused = peer.request(ECHO, "3", TIMEOUT).await.unwrap_err();
     assert_eq!(refused.fate(), Fate::NotSent, "{refused}");
     go_on.notify_one();
     assert_eq!(asked.join_next().await.unwrap().unwrap().unwrap().body, "2", "what was begun is finished");
@@ -192,7 +192,7 @@ async fn a_handler_finds_whom_its_router_belongs_to() {
     let router = Router::builder().on_request(ECHO, note).build().unwrap();
     for router in [router.owned_by(Arc::new("first")), router.owned_by(Arc::new("second")), router] {
         let (mut a, b) = pair(router);
-        a.peer(&b).request(ECHO, "", PATIENCE).await.unwrap();
+        a.peer(&b).request(ECHO, "", TIMEOUT).await.unwrap();
     }
     let found = found.lock().unwrap().clone();
     assert_eq!(found, [(Some("first"), false), (Some("second"), false), (None, false)]);

@@ -12,7 +12,7 @@ use cluster_pool::{
 };
 use tokio::sync::Semaphore;
 
-use crate::node::{Node, PATIENCE, authority, credentials};
+use crate::node::{Node, TIMEOUT, authority, credentials};
 
 const HELLO: u16 = 1;
 const WELCOME: u16 = 2;
@@ -41,7 +41,7 @@ impl Admission for Hesitating {
 }
 
 async fn in_time<T>(what: &str, work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, work).await.unwrap_or_else(|_| panic!("never: {what}"))
+    tokio::time::timeout(TIMEOUT, work).await.unwrap_or_else(|_| panic!("never: {what}"))
 }
 
 /// Reads the next frame, which must be of this kind.

@@ -13,7 +13,7 @@ use cluster_pool::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 
-use crate::node::{Node, PATIENCE, authority, credentials, hello, until};
+use crate::node::{Node, TIMEOUT, authority, credentials, hello, until};
 
 const ECHO: Channel = Channel(1);
 
@@ -46,16 +46,16 @@ async fn scene() -> Scene {
     let mut drivers = JoinSet::new();
     drivers.spawn(driver.drive());
     let scene = Scene { victim, router, hostile, _attacker: attacker, friend, _friends: (friend_node, drivers) };
-    scene.friend_is_well().await;
+    scene.friend_is_healthy().await;
     scene
 }
 
 impl Scene {
-    async fn friend_is_well(&self) {
-        let reply = self.friend.request(ECHO, "well?", PATIENCE).await.unwrap();
+    async fn friend_is_healthy(&self) {
+        let reply = self.friend.request(ECHO, "well?", TIMEOUT).await.unwrap();
         assert_eq!(reply.body, "well?");
         let ticket = self.friend.send(Message::new(ECHO, "news")).await.unwrap();
-        let outcome = tokio::time::timeout(PATIENCE, ticket).await.unwrap();
+        let outcome = tokio::time::timeout(TIMEOUT, ticket).await.unwrap();
         assert!(matches!(outcome, Outcome::Delivered { .. }), "{outcome}");
         assert_eq!(self.friend.metrics().connects, 1, "nothing happened to its link");
     }
@@ -64,7 +64,7 @@ impl Scene {
     async fn said(&self, bytes: &[u8]) -> Option<CloseCode> {
         let mut stream = self.hostile.open_bi().await.unwrap();
         stream.send.write_all(bytes).await.unwrap();
-        let read = tokio::time::timeout(PATIENCE, stream.recv.read_to_end(&mut Vec::new())).await.unwrap();
+        let read = tokio::time::timeout(TIMEOUT, stream.recv.read_to_end(&mut Vec::new())).await.unwrap();
         stream_code(&read.expect_err("nobody answers that"))
     }
 }
@@ -99,7 +99,7 @@ async fn what_is_not_understood_ends_its_stream_and_nothing_else() {
     let mut stream = scene.hostile.open_bi().await.unwrap();
     stream.send.write_all(&too_long).await.unwrap();
     let mut answer = Vec::new();
-    tokio::time::timeout(PATIENCE, stream.recv.read_to_end(&mut answer)).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, stream.recv.read_to_end(&mut answer)).await.unwrap().unwrap();
     let words = "a request of 1073741824 bytes, and at most 67108864 are read";
     assert!(answer.ends_with(words.as_bytes()), "{}", String::from_utf8_lossy(&answer));
     // A stream for a channel that has no handler is not a violation.
@@ -110,7 +110,7 @@ async fn what_is_not_understood_ends_its_stream_and_nothing_else() {
     }
     let stats = scene.router.stats();
     assert_eq!((stats.violations, stats.unknown), (bad.len() as u64, 2));
-    scene.friend_is_well().await;
+    scene.friend_is_healthy().await;
     assert!(!scene.hostile.is_dead(), "and its link is whole");
 }
 
@@ -154,7 +154,7 @@ async fn requests_that_wait_for_ever_end_with_their_link() {
     until("the lane is full", || held.load(Ordering::SeqCst) == 257).await;
     let mut second = link.open_bi().await.unwrap();
     second.send.write_all(&frame(75, &[0])).await.unwrap();
-    let refused = tokio::time::timeout(PATIENCE, second.recv.read_to_end(&mut Vec::new())).await.unwrap();
+    let refused = tokio::time::timeout(TIMEOUT, second.recv.read_to_end(&mut Vec::new())).await.unwrap();
     assert_eq!(stream_code(&refused.unwrap_err()), Some(CloseCode::PROTOCOL));
     link.close(CloseCode::DONE);
     until("nothing is left of them", || held.load(Ordering::SeqCst) == 0).await;
@@ -175,10 +175,10 @@ async fn a_thousand_streams_wait_in_the_transport() {
     };
     assert!(tokio::time::timeout(Duration::from_millis(500), open).await.is_err());
     assert!((32..=100).contains(&opened.len()), "{} streams were granted", opened.len());
-    scene.friend_is_well().await;
+    scene.friend_is_healthy().await;
     // Each stream is ended within the timeout for a first frame, and then the next ones are accepted.
     let first = &mut opened[0];
-    let ended = tokio::time::timeout(PATIENCE, first.recv.read_u8()).await.unwrap().unwrap_err();
+    let ended = tokio::time::timeout(TIMEOUT, first.recv.read_u8()).await.unwrap().unwrap_err();
     assert_eq!(stream_code(&ended), Some(CloseCode::PROTOCOL));
 }
 
@@ -198,11 +198,11 @@ async fn whoever_does_not_read_holds_up_himself() {
         unread.push(stream);
     }
     until("all are asked", || scene.router.stats().requests >= 25).await;
-    scene.friend_is_well().await;
+    scene.friend_is_healthy().await;
     // If the peer reads after all, it gets the replies.
     for mut stream in unread {
         let mut reply = Vec::new();
-        tokio::time::timeout(PATIENCE, stream.recv.read_to_end(&mut reply)).await.unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, stream.recv.read_to_end(&mut reply)).await.unwrap().unwrap();
         assert_eq!(reply.len(), (1 << 19) - 7 + 8);
     }
 }
@@ -221,11 +221,11 @@ async fn a_flood_of_handshakes_is_bounded() {
         let (stranger, addr) = (Arc::clone(&stranger), scene.victim.addr);
         dials.spawn(async move { stranger.connect(addr, cluster_pool::LinkClass::Data).await.is_ok() });
     }
-    scene.friend_is_well().await;
+    scene.friend_is_healthy().await;
     let outcomes = tokio::time::timeout(Duration::from_secs(30), dials.join_all()).await.unwrap();
     assert!(outcomes.iter().all(|connected| !connected), "another cluster's certificate");
     assert!(scene.victim.pool.refused_handshakes() > 0, "some came while too many were under way, and that is counted");
-    scene.friend_is_well().await;
+    scene.friend_is_healthy().await;
 }
 
 /// The answer to a request is untrusted input, too.
@@ -255,7 +255,7 @@ async fn an_answer_that_is_none_is_told_as_such() {
             Peer::new(&asker.pool, &Router::new(), "liar".parse().unwrap(), addr, PeerConfig::default()).unwrap();
         let mut drivers = JoinSet::new();
         drivers.spawn(driver.drive());
-        let error = peer.request(ECHO, "well?", PATIENCE).await.unwrap_err();
+        let error = peer.request(ECHO, "well?", TIMEOUT).await.unwrap_err();
         assert!(matches!(error, PeerError::Malformed { .. } | PeerError::LinkLost { .. }), "{error}");
         let cause = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
         told.push(format!("{error}: {cause}"));

@@ -11,7 +11,7 @@ use cluster_pool::{
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 
-use crate::node::{PATIENCE, until};
+use crate::node::{TIMEOUT, until};
 use crate::speakers::{ECHO, Speaker, echo_router, in_time, pair};
 
 /// Answers with as many zeroes as requested.
@@ -22,7 +22,7 @@ const SLOW: Channel = Channel(3);
 async fn with_a_lane(a: &mut Speaker, b: &Speaker) -> OwnedPeer {
     let peer = a.peer(b);
     for _ in 0..4 {
-        assert_eq!(peer.request(ECHO, "there?", PATIENCE).await.unwrap().body, "there?");
+        assert_eq!(peer.request(ECHO, "there?", TIMEOUT).await.unwrap().body, "there?");
     }
     peer
 }
@@ -43,7 +43,7 @@ async fn a_thousand_small_requests_share_one_stream_and_each_has_its_own_answer(
         asking.spawn(async move {
             for round in 0..5 {
                 let body = Bytes::from(format!("{n} {round}").repeat(n));
-                assert_eq!(peer.request(ECHO, body.clone(), PATIENCE).await.unwrap().body, body);
+                assert_eq!(peer.request(ECHO, body.clone(), TIMEOUT).await.unwrap().body, body);
             }
         });
     }
@@ -68,14 +68,14 @@ async fn what_is_long_goes_by_itself() {
     let before = streams(&b);
     // 16 KiB are the most that fit on the lane.
     for (len, own) in [(16 * 1024, 0), (16 * 1024 + 1, 0), (3 << 20, 1), (5, 2)] {
-        let reply = peer.request(LONG, len.to_string(), PATIENCE).await.unwrap();
+        let reply = peer.request(LONG, len.to_string(), TIMEOUT).await.unwrap();
         assert!(reply.body.len() == len && reply.body.iter().all(|byte| *byte == 0), "{len}");
         assert_eq!(streams(&b) - before, own, "{len}");
     }
     let body = Bytes::from(vec![7; 4 * 1024 + 1]);
-    assert_eq!(peer.request(ECHO, body.clone(), PATIENCE).await.unwrap().body, body);
+    assert_eq!(peer.request(ECHO, body.clone(), TIMEOUT).await.unwrap().body, body);
     assert_eq!(streams(&b) - before, 3);
-    assert_eq!(peer.request(ECHO, "short", PATIENCE).await.unwrap().body, "short");
+    assert_eq!(peer.request(ECHO, "short", TIMEOUT).await.unwrap().body, "short");
     assert_eq!(streams(&b) - before, 3);
 }
 
@@ -105,13 +105,13 @@ async fn slow_requests_hold_up_nobody_and_are_given_up_alone() {
     let peer = with_a_lane(&mut a, &b).await;
     let ask = |n: u32| {
         let peer = peer.clone();
-        async move { peer.request(SLOW, n.to_string(), PATIENCE).await }
+        async move { peer.request(SLOW, n.to_string(), TIMEOUT).await }
     };
     let mut asking = JoinSet::new();
     (0..10).for_each(|n| drop(asking.spawn(ask(n))));
     let given_up = asking.spawn(ask(10));
     until("all are begun", || b.router.stats().requests == 4 + 11).await;
-    assert_eq!(peer.request(ECHO, "quick", PATIENCE).await.unwrap().body, "quick");
+    assert_eq!(peer.request(ECHO, "quick", TIMEOUT).await.unwrap().body, "quick");
     given_up.abort();
     until("it is dropped over there", || left.load(Ordering::SeqCst) == 1).await;
     assert_eq!(b.router.stats().cancelled, 1);
@@ -139,17 +139,17 @@ async fn a_lane_full_of_requests_that_were_given_up_goes_on() {
     config.requests_max = 1_000;
     let peer = a.peer_with(&b, config);
     for _ in 0..4 {
-        peer.request(ECHO, "there?", PATIENCE).await.unwrap();
+        peer.request(ECHO, "there?", TIMEOUT).await.unwrap();
     }
     let mut asking = JoinSet::new();
     for _ in 0..256 {
         let peer = peer.clone();
-        asking.spawn(async move { peer.request(SLOW, "", PATIENCE).await.is_ok() });
+        asking.spawn(async move { peer.request(SLOW, "", TIMEOUT).await.is_ok() });
     }
     until("all are begun", || b.router.stats().requests == 4 + 256).await;
     asking.shutdown().await;
     let before = streams(&b);
-    let soon = tokio::time::timeout(PATIENCE / 2, peer.request(ECHO, "quick", PATIENCE)).await;
+    let soon = tokio::time::timeout(TIMEOUT / 2, peer.request(ECHO, "quick", TIMEOUT)).await;
     assert_eq!(soon.expect("it does not wait for their deadlines").unwrap().body, "quick");
     assert_eq!(streams(&b), before, "on the same lane");
     until("they are given up over there", || b.router.stats().cancelled == 256).await;
@@ -170,8 +170,8 @@ async fn refusals_and_panics_on_a_lane_are_told_as_on_a_stream() {
     let tell = async |peer: &Peer| {
         let mut told = Vec::new();
         for channel in [4, 5, 6, 7, 8] {
-            let patience = if channel == 7 { Duration::from_millis(50) } else { PATIENCE };
-            let error = peer.request(Channel(channel), "x", patience).await.unwrap_err();
+            let timeout = if channel == 7 { Duration::from_millis(50) } else { TIMEOUT };
+            let error = peer.request(Channel(channel), "x", timeout).await.unwrap_err();
             told.push(format!("{error} [{:?}]", error.fate()));
         }
         told
@@ -180,8 +180,8 @@ async fn refusals_and_panics_on_a_lane_are_told_as_on_a_stream() {
     let alone = async |peer: &Peer| {
         let mut told = Vec::new();
         for channel in [4, 5, 6, 7, 8] {
-            let patience = if channel == 7 { Duration::from_millis(50) } else { PATIENCE };
-            let error = peer.request(Channel(channel), vec![0; 5_000], patience).await.unwrap_err();
+            let timeout = if channel == 7 { Duration::from_millis(50) } else { TIMEOUT };
+            let error = peer.request(Channel(channel), vec![0; 5_000], timeout).await.unwrap_err();
             told.push(format!("{error} [{:?}]", error.fate()));
         }
         told
@@ -194,7 +194,7 @@ async fn refusals_and_panics_on_a_lane_are_told_as_on_a_stream() {
     assert_eq!(on_lane, alone(&peer).await);
     assert_eq!(streams(&b), before + 5);
     assert_eq!(b.router.stats().panics, 2);
-    assert_eq!(peer.request(ECHO, "still?", PATIENCE).await.unwrap().body, "still?");
+    assert_eq!(peer.request(ECHO, "still?", TIMEOUT).await.unwrap().body, "still?");
 }
 
 /// When a link ends, so does its lane: requests that were written may have been handled, and their callers stop
@@ -221,5 +221,5 @@ async fn a_lost_link_ends_what_is_asked_on_it_at_once() {
     let error = in_time("it ends", asking.join_next()).await.unwrap().unwrap().unwrap_err();
     assert!(matches!(error, PeerError::LinkLost { .. }) && error.fate() == Fate::MaybeDelivered, "{error:?}");
     // The next link has its own lane.
-    assert_eq!(peer.request(ECHO, "again", PATIENCE).await.unwrap().body, "again");
+    assert_eq!(peer.request(ECHO, "again", TIMEOUT).await.unwrap().body, "again");
 }

@@ -8,7 +8,7 @@ use cluster_pool::{CloseCode, Lease, Link, LinkClass, PoolConfig, PoolEvent, Qui
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Barrier;
 
-use crate::node::{Node, PATIENCE, authority, credentials, echo, until};
+use crate::node::{Node, TIMEOUT, authority, credentials, echo, until};
 use crate::seam::Seam;
 
 fn pair() -> (Node, Node) {
@@ -59,7 +59,7 @@ async fn a_cancelled_caller_cancels_nothing_for_the_others() {
         assert!(futures_poll_once(&mut second).await.is_none(), "it waits for the same");
         let (goes, stays) = if first_goes { (first, second) } else { (second, first) };
         drop(goes);
-        let link = tokio::time::timeout(PATIENCE, stays).await.unwrap().unwrap();
+        let link = tokio::time::timeout(TIMEOUT, stays).await.unwrap().unwrap();
         assert_eq!(echo(&link, b"still here").await, b"still here");
         assert_eq!((seam.dials(), a.pool.stats().total.dials), (1, 1), "and nobody dialled again");
     }
@@ -110,7 +110,7 @@ async fn datagrams_and_requests_cross_a_control_link() {
         assert_eq!((request.frame.kind, &request.frame.body[..]), (77, &b"question"[..]));
         request.answer(78, b"answer".to_vec());
     };
-    let (answer, ()) = tokio::join!(link.request(77, b"question", 100, PATIENCE), server);
+    let (answer, ()) = tokio::join!(link.request(77, b"question", 100, TIMEOUT), server);
     let answer = answer.unwrap();
     assert_eq!((answer.kind, &answer.body[..]), (78, &b"answer"[..]));
 }
@@ -228,7 +228,7 @@ async fn a_dead_link_is_out_of_the_pool_before_its_error_arrives() {
         }
     });
     b.pool.current(LinkClass::Data, &a.name).expect("it is there").close(CloseCode::DONE);
-    let told = tokio::time::timeout(PATIENCE, waiting.join_all()).await.unwrap();
+    let told = tokio::time::timeout(TIMEOUT, waiting.join_all()).await.unwrap();
     assert_eq!(told.len(), 3);
     let by_peer = format!("closed by the peer: {}", CloseCode::DONE);
     assert!(told.iter().filter(|(who, _)| *who != "whoever reads").all(|(_, error)| *error == by_peer), "{told:?}");
@@ -240,11 +240,11 @@ async fn an_orderly_end_is_told_from_a_death() {
     let (mut a, b) = pair();
     a.dial(&b);
     a.link_up().await;
-    b.pool.close(PATIENCE).await;
-    let farewell = |e| {
-        if let PoolEvent::LinkDown { farewell, .. } = e { Some(farewell) } else { None }
+    b.pool.close(TIMEOUT).await;
+    let leaving = |e| {
+        if let PoolEvent::LinkDown { leaving, .. } = e { Some(leaving) } else { None }
     };
-    assert!(a.event("link down", farewell).await);
+    assert!(a.event("link down", leaving).await);
 }
 
 /// The old process dies without closing its connections, and the new one has its port and its secret. The peer must not
@@ -262,7 +262,7 @@ async fn a_restarted_peer_is_noticed_at_its_first_packet() {
     let old = a.link_up().await;
     let addr = b.addr;
     // Its tasks end before its handles are dropped, so no close frame can be sent.
-    tokio::task::spawn_blocking(move || runtime.shutdown_timeout(PATIENCE)).await.unwrap();
+    tokio::task::spawn_blocking(move || runtime.shutdown_timeout(TIMEOUT)).await.unwrap();
     drop(b);
 
     let rebound = || std::net::UdpSocket::bind(addr).is_ok();
@@ -283,9 +283,9 @@ async fn closing_a_pool_leaves_no_task_and_a_second_call_is_harmless() {
     a.dial(&b);
     a.link_up().await;
     let link = a.data(&b).await;
-    assert!(a.pool.close(PATIENCE).await, "nothing was in the way");
+    assert!(a.pool.close(TIMEOUT).await, "nothing was in the way");
     assert!(link.open_bi().await.is_err());
-    assert!(a.pool.close(PATIENCE).await);
+    assert!(a.pool.close(TIMEOUT).await);
     let refused = a.pool.get_or_create(&b.name, b.addr).await.unwrap_err();
     assert_eq!(refused.to_string(), "the pool is closing");
     let b_sees_no_links = || b.pool.is_empty(LinkClass::Data) && b.pool.is_empty(LinkClass::Control);
@@ -300,7 +300,7 @@ async fn a_pool_that_is_dropped_leaves_nothing_behind() {
     let held = a.data(&b).await;
     let (addr, tasks) = (b.addr, tokio::runtime::Handle::current().metrics());
     drop(b);
-    tokio::time::timeout(PATIENCE, held.closed()).await.expect("the other side is told");
+    tokio::time::timeout(TIMEOUT, held.closed()).await.expect("the other side is told");
     until("the port is free", || std::net::UdpSocket::bind(addr).is_ok()).await;
     drop((held, a));
     until("no task is left", || tasks.num_alive_tasks() == 0).await;
@@ -319,7 +319,7 @@ async fn connections_write_what_happens_on_them_where_that_is_wanted() {
     };
     let (a, b) = (node("a"), node("b"));
     drop(a.data(&b).await);
-    assert!(a.pool.close(PATIENCE).await && b.pool.close(PATIENCE).await);
+    assert!(a.pool.close(TIMEOUT).await && b.pool.close(TIMEOUT).await);
     let files: Vec<_> =
         std::fs::read_dir(dir.path().join("traces")).unwrap().map(|file| file.unwrap().path()).collect();
     let names: Vec<_> = files.iter().map(|file| file.file_name().unwrap().to_str().unwrap().to_owned()).collect();

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use crate::seam::Seam;
 
 /// Longer than any step of these tests may take.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn unix_s() -> u64 {
     std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()
@@ -129,7 +129,7 @@ impl Node {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, find).await.unwrap_or_else(|_| panic!("{}: no {what}", self.name))
+        tokio::time::timeout(TIMEOUT, find).await.unwrap_or_else(|_| panic!("{}: no {what}", self.name))
     }
 
     pub(crate) async fn link_up(&mut self) -> Link {
@@ -164,7 +164,7 @@ pub(crate) async fn echo_on(mut stream: LinkStream, text: &[u8]) -> Vec<u8> {
         stream.recv.read_to_end(&mut answer).await.unwrap();
         answer
     };
-    tokio::time::timeout(PATIENCE, exchange).await.expect("an echo in time")
+    tokio::time::timeout(TIMEOUT, exchange).await.expect("an echo in time")
 }
 
 /// Waits until `state` holds.
@@ -174,5 +174,5 @@ pub(crate) async fn until(what: &str, mut state: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("never: {what}"));
+    tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("never: {what}"));
 }

@@ -71,7 +71,7 @@ async fn links_whose_certificates_have_ended_are_renewed() {
     let (began, [mut a, mut b]) =
         (clock.now(), ["a", "b"].map(|name| clock.node(&for_an_hour(&authority, name, clock.now()))));
     let [control, data] = linked(&mut a, &mut b).await;
-    let mut under_way = data.open_bi().await.unwrap();
+    let mut in_flight = data.open_bi().await.unwrap();
     for node in [&a, &b] {
         node.pool.reload(&for_an_hour(&authority, node.name.as_str(), began + HOUR / 2)).unwrap();
     }
@@ -93,19 +93,19 @@ async fn links_whose_certificates_have_ended_are_renewed() {
         let successor = node.event("successor", next).await.expect("no moment without a control link");
         assert_ne!(successor.id(), control.id());
     }
-    tokio::time::timeout(crate::node::PATIENCE, data.winding_down()).await.unwrap();
+    tokio::time::timeout(crate::node::TIMEOUT, data.winding_down()).await.unwrap();
     let renewed = a.data(&b).await;
     assert_ne!(renewed.link().id(), data.id());
     assert_eq!(echo(renewed.link(), b"well?").await, b"well?");
     // A stream that was opened before is finished on the old link, which ends only then.
     assert!(!data.is_dead());
-    tokio::io::AsyncWriteExt::write_all(&mut under_way.send, b"late").await.unwrap();
-    under_way.send.finish();
+    tokio::io::AsyncWriteExt::write_all(&mut in_flight.send, b"late").await.unwrap();
+    in_flight.send.finish();
     let mut answer = Vec::new();
-    tokio::io::AsyncReadExt::read_to_end(&mut under_way.recv, &mut answer).await.unwrap();
+    tokio::io::AsyncReadExt::read_to_end(&mut in_flight.recv, &mut answer).await.unwrap();
     assert_eq!(answer, b"late");
-    drop(under_way);
-    let ended = tokio::time::timeout(crate::node::PATIENCE, data.closed()).await.unwrap();
+    drop(in_flight);
+    let ended = tokio::time::timeout(crate::node::TIMEOUT, data.closed()).await.unwrap();
     assert_eq!(code_of(&ended), CloseCode::EXPIRED);
 }
 
@@ -128,7 +128,7 @@ async fn nobody_stays_for_longer_than_the_grace() {
     assert_eq!(echo(&data, b"well?").await, b"well?");
     clock.set(began + 2 * HOUR, [&a, &b]);
     for link in [control, data] {
-        tokio::time::timeout(crate::node::PATIENCE, link.closed()).await.expect("it ends");
+        tokio::time::timeout(crate::node::TIMEOUT, link.closed()).await.expect("it ends");
     }
     let Err(PoolError::Dial { source, .. }) = a.pool.get_or_create(&b.name, b.addr).await else { panic!("b is out") };
     assert!(source.chain().contains(&format!("the peer's certificate {}", CertificateFault::Expired)), "{source}");
@@ -150,7 +150,7 @@ async fn an_authority_that_is_dropped_takes_its_links_along() {
     assert!(!to_b.is_winding_down() && !to_c.is_winding_down());
     a.pool.reload(&for_an_hour(&next, "a", now)).unwrap();
     for link in [to_b, to_c] {
-        let ended = tokio::time::timeout(crate::node::PATIENCE, link.closed()).await.expect("it ends");
+        let ended = tokio::time::timeout(crate::node::TIMEOUT, link.closed()).await.expect("it ends");
         assert_eq!(code_of(&ended), CloseCode::EXPIRED);
     }
     assert_eq!(echo(a.data(&b).await.link(), b"well?").await, b"well?");
@@ -170,7 +170,7 @@ async fn whoever_is_on_a_list_is_out_at_once() {
     let links = linked(&mut a, &mut stolen).await;
     a.pool.revoke(Revocations::none().with_lists(&files.revocation_list("root", &["stolen"])).unwrap());
     for link in links {
-        let ended = tokio::time::timeout(crate::node::PATIENCE, link.closed()).await.expect("it ends");
+        let ended = tokio::time::timeout(crate::node::TIMEOUT, link.closed()).await.expect("it ends");
         assert_eq!(code_of(&ended), CloseCode::REVOKED);
     }
     until("no link is left", || a.pool.is_empty(LinkClass::Control) && a.pool.is_empty(LinkClass::Data)).await;
@@ -223,6 +223,6 @@ async fn certificates_that_are_on_no_way_up_change_nothing() {
     let links = linked(&mut a, &mut b).await;
     clock.set(clock.now() + 25 * HOUR + 60, [&a, &b]);
     for link in links {
-        tokio::time::timeout(crate::node::PATIENCE, link.closed()).await.expect("it ends a day and an hour later");
+        tokio::time::timeout(crate::node::TIMEOUT, link.closed()).await.expect("it ends a day and an hour later");
     }
 }

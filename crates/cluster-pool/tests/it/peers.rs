@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
-use crate::node::{PATIENCE, until};
+use crate::node::{TIMEOUT, until};
 
 use crate::speakers::{ECHO, WORDS, echo_router, in_time, outcome, pair, received, words};
 
@@ -73,13 +73,13 @@ async fn a_request_is_answered_or_says_what_is_known_of_it() {
         .unwrap();
     let (mut a, b) = pair(router);
     let peer = a.peer(&b);
-    let reply = peer.request(ECHO, "hello", PATIENCE).await.unwrap();
+    let reply = peer.request(ECHO, "hello", TIMEOUT).await.unwrap();
     assert_eq!((reply.body, Some(reply.life)), (Bytes::from("hello"), peer.life()));
 
     let mut told = Vec::new();
     for channel in [3, 4, 5, 6, 7] {
-        let patience = if channel == 6 { Duration::from_millis(100) } else { PATIENCE };
-        let error = peer.request(Channel(channel), "x", patience).await.unwrap_err();
+        let timeout = if channel == 6 { Duration::from_millis(100) } else { TIMEOUT };
+        let error = peer.request(Channel(channel), "x", timeout).await.unwrap_err();
         told.push(format!("{error} [{:?}]", error.fate()));
     }
     insta::assert_snapshot!(told.join("\n"));
@@ -87,7 +87,7 @@ async fn a_request_is_answered_or_says_what_is_known_of_it() {
     let stats = b.router.stats();
     assert_eq!((stats.requests, stats.refused, stats.panics), (5, 2, 1));
     // None of this harmed the link.
-    assert_eq!(peer.request(ECHO, "still?", PATIENCE).await.unwrap().body, "still?");
+    assert_eq!(peer.request(ECHO, "still?", TIMEOUT).await.unwrap().body, "still?");
     assert_eq!(peer.metrics().connects, 1);
 }
 
@@ -114,7 +114,7 @@ async fn cancelling_a_request_reaches_the_other_side() {
     };
     let (mut a, b) = pair(Router::builder().on_request(ECHO, handler).build().unwrap());
     let peer = a.peer(&b);
-    let request = peer.request(ECHO, "never", PATIENCE);
+    let request = peer.request(ECHO, "never", TIMEOUT);
     tokio::select! {
         reply = request => panic!("answered: {reply:?}"),
         () = began.notified() => {}
@@ -165,7 +165,7 @@ async fn a_receiver_that_stalls_holds_up_its_senders_and_nothing_else() {
         tickets.push(to_b.send(words(&n.to_string())).await.unwrap());
     }
     until("the inbox is full", || b.router.stats().messages == 100).await;
-    assert_eq!(to_b.request(ECHO, "you?", PATIENCE).await.unwrap().body, "you?");
+    assert_eq!(to_b.request(ECHO, "you?", TIMEOUT).await.unwrap().body, "you?");
     let urgent = to_b.send(words("urgent").with_priority(Priority::High)).await.unwrap();
     until("the urgent one passes", || b.router.stats().messages == 101).await;
     assert_eq!(received(&from_a).await.body, "urgent");
@@ -225,7 +225,7 @@ async fn a_large_transfer_arrives_whole_in_both_directions() {
     let peer = a.peer(&b);
     for len in [0, 1, 65_535, 65_536, 65_537, 32 * 65_536, 5_000_001] {
         let said: Vec<u8> = (0..len).map(|at: u32| (at.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
-        let mut stream = in_time("a stream", peer.open_bulk(WORDS, PATIENCE)).await.unwrap();
+        let mut stream = in_time("a stream", peer.open_bulk(WORDS, TIMEOUT)).await.unwrap();
         let (send, recv) = (&mut stream.send, &mut stream.recv);
         let mut heard = Vec::new();
         let write = async {
@@ -237,7 +237,7 @@ async fn a_large_transfer_arrives_whole_in_both_directions() {
         heard.reverse();
         assert!(heard == said, "{len} bytes, {} came back", heard.len());
     }
-    let mut given_up = peer.open_bulk(WORDS, PATIENCE).await.unwrap();
+    let mut given_up = peer.open_bulk(WORDS, TIMEOUT).await.unwrap();
     given_up.send.write_all(&[7; 100_000]).await.unwrap();
     given_up.send.reset(CloseCode::CANCELLED);
     let read = in_time("an end", given_up.recv.read_to_end(&mut Vec::new())).await;
@@ -272,7 +272,7 @@ async fn a_queue_for_a_peer_that_is_not_there_is_bounded_and_everything_is_repor
     }
     let back = peer.send(words("too late")).await.unwrap_err();
     assert_eq!((back.reason, &back.message.body[..]), (RejectReason::Closed, &b"too late"[..]));
-    assert!(matches!(peer.request(ECHO, "x", PATIENCE).await, Err(PeerError::Closed { .. })));
+    assert!(matches!(peer.request(ECHO, "x", TIMEOUT).await, Err(PeerError::Closed { .. })));
     in_time("the driver ends", a.drivers.join_next()).await.unwrap().unwrap();
 
     let refusing = PeerConfig::default().with_queue(1, 4 << 20).with_overflow(Overflow::Refuse);
@@ -371,6 +371,6 @@ async fn a_handler_that_blocks_past_its_deadline_answers_nobody() {
     assert!(matches!(late, PeerError::Timeout { .. }), "{late}");
     assert_eq!(late.fate(), Fate::MaybeDelivered);
     release.send(()).unwrap();
-    let next = in_time("an answer", peer.request(ECHO, "next", PATIENCE)).await.unwrap();
+    let next = in_time("an answer", peer.request(ECHO, "next", TIMEOUT)).await.unwrap();
     assert_eq!(next.body, "next");
 }

@@ -10,7 +10,7 @@ use cluster_pool::{
     Router, request_fn,
 };
 
-use crate::node::{PATIENCE, authority, credentials, until};
+use crate::node::{TIMEOUT, authority, credentials, until};
 use crate::speakers::{ECHO, Speaker, WORDS, echo_router, in_time, outcome, pair, received, words};
 
 /// A peer moves: waiting messages go to its new address, without waiting for the attempts at the old one to fail.
@@ -90,7 +90,7 @@ async fn the_longest_of_all_bodies_goes_there_and_back() {
     let (mut a, b) = pair(echo_router());
     let peer = a.peer(&b);
     let body = vec![7; MESSAGE_LEN_MAX];
-    let reply = in_time("a reply", peer.request(ECHO, body.clone(), PATIENCE)).await.unwrap();
+    let reply = in_time("a reply", peer.request(ECHO, body.clone(), TIMEOUT)).await.unwrap();
     assert!(reply.body == body);
 }
 
@@ -107,8 +107,8 @@ async fn what_is_a_byte_too_long_is_refused_and_what_is_not_goes() {
     assert!(matches!(outcome(ticket).await, Outcome::Delivered { .. }));
     let rejected = peer.try_send(Message::new(WORDS, vec![1; 1_001])).unwrap_err();
     assert!(matches!(rejected.reason, RejectReason::TooLong { .. }), "{rejected:?}");
-    assert_eq!(in_time("a reply", peer.request(ECHO, vec![2; 1_000], PATIENCE)).await.unwrap().body.len(), 1_000);
-    let error = in_time("an error", peer.request(ECHO, vec![2; 1_001], PATIENCE)).await.unwrap_err();
+    assert_eq!(in_time("a reply", peer.request(ECHO, vec![2; 1_000], TIMEOUT)).await.unwrap().body.len(), 1_000);
+    let error = in_time("an error", peer.request(ECHO, vec![2; 1_001], TIMEOUT)).await.unwrap_err();
     assert!(matches!(error, PeerError::TooLong { len: 1_001, max: 1_000, .. }), "{error}");
     let metrics = peer.metrics();
     assert_eq!((metrics.requests, metrics.replies, metrics.rejected), (2, 1, 1));
@@ -123,7 +123,7 @@ async fn a_request_that_waits_in_vain_for_its_turn_is_counted() {
     let mut config = PeerConfig::default();
     config.requests_max = 1;
     let peer = a.peer_with(&b, config);
-    let first = peer.request(ECHO, "x", PATIENCE);
+    let first = peer.request(ECHO, "x", TIMEOUT);
     let second = async {
         until("the first is under way", || b.router.stats().requests == 1).await;
         peer.request(ECHO, "y", Duration::from_millis(20)).await
@@ -150,16 +150,16 @@ async fn a_reply_that_is_too_long_is_not_sent_and_counted() {
     let lavish = request_fn(|_, body: Bytes| async move { Ok(vec![7; LEN + body.len()].into()) });
     let (mut a, b) = pair(reading_at_most(LEN).on_request(ECHO, lavish).build().unwrap());
     let peer = a.peer(&b);
-    let reply = in_time("a reply", peer.request(ECHO, "", PATIENCE)).await.unwrap();
+    let reply = in_time("a reply", peer.request(ECHO, "", TIMEOUT)).await.unwrap();
     assert_eq!((reply.body.len(), b.router.stats().replies_too_long), (LEN, 0));
-    let error = in_time("an error", peer.request(ECHO, "x", PATIENCE)).await.unwrap_err();
+    let error = in_time("an error", peer.request(ECHO, "x", TIMEOUT)).await.unwrap_err();
     assert!(matches!(error, PeerError::ReplyTooLong { .. }) && error.fate() == Fate::MaybeDelivered, "{error:?}");
     assert_eq!(error.to_string(), "the reply of b is too long: 100001 bytes, and at most 100000 are sent");
     assert_eq!((b.router.stats().replies_too_long, b.router.stats().failures), (1, 0));
     let mut config = PeerConfig::default();
     config.message_len_max = 10;
     let frugal = a.peer_with(&b, config);
-    let error = in_time("an error", frugal.request(ECHO, "", PATIENCE)).await.unwrap_err();
+    let error = in_time("an error", frugal.request(ECHO, "", TIMEOUT)).await.unwrap_err();
     assert!(matches!(error, PeerError::ReplyTooLong { .. }), "{error:?}");
 }
 
@@ -185,7 +185,7 @@ async fn a_receiver_reads_no_more_than_it_says() {
         "{ends:?} {}",
         peer.explain()
     );
-    let error = in_time("an error", peer.request(ECHO, vec![2; LEN + 1], PATIENCE)).await.unwrap_err();
+    let error = in_time("an error", peer.request(ECHO, vec![2; LEN + 1], TIMEOUT)).await.unwrap_err();
     assert_eq!(error.fate(), Fate::NotSent);
     let words = "b refused it (too large): a request of 100001 bytes, and at most 100000 are read";
     assert_eq!(error.to_string(), words);

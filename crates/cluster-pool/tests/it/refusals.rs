@@ -220,7 +220,7 @@ async fn nobody_gets_in_without_a_certificate() {
     let stranger = without_any::client();
     let refused = match stranger.connect(member.addr, "cluster.invalid").unwrap().await {
         Err(error) => error,
-        Ok(connection) => tokio::time::timeout(crate::node::PATIENCE, connection.closed()).await.unwrap(),
+        Ok(connection) => tokio::time::timeout(crate::node::TIMEOUT, connection.closed()).await.unwrap(),
     };
     // TLS alert 116 is certificate_required.
     assert!(

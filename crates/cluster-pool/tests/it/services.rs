@@ -13,11 +13,11 @@ use tower::retry::budget::{Budget, TpsBudget};
 use tower::retry::{Policy, RetryLayer};
 use tower::{Service, ServiceBuilder, ServiceExt, service_fn};
 
-use crate::node::PATIENCE;
+use crate::node::TIMEOUT;
 use crate::speakers::{ECHO, echo_router, in_time, pair};
 
 fn asked(body: &'static str) -> Request {
-    Request::new(ECHO, body, PATIENCE)
+    Request::new(ECHO, body, TIMEOUT)
 }
 
 /// Retries requests that were certainly not handled, within a budget.
@@ -79,14 +79,14 @@ async fn a_peer_is_ready_when_there_is_room_in_flight() {
     config.requests_max = 2;
     let peer = a.peer_with(&b, config);
     let mut service = ServiceBuilder::new().load_shed().service(peer.service());
-    let mut under_way = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     for _ in 0..2 {
-        under_way.spawn(service.ready().await.unwrap().call(asked("1")));
+        in_flight.spawn(service.ready().await.unwrap().call(asked("1")));
     }
     let shed = service.ready().await.unwrap().call(asked("2")).await.unwrap_err();
     assert!(shed.is::<tower::load_shed::error::Overloaded>(), "{shed}");
     go_on.add_permits(2);
-    while let Some(ended) = in_time("the first two", under_way.join_next()).await {
+    while let Some(ended) = in_time("the first two", in_flight.join_next()).await {
         assert_eq!(ended.unwrap().unwrap().body, "1");
     }
 

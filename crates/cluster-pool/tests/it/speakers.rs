@@ -10,7 +10,7 @@ use cluster_pool::{
 };
 use tokio::task::JoinSet;
 
-use crate::node::{Node, PATIENCE, authority, credentials};
+use crate::node::{Node, TIMEOUT, authority, credentials};
 
 pub(crate) const WORDS: Channel = Channel(1);
 pub(crate) const ECHO: Channel = Channel(2);
@@ -64,7 +64,7 @@ pub(crate) fn words(text: &str) -> Message {
 }
 
 pub(crate) async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("never: {what}"))
+    tokio::time::timeout(TIMEOUT, future).await.unwrap_or_else(|_| panic!("never: {what}"))
 }
 
 pub(crate) async fn outcome(ticket: Ticket) -> Outcome {

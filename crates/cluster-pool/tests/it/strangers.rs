@@ -6,7 +6,7 @@ use cluster_pool::hello::HELLO_TIMEOUT;
 use cluster_pool::identity::Validity;
 use cluster_pool::{BindError, DialTarget, Identity, LinkClass, QuicConfig, QuicTransport, Role, Transport};
 
-use crate::node::{Node, PATIENCE, authority, credentials, echo, unix_s};
+use crate::node::{Node, TIMEOUT, authority, credentials, echo, unix_s};
 
 /// A client's certificate is valid but does not make it a member, even with a member's name.
 #[tokio::test]
@@ -58,7 +58,7 @@ async fn a_connection_that_says_nothing_is_ended() {
     let here = "127.0.0.1:0".parse().unwrap();
     let mute = QuicTransport::bind(here, QuicConfig::default(), &credentials(&prod, "mute")).unwrap();
     let connection = mute.connect(member.addr, LinkClass::Control).await.unwrap();
-    let ended = tokio::time::timeout(HELLO_TIMEOUT + PATIENCE, connection.closed()).await.unwrap();
+    let ended = tokio::time::timeout(HELLO_TIMEOUT + TIMEOUT, connection.closed()).await.unwrap();
     assert!(ended.to_string().starts_with("closed by the peer"), "{ended}");
     assert!(member.pool.is_empty(LinkClass::Control));
 }
@@ -74,7 +74,7 @@ async fn a_stream_that_stops_in_the_middle_is_ended_and_the_link_stays() {
     tokio::io::AsyncWriteExt::write_all(&mut stream.send, &[1, 2]).await.unwrap();
     let mut answer = Vec::new();
     let read = tokio::io::AsyncReadExt::read_to_end(&mut stream.recv, &mut answer);
-    tokio::time::timeout(PATIENCE, read).await.expect("ended in time").expect_err("reset, not finished");
+    tokio::time::timeout(TIMEOUT, read).await.expect("ended in time").expect_err("reset, not finished");
     assert!(!link.is_dead());
     link.send_datagram(b"still up".to_vec()).unwrap();
 }
@@ -122,7 +122,7 @@ async fn another_protocol_is_named_with_both_ranges() {
         let own = crate::node::hello(&credentials(&prod, "near"), 1, near.local_addr());
         cluster_pool::hello::greet_as_client(&*connection, &own, LinkClass::Data, None).await.unwrap_err()
     };
-    let (told, error) = tokio::time::timeout(PATIENCE, async { tokio::join!(serve, greet) }).await.unwrap();
+    let (told, error) = tokio::time::timeout(TIMEOUT, async { tokio::join!(serve, greet) }).await.unwrap();
     assert_eq!(error.to_string(), "the peer speaks protocol 7 to 9, this node 1 to 1");
     assert_eq!(told.to_string(), "closed by the peer: protocol violated");
 }

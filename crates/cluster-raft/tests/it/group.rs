@@ -11,7 +11,7 @@ use raft_kv::change::{Nothing, Types};
 use raft_kv::protocol::GROUP;
 use raft_kv::store::Store;
 
-use crate::{PATIENCE, group, put, stop, until};
+use crate::{TIMEOUT, group, put, stop, until};
 
 fn id(name: &str) -> RaftId {
     name.parse().expect("a name")
@@ -63,7 +63,7 @@ async fn a_leader_that_is_gone_is_followed_at_once() {
         until("it votes", ready).await;
     }
     let (former, _node) = nodes.remove(0);
-    assert!(former.shutdown(PATIENCE).await.is_clean());
+    assert!(former.shutdown(TIMEOUT).await.is_clean());
     let leads = async |at: usize| nodes[at].1.raft().current_leader().await == Some(nodes[at].1.raft().id());
     until("another one leads", async || leads(0).await || leads(1).await).await;
     let next = if leads(0).await { &nodes[0] } else { &nodes[1] };
@@ -80,11 +80,11 @@ async fn nobody_speaks_for_another() {
     let forged = VoteRequest::<RaftId> { vote: Vote::new(1_000, id("c")), last_log_id: None };
     let mut body = vec![1];
     body.extend(postcard::to_allocvec(&forged).expect("written"));
-    let error = b.0.request(a.0.node(), GROUP, body, PATIENCE).await.expect_err("refused").to_string();
+    let error = b.0.request(a.0.node(), GROUP, body, TIMEOUT).await.expect_err("refused").to_string();
     assert!(error.contains("b speaks for another member"), "{error}");
     for (body, why) in [(vec![], "it is empty"), (vec![9, 9], "no request of kind 9"), (vec![0, 200], "it is damaged")]
     {
-        let error = b.0.request(a.0.node(), GROUP, body, PATIENCE).await.expect_err("refused").to_string();
+        let error = b.0.request(a.0.node(), GROUP, body, TIMEOUT).await.expect_err("refused").to_string();
         assert!(error.contains(why), "{error}");
     }
     assert_eq!(a.1.raft().metrics().borrow().vote, before);
@@ -102,8 +102,8 @@ async fn whoever_is_no_member_is_unreachable_at_once() {
     let mut network = nodes[0].1.raft().network();
     let mut target = RaftNetworkFactory::<Types>::new_client(&mut network, id("gone"), &Nothing::new()).await;
     let (began, request) = (Instant::now(), VoteRequest { vote: Vote::new(7, id("a")), last_log_id: None });
-    let error = RaftNetwork::<Types>::vote(&mut target, request, RPCOption::new(PATIENCE)).await.expect_err("nobody");
-    assert!(matches!(error, RPCError::Unreachable(_)) && began.elapsed() < PATIENCE / 4, "{error}");
+    let error = RaftNetwork::<Types>::vote(&mut target, request, RPCOption::new(TIMEOUT)).await.expect_err("nobody");
+    assert!(matches!(error, RPCError::Unreachable(_)) && began.elapsed() < TIMEOUT / 4, "{error}");
     assert!(error.to_string().contains("gone is not a live member"), "{error}");
     stop(nodes).await;
 }

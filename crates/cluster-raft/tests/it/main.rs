@@ -13,7 +13,7 @@ use raft_kv::node::Node;
 use raft_kv::store::Store;
 
 /// Time limit for anything that should happen at once, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A low limit, so that tests with longer messages are fast.
 const MESSAGE_LEN_MAX: usize = 2_000_000;
@@ -30,7 +30,7 @@ async fn until(what: &str, holds: impl AsyncFn() -> bool) {
             tokio::time::sleep(LOOK).await;
         }
     };
-    tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_late| panic!("never: {what}"));
+    tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_late| panic!("never: {what}"));
 }
 
 type Settings = fn(RaftBuilder) -> RaftBuilder;
@@ -62,6 +62,6 @@ async fn group(names: &[&str], settings: Settings) -> Vec<(Cluster, Node)> {
 
 async fn stop(nodes: Vec<(Cluster, Node)>) {
     for (cluster, _node) in nodes {
-        assert!(cluster.shutdown(PATIENCE).await.is_clean());
+        assert!(cluster.shutdown(TIMEOUT).await.is_clean());
     }
 }

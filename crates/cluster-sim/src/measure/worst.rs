@@ -118,8 +118,8 @@ pub(crate) fn live_through(day: &Day, seed: u64) -> Came {
     }
     let from = sim.sent();
     let busy = day.trouble == Trouble::KilledAmongBusy;
-    let patience = day.swim.1.budget.total() * 4;
-    watch.run(&mut sim, WATCHED.max(patience), |sim, tenths| {
+    let timeout = day.swim.1.budget.total() * 4;
+    watch.run(&mut sim, WATCHED.max(timeout), |sim, tenths| {
         if busy {
             let others = 1..day.nodes;
             match tenths % 8 {
@@ -130,7 +130,7 @@ pub(crate) fn live_through(day: &Day, seed: u64) -> Came {
         }
     });
     let survivors = (day.nodes - dead) as f64;
-    let meanwhile = (sim.sent() - from).wire as f64 / survivors / WATCHED.max(patience).as_secs_f64();
+    let meanwhile = (sim.sent() - from).wire as f64 / survivors / WATCHED.max(timeout).as_secs_f64();
     let all = (watch.told.len() == dead * (day.nodes - dead)).then_some(watch.last).flatten();
     Came {
         wrong: watch.wrong,

@@ -11,7 +11,7 @@ use super::batch::run;
 const SEEDS: usize = 5;
 
 const SETTLED: Duration = Duration::from_secs(15);
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 const STEP: Duration = Duration::from_millis(50);
 
 /// The length of the changed value, in bytes.
@@ -51,7 +51,7 @@ fn known_after((nodes, changed): (usize, usize), seed: u64) -> Option<(Duration,
     };
     // Checking all nodes costs more than simulating a step.
     while !all(&world) {
-        if world.now().since(began) > PATIENCE {
+        if world.now().since(began) > TIMEOUT {
             return None;
         }
         world.run_for(STEP);

@@ -12,7 +12,7 @@ use super::reach::Reach;
 use super::story::{ByPair, Story, ms, short, subject};
 use super::truth::Truth;
 use super::verdicts::Verdicts;
-use super::{reunions, views};
+use super::{merges, views};
 use crate::scenario::{Act, Expect, Scenario};
 use crate::world::{Reported, World};
 
@@ -38,7 +38,7 @@ pub(crate) fn check_all(scenario: &Scenario, stage: &impl World, pause_budget: D
     let verdicts = Verdicts::new(&truth, &reach, (&story, &links), pause_budget);
     verdicts.check(&reports, &mut findings);
     verdicts.deaths_are_known(&mut findings);
-    reunions::check(&truth, &reach, &story, &reports, &mut findings);
+    merges::check(&truth, &reach, &story, &reports, &mut findings);
     views::check(&truth, stage, &mut findings);
     Locks::of(scenario).check(&truth, &reports, &mut findings);
     findings.only_who_leaves_has_left(&truth, &story, &reports);

@@ -77,7 +77,7 @@ impl Net {
             {
                 *byte ^= 1 << (bit % 8);
             }
-            self.under_way.insert((delivery.at, self.next_packet), packet);
+            self.in_flight.insert((delivery.at, self.next_packet), packet);
             self.next_packet += 1;
         }
     }

@@ -24,10 +24,10 @@ use crate::world::World;
 use crate::world::{Reported, cluster_name, name_of};
 
 /// How long a node may take to shut down.
-const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(8);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How long the runtime of a killed node may take to end. Its tasks end at their next await.
-const KILL_PATIENCE: Duration = Duration::from_secs(2);
+const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An address at which nothing listens: the port of the discard protocol.
 const NOWHERE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 9);
@@ -179,7 +179,7 @@ impl LoopbackWorld {
         if let Some(Running { cluster, runtime, stopped }) = self.machines[i].process.take() {
             // A blocked thread could not end.
             drop(stopped);
-            runtime.shutdown_timeout(KILL_PATIENCE);
+            runtime.shutdown_timeout(KILL_TIMEOUT);
             drop(cluster);
         }
     }
@@ -191,11 +191,11 @@ impl LoopbackWorld {
         }
         let Some(process) = self.machines[i].process.take() else { return };
         // A second call waits for the first and returns the same report.
-        let report = self.world().block_on(process.cluster.shutdown(SHUTDOWN_PATIENCE));
+        let report = self.world().block_on(process.cluster.shutdown(SHUTDOWN_TIMEOUT));
         if !report.is_clean() {
             self.troubles.add(format!("node {i} did not stop in order: {report}"));
         }
-        process.runtime.shutdown_timeout(KILL_PATIENCE);
+        process.runtime.shutdown_timeout(KILL_TIMEOUT);
     }
 
     fn leave(&mut self, i: usize) {
@@ -204,7 +204,7 @@ impl LoopbackWorld {
             let cluster = process.cluster.clone();
             // Ends with the node's runtime.
             drop(process.runtime.spawn(async move {
-                cluster.shutdown(SHUTDOWN_PATIENCE).await;
+                cluster.shutdown(SHUTDOWN_TIMEOUT).await;
             }));
         }
     }

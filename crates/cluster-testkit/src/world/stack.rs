@@ -115,7 +115,7 @@ const ESCAPED: &str = "a thread of the runtime's was used: `spawn_blocking`, `to
      where nothing repeats; a node's files are on its `disk()`";
 
 /// How long a node may take to shut down.
-const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(8);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A cluster of complete nodes in virtual time. It belongs to the thread that created it, which must not be in another
 /// runtime.

@@ -16,7 +16,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 
 const S: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(3_600);
+const TIMEOUT: Duration = Duration::from_secs(3_600);
 const WORDS: Channel = Channel(1);
 const HOLD: Channel = Channel(2);
 
@@ -65,13 +65,13 @@ fn start(net: &MemoryNet, authority: &Authority, name: &str, places: usize) -> C
     let builder = Cluster::builder(credentials, Profile::Lan).router(router).configure(|config| {
         config.pool.max_total = places;
         // Otherwise the message would expire before the test is over.
-        config.peers.queue_age_max = PATIENCE;
+        config.peers.queue_age_max = TIMEOUT;
     });
     builder.start_on(host).unwrap()
 }
 
 async fn within<T>(what: &str, work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, work).await.unwrap_or_else(|_| panic!("never: {what}"))
+    tokio::time::timeout(TIMEOUT, work).await.unwrap_or_else(|_| panic!("never: {what}"))
 }
 
 impl Scene {
@@ -89,7 +89,7 @@ impl Scene {
         within("all know all", know_all).await;
         let held = Some(c.open_stream(b.node(), HOLD, S).await.unwrap());
         let events = a.subscribe();
-        let message = Message::new(WORDS, "at last").with_time_to_live(PATIENCE);
+        let message = Message::new(WORDS, "at last").with_time_to_live(TIMEOUT);
         let ticket = a.send(b.node(), message).await.unwrap();
         Self { a, b, c, held, events, ticket }
     }
@@ -191,7 +191,7 @@ async fn speak_and_watch(node: SimNode) -> Result<(), String> {
     let to = "n001".parse().map_err(|e| format!("a name: {e}"))?;
     // By then node 2 occupies the place.
     node.sleep(5 * S).await;
-    let message = Message::new(WORDS, "at last").with_time_to_live(PATIENCE);
+    let message = Message::new(WORDS, "at last").with_time_to_live(TIMEOUT);
     let _ticket = node.cluster().send(&to, message).await.map_err(|e| e.to_string())?;
     let mut story = Vec::new();
     while story.len() < 2 {

@@ -13,7 +13,7 @@ use cluster_testkit::{TestCluster, Wire};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn hosts(servers: &[TestServer]) -> Vec<String> {
     servers.iter().map(|server| server.addr().to_string()).collect()
@@ -48,7 +48,7 @@ fn prop_connection_establishment() {
             let connection = manager.get_connection().await.unwrap();
             let server = servers.iter().find(|server| server.addr() == connection.addr()).unwrap();
             assert_eq!(connection.node(), server.name());
-            let reply = connection.request(ECHO, "hello", PATIENCE).await.unwrap();
+            let reply = connection.request(ECHO, "hello", TIMEOUT).await.unwrap();
             assert_eq!(reply.body, "hello");
         }
         let asked: u64 = servers.iter().map(TestServer::requests).sum();
@@ -87,7 +87,7 @@ fn prop_load_distribution() {
         let servers = TestServer::start_all(3);
         let in_turn = manager(&servers, |config| config.with_policy(Policy::RoundRobin)).await;
         for _ in 0..requests {
-            in_turn.get_connection().await.unwrap().request(ECHO, "x", PATIENCE).await.unwrap();
+            in_turn.get_connection().await.unwrap().request(ECHO, "x", TIMEOUT).await.unwrap();
         }
         let counts: Vec<u64> = servers.iter().map(TestServer::requests).collect();
         assert!(counts.iter().all(|count| count.abs_diff(requests as u64 / 3) <= 1), "{counts:?} of {requests}");
@@ -101,7 +101,7 @@ fn prop_load_distribution() {
             let manager = by_load.clone();
             callers.spawn(async move {
                 for _ in 0..20 {
-                    manager.get_connection().await.unwrap().request(ECHO, "x", PATIENCE).await.unwrap();
+                    manager.get_connection().await.unwrap().request(ECHO, "x", TIMEOUT).await.unwrap();
                 }
             });
         }
@@ -139,13 +139,13 @@ fn prop_unhealthy_node_avoidance() {
             loop {
                 let connection = manager.get_connection().await.unwrap();
                 if connection.addr() == servers[bad].addr() {
-                    connection.request(ECHO, "x", PATIENCE).await.unwrap();
+                    connection.request(ECHO, "x", TIMEOUT).await.unwrap();
                     return;
                 }
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE, back).await.expect("it is tried again");
+        tokio::time::timeout(TIMEOUT, back).await.expect("it is tried again");
         assert_eq!(manager.hosts()[bad].failures, 0, "and forgiven when it answers");
     });
 }
@@ -159,7 +159,7 @@ fn prop_retry_with_exponential_backoff() {
         let manager = manager(std::slice::from_ref(&server), |config| config.with_max_retries(2)).await;
         let began = std::time::UNIX_EPOCH.elapsed().unwrap();
         let outcome = manager
-            .execute_with_retry(Retry::Always, |node| async move { node.request(ECHO, "x", PATIENCE).await })
+            .execute_with_retry(Retry::Always, |node| async move { node.request(ECHO, "x", TIMEOUT).await })
             .await;
         let took = std::time::UNIX_EPOCH.elapsed().unwrap() - began;
         let attempts = failures.min(2) + 1;
@@ -170,7 +170,7 @@ fn prop_retry_with_exponential_backoff() {
         // A request that may have been handled is not repeated unless that is allowed.
         server.act(Script::FailFirst(1));
         let once = manager
-            .execute_with_retry(Retry::WhenUnsent, |node| async move { node.request(ECHO, "x", PATIENCE).await })
+            .execute_with_retry(Retry::WhenUnsent, |node| async move { node.request(ECHO, "x", TIMEOUT).await })
             .await;
         assert!(once.is_err(), "{once:?}");
         assert_eq!(server.requests(), attempts + 1);
@@ -184,7 +184,7 @@ async fn what_was_turned_away_is_tried_elsewhere() {
     let manager = manager(&servers, |config| config.with_policy(Policy::RoundRobin)).await;
     for _ in 0..4 {
         let reply = manager
-            .execute_with_retry(Retry::WhenUnsent, |node| async move { node.request(ECHO, "x", PATIENCE).await })
+            .execute_with_retry(Retry::WhenUnsent, |node| async move { node.request(ECHO, "x", TIMEOUT).await })
             .await;
         assert_eq!(reply.unwrap().body, "x");
     }
@@ -208,12 +208,12 @@ async fn each_kind_of_bad_server_is_told_apart() {
             }
         };
         // The other servers answer or fail by themselves.
-        let patience = if script == Script::Stall { Duration::from_millis(200) } else { PATIENCE };
-        let error = connection.request(ECHO, "x", patience).await.unwrap_err();
+        let timeout = if script == Script::Stall { Duration::from_millis(200) } else { TIMEOUT };
+        let error = connection.request(ECHO, "x", timeout).await.unwrap_err();
         told.insert(format!("{script:?}"), format!("{error} [{:?}]", error.fate()));
         let well = manager.get_connection().await.unwrap();
         if well.addr() == good.addr() {
-            well.request(ECHO, "x", PATIENCE).await.unwrap();
+            well.request(ECHO, "x", TIMEOUT).await.unwrap();
         }
     }
     insta::assert_debug_snapshot!(told);
@@ -226,7 +226,7 @@ async fn each_kind_of_bad_server_is_told_apart() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, turned_out).await.unwrap();
+    tokio::time::timeout(TIMEOUT, turned_out).await.unwrap();
     for _ in 0..6 {
         // A server that refuses connections is skipped.
         assert_eq!(manager.get_connection().await.unwrap().addr(), good.addr());
@@ -268,9 +268,9 @@ async fn hosts_that_make_no_sense_are_named() {
     };
     let failures = tokio::time::timeout(Duration::from_secs(20), gone).await.unwrap();
     assert_eq!((failures.len(), failures[0].host.as_str()), (1, host.as_str()));
-    assert!(manager.close(PATIENCE).await);
+    assert!(manager.close(TIMEOUT).await);
     let closed =
-        manager.execute_with_retry(Retry::Always, |node| async move { node.request(ECHO, "x", PATIENCE).await }).await;
+        manager.execute_with_retry(Retry::Always, |node| async move { node.request(ECHO, "x", TIMEOUT).await }).await;
     assert!(matches!(closed, Err(RetryError::NoConnection { attempts: 1, source: ClientError::Closed })), "{closed:?}");
 }
 
@@ -315,10 +315,10 @@ async fn a_request_that_is_too_long_goes_nowhere() {
     let server = TestServer::start();
     let manager = manager(std::slice::from_ref(&server), |config| config).await;
     let connection = manager.get_connection().await.unwrap();
-    let error = connection.request(ECHO, vec![0; (1 << 26) + 1], PATIENCE).await.unwrap_err();
+    let error = connection.request(ECHO, vec![0; (1 << 26) + 1], TIMEOUT).await.unwrap_err();
     assert!(matches!(error, PeerError::TooLong { len: 67_108_865, max: 67_108_864, .. }), "{error}");
     assert_eq!(server.requests(), 0);
-    let whole = connection.request(ECHO, vec![7; 1 << 20], PATIENCE).await.unwrap();
+    let whole = connection.request(ECHO, vec![7; 1 << 20], TIMEOUT).await.unwrap();
     assert_eq!(whole.body.len(), 1 << 20);
     assert!(server.addr().port() > 0 && server.node().pool.local_addr() == server.addr());
 }

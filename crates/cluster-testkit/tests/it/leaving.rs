@@ -13,9 +13,9 @@ fn a_leave_is_known_to_all_at_once_and_acknowledged() {
     world.leave(3);
     world.run_for(Duration::from_millis(100));
     assert_eq!(first_reports(&world, "left", told).len(), 15);
-    let farewell = world.engine(3).swim().farewell().unwrap();
-    assert_eq!(farewell.waiting, 0);
-    assert!(farewell.asked >= 10 && farewell.acknowledged == farewell.asked, "{farewell:?}");
+    let leaving = world.engine(3).swim().leave_progress().unwrap();
+    assert_eq!(leaving.waiting, 0);
+    assert!(leaving.asked >= 10 && leaving.acknowledged == leaving.asked, "{leaving:?}");
     world.crash(3);
     world.run_for(secs(30));
     assert_eq!(world.count("failed") + world.count("suspected"), 0);
@@ -29,7 +29,7 @@ fn who_goes_away_for_a_moment_is_expected_and_has_failed_if_it_is_not_back() {
         world.go_away(3, secs(10));
         world.run_for(Duration::from_millis(100));
         assert_eq!(first_reports(&world, "away", told).len(), 15);
-        assert_eq!(world.engine(3).swim().farewell().unwrap().waiting, 0);
+        assert_eq!(world.engine(3).swim().leave_progress().unwrap().waiting, 0);
         world.crash(3);
         world.run_for(secs(5));
         if comes_back {
@@ -48,7 +48,8 @@ fn who_goes_away_for_a_moment_is_expected_and_has_failed_if_it_is_not_back() {
 fn a_whole_cluster_can_leave_at_the_same_moment() {
     let mut world = met(16, 9, WorldConfig::default());
     (0..16).for_each(|i| world.leave(i));
-    let all_heard = |w: &EngineWorld| (0..16).all(|i| w.engine(i).swim().farewell().is_some_and(|f| f.waiting == 0));
+    let all_heard =
+        |w: &EngineWorld| (0..16).all(|i| w.engine(i).swim().leave_progress().is_some_and(|f| f.waiting == 0));
     let took = world.run_until(secs(5), all_heard).expect("all farewells are heard");
     assert!(took <= Duration::from_millis(500), "{took:?}");
     assert_eq!(world.count("failed") + world.count("suspected"), 0);

@@ -24,7 +24,7 @@ fn each_mistake_that_believes_a_liar_is_found() {
     // The effect of believed votes shows in one cluster in a hundred, so the seeds begin shortly before one of these.
     for (bug, shows, first) in [
         (Bug::BelievesVotes, "declared", 110),
-        (Bug::BelievesFarewells, "to have left", 1),
+        (Bug::BelievesLeaves, "to have left", 1),
         (Bug::NameLostUnseen, "gave up its name", 1),
     ] {
         assert!(FOR_LIARS.contains(&format!("{bug:?}").as_str()));

@@ -16,7 +16,7 @@ use cluster_testkit::mocks::{MockAdmission, MockMessageHandler, MockRequestHandl
 use cluster_testkit::{TestCluster, Wire};
 use cluster_types::{Incarnation, Life, NodeId};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn addr(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
@@ -100,7 +100,7 @@ async fn a_peer_backs_off_and_stops_dialling_when_the_breaker_opens() {
     let mut drivers = tokio::task::JoinSet::new();
     drivers.spawn(driver.drive());
     let ticket = peer.send(Message::new(Channel(1), "x").with_time_to_live(Duration::from_secs(50))).await.unwrap();
-    let error = peer.request(Channel(1), "x", PATIENCE).await.unwrap_err();
+    let error = peer.request(Channel(1), "x", TIMEOUT).await.unwrap_err();
     assert!(matches!(error, PeerError::BreakerOpen { failures: 5, .. }), "{error}");
     assert!(matches!(ticket.await, Outcome::NotSent(_)));
     peer.close();
@@ -132,7 +132,7 @@ async fn a_router_gives_each_handler_what_is_its_own() {
     let b = cluster.node("b", router.build().unwrap(), PoolConfig::default());
     let a = cluster.node("a", Router::new(), PoolConfig::default());
     let peer = a.peer(&b, PeerConfig::default());
-    assert_eq!(peer.request(Channel(1), "question", PATIENCE).await.unwrap().body, "answer");
+    assert_eq!(peer.request(Channel(1), "question", TIMEOUT).await.unwrap().body, "answer");
     let ticket = peer.send(Message::new(Channel(2), "news")).await.unwrap();
     assert_eq!(ticket.await.to_string(), "not sent: the receiver refused it: refused");
     // A channel has one handler of each kind.

@@ -12,7 +12,7 @@ use cluster_testkit::mocks::{MockConnection, MockStreamHandler, MockStreamServer
 use cluster_testkit::{TestCluster, Wire};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::mocked::{PATIENCE, addr, hello};
+use crate::mocked::{TIMEOUT, addr, hello};
 
 /// A dial connects, but the peer never says hello. The connection is closed with the code for this, and the caller is
 /// told the reason.
@@ -85,7 +85,7 @@ async fn whoever_comes_in_and_is_gone_before_the_greeting_leaves_nothing() {
     transport.expect_connect().never();
     transport.expect_accept().returning(move || incoming.take());
     let (pool, _events) = ConnectionPool::start(Arc::new(transport), hello(), PoolConfig::new(), Serving::default());
-    tokio::time::timeout(PATIENCE, greeted.notified()).await.expect("it is greeted");
+    tokio::time::timeout(TIMEOUT, greeted.notified()).await.expect("it is greeted");
     let stats = pool.stats();
     assert_eq!((stats.places, stats.total.dials), (0, 0));
     assert_eq!(pool.open_links(LinkClass::Data), 0);
@@ -158,7 +158,7 @@ async fn a_router_gives_each_stream_to_whoever_serves_its_channel() {
     let a = cluster.node("a", Router::new(), PoolConfig::default());
     let peer = a.peer(&b, PeerConfig::default());
     for _ in 0..2 {
-        let mut stream = peer.open_stream(Channel(1), PATIENCE).await.unwrap();
+        let mut stream = peer.open_stream(Channel(1), TIMEOUT).await.unwrap();
         let error = stream.recv.read_u8().await.expect_err("the handler says no");
         assert_eq!(stream_code(&error), Some(CloseCode::OVERLOADED), "the handler's own word: {error}");
     }

@@ -11,7 +11,7 @@ use cluster_testkit::MemoryNet;
 use cluster_testkit::mocks::{MockLifelines, MockResolver};
 use tokio::time::Instant;
 
-use crate::mocked_manager::{PATIENCE, authority, credentials, host, until};
+use crate::mocked_manager::{TIMEOUT, authority, credentials, host, until};
 
 /// The lifelines that a node tried to hold: time, address and keys.
 type Asked = Arc<Mutex<Vec<(Instant, SocketAddr, Keys)>>>;
@@ -75,7 +75,7 @@ async fn a_lifeline_that_ends_is_a_question_and_the_process_may_answer_it() {
     assert_eq!(nodes[0].member("b").unwrap().state, State::Alive);
     assert_eq!(nodes[0].metrics().await.value("cluster_events_total", "suspected").unwrap_or_default(), 0.0);
     for node in nodes {
-        assert!(node.shutdown(PATIENCE).await.is_clean());
+        assert!(node.shutdown(TIMEOUT).await.is_clean());
     }
     assert!(admitted.lock().unwrap().is_empty(), "nobody may hold one to a node that has ended");
 }
@@ -102,6 +102,6 @@ async fn where_no_lifeline_can_be_held_it_is_tried_more_and_more_rarely_and_said
     assert_eq!((health.lifelines, health.lifelines_missing), (0, 1));
     assert!(health.is_ready() && health.to_string().contains("TCP passes to no other member"), "{health}");
     for node in nodes {
-        assert!(node.shutdown(PATIENCE).await.is_clean());
+        assert!(node.shutdown(TIMEOUT).await.is_clean());
     }
 }

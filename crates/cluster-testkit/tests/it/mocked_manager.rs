@@ -15,7 +15,7 @@ use cluster_testkit::MemoryNet;
 use cluster_testkit::mocks::{MockDiscovery, MockResolver, MockSpawner, MockStorage, MockTransport, MockWallClock};
 use tokio::time::Instant;
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const NOW_MS: u64 = 1_795_000_000_000;
 
 pub(crate) fn authority() -> Authority {
@@ -61,7 +61,7 @@ pub(crate) async fn until(what: &str, state: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, reached).await.unwrap_or_else(|_| panic!("never: {what}"));
+    tokio::time::timeout(TIMEOUT, reached).await.unwrap_or_else(|_| panic!("never: {what}"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,7 +70,7 @@ async fn a_node_takes_its_time_from_its_wall_clock() {
     let node = start(&net, &authority, "a", MockResolver::new());
     let own = node.member("a").expect("itself");
     assert_eq!((own.state, own.incarnation), (State::Alive, Incarnation::from_unix_ms(NOW_MS)));
-    assert!(node.shutdown(PATIENCE).await.is_clean());
+    assert!(node.shutdown(TIMEOUT).await.is_clean());
 }
 
 #[tokio::test(start_paused = true)]
@@ -83,7 +83,7 @@ async fn a_join_asks_for_its_names_in_each_round_and_says_what_it_was_told() {
     let JoinError::AllFailed { report } = node.join([seed]).await.unwrap_err() else { panic!("not a failed join") };
     assert_eq!(report.seeds.len(), 1);
     assert!(format!("{report:?}").contains("the name cannot be resolved: no such host"), "{report:?}");
-    node.shutdown(PATIENCE).await;
+    node.shutdown(TIMEOUT).await;
 }
 
 /// The names that a discovery returns are resolved and used as seeds. A known member is not dialled again for that.
@@ -111,7 +111,7 @@ async fn whoever_a_discovery_names_is_looked_up_and_joined_through() {
     let status = second.health().await.discoveries.pop().expect("it has one");
     assert!(status.answers >= 2 && status.strangers == 0, "{status:?}");
     for node in [first, second] {
-        assert!(node.shutdown(PATIENCE).await.is_clean());
+        assert!(node.shutdown(TIMEOUT).await.is_clean());
     }
 }
 
@@ -135,7 +135,7 @@ async fn what_is_left_out_of_the_answers_of_a_discovery_is_counted() {
     tokio::time::sleep(Duration::from_millis(300)).await;
     let left_out = node.metrics().await.value("cluster_limits_reached_total", "discovery");
     assert_eq!(left_out, Some(f64::from(300 - 256 + 7)));
-    assert!(node.shutdown(PATIENCE).await.is_clean());
+    assert!(node.shutdown(TIMEOUT).await.is_clean());
 }
 
 /// A node that is alone asks again after a second, then at growing intervals, but never less often than configured.
@@ -165,7 +165,7 @@ async fn a_discovery_that_fails_is_asked_again_and_again() {
     assert!(health.to_string().contains("a discovery fails: a mock: it sleeps"), "{health}");
     let failures = node.metrics().await.value("cluster_discovery_failures_total", "a mock");
     assert!(failures >= Some(7.0), "{failures:?}");
-    assert!(node.shutdown(PATIENCE).await.is_clean(), "it is not waited for");
+    assert!(node.shutdown(TIMEOUT).await.is_clean(), "it is not waited for");
     let asked_then = asked.lock().unwrap().len();
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(asked.lock().unwrap().len(), asked_then, "a node that has stopped asks nobody");
@@ -193,11 +193,11 @@ async fn a_shutdown_closes_its_transport_once_and_reports_each_phase() {
     transport.expect_release().times(1).return_const(());
     let builder = Cluster::builder(credentials(&authority, "a"), Profile::Local);
     let node = builder.start_on(host(Arc::new(transport), MockResolver::new())).unwrap();
-    let report = node.shutdown(PATIENCE).await;
+    let report = node.shutdown(TIMEOUT).await;
     assert!(report.is_clean(), "{report}");
     assert_eq!(report.phases.iter().map(|phase| phase.phase).collect::<Vec<_>>(), Phase::ALL);
     assert_eq!(report.phases[0].acks, Some((0, 0)), "nobody was there to be told");
-    assert_eq!(node.shutdown(PATIENCE).await, report, "the second call does nothing");
+    assert_eq!(node.shutdown(TIMEOUT).await, report, "the second call does nothing");
     assert!(!node.health().await.is_live() && node.health().await.leaving);
 }
 
@@ -217,7 +217,7 @@ async fn a_shutdown_of_a_node_that_does_not_turn_ends_at_its_limits() {
     let health = node.health().await;
     assert!(!health.loop_answers && !health.is_live(), "it does not answer, and that is said: {health}");
     let began = Instant::now();
-    let report = node.shutdown(PATIENCE).await;
+    let report = node.shutdown(TIMEOUT).await;
     assert!(began.elapsed() <= Duration::from_secs(8), "{report}");
     let cut: Vec<Phase> = report.phases.iter().filter(|phase| !phase.ok).map(|phase| phase.phase).collect();
     assert_eq!(cut, [Phase::Leave, Phase::Gossip, Phase::Connections], "{report}");
@@ -242,10 +242,10 @@ async fn a_node_whose_loop_is_gone_has_stopped() {
     let transport = Arc::new(net.transport(&credentials));
     let host = Host { spawner: Arc::new(spawner), ..host(transport, MockResolver::new()) };
     let node = Cluster::builder(credentials, Profile::Local).start_on(host).unwrap();
-    let still_there = tokio::time::timeout(PATIENCE, node.stopped()).await;
+    let still_there = tokio::time::timeout(TIMEOUT, node.stopped()).await;
     assert!(still_there.is_err(), "it is there, if it does not turn");
     held.lock().unwrap().clear();
-    tokio::time::timeout(PATIENCE, node.stopped()).await.expect("told");
+    tokio::time::timeout(TIMEOUT, node.stopped()).await.expect("told");
 }
 
 /// An address that others cannot dial is rejected before any task runs, and the transport is released.
@@ -283,7 +283,7 @@ async fn every_task_of_a_node_is_its_hosts_and_ends() {
     let node = Cluster::builder(credentials, Profile::Local).start_on(host).unwrap();
     node.join([other.local_addr()]).await.unwrap();
     assert!(running.load(Ordering::Relaxed) > 2);
-    assert!(node.shutdown(PATIENCE).await.is_clean());
+    assert!(node.shutdown(TIMEOUT).await.is_clean());
     until("every task has ended", || running.load(Ordering::Relaxed) == 0).await;
-    other.shutdown(PATIENCE).await;
+    other.shutdown(TIMEOUT).await;
 }

@@ -286,7 +286,7 @@ fn whatever_happens_to_links_everything_ends_once_and_nothing_is_left() {
 #[test]
 fn every_mistake_with_links_is_found_by_the_check_it_is_for() {
     let mistakes = [
-        (Bug::CallerTakesDialWithHim, "a caller is told of somebody else's cancellation"),
+        (Bug::CallerCancelsDial, "a caller is told of somebody else's cancellation"),
         (Bug::PermitLeak, "a place is taken by nobody"),
         (Bug::ReorderAfterReconnect, "order of priority"),
         (Bug::CancelLooksComplete, "a stream that was given up looked complete"),

@@ -6,7 +6,7 @@ use cluster_pool::{ConnectionConfig, ConnectionManager, Fate, LinkClass, PeerCon
 use cluster_testkit::links::{ECHO, Script};
 use cluster_testkit::{TestCluster, TestServer, Wire};
 
-use crate::{PATIENCE, checked, until};
+use crate::{TIMEOUT, checked, until};
 
 /// The server closes the connection in the middle of the request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -17,7 +17,7 @@ async fn test_connection_dies_during_ping() {
     let connection = manager.get_connection().await.expect("a connection");
     assert_eq!(manager.stats().total.connected, 1);
     server.act(Script::DieMidRequest);
-    let error = connection.request(ECHO, "ping", PATIENCE).await.expect_err("it ends before it answers");
+    let error = connection.request(ECHO, "ping", TIMEOUT).await.expect_err("it ends before it answers");
     assert_eq!(error.fate(), Fate::MaybeDelivered, "{error}");
     assert_eq!(manager.stats().total.connected, 0, "it is out before the error is told");
     drop(connection);
@@ -25,7 +25,7 @@ async fn test_connection_dies_during_ping() {
     // The next request is served normally.
     server.act(Script::Echo);
     let connection = manager.get_connection().await.expect("another connection");
-    assert_eq!(connection.request(ECHO, "ping", PATIENCE).await.expect("answered").body, "ping");
+    assert_eq!(connection.request(ECHO, "ping", TIMEOUT).await.expect("answered").body, "ping");
     checked(2, "the other side ends the connection under a request: told as unknown, the pool is empty");
 }
 
@@ -42,7 +42,7 @@ async fn test_connection_fails_during_ping() {
         b.kill(&cluster)
     };
     let began = Instant::now();
-    let (answer, _killed) = tokio::join!(peer.request(ECHO, "x", PATIENCE), end);
+    let (answer, _killed) = tokio::join!(peer.request(ECHO, "x", TIMEOUT), end);
     let error = answer.expect_err("nobody is left to answer");
     assert_eq!(error.fate(), Fate::MaybeDelivered, "{error}");
     assert!(a.pool.current(LinkClass::Data, b_name).is_none(), "it is out before the error is told");

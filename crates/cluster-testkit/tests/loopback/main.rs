@@ -12,7 +12,7 @@ mod ways;
 use std::time::{Duration, Instant};
 
 /// Longer than anything may take on a loaded machine, but still short enough to wait for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prints a line for the table of `cargo xtask integration`.
 #[expect(clippy::print_stdout, reason = "it is read there")]
@@ -25,9 +25,9 @@ fn nodes_or(own: usize) -> usize {
     std::env::var("INTEGRATION_NODES").ok().and_then(|nodes| nodes.parse().ok()).unwrap_or(own)
 }
 
-/// Waits until `holds` is true, for [`PATIENCE`] at most.
+/// Waits until `holds` is true, for [`TIMEOUT`] at most.
 async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < deadline, "never: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -9,7 +9,7 @@ use cluster_testkit::{TestCluster, TestNode, Wire};
 use cluster_types::NodeId;
 use tokio::task::JoinSet;
 
-use crate::{PATIENCE, checked, nodes_or, until};
+use crate::{TIMEOUT, checked, nodes_or, until};
 
 const ECHO: Channel = Channel(1);
 const ENOUGH: Duration = Duration::from_secs(5);
@@ -24,14 +24,14 @@ async fn ask(spoke: &TestNode, hub_name: NodeId, hub: std::net::SocketAddr, body
     let peer = spoke.peer_at(&hub_name, hub, PeerConfig::default());
     let asked = async {
         loop {
-            match peer.request(ECHO, body.clone(), PATIENCE).await {
+            match peer.request(ECHO, body.clone(), TIMEOUT).await {
                 Ok(reply) => return assert_eq!(reply.body, body),
                 Err(error) => assert_eq!(error.fate(), cluster_pool::Fate::NotSent, "{error}"),
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, asked).await.expect("the hub lets everybody in");
+    tokio::time::timeout(TIMEOUT, asked).await.expect("the hub lets everybody in");
 }
 
 /// Five hundred nodes, each with its own endpoint, connect to one node at the same time, send a request, and stay

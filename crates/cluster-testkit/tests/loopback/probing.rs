@@ -11,7 +11,7 @@ use cluster_manager::{
 use cluster_pool::{LinkClass, PoolError};
 use cluster_testkit::Paths;
 
-use crate::{PATIENCE, checked, until};
+use crate::{TIMEOUT, checked, until};
 
 /// The pause budget of the profile of these nodes. No node is declared failed for a shorter silence.
 const P: Duration = Duration::from_secs(2);
@@ -79,7 +79,7 @@ async fn event<T>(
             }
         }
     };
-    tokio::time::timeout(PATIENCE, find).await.unwrap_or_else(|_| panic!("no {what}"))
+    tokio::time::timeout(TIMEOUT, find).await.unwrap_or_else(|_| panic!("no {what}"))
 }
 
 fn suspected(kind: &EventKind, node: &str) -> Option<Evidence> {
@@ -118,7 +118,7 @@ async fn test_swim_ping_ack_real_network() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let mut answered = 0;
     for (node, other) in [(&mesh.nodes[0], "b"), (&mesh.nodes[1], "a")] {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while number(node, "cluster_probes_total").await < 5 {
             assert!(Instant::now() < deadline, "{} does not probe", node.node());
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -15,7 +15,7 @@ use cluster_pool::{
 use cluster_testkit::{TestCluster, Wire};
 use tokio::task::JoinSet;
 
-use crate::{PATIENCE, checked};
+use crate::{TIMEOUT, checked};
 
 const WORDS: Channel = Channel(1);
 const ECHO: Channel = Channel(2);
@@ -108,7 +108,7 @@ async fn flapping(wire: Wire) {
         }
     };
     tokio::select! {
-        ended = tokio::time::timeout(PATIENCE, all) => ended.expect("every message ends"),
+        ended = tokio::time::timeout(TIMEOUT, all) => ended.expect("every message ends"),
         () = flapping => {}
     }
     let (delivered, unknown) = (delivered.load(Ordering::Relaxed), unknown.load(Ordering::Relaxed));
@@ -165,7 +165,7 @@ async fn connecting(wire: Wire) {
             });
         }
     }
-    let all = tokio::time::timeout(PATIENCE, work.join_all()).await.expect("no dial hangs");
+    let all = tokio::time::timeout(TIMEOUT, work.join_all()).await.expect("no dial hangs");
     assert!(all.iter().all(|connected| *connected > 30), "{all:?}");
     for node in &nodes {
         assert!(node.stop(Duration::from_secs(5)).await);

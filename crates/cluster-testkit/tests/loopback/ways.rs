@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
-use crate::{PATIENCE, checked, until};
+use crate::{TIMEOUT, checked, until};
 
 /// QUIC itself would close a link after about this time without a packet.
 const BEFORE_QUIC: Duration = Duration::from_secs(28);
@@ -83,9 +83,9 @@ async fn a_path_that_is_dead_for_one_port_is_gone_round() {
     let told = a.explain(b.node()).await.expect("known").to_string();
     assert!(told.contains("the path from the usual one is dead, and the host is alive"), "{told}");
     assert_eq!(a.health().await.detours, [(b.node().clone(), Way::OtherPort)]);
-    assert_eq!(a.ask(b.node(), &Ping, PATIENCE).await.expect("by another port"), "b");
+    assert_eq!(a.ask(b.node(), &Ping, TIMEOUT).await.expect("by another port"), "b");
     for node in [a, b] {
-        assert!(node.shutdown(PATIENCE).await.is_clean());
+        assert!(node.shutdown(TIMEOUT).await.is_clean());
     }
     checked(2, &format!("one pair of ports dead: joined by another one after {:.1} s", joined.as_secs_f64()));
 }
@@ -120,7 +120,7 @@ async fn a_link_whose_path_dies_is_replaced_by_one_that_goes_another_way() {
         }
     };
     for node in [&a, &b] {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while node.health().await.links_up < 2 {
             assert!(Instant::now() < deadline, "not linked to both others");
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -133,9 +133,9 @@ async fn a_link_whose_path_dies_is_replaced_by_one_that_goes_another_way() {
     to_a.narrow_to(0);
     to_b.narrow_to(0);
     let all_of_udp = found(Way::Tcp).await;
-    assert_eq!(a.ask(b.node(), &Ping, PATIENCE).await.expect("over TCP"), "b");
+    assert_eq!(a.ask(b.node(), &Ping, TIMEOUT).await.expect("over TCP"), "b");
     for node in [a, b, c] {
-        node.shutdown(PATIENCE).await;
+        node.shutdown(TIMEOUT).await;
     }
     drop(over_tcp);
     let [one_pair, all_of_udp] = [one_pair, all_of_udp].map(|took| took.as_secs_f64());
@@ -157,25 +157,25 @@ async fn where_udp_is_blocked_packets_go_over_tcp() {
     a.join([JoinSeed::Addr(relay.addr())]).await.expect("over TCP");
     let joined = began.elapsed();
     all_see(&[&a, &b], 2).await;
-    assert_eq!(a.ask(b.node(), &Ping, PATIENCE).await.expect("over TCP"), "b");
+    assert_eq!(a.ask(b.node(), &Ping, TIMEOUT).await.expect("over TCP"), "b");
     let health = a.health().await;
     assert_eq!(health.detours, [(b.node().clone(), Way::Tcp)]);
     assert!(health.to_string().contains("b is reached over TCP only"), "{health}");
     let link = || a.explain(b.node());
     assert!(link().await.expect("known").to_string().contains("over TCP: UDP does not get through"));
     relay.narrow_to(usize::MAX);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !a.health().await.detours.is_empty() {
         assert!(Instant::now() < deadline, "never: back on UDP");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     // The existing links continue without TCP.
     drop(tcp);
-    assert_eq!(a.ask(b.node(), &Ping, PATIENCE).await.expect("over UDP"), "b");
+    assert_eq!(a.ask(b.node(), &Ping, TIMEOUT).await.expect("over UDP"), "b");
     let lost = a.members().iter().filter(|member| member.state != State::Alive).count();
     assert_eq!(lost, 0);
     for node in [a, b] {
-        assert!(node.shutdown(PATIENCE).await.is_clean());
+        assert!(node.shutdown(TIMEOUT).await.is_clean());
     }
     checked(
         2,
@@ -209,7 +209,7 @@ async fn a_translation_that_is_out_of_date_keeps_nobody_apart() {
     all_see(&[&a, &b], 2).await;
     let found = began.elapsed();
     for node in [a, b] {
-        assert!(node.shutdown(PATIENCE).await.is_clean());
+        assert!(node.shutdown(TIMEOUT).await.is_clean());
     }
     checked(2, &format!("an old translation: found behind it after {:.1} s", found.as_secs_f64()));
 }
@@ -221,7 +221,7 @@ async fn an_address_that_nobody_can_dial_is_said_on_both_sides() {
     let nowhere = free_port();
     let (a, b) = (start("a", &authority, None).await, start("b", &authority, Some(nowhere)).await);
     b.join([JoinSeed::Addr(a.advertised_addr())]).await.expect("let in");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let (at_a, at_b) = (a.health().await, b.health().await);
         if !at_a.not_reached.is_empty() && !at_b.unreached_by.is_empty() {
@@ -234,7 +234,7 @@ async fn an_address_that_nobody_can_dial_is_said_on_both_sides() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     for node in [a, b] {
-        node.shutdown(PATIENCE).await;
+        node.shutdown(TIMEOUT).await;
     }
 }
 
@@ -275,7 +275,7 @@ async fn reasons_for_silence_are_told_apart() {
     }
     drop((tcp, udp));
     for node in [a, b] {
-        assert!(node.shutdown(PATIENCE).await.is_clean());
+        assert!(node.shutdown(TIMEOUT).await.is_clean());
     }
 }
 
@@ -298,7 +298,7 @@ async fn a_node_of_both_families_is_reached_by_those_of_either() {
     new.join([JoinSeed::Addr(v6)]).await.expect("over IPv6");
     all_see(&[&both, &old, &new], 3).await;
     for (asker, asked) in [(&old, &both), (&new, &both), (&both, &old), (&both, &new)] {
-        let answered = asker.ask(asked.node(), &Ping, PATIENCE).await;
+        let answered = asker.ask(asked.node(), &Ping, TIMEOUT).await;
         assert_eq!(answered.expect("by the address of its family"), asked.node().as_str());
     }
     let nobody = [&both, &old, &new].map(|node| async { node.health().await.not_reached });
@@ -306,7 +306,7 @@ async fn a_node_of_both_families_is_reached_by_those_of_either() {
         assert_eq!(not_reached, [], "{name}");
     }
     for node in [old, new, both] {
-        node.shutdown(PATIENCE).await;
+        node.shutdown(TIMEOUT).await;
     }
 }
 
@@ -326,7 +326,7 @@ async fn a_silent_member_keeps_nobody_from_asking_the_others() {
         node.join([JoinSeed::Addr(a.local_addr())]).await.expect("let in");
     }
     all_see(&[&a, &b, &c], 3).await;
-    let asked = async |node: &NodeId, patience| {
+    let asked = async |node: &NodeId, timeout| {
         let (began, mut asking) = (Instant::now(), JoinSet::new());
         let mut ticks = tokio::time::interval(Duration::from_micros(3_333));
         while began.elapsed() < PHASE {
@@ -334,7 +334,7 @@ async fn a_silent_member_keeps_nobody_from_asking_the_others() {
             let (a, node) = (a.clone(), node.clone());
             asking.spawn(async move {
                 let (began, ballast) = (Instant::now(), vec![7; 4_096]);
-                let answered = a.ask(&node, &Burden(ballast), patience).await.is_ok();
+                let answered = a.ask(&node, &Burden(ballast), timeout).await.is_ok();
                 (began.elapsed(), answered)
             });
         }
@@ -342,9 +342,9 @@ async fn a_silent_member_keeps_nobody_from_asking_the_others() {
         all.sort_unstable();
         all
     };
-    let usual = tokio::join!(asked(b.node(), PATIENCE), asked(c.node(), PATIENCE));
+    let usual = tokio::join!(asked(b.node(), TIMEOUT), asked(c.node(), TIMEOUT));
     relay.narrow_to(0);
-    let silent = tokio::join!(asked(b.node(), PATIENCE), asked(c.node(), PATIENT_FOR));
+    let silent = tokio::join!(asked(b.node(), TIMEOUT), asked(c.node(), PATIENT_FOR));
     let p99 = |all: &[(Duration, bool)]| all[all.len() * 99 / 100].0;
     for all in [&usual.0, &usual.1, &silent.0] {
         assert!(all.iter().all(|(_, answered)| *answered), "{:?}", all.last());
@@ -352,7 +352,7 @@ async fn a_silent_member_keeps_nobody_from_asking_the_others() {
     let told = silent.1.last().expect("many").0;
     assert!(silent.1.iter().all(|(_, answered)| !answered));
     for node in [a, b, c] {
-        node.shutdown(PATIENCE).await;
+        node.shutdown(TIMEOUT).await;
     }
     checked(
         3,

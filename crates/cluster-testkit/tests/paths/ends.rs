@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 const ECHO: Channel = Channel(1);
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Each of four nodes has one place, and exchanges requests with three others.
 #[tokio::test(start_paused = true)]
@@ -35,7 +35,7 @@ async fn whoever_makes_room_leaves_no_request_in_doubt() {
                 let mut answered = 0;
                 for number in 0..REQUESTS {
                     let peer = &peers[number as usize % peers.len()];
-                    match peer.request(ECHO, number.to_le_bytes().to_vec(), PATIENCE).await {
+                    match peer.request(ECHO, number.to_le_bytes().to_vec(), TIMEOUT).await {
                         Ok(reply) => answered += u32::from(reply.body[..] == number.to_le_bytes()),
                         Err(error) => {
                             assert_eq!(error.fate(), Fate::NotSent, "{} to {}: {error:?}", number, peer.node());

@@ -16,7 +16,7 @@ use tokio::process::{Child, Command};
 const DISK_KIB: u32 = 512 * 1024;
 
 /// How long a process may take to start or to stop.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Store {
     pub(crate) lan: Lan,
@@ -83,7 +83,7 @@ impl Store {
         let mut process = process.spawn().expect("it starts");
         let output = process.stdout.take().expect("its output");
         let mut lines = BufReader::new(output).lines();
-        let said = tokio::time::timeout(PATIENCE, lines.next_line()).await.expect("it says where it is");
+        let said = tokio::time::timeout(TIMEOUT, lines.next_line()).await.expect("it says where it is");
         assert!(said.expect("read").is_some_and(|line| line.contains("serves at")), "n{node} did not start");
         self.nodes[node] = Some(process);
     }
@@ -127,7 +127,7 @@ impl Store {
     /// Waits for a node that exits by itself, and returns the last line of its log.
     pub(crate) async fn ended(&mut self, node: usize) -> String {
         let mut process = self.nodes[node].take().expect("it ran");
-        let status = tokio::time::timeout(PATIENCE, process.wait()).await.expect("it ends").expect("it is a child");
+        let status = tokio::time::timeout(TIMEOUT, process.wait()).await.expect("it ends").expect("it is a child");
         assert_eq!(status.code(), Some(2), "n{node}");
         std::fs::read_to_string(self.log(node)).expect("a log").lines().last().unwrap_or_default().to_owned()
     }

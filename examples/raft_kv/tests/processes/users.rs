@@ -96,12 +96,12 @@ impl Users {
         }
     }
 
-    /// Waits up to `patience` until a write succeeds again, stops the clients, and checks the history. Returns a
+    /// Waits up to `timeout` until a write succeeds again, stops the clients, and checks the history. Returns a
     /// summary.
-    pub(crate) async fn end(mut self, patience: Duration) -> String {
+    pub(crate) async fn end(mut self, timeout: Duration) -> String {
         let (healed, written) = (Instant::now(), self.written());
         while self.written() == written {
-            assert!(healed.elapsed() < patience, "nobody can write {patience:?} after the last fault");
+            assert!(healed.elapsed() < timeout, "nobody can write {timeout:?} after the last fault");
             tokio::time::sleep(PAUSE).await;
         }
         self.inner.over.store(true, Ordering::Relaxed);

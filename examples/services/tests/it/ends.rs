@@ -16,7 +16,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tower::ServiceBuilder;
 
-use crate::{PATIENCE, in_time, meet, node, pair};
+use crate::{TIMEOUT, in_time, meet, node, pair};
 
 /// Does what the message names.
 #[derive(Default)]
@@ -246,7 +246,7 @@ async fn any_of_several_members_answers() {
     let answered = [who().await, who().await, who().await, who().await];
     assert_eq!(answered, ["b", "c", "b", "c"]);
     let b = others.remove(0);
-    let leaving = b.shutdown(PATIENCE);
+    let leaving = b.shutdown(TIMEOUT);
     let calling = async {
         for _ in 0..200 {
             assert!(["b", "c"].contains(&who().await.as_str()));
@@ -264,7 +264,7 @@ async fn the_errors_of_layers_are_statuses() {
     for (services, message, code) in [
         (Services::new().with_layer(hurried, echo()), "never", Code::DeadlineExceeded),
         (Services::new().with_layer(full, echo()), "who", Code::ResourceExhausted),
-        (Services::new().with_layer(ServiceBuilder::new().timeout(PATIENCE), echo()), "5", Code::NotFound),
+        (Services::new().with_layer(ServiceBuilder::new().timeout(TIMEOUT), echo()), "5", Code::NotFound),
     ] {
         let (a, b) = pair(services).await;
         let ended = in_time("a status", EchoClient::new(channel(&a, b.node())).unary_echo(said(message))).await;

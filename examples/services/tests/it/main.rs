@@ -11,10 +11,10 @@ use cluster_grpc::Services;
 use cluster_manager::{Authority, Cluster};
 
 /// Anything that takes longer counts as hung.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("never: {what}"))
+    tokio::time::timeout(TIMEOUT, future).await.unwrap_or_else(|_| panic!("never: {what}"))
 }
 
 async fn node(authority: &Authority, name: &str, services: Services) -> Cluster {

@@ -8,7 +8,7 @@ use std::time::Instant;
 use cluster_testkit::lan::Lan as Wires;
 use serde_json::Value;
 
-use crate::agent::{Agent, PATIENCE, Site, cluster_command_by};
+use crate::agent::{Agent, Site, TIMEOUT, cluster_command_by};
 
 /// Each agent has this address to itself, in its own network.
 const ADMIN: &str = "127.0.0.1:7100";
@@ -79,7 +79,7 @@ impl Lan {
 
     /// Waits until the agents at the first `alive` places all list `alive` members as alive.
     pub(super) fn agree(&self, alive: usize) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         for i in 1..=alive {
             loop {
                 let listed = self.ask(i, &["members", "--json"]);

@@ -61,9 +61,9 @@ fn golden_bytes() {
     golden += &format!("Ack with a turn, unwell\n{}", hex(&dealt));
     insta::assert_snapshot!(golden);
     let read = Datagram::decode(&dealt).unwrap();
-    assert_eq!((read.turn, read.unwell), (Some(Duration::from_millis(9_700)), true));
+    assert_eq!((read.turn, read.unhealthy), (Some(Duration::from_millis(9_700)), true));
     let near = Datagram::decode(&DatagramWriter::ack(1, Some(Duration::ZERO), false).finish()).unwrap();
-    assert_eq!((near.turn, near.unwell), (Some(Duration::from_millis(1)), false));
+    assert_eq!((near.turn, near.unhealthy), (Some(Duration::from_millis(1)), false));
 }
 
 #[test]

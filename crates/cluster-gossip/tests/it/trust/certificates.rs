@@ -37,7 +37,7 @@ fn what_an_unknown_certificate_signed_waits_for_it() {
     hand.swim.handle_answer(hand.now, first.1, Ok((kind, body)));
     assert_eq!(held(&hand, "x").unwrap().0, State::Suspect);
     // A statement that had to wait for its certificate is not held against its sender.
-    assert_eq!(hand.swim.offences(&node("b")), 0);
+    assert_eq!(hand.swim.violations(&node("b")), 0);
     // This node provides its own certificate.
     let peer = PeerInfo::from(&alive("c"));
     let (kind, body) = Request::Certificates(vec![CertificateTag(tag("m")), CertificateTag(7)]).encode();

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use cluster_manager::pool::RuntimeSpawner;
 use cluster_manager::{Cluster, Delivery, EventKind, Router, request_fn};
-use tokio::io::AsyncWriteExt;
 
 use super::{ECHO, join, start};
-use crate::handle::PATIENCE;
+use crate::handle::TIMEOUT;
 
 /// Where handlers run that may block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +51,7 @@ async fn nobody_suspects_a_node_whose_handler_blocks(place: Place) {
     let b = b.expect("it starts");
     join(&b, &a).await;
     let mut events = a.subscribe();
-    let asking = a.request(b.node(), ECHO, "x", PATIENCE);
+    let asking = a.request(b.node(), ECHO, "x", TIMEOUT);
     let watch = async {
         // P is 2 s here: there must be no suspicion for twice that.
         let suspected = async {
@@ -73,8 +72,8 @@ async fn nobody_suspects_a_node_whose_handler_blocks(place: Place) {
     assert_eq!(reply.expect("answered at last").body, "x");
     let blocked = b.metrics().await.value("cluster_handled_total", "blocked");
     assert_eq!(blocked, Some(f64::from(u8::from(place != Place::Handlers))), "counted where others wait for it");
-    a.shutdown(PATIENCE).await;
-    b.shutdown(PATIENCE).await;
+    a.shutdown(TIMEOUT).await;
+    b.shutdown(TIMEOUT).await;
     application.shutdown_background();
 }
 
@@ -112,26 +111,26 @@ async fn links_outlive_the_runtime_that_they_were_to_run_on() {
     join(&b, &a).await;
     // One after the other, so that each node also uses its own lane.
     for _ in 0..5 {
-        let there = a.request(b.node(), ECHO, "", PATIENCE).await.expect("answered").body;
+        let there = a.request(b.node(), ECHO, "", TIMEOUT).await.expect("answered").body;
         assert!(there.starts_with(b"tokio-"), "{there:?}");
-        let here = b.request(a.node(), ECHO, "", PATIENCE).await.expect("answered").body;
+        let here = b.request(a.node(), ECHO, "", TIMEOUT).await.expect("answered").body;
         assert!(!here.starts_with(b"cluster"), "{here:?}");
     }
-    tokio::task::spawn_blocking(move || application.shutdown_timeout(PATIENCE)).await.expect("it ends");
+    tokio::task::spawn_blocking(move || application.shutdown_timeout(TIMEOUT)).await.expect("it ends");
     for (from, to, at_home) in [(&a, &b, true), (&b, &a, false)] {
         // Requests in flight when the link ended may be lost with it, and so may those on a link that was being opened
         // on that runtime; but none after that.
-        let mut answered = from.request(to.node(), ECHO, "", PATIENCE).await;
+        let mut answered = from.request(to.node(), ECHO, "", TIMEOUT).await;
         for _ in 0..2 {
             if answered.is_err() {
-                answered = from.request(to.node(), ECHO, "", PATIENCE).await;
+                answered = from.request(to.node(), ECHO, "", TIMEOUT).await;
             }
         }
         assert_eq!(answered.expect("answered").body == "cluster b", at_home);
     }
-    let ended = b.shutdown(PATIENCE).await;
+    let ended = b.shutdown(TIMEOUT).await;
     assert!(ended.is_clean(), "{ended}");
-    a.shutdown(PATIENCE).await;
+    a.shutdown(TIMEOUT).await;
 }
 
 trait OnHandle {

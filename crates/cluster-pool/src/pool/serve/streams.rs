@@ -18,7 +18,7 @@ use crate::quic::{DATA_STREAMS, DATA_STREAMS_MAX};
 use crate::transport::{CloseCode, ConnectionError, LinkClass};
 
 /// How long the owner has to answer a request.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn accept_streams(shared: &Arc<Shared>, link: &Link) -> ConnectionError {
     let serving = Arc::new(Semaphore::new(shared.config.streams_served_max));
@@ -119,7 +119,7 @@ async fn serve_request(shared: &Shared, link: &Link, mut stream: LinkStream) {
         shared.reached.note(Limit::ControlRequests);
         return end(stream, CloseCode::OVERLOADED);
     }
-    match tokio::time::timeout(ANSWER_PATIENCE, answered).await {
+    match tokio::time::timeout(ANSWER_TIMEOUT, answered).await {
         Ok(Ok(answer)) => {
             if write_frame(&mut *stream.send, answer.kind, &answer.body).await.is_ok() {
                 stream.send.finish();

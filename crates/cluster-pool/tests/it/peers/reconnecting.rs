@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_pool::peer::NotSent;
 use cluster_pool::{Fate, Outcome, PeerConfig, PeerError, PeerEvent, PeerState, Router};
 
-use crate::node::{PATIENCE, authority, credentials, until};
+use crate::node::{TIMEOUT, authority, credentials, until};
 use crate::speakers::{ECHO, Speaker, echo_router, in_time, outcome, pair, received, words};
 
 #[tokio::test]
@@ -22,7 +22,7 @@ async fn five_failures_open_the_breaker_and_a_link_from_the_peer_closes_it() {
     let c = Speaker::new(&credentials(&authority("test"), "c"), Router::new());
     let peer = a.peer_at(b.node.name.clone(), c.node.addr, config);
     let mut events = peer.events();
-    let error = peer.request(ECHO, "x", PATIENCE).await.unwrap_err();
+    let error = peer.request(ECHO, "x", TIMEOUT).await.unwrap_err();
     let PeerError::BreakerOpen { failures, retry_in, .. } = &error else { panic!("{error}") };
     assert!(*failures == 5 && *retry_in > Duration::from_secs(29), "{error}");
     assert_eq!(error.fate(), Fate::NotSent);
@@ -61,7 +61,7 @@ async fn a_restart_of_the_other_side_is_told_and_what_waited_goes_to_the_new_lif
     let addr = b.node.addr;
     let peer = a.peer(&b);
     let mut events = peer.events();
-    let before = peer.request(ECHO, "x", PATIENCE).await.unwrap().life;
+    let before = peer.request(ECHO, "x", TIMEOUT).await.unwrap().life;
     runtime.shutdown_background();
     drop(b);
     until("the port is free again", || std::net::UdpSocket::bind(addr).is_ok()).await;
@@ -116,7 +116,7 @@ async fn a_drain_ends_lanes_in_order() {
     // A node that is draining still takes messages in flight.
     assert_eq!(received(&from_a).await.body, "one");
     assert!(matches!(outcome(first).await, Outcome::Delivered { .. }));
-    assert!(b.node.pool.close(PATIENCE).await, "nothing was in the way");
+    assert!(b.node.pool.close(TIMEOUT).await, "nothing was in the way");
     let waiting = to_b.send(words("two")).await.unwrap();
     to_b.close();
     assert_eq!(outcome(waiting).await, Outcome::NotSent(NotSent::Closed));

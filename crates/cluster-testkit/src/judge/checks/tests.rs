@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_types::{Accusation, Evidence, Life, Metadata};
 
-use self::told::{Told, failed, link, member, s};
+use self::told::{ScriptedWorld, failed, link, member, s};
 use super::*;
 use crate::judge::finding::FINDINGS_A_CHECK_MAX;
 use crate::scenario::Act;
@@ -14,7 +14,7 @@ use crate::world::{View, name_of};
 
 mod told;
 
-fn checks(scenario: &Scenario, told: &Told) -> Vec<&'static str> {
+fn checks(scenario: &Scenario, told: &ScriptedWorld) -> Vec<&'static str> {
     check_all(scenario, told, Duration::from_millis(6_300)).iter().map(|finding| finding.check).collect()
 }
 
@@ -29,7 +29,7 @@ fn a_quiet_cluster_breaks_no_promise() {
         e.met_within_ms = Some(100);
         e.crash_known_within_ms = Some(7_000);
     });
-    assert!(checks(&scenario, &Told::three()).is_empty());
+    assert!(checks(&scenario, &ScriptedWorld::three()).is_empty());
 }
 
 const ANSWERED: &str = "nobody is declared failed who could have answered";
@@ -39,7 +39,7 @@ const BACK: &str = "who comes back is seen alive in time";
 
 #[test]
 fn a_verdict_on_the_living_is_found_and_one_on_the_dead_is_not() {
-    let mut told = Told::three();
+    let mut told = ScriptedWorld::three();
     told.say(s(20), 0, failed(2));
     told.say(s(21), 0, EventKind::Alive(member(2, State::Alive, 2)));
     told.say(s(22), 0, EventKind::Merged { members: 1 });
@@ -55,7 +55,7 @@ fn a_verdict_on_the_living_is_found_and_one_on_the_dead_is_not() {
 
 #[test]
 fn an_address_that_is_bound_anew_excuses_nobody() {
-    let mut told = Told::three();
+    let mut told = ScriptedWorld::three();
     told.say(s(20), 0, failed(2));
     told.say(s(21), 0, EventKind::Alive(member(2, State::Alive, 2)));
     told.say(s(22), 0, EventKind::Merged { members: 1 });
@@ -67,11 +67,11 @@ fn an_address_that_is_bound_anew_excuses_nobody() {
 #[test]
 fn a_certificate_that_is_over_ends_new_links_alone() {
     let over = || three().at(s(10), Act::Rotate { node: 2, valid_s: 2 });
-    let mut told = Told::three();
+    let mut told = ScriptedWorld::three();
     told.say(s(30), 0, failed(2));
     told.states.insert((0, 2), State::Failed);
     assert_eq!(checks(&over(), &told), [ANSWERED], "they are linked");
-    let mut lost = Told::three();
+    let mut lost = ScriptedWorld::three();
     for (by, about) in [(0, 2), (2, 0), (1, 2), (2, 1)] {
         let (node, incarnation) = (name_of(about), Incarnation::from_raw(1));
         lost.say(s(13), by, EventKind::LinkDown { node, incarnation, reason: String::new() });
@@ -91,7 +91,7 @@ fn a_certificate_that_is_over_ends_new_links_alone() {
 #[test]
 fn words_go_over_links_that_there_are() {
     let over = three().at(s(10), Act::Rotate { node: 2, valid_s: 2 }).at(s(20), Act::Crash(1)).then_quiet(s(40));
-    let mut told = Told::three();
+    let mut told = ScriptedWorld::three();
     for by in [0, 2] {
         told.say(s(27), by, failed(1));
         told.states.insert((by, 1), State::Failed);
@@ -101,31 +101,31 @@ fn words_go_over_links_that_there_are() {
 
 #[test]
 fn a_story_out_of_order_is_found() {
-    let mut twice = Told::three();
+    let mut twice = ScriptedWorld::three();
     twice.say(s(1), 0, EventKind::Joined(member(1, State::Alive, 1)));
     assert_eq!(checks(&three(), &twice), ["states follow in a legal order"]);
-    let mut older = Told::three();
+    let mut older = ScriptedWorld::three();
     older.say(s(1), 0, EventKind::Updated(member(1, State::Alive, 0)));
     assert_eq!(checks(&three(), &older), ["incarnations never fall"]);
     let restarted = three().at(s(30), Act::Crash(0)).at(s(31), Act::Start { node: 0, seeds: vec![1] });
-    let mut anew = Told::three();
+    let mut anew = ScriptedWorld::three();
     anew.say(s(32), 0, EventKind::Joined(member(1, State::Alive, 1)));
     assert!(checks(&restarted, &anew).is_empty(), "a new process begins anew");
 }
 
 #[test]
 fn who_disagrees_at_the_end_is_found() {
-    let mut told = Told::three();
+    let mut told = ScriptedWorld::three();
     told.states.insert((1, 2), State::Suspect);
     told.states.remove(&(2, 0));
     assert_eq!(checks(&three(), &told), ["all agree at the end"; 2]);
     let crashed = three().at(s(1), Act::Crash(2));
-    assert_eq!(checks(&crashed, &Told::three()), ["all agree at the end"; 2], "two hold the dead to be alive");
+    assert_eq!(checks(&crashed, &ScriptedWorld::three()), ["all agree at the end"; 2], "two hold the dead to be alive");
 }
 
 #[test]
 fn a_calm_that_is_broken_is_found() {
-    let mut told = Told::three();
+    let mut told = ScriptedWorld::three();
     told.say(s(9), 1, EventKind::Suspected(member(2, State::Suspect, 1), Evidence::bare(Accusation::ProbeUnanswered)));
     told.say(s(10), 1, EventKind::Alive(member(2, State::Alive, 2)));
     assert!(checks(&three(), &told).is_empty());
@@ -138,7 +138,7 @@ fn a_death_may_be_known_a_little_later_where_a_voter_stands_still() {
     let crashed = Scenario::new("x").cluster(5).at(s(20), Act::Crash(2));
     let pausing = crashed.clone().at(s(21), Act::Pause(4)).at(s(22), Act::Resume(4));
     let late = |scenario: Scenario, known_ms: u64| {
-        let mut told = Told::of(5);
+        let mut told = ScriptedWorld::of(5);
         (0..5).filter(|i| *i != 2).for_each(|i| told.say(Duration::from_millis(known_ms), i, failed(2)));
         let found = checks(&scenario.then_quiet(s(60)), &told);
         found.into_iter().filter(|check| *check == "a death is known as soon as the rule allows").count()
@@ -154,7 +154,7 @@ fn a_death_may_be_known_a_little_later_where_a_voter_stands_still() {
 #[test]
 fn an_end_that_somebody_does_not_hear_of_is_found() {
     let crashed = three().at(s(20), Act::Crash(2)).expecting(|e| e.crash_known_within_ms = Some(7_000));
-    let mut told = Told::three();
+    let mut told = ScriptedWorld::three();
     for i in 0..2 {
         told.states.insert((i, 2), State::Failed);
     }
@@ -163,7 +163,7 @@ fn an_end_that_somebody_does_not_hear_of_is_found() {
     told.say(Duration::from_millis(26_900), 1, failed(2));
     assert!(checks(&crashed, &told).is_empty());
     let left = three().at(s(20), Act::Leave(2)).expecting(|e| e.leave_known_within_ms = Some(500));
-    let mut told = Told::three();
+    let mut told = ScriptedWorld::three();
     for i in 0..2 {
         told.states.insert((i, 2), State::Left);
         told.say(Duration::from_millis(20_100 + 500 * i as u64), i, EventKind::Left(member(2, State::Left, 2)));
@@ -174,9 +174,9 @@ fn an_end_that_somebody_does_not_hear_of_is_found() {
 #[test]
 fn a_meeting_that_takes_too_long_and_a_cost_that_is_too_high_are_found() {
     let scenario = three().expecting(|e| e.met_within_ms = Some(5));
-    assert_eq!(checks(&scenario, &Told::three()).len(), FINDINGS_A_CHECK_MAX, "of six");
+    assert_eq!(checks(&scenario, &ScriptedWorld::three()).len(), FINDINGS_A_CHECK_MAX, "of six");
     let scenario = three().expecting(|e| e.bytes_per_s_max = Some(100.0));
-    let told = Told { bytes: 3 * 60 * 101, ..Told::three() };
+    let told = ScriptedWorld { bytes: 3 * 60 * 101, ..ScriptedWorld::three() };
     assert_eq!(checks(&scenario, &told), ["the cost is bounded"]);
 }
 
@@ -187,7 +187,7 @@ fn cluster(nodes: usize) -> Scenario {
 #[test]
 fn a_death_that_stays_unknown_is_found_without_being_asked_for() {
     let crashed = cluster(5).at(s(20), Act::Crash(4));
-    let mut told = Told::of(5);
+    let mut told = ScriptedWorld::of(5);
     for i in 0..4 {
         told.states.insert((i, 4), State::Failed);
         told.say(Duration::from_millis(26_000 + 2_000 * i as u64), i, failed(4));
@@ -202,7 +202,7 @@ fn a_death_that_stays_unknown_is_found_without_being_asked_for() {
 
 #[test]
 fn who_is_said_to_have_left_was_told_to() {
-    let mut told = Told::three();
+    let mut told = ScriptedWorld::three();
     told.say(s(30), 0, EventKind::Left(member(2, State::Left, 1)));
     told.say(s(31), 0, EventKind::Alive(member(2, State::Alive, 2)));
     assert_eq!(checks(&three(), &told), ["nobody has left that was not told to"]);
@@ -212,7 +212,7 @@ fn who_is_said_to_have_left_was_told_to() {
 fn a_return_that_is_seen_late_or_not_told_as_a_merge_is_found() {
     let apart = cluster(5).at(s(20), Act::Split(vec![0], vec![1, 2, 3, 4])).at(s(30), Act::Heal);
     let back = |at: u64, merged: bool| {
-        let mut told = Told::of(5);
+        let mut told = ScriptedWorld::of(5);
         told.say(s(28), 1, failed(0));
         told.say(s(at), 1, EventKind::Alive(member(0, State::Alive, 2)));
         if merged {
@@ -233,7 +233,7 @@ fn views_that_differ_are_found() {
         incarnation: Incarnation::from_raw(1),
         metadata: Metadata::new([("zone".to_owned(), metadata.to_owned())]).unwrap(),
     };
-    let mut told = Told::three();
+    let mut told = ScriptedWorld::three();
     for (i, j) in (0..3).flat_map(|i| (0..3).map(move |j| (i, j))) {
         told.views.insert((i, j), view("a", 1));
     }
@@ -245,14 +245,14 @@ fn views_that_differ_are_found() {
 
 #[test]
 fn a_subscriber_whose_deltas_do_not_add_up_is_found() {
-    let told = Told { subscribers: vec!["event 2 follows event 0".into()], ..Told::three() };
+    let told = ScriptedWorld { subscribers: vec!["event 2 follows event 0".into()], ..ScriptedWorld::three() };
     assert_eq!(checks(&three(), &told), ["snapshot and deltas are the state"]);
 }
 
 #[test]
 fn who_wakes_and_accuses_is_found() {
     let paused = three().at(s(10), Act::Pause(0)).at(s(14), Act::Resume(0));
-    let mut told = Told::three();
+    let mut told = ScriptedWorld::three();
     let accused =
         |accusation: Accusation| EventKind::Suspected(member(2, State::Suspect, 1), Evidence::bare(accusation));
     told.say(Duration::from_millis(14_500), 0, accused(Accusation::Gossip));
@@ -266,7 +266,7 @@ fn who_wakes_and_accuses_is_found() {
 
 #[test]
 fn loose_ends_are_findings() {
-    let told = Told { loose: vec!["two links".into()], ..Told::three() };
+    let told = ScriptedWorld { loose: vec!["two links".into()], ..ScriptedWorld::three() };
     assert_eq!(checks(&three(), &told), ["one live link a pair"]);
 }
 
@@ -277,7 +277,7 @@ fn a_restart_that_is_not_seen_is_found() {
         .at(s(21), Act::Start { node: 2, seeds: vec![0] })
         .then_quiet(s(60))
         .expecting(|e| e.met_within_ms = Some(5_000));
-    let mut told = Told::three();
+    let mut told = ScriptedWorld::three();
     for (by, about) in [(0, 2), (2, 0), (2, 1)] {
         let kind = member(about, State::Alive, 9);
         told.say(s(22), by, if by == 2 { EventKind::Joined(kind) } else { EventKind::Alive(kind) });

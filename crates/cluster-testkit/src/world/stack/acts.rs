@@ -10,7 +10,7 @@ use cluster_pool::identity::Validity;
 use super::game::{Game, give_back};
 use super::traffic;
 use super::transfer::Transfer;
-use super::{SHUTDOWN_PATIENCE, StackWorld};
+use super::{SHUTDOWN_TIMEOUT, StackWorld};
 use crate::host::Process;
 use crate::host::gate::Gate;
 use crate::net::LinkModel;
@@ -117,7 +117,7 @@ impl StackWorld {
         if let Some((process, cluster)) = self.started(i) {
             let (cluster, workload) = (cluster.clone(), process.workload.clone());
             process.application.spawn_here(async move {
-                let report = cluster.shutdown(SHUTDOWN_PATIENCE).await;
+                let report = cluster.shutdown(SHUTDOWN_TIMEOUT).await;
                 workload.kill();
                 if let Some(troubles) = troubles.filter(|_| !report.is_clean()) {
                     troubles.add(format!("node {i} did not stop in order: {report}"));
@@ -307,7 +307,7 @@ impl StackWorld {
                 self.leave_in_words(i, Some(self.troubles.clone()));
             }
         }
-        self.run_for(SHUTDOWN_PATIENCE + Duration::from_secs(1));
+        self.run_for(SHUTDOWN_TIMEOUT + Duration::from_secs(1));
         let mut draining = Vec::new();
         for i in there {
             if let Some((node, left)) = self.let_go(i) {

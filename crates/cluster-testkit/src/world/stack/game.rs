@@ -17,7 +17,7 @@ use crate::reachable;
 const BALL: Channel = Channel(2);
 
 /// A ball that has not returned after this time is sent again.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A game that has begun.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,7 +100,7 @@ impl Player {
     async fn rally(&self, round: u64) -> Option<()> {
         self.hit(round.to_le_bytes().to_vec()).await?;
         loop {
-            match tokio::time::timeout(PATIENCE, self.catch()).await {
+            match tokio::time::timeout(TIMEOUT, self.catch()).await {
                 Ok(ball) if ball.as_ref()?.body == round.to_le_bytes()[..] => return Some(()),
                 // An earlier ball that was sent twice.
                 Ok(_) => {}
@@ -124,7 +124,7 @@ impl Player {
                 return Some(());
             }
             // The message expired, or the other side does not listen yet.
-            tokio::time::sleep(PATIENCE).await;
+            tokio::time::sleep(TIMEOUT).await;
         }
     }
 }

@@ -19,7 +19,7 @@ const CHUNK: usize = 16 * 1024;
 const BULK: Channel = Channel(1);
 
 /// How long opening a stream may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads a stream to its end, and answers with the number of bytes.
 #[derive(Debug, Clone, Copy)]
@@ -89,9 +89,9 @@ const LARGE: u64 = 500_000;
 
 async fn send(cluster: &Cluster, to: &NodeId, bytes: u64) -> Option<u64> {
     let opened = if bytes > LARGE {
-        cluster.open_bulk(to, BULK, PATIENCE).await
+        cluster.open_bulk(to, BULK, TIMEOUT).await
     } else {
-        cluster.open_stream(to, BULK, PATIENCE).await
+        cluster.open_stream(to, BULK, TIMEOUT).await
     };
     let mut stream = opened.ok()?;
     let chunk = [7; CHUNK];

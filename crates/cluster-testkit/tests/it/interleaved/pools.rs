@@ -102,7 +102,7 @@ fn totals_of_links_and_dials_are_right_in_any_order() {
 /// The same steps with a planted bug: it shows in some order.
 #[test]
 fn mistakes_with_links_show_in_some_order() {
-    for bug in [Bug::CallerTakesDialWithHim, Bug::PermitLeak, Bug::EndHitsSuccessor, Bug::KeepLoser] {
+    for bug in [Bug::CallerCancelsDial, Bug::PermitLeak, Bug::EndHitsSuccessor, Bug::KeepLoser] {
         assert!(fails_in_some_order(600, move |stage| everything_at_once(stage, Some(bug))), "{bug:?} never shows");
     }
 }

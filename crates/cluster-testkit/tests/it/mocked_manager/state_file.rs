@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::{Cluster, Host, Profile, State};
-use cluster_pool::Transport;
 use cluster_testkit::MemoryNet;
 use cluster_testkit::mocks::{MockResolver, MockStorage};
 use tokio::time::Instant;
 
-use super::{PATIENCE, authority, credentials, host, start, until};
+use super::{TIMEOUT, authority, credentials, host, start, until};
 
 /// A damaged state file is set aside and the known members are written to a new one, a last time before the node
 /// leaves.
@@ -43,12 +42,12 @@ async fn a_damaged_state_file_is_set_aside_and_the_members_are_written_down() {
         assert!(written.lock().unwrap().len() > n);
     }
     let before = written.lock().unwrap().len();
-    assert!(node.shutdown(PATIENCE).await.is_clean());
+    assert!(node.shutdown(TIMEOUT).await.is_clean());
     let written = written.lock().unwrap().clone();
     assert_eq!(written.len(), before + 1, "once more at the end");
     assert!(others.iter().all(|other| written[before].contains(&other.local_addr().to_string())), "{written:?}");
     for other in others {
-        other.shutdown(PATIENCE).await;
+        other.shutdown(TIMEOUT).await;
     }
 }
 
@@ -76,7 +75,7 @@ async fn a_writing_that_failed_is_tried_again_though_nothing_changes() {
     let waits: Vec<u64> = tries.windows(2).map(|pair| (pair[1] - pair[0]).as_secs()).collect();
     assert_eq!(waits, [1, 2, 4, 8, 16, 32, 60, 60, 60], "twice as long each time, up to a minute");
     assert!(tries[8] < full_until && tries[9] >= full_until, "and no more once it is written");
-    node.shutdown(PATIENCE).await;
+    node.shutdown(TIMEOUT).await;
 }
 
 /// The members that a former process wrote down are used as seeds. A file that cannot be read prevents the start.
@@ -96,7 +95,7 @@ async fn what_was_written_down_is_remembered_and_what_cannot_be_read_is_said() {
     };
     let node = start(storage).unwrap();
     assert_eq!(node.remembered(), ["10.0.0.2:7".parse().unwrap()]);
-    assert!(node.shutdown(PATIENCE).await.is_clean());
+    assert!(node.shutdown(TIMEOUT).await.is_clean());
     let mut storage = MockStorage::new();
     storage.expect_remove_unfinished().returning(|_| Ok(0));
     storage.expect_read().returning(|_| Err(std::io::ErrorKind::PermissionDenied.into()));
@@ -134,15 +133,15 @@ async fn the_last_one_of_a_cluster_that_was_ended_is_its_first_one_again() {
         }
         until("all are there", || last.members().len() == 3).await;
         let [b, c] = others;
-        assert!(b.shutdown(PATIENCE).await.is_clean());
+        assert!(b.shutdown(TIMEOUT).await.is_clean());
         if is_missed {
             // It ends without leaving the cluster.
             drop(c);
         } else {
-            assert!(c.shutdown(PATIENCE).await.is_clean());
+            assert!(c.shutdown(TIMEOUT).await.is_clean());
             until("they have left", || last.member("c").is_some_and(|c| c.state == State::Left)).await;
         }
-        last.shutdown(PATIENCE).await;
+        last.shutdown(TIMEOUT).await;
 
         let last = start_last();
         let seeds = last.remembered();
@@ -157,6 +156,6 @@ async fn the_last_one_of_a_cluster_that_was_ended_is_its_first_one_again() {
             joined = last.join_patiently(seeds) => panic!("nobody is there: {joined:?}"),
             () = looking_on => {}
         }
-        last.shutdown(PATIENCE).await;
+        last.shutdown(TIMEOUT).await;
     }
 }

@@ -8,7 +8,7 @@ use cluster_pool::peer::NotSent;
 use cluster_pool::{CloseCode, Compression, Fate, LinkClass, Message, Outcome, Peer, Priority, Request, Ticket};
 use cluster_testkit::Wire;
 use cluster_testkit::net::Group;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 
 use super::{ASK, NODES, RAGES_FOR, RAW, Storm, WORDS, body_of, find};
 
@@ -89,10 +89,10 @@ impl Storm {
     fn ask(&mut self, from: usize, to: usize, peers: &mut BTreeMap<(usize, u64, usize), Peer>) {
         let Some(peer) = self.peer(from, to, peers) else { return };
         let (number, ledger) = (self.number(), Arc::clone(&self.ledger));
-        let (patience, given_up) = (self.draws.below(5_000), self.draws.below(3_000));
+        let (timeout, given_up) = (self.draws.below(5_000), self.draws.below(3_000));
         self.on(from, async move {
             let body = body_of(number, 100);
-            let mut request = Request::new(ASK, body.clone(), Duration::from_millis(patience));
+            let mut request = Request::new(ASK, body.clone(), Duration::from_millis(timeout));
             if number.is_multiple_of(4) {
                 request = request.with_compression(Compression::Zstd);
             }
@@ -180,10 +180,10 @@ impl Storm {
     async fn drain(&mut self, i: usize) {
         let Some(node) = self.nodes[i].take() else { return };
         node.resume();
-        let patience = Duration::from_secs(self.draws.below(8));
+        let timeout = Duration::from_secs(self.draws.below(8));
         let began = tokio::time::Instant::now();
-        node.stop(patience).await;
-        if began.elapsed() > patience + Duration::from_millis(300) {
+        node.stop(timeout).await;
+        if began.elapsed() > timeout + Duration::from_millis(300) {
             find(&self.ledger, "a pool takes longer to close than it was given");
         }
         let killed = node.kill(&self.cluster);

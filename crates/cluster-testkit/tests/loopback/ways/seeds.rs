@@ -6,7 +6,7 @@ use std::time::Instant;
 use cluster_manager::{Cluster, JoinError, JoinSeed, SeedOutcome};
 
 use super::{authority, free_port, start};
-use crate::{PATIENCE, checked};
+use crate::{TIMEOUT, checked};
 
 /// A list with 130 silent seeds before the live one takes less time than one of them needs to fail: none has been given
 /// up when the live one is found.
@@ -23,7 +23,7 @@ async fn a_long_list_of_the_dead_hides_nobody() {
     let given_up = report.seeds.iter().filter(|(_, outcome)| matches!(outcome, SeedOutcome::Failed(_))).count();
     assert_eq!(given_up, 0, "after {took:?}");
     for node in [a, b] {
-        assert!(node.shutdown(PATIENCE).await.is_clean());
+        assert!(node.shutdown(TIMEOUT).await.is_clean());
     }
     checked(2, &format!("130 silent seeds and one that answers: joined after {:.1} s", took.as_secs_f64()));
 }
@@ -44,6 +44,6 @@ async fn a_join_takes_the_seeds_of_the_one_before_along() {
     let (first, c) = tokio::join!(first, later);
     assert_eq!(first.expect("in the end").joined(), 1);
     for node in [a, b, c] {
-        node.shutdown(PATIENCE).await;
+        node.shutdown(TIMEOUT).await;
     }
 }

@@ -32,7 +32,7 @@ const ANEW: Duration = Duration::from_millis(500);
 const TRIES: usize = 10;
 
 /// How long connecting may take, including the exchange of the [`WORD`].
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Bytes that are read or written at once, at most.
 const CHUNK: usize = 64 * 1024;
@@ -219,7 +219,7 @@ pub(in super::super::super) async fn connect(addr: SocketAddr) -> io::Result<Tcp
         hear_word(&mut stream).await?;
         Ok(stream)
     };
-    tokio::time::timeout(PATIENCE, connected).await?
+    tokio::time::timeout(TIMEOUT, connected).await?
 }
 
 /// Exchanges the word with a peer that has connected.
@@ -227,7 +227,7 @@ pub(in super::super::super) async fn greet(stream: std::net::TcpStream) -> io::R
     stream.set_nonblocking(true)?;
     let mut stream = TcpStream::from_std(stream)?;
     let addr = stream.peer_addr()?;
-    tokio::time::timeout(PATIENCE, hear_word(&mut stream)).await??;
+    tokio::time::timeout(TIMEOUT, hear_word(&mut stream)).await??;
     stream.write_all(&WORD).await?;
     Ok((stream, addr))
 }

@@ -12,7 +12,7 @@ use crate::world::{View, name_of};
 
 /// A world whose run is over, as described by a test.
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct ScriptedWorld {
     pub(super) reports: Vec<Reported>,
     pub(super) states: BTreeMap<(usize, usize), State>,
     pub(super) bytes: u64,
@@ -21,7 +21,7 @@ pub(super) struct Told {
     pub(super) subscribers: Vec<String>,
 }
 
-impl World for Told {
+impl World for ScriptedWorld {
     fn act(&mut self, _act: &Act) -> bool {
         false
     }
@@ -74,7 +74,7 @@ pub(super) fn failed(i: usize) -> EventKind {
     EventKind::Failed(member(i, State::Failed, 1), Evidence::bare(Accusation::ProbeUnanswered))
 }
 
-impl Told {
+impl ScriptedWorld {
     pub(super) fn three() -> Self {
         Self::of(3)
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use self::told::{Told, failed, member, s};
+use self::told::{ScriptedWorld, failed, member, s};
 
 use super::super::*;
 use super::{ANSWERED, VOTES, checks, cluster, told};
@@ -11,7 +11,7 @@ use crate::scenario::{Act, PathFault};
 /// A node that is cut off excuses no verdicts but its own.
 #[test]
 fn a_verdict_while_somebody_else_is_cut_off_is_found() {
-    let told = Told::of(5).wrong(s(30), 1, 3);
+    let told = ScriptedWorld::of(5).wrong(s(30), 1, 3);
     let cut = cluster(5).at(s(20), Act::Split(vec![0], vec![1, 2, 3, 4])).at(s(40), Act::Heal);
     assert_eq!(checks(&cut, &told), [ANSWERED], "3 is cut off from 0, and 1 hears 3");
     let one_way = cluster(5).at(s(20), Act::Cut { from: vec![3], to: vec![0] }).at(s(40), Act::Heal);
@@ -25,19 +25,23 @@ fn a_verdict_while_somebody_else_is_cut_off_is_found() {
 #[test]
 fn a_verdict_of_one_who_is_alone_needs_p_and_of_one_who_is_not_long() {
     let cut = |until| cluster(5).at(s(20), Act::Split(vec![0], vec![1, 2, 3, 4])).at(s(until), Act::Heal);
-    assert!(checks(&cut(29), &Told::of(5).wrong(s(28), 0, 3)).is_empty());
-    assert_eq!(checks(&cut(25), &Told::of(5).wrong(s(24), 0, 3)), [VOTES], "four seconds are not P");
+    assert!(checks(&cut(29), &ScriptedWorld::of(5).wrong(s(28), 0, 3)).is_empty());
+    assert_eq!(checks(&cut(25), &ScriptedWorld::of(5).wrong(s(24), 0, 3)), [VOTES], "four seconds are not P");
     // At the moment of the heal it has not heard any node yet.
-    let at = |ms| Told::of(5).wrong(Duration::from_millis(ms), 0, 3);
+    let at = |ms| ScriptedWorld::of(5).wrong(Duration::from_millis(ms), 0, 3);
     assert!(checks(&cut(26), &at(26_050)).is_empty());
     assert_eq!(checks(&cut(24), &at(24_050)), [VOTES]);
     let mute = Act::Cut { from: vec![0], to: vec![1, 2, 3, 4] };
     let one_ear =
         cluster(5).at(s(20), mute).at(s(20), Act::Cut { from: vec![2, 3, 4], to: vec![0] }).at(s(30), Act::Heal);
-    assert_eq!(checks(&one_ear, &Told::of(5).wrong(s(27), 0, 3)), [VOTES], "it hears 1, which has not given it up yet");
+    assert_eq!(
+        checks(&one_ear, &ScriptedWorld::of(5).wrong(s(27), 0, 3)),
+        [VOTES],
+        "it hears 1, which has not given it up yet"
+    );
     // The others are four nodes that agree, so P is enough.
-    assert!(checks(&cut(29), &Told::of(5).wrong(s(28), 1, 0)).is_empty());
-    assert_eq!(checks(&cut(24), &Told::of(5).wrong(s(23), 1, 0)), [VOTES], "three seconds are not");
+    assert!(checks(&cut(29), &ScriptedWorld::of(5).wrong(s(28), 1, 0)).is_empty());
+    assert_eq!(checks(&cut(24), &ScriptedWorld::of(5).wrong(s(23), 1, 0)), [VOTES], "three seconds are not");
 }
 
 /// A node may repeat an allowed verdict of another node if it could have heard of it, and only then.
@@ -45,12 +49,12 @@ fn a_verdict_of_one_who_is_alone_needs_p_and_of_one_who_is_not_long() {
 fn a_verdict_of_another_counts_where_it_could_be_heard() {
     // 0 is cut off from the others. 1 declares it failed, and 2 repeats the verdict.
     let apart = cluster(5).at(s(20), Act::Split(vec![0], vec![1, 2, 3, 4])).at(s(29), Act::Heal);
-    let mut told = Told::of(5).wrong(s(28), 1, 0);
+    let mut told = ScriptedWorld::of(5).wrong(s(28), 1, 0);
     told.say(Duration::from_millis(28_100), 2, failed(0));
     told.say(Duration::from_millis(29_400), 2, EventKind::Alive(member(0, State::Alive, 2)));
     told.say(s(30), 2, EventKind::Merged { members: 1 });
     assert!(checks(&apart, &told).is_empty());
-    let late = Told::of(5).wrong(s(28), 1, 0).wrong(s(35), 2, 0);
+    let late = ScriptedWorld::of(5).wrong(s(28), 1, 0).wrong(s(35), 2, 0);
     assert_eq!(checks(&apart, &late), [ANSWERED], "six seconds after the heal it could have answered");
 }
 
@@ -65,7 +69,7 @@ fn a_voter_that_has_booted_meanwhile_puts_no_verdict_off() {
             .at(s(25), Act::Start { node: 2, seeds: vec![1] })
             .at(s(40), Act::Heal)
     };
-    let mut told = Told::three().wrong(s(28), 1, 0);
+    let mut told = ScriptedWorld::three().wrong(s(28), 1, 0);
     told.say(s(17), 0, failed(2));
     told.say(s(17), 1, failed(2));
     let votes = |cut_at| checks(&scenario(cut_at), &told).into_iter().filter(|check| *check == VOTES).count();
@@ -74,7 +78,7 @@ fn a_voter_that_has_booted_meanwhile_puts_no_verdict_off() {
 }
 
 fn early(scenario: &Scenario, by: usize, about: usize, at_ms: u64) -> usize {
-    let mut told = Told::of(scenario.nodes());
+    let mut told = ScriptedWorld::of(scenario.nodes());
     told.say(Duration::from_millis(at_ms), by, failed(about));
     checks(scenario, &told).into_iter().filter(|check| *check == VOTES).count()
 }
@@ -100,7 +104,7 @@ fn a_turn_of_an_observer_that_was_cut_off_makes_the_last_sign_older() {
 #[test]
 fn a_lock_of_one_excuses_nobody_else() {
     let locked = cluster(4).at(s(10), Act::Rotate { node: 3, valid_s: 5 }).at(s(30), Act::Crash(2));
-    let told = Told::of(4);
+    let told = ScriptedWorld::of(4);
     let late = checks(&locked, &told).into_iter().filter(|check| check.starts_with("a death is known")).count();
     assert!(late > 0, "0 and 1 do not know that 2 is dead");
 }
@@ -112,7 +116,7 @@ fn a_verdict_on_one_that_is_stopped_again_and_again_counts_from_its_last_contact
         scenario = scenario.at(s(20 + 4 * n), Act::Pause(2)).at(s(23 + 4 * n), Act::Resume(2));
     }
     assert_eq!(
-        checks(&scenario, &Told::three().wrong(Duration::from_millis(40_500), 0, 2)),
+        checks(&scenario, &ScriptedWorld::three().wrong(Duration::from_millis(40_500), 0, 2)),
         [VOTES],
         "stopped for three seconds"
     );
@@ -128,8 +132,8 @@ fn a_word_that_was_taken_back_stands_where_nobody_can_hear_of_it() {
             .at(s(24), Act::Mend(1))
             .at(s(deaf_until), Act::Mend(2))
     };
-    let told = Told::three().wrong(s(27), 1, 0);
+    let told = ScriptedWorld::three().wrong(s(27), 1, 0);
     assert!(checks(&scenario(28), &told).is_empty());
-    let late = Told::three().wrong(Duration::from_millis(28_500), 1, 0);
+    let late = ScriptedWorld::three().wrong(Duration::from_millis(28_500), 1, 0);
     assert_eq!(checks(&scenario(25), &late), [ANSWERED], "2 could say so for four seconds");
 }

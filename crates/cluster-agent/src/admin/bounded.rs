@@ -46,7 +46,7 @@ const END_OF_HEAD: &[u8; 4] = b"\r\n\r\n";
 
 /// A listener with a limit on concurrent connections.
 #[derive(Debug)]
-pub(super) struct Door {
+pub(super) struct BoundedListener {
     listener: Listening,
     places: Arc<Semaphore>,
     /// Connections that have not sent the head of a request yet, oldest first.
@@ -63,7 +63,7 @@ struct Silent {
     reader: AtomicWaker,
 }
 
-impl Door {
+impl BoundedListener {
     pub(super) fn new(listener: Listening) -> Self {
         Self { listener, places: Arc::new(Semaphore::new(PLACES)), silent: VecDeque::new(), lasts: None }
     }
@@ -74,7 +74,7 @@ impl Door {
     }
 }
 
-impl Door {
+impl BoundedListener {
     /// A place for the next connection: a free one, or that of the oldest silent connection.
     async fn place(&mut self) -> Option<OwnedSemaphorePermit> {
         self.silent.retain(|silent| silent.strong_count() > 0);
@@ -120,18 +120,18 @@ fn is_of_the_caller(error: &io::Error) -> bool {
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset)
 }
 
-impl Listener for Door {
-    type Io = Inside;
+impl Listener for BoundedListener {
+    type Io = BoundedStream;
     type Addr = String;
 
-    async fn accept(&mut self) -> (Inside, String) {
+    async fn accept(&mut self) -> (BoundedStream, String) {
         let stream = self.next().await;
         let place = self.place().await;
         let silent = Arc::<Silent>::default();
         self.silent.push_back(Arc::downgrade(&silent));
         let waiting = Some((Box::pin(tokio::time::sleep(QUESTION)), silent));
         let ends = self.lasts.map(|span| Box::pin(tokio::time::sleep(span)));
-        let inside = Inside { stream, waiting, seen: 0, has_begun: false, unread: None, ends, _place: place };
+        let inside = BoundedStream { stream, waiting, seen: 0, has_begun: false, unread: None, ends, _place: place };
         (inside, String::new())
     }
 
@@ -141,7 +141,7 @@ impl Listener for Door {
 }
 
 /// An accepted connection, with its permit.
-pub(super) struct Inside {
+pub(super) struct BoundedStream {
     stream: Box<dyn Stream>,
     /// Until the head of the request has arrived: its deadline, and whether the place is needed.
     waiting: Option<(Pin<Box<Sleep>>, Arc<Silent>)>,
@@ -156,7 +156,7 @@ pub(super) struct Inside {
     _place: Option<OwnedSemaphorePermit>,
 }
 
-impl Inside {
+impl BoundedStream {
     /// Fails once the connection has lasted too long.
     fn in_time(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let is_over = self.ends.as_mut().is_some_and(|ends| ends.as_mut().poll(cx).is_ready());
@@ -183,7 +183,7 @@ impl Inside {
     }
 }
 
-impl AsyncRead for Inside {
+impl AsyncRead for BoundedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.in_time(cx)?;
         let before = buf.filled().len();
@@ -201,7 +201,7 @@ impl AsyncRead for Inside {
     }
 }
 
-impl AsyncWrite for Inside {
+impl AsyncWrite for BoundedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.in_time(cx)?;
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);

@@ -22,7 +22,7 @@ const RESEND: Duration = Duration::from_millis(100);
 const TOLD_BY_OTHERS: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(super) struct Farewell {
+pub(super) struct Leave {
     asked: usize,
     acknowledged: usize,
     waiting: BTreeSet<NodeId>,
@@ -31,7 +31,7 @@ pub(super) struct Farewell {
     alone_until: Instant,
 }
 
-impl Farewell {
+impl Leave {
     /// When the leave is sent again, if an acknowledgement is missing.
     pub(super) fn next_send(&self) -> Option<Instant> {
         (!self.waiting.is_empty()).then_some(self.next_send)
@@ -40,7 +40,7 @@ impl Farewell {
 
 /// The progress of a leave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct FarewellProgress {
+pub struct LeaveProgress {
     /// How many members were told directly.
     pub asked: usize,
     /// How many of these have acknowledged, or are leaving themselves.
@@ -62,19 +62,14 @@ impl Swim {
     }
 
     fn part(&mut self, now: Instant, back_within: Option<Duration>) {
-        if self.farewell.is_some() {
+        if self.leaving.is_some() {
             return;
         }
         self.rounds.clear();
         if self.rivals.is_lost() {
             // The name belongs to the other process, which stays.
-            self.farewell = Some(Farewell {
-                asked: 0,
-                acknowledged: 0,
-                waiting: BTreeSet::new(),
-                next_send: now,
-                alone_until: now,
-            });
+            self.leaving =
+                Some(Leave { asked: 0, acknowledged: 0, waiting: BTreeSet::new(), next_send: now, alone_until: now });
             return;
         }
         self.own.state = if back_within.is_some() { State::Away } else { State::Left };
@@ -83,34 +78,34 @@ impl Swim {
         }
         let waiting: BTreeSet<NodeId> = self.warm().into_iter().collect();
         let alone_until = now + TOLD_BY_OTHERS;
-        self.farewell = Some(Farewell { asked: waiting.len(), acknowledged: 0, waiting, next_send: now, alone_until });
+        self.leaving = Some(Leave { asked: waiting.len(), acknowledged: 0, waiting, next_send: now, alone_until });
         self.publish_own();
         if !self.config.has(Bug::StarvedLeave) {
-            self.queue.push(Rank::Farewell, News::Claim(self.own.node.clone()));
+            self.queue.push(Rank::Leave, News::Claim(self.own.node.clone()));
         }
-        self.resend_farewell(now);
+        self.resend_leave(now);
     }
 
     /// The progress of the leave. `None` if this node is not leaving.
     #[must_use]
-    pub fn farewell(&self) -> Option<FarewellProgress> {
-        let Farewell { asked, acknowledged, waiting, .. } = self.farewell.as_ref()?;
-        Some(FarewellProgress { asked: *asked, acknowledged: *acknowledged, waiting: waiting.len() })
+    pub fn leave_progress(&self) -> Option<LeaveProgress> {
+        let Leave { asked, acknowledged, waiting, .. } = self.leaving.as_ref()?;
+        Some(LeaveProgress { asked: *asked, acknowledged: *acknowledged, waiting: waiting.len() })
     }
 
-    pub(super) fn resend_farewell(&mut self, now: Instant) {
-        let Some(farewell) = self.farewell.as_mut().filter(|farewell| now >= farewell.next_send) else {
+    pub(super) fn resend_leave(&mut self, now: Instant) {
+        let Some(leaving) = self.leaving.as_mut().filter(|leaving| now >= leaving.next_send) else {
             return;
         };
-        farewell.next_send = now + RESEND;
-        if farewell.acknowledged > 0 && now >= farewell.alone_until {
+        leaving.next_send = now + RESEND;
+        if leaving.acknowledged > 0 && now >= leaving.alone_until {
             // A link may be closed on the other side only, or the member is gone itself.
-            farewell.waiting.clear();
+            leaving.waiting.clear();
         }
         if self.config.has(Bug::StarvedLeave) {
             return;
         }
-        let waiting: Vec<NodeId> = farewell.waiting.iter().cloned().collect();
+        let waiting: Vec<NodeId> = leaving.waiting.iter().cloned().collect();
         let incarnation = self.own.incarnation.get();
         for to in waiting {
             self.send(now, &to, DatagramKind::Leave, incarnation, None);
@@ -118,13 +113,7 @@ impl Swim {
     }
 
     /// Handles a member's announcement that it is leaving.
-    pub(super) fn hear_farewell(
-        &mut self,
-        now: Instant,
-        from: &NodeId,
-        incarnation: u64,
-        back_within: Option<Duration>,
-    ) {
+    pub(super) fn hear_leave(&mut self, now: Instant, from: &NodeId, incarnation: u64, back_within: Option<Duration>) {
         let known = self.view.claim(from).cloned();
         // A process that lost its name to another one does not speak for that name.
         let life = self.links.get(from).map(|peer| peer.life);
@@ -139,7 +128,7 @@ impl Swim {
             self.learn(now, crate::wire::Update::unproven(claim), from);
         }
         // A member that is leaving too will not hear this node's announcement, and does not need to.
-        self.note_farewell_heard(from);
+        self.note_leave_acked(from);
         self.send(now, from, DatagramKind::LeaveAck, 0, None);
     }
 
@@ -166,16 +155,16 @@ impl Swim {
         }
     }
 
-    pub(super) fn note_farewell_heard(&mut self, from: &NodeId) {
-        if let Some(farewell) = &mut self.farewell {
-            farewell.acknowledged += usize::from(farewell.waiting.remove(from));
+    pub(super) fn note_leave_acked(&mut self, from: &NodeId) {
+        if let Some(leaving) = &mut self.leaving {
+            leaving.acknowledged += usize::from(leaving.waiting.remove(from));
         }
     }
 
     /// A member that was waited for is gone, so it need not be told any more.
-    pub(super) fn note_farewell_moot(&mut self, node: &NodeId) {
-        if let Some(farewell) = &mut self.farewell {
-            farewell.waiting.remove(node);
+    pub(super) fn note_leave_moot(&mut self, node: &NodeId) {
+        if let Some(leaving) = &mut self.leaving {
+            leaving.waiting.remove(node);
         }
     }
 }

@@ -74,7 +74,7 @@ pub struct Broadcast {
 /// Why a broadcast was rejected.
 ///
 /// ```
-/// use cluster_gossip::user_news::BROADCAST_LEN_MAX;
+/// use cluster_gossip::user_broadcasts::BROADCAST_LEN_MAX;
 /// use cluster_gossip::{BroadcastError, Swim, SwimConfig};
 /// use cluster_types::{Claim, Incarnation, Instant, Life, Metadata, Seed};
 ///
@@ -142,7 +142,7 @@ impl Heard {
 
 /// Broadcasts in flight, and which ones were received.
 #[derive(Debug, Default)]
-pub(crate) struct UserNews {
+pub(crate) struct UserBroadcasts {
     pieces: Vec<Piece>,
     heard: BTreeMap<NodeId, Heard>,
     own_seq: u64,
@@ -150,7 +150,7 @@ pub(crate) struct UserNews {
     over_limit: u64,
 }
 
-impl UserNews {
+impl UserBroadcasts {
     pub(crate) fn is_empty(&self) -> bool {
         self.pieces.is_empty()
     }
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn each_is_heard_once_and_a_new_life_counts_anew() {
-        let mut news = UserNews::default();
+        let mut news = UserBroadcasts::default();
         let mut hear = |seq, life, known| news.hear(&broadcast(seq, life), Life::new(1, known));
         assert!(hear(3, 1, 1) && !hear(3, 1, 1) && hear(1, 1, 1) && !hear(1, 1, 1));
         assert!(!hear(0, 1, 1), "numbers begin at 1");
@@ -249,11 +249,11 @@ mod tests {
 
     #[test]
     fn the_least_told_goes_first_and_each_is_done_after_its_rounds() {
-        let mut news = UserNews::default();
+        let mut news = UserBroadcasts::default();
         for i in 1..=3 {
             news.begin(origin(), Life::new(1, 1), &[i]).unwrap();
         }
-        let order = |news: &UserNews| news.next().iter().map(|b| b.id.seq).collect::<Vec<_>>();
+        let order = |news: &UserBroadcasts| news.next().iter().map(|b| b.id.seq).collect::<Vec<_>>();
         assert_eq!(order(&news), [1, 2, 3]);
         news.note_told(&[broadcast(1, 1).id], 2);
         assert_eq!(order(&news), [2, 3, 1]);
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn there_is_a_limit_to_what_is_under_way() {
-        let mut news = UserNews::default();
+        let mut news = UserBroadcasts::default();
         let life = Life::new(1, 1);
         assert_eq!(news.begin(origin(), life, &[0; 201]), Err(BroadcastError::TooLong { len: 201 }));
         for _ in 0..BROADCASTS_MAX {
@@ -285,7 +285,7 @@ mod tests {
         /// Within the window, only the first occurrence of a number is new.
         #[test]
         fn the_window_is_a_set(seqs in prop::collection::vec(1u64..64, 0..100)) {
-            let mut news = UserNews::default();
+            let mut news = UserBroadcasts::default();
             let mut seen = BTreeSet::new();
             for seq in seqs {
                 prop_assert_eq!(news.hear(&broadcast(seq, 1), Life::new(1, 1)), seen.insert(seq));

@@ -7,11 +7,11 @@ use std::time::Duration;
 use cluster_sites::{buggify, reachable};
 use cluster_types::{Instant, NodeId, State};
 
-use super::view::Known;
+use super::view::MemberRecord;
 use super::{Output, Swim};
 use crate::broadcast::{News, transmissions};
 use crate::sites;
-use crate::user_news::{Broadcast, BroadcastError, BroadcastId};
+use crate::user_broadcasts::{Broadcast, BroadcastError, BroadcastId};
 use crate::wire::exchange::WHOLE_MAX;
 use crate::wire::{DatagramKind, DatagramWriter, Update};
 
@@ -53,11 +53,11 @@ impl Swim {
             _ => {}
         }
         let (told, broadcasts) = self.send_filled(now, to, kind, seq, target);
-        if told.is_empty() && self.user_news.is_empty() {
+        if told.is_empty() && self.user_broadcasts.is_empty() {
             return;
         }
         let limit = transmissions(self.view.live() + 1);
-        self.user_news.note_told(&broadcasts, limit + BROADCASTS_MORE);
+        self.user_broadcasts.note_told(&broadcasts, limit + BROADCASTS_MORE);
         for news in &told {
             self.queue.note_told(news, limit);
         }
@@ -115,22 +115,22 @@ impl Swim {
         target: Option<&NodeId>,
     ) -> DatagramWriter {
         let writer = match kind {
-            DatagramKind::Ack => DatagramWriter::ack(seq, self.plan.turn_of(now, to), !self.app_well)
+            DatagramKind::Ack => DatagramWriter::ack(seq, self.plan.turn_of(now, to), !self.app_healthy)
                 .with_clock(self.wall_clock.unix_s(now)),
             DatagramKind::Leave => DatagramWriter::leave(seq, self.own.facts.returns_within()),
             kind => DatagramWriter::new(kind, seq, target),
         };
         let writer = if self.hears_nobody(now) { writer.deaf() } else { writer };
-        if self.user_news.is_empty() { writer } else { writer.reserving_for_broadcasts() }
+        if self.user_broadcasts.is_empty() { writer } else { writer.reserving_for_broadcasts() }
     }
 
     /// Adds user broadcasts after the news of members. Returns those that count as sent.
     fn push_broadcasts(&self, writer: &mut DatagramWriter, to: &NodeId) -> Vec<BroadcastId> {
         let mut told = Vec::new();
-        if self.user_news.is_empty() {
+        if self.user_broadcasts.is_empty() {
             return told;
         }
-        for broadcast in self.user_news.next() {
+        for broadcast in self.user_broadcasts.next() {
             // The origin knows its own broadcast, so this counts as sent.
             if broadcast.id.origin != *to && !writer.push_broadcast(broadcast) {
                 break;
@@ -146,10 +146,10 @@ impl Swim {
     /// # Errors
     /// Fails if the message is too long, if too many broadcasts are in flight, or if this node is leaving.
     pub fn broadcast(&mut self, now: Instant, payload: &[u8]) -> Result<(), BroadcastError> {
-        if self.farewell.is_some() {
+        if self.leaving.is_some() {
             return Err(BroadcastError::Leaving);
         }
-        self.user_news.begin(self.own.node.clone(), self.own.life, payload)?;
+        self.user_broadcasts.begin(self.own.node.clone(), self.own.life, payload)?;
         self.urgency = self.urgency.max(Urgency::Some);
         self.flush(now);
         Ok(())
@@ -159,7 +159,7 @@ impl Swim {
     pub(super) fn hear_broadcast(&mut self, broadcast: &Broadcast) {
         let origin = &broadcast.id.origin;
         let Some(life) = self.view.claim(origin).map(|claim| claim.life) else { return };
-        if self.user_news.hear(broadcast, life) {
+        if self.user_broadcasts.hear(broadcast, life) {
             self.urgency = self.urgency.max(Urgency::Some);
             self.emit(Output::Broadcast { from: origin.clone(), payload: Arc::clone(&broadcast.payload) });
         }
@@ -167,7 +167,7 @@ impl Swim {
 
     fn accusation_of(&self, now: Instant, node: &NodeId) -> Option<Update> {
         let claim = self.view.claim(node)?;
-        if self.solitude.has_concluded(node) {
+        if self.isolation.has_concluded(node) {
             return None;
         }
         match claim.state {
@@ -207,7 +207,7 @@ impl Swim {
 
     /// The record of a member as an update, with its signature if it made the claim itself.
     pub(super) fn word_of(&self, node: &NodeId) -> Option<Update> {
-        self.view.get(node).map(Known::word)
+        self.view.get(node).map(MemberRecord::word)
     }
 
     /// Sends one member the news that there is.
@@ -255,7 +255,7 @@ impl Swim {
         }
         // Without links, news cannot be sent and would keep the tick running. It is sent when a link comes up.
         if self.links.is_empty() {
-            self.next_gossip = now + self.config.sync_interval;
+            self.timers.next_gossip = now + self.config.sync_interval;
         }
     }
 
@@ -298,16 +298,16 @@ impl Swim {
             Urgency::None => return,
             // The news of one crash is passed on at once, from member to member. If more news keeps coming, it is
             // collected and sent together.
-            Urgency::Some if now < self.urgent_after => {
-                self.next_gossip = self.next_gossip.min(self.urgent_after);
+            Urgency::Some if now < self.timers.urgent_after => {
+                self.timers.next_gossip = self.timers.next_gossip.min(self.timers.urgent_after);
                 return;
             }
             Urgency::Soon if now < self.deaths.told_after => {
-                self.next_gossip = self.next_gossip.min(self.deaths.told_after);
+                self.timers.next_gossip = self.timers.next_gossip.min(self.deaths.told_after);
                 return;
             }
             Urgency::Some => {
-                self.urgent_after = now + self.config.gossip_interval / 2;
+                self.timers.urgent_after = now + self.config.gossip_interval / 2;
                 self.some()
             }
             Urgency::Soon => {

@@ -13,10 +13,10 @@ use super::{Output, Swim};
 use crate::wire::{Entry, Update};
 
 /// How many tombstones are kept: three times what a view holds. The oldest are dropped first.
-const TOMBS_MAX: usize = 65_536;
+const TOMBSTONES_MAX: usize = 65_536;
 
 /// How long a tombstone is kept: longer than a node can be away and still be believed.
-const TOMB_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const TOMBSTONE_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// How long a member that left is remembered at most. No node waits for it, and where names change with every
 /// deployment, three days of them would fill the view.
@@ -26,7 +26,7 @@ const LEFT_KEPT: Duration = Duration::from_secs(60 * 60);
 const FORGOTTEN: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// Failed members that return within this time of each other belong to the same merge.
-const REUNION: Duration = Duration::from_secs(1);
+const MERGE_WINDOW: Duration = Duration::from_secs(1);
 
 /// Why a member cannot be forgotten before its time.
 ///
@@ -78,14 +78,14 @@ impl Blamed for ForgetError {
 
 /// The tombstones: the last claim about each member that was reaped.
 #[derive(Debug, Default)]
-pub(super) struct Tombs {
+pub(super) struct Tombstones {
     last_words: BTreeMap<NodeId, (Claim, Instant)>,
     by_age: BTreeSet<(Instant, NodeId)>,
     /// How many were dropped early to make room.
     over_limit: u64,
 }
 
-impl Tombs {
+impl Tombstones {
     pub(super) fn get(&self, node: &NodeId) -> Option<&Claim> {
         self.last_words.get(node).map(|(claim, _)| claim)
     }
@@ -101,7 +101,7 @@ impl Tombs {
         self.by_age.insert((now, claim.node.clone()));
         self.last_words.insert(claim.node.clone(), (claim, now));
         while let Some(oldest) = self.oldest() {
-            let (over, crowded) = (now.since(oldest) > TOMB_KEPT, self.by_age.len() > TOMBS_MAX);
+            let (over, crowded) = (now.since(oldest) > TOMBSTONE_KEPT, self.by_age.len() > TOMBSTONES_MAX);
             if !over && !crowded {
                 return;
             }
@@ -123,7 +123,7 @@ impl Tombs {
 
 /// Failed members that have just come back.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Reunion {
+pub(super) struct Merge {
     members: usize,
     until: Instant,
 }
@@ -163,8 +163,8 @@ impl Swim {
     fn bury(&mut self, now: Instant, node: NodeId) {
         self.queue.remove(&crate::broadcast::News::Claim(node.clone()));
         if let Some(member) = self.view.remove(&node) {
-            self.tombs.insert(now, member.claim.clone());
-            self.user_news.forget(&node);
+            self.tombstones.insert(now, member.claim.clone());
+            self.user_broadcasts.forget(&node);
             self.emit(Output::Forget { node });
         }
     }
@@ -200,25 +200,25 @@ impl Swim {
     /// remembers them. They repeat that node's own claims, so they are not news to it and need no proof.
     pub(super) fn forgotten_of<'a>(&self, theirs: impl Iterator<Item = &'a Claim>) -> Vec<Entry> {
         let old = theirs.filter(|claim| !claim.state.keeps_its_place());
-        let buried = old.filter(|claim| self.tombs.get(&claim.node).is_some_and(|last| !claim.supersedes(last)));
+        let buried = old.filter(|claim| self.tombstones.get(&claim.node).is_some_and(|last| !claim.supersedes(last)));
         let told =
             |claim: &Claim| Entry { update: Update::unproven(claim.clone()), metadata: None, gone_for: FORGOTTEN };
         buried.map(told).collect()
     }
 
     /// A member that was declared failed is back in the same life, so the network was at fault.
-    pub(super) fn note_reunion(&mut self, now: Instant) {
-        let members = self.reunion.map_or(0, |reunion| reunion.members) + 1;
-        self.reunion = Some(Reunion { members, until: now + REUNION });
+    pub(super) fn note_merge(&mut self, now: Instant) {
+        let members = self.merge.map_or(0, |merge| merge.members) + 1;
+        self.merge = Some(Merge { members, until: now + MERGE_WINDOW });
     }
 
-    pub(super) fn reunion_at(&self) -> Option<Instant> {
-        self.reunion.map(|reunion| reunion.until)
+    pub(super) fn merge_at(&self) -> Option<Instant> {
+        self.merge.map(|merge| merge.until)
     }
 
-    pub(super) fn report_reunion(&mut self, now: Instant) {
-        if let Some(Reunion { members, .. }) = self.reunion.filter(|reunion| now >= reunion.until) {
-            self.reunion = None;
+    pub(super) fn report_merge(&mut self, now: Instant) {
+        if let Some(Merge { members, .. }) = self.merge.filter(|merge| now >= merge.until) {
+            self.merge = None;
             self.emit(Output::Event(EventKind::Merged { members }));
         }
     }
@@ -238,7 +238,7 @@ impl Swim {
         if *node == self.own.node {
             return Some(self.own_word());
         }
-        self.word_of(node).or_else(|| self.tombs.get(node).cloned().map(Update::unproven))
+        self.word_of(node).or_else(|| self.tombstones.get(node).cloned().map(Update::unproven))
     }
 }
 
@@ -259,21 +259,21 @@ mod tests {
 
     #[test]
     fn tombstones_are_kept_for_seven_days_and_only_so_many() {
-        let mut tombs = Tombs::default();
-        tombs.insert(at(0), claim(0));
-        tombs.insert(at(7 * 24), claim(1));
-        assert!(tombs.get(&claim(0).node).is_some());
-        tombs.insert(at(7 * 24 + 1), claim(2));
-        assert!(tombs.get(&claim(0).node).is_none() && tombs.get(&claim(1).node).is_some());
-        for i in 3..=TOMBS_MAX {
-            tombs.insert(at(200), claim(i));
+        let mut tombstones = Tombstones::default();
+        tombstones.insert(at(0), claim(0));
+        tombstones.insert(at(7 * 24), claim(1));
+        assert!(tombstones.get(&claim(0).node).is_some());
+        tombstones.insert(at(7 * 24 + 1), claim(2));
+        assert!(tombstones.get(&claim(0).node).is_none() && tombstones.get(&claim(1).node).is_some());
+        for i in 3..=TOMBSTONES_MAX {
+            tombstones.insert(at(200), claim(i));
         }
-        assert!(tombs.get(&claim(1).node).is_some());
-        assert_eq!((tombs.last_words.len(), tombs.over_limit()), (TOMBS_MAX, 0), "age is no limit");
-        tombs.insert(at(200), claim(TOMBS_MAX + 1));
-        assert!(tombs.get(&claim(1).node).is_none(), "the oldest went");
-        assert_eq!(tombs.over_limit(), 1, "and is counted");
-        tombs.remove(&claim(2).node);
-        assert_eq!((tombs.last_words.len(), tombs.by_age.len()), (TOMBS_MAX - 1, TOMBS_MAX - 1));
+        assert!(tombstones.get(&claim(1).node).is_some());
+        assert_eq!((tombstones.last_words.len(), tombstones.over_limit()), (TOMBSTONES_MAX, 0), "age is no limit");
+        tombstones.insert(at(200), claim(TOMBSTONES_MAX + 1));
+        assert!(tombstones.get(&claim(1).node).is_none(), "the oldest went");
+        assert_eq!(tombstones.over_limit(), 1, "and is counted");
+        tombstones.remove(&claim(2).node);
+        assert_eq!((tombstones.last_words.len(), tombstones.by_age.len()), (TOMBSTONES_MAX - 1, TOMBSTONES_MAX - 1));
     }
 }

@@ -10,12 +10,12 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Lets one warning a second through and counts the others.
 #[derive(Debug, Default)]
-pub(crate) struct Complaints {
+pub(crate) struct RateLimitedLog {
     /// When the last warning was logged, and how many were suppressed since. Locked for one comparison.
     last: Mutex<(Option<Instant>, u64)>,
 }
 
-impl Complaints {
+impl RateLimitedLog {
     /// Calls `complain` unless a warning was logged less than a second ago. It receives the number suppressed before
     /// it, if any.
     pub(crate) fn say(&self, complain: impl FnOnce(Option<u64>)) {
@@ -38,13 +38,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_a_second_goes_through_and_the_others_are_counted() {
-        let complaints = Complaints::default();
+        let limited_log = RateLimitedLog::default();
         let mut said = Vec::new();
         for _ in 0..5 {
-            complaints.say(|held_back| said.push(held_back));
+            limited_log.say(|held_back| said.push(held_back));
         }
         tokio::time::advance(INTERVAL).await;
-        complaints.say(|held_back| said.push(held_back));
+        limited_log.say(|held_back| said.push(held_back));
         assert_eq!(said, [None, Some(4)]);
     }
 }

@@ -28,7 +28,7 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// The saved addresses of one node; without a file, nothing is saved. Dropping this stops it.
 #[derive(Debug)]
-pub(crate) struct Memory {
+pub(crate) struct PeerCache {
     remembered: Vec<Remembered>,
     set_aside: Option<PathBuf>,
     /// Asks for one last write.
@@ -38,14 +38,14 @@ pub(crate) struct Memory {
     tasks: TaskTracker,
 }
 
-impl Drop for Memory {
+impl Drop for PeerCache {
     fn drop(&mut self) {
         self.stop.cancel();
     }
 }
 
 /// The file and the sources of its content.
-struct Keeper {
+struct Writer {
     file: StateFile,
     storage: Arc<dyn Storage>,
     registry: SharedNodeRegistry,
@@ -59,7 +59,7 @@ struct Keeper {
     bug: Option<Bug>,
 }
 
-impl Memory {
+impl PeerCache {
     /// Reads the file and starts the task that keeps it up to date.
     pub(crate) fn start(
         (path, bug): (Option<PathBuf>, Option<Bug>),
@@ -86,7 +86,7 @@ impl Memory {
             }
         };
         let remembered = loaded.values().filter(|peer| peer.node != own).cloned().collect();
-        let keeper = Keeper { file, storage, registry, own, loaded, last_error: None, failures: 0, bug };
+        let keeper = Writer { file, storage, registry, own, loaded, last_error: None, failures: 0, bug };
         let (last, end) = (finish.clone(), stop.clone());
         spawner.spawn(Box::pin(tasks.track_future(async move {
             // A stop interrupts the task wherever it is.
@@ -122,7 +122,7 @@ impl Memory {
     }
 }
 
-impl Keeper {
+impl Writer {
     /// Writes the members to the file when they have changed, at most once a second, and retries until a write
     /// succeeds.
     async fn keep(mut self, finish: CancellationToken) {

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 const UNPROVEN_MAX: usize = 32;
 
 #[derive(Debug)]
-pub(super) struct Door {
+pub(super) struct HandshakeLimits {
     max: usize,
     /// Handshakes in flight by address. Locked only to count.
     knocking: Mutex<BTreeMap<IpAddr, usize>>,
@@ -21,11 +21,11 @@ pub(super) struct Door {
 /// A handshake in flight, until this is dropped.
 #[derive(Debug)]
 pub(super) struct Knock {
-    door: Arc<Door>,
+    handshake_limits: Arc<HandshakeLimits>,
     from: IpAddr,
 }
 
-impl Door {
+impl HandshakeLimits {
     pub(super) fn new(max: usize) -> Arc<Self> {
         Arc::new(Self { max, knocking: Mutex::default() })
     }
@@ -47,13 +47,13 @@ impl Door {
             return None;
         }
         knocking.insert(from, here + 1);
-        Some(Knock { door: Arc::clone(self), from })
+        Some(Knock { handshake_limits: Arc::clone(self), from })
     }
 }
 
 impl Drop for Knock {
     fn drop(&mut self) {
-        let mut knocking = self.door.knocking();
+        let mut knocking = self.handshake_limits.knocking();
         if let Some(here) = knocking.get_mut(&self.from) {
             *here -= 1;
             if *here == 0 {
@@ -69,22 +69,22 @@ mod tests {
 
     #[test]
     fn one_address_has_half_of_the_places_and_proofs_are_asked_for_from_the_thirty_third_on() {
-        let door = Door::new(100);
+        let handshake_limits = HandshakeLimits::new(100);
         let [one, other, third] = [1, 2, 3].map(|last| IpAddr::from([10, 0, 0, last]));
         let mut inside: Vec<Knock> = Vec::new();
         for _ in 0..32 {
-            assert!(!door.is_busy());
-            inside.extend(door.enter(one));
+            assert!(!handshake_limits.is_busy());
+            inside.extend(handshake_limits.enter(one));
         }
-        assert!(door.is_busy());
-        inside.extend((0..100).filter_map(|_| door.enter(one)));
+        assert!(handshake_limits.is_busy());
+        inside.extend((0..100).filter_map(|_| handshake_limits.enter(one)));
         assert_eq!(inside.len(), 50);
-        inside.extend((0..100).filter_map(|_| door.enter(other)));
-        assert!(inside.len() == 100 && door.enter(third).is_none());
+        inside.extend((0..100).filter_map(|_| handshake_limits.enter(other)));
+        assert!(inside.len() == 100 && handshake_limits.enter(third).is_none());
         inside.truncate(31);
-        assert!(!door.is_busy() && door.enter(third).is_some());
+        assert!(!handshake_limits.is_busy() && handshake_limits.enter(third).is_some());
         drop(inside);
-        assert!(door.knocking().is_empty());
-        assert!(Door::new(1).enter(one).is_some(), "with one place there is one for everybody");
+        assert!(handshake_limits.knocking().is_empty());
+        assert!(HandshakeLimits::new(1).enter(one).is_some(), "with one place there is one for everybody");
     }
 }

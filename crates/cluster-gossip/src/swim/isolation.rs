@@ -14,8 +14,8 @@ use std::time::Duration;
 use cluster_sites::reachable;
 use cluster_types::{Claim, Incarnation, Instant, Life, NodeId, State};
 
+use super::dissemination::Urgency;
 use super::round::{Stage, Why};
-use super::spreading::Urgency;
 use super::suspicion::Helpers;
 use super::{Output, Swim, view};
 use crate::broadcast::{News, Rank};
@@ -32,14 +32,14 @@ struct Before {
 
 /// When any member was last heard, and what this node has concluded since.
 #[derive(Debug)]
-pub(super) struct Solitude {
+pub(super) struct Isolation {
     last_heard: Instant,
     concluded: BTreeMap<NodeId, Before>,
     /// When the others are told of this, if none of the members concerned is heard before.
     aloud_at: Option<Instant>,
 }
 
-impl Solitude {
+impl Isolation {
     pub(super) const fn new(now: Instant) -> Self {
         Self { last_heard: now, concluded: BTreeMap::new(), aloud_at: None }
     }
@@ -79,19 +79,19 @@ impl Swim {
         let budget = &self.config.budget;
         match self.view.live() {
             0 => self.missing() > 0,
-            _ => self.solitude.lasts(now) >= budget.total() / 2 + budget.period(),
+            _ => self.isolation.lasts(now) >= budget.total() / 2 + budget.period(),
         }
     }
 
     /// Whether no member was heard for as long as a verdict takes: there is no other vote to wait for.
     pub(super) fn is_alone(&self, now: Instant) -> bool {
         let budget = &self.config.budget;
-        self.solitude.lasts(now) >= budget.total().saturating_sub(budget.period())
+        self.isolation.lasts(now) >= budget.total().saturating_sub(budget.period())
     }
 
     /// Whether this node keeps its conclusions to itself for now.
     pub(super) fn hears_nobody(&self, now: Instant) -> bool {
-        self.solitude.lasts(now) >= self.config.budget.period() * 2
+        self.isolation.lasts(now) >= self.config.budget.period() * 2
     }
 
     /// A node that hears no member probes all linked members: with few members left, their turns are seconds apart.
@@ -104,10 +104,10 @@ impl Swim {
     /// A node that hears no member also suspects the members that others observe, because no observer tells it that
     /// they are alive.
     pub(super) fn suspect_everybody_if_alone(&mut self, now: Instant) {
-        if self.solitude.lasts(now) < self.config.budget.total() / 2 || self.farewell.is_some() {
+        if self.isolation.lasts(now) < self.config.budget.total() / 2 || self.leaving.is_some() {
             return;
         }
-        let since = self.solitude.last_heard;
+        let since = self.isolation.last_heard;
         let alive = self.view.iter().filter(|known| known.state() == State::Alive);
         let alive: Vec<NodeId> = alive.map(|known| known.claim().node.clone()).collect();
         for node in alive {
@@ -117,9 +117,9 @@ impl Swim {
 
     /// Process `life` of a node was heard.
     pub(super) fn hear_somebody(&mut self, now: Instant, node: &NodeId, life: Option<Life>) {
-        let lasted = self.solitude.lasts(now);
-        self.solitude.last_heard = now;
-        if self.solitude.concluded.is_empty() {
+        let lasted = self.isolation.lasts(now);
+        self.isolation.last_heard = now;
+        if self.isolation.concluded.is_empty() {
             return;
         }
         let held = self.view.claim(node).map(|claim| claim.life);
@@ -131,22 +131,22 @@ impl Swim {
         self.take_back(now, std::slice::from_ref(node));
         let long = lasted >= self.config.budget.period() * 2;
         if long {
-            self.end_solitude(now, lasted);
-        } else if self.solitude.aloud_at.is_none() {
+            self.end_isolation(now, lasted);
+        } else if self.isolation.aloud_at.is_none() {
             self.say_all_aloud();
         }
     }
 
     /// A member was heard after a long silence. Members that this node can ask are probed once more before it accuses
     /// them openly. It knows nothing about the others, but another node may.
-    fn end_solitude(&mut self, now: Instant, lasted: Duration) {
+    fn end_isolation(&mut self, now: Instant, lasted: Duration) {
         let budget = &self.config.budget;
-        self.solitude.aloud_at = Some(now + budget.period().mul_f64(1.5));
+        self.isolation.aloud_at = Some(now + budget.period().mul_f64(1.5));
         if lasted >= budget.total() {
             self.excuse(now, lasted);
         }
         let mut doubted = self.forget_what_was_asked();
-        doubted.extend(self.solitude.concluded.keys().cloned());
+        doubted.extend(self.isolation.concluded.keys().cloned());
         let (asked, unknown): (Vec<NodeId>, Vec<NodeId>) =
             doubted.into_iter().partition(|node| self.links.contains_key(node));
         self.take_back(now, &unknown);
@@ -158,20 +158,23 @@ impl Swim {
     fn forget_what_was_asked(&mut self) -> BTreeSet<NodeId> {
         let own = self.rounds.numbers(|round| !matches!(round.stage, Stage::Helping { .. }));
         let asked = own.into_iter().filter_map(|seq| self.rounds.remove(seq)).map(|round| round.target).collect();
-        self.view.iter_mut().filter_map(view::Known::watch_mut).for_each(|watch| watch.waiting_since = None);
+        self.view
+            .iter_mut()
+            .filter_map(view::MemberRecord::contact_mut)
+            .for_each(|contact| contact.waiting_since = None);
         asked
     }
 
     /// Announces what this node concluded while it was alone, if that is due.
     pub(super) fn say_aloud_in_time(&mut self, now: Instant) {
-        if self.solitude.aloud_at.is_some_and(|at| now >= at) {
+        if self.isolation.aloud_at.is_some_and(|at| now >= at) {
             self.say_all_aloud();
         }
     }
 
     fn say_all_aloud(&mut self) {
-        self.solitude.aloud_at = None;
-        let concluded = std::mem::take(&mut self.solitude.concluded);
+        self.isolation.aloud_at = None;
+        let concluded = std::mem::take(&mut self.isolation.concluded);
         concluded.into_keys().for_each(|node| self.say_aloud(&node));
     }
 
@@ -180,16 +183,16 @@ impl Swim {
     fn take_back(&mut self, now: Instant, nodes: &[NodeId]) {
         let (bulk, urgency) = (std::mem::replace(&mut self.in_bulk, true), self.urgency);
         for node in nodes {
-            let Some(before) = self.solitude.concluded.remove(node) else { continue };
+            let Some(before) = self.isolation.concluded.remove(node) else { continue };
             let Some(member) = self.view.get(node).map(|known| Arc::clone(&known.member)) else { continue };
             let same = (member.claim.life, member.claim.incarnation) == (before.life, before.incarnation);
-            if same && member.state() > before.state && !member.state().is_farewell() {
+            if same && member.state() > before.state && !member.state().is_leave() {
                 reachable!(sites::TAKEN_BACK);
                 let claim = Claim { state: before.state, ..member.claim.clone() };
                 self.adopt(now, claim, Some(&member));
                 if member.state() == State::Failed && before.state != State::Alive {
                     // Others suspected it as well, and it is back all the same.
-                    self.note_reunion(now);
+                    self.note_merge(now);
                 }
                 self.publish_taken_back(node);
             }
@@ -205,7 +208,7 @@ impl Swim {
 
     /// Tells the others what this node concluded about a member while it heard none.
     fn say_aloud(&mut self, node: &NodeId) {
-        match self.view.get(node).map(view::Known::state) {
+        match self.view.get(node).map(view::MemberRecord::state) {
             Some(State::Suspect) => {
                 let own = self.own.node.clone();
                 if self.any_vote_of(node, &own) {

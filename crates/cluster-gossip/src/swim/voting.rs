@@ -8,9 +8,9 @@ use cluster_sites::{reachable, sometimes};
 use cluster_types::{Claim, Instant, NodeId, State};
 
 use super::Swim;
-use super::spreading::Urgency;
-use super::suspicion::{Charge, Heard, Helpers, Sign, Suspicion};
-use super::view::Known;
+use super::dissemination::Urgency;
+use super::suspicion::{Heard, Helpers, Sign, Suspicion, VoteRecord};
+use super::view::MemberRecord;
 use crate::broadcast::{News, Rank};
 use crate::seal::{Proof, statement_of_vote};
 use crate::sites;
@@ -41,22 +41,22 @@ impl Swim {
         if !before.state().is_live() || silent_since > unanswered_since {
             return;
         }
-        let former = known.watch().and_then(|watch| watch.suspicion.charges.get(&self.own.node));
+        let former = known.contact().and_then(|contact| contact.suspicion.votes.get(&self.own.node));
         let is_first = former.is_none();
-        let first = former.map_or(unanswered_since, |charge| charge.unanswered_since().min(unanswered_since));
+        let first = former.map_or(unanswered_since, |record| record.unanswered_since().min(unanswered_since));
         let sign = Sign::own(self.own.life, silent_since);
-        let charge = Charge { helpers, ended, ..Charge::own(now, sign, silent_since, first) };
+        let record = VoteRecord { helpers, ended, ..VoteRecord::own(now, sign, silent_since, first) };
         // If no member at all was heard since, this node may be deaf. It is not if a kernel has answered it.
-        let quiet = !ended && self.solitude.is_since(unanswered_since);
+        let quiet = !ended && self.isolation.is_since(unanswered_since);
         if quiet {
-            self.solitude.note_before(&before.claim);
+            self.isolation.note_before(&before.claim);
         }
         if before.state() == State::Alive {
             let claim = Claim { state: State::Suspect, ..before.claim.clone() };
             self.adopt(now, claim, Some(&before));
         }
         let own = self.own.node.clone();
-        self.enter(now, target, own, charge);
+        self.enter(now, target, own, record);
         self.sign_accusation(target);
         if before.state() == State::Alive {
             self.publish(now, target);
@@ -83,21 +83,21 @@ impl Swim {
         if vote.accuser == self.own.node {
             return;
         }
-        let charge = Charge::told_by(teller, now, &vote, proof);
-        self.enter(now, subject, vote.accuser, charge);
+        let record = VoteRecord::told_by(teller, now, &vote, proof);
+        self.enter(now, subject, vote.accuser, record);
     }
 
     /// Signs this node's own accusation, if it is not signed yet.
     pub(super) fn sign_accusation(&mut self, subject: &NodeId) {
         let Some(known) = self.view.get(subject) else { return };
         let own = &self.own.node;
-        let vote = known.watch().and_then(|watch| watch.suspicion.vote_of(own, Instant::ORIGIN));
+        let vote = known.contact().and_then(|contact| contact.suspicion.vote_of(own, Instant::ORIGIN));
         let Some((vote, None)) = vote else { return };
         let proof = self.seal.sign(&statement_of_vote(known.claim(), &vote));
-        if let Some(charge) =
-            self.view.get_mut(subject).and_then(|known| known.watched().suspicion.charges.get_mut(own))
+        if let Some(record) =
+            self.view.get_mut(subject).and_then(|known| known.ensure_contact().suspicion.votes.get_mut(own))
         {
-            charge.proof = proof;
+            record.proof = proof;
         }
     }
 
@@ -106,8 +106,8 @@ impl Swim {
         let Vote { accuser, life, sign_ms, ended, .. } = vote;
         let Some(known) = self.view.get(&subject.node) else { return false };
         let same = (known.claim().life, known.claim().incarnation) == (subject.life, subject.incarnation);
-        let held = known.watch().and_then(|watch| watch.suspicion.charges.get(accuser));
-        let is_same = |held: &Charge| held.sign == Sign { life: *life, ms: *sign_ms } && held.ended == *ended;
+        let held = known.contact().and_then(|contact| contact.suspicion.votes.get(accuser));
+        let is_same = |held: &VoteRecord| held.sign == Sign { life: *life, ms: *sign_ms } && held.ended == *ended;
         // The subject may have been declared failed on the strength of this vote meanwhile.
         let is_witness = || {
             self.deaths
@@ -120,7 +120,7 @@ impl Swim {
     /// Joins another node's suspicion, if a probe by this node on behalf of others has been unanswered since the last
     /// sign of life.
     pub(super) fn second(&mut self, now: Instant, subject: &NodeId) {
-        let missed = self.view.get(subject).and_then(|known| known.watch()).and_then(|watch| watch.missed_since);
+        let missed = self.view.get(subject).and_then(|known| known.contact()).and_then(|contact| contact.missed_since);
         if let Some(missed_since) = missed {
             reachable!(sites::SECONDED);
             self.accuse(now, subject, missed_since, Helpers::default());
@@ -133,35 +133,35 @@ impl Swim {
             return;
         }
         let Some(known) = self.view.get_mut(target).filter(|known| known.last_sign() <= since) else { return };
-        known.watched().missed_since.get_or_insert(since);
+        known.ensure_contact().missed_since.get_or_insert(since);
         if known.state() == State::Suspect {
             self.second(now, target);
         }
     }
 
-    fn enter(&mut self, now: Instant, subject: &NodeId, accuser: NodeId, charge: Charge) {
-        let (unanswered_since, ended) = (charge.unanswered_since(), charge.ended);
+    fn enter(&mut self, now: Instant, subject: &NodeId, accuser: NodeId, record: VoteRecord) {
+        let (unanswered_since, ended) = (record.unanswered_since(), record.ended);
         let Some(known) = self.view.get_mut(subject) else {
             return;
         };
-        let charges_max = self.config.observers * 2;
-        let suspicion = &mut known.watched().suspicion;
-        let room = suspicion.charges.len() < charges_max || accuser == self.own.node;
+        let votes_max = self.config.observers * 2;
+        let suspicion = &mut known.ensure_contact().suspicion;
+        let room = suspicion.votes.len() < votes_max || accuser == self.own.node;
         if !room && !suspicion.accuses(&accuser) {
             self.stats.votes_over_limit += 1;
             return;
         }
-        let heard = suspicion.enter(now, accuser.clone(), charge);
-        sometimes!(sites::LATE_VOTE, heard == Heard::Known && accuser != self.own.node);
+        let heard = suspicion.enter(now, accuser.clone(), record);
+        sometimes!(sites::LATE_VOTE, heard == Heard::MemberRecord && accuser != self.own.node);
         if heard == Heard::Renewed {
             reachable!(sites::ACCUSER_HEARD_AGAIN);
         }
-        if heard != Heard::Known {
+        if heard != Heard::MemberRecord {
             self.judge_soon(now);
             if ended {
-                self.next_judgement = self.next_judgement.min(now);
+                self.timers.next_judgement = self.timers.next_judgement.min(now);
                 self.tell_end(now, subject, &accuser);
-            } else if accuser != self.own.node || !self.solitude.is_since(unanswered_since) {
+            } else if accuser != self.own.node || !self.isolation.is_since(unanswered_since) {
                 self.tell_vote(subject, &accuser);
             }
         }
@@ -174,23 +174,23 @@ impl Swim {
         let Some(known) = self.view.get_mut(subject) else { return };
         let held = known.claim();
         if (held.state, held.life, held.incarnation) == (State::Suspect, said.life, said.incarnation) {
-            let suspicion = &mut known.watched().suspicion;
+            let suspicion = &mut known.ensure_contact().suspicion;
             if suspicion.verdict_by.len() < 2 && !suspicion.verdict_by.contains(teller) {
                 suspicion.verdict_by.push(teller.clone());
             }
-            let room = suspicion.charges.len() < self.config.observers * 2;
+            let room = suspicion.votes.len() < self.config.observers * 2;
             if let Some(peer) = self.links.get(teller).filter(|_| room) {
                 // The member must have been silent for the teller too, and for long enough. This counts as the teller's
                 // vote, but only on this node, which heard it over the teller's own link.
                 let sign = Sign { life: peer.life, ms: 0 };
                 let silent_since = suspicion.began.unwrap_or(now) - self.config.budget.total();
-                let charge = Charge::own(now, sign, silent_since, silent_since);
-                suspicion.enter(now, teller.clone(), charge);
+                let record = VoteRecord::own(now, sign, silent_since, silent_since);
+                suspicion.enter(now, teller.clone(), record);
             }
             let is_confirmed = suspicion.verdict_by.len() >= 2;
             let at = *suspicion.began.get_or_insert(now) + if is_confirmed { time } else { alone };
             suspicion.believed_at = Some(suspicion.believed_at.map_or(at, |known| known.min(at)));
-            self.next_judgement = self.next_judgement.min(at);
+            self.timers.next_judgement = self.timers.next_judgement.min(at);
             self.judge_soon(now);
             if !is_confirmed {
                 // Another member may know more.
@@ -201,7 +201,7 @@ impl Swim {
 
     /// Whether a node's accusation of another is known here.
     pub(super) fn any_vote_of(&self, subject: &NodeId, accuser: &NodeId) -> bool {
-        self.view.get(subject).and_then(Known::watch).is_some_and(|watch| watch.suspicion.accuses(accuser))
+        self.view.get(subject).and_then(MemberRecord::contact).is_some_and(|contact| contact.suspicion.accuses(accuser))
     }
 
     /// Gossips a vote, both at once and with the ticks.
@@ -213,7 +213,7 @@ impl Swim {
 
     /// A vote in wire form, if it is still known.
     pub(super) fn vote_of(&self, subject: &NodeId, accuser: &NodeId, now: Instant) -> Option<(Vote, Option<Proof>)> {
-        let held = || self.view.get(subject)?.watch()?.suspicion.vote_of(accuser, now);
+        let held = || self.view.get(subject)?.contact()?.suspicion.vote_of(accuser, now);
         held().or_else(|| self.deaths.witness(subject, accuser))
     }
 
@@ -226,12 +226,12 @@ impl Swim {
             waited >= every && waited % every.max(1) < budget.period().as_nanos()
         };
         let lonely = |suspect: &&NodeId| {
-            let is_told = !self.solitude.has_concluded(suspect);
-            let watch = self.view.get(suspect).and_then(Known::watch);
+            let is_told = !self.isolation.has_concluded(suspect);
+            let contact = self.view.get(suspect).and_then(MemberRecord::contact);
             is_told
-                && watch.is_some_and(|watch| {
-                    let Suspicion { charges, began, .. } = &watch.suspicion;
-                    charges.len() == 1 && charges.contains_key(&own) && began.is_some_and(is_due)
+                && contact.is_some_and(|contact| {
+                    let Suspicion { votes, began, .. } = &contact.suspicion;
+                    votes.len() == 1 && votes.contains_key(&own) && began.is_some_and(is_due)
                 })
         };
         let lonely: Vec<NodeId> = self.suspects.iter().filter(lonely).cloned().collect();
@@ -243,8 +243,8 @@ impl Swim {
 
     /// One of the votes against a suspect: this node's own, if it has one.
     pub(super) fn any_vote(&self, subject: &NodeId, now: Instant) -> Option<(Vote, Option<Proof>)> {
-        let suspicion = &self.view.get(subject)?.watch()?.suspicion;
-        let first = suspicion.charges.iter().find(|(_, charge)| self.can_tell(charge.proof.as_ref()))?.0;
+        let suspicion = &self.view.get(subject)?.contact()?.suspicion;
+        let first = suspicion.votes.iter().find(|(_, record)| self.can_tell(record.proof.as_ref()))?.0;
         suspicion.vote_of(&self.own.node, now).or_else(|| suspicion.vote_of(first, now))
     }
 
