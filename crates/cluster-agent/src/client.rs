@@ -76,7 +76,8 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
             (true, false) => "live, not ready",
             (false, false) => "not live",
         };
-        let mut text = format!("{state}: {} others take part, {} lost\n", told.others, told.lost);
+        let others = if told.others == 1 { "other takes" } else { "others take" };
+        let mut text = format!("{state}: {} {others} part, {} lost\n", told.others, told.lost);
         told.problems.iter().for_each(|problem| text += &format!("  {problem}\n"));
         print(&text)?;
     }

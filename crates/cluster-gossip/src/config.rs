@@ -153,6 +153,7 @@ impl SwimConfig {
             ("sync_interval", self.sync_interval),
             ("reap_after", self.reap_after),
             ("death_grace", self.death_grace),
+            ("mute", self.mute),
         ];
         if let Some((field, given)) = spans.into_iter().find(|(_, given)| *given > SPAN_MAX) {
             return fail(field, format!("{given:?}"), "it must be at most ten years");
@@ -201,6 +202,7 @@ mod tests {
         };
         assert_eq!(field(|c| c.observers = 0), "observers");
         assert_eq!(field(|c| c.gossip_fanout = 0), "gossip_fanout");
+        assert_eq!(field(|c| c.mute = Duration::MAX), "mute");
         assert_eq!(field(|c| c.reap_after = Duration::from_secs(62)), "reap_after");
         assert_eq!(field(|c| c.gossip_interval = Duration::ZERO), "gossip_interval");
         assert_eq!(field(|c| c.sync_interval = Duration::ZERO), "sync_interval");

@@ -53,13 +53,13 @@ pub const SHOWN: &[Shown] = &[
     at("KeepLoser", "simultaneous", Level::L1, LINKS),
     at("DropLoserStreams", "simultaneous", Level::L1, LEFT),
     at("EndHitsSuccessor", "quick-restart", Level::L1, LINKS),
-    at("CallerTakesDialWithHim", "closed-links", Level::L1, LEFT),
+    at("CallerCancelsDial", "closed-links", Level::L1, LEFT),
     at("PermitLeak", "crash-one", Level::L1, NUMBERS),
     at("ReorderAfterReconnect", "bursts-of-messages", Level::L1, LEFT),
     at("CancelLooksComplete", "crash-one", Level::L1, LEFT),
     at("RejectedUncounted", "bursts-of-messages", Level::L1, NUMBERS),
     at("ForgetLinkDown", "closed-links", Level::L1, VOTES),
-    at("SkipFarewell", "rolling-restart", Level::L1, LEAVE),
+    at("SkipLeave", "rolling-restart", Level::L1, LEAVE),
     at("NeverReconnect", "halves", Level::L1, AGREE),
     at("LoseAnswers", "quick-restart", Level::L1, MET),
     at("RememberNobody", "power-cut", Level::L1, MET),
@@ -68,7 +68,7 @@ pub const SHOWN: &[Shown] = &[
 ];
 
 /// Bugs that only show with a lying member: see [`liars`](crate::liars).
-pub const FOR_LIARS: &[&str] = &["BelievesVotes", "BelievesFarewells", "NameLostUnseen"];
+pub const FOR_LIARS: &[&str] = &["BelievesVotes", "BelievesLeaves", "NameLostUnseen"];
 
 /// Bugs that only show when nodes are asked for their standing: see [`standings`](crate::standings).
 pub const FOR_STANDINGS: &[&str] = &["ForgetsTheMissing"];

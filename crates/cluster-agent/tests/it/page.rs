@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 
 use crate::agent::{Site, TIMEOUT, rest};
 
+const PAGE: &str = include_str!("../../src/admin/page.html");
+
 /// A script for the cells of the matrix that differ from what most members see.
 const DISAGREEMENTS: &str = "[...document.querySelectorAll('.matrix .odd')].map(cell => cell.ariaLabel).join()";
 
@@ -174,7 +176,7 @@ fn large_cluster(size: usize) -> Router {
     let doctor = json!({ "asked": size, "answered": size, "states": states, "agents": agents, "findings": findings });
     let health = json!({ "node": "n1", "cluster": "prod", "live": true, "ready": true, "problems": [], "lost": 0 });
     Router::new()
-        .route("/", get(Html(include_str!("../../src/admin/page.html"))))
+        .route("/", get(Html(PAGE)))
         .route("/healthz", get(Json(health)))
         .route("/members", get(Json(names().map(member).collect::<Value>())))
         .route("/doctor", get(Json(doctor)))
@@ -195,5 +197,14 @@ fn the_page_fits_a_phone_and_finds_one_disagreement_among_a_thousand() {
         browser.until(".matrix", "n3");
         assert_eq!(browser.read(DISAGREEMENTS), "n2 sees n3: failed");
         browser.check_fit(&format!("matrix-{size}"));
+    }
+}
+
+/// A browser delivers only the kinds of server-sent events that a page names.
+#[test]
+fn the_page_listens_to_every_kind_of_event() {
+    let listed = PAGE.split("const EVENTS = [").nth(1).and_then(|rest| rest.split(']').next()).expect("the list");
+    for word in cluster_manager::EventKind::WORDS {
+        assert!(listed.contains(&format!("{word:?}")), "{word}");
     }
 }

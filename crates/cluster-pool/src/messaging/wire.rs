@@ -1,7 +1,7 @@
 //! The frames that peers exchange on data links. When they are sent is decided elsewhere.
 //!
 //! A *lane* is a stream for the messages of one priority, in order; in the other direction, the receiver reports their
-//! outcomes. A request has a stream of its own. The first frame of a stream tells these apart.
+//! outcomes. Small requests share a stream, and a long one has its own. The first frame of a stream tells these apart.
 //!
 //! ```text
 //! envelope | length of the head (1 byte) | head | headers | what is carried: a message's body, a refusal's words
