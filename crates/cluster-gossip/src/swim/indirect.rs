@@ -74,12 +74,16 @@ impl Swim {
         for claim in helpers.iter().filter_map(|helper| self.view.claim(helper)) {
             self.outputs.push_back(Output::Dial { node: claim.node.clone(), addr: claim.addr });
         }
-        if let Stage::Indirect(indirect) = &mut round.stage {
-            indirect.deadline = now + self.config.probe_timeout;
-            indirect.dialled = Some(helpers);
-        }
+        let Stage::Indirect(indirect) = &mut round.stage else { return };
+        indirect.deadline = now + self.config.probe_timeout;
+        indirect.dialled = Some(helpers);
+        let many = indirect.most_are_silent();
         self.send(now, &round.target, DatagramKind::Ping, seq, None);
         self.rounds.insert(seq, round);
+        if many {
+            // Finding a mass failure does not wait for the extension.
+            self.look_around(now);
+        }
     }
 
     /// A link is up: sends the ping-reqs that were waiting for it.
@@ -110,7 +114,7 @@ impl Swim {
         }
         let helpers = Helpers { asked: indirect.asked, agreed: indirect.nacks, overdue: round.why == Why::Overdue };
         // Several members are silent, not just one: check the others too.
-        let many = indirect.overdue().count() * 2 > helpers.asked || self.suspects.len() >= SEVERAL;
+        let many = indirect.most_are_silent() || self.suspects.len() >= SEVERAL;
         // If no node was asked in time, none has failed to answer.
         let counts = round.sent
             || indirect.nacks + indirect.overdue().count() > 0

@@ -62,6 +62,10 @@ pub(super) struct Indirect {
 }
 
 impl Indirect {
+    pub(super) fn most_are_silent(&self) -> bool {
+        self.overdue().count() * 2 > self.asked
+    }
+
     /// The silent helpers that had the whole timeout to answer.
     pub(super) fn overdue(&self) -> impl Iterator<Item = &NodeId> {
         self.silent.iter().filter(|helper| self.dialled.as_ref().is_none_or(|dialled| !dialled.contains(*helper)))

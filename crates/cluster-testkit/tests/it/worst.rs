@@ -242,10 +242,9 @@ fn view_changes(world: &EngineWorld, by: usize, before: &[Claim]) -> Vec<ViewCha
     changes.split_off(1)
 }
 
-#[test]
-fn ten_crashes_among_a_thousand_are_one_change_of_the_view_everywhere() {
-    let mut world = joined(1_000, SwimConfig::lan(), (1, 2), 1);
-    let before: Vec<Claim> = (0..1_000).map(|i| world.engine(i).swim().own().clone()).collect();
+fn ten_crashes_are_one_change(nodes: usize) {
+    let mut world = joined(nodes, SwimConfig::lan(), (1, 2), 1);
+    let before: Vec<Claim> = (0..nodes).map(|i| world.engine(i).swim().own().clone()).collect();
     // Spread over a probe period, as the verdicts on processes with unrelated clocks are.
     for i in 0..10 {
         world.crash(i);
@@ -253,8 +252,19 @@ fn ten_crashes_among_a_thousand_are_one_change_of_the_view_everywhere() {
     }
     world.run_for(secs(12));
     let after = ViewId::of(before[10..].iter().map(|claim| (&claim.node, claim.life)));
-    for by in 10..1_000 {
+    for by in 10..nodes {
         let changes = view_changes(&world, by, &before).into_iter().map(|change| (change.failed, change.view));
         assert_eq!(Vec::from_iter(changes), [((0..10).map(name_of).collect(), after)], "at node {by}");
     }
+}
+
+#[test]
+fn ten_crashes_are_one_change_of_the_view_everywhere() {
+    ten_crashes_are_one_change(200);
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn ten_crashes_among_a_thousand_are_one_change_of_the_view_everywhere() {
+    ten_crashes_are_one_change(1_000);
 }

@@ -119,8 +119,8 @@ pub(super) fn quiet(draws: &mut Draws) -> Scenario {
     Scenario::new("").cluster(nodes).then_quiet(secs(300)).expecting(|e| {
         e.calm = true;
         e.bytes_per_s_max = Some(1_000.0);
-        // One ping and one ack per second, of 16 B each, and an occasional root hash that turns out equal.
-        e.quiet_payload_per_s_max = Some(33.0);
+        // One ping and one ack per second, of 16 B each, 5 B of clock, and an occasional root hash that is equal.
+        e.quiet_payload_per_s_max = Some(38.0);
     })
 }
 
