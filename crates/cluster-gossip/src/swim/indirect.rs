@@ -21,6 +21,10 @@ use crate::wire::{DatagramKind, Request};
 /// 2002), with the value that memberlist uses.
 const HELPERS_MIN: usize = 3;
 
+/// How long a round waits for dialled helpers at most. A later accusation would delay the verdict on a dead member. Links
+/// that come up after that serve the next round.
+const EXTENSION_MAX: Duration = Duration::from_millis(500);
+
 /// With this many suspects, more than one node is in trouble.
 const SEVERAL: usize = 2;
 
@@ -75,7 +79,7 @@ impl Swim {
             self.outputs.push_back(Output::Dial { node: claim.node.clone(), addr: claim.addr });
         }
         let Stage::Indirect(indirect) = &mut round.stage else { return };
-        indirect.deadline = now + self.config.probe_timeout;
+        indirect.deadline = now + self.config.probe_timeout.min(EXTENSION_MAX);
         indirect.dialled = Some(helpers);
         let many = indirect.most_are_silent();
         self.send(now, &round.target, DatagramKind::Ping, seq, None);
