@@ -191,6 +191,7 @@ impl QuicTransport {
         let common = Arc::new(Common {
             config,
             dropped: AtomicU64::new(0),
+            dials: AtomicU64::new(0),
             judge: tls.judge(),
             tunnels,
             served: Mutex::default(),

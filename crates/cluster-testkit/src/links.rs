@@ -17,8 +17,8 @@ use cluster_pool::hello::AdmitAll;
 use cluster_pool::identity::Validity;
 use cluster_pool::link::LinkStream;
 use cluster_pool::{
-    Admission, Authority, ConnectionPool, Credentials, Hello, Identity, Link, PoolConfig, QuicConfig, QuicTransport,
-    Role, Router, Serving, Spawner, StreamServer, Transport,
+    Admission, Authority, ConnectionPool, Credentials, Hello, Identity, Link, NodeSecret, PoolConfig, QuicConfig,
+    QuicTransport, Role, Router, Serving, Spawner, StreamServer, Transport,
 };
 use cluster_types::{Incarnation, Life, Seed};
 use tokio::runtime::Handle;
@@ -28,6 +28,7 @@ pub use server::{ECHO, Script, TestServer};
 pub use tcp::{Listening, transport_over_tcp};
 
 use crate::host::gate::Gate;
+use crate::host::machine::quic_seed;
 use crate::memory::MemoryNet;
 use crate::net::{LinkModel, SimNet};
 use crate::panics::Troubles;
@@ -181,9 +182,13 @@ impl TestCluster {
     }
 
     fn issue(&self, role: Role) -> Credentials {
+        let holder = format!("{role:?}");
         let identity = Identity { cluster: self.authority.cluster().clone(), role };
         let issued = self.authority.issue_identity(identity, Validity::days(Self::unix_s(&self.wire), 30));
-        issued.unwrap_or_else(|e| panic!("a test needs certificates: {e}"))
+        let issued = issued.unwrap_or_else(|e| panic!("a test needs certificates: {e}"));
+        let Wire::Simulated(_, seed) = &self.wire else { return issued };
+        // Connection ids are derived from the secret.
+        issued.with_secret(NodeSecret::from_bytes(quic_seed(seed.derive(&holder, self.next_host as u64))))
     }
 
     /// Creates a transport with a new address, and the spawner for its owner's tasks.

@@ -11,7 +11,7 @@ use cluster_failure::ConfigError;
 use quinn::{ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt};
 use quinn_proto::congestion::{BbrConfig, ControllerFactory, CubicConfig};
 
-use super::connection_ids::ConnectionIds;
+use super::connection_ids::{ConnectionIds, first_of_dial};
 use super::tls::Tls;
 use super::window::FlooredConfig;
 use crate::crypto::{hkdf, hmac};
@@ -135,7 +135,7 @@ pub struct QuicConfig {
     pub qlog: Option<PathBuf>,
     /// Seeds quinn's random numbers; `None` in production. Set in simulations, where packet sizes must be reproducible.
     pub rng_seed: Option<[u8; 32]>,
-    /// The wall-clock time for checking certificates; `None` for the system's.
+    /// The wall-clock time for checking certificates and Retry tokens; `None` for the system's.
     pub unix_time: Option<UnixTime>,
 }
 
@@ -189,6 +189,15 @@ const UNREAD_STREAMS_OF_CLIENTS: u32 = 1;
 /// Bytes of datagrams that may wait for a link: about sixty of 1,100 B, with quinn's overhead for each. Late probes are
 /// worthless, so the oldest are dropped first.
 pub(super) const DATAGRAMS_WAITING: usize = 64 * 1_100;
+
+/// The clock by which the tokens of Retry packets expire.
+struct TokenTime(UnixTime);
+
+impl quinn::TimeSource for TokenTime {
+    fn now(&self) -> std::time::SystemTime {
+        std::time::UNIX_EPOCH + (self.0)()
+    }
+}
 
 /// A start value that no other process has. It need not be secret.
 fn unlike_any_other() -> u64 {
@@ -249,6 +258,9 @@ impl QuicConfig {
     pub(super) fn server(&self, tls: &Tls, secret: &NodeSecret) -> ServerConfig {
         let token_key = hkdf::Salt::new(hkdf::HKDF_SHA256, b"").extract(&secret.derive("quic tokens"));
         let mut config = ServerConfig::new(Arc::clone(&tls.server) as _, Arc::new(token_key));
+        if let Some(time) = &self.unix_time {
+            config.time_source(Arc::new(TokenTime(Arc::clone(time))));
+        }
         // The class is known only after the hello; a data connection gets its streams then.
         config.transport_config(Arc::new(self.transport(LinkClass::Control)));
         config
@@ -264,8 +276,11 @@ impl QuicConfig {
         Some(Arc::new(config))
     }
 
-    pub(super) fn client(&self, tls: &Tls, class: LinkClass) -> ClientConfig {
+    pub(super) fn client(&self, tls: &Tls, class: LinkClass, nth: u64) -> ClientConfig {
         let mut config = ClientConfig::new(Arc::clone(&tls.client) as _);
+        if let Some(seed) = self.rng_seed {
+            config.initial_dst_cid_provider(Arc::new(move || first_of_dial(&seed, nth)));
+        }
         let mut transport = self.transport(class);
         self.trace(&mut transport, class.as_str());
         config.transport_config(Arc::new(transport));

@@ -35,6 +35,8 @@ pub(super) struct Common {
     pub(super) config: QuicConfig,
     /// Datagrams dropped by its connections.
     pub(super) dropped: AtomicU64,
+    /// Dials so far.
+    pub(super) dials: AtomicU64,
     pub(super) judge: Judge,
     /// Carries packets over TCP; `None` if the socket is not ours.
     pub(super) tunnels: Option<Tunnels>,

@@ -10,7 +10,10 @@ use quinn_proto::{ConnectionId, ConnectionIdGenerator, InvalidCid};
 
 use crate::crypto::hmac;
 
-/// The part that distinguishes ids. If an endpoint already has an id, quinn draws another.
+/// The part that distinguishes ids: an encrypted counter, so that none repeats among 16 million.
+///
+/// Random bytes would not do. quinn does not check whether the id in a Retry packet is in use; if it is, the peer's
+/// handshake goes to the wrong connection, and its dial times out.
 const NONCE: usize = 3;
 
 const SIGNATURE: usize = 4;
@@ -30,6 +33,20 @@ impl ConnectionIds {
         Self { key: hmac::Key::new(hmac::HMAC_SHA256, secret), next: first }
     }
 
+    /// Permutes the low 24 bits of a counter, with a Feistel network of four rounds (Luby and Rackoff, 1988).
+    fn nonce(&self, counter: u64) -> [u8; NONCE] {
+        const HALF: u64 = 0xfff;
+        let (mut left, mut right) = (counter >> 12 & HALF, counter & HALF);
+        for round in 0..4 {
+            // The input is longer than a nonce, so the result is not the signature of any id.
+            let tag = hmac::sign(&self.key, &(round << 12 | right).to_le_bytes());
+            let mask = u64::from(u16::from_le_bytes([tag.as_ref()[0], tag.as_ref()[1]]));
+            (left, right) = (right, (left ^ mask) & HALF);
+        }
+        let [a, b, c, ..] = (left << 12 | right).to_le_bytes();
+        [a, b, c]
+    }
+
     fn signed(&self, nonce: &[u8]) -> [u8; LENGTH] {
         let signature = hmac::sign(&self.key, &nonce[..NONCE]);
         let mut id = [0; LENGTH];
@@ -42,9 +59,7 @@ impl ConnectionIds {
 impl ConnectionIdGenerator for ConnectionIds {
     fn generate_cid(&mut self) -> ConnectionId {
         self.next = self.next.wrapping_add(1);
-        // The input is longer than a nonce, so the result is not the signature of any id.
-        let drawn = hmac::sign(&self.key, &self.next.to_le_bytes());
-        ConnectionId::new(&self.signed(drawn.as_ref()))
+        ConnectionId::new(&self.signed(&self.nonce(self.next)))
     }
 
     fn validate(&self, id: &ConnectionId) -> Result<(), InvalidCid> {
@@ -61,6 +76,12 @@ impl ConnectionIdGenerator for ConnectionIds {
     }
 }
 
+/// The id with which the `nth` dial of a seeded endpoint opens its connection; quinn would draw it from the system.
+pub(super) fn first_of_dial(seed: &[u8; 32], nth: u64) -> ConnectionId {
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, seed), &nth.to_le_bytes());
+    ConnectionId::new(&tag.as_ref()[..20])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -70,8 +91,8 @@ mod tests {
     fn they_are_known_again_by_the_same_secret_and_by_no_other() {
         let (mut ids, after, stranger) =
             (ConnectionIds::new(b"a", 7), ConnectionIds::new(b"a", 9), ConnectionIds::new(b"b", 7));
-        let made: BTreeSet<Vec<u8>> = (0..1_000).map(|_| ids.generate_cid().to_vec()).collect();
-        assert!(made.len() > 990, "{}", made.len());
+        let made: BTreeSet<Vec<u8>> = (0..20_000).map(|_| ids.generate_cid().to_vec()).collect();
+        assert_eq!(made.len(), 20_000, "among as many random ones, a dozen would repeat");
         for id in &made {
             assert_eq!(id.len(), 7);
             let id = ConnectionId::new(id);

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use quinn::{Endpoint, Runtime};
 
@@ -23,7 +24,8 @@ impl QuicTransport {
         detour: Option<Arc<Detour>>,
         (addr, class): (SocketAddr, LinkClass),
     ) -> Result<Arc<dyn Connection>, ConnectError> {
-        let config = self.common.config.client(&self.tls, class);
+        let nth = self.common.dials.fetch_add(1, Ordering::Relaxed);
+        let config = self.common.config.client(&self.tls, class, nth);
         let (connecting, task) = Mover::of(|| endpoint.connect_with(config, addr, SERVER_NAME));
         let connecting = connecting.map_err(|e| fault::undialled(self.local_addr, addr, &e))?;
         let connection = connecting.await.map_err(|e| fault::connect_error(addr, e))?;

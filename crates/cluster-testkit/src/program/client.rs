@@ -7,7 +7,9 @@ use std::time::{Duration, SystemTime};
 
 use cluster_manager::pool::client::ClientHost;
 use cluster_manager::{Credentials, WallClock};
-use cluster_pool::{ClientError, ConnectionConfig, ConnectionManager, QuicConfig, QuicTransport, Resolver, Spawner};
+use cluster_pool::{
+    ClientError, ConnectionConfig, ConnectionManager, NodeSecret, QuicConfig, QuicTransport, Resolver, Spawner,
+};
 use cluster_types::Seed;
 use cluster_types::seed::Draws;
 use tokio::time::Instant;
@@ -76,7 +78,8 @@ impl SimClient {
         let clock = Arc::clone(&self.wall_clock);
         let unix_time = Arc::new(move || Duration::from_millis(clock.unix_ms())) as _;
         let quic = QuicConfig { rng_seed: Some(quic_seed(seed)), unix_time: Some(unix_time), ..QuicConfig::default() };
-        let transport = QuicTransport::over(socket, Arc::new(self.tasks.clone()), quic, &self.credentials)?;
+        let credentials = self.credentials.clone().with_secret(NodeSecret::from_bytes(quic_seed(self.seed)));
+        let transport = QuicTransport::over(socket, Arc::new(self.tasks.clone()), quic, &credentials)?;
         let host = ClientHost {
             transport: Arc::new(transport),
             spawner: Arc::new(self.tasks.clone()),

@@ -53,8 +53,7 @@ impl StackWorld {
     pub fn wipe(&mut self, i: usize) {
         self.note(&format!("wipe {i}"));
         self.hosts[i].disk.wipe();
-        let credentials = self.authority.issue(&self.hosts[i].name, Validity::days(ORIGIN_UNIX_MS / 1_000, 30));
-        self.hosts[i].credentials = credentials.unwrap_or_else(|e| panic!("the world needs certificates: {e}"));
+        self.hosts[i].credentials = self.issue(&self.hosts[i].name, Validity::days(ORIGIN_UNIX_MS / 1_000, 30));
     }
 
     /// Delays every write to a node's disk by `slow_by` from now on. If `full`, writes fail.
@@ -77,8 +76,7 @@ impl StackWorld {
         self.note(&format!("rotate the certificate of {i}, valid for {valid_s} s"));
         let now = self.hosts[i].wall_clock.unix_ms() / 1_000;
         let validity = Validity { from_unix_s: now.saturating_sub(86_400), until_unix_s: now + valid_s };
-        let credentials = self.authority.issue(&self.hosts[i].name, validity);
-        let credentials = credentials.unwrap_or_else(|e| panic!("the world needs certificates: {e}"));
+        let credentials = self.issue(&self.hosts[i].name, validity);
         let running = self.hosts[i].running().and_then(Process::cluster);
         let taken = running.map(|cluster| cluster.reload(&credentials));
         if let Some(Err(error)) = taken {

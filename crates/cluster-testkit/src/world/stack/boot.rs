@@ -6,14 +6,15 @@ use std::sync::{Arc, OnceLock};
 
 use cluster_manager::{ClusterConfig, JoinSeed};
 use cluster_pool::identity::Validity;
-use cluster_types::Seed;
+use cluster_pool::{Credentials, NodeSecret};
+use cluster_types::{NodeId, Seed};
 
 use super::StackWorld;
 use super::traffic::{self, Talker};
 use super::transfer::CountingSink;
 use crate::host::disk::SimDisk;
 use crate::host::gate::Gate;
-use crate::host::machine::{Machine, Witness};
+use crate::host::machine::{Machine, Witness, quic_seed};
 use crate::host::stops::Stops;
 use crate::host::{Lives, Process, SimHost, SimWallClock, Values};
 use crate::program::{SimNode, System};
@@ -144,14 +145,25 @@ impl StackWorld {
         }
     }
 
+    /// Issues new credentials. Their secret follows from the seed, because connection ids are derived from it.
+    pub(super) fn issue(&self, name: &NodeId, validity: Validity) -> Credentials {
+        let issued = self.authority.issue(name, validity);
+        let secret = quic_seed(
+            self.seed.derive(name.as_str(), self.now().since_origin().as_millis() as u64).derive("secret", 0),
+        );
+        issued
+            .unwrap_or_else(|e| panic!("the world needs certificates: {e}"))
+            .with_secret(NodeSecret::from_bytes(secret))
+    }
+
     fn add_host(&mut self, addr: SocketAddr) {
         let i = self.hosts.len();
         let name = name_of(i);
-        let credentials = self.authority.issue(&name, Validity::days(ORIGIN_UNIX_MS / 1_000, 30));
+        let credentials = self.issue(&name, Validity::days(ORIGIN_UNIX_MS / 1_000, 30));
         self.hosts.push(SimHost {
             name,
             addr,
-            credentials: credentials.unwrap_or_else(|e| panic!("the world needs certificates: {e}")),
+            credentials,
             wall_clock: Arc::new(SimWallClock::new(self.runtime.handle().clone(), self.origin)),
             disk: SimDisk::new(self.seed.derive("disk", i as u64)),
             process: None,
