@@ -48,9 +48,13 @@ pub(crate) enum Task {
     Cluster(ClusterTask),
     /// Run the tests repeatedly, at rest and under full load, to find flaky ones
     FlakeHunt(FlakeHuntArgs),
-    /// Measure line coverage with cargo-llvm-cov: it must exceed 90 % for pool and peer, and 85 % in total
-    Coverage,
-    /// Find code changes that no test notices, with cargo-mutants; fails if a crate is below its threshold
+    /// Measure line coverage with cargo-llvm-cov: it must exceed 90 % for the links, and 85 % in total
+    Coverage {
+        /// Only cluster-pool, with the tests that are about links
+        #[arg(long)]
+        links: bool,
+    },
+    /// Find code changes that no test notices, and list them; fails if a part is below its threshold
     Mutants(MutantsArgs),
     /// Build each crate with only its own dependencies, and count them
     Crates {
@@ -132,13 +136,19 @@ pub(crate) struct FlakeHuntArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct MutantsArgs {
-    /// A crate, or `links` for the modules of the pool and the peer [default: all that have a threshold]
-    #[arg(short, long = "package", value_name = "CRATE")]
-    pub(crate) package: Vec<String>,
+    /// What to mutate: types, failure, core, pool, peer, router, client, quic, manager, agent [default: all]
+    #[arg(short, long = "part", value_name = "PART")]
+    pub(crate) parts: Vec<String>,
     /// Test only one change in N, spread evenly
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) one_in: u32,
-    /// More arguments for cargo-mutants
-    #[arg(last = true)]
-    pub(crate) rest: Vec<String>,
+    /// How much CPU time of tests a mutant must survive to count as missed
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime::parse_duration)]
+    pub(crate) budget: Duration,
+    /// Continue the last run: try only the survivors, against tests that they have not met
+    #[arg(long)]
+    pub(crate) iterate: bool,
+    /// How many tests run at once; most of them wait more than they compute
+    #[arg(long, default_value_t = 8)]
+    pub(crate) jobs: usize,
 }

@@ -1,5 +1,4 @@
-//! Line coverage, including the agent's processes: above 85 % of the workspace, and above 90 % of the pool and its
-//! peers.
+//! Line coverage, including the agent's processes: above 85 % of the workspace, and above 90 % of the links.
 
 use std::path::Path;
 
@@ -7,21 +6,28 @@ use crate::Outcome;
 use crate::shell::{has_cargo_command, run};
 use crate::tests::FEATURES;
 
-/// Everything except the modules of the pool itself and of the peer.
-const NOT_POOL_OR_PEER: &str = "crates/cluster-(types|failure|gossip|manager|agent|testkit)/|xtask/|\
-    cluster-pool/src/(client|complaints|frame|hello|identity|lib|link|planted|quic|resolver|router|spawn|transport|typed)";
+/// Files of tests, and all packages but `cluster-pool`.
+const NOT_LINKS: &str = "tests\\.rs$|crates/cluster-[^p]|examples/|xtask/";
 
-pub(crate) fn run_all(root: &Path) -> Outcome {
-    if !has_cargo_command("llvm-cov") {
-        return Err("cargo-llvm-cov is not installed: `cargo install cargo-llvm-cov --locked`, \
+/// The tests of the pool, and those of the testkit that are about links.
+const OF_LINKS: [&str; 4] = [
+    "--package=cluster-pool",
+    "--package=cluster-testkit",
+    "--features=cluster-testkit/planted,cluster-pool/lz4,cluster-pool/zstd",
+    "--filterset=package(cluster-pool) | binary(loopback) | binary(paths) | test(/^(storm|clients|transports|breaker|silence)::/)",
+];
+
+pub(crate) fn run_all(root: &Path, only_links: bool) -> Outcome {
+    if !has_cargo_command("llvm-cov") || !has_cargo_command("nextest") {
+        return Err("this needs `cargo install cargo-llvm-cov cargo-nextest --locked` and \
              `rustup component add llvm-tools-preview`"
             .into());
     }
-    let how: &[&str] = if has_cargo_command("nextest") { &["llvm-cov", "nextest"] } else { &["llvm-cov"] };
     // Removes the data of earlier runs.
     run(root, "cargo", &["llvm-cov", "clean", "--workspace", "--profraw-only"])?;
-    run(root, "cargo", &[how, &["--workspace", "--no-report"], &FEATURES].concat())?;
-    run(root, "cargo", &["llvm-cov", "report", "--summary-only", "--fail-under-lines", "85"])?;
-    let pool = ["--ignore-filename-regex", NOT_POOL_OR_PEER, "--fail-under-lines", "90"];
-    run(root, "cargo", &[&["llvm-cov", "report", "--summary-only"][..], &pool].concat())
+    let tests: &[&str] = if only_links { &OF_LINKS } else { &["--workspace", FEATURES[0], FEATURES[1]] };
+    run(root, "cargo", &[&["llvm-cov", "nextest", "--no-report"], tests].concat())?;
+    let report = |args: &[&str]| run(root, "cargo", &[&["llvm-cov", "report", "--summary-only"], args].concat());
+    report(&["--package=cluster-pool", "--ignore-filename-regex", NOT_LINKS, "--fail-under-lines", "90"])?;
+    if only_links { Ok(()) } else { report(&["--fail-under-lines", "85"]) }
 }

@@ -38,7 +38,7 @@ fn main() -> ExitCode {
         Task::Examples => tests::examples(&root),
         Task::Cluster(task) => play::run(&root, &task),
         Task::FlakeHunt(args) => flake_hunt::run(&root, &args),
-        Task::Coverage => coverage::run_all(&root),
+        Task::Coverage { links } => coverage::run_all(&root, links),
         Task::Mutants(args) => mutants::run(&root, &args),
         Task::Crates { cold } => crates::run_all(&root, cold),
         Task::Tidy { table } => tidy::run(&root, table),
