@@ -35,6 +35,9 @@ enum What {
         /// The number of nodes.
         #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(20..))]
         nodes: u32,
+        /// Leaves out this many of the first three tables; each takes minutes.
+        #[arg(long, default_value_t = 0)]
+        skip: usize,
     },
     /// Links: a connection from a pool, a request, memory, latency; compared with bb8, deadpool, bare quinn and tonic.
     Links {
@@ -65,7 +68,7 @@ fn main() {
     match Cli::parse().what {
         What::Lifeguard => trials::lifeguard::print(),
         What::Crash => trials::crash::print(),
-        What::Rapid { nodes } => trials::rapid::print(nodes as usize),
+        What::Rapid { nodes, skip } => trials::rapid::print(nodes as usize, skip),
         What::Links { part } => links::compare(part.as_deref()),
         What::Manager { part, agent } => manager::compare(part.as_deref(), agent.as_deref()),
         What::Raft { part } => raft::compare(part.as_deref()),

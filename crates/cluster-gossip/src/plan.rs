@@ -8,6 +8,7 @@ mod ring;
 mod rings;
 mod round_robin;
 mod turns;
+mod walks;
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -98,9 +98,8 @@ impl<T: Named> Slots<T> {
 fn hash_of(key: Seed, name: &str) -> u64 {
     let bytes = name.as_bytes();
     bytes.chunks(8).fold(key.get() ^ bytes.len() as u64, |hash, chunk| {
-        let mut word = [0; 8];
-        word[..chunk.len()].copy_from_slice(chunk);
-        Seed::new(hash).draw(u64::from_le_bytes(word))
+        // In a register: reading a word back from bytes that were just copied stalls the processor.
+        Seed::new(hash).draw(chunk.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)))
     })
 }
 

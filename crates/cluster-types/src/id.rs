@@ -4,10 +4,10 @@
 use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
 
-use serde::de::Error as _;
+use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smol_str::SmolStr;
 
 use crate::blame::{Blame, Blamed};
 use crate::limits::NAME_LEN_MAX;
@@ -55,11 +55,26 @@ fn check(text: &str) -> Result<(), IdError> {
     }
 }
 
+/// Reads a name without allocating: up to 23 bytes are stored in place.
+struct NameVisitor;
+
+impl Visitor<'_> for NameVisitor {
+    type Value = SmolStr;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<SmolStr, E> {
+        check(text).map(|()| text.into()).map_err(E::custom)
+    }
+}
+
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub struct $name(Arc<str>);
+        pub struct $name(SmolStr);
 
         impl $name {
             /// Checks a text: 1 to 64 bytes of `a-z A-Z 0-9 . _ -`, beginning with a letter or a digit.
@@ -112,8 +127,7 @@ macro_rules! name_type {
         /// An invalid name is an error that says what is wrong with it.
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                let text = String::deserialize(deserializer)?;
-                Self::new(&text).map_err(D::Error::custom)
+                deserializer.deserialize_str(NameVisitor).map(Self)
             }
         }
 
@@ -153,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_name_that_is_read_is_checked() {
-        let read = |text| NodeId::deserialize(StrDeserializer::<serde::de::value::Error>::new(text));
+        let read = |text| NodeId::deserialize(StrDeserializer::<de::value::Error>::new(text));
         assert_eq!(read("db-1").unwrap(), NodeId::new("db-1").unwrap());
         assert!(read("db 1").unwrap_err().to_string().starts_with("' ' at byte 2 of the name is not allowed"));
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{PLAIN, RIVALS, SEEDS};
+use super::{RIVALS, SEEDS};
 use crate::contender::{Contender, Links, Setting};
 use crate::spread::Spread;
 
@@ -25,7 +25,7 @@ struct Wrongs {
 /// Prints a table for each contender; each cell is the sum over the three pauses.
 pub(crate) fn print() {
     let mut sums = Vec::new();
-    for (name, make) in RIVALS.into_iter().chain([PLAIN]) {
+    for (name, make) in RIVALS {
         println!("### {name}\n");
         println!("| blocked nodes | {} |", SPANS_MS.map(|ms| format!("{:.3} s", ms as f64 / 1e3)).join(" | "));
         println!("|---:|{}", "---:|".repeat(SPANS_MS.len()));

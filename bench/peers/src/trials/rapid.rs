@@ -59,7 +59,8 @@ struct Found {
     healed: Option<Duration>,
 }
 
-pub(crate) fn print(nodes: usize) {
+/// Prints the four tables, without the first `skip` of them.
+pub(crate) fn print(nodes: usize, skip: usize) {
     let heads = [
         "protocol",
         "wrong verdicts",
@@ -69,7 +70,7 @@ pub(crate) fn print(nodes: usize) {
         "views at the end",
         "right after the end, s",
     ];
-    for (fault, name) in Fault::ALL {
+    for (fault, name) in Fault::ALL.into_iter().skip(skip) {
         println!("### {nodes} nodes, {name}\n\n| {} |\n|---|{}", heads.join(" | "), "---:|".repeat(heads.len() - 1));
         for (name, make) in RIVALS {
             let found: Vec<Found> = (1..=SEEDS).map(|seed| suffer(make, nodes, seed, fault)).collect();

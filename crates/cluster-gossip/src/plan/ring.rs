@@ -83,3 +83,8 @@ impl Ring {
         before.iter().rev().chain(behind.iter().rev()).copied()
     }
 }
+
+/// The empty rings of a cluster.
+pub(super) fn rings_of(cluster: Seed, count: usize) -> Vec<Ring> {
+    (0..count as u64).map(|r| Ring::new(cluster.derive("ring", r))).collect()
+}

@@ -10,17 +10,18 @@
 //! falls silent. The search for outside observers is short: otherwise, if nearly all members were in one zone, the few
 //! others would have to observe all of them.
 
+mod stand_ins;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_sites::reachable;
 use cluster_types::seed::Draws;
 use cluster_types::{ClusterName, Instant, NodeId, Seed};
 
 use super::ProbePlan;
-use super::ring::{Place, Ring};
+use super::ring::{Place, Ring, rings_of};
 use super::turns::{Turns, slot_in};
-use crate::sites;
+use super::walks::Walks;
 use crate::slots::Slots;
 
 /// In large clusters, changes that happen together are applied together: a node that joins a thousand others does not
@@ -53,6 +54,7 @@ pub struct RingPlan {
     zones: BTreeMap<u64, Vec<Ring>>,
     /// How many members are suspected.
     impaired: usize,
+    walks: Walks,
     observers: Vec<NodeId>,
     neighbours: BTreeSet<NodeId>,
     turns: Turns,
@@ -74,6 +76,7 @@ impl RingPlan {
             rings: rings_of(cluster, observers),
             zones: BTreeMap::new(),
             impaired: 0,
+            walks: Walks::default(),
             observers: Vec::new(),
             neighbours: BTreeSet::new(),
             turns: Turns::default(),
@@ -125,6 +128,10 @@ impl RingPlan {
     }
 
     fn walk(&self, subject: &NodeId) -> Vec<u32> {
+        self.walks.get_or(subject, || self.walk_rings(subject))
+    }
+
+    fn walk_rings(&self, subject: &NodeId) -> Vec<u32> {
         let (zone, seeks) = (self.members.get(subject).map_or(0, |place| place.zone), (subject, self.hash_of(subject)));
         let zoned = self.rings_inside(zone);
         let mut chosen = Vec::with_capacity(self.rings.len());
@@ -141,41 +148,6 @@ impl RingPlan {
             chosen.extend(next);
         }
         chosen
-    }
-
-    /// The rings whose observers are suspected, if the other observers are fewer than two thirds.
-    fn too_many_impaired(&self, observers: &[u32]) -> Option<Vec<usize>> {
-        let is_impaired = |r: &usize| self.members.at(observers[*r]).is_some_and(|place| place.impaired);
-        let impaired: Vec<usize> = (0..observers.len()).filter(is_impaired).collect();
-        (self.impaired >= IMPAIRED_MIN && impaired.len() * 3 > observers.len()).then_some(impaired)
-    }
-
-    /// The stand-ins for a subject's suspected observers, if too many are suspected: the next healthy nodes on the same
-    /// rings. A stand-in has to open links, so a single suspicion does not call for one.
-    fn stand_ins(&self, subject: &NodeId, observers: &[u32]) -> Vec<u32> {
-        let Some(impaired) = self.too_many_impaired(observers) else { return Vec::new() };
-        reachable!(sites::STAND_INS);
-        let seeks = (subject, self.hash_of(subject));
-        let mut chosen = observers.to_vec();
-        for r in impaired {
-            chosen.extend(self.next_on(&self.rings[r], seeks, &chosen, usize::MAX, |place| !place.impaired));
-        }
-        chosen.split_off(observers.len())
-    }
-
-    /// If too many of a subject's observers are suspected, the others do not wait for the turns of ten.
-    fn hasten_turns(&mut self, now: Instant) {
-        if self.impaired < IMPAIRED_MIN {
-            return;
-        }
-        let scarce = |subject: &NodeId| self.too_many_impaired(&self.walk(subject)).is_some();
-        let scarce: Vec<NodeId> = self.turns.subjects().filter(|subject| scarce(subject)).cloned().collect();
-        for subject in scarce {
-            // A quarter of a period: these subjects were assigned to this node only after their observers had been
-            // suspected, which took time already.
-            let by = now + self.period.mul_f64(self.draws.fraction() / 4.0);
-            self.turns.hasten(&subject, by);
-        }
     }
 
     fn observer_slots(&self, subject: &NodeId) -> Vec<u32> {
@@ -267,10 +239,6 @@ impl RingPlan {
     }
 }
 
-fn rings_of(cluster: Seed, count: usize) -> Vec<Ring> {
-    (0..count as u64).map(|r| Ring::new(cluster.derive("ring", r))).collect()
-}
-
 fn outside_within(ring: usize) -> usize {
     OUTSIDE_WITHIN.get(ring).copied().unwrap_or(1)
 }
@@ -295,6 +263,7 @@ impl ProbePlan for RingPlan {
         if let Some(slot) = self.members.find(node) {
             self.enter_zone(slot);
         }
+        self.walks.clear();
         self.changed(now);
     }
 
@@ -305,6 +274,7 @@ impl ProbePlan for RingPlan {
         self.members.remove(node);
         self.impaired -= usize::from(place.impaired);
         self.turns.remove(node);
+        self.walks.clear();
         self.changed(now);
     }
 
@@ -319,6 +289,9 @@ impl ProbePlan for RingPlan {
     }
 
     fn observers_of(&self, subject: &NodeId) -> Vec<NodeId> {
+        if self.settle_at.is_none() && *subject == self.own {
+            return self.observers.clone();
+        }
         if self.is_complete(subject) {
             return self.everybody_but(subject);
         }
@@ -344,8 +317,8 @@ impl ProbePlan for RingPlan {
         if self.settle_at.is_none_or(|at| now < at) {
             return false;
         }
-        self.settle_at = None;
         self.observers = self.observers_of(&self.own);
+        self.settle_at = None;
         let subjects = self.subjects();
         let neighbours: BTreeSet<NodeId> = subjects.iter().chain(&self.observers).cloned().collect();
         let spaced: BTreeMap<NodeId, Duration> = subjects
