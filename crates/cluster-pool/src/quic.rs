@@ -384,3 +384,6 @@ impl Transport for QuicTransport {
         self.detours.release();
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -273,4 +273,28 @@ mod tests {
         tokio::time::advance(QUIET).await;
         assert!(!firsts().contains(&3), "it says nothing");
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_failure_doubles_the_time_for_which_a_host_is_avoided() {
+        let (host, second) = (Arc::clone(&hosts(1).all()[0]), Duration::from_secs(1));
+        for expected in [1, 2, 4, 8, 16, 32, 60] {
+            host.note_failure(second);
+            assert!(host.is_avoided() && host.health().avoided_for == Some(expected * second), "{:?}", host.health());
+            tokio::time::advance(expected * second).await;
+            assert!(!host.is_avoided());
+        }
+        (0..3).for_each(|_| host.note_connected(&"a".parse().unwrap()));
+        host.note_returned();
+        assert_eq!(host.load(), 3 * 8, "two users and the next one, weighted by seven failures and one");
+        host.note_success();
+        assert_eq!(host.load(), 3);
+    }
+
+    #[test]
+    fn a_name_that_cannot_be_looked_up_keeps_its_address() {
+        let hosts = hosts(3);
+        hosts.replace(vec![("db-1".into(), SocketAddr::from(([127, 0, 0, 1], 9)))], &["db-2"]);
+        assert_eq!(hosts.all().iter().map(|host| host.addr().port()).collect::<Vec<_>>(), [9, 2]);
+        assert!(!hosts.is_empty() && Hosts::default().is_empty());
+    }
 }

@@ -343,3 +343,31 @@ impl QuicConfig {
 }
 
 const _: () = assert!(KEEP_ALIVE.as_millis() * 3 <= DATA_IDLE_TIMEOUT.as_millis());
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn threads_and_qlog_are_checked() {
+        let works = |threads| QuicConfig { threads, ..QuicConfig::default() }.check().is_ok();
+        assert_eq!([256, 257].map(works), [true, false]);
+        assert_eq!(
+            QuicConfig { qlog: Some("dir".into()), ..QuicConfig::default() }.check().is_ok(),
+            cfg!(feature = "qlog")
+        );
+    }
+
+    #[test]
+    fn endpoints_start_their_ids_apart_and_take_jumbo_frames() {
+        assert_ne!(unlike_any_other(), unlike_any_other());
+        let jumbo = QuicConfig { mtu_max: 8_952, ..QuicConfig::default() }.endpoint(&NodeSecret::from_bytes([0; 32]));
+        assert_eq!(jumbo.get_max_udp_payload_size(), 8_952);
+    }
+
+    #[test]
+    fn retry_tokens_follow_the_given_clock() {
+        let now = quinn::TimeSource::now(&TokenTime(Arc::new(|| Duration::from_secs(9))));
+        assert_eq!(now.duration_since(std::time::UNIX_EPOCH).unwrap().as_secs(), 9);
+    }
+}

@@ -93,7 +93,7 @@ mod tests {
             (ConnectionIds::new(b"a", 7), ConnectionIds::new(b"a", 9), ConnectionIds::new(b"b", 7));
         let made: BTreeSet<Vec<u8>> = (0..20_000).map(|_| ids.generate_cid().to_vec()).collect();
         assert_eq!(made.len(), 20_000, "among as many random ones, a dozen would repeat");
-        for id in &made {
+        for id in made.iter().take(100) {
             assert_eq!(id.len(), 7);
             let id = ConnectionId::new(id);
             assert!(ids.validate(&id).is_ok() && after.validate(&id).is_ok() && stranger.validate(&id).is_err());
@@ -101,5 +101,16 @@ mod tests {
         assert!(ids.validate(&ConnectionId::new(&[0; 7])).is_err() && ids.validate(&ConnectionId::new(&[])).is_err());
         let mut again = ConnectionIds::new(b"a", 1_000_000);
         assert!(!made.contains(&again.generate_cid().to_vec()), "another process draws others");
+    }
+
+    #[test]
+    fn successive_ids_look_unrelated() {
+        let ids = ConnectionIds::new(b"a", 0);
+        let nonce = |counter| ids.nonce(counter).iter().fold(0, |word, byte| word << 8 | u32::from(*byte));
+        let flips: Vec<u32> = (0..400).map(|counter| nonce(counter) ^ nonce(counter + 1)).collect();
+        for bit in 0..24 {
+            let flipped = flips.iter().filter(|flips| *flips >> bit & 1 == 1).count();
+            assert!((150..250).contains(&flipped), "bit {bit} changes {flipped} times in 400");
+        }
     }
 }

@@ -98,3 +98,17 @@ impl Detours {
         lock(&self.known).remove(&addr);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bounded_number_of_addresses_is_known_until_forgotten() {
+        let (detours, addr) = (Detours::default(), |n| SocketAddr::from(([127, 0, 0, 1], n as u16)));
+        assert_eq!([detours.note(addr(0)), detours.note(addr(0))], [true, false]);
+        assert_eq!((1..2 * KNOWN_MAX).filter(|n| detours.note(addr(*n))).count(), KNOWN_MAX - 1);
+        detours.forget(addr(0));
+        assert_eq!([0, 1, KNOWN_MAX].map(|n| detours.is_known(addr(n))), [false, true, false]);
+    }
+}

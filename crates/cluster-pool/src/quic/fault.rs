@@ -138,4 +138,25 @@ mod tests {
         let full = said(quinn::TransportErrorCode::CONNECTION_REFUSED).to_string();
         assert_eq!(full, "the transport failed: the server refused to accept a new connection");
     }
+
+    #[test]
+    fn an_alert_names_its_fault_and_the_side_that_refused() {
+        use CertificateFault::{Invalid, Missing, OtherAuthority, WrongIdentity};
+        let error =
+            |side, alert, detail: &str| transport_error(side, quinn::TransportErrorCode::crypto(alert), detail.into());
+        for (from, alert, detail, side, fault) in [
+            (Side::Peer, 49, "no server certificate", Side::Here, Missing),
+            (Side::Here, 49, "no server certificate", Side::Here, WrongIdentity),
+            (Side::Peer, 42, "no server certificate", Side::Peer, Invalid),
+            (Side::Peer, 49, "denied", Side::Peer, WrongIdentity),
+            (Side::Here, 51, "BadSignature", Side::Here, OtherAuthority),
+            (Side::Here, 51, "garbled", Side::Here, Invalid),
+        ] {
+            assert_eq!(error(from, alert, detail), ConnectionError::Certificate { side, fault, detail: detail.into() });
+        }
+        assert_eq!(error(Side::Peer, 120, "h3"), ConnectionError::Incompatible { detail: "h3".into() });
+        assert_eq!(error(Side::Peer, 80, "oops"), ConnectionError::Transport { detail: "oops (TLS alert 80)".into() });
+        let violation = transport_error(Side::Peer, quinn::TransportErrorCode::PROTOCOL_VIOLATION, "why".into());
+        assert!(violation.to_string().ends_with(": why"), "{violation}");
+    }
 }

@@ -147,3 +147,29 @@ impl Way {
         carried as u16
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_port_without_a_listener_refuses_over_both_protocols() {
+        // No test binds a port this low.
+        let closed = SocketAddr::from((Ipv4Addr::LOCALHOST, 2));
+        let mut way = Way::to(Ipv6Addr::LOCALHOST.into(), closed).unwrap();
+        assert_eq!((knock(closed).await, way.carries(NEEDED).await), (Heard::Refusal, Heard::Refusal));
+        assert_eq!(way.carries(70_000).await, Heard::Nothing, "too long is not refused");
+    }
+
+    #[tokio::test]
+    async fn the_answer_to_an_earlier_question_proves_nothing() {
+        let there = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let mut way = Way::to(Ipv4Addr::LOCALHOST.into(), there.local_addr().unwrap()).unwrap();
+        way.timeout = MARGIN;
+        assert_eq!(way.carries(question::LEN_MIN).await, Heard::Nothing);
+        let mut short = [0; question::LEN_MIN];
+        let (_, from) = there.recv_from(&mut short).await.unwrap();
+        there.send_to(&question::answer(&short).unwrap(), from).await.unwrap();
+        assert_eq!(way.carries(NEEDED).await, Heard::Nothing);
+    }
+}

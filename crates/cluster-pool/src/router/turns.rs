@@ -138,3 +138,50 @@ impl OrderingQueues {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn series_in_use_are_kept_and_of_the_others_the_latest() {
+        let mut entry = Entry::default();
+        let in_use = entry.settling(0);
+        (1..=40).for_each(|series| drop(entry.settling(series)));
+        // The last one was still in use when the others were counted.
+        assert!(
+            entry.settling.iter().map(|(series, _)| *series).eq([0].into_iter().chain(40 - SERIES_MAX as u64..=40))
+        );
+        assert!(Arc::ptr_eq(&in_use, &entry.settling(0)));
+    }
+
+    fn sender(name: &str, life: u64, priority: Priority) -> Sender {
+        (name.to_owned(), Life::new(life, 0), priority)
+    }
+
+    #[test]
+    fn a_new_life_removes_only_the_idle_former_lives_of_its_sender() {
+        use Priority::{High, Low};
+        let known = [("a", 1, Low), ("a", 2, Low), ("a", 3, Low), ("a", 4, Low), ("a", 1, High), ("b", 1, Low)];
+        let known = known.map(|(name, life, priority)| sender(name, life, priority));
+        let queues = OrderingQueues(known.iter().map(|sender| (sender.clone(), Entry::default())).collect());
+        let _busy = Arc::clone(&queues.0.get(&known[1]).unwrap().turns);
+        queues.make_room(&known[2]);
+        assert_eq!(known.map(|sender| queues.0.contains_key(&sender)), [false, true, true, true, true, true]);
+    }
+
+    /// If a sender were forgotten early, a message that it repeats would be handled twice.
+    #[tokio::test(start_paused = true)]
+    async fn senders_are_forgotten_only_if_they_are_many_and_long_silent() {
+        let nth = |n: usize| sender(&n.to_string(), 1, Priority::Low);
+        let queues = OrderingQueues((0..SENDERS).map(|n| (nth(n), Entry::default())).collect());
+        tokio::time::advance(KEPT).await;
+        queues.make_room(&nth(SENDERS));
+        assert_eq!(queues.0.len(), SENDERS);
+        queues.0.insert(nth(SENDERS), Entry::default());
+        let guard = Arc::new(Arc::<Mutex<()>>::default().lock_owned().await);
+        drop(Turn { settling: Arc::default(), _guard: guard, turns: &queues, sender: nth(0) });
+        queues.make_room(&nth(SENDERS + 1));
+        assert_eq!(queues.0.len(), 2, "the new one, and the one whose lane has just ended");
+    }
+}

@@ -10,7 +10,7 @@ use cluster_pool::{
 
 use crate::node::{Node, TIMEOUT, authority, credentials, echo, unix_s, until};
 
-fn client(authority: &Authority, name: &str) -> Credentials {
+pub(crate) fn client(authority: &Authority, name: &str) -> Credentials {
     let identity = Identity { role: Role::Client(name.parse().unwrap()), cluster: authority.cluster().clone() };
     authority.issue_identity(identity, Validity::days(unix_s(), 1)).unwrap()
 }

@@ -82,4 +82,16 @@ mod tests {
         let dropped = dropped(addr);
         assert!((50..100).contains(&dropped), "{dropped}");
     }
+
+    #[test]
+    fn a_buffer_has_the_size_asked_for_and_exceeds_the_limit_only_with_the_privilege() {
+        let [socket, trial] = [(); 2].map(|()| UdpSocket::bind(("127.0.0.1", 0)).unwrap());
+        ask_for(&socket, 50_000);
+        assert_eq!(granted(&socket), 50_000);
+        let huge = 1 << 29;
+        let is_privileged = rustix::net::sockopt::set_socket_recv_buffer_size_force(&trial, huge).is_ok();
+        SockRef::from(&trial).set_recv_buffer_size(huge).unwrap();
+        ask_for(&socket, huge);
+        assert_eq!(granted(&socket), if is_privileged { huge } else { granted(&trial) });
+    }
 }

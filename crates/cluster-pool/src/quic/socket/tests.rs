@@ -89,3 +89,38 @@ async fn packets_are_sent_one_by_one_where_the_system_cannot_cut_them() {
     let received = incoming.recv(&mut [0; 200]).await.unwrap();
     assert_eq!((received, here.stats().send_errors()), (100, 1));
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_batch_of_jumbo_frames_fits_one_system_call() {
+    let socket = NodeSocket::bind(([127, 0, 0, 1], 0).into()).unwrap().with_packets_of(9_000);
+    // Seven fit into 65,000 bytes; 65,535 bytes need eight buffers.
+    assert_eq!((socket.max_transmit_segments(), socket.max_receive_segments()), (7, 8));
+    assert!(!socket.may_fragment(), "the longest packet of a path could not be found");
+    let too_long = vec![0; 70_000];
+    let destination = socket.local_addr;
+    socket
+        .try_send(&Transmit { destination, ecn: None, contents: &too_long, segment_size: None, src_ip: None })
+        .unwrap();
+    assert!(socket.refused.lock().unwrap().is_empty(), "the address is not to blame");
+}
+
+#[tokio::test]
+async fn udp_and_tcp_take_turns_and_only_unread_packets_are_neglected() {
+    let (socket, mut seen) = (NodeSocket::bind(([127, 0, 0, 1], 0).into()).unwrap(), 0);
+    assert!(!socket.is_neglected(&mut seen), "nothing waits");
+    let from = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    for _ in 0..2 {
+        from.send_to(b"u", socket.local_addr).unwrap();
+        socket.tunnels.note_arrived(socket.local_addr, b"t".to_vec());
+    }
+    let io = socket.io().clone().unwrap();
+    io.readable().await.unwrap();
+    assert!(socket.is_neglected(&mut seen));
+    for expected in b"tutu" {
+        let (mut packet, mut meta) = ([0], [RecvMeta::default()]);
+        let read = std::future::poll_fn(|cx| socket.poll_recv(cx, &mut [IoSliceMut::new(&mut packet)], &mut meta));
+        assert_eq!((read.await.unwrap(), packet), (1, [*expected]));
+        assert!(!socket.is_neglected(&mut seen), "it has just been read");
+    }
+}

@@ -118,8 +118,10 @@ impl Tunnels {
         let known = SocketAddr::from((Ipv4Addr::new(NOBODY, a, b, c), from.port()));
         let mut came_from = lock(&self.0.came_from);
         came_from.insert(known, canonical(from));
-        if came_from.len() > REMEMBERED {
-            came_from.pop_first();
+        if came_from.len() > REMEMBERED
+            && let Some(ended) = came_from.keys().copied().find(|old| *old != known && !ways.contains_key(old))
+        {
+            came_from.remove(&ended);
         }
         drop(came_from);
         Some(self.add(&mut ways, as_known_by(own, known), Some(ip)))
@@ -178,7 +180,7 @@ impl Tunnels {
         count
     }
 
-    fn note_arrived(&self, from: SocketAddr, packet: Vec<u8>) {
+    pub(super) fn note_arrived(&self, from: SocketAddr, packet: Vec<u8>) {
         let mut arrived = lock(&self.0.arrived);
         if arrived.len() < ARRIVED_MAX {
             arrived.push_back((from, packet));
@@ -228,5 +230,16 @@ mod tests {
         assert_eq!(held.len() + others.len(), INBOUND_MAX);
         drop(held);
         assert!(from(2, 1).is_some());
+    }
+
+    #[test]
+    fn an_open_tunnel_keeps_its_address_however_many_come_and_go() {
+        let (tunnels, own, from) = (Tunnels::default(), "[::1]:1".parse().unwrap(), "127.0.0.1:2".parse().unwrap());
+        let open = tunnels.open_for(own, from).unwrap();
+        (0..REMEMBERED + 9).for_each(|_| drop(tunnels.open_for(own, from)));
+        assert!(open.addr().is_ipv6(), "quinn knows it in the family of its socket");
+        assert_eq!((tunnels.real(open.addr()), lock(&tunnels.0.came_from).len()), (from, REMEMBERED));
+        (0..ARRIVED_MAX + 9).for_each(|_| tunnels.note_arrived(from, Vec::new()));
+        assert_eq!(lock(&tunnels.0.arrived).len(), ARRIVED_MAX);
     }
 }
