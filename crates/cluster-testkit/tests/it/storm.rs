@@ -30,6 +30,8 @@ const ASK: Channel = Channel(2);
 const RAW: Channel = Channel(3);
 
 const NODES: usize = 3;
+/// The shortest large transfer: it is spread over three streams.
+const BULK_LEN: usize = 150_000;
 const RAGES_FOR: Duration = Duration::from_secs(30);
 /// Waiting messages are sent within 60 s or expire. After that a link is released after 10 s, counts as idle after 60
 /// s, and is found by a check every 30 s.
@@ -48,6 +50,7 @@ struct Ledger {
     /// How often each request was handled.
     handled: BTreeMap<u64, usize>,
     told: BTreeMap<u64, Outcome>,
+    large_transfers: usize,
     findings: BTreeSet<String>,
 }
 
@@ -66,10 +69,13 @@ impl StreamHandler for Raw {
     async fn handle_stream(&self, _context: &Context, mut stream: LinkStream) {
         let mut bytes = Vec::new();
         if stream.recv.read_to_end(&mut bytes).await.is_ok() {
-            let announced = bytes.first_chunk().map(|len| u32::from_le_bytes(*len) as usize);
+            let announced = bytes.first_chunk().map(|len| u64::from_le_bytes(*len) as usize);
             if announced != Some(bytes.len()) {
                 find(&self.0, "a stream that was given up looked complete");
+            } else if !is_intact(&bytes) {
+                find(&self.0, "a stream was changed on its way");
             }
+            self.0.lock().unwrap().large_transfers += usize::from(bytes.len() >= BULK_LEN);
         }
     }
 }
@@ -79,9 +85,14 @@ fn number_of(body: &[u8]) -> u64 {
 }
 
 fn body_of(number: u64, len: usize) -> Bytes {
-    let mut body = number.to_le_bytes().to_vec();
-    body.resize(len.max(8), 7);
+    // A period of nine bytes shows if pieces of a power of two change places.
+    let mut body = [&number.to_le_bytes()[..], &[0xff]].concat().repeat(len / 9 + 1);
+    body.truncate(len.max(8));
     body.into()
+}
+
+fn is_intact(body: &[u8]) -> bool {
+    body == body_of(number_of(body), body.len())
 }
 
 struct Storm {
@@ -138,6 +149,9 @@ impl Storm {
                 let sender = index_of(link);
                 let (number, key) =
                     (number_of(&message.body), (receiver, life, sender, link.life().get(), message.priority));
+                if !is_intact(&message.body) {
+                    find(&ledger, "a message was changed on its way");
+                }
                 ledger.lock().unwrap().taken.entry(key).or_default().push(number);
                 // Now and then the handler is slow, and the next message must not overtake this one.
                 if slow.below(number, 4) == 0 {
@@ -199,13 +213,13 @@ impl Storm {
             if node.pool.open_links(LinkClass::Data) != stats.total.connected {
                 find(&self.ledger, "a connection is open that the pool does not know");
             }
-            if stats.total.connected > 0 {
+            if stats.total.connected + node.pool.open_links(LinkClass::Bulk) > 0 {
                 find(&self.ledger, "a connection that nobody uses stays");
             }
             let ended = node.stop(Duration::from_secs(5)).await;
             let left = node.live_tasks();
-            let open = [LinkClass::Data, LinkClass::Private].map(|class| node.pool.open_links(class));
-            if !ended || open != [0, 0] {
+            let open = [LinkClass::Data, LinkClass::Private, LinkClass::Bulk].map(|class| node.pool.open_links(class));
+            if !ended || open != [0; 3] {
                 find(&self.ledger, "a pool does not close");
             }
             // The one task that may remain is quinn's own, of an endpoint that is still in use.
@@ -259,8 +273,8 @@ fn index_of(link: &Link) -> usize {
     link.node().as_str()[1..].parse().expect("nodes are numbered")
 }
 
-/// The findings of a storm, and the number of delivered messages.
-fn storm(seed: u64, bug: Option<Bug>) -> (BTreeSet<String>, usize) {
+/// The findings of a storm, and how many messages and large transfers were delivered.
+fn storm(seed: u64, bug: Option<Bug>) -> (BTreeSet<String>, usize, usize) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         let mut storm = Storm::new(seed, bug);
@@ -268,19 +282,26 @@ fn storm(seed: u64, bug: Option<Bug>) -> (BTreeSet<String>, usize) {
         storm.calm(peers).await;
         let delivered =
             storm.ledger.lock().unwrap().told.values().filter(|o| matches!(o, Outcome::Delivered { .. })).count();
-        (storm.judge(), delivered)
+        let large_transfers = storm.ledger.lock().unwrap().large_transfers;
+        (storm.judge(), delivered, large_transfers)
     })
 }
 
+/// `STORMS=0..2000` chooses other seeds than the first 25.
 #[test]
 fn whatever_happens_to_links_everything_ends_once_and_nothing_is_left() {
-    let mut delivered = 0;
-    for seed in 0..25 {
-        let (findings, said) = storm(seed, None);
-        assert!(findings.is_empty(), "seed {seed}: {findings:#?}");
-        delivered += said;
+    let seeds = std::env::var("STORMS").unwrap_or_else(|_| "0..25".to_owned());
+    let seeds = seeds.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
+    let (mut storms, mut messages, mut transfers, mut found) = (0, 0, 0, Vec::new());
+    for seed in seeds.expect("STORMS is a range, such as 0..2000") {
+        let (findings, delivered, large) = storm(seed, None);
+        found.extend(findings.iter().map(|finding| format!("seed {seed}: {finding}")));
+        (storms, messages, transfers) = (storms + 1, messages + delivered, transfers + large);
     }
-    assert!(delivered > 5_000, "storms in which nearly nothing gets through find nothing: {delivered}");
+    assert!(found.is_empty(), "{found:#?}");
+    #[expect(clippy::print_stdout, reason = "it is read there")]
+    let () = println!("{storms} storms delivered {messages} messages and {transfers} large transfers");
+    assert!(messages > 150 * storms && transfers > storms / 2, "storms in which little gets through find nothing");
 }
 
 #[test]

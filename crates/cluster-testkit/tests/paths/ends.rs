@@ -11,49 +11,71 @@ const ECHO: Channel = Channel(1);
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Each of four nodes has one place, and exchanges requests with three others.
 #[tokio::test(start_paused = true)]
 async fn whoever_makes_room_leaves_no_request_in_doubt() {
+    evictions(1, 1).await;
+    evictions(2, 5).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "takes minutes"]
+#[expect(clippy::print_stdout, reason = "it is read there")]
+async fn a_million_requests_cross_evictions_and_none_is_in_doubt() {
+    let (mut answered, mut evicted) = (0, 0);
+    for seed in 0..25 {
+        let counts = evictions(seed, 50).await;
+        (answered, evicted) = (answered + counts.0, evicted + counts.1);
+    }
+    println!("{answered} were answered and the others not sent, while {evicted} links were evicted");
+}
+
+/// Each of four nodes has one place, and sends 200 bursts of requests to the three others in turn. Returns how many were
+/// answered, and how many links were evicted.
+async fn evictions(seed: u64, burst: u32) -> (u32, u64) {
     const REQUESTS: u32 = 200;
-    for seed in 1..=2 {
-        let mut cluster = TestCluster::new(Wire::simulated(seed, LinkModel::lan().with_loss(0.01)));
-        let echo = || Router::builder().on_request(ECHO, request_fn(|_, body: Bytes| async move { Ok(body) })).build();
-        let room = PoolConfig::default().with_max_total(1);
-        let nodes = ["a", "b", "c", "d"].map(|name| cluster.node(name, echo().unwrap(), room.clone()));
-        let mut talking = JoinSet::new();
-        for (from, node) in nodes.iter().enumerate() {
-            let others = nodes.iter().enumerate().filter(|(to, _)| *to != from);
-            let peers: Vec<_> = others
-                .map(|(to, other)| {
-                    let mut config = PeerConfig::default().with_seed((from * 4 + to) as u64);
-                    // Releases the link at once, which makes room for the next.
-                    config.rest_after = Duration::from_millis(1);
-                    node.peer(other, config)
-                })
-                .collect();
-            talking.spawn(async move {
-                let mut answered = 0;
-                for number in 0..REQUESTS {
-                    let peer = &peers[number as usize % peers.len()];
-                    match peer.request(ECHO, number.to_le_bytes().to_vec(), TIMEOUT).await {
+    let mut cluster = TestCluster::new(Wire::simulated(seed, LinkModel::lan().with_loss(0.01)));
+    let echo = || Router::builder().on_request(ECHO, request_fn(|_, body: Bytes| async move { Ok(body) })).build();
+    let room = PoolConfig::default().with_max_total(1);
+    let nodes = ["a", "b", "c", "d"].map(|name| cluster.node(name, echo().unwrap(), room.clone()));
+    let mut talking = JoinSet::new();
+    for (from, node) in nodes.iter().enumerate() {
+        let others = nodes.iter().enumerate().filter(|(to, _)| *to != from);
+        let peers: Vec<_> = others
+            .map(|(to, other)| {
+                let mut config = PeerConfig::default().with_seed((from * 4 + to) as u64);
+                // Releases the link at once, which makes room for the next.
+                config.rest_after = Duration::from_millis(1);
+                node.peer(other, config)
+            })
+            .collect();
+        talking.spawn(async move {
+            let mut answered = 0;
+            for number in 0..REQUESTS {
+                let peer = &peers[number as usize % peers.len()];
+                let asked = (0..burst).map(|n| async move {
+                    // Spread out, so that the link falls idle in between.
+                    tokio::time::sleep(Duration::from_millis(u64::from(n % 5 * 6))).await;
+                    peer.request(ECHO, number.to_le_bytes().to_vec(), TIMEOUT).await
+                });
+                for outcome in futures_util::future::join_all(asked).await {
+                    match outcome {
                         Ok(reply) => answered += u32::from(reply.body[..] == number.to_le_bytes()),
-                        Err(error) => {
-                            assert_eq!(error.fate(), Fate::NotSent, "{} to {}: {error:?}", number, peer.node());
-                        }
+                        Err(error) => assert_eq!(error.fate(), Fate::NotSent, "seed {seed}, {number}: {error:?}"),
                     }
                 }
-                answered
-            });
-        }
-        let answered: u32 = talking.join_all().await.into_iter().sum();
-        let evicted: u64 = nodes.iter().map(|node| node.pool.stats().total.evictions).sum();
-        assert!(answered >= REQUESTS, "{answered} of {} were answered", 4 * REQUESTS);
-        assert!(evicted >= 100, "{evicted} links made room");
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        for node in &nodes {
-            assert!(node.pool.open_links(LinkClass::Data) <= 1, "{node:?} has more links than places");
-        }
+            }
+            answered
+        });
     }
+    let answered: u32 = talking.join_all().await.into_iter().sum();
+    let evicted: u64 = nodes.iter().map(|node| node.pool.stats().total.evictions).sum();
+    assert!(answered >= REQUESTS * burst, "{answered} of {} were answered", 4 * REQUESTS * burst);
+    assert!(evicted >= 100, "{evicted} links made room");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    for node in &nodes {
+        assert!(node.pool.open_links(LinkClass::Data) <= 1, "{node:?} has more links than places");
+    }
+    (answered, evicted)
 }
 
 /// The first packet that a new process receives closes a connection that its predecessor was to accept. Quinn waits

@@ -10,7 +10,7 @@ use cluster_testkit::Wire;
 use cluster_testkit::net::Group;
 use tokio::io::AsyncWriteExt;
 
-use super::{ASK, NODES, RAGES_FOR, RAW, Storm, WORDS, body_of, find};
+use super::{ASK, BULK_LEN, NODES, RAGES_FOR, RAW, Storm, WORDS, body_of, find};
 
 impl Storm {
     pub(super) async fn rage(&mut self) -> BTreeMap<(usize, u64, usize), Peer> {
@@ -91,7 +91,7 @@ impl Storm {
         let (number, ledger) = (self.number(), Arc::clone(&self.ledger));
         let (timeout, given_up) = (self.draws.below(5_000), self.draws.below(3_000));
         self.on(from, async move {
-            let body = body_of(number, 100);
+            let body = body_of(number, if number.is_multiple_of(3) { 30_000 } else { 100 });
             let mut request = Request::new(ASK, body.clone(), Duration::from_millis(timeout));
             if number.is_multiple_of(4) {
                 request = request.with_compression(Compression::Zstd);
@@ -111,14 +111,17 @@ impl Storm {
         });
     }
 
-    /// Sends a stream that is finished or abandoned half way.
+    /// Sends a stream or a large transfer, which is finished or abandoned half way.
     pub(super) fn stream(&mut self, from: usize, to: usize, peers: &mut BTreeMap<(usize, u64, usize), Peer>) {
         let Some(peer) = self.peer(from, to, peers) else { return };
         let (len, whole) = (8 + self.draws.below(50_000) as usize, self.draws.below(2) == 0);
+        let (is_bulk, timeout) = (len.is_multiple_of(3), Duration::from_secs(3));
+        let len = if is_bulk { BULK_LEN + 4 * len } else { len };
         self.on(from, async move {
-            let Ok(mut stream) = peer.open_stream(RAW, Duration::from_secs(3)).await else { return };
-            let mut bytes = (len as u32).to_le_bytes().to_vec();
-            bytes.resize(if whole { len } else { len / 2 }, 7);
+            let opened =
+                if is_bulk { peer.open_bulk(RAW, timeout).await } else { peer.open_stream(RAW, timeout).await };
+            let Ok(mut stream) = opened else { return };
+            let bytes = body_of(len as u64, len).slice(..if whole { len } else { len / 2 });
             if stream.send.write_all(&bytes).await.is_ok() && whole {
                 stream.send.finish();
                 std::future::poll_fn(|cx| stream.send.poll_stopped(cx)).await;
