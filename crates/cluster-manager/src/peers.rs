@@ -1,9 +1,12 @@
 //! The peers of a node: one for each member that the application has sent something to. A peer is created on first use
 //! and closed when the member fails or leaves.
 
+mod ledger;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use cluster_failure::BreakerState;
 use cluster_gossip::SharedNodeRegistry;
@@ -14,6 +17,7 @@ use cluster_types::{Delivery, Event, EventKind, Member, NodeId, Seed};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::ledger::Ledger;
 use crate::clock::Clock;
 use crate::error::MessageError;
 
@@ -50,31 +54,6 @@ pub(crate) struct Peers {
 impl Drop for Peers {
     fn drop(&mut self) {
         self.close();
-    }
-}
-
-/// The sources of the metrics: all peers whose driver runs, even if they have been removed, and the sums of those that
-/// have ended.
-#[derive(Debug, Default)]
-struct Ledger {
-    running: BTreeMap<u64, Peer>,
-    made: u64,
-    gone: PeerMetrics,
-}
-
-impl Ledger {
-    fn enter(&mut self, peer: &Peer) -> u64 {
-        self.made += 1;
-        self.running.insert(self.made, peer.clone());
-        self.made
-    }
-
-    /// Keeps the counters of a peer that has ended, but not its queue lengths.
-    fn close(&mut self, number: u64) {
-        let Some(peer) = self.running.remove(&number) else { return };
-        let mut metrics = peer.metrics();
-        (metrics.queue_len, metrics.queue_bytes, metrics.in_flight) = (0, 0, 0);
-        self.gone.add(&metrics);
     }
 }
 
@@ -177,8 +156,8 @@ impl Peers {
         let now = self.shared.peers().len();
         let ledger = self.shared.ledger();
         let events_missed = self.shared.events_missed.load(Ordering::Relaxed);
-        let mut totals = Totals { all: ledger.gone.clone(), now, breakers_open: 0, events_missed };
-        for peer in ledger.running.values() {
+        let mut totals = Totals { all: ledger.of_closed(), now, breakers_open: 0, events_missed };
+        for peer in ledger.running() {
             let metrics = peer.metrics();
             totals.breakers_open += usize::from(metrics.breaker == BreakerState::Open);
             totals.all.add(&metrics);
@@ -321,6 +300,10 @@ async fn follow(shared: Arc<Shared>) {
         match delivery {
             Some(Delivery::Event { event, .. }) => {
                 let event: &Event = &event;
+                if matches!(event.kind, EventKind::Failed(..)) && cluster_sites::buggify!(crate::sites::PEERS_TOLD_LATE)
+                {
+                    shared.stop.run_until_cancelled(tokio::time::sleep(Duration::from_secs(2))).await;
+                }
                 shared.handle_event(&event.kind);
             }
             Some(Delivery::Snapshot { .. }) => shared.handle_snapshot(),

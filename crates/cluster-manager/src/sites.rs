@@ -24,6 +24,7 @@ cluster_sites::sites! {
     // peer_cache.rs
     STATE_NOT_WRITTEN: Sometimes "the members cannot be written to the state file";
     // peers.rs
+    PEERS_TOLD_LATE: Buggify "peers learn of a failure late";
     PEER_BACK_BY_NOW: Reachable "a member is back before its peer is closed";
 }
 

@@ -297,6 +297,13 @@ impl Peer {
             ..state.metrics.clone()
         }
     }
+
+    /// Whether no clone of this handle exists. The [`metrics`](Self::metrics) of a closed peer are final then; before
+    /// that, a request in flight may still get its reply.
+    #[must_use]
+    pub fn is_last_handle(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
 }
 
 fn check_addr(node: &NodeId, addr: SocketAddr) -> Result<(), PeerError> {

@@ -36,6 +36,7 @@ cluster_sites::sites! {
     SILENT_LINK: Reachable "a link that answers nothing is closed";
     // pool/serve.rs
     PROOF_ASKED_FOR: Reachable "whoever knocks must prove where it is, because many do";
+    END_TOLD_LATE: Buggify "the end of a link is reported late";
     IDLE_EVICTED_EARLY: Buggify "an idle link is closed long before its time";
     IDLE_EVICTED: Reachable "a link that nobody uses is closed";
     REFUSED_DRAINING: Reachable "a node that shuts down accepts no link";
@@ -51,6 +52,8 @@ cluster_sites::sites! {
     INBOUND_ANSWERS_DIALLERS: Sometimes "a caller that waits for a dial gets the link that came in";
     // pool/standing.rs
     CERTIFICATE_OVER: Reachable "a link is renewed because its certificates are no longer good";
+    // router/lanes.rs
+    LANE_MEETS_DRAIN: Buggify "a new lane is refused as if its receiver were draining";
     // router/turns.rs
     LANE_WAITS_ITS_TURN: Sometimes "messages of a new link wait for those of the link before";
 }

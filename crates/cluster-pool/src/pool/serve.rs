@@ -297,6 +297,10 @@ pub(super) async fn run_link(running: Running) {
     tracing::debug!(?link, reason = %ended, "link ended");
     if was_current && link.class() == LinkClass::Control {
         let leaving = ended == ConnectionError::ClosedByPeer { code: CloseCode::SHUTDOWN };
+        if buggify!(sites::END_TOLD_LATE) {
+            // As if this thread were preempted here.
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
         // The receiver is gone only during shutdown.
         let _ = shared.events.send(PoolEvent::LinkDown { link, reason: ended.to_string(), leaving }).await;
     }

@@ -29,6 +29,9 @@ pub(super) async fn serve(
     reader: FrameBuffer,
     (priority, series): (Priority, u64),
 ) {
+    if cluster_sites::buggify!(crate::sites::LANE_MEETS_DRAIN) {
+        return end(stream, CloseCode::DRAINING);
+    }
     let turn = tokio::select! {
         biased;
         _over = link.closed() => return,

@@ -180,6 +180,7 @@ pub const CATALOGUE: &[Entry] = &[
     stack_only("echoes", "packets of a former life arrive", ends::echoes),
     stack_only("late-echoes", "packets of a former life that were lost arrive after all", ends::late_echoes),
     small("unheard-leave", "one leaves while another is stopped", ends::unheard_leave),
+    stack_only("lonely-leave", "one leaves while it hears no answers", ends::lonely_leave),
     small("most-die", "eighteen of twenty-two die at once", ends::most_die),
     small("long-dead", "one is dead for two minutes, and is back", ends::long_dead),
     small("pair", "one of two dies, and is back", ends::pair),

@@ -259,6 +259,18 @@ pub(super) fn unheard_leave(draws: &mut Draws) -> Scenario {
         .then_quiet(secs(40))
 }
 
+/// No acknowledgement arrives, so the node has to give up waiting.
+pub(super) fn lonely_leave(draws: &mut Draws) -> Scenario {
+    let nodes = few(draws);
+    let (at, gone) = (settled(draws), one_of(draws, nodes));
+    Scenario::new("")
+        .cluster(nodes)
+        .at(at, Act::Cut { from: (0..nodes).filter(|node| *node != gone).collect(), to: vec![gone] })
+        .at(at, Act::Leave(gone))
+        .at(at + secs(20), Act::Heal)
+        .then_quiet(secs(40))
+}
+
 /// The surviving nodes find so many dead members that they do not dial all of them at once.
 pub(super) fn most_die(draws: &mut Draws) -> Scenario {
     let nodes = 22;

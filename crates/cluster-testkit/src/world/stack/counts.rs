@@ -157,7 +157,7 @@ impl Counts {
         if all {
             differences.extend(count.messages(told));
             differences.extend(count.exactly(told, REQUESTS, 0));
-            differences.extend(count.replies(told));
+            differences.extend(count.exactly(told, REPLIES, 0));
             differences.extend(count.exactly(told, TAKEN, balls));
             differences.extend(count.exactly(told, ASKED, asking));
         }
@@ -209,13 +209,6 @@ impl Count {
         let more = if unheard == 0 { String::new() } else { format!(" to {}", counted + unheard) };
         (!(counted..=counted + unheard).contains(&told))
             .then(|| format!("{name} is {told}, and the world counted {counted}{more}"))
-    }
-
-    /// Checks that there are no more replies than the world counted. A reply that arrives after its peer was closed is
-    /// not counted (docs/limitations.md).
-    fn replies(&self, told: &Told) -> Option<String> {
-        let (told, counted) = (told.number(REPLIES), self.of(REPLIES));
-        (told > counted).then(|| format!("{} is {told}, and the world counted {counted}", words(REPLIES)))
     }
 
     /// Checks the queued messages and their outcomes. A message whose outcome the user has not heard yet may have any
@@ -280,7 +273,8 @@ mod tests {
         counts
     }
 
-    const EQUAL: [(Number, u64); 4] = [(QUEUED, 2), ((MESSAGES, "expired"), 1), (REJECTED, 1), (REQUESTS, 1)];
+    const EQUAL: [(Number, u64); 5] =
+        [(QUEUED, 2), ((MESSAGES, "expired"), 1), (REJECTED, 1), (REQUESTS, 1), (REPLIES, 1)];
 
     #[test]
     fn a_number_that_misses_one_is_found() {
@@ -324,7 +318,7 @@ mod tests {
 
     #[test]
     fn a_reply_that_nobody_got_is_not_counted() {
-        let with = |replies| [&EQUAL[..], &[(REPLIES, replies)]].concat();
+        let with = |replies| [&EQUAL[..4], &[(REPLIES, replies)]].concat();
         assert_eq!([wrong(&counts(), &told(&with(1))).len(), wrong(&counts(), &told(&with(2))).len()], [0, 1]);
     }
 
