@@ -145,7 +145,7 @@ pub(crate) struct MutantsArgs {
     /// How much CPU time of tests a mutant must survive to count as missed
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime::parse_duration)]
     pub(crate) budget: Duration,
-    /// Continue the last run: try only the survivors, against tests that they have not met
+    /// Continue the last run: confirm its detections, and try the survivors against tests that they have not met
     #[arg(long)]
     pub(crate) iterate: bool,
     /// How many tests run at once; most of them wait more than they compute

@@ -24,7 +24,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use quinn::{AsyncUdpSocket, Endpoint, EndpointConfig, Runtime, VarInt};
+use quinn::{AsyncUdpSocket, Endpoint, Runtime, VarInt};
 
 pub use config::{Congestion, OverTcp, QuicConfig, UnixTime};
 pub(crate) use config::{DATA_STREAMS, DATA_STREAMS_MAX};
@@ -120,7 +120,6 @@ pub struct QuicTransport {
     /// The threads for links with user data, if they have their own.
     threads: Option<Threads>,
     accepting: quinn::ServerConfig,
-    dialling: EndpointConfig,
     detours: Detours,
 }
 
@@ -179,8 +178,7 @@ impl QuicTransport {
         let tls = tls::Tls::new(credentials, config.unix_time.clone(), config.key_log)
             .map_err(|reason| BindError::Tls { reason })?;
         let local_addr = socket.local_addr().map_err(failed)?;
-        let dialling = config.endpoint(credentials.secret());
-        let endpoint_config = dialling.clone();
+        let endpoint_config = config.endpoint(credentials.secret());
         let server = config.server(&tls, credentials.secret());
         let accepting = server.clone();
         let tasks = Arc::new(tasks::Tasks::on(runtime));
@@ -197,8 +195,7 @@ impl QuicTransport {
             served: Mutex::default(),
         });
         let (receiver, threads, detours) = (None, None, Detours::default());
-        let transport =
-            Self { endpoint, common, tls, tasks, local_addr, receiver, threads, accepting, dialling, detours };
+        let transport = Self { endpoint, common, tls, tasks, local_addr, receiver, threads, accepting, detours };
         Ok((transport, task))
     }
 

@@ -12,8 +12,9 @@ use super::record::{Baseline, Fate, Record};
 use crate::Outcome;
 use crate::cli::MutantsArgs;
 
-/// One trial in this many is repeated with the mutant switched off, to show how often tests fail by themselves.
-const CONTROL_EVERY: usize = 100;
+/// How much longer than usual a test may take at first, and when it is repeated. The second is three times what the
+/// tests themselves wait for anything, so that a mutant that is merely slow does not count as detected.
+const MARGINS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
 
 /// An id that no mutant has, in all likelihood.
 const NO_MUTANT: u32 = 1;
@@ -66,48 +67,51 @@ impl Trials<'_> {
     fn try_all(&self, tests: &[Test]) -> Outcome {
         let baseline = |test: &Test| self.record().baselines.get(&test.title).cloned().flatten();
         let tests: Vec<(&Test, Baseline)> = tests.iter().filter_map(|test| Some((test, baseline(test)?))).collect();
-        let is_open = |m: &&Mutant| matches!(self.record().fates.get(&m.id), None | Some(Fate::Survived { .. }));
+        let is_open = |m: &&Mutant| !matches!(self.record().fates.get(&m.id), Some(Fate::Unviable | Fate::Fixed));
         let mut open: Vec<&Mutant> = self.mutants.iter().copied().filter(is_open).collect();
         // Shuffled, so that a mutant learns from its neighbours which tests to try first.
         open.sort_by_key(|mutant| mutant.id);
-        let false_alarms = AtomicUsize::new(0);
-        self.in_parallel("mutants", &open.iter().enumerate().collect::<Vec<_>>(), |(n, mutant)| {
-            if n % CONTROL_EVERY == 0
-                && let Fate::Detected { by, .. } = self.trial(mutant, NO_MUTANT, &tests)?
-            {
-                println!("fails twice without a mutant: {by}");
-                false_alarms.fetch_add(1, Ordering::Relaxed);
-            }
-            let fate = self.trial(mutant, mutant.id, &tests)?;
+        self.in_parallel("mutants", &open, |mutant| {
+            let fate = self.trial(mutant, &tests)?;
             self.record().fates.insert(mutant.id, fate);
             Ok(())
-        })?;
-        println!("{} of {} controls were detected", false_alarms.into_inner(), open.len().div_ceil(CONTROL_EVERY));
-        Ok(())
+        })
     }
 
-    /// Runs the tests that reach a mutant, the most promising first, until one fails twice or the budget is spent.
-    fn trial(&self, mutant: &Mutant, on: u32, tests: &[(&Test, Baseline)]) -> Result<Fate, String> {
-        let mut passed = match self.record().fates.get(&mutant.id) {
-            Some(Fate::Survived { tests }) => tests.clone(),
-            _ => BTreeSet::new(),
-        };
-        let (on, mut spent) = (on.to_string(), Duration::ZERO);
-        for (test, usual) in self.ranked(mutant, tests) {
+    /// Runs the tests that reach a mutant, the most promising first, until one detects it or the budget is spent.
+    fn trial(&self, mutant: &Mutant, tests: &[(&Test, Baseline)]) -> Result<Fate, String> {
+        let (mut ranked, mut passed) = (self.ranked(mutant, tests), BTreeSet::new());
+        match self.record().fates.get(&mutant.id) {
+            Some(Fate::Survived { tests }) => passed.clone_from(tests),
+            // The code or the test may have changed since.
+            Some(Fate::Detected { by, .. }) => ranked.sort_by_key(|(test, _)| test.title != *by),
+            _ => {}
+        }
+        let mut spent = Duration::ZERO;
+        for (test, usual) in ranked {
             if spent >= self.args.budget || !passed.insert(id_of(&test.title)) {
                 continue;
             }
             spent += cost(usual);
-            let cpu = usual.cpu * 3 + Duration::from_millis(500);
-            let max = Times { cpu, wall: usual.wall * 2 + usual.cpu * self.args.jobs as u32 + Duration::from_secs(3) };
-            let run = || test.run(("MUTANT", on.as_ref()), self.scratch, max).map(|(end, _)| end);
-            if run()? != End::Passed
-                && let end @ (End::Failed | End::TimedOut) = run()?
-            {
+            if let Some(end) = self.detection(mutant, test, usual)? {
                 return Ok(Fate::Detected { by: test.title.clone(), timed_out: end == End::TimedOut });
             }
         }
         Ok(Fate::Survived { tests: passed })
+    }
+
+    /// How a test ends if it fails twice with a mutant, and then passes without it.
+    fn detection(&self, mutant: &Mutant, test: &Test, usual: &Baseline) -> Result<Option<End>, String> {
+        let run = |id: u32, margin: Duration| {
+            let wall = usual.wall * 2 + usual.cpu * 2 * self.args.jobs as u32 + margin;
+            let max = Times { wall, cpu: usual.cpu * 3 + Duration::from_millis(300) + margin / 30 };
+            test.run(("MUTANT", id.to_string().as_ref()), self.scratch, max).map(|(end, _)| end)
+        };
+        if run(mutant.id, MARGINS[0])? == End::Passed {
+            return Ok(None);
+        }
+        let end = run(mutant.id, MARGINS[1])?;
+        Ok((end != End::Passed && run(NO_MUTANT, MARGINS[1])? == End::Passed).then_some(end))
     }
 
     /// A test is promising if it is cheap, is in a module of the same name, has detected mutants nearby, or reaches

@@ -14,6 +14,7 @@ use super::socket::Reply;
 use super::socket::tunnels::{self};
 use super::tasks::Mover;
 use super::{QuicTransport, detour, fault, inquiry};
+use crate::identity::NodeSecret;
 use crate::transport::{ConnectError, Connection, LinkClass};
 
 impl QuicTransport {
@@ -35,9 +36,13 @@ impl QuicTransport {
 
     /// Dials from a port that has not been used before.
     pub(super) async fn dial_elsewhere(&self, reply: &Reply, to: (SocketAddr, LinkClass)) -> Dialled {
-        let config = (self.dialling.clone(), self.common.config.mtu_max);
+        let unusable = |reason| ConnectError::BadAddress { addr: to.0, reason };
+        // With the node's secret, the usual port would reveal the tokens that reset this port's connections (RFC 9000,
+        // 21.11).
+        let secret = NodeSecret::generate().map_err(|e| unusable(e.to_string()))?;
+        let config = (self.common.config.endpoint(&secret), self.common.config.mtu_max);
         let detour = self.detours.open(self.local_addr, config, Arc::clone(&self.tasks) as _);
-        let detour = detour.map_err(|e| ConnectError::BadAddress { addr: to.0, reason: e.to_string() })?;
+        let detour = detour.map_err(|e| unusable(e.to_string()))?;
         let dialled = self.dial(&detour.endpoint, Some(Arc::clone(&detour)), to).await?;
         if reply.has_come() {
             // The usual way was only slow, and is nearly there.

@@ -22,7 +22,7 @@ fn transports(config: &QuicConfig) -> [QuicTransport; 2] {
 }
 
 async fn accept(at: &QuicTransport) -> Arc<dyn Connection> {
-    at.accept().await.unwrap().handshake.await.unwrap()
+    tokio::time::timeout(Duration::from_secs(10), at.accept()).await.expect("a dial").unwrap().handshake.await.unwrap()
 }
 
 /// Connects by the usual way only, however long that takes.
@@ -213,7 +213,8 @@ async fn packets_that_overflow_the_socket_are_counted() {
     let flood = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     // 12 MB, for a buffer of at most 4 MiB.
     (0..200).for_each(|_| drop(flood.send_to(&vec![0; 60_000], a.local_addr)));
-    assert!(a.drops().received >= 100, "{:?}", a.drops());
+    // The kernel's table may skip a row while other sockets close.
+    assert!((0..3).any(|_| a.drops().received >= 100), "{:?}", a.drops());
 }
 
 #[test]
