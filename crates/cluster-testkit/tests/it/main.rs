@@ -10,8 +10,8 @@ mod kernels;
 mod leaving;
 mod levels;
 mod liars;
-#[cfg(feature = "mocks")]
 mod metadata;
+#[cfg(feature = "mocks")]
 mod mocked;
 #[cfg(feature = "mocks")]
 mod mocked_connections;
