@@ -129,6 +129,12 @@ fn requests() {
                 row(what, flavour.name(), in_flight, &pair);
             }
         }
+        let channels = [(); 4].map(|()| runtime.block_on(grpc::grpc()));
+        let requests = requests_for(64);
+        let spread = || futures_util::future::join_all(channels.iter().map(|one| block(&one.ask, requests / 4, 16)));
+        let ours = || runtime.block_on(block(&peer.ask, requests, 64));
+        let pair = alternate(requests, ours, || drop(runtime.block_on(spread())));
+        row("peer / tonic over TLS, 4 channels", flavour.name(), 64, &pair);
     }
 }
 

@@ -44,7 +44,7 @@ const EDGES: [(&str, &[&str]); 18] = [
 /// `sync`, in the event bus.
 const PURE: [(&str, &[&str]); 4] = [
     ("cluster-sites", &[]),
-    ("cluster-types", &["thiserror", "tokio", "serde"]),
+    ("cluster-types", &["thiserror", "tokio", "serde", "smol_str"]),
     ("cluster-failure", &["thiserror", "mockall"]),
     ("cluster-gossip", &["thiserror", "serde", "postcard", "mockall", "hashbrown"]),
 ];

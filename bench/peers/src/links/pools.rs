@@ -1,6 +1,9 @@
 //! The cost of getting an established connection from a pool.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
+use std::hint::black_box;
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use cluster_pool::PoolConfig;
@@ -84,4 +87,9 @@ pub(crate) fn compare() {
     print("get_or_create / bb8", alternate(GETS, ours, get_bb8));
     print("get_or_create / deadpool", alternate(GETS, ours, get_deadpool));
     print("lease / bb8", alternate(GETS, lease, get_bb8));
+    // The least that any pool of shared connections has to do.
+    let map = RwLock::new(HashMap::from([(name.clone(), Arc::new(7))]));
+    let look_up =
+        || (0..GETS).for_each(|_| drop(black_box(map.read().expect("no panic").get(black_box(&name)).cloned())));
+    print("lease / a map lookup and a clone", alternate(GETS, lease, look_up));
 }

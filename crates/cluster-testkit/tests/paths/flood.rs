@@ -10,6 +10,8 @@ use cluster_pool::{
     Channel, ConnectionConfig, ConnectionManager, LinkClass, PeerConfig, PoolConfig, Router, SystemResolver, request_fn,
 };
 use cluster_testkit::{LinkModel, TestCluster, Wire};
+use cluster_types::envelope;
+use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -117,4 +119,54 @@ async fn whoever_sends_as_much_as_it_can_fills_its_own_share_and_no_more() {
     let began = Instant::now();
     peer.request(ECHO, vec![7; 2 << 20], Duration::from_secs(5)).await.unwrap();
     assert!(began.elapsed() < Duration::from_millis(500), "a member's long request took {:?}", began.elapsed());
+}
+
+/// A member announces forty requests of the greatest length and sends a byte of each every second. It also opens lanes
+/// and resets them, and sends datagrams. In virtual time, this shows waiting for one another, not the cost in CPU.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_trickles_resets_and_floods_slows_no_other() {
+    const LANE: u16 = 64;
+    const REQUEST: u16 = 70;
+    let mut cluster = TestCluster::new(Wire::simulated(3, LinkModel::lan()));
+    let echo = Router::builder().on_request(ECHO, request_fn(|_, body: Bytes| async move { Ok(body) }));
+    let victim = cluster.node("victim", echo.build().unwrap(), PoolConfig::default());
+    let [member, hostile] = ["member", "hostile"].map(|name| cluster.node(name, Router::new(), PoolConfig::default()));
+    let peer = member.peer(&victim, PeerConfig::default());
+    let slowest_of_twelve_seconds = async || {
+        let mut slowest = Duration::ZERO;
+        for len in [64, 10_000].repeat(60) {
+            let began = Instant::now();
+            peer.request(ECHO, vec![7; len], Duration::from_secs(5)).await.unwrap();
+            slowest = slowest.max(began.elapsed());
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        slowest
+    };
+    let _with_the_dial = slowest_of_twelve_seconds().await;
+    let calm = slowest_of_twelve_seconds().await;
+
+    let link = hostile.pool.get_or_create(victim.name(), victim.addr).await.unwrap();
+    let mut streams = Vec::new();
+    for _ in 0..40 {
+        let mut stream = link.open_bi().await.unwrap();
+        stream.send.write_all(&envelope::header(REQUEST, cluster_pool::MESSAGE_LEN_MAX)).await.unwrap();
+        streams.push(stream);
+    }
+    let attack = async {
+        for turn in (0..streams.len()).cycle() {
+            streams[turn].send.write_u8(0).await.unwrap();
+            (0..25).for_each(|_| link.send_datagram(Bytes::from_static(&[0xff; 100])).unwrap());
+            let mut lane = link.open_bi().await.unwrap();
+            lane.send.write_all(&[&envelope::header(LANE, 10)[..], &[9], &[0; 9]].concat()).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(25)).await;
+        }
+    };
+    let attacked = tokio::select! {
+        biased;
+        () = attack => unreachable!("it goes on"),
+        slowest = slowest_of_twelve_seconds() => slowest,
+    };
+    #[expect(clippy::print_stdout, reason = "it is read there")]
+    let () = println!("the slowest request of another member: {calm:?} before, {attacked:?} meanwhile");
+    assert!(attacked <= calm + Duration::from_millis(2), "{attacked:?} instead of {calm:?}");
 }
