@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_manager::pool::{HandlerError, request_fn};
 use cluster_manager::{Channel, Cluster, Router};
-use cluster_testkit::{DiskFile, SimNode, Simulation};
+use cluster_testkit::{Disk, DiskFile, SimNode, Simulation};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 type Fails = Box<dyn std::error::Error + Send + Sync>;
@@ -40,24 +40,30 @@ struct Replica {
 }
 
 impl Replica {
-    async fn open(node: &SimNode) -> std::io::Result<Self> {
-        let file = node.disk().open("register").await?;
+    async fn open(disk: &Disk) -> std::io::Result<Self> {
+        let file = disk.open("register").await?;
         let value = last_value(&Self::cut_torn_end(&file).await?);
         Ok(Self { value, file })
     }
 
     async fn cut_torn_end(file: &DiskFile) -> std::io::Result<Vec<u8>> {
         file.set_len(file.len().await? / 8 * 8).await?;
+        file.sync().await?;
         file.read().await
     }
 
-    async fn offer(&mut self, value: u64) -> std::io::Result<u64> {
-        if value > self.value {
-            self.file.append(&value.to_le_bytes()).await?;
-            self.file.sync().await?;
-            self.value = value;
+    /// After an error or a cancellation, the slot is empty and the file is read again.
+    async fn offer(slot: &mut Option<Self>, disk: &Disk, value: u64) -> std::io::Result<u64> {
+        let mut replica = match slot.take() {
+            Some(replica) => replica,
+            None => Self::open(disk).await?,
+        };
+        if value > replica.value {
+            replica.file.append(&value.to_le_bytes()).await?;
+            replica.file.sync().await?;
+            replica.value = value;
         }
-        Ok(self.value)
+        Ok(slot.insert(replica).value)
     }
 }
 
@@ -79,11 +85,12 @@ async fn read(node: &SimNode, cluster: &Cluster, write_back: bool) -> Option<u64
 }
 
 async fn machine(node: SimNode, write_back: bool) -> Result<(), Fails> {
-    let replica = Arc::new(tokio::sync::Mutex::new(Replica::open(&node).await?));
+    // The machine may boot while its disk is full, so the file is opened by the first request that can.
+    let (replica, disk) = (Arc::new(tokio::sync::Mutex::new(None)), node.disk());
     let handler = request_fn(move |_, body: Bytes| {
-        let replica = Arc::clone(&replica);
+        let (replica, disk) = (Arc::clone(&replica), disk.clone());
         async move {
-            let kept = replica.lock().await.offer(last_value(&body)).await;
+            let kept = Replica::offer(&mut *replica.lock().await, &disk, last_value(&body)).await;
             Ok(Bytes::copy_from_slice(&kept.map_err(|e| HandlerError::failed(e.to_string()))?.to_le_bytes()))
         }
     });
