@@ -26,9 +26,9 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum What {
     /// Blocks some of 128 nodes on and off, and counts healthy nodes declared failed.
-    Lifeguard,
+    Lifeguard(trials::Choice),
     /// Detection time and cost, by cluster size, loss and path.
-    Crash,
+    Crash(trials::Choice),
     /// A thousand nodes, ten of which crash, lose what they send, or receive nothing; and a thousand that join through
     /// one.
     Rapid {
@@ -38,6 +38,8 @@ enum What {
         /// Leaves out this many of the first three tables; each takes minutes.
         #[arg(long, default_value_t = 0)]
         skip: usize,
+        #[command(flatten)]
+        choice: trials::Choice,
     },
     /// Links: a connection from a pool, a request, memory, latency; compared with bb8, deadpool, bare quinn and tonic.
     Links {
@@ -66,9 +68,9 @@ enum What {
 
 fn main() {
     match Cli::parse().what {
-        What::Lifeguard => trials::lifeguard::print(),
-        What::Crash => trials::crash::print(),
-        What::Rapid { nodes, skip } => trials::rapid::print(nodes as usize, skip),
+        What::Lifeguard(choice) => trials::lifeguard::print(&choice),
+        What::Crash(choice) => trials::crash::print(&choice),
+        What::Rapid { nodes, skip, choice } => trials::rapid::print(nodes as usize, skip, &choice),
         What::Links { part } => links::compare(part.as_deref()),
         What::Manager { part, agent } => manager::compare(part.as_deref(), agent.as_deref()),
         What::Raft { part } => raft::compare(part.as_deref()),

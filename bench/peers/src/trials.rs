@@ -1,4 +1,4 @@
-//! The trials that all protocols go through. Contenders take turns, so that a busy machine affects all of them.
+//! The trials that all protocols go through. They run in virtual time, so the machine does not affect the results.
 
 pub(crate) mod crash;
 pub(crate) mod lifeguard;
@@ -30,6 +30,21 @@ const RIVALS: [(&str, Make); 3] = [
 /// Our engine without its additions to SWIM: every node probes all others in turn, one accuser is enough, and a verdict
 /// comes 4 s after the last sign of life. This is neither another implementation of SWIM nor SWIM's own suspicion.
 const PLAIN: (&str, Make) = ("our engine, plain plan", |setting| Box::new(Ours::new(setting, plain())));
+
+/// Which protocols to run.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Choice {
+    /// Runs only these protocols. The seeds are fixed, so their rows are the same as in a full run.
+    #[arg(long, value_delimiter = ',', value_parser = ["ours", "foca", "memberlist", "plain"])]
+    only: Vec<String>,
+}
+
+impl Choice {
+    fn among(&self, all: impl IntoIterator<Item = (&'static str, Make)>) -> Vec<(&'static str, Make)> {
+        let is_chosen = |name: &str| self.only.is_empty() || self.only.iter().any(|word| name.contains(word));
+        all.into_iter().filter(|(name, _)| is_chosen(name)).collect()
+    }
+}
 
 fn plain() -> SwimConfig {
     let mut config = SwimConfig::lan();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{PLAIN, RIVALS, SEEDS};
+use super::{Choice, PLAIN, RIVALS, SEEDS};
 use crate::contender::{Contender, Links, Setting};
 use crate::spread::Spread;
 
@@ -20,23 +20,23 @@ struct Found {
     wrong: usize,
 }
 
-pub(crate) fn print() {
+pub(crate) fn print(choice: &Choice) {
     println!("### Over paths of 1 to 2 ms\n");
     let lan = |nodes| [0.0, 0.05, 0.15].map(|loss| (nodes, "1 to 2 ms", Links::lan(loss)));
-    table([16, 64, 128].into_iter().flat_map(lan));
+    table(choice, [16, 64, 128].into_iter().flat_map(lan));
     println!("\n### Over longer paths\n");
     let paths = [("5 to 10 ms", 5, 10), ("40 to 60 ms", 40, 60), ("130 to 170 ms", 130, 170)];
     let long = |(name, low, high)| [0.0, 0.15].map(|loss| (64, name, Links::ms(low, high, loss)));
-    table(paths.into_iter().flat_map(long));
+    table(choice, paths.into_iter().flat_map(long));
 }
 
-fn table(cells: impl Iterator<Item = (usize, &'static str, Links)>) {
+fn table(choice: &Choice, cells: impl Iterator<Item = (usize, &'static str, Links)>) {
     println!(
         "| nodes | paths | loss | protocol | B/s | B/s with 75 B a packet | crash: first, s | last, s | declared failed wrongly in 5 min |"
     );
     println!("|---:|---|---:|---|---:|---:|---:|---:|---:|");
     for (nodes, path, links) in cells {
-        for (name, make) in RIVALS.into_iter().chain([PLAIN]) {
+        for (name, make) in choice.among(RIVALS.into_iter().chain([PLAIN])) {
             let one = |seed| crash(&mut *make(Setting { nodes, links, seed, joined: true }), nodes, phase(seed));
             let found: Vec<Found> = (1..=SEEDS).map(one).collect();
             let of = |value: &dyn Fn(&Found) -> f64| Spread::new(found.iter().map(value)).cell(0);

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{RIVALS, SEEDS};
+use super::{Choice, RIVALS, SEEDS};
 use crate::contender::{Contender, Links, Setting};
 use crate::spread::Spread;
 
@@ -23,9 +23,9 @@ struct Wrongs {
 }
 
 /// Prints a table for each contender; each cell is the sum over the three pauses.
-pub(crate) fn print() {
+pub(crate) fn print(choice: &Choice) {
     let mut sums = Vec::new();
-    for (name, make) in RIVALS {
+    for (name, make) in choice.among(RIVALS) {
         println!("### {name}\n");
         println!("| blocked nodes | {} |", SPANS_MS.map(|ms| format!("{:.3} s", ms as f64 / 1e3)).join(" | "));
         println!("|---:|{}", "---:|".repeat(SPANS_MS.len()));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::views::Views;
-use super::{Make, RIVALS, SEEDS};
+use super::{Choice, Make, RIVALS, SEEDS};
 use crate::contender::{Contender, Links, Setting};
 use crate::spread::Spread;
 
@@ -60,7 +60,7 @@ struct Found {
 }
 
 /// Prints the four tables, without the first `skip` of them.
-pub(crate) fn print(nodes: usize, skip: usize) {
+pub(crate) fn print(nodes: usize, skip: usize, choice: &Choice) {
     let heads = [
         "protocol",
         "wrong verdicts",
@@ -72,7 +72,7 @@ pub(crate) fn print(nodes: usize, skip: usize) {
     ];
     for (fault, name) in Fault::ALL.into_iter().skip(skip) {
         println!("### {nodes} nodes, {name}\n\n| {} |\n|---|{}", heads.join(" | "), "---:|".repeat(heads.len() - 1));
-        for (name, make) in RIVALS {
+        for (name, make) in choice.among(RIVALS) {
             let found: Vec<Found> = (1..=SEEDS).map(|seed| suffer(make, nodes, seed, fault)).collect();
             let of =
                 |value: &dyn Fn(&Found) -> usize| Spread::new(found.iter().map(|found| value(found) as f64)).cell(0);
@@ -88,7 +88,7 @@ pub(crate) fn print(nodes: usize, skip: usize) {
         }
         println!();
     }
-    print_bootstrap(nodes);
+    print_bootstrap(nodes, choice);
 }
 
 fn suffer(make: Make, nodes: usize, seed: u64, fault: Fault) -> Found {
@@ -130,12 +130,12 @@ fn suffer(make: Make, nodes: usize, seed: u64, fault: Fault) -> Found {
 }
 
 /// One node runs first; ten seconds later, all others start within one second.
-fn print_bootstrap(nodes: usize) {
+fn print_bootstrap(nodes: usize, choice: &Choice) {
     println!("### {nodes} nodes that join through one\n");
     println!(
         "| protocol | half know all, s | all know all, s | distinct views | wrong verdicts | bytes sent by each |\n|---|---:|---:|---:|---:|---:|"
     );
-    for (name, make) in RIVALS {
+    for (name, make) in choice.among(RIVALS) {
         let found: Vec<Begun> = (1..=SEEDS).map(|seed| bootstrap(make, nodes, seed)).collect();
         let spans = |value: &dyn Fn(&Begun) -> Option<Duration>| Spread::of_spans(found.iter().map(value)).cell(0);
         let of = |value: &dyn Fn(&Begun) -> f64| Spread::new(found.iter().map(value)).cell(0);
