@@ -85,7 +85,7 @@ impl SwimConfig {
     /// Whether a bug is planted.
     #[cfg(feature = "planted")]
     pub(crate) fn has(&self, bug: Bug) -> bool {
-        self.bug == Some(bug)
+        bug.is(self.bug)
     }
 
     /// No bug is planted.

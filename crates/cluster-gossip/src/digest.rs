@@ -5,7 +5,7 @@
 //! the end: name, life, incarnation, metadata version and state. Suspicions come and go, so a suspect counts as alive.
 //! Reaped members do not count.
 
-use cluster_types::{Claim, Seed, State};
+use cluster_types::{Claim, NodeId, Seed, State};
 
 /// The number of buckets in a digest.
 pub(crate) const BUCKETS: usize = 256;
@@ -22,12 +22,12 @@ impl Default for Digest {
 
 impl Digest {
     pub(crate) fn add(&mut self, claim: &Claim) {
-        let bucket = &mut self.0[bucket_of(claim)];
+        let bucket = &mut self.0[usize::from(bucket_of(&claim.node))];
         *bucket = bucket.wrapping_add(hash_of(claim));
     }
 
     pub(crate) fn subtract(&mut self, claim: &Claim) {
-        let bucket = &mut self.0[bucket_of(claim)];
+        let bucket = &mut self.0[usize::from(bucket_of(&claim.node))];
         *bucket = bucket.wrapping_sub(hash_of(claim));
     }
 
@@ -46,8 +46,8 @@ impl Digest {
 }
 
 /// The bucket of a member. It depends only on the member's name.
-pub(crate) fn bucket_of(claim: &Claim) -> usize {
-    (Seed::new(0).derive(claim.node.as_str(), 0).get() % BUCKETS as u64) as usize
+pub(crate) fn bucket_of(node: &NodeId) -> u8 {
+    Seed::new(0).derive(node.as_str(), 0).get().to_le_bytes()[0]
 }
 
 fn hash_of(claim: &Claim) -> u64 {
@@ -111,7 +111,7 @@ mod tests {
         changed[500].meta_version = 9;
         let (one, other) = (digest(&all), digest(&changed));
         let differing: Vec<usize> = (0..BUCKETS).filter(|&b| one.buckets()[b] != other.buckets()[b]).collect();
-        assert_eq!(differing, [bucket_of(&all[500])]);
+        assert_eq!(differing, [usize::from(bucket_of(&all[500].node))]);
         let used = one.buckets().iter().filter(|bucket| **bucket != 0).count();
         // Expected 256 * (1 - e^-3.9) = 251 of 256.
         assert!(used > 240, "{used}");

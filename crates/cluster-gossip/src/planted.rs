@@ -71,4 +71,17 @@ impl Bug {
     /// The first ones, which a simulated small cluster of cores reveals. The others need the whole stack, or a test of
     /// their own.
     pub const IN_THE_ENGINE: &[Self] = Self::ALL.split_at(7).0;
+
+    /// Whether this is the planted bug.
+    #[cfg(feature = "planted")]
+    pub(crate) fn is(self, planted: Option<Self>) -> bool {
+        planted == Some(self) && take_effect()
+    }
+}
+
+/// Stays in a binary as a symbol if any bug can take effect there: `cargo xtask release symbols` looks for it.
+#[cfg(feature = "planted")]
+#[inline(never)]
+fn take_effect() -> bool {
+    std::hint::black_box(true)
 }

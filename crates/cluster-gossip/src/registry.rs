@@ -105,7 +105,7 @@ impl SharedNodeRegistry {
 
     #[cfg(feature = "planted")]
     fn loses_events(&self) -> bool {
-        self.bug == Some(crate::planted::Bug::EventsLost)
+        crate::planted::Bug::EventsLost.is(self.bug)
     }
 
     #[cfg(not(feature = "planted"))]
@@ -172,8 +172,8 @@ impl SharedNodeRegistry {
         let mut published = None;
         self.bus.publish(|table| {
             let table = Arc::make_mut(&mut table.0);
-            let introduced = table.introduced.remove(node);
-            published = table.members.remove(node).filter(|_| introduced).map(EventKind::Reaped);
+            let introduced = table.unintroduced.remove_cow(node).is_none();
+            published = table.members.remove_cow(node).filter(|_| introduced).map(EventKind::Reaped);
             published.iter().map(|kind| Event { at: now, kind: kind.clone() }).collect::<Vec<_>>()
         });
         self.verdicts().remove(node);
@@ -256,13 +256,13 @@ fn merge(own: &NodeId, table: &mut MemberTable, now: Instant, statement: Stateme
     };
 
     let table = Arc::make_mut(&mut table.0);
-    let introduced = table.introduced.contains(member.node());
+    let introduced = table.unintroduced.remove_cow(member.node()).is_none();
     let before = known.filter(|_| introduced);
     let kinds = if member.node() == own { Vec::new() } else { transitions(before.as_deref(), &member, evidence) };
-    if introduced || member.state().is_live() {
-        table.introduced.insert(member.node().clone());
+    if before.is_none() && !member.state().is_live() {
+        table.unintroduced.insert_cow(member.node().clone(), ());
     }
-    table.members.insert(member.node().clone(), member);
+    table.members.insert_cow(member.node().clone(), member);
     kinds
 }
 

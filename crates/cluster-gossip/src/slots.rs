@@ -4,6 +4,8 @@
 //! An item keeps its slot number while it is present, so that others can refer to it by number. The order of iteration
 //! depends only on the history of insertions and removals, so the same seed reproduces it.
 
+use std::cell::Cell;
+
 use cluster_types::{NodeId, Seed};
 use hashbrown::HashTable;
 
@@ -20,11 +22,13 @@ pub(crate) struct Slots<T> {
     index: HashTable<u32>,
     /// Keys the hash, so that an attacker cannot choose names that collide.
     key: Seed,
+    /// The slot that was found last: handling one message looks up the same name many times.
+    recent: Cell<u32>,
 }
 
 impl<T: Named> Slots<T> {
     pub(crate) fn new(key: Seed) -> Self {
-        Self { items: Vec::new(), free: Vec::new(), index: HashTable::new(), key }
+        Self { items: Vec::new(), free: Vec::new(), index: HashTable::new(), key, recent: Cell::new(0) }
     }
 
     fn hash(&self, name: &str) -> u64 {
@@ -32,8 +36,11 @@ impl<T: Named> Slots<T> {
     }
 
     pub(crate) fn find(&self, name: &NodeId) -> Option<u32> {
-        let named = |slot: &u32| self.items[*slot as usize].as_ref().is_some_and(|item| item.name() == name);
-        self.index.find(self.hash(name.as_str()), named).copied()
+        let named = |slot: &u32| self.at(*slot).is_some_and(|item| item.name() == name);
+        if !named(&self.recent.get()) {
+            self.recent.set(*self.index.find(self.hash(name.as_str()), named)?);
+        }
+        Some(self.recent.get())
     }
 
     pub(crate) fn get(&self, name: &NodeId) -> Option<&T> {
@@ -61,6 +68,7 @@ impl<T: Named> Slots<T> {
         }
         let hash = self.hash(item.name().as_str());
         let slot = self.free.pop().unwrap_or_else(|| {
+            make_room(&mut self.items);
             self.items.push(None);
             u32::try_from(self.items.len() - 1).unwrap_or(u32::MAX)
         });
@@ -91,6 +99,13 @@ impl<T: Named> Slots<T> {
 
     pub(crate) fn len(&self) -> usize {
         self.items.len() - self.free.len()
+    }
+}
+
+/// Makes room for one more item. Vectors with an item for each member grow by an eighth, instead of doubling.
+pub(crate) fn make_room<T>(items: &mut Vec<T>) {
+    if items.len() == items.capacity() {
+        items.reserve_exact(items.len() / 8 + 4);
     }
 }
 

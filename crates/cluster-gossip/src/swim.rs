@@ -20,6 +20,9 @@
 //! | `dying` | what kernels report about processes |
 //! | `dissemination` | what each datagram carries, the gossip tick, urgent news |
 //! | `exchange` | joining, comparing views, fetching metadata |
+//! | `lists` | lists of members, in pages |
+//! | `trust` | which statements are believed, and from which members |
+//! | `certificates` | statements that wait for the certificate of their signer |
 //! | `own` | claims about this node: refuting them, and detecting a second process with its name |
 //! | `leaving` | leaving |
 //! | `explaining` | what is known about a member, and why |
@@ -29,6 +32,7 @@
 
 mod acquainted;
 mod bodies;
+mod certificates;
 mod clocks;
 mod dissemination;
 mod dying;
@@ -40,6 +44,7 @@ mod isolation;
 mod judging;
 mod leaving;
 mod links;
+mod lists;
 mod merging;
 mod output;
 mod own;
@@ -91,6 +96,9 @@ use standing::Reputation;
 use timers::Timers;
 use trust::Trust;
 use view::View;
+
+/// How many outputs an empty queue keeps room for.
+const OUTPUTS_KEPT: usize = 64;
 
 /// The membership core of one node.
 #[derive(Debug)]
@@ -288,6 +296,10 @@ impl Swim {
 
     /// The next output to act on, or `None` if there are none left.
     pub fn poll_output(&mut self) -> Option<Output> {
+        if self.outputs.is_empty() {
+            // A page of members is thousands of outputs at once.
+            self.outputs.shrink_to(OUTPUTS_KEPT);
+        }
         self.outputs.pop_front()
     }
 

@@ -75,7 +75,7 @@ impl WireError {
     pub const fn is_unknown_kind(&self) -> bool {
         match self {
             Self::Newcomer => true,
-            Self::Kind { kind } => !matches!(kind, 16..=23 | 32..=38 | 40..=45),
+            Self::Kind { kind } => !matches!(kind, 16..=23 | 32..=38 | 40..=46),
             _ => false,
         }
     }
@@ -112,5 +112,26 @@ fn body_and_rest<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &
 
 pub(crate) fn bytes_of<T: serde::Serialize>(value: &T) -> Vec<u8> {
     // Most messages are short: with this capacity, the buffer rarely has to grow.
-    postcard::to_extend(value, Vec::with_capacity(64)).expect("plain data in memory always encodes")
+    let mut bytes = Vec::with_capacity(64);
+    put(&mut bytes, value);
+    bytes
+}
+
+/// Appends a value.
+fn put<T: serde::Serialize>(bytes: &mut Vec<u8>, value: &T) {
+    postcard::to_io(value, bytes).expect("plain data in memory always encodes");
+}
+
+/// Appends what `write` appends, with its length in front.
+fn put_sized(bytes: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    let start = bytes.len();
+    write(bytes);
+    let len = bytes.len() - start;
+    put(bytes, &len);
+    bytes[start..].rotate_left(len);
+}
+
+/// Serialises bytes in one piece. Serde's default gives the same encoding, one byte at a time.
+fn in_one_piece<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
 }

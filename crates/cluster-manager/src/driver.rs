@@ -295,7 +295,7 @@ impl Driver {
     }
 
     fn has(&self, bug: Bug) -> bool {
-        cfg!(feature = "planted") && self.bug == Some(bug)
+        bug.is(self.bug)
     }
 
     fn note(&self, now: Instant, kind: EventKind) {

@@ -27,6 +27,9 @@ use crate::link_plan::LinkPlan;
 /// The loop runs at least this often, so that a late turn is noticed as a gap.
 pub const HEARTBEAT: Duration = Duration::from_millis(100);
 
+/// How many outputs an empty queue keeps room for: a join may have caused thousands at once.
+const OUTPUTS_KEPT: usize = 64;
+
 /// The engine of one node.
 ///
 /// It does nothing by itself: its driver carries out the outputs and reports the results.
@@ -192,6 +195,9 @@ impl Engine {
 
     /// The next output to carry out; `None` when there is none left.
     pub fn poll_output(&mut self) -> Option<Output> {
+        if self.outputs.is_empty() {
+            self.outputs.shrink_to(OUTPUTS_KEPT);
+        }
         self.outputs.pop_front()
     }
 
@@ -248,6 +254,7 @@ impl Engine {
     /// The wall clock shows `unix_ms`.
     pub fn set_wall_clock(&mut self, now: Instant, unix_ms: u64) {
         self.swim.set_wall_clock(now, unix_ms);
+        self.drain_swim(now);
     }
 
     /// The loop did not turn for `gap`.

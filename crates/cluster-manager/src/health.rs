@@ -52,9 +52,6 @@ pub struct Health {
     pub leaving: bool,
     /// Whether another live process has its name.
     pub name_lost: bool,
-    /// Whether it knows no other member and was started with a clock more than a day ahead of the present one: other
-    /// nodes will not believe this process until the clock has caught up.
-    pub from_the_future: bool,
     /// Whether the application is healthy, according to the last [`set_healthy`](crate::Cluster::set_healthy).
     pub application_healthy: bool,
     /// Whether a join is in progress and no seed has accepted this node yet.
@@ -134,7 +131,7 @@ impl Health {
     /// Whether the process works at all. If not, restart it.
     #[must_use]
     pub const fn is_live(&self) -> bool {
-        self.loop_answers && !self.name_lost && !self.from_the_future && self.address_gone.is_none()
+        self.loop_answers && !self.name_lost && self.address_gone.is_none()
     }
 
     /// Whether it takes part in its cluster, so that it can be sent work.
@@ -190,7 +187,7 @@ mod tests {
     fn each_fault_alone_says_what_it_takes_away() {
         assert!(well().is_live() && well().is_ready() && well().problems().is_empty());
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 32] = [
+        let faults: [(&str, Fault); 31] = [
             ("moved", |h| h.address_gone = Some("10.0.0.5".parse().unwrap())),
             ("not all yet", |h| (h.joining, h.expected, h.most_seen) = (true, Some(3), 2)),
             ("wrong address", |h| h.unreached_by = vec![("n2".parse().unwrap(), "10.0.0.9:7000".parse().unwrap())]),
@@ -202,7 +199,6 @@ mod tests {
             ("stuck", |h| h.loop_answers = false),
             ("stopped", |h| (h.loop_answers, h.leaving) = (false, true)),
             ("name lost", |h| h.name_lost = true),
-            ("the future", |h| h.from_the_future = true),
             ("leaving", |h| h.leaving = true),
             ("joining", |h| h.joining = true),
             ("isolated", |h| h.isolated = true),

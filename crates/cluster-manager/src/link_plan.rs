@@ -247,4 +247,29 @@ mod tests {
         plan.note_up(&"z000".parse().unwrap());
         assert_eq!(dialled(&mut plan, 2, &names, &[]), "z032");
     }
+
+    #[test]
+    fn only_a_rejection_shows_that_a_process_runs() {
+        let (mut plan, z) = (plan(), "z".parse().unwrap());
+        dialled(&mut plan, 0, &["z"], &[]);
+        for (failure, runs) in [(JoinFailure::Silent, false), (JoinFailure::Certificate, true)] {
+            plan.note_failure(&z, SeedFailure { failure, reason: "why".into() });
+            assert_eq!((plan.is_answered(&z), plan.failure(&z)), (runs, Some("why")));
+        }
+    }
+
+    #[test]
+    fn lost_members_are_collected_for_a_moment_and_take_half_of_the_dials() {
+        let mut plan = plan();
+        dialled(&mut plan, 0, &[], &[]);
+        assert_eq!(plan.next_look(), at(10_000));
+        plan.look_soon(at(100));
+        assert_eq!(plan.next_look(), at(120));
+        let lost = Vec::from_iter((0..40).map(|i| format!("z{i}")));
+        assert_eq!(
+            dialled(&mut plan, 120, &[], &Vec::from_iter(lost.iter().map(String::as_str))).split(' ').count(),
+            16
+        );
+        assert_eq!(plan.next_look(), at(1_120));
+    }
 }

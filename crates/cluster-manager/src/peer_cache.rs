@@ -71,7 +71,7 @@ impl PeerCache {
         let (finish, stop, tasks) = (CancellationToken::new(), CancellationToken::new(), TaskTracker::new());
         let Some(path) = path else { return Ok(Self { remembered: Vec::new(), set_aside: None, finish, stop, tasks }) };
         let mut file = StateFile::new(&path, cluster, own.clone());
-        file.overwrites_damaged = cfg!(feature = "planted") && bug == Some(Bug::OverwriteDamaged);
+        file.overwrites_damaged = Bug::OverwriteDamaged.is(bug);
         clear_unfinished(&*storage, &path);
         let loaded = file.load_from(&*storage).map_err(|source| StartError::State { path: path.clone(), source })?;
         let mut set_aside = None;
@@ -153,7 +153,7 @@ impl Writer {
 
     /// Writes all members ever heard of.
     async fn save(&mut self) {
-        if cfg!(feature = "planted") && self.bug == Some(Bug::DiskErrorEndsMemory) && self.last_error.is_some() {
+        if Bug::DiskErrorEndsMemory.is(self.bug) && self.last_error.is_some() {
             return;
         }
         let members = self.registry.snapshot();

@@ -168,8 +168,17 @@ impl Blamed for MetadataError {
 /// assert!(matches!(too_much, Err(MetadataError::TooLong { .. })), "the whole is 64 KiB at most");
 /// # Ok::<(), MetadataError>(())
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Metadata(Arc<BTreeMap<String, String>>);
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct Metadata(Option<Arc<[Pair]>>);
+
+/// A key and its value. Pairs are kept in a sorted slice: even the smallest tree takes 544 bytes.
+type Pair = (Box<str>, Box<str>);
+
+impl fmt::Debug for Metadata {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Metadata").field(&BTreeMap::from_iter(self.iter())).finish()
+    }
+}
 
 impl Metadata {
     /// Checks and stores the pairs. If a key is repeated, its last value is kept.
@@ -183,7 +192,8 @@ impl Metadata {
         if map.contains_key("") {
             return Err(MetadataError::EmptyKey);
         }
-        let metadata = Self(Arc::new(map));
+        let metadata =
+            Self((!map.is_empty()).then(|| map.into_iter().map(|(key, value)| (key.into(), value.into())).collect()));
         match metadata.len() {
             len if len > METADATA_LEN_MAX => Err(MetadataError::TooLong { len }),
             _ => Ok(metadata),
@@ -195,7 +205,7 @@ impl Metadata {
     /// # Errors
     /// The same as for [`new`](Self::new).
     pub fn with(&self, changes: impl IntoIterator<Item = (String, Option<String>)>) -> Result<Self, MetadataError> {
-        let mut pairs = (*self.0).clone();
+        let mut pairs = BTreeMap::from_iter(self.iter().map(|(key, value)| (key.to_owned(), value.to_owned())));
         for (key, value) in changes {
             match value {
                 Some(value) => drop(pairs.insert(key, value)),
@@ -208,7 +218,8 @@ impl Metadata {
     /// The value of a key.
     #[must_use]
     pub fn value(&self, key: &str) -> Option<&str> {
-        self.0.get(key).map(String::as_str)
+        let pairs = self.0.as_deref()?;
+        pairs.binary_search_by_key(&key, |(key, _)| key).ok().map(|at| &*pairs[at].1)
     }
 
     /// Total length of all keys and values, in bytes.
@@ -219,13 +230,13 @@ impl Metadata {
 
     /// All pairs, ordered by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(k, v)| (k.as_str(), v.as_str()))
+        self.0.as_deref().unwrap_or_default().iter().map(|(key, value)| (&**key, &**value))
     }
 
     /// Whether there are no pairs.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.is_none()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use cluster_types::{NodeId, Seed};
 
-use crate::slots::{Named, Slots};
+use crate::slots::{Named, Slots, make_room};
 
 /// What a ring needs to know about a member.
 #[derive(Debug, Clone)]
@@ -47,6 +47,7 @@ impl Ring {
     pub(super) fn insert(&mut self, members: &Slots<Place>, slot: u32) {
         let Some(place) = members.at(slot) else { return };
         let at = self.seek(members, (&place.node, place.hash)).unwrap_or_else(|at| at);
+        make_room(&mut self.order);
         self.order.insert(at, slot);
     }
 

@@ -269,12 +269,15 @@ impl ProbePlan for RingPlan {
 
     fn remove(&mut self, now: Instant, node: &NodeId) {
         let Some(place) = self.members.get(node).filter(|_| *node != self.own).cloned() else { return };
+        match self.members.find(node) {
+            Some(slot) if self.zones.is_empty() => self.walks.forget(slot),
+            _ => self.walks.clear(),
+        }
         self.leave_zone(&place);
         self.rings.iter_mut().for_each(|ring| ring.remove(&self.members, &place));
         self.members.remove(node);
         self.impaired -= usize::from(place.impaired);
         self.turns.remove(node);
-        self.walks.clear();
         self.changed(now);
     }
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use cluster_types::NodeId;
 
-/// More than the subjects of a node and the suspects of a bad day; about 25 kB.
-const WALKS_MAX: usize = 256;
+/// More than the subjects of a node and the suspects of a bad day; about 100 kB.
+const WALKS_MAX: usize = 1_024;
 
 /// The slots of the observers of some subjects.
 #[derive(Debug, Clone, Default)]
@@ -20,6 +20,11 @@ impl Walks {
             walks.clear();
         }
         walks.entry(subject.clone()).or_insert_with(walk).clone()
+    }
+
+    /// A member has left rings without zones. That changes only the walks that had chosen it.
+    pub(super) fn forget(&mut self, slot: u32) {
+        self.0.get_mut().retain(|_, chosen| !chosen.contains(&slot));
     }
 
     /// The rings have changed.

@@ -1,9 +1,11 @@
 //! What readers of the registry see: all members at one moment, and the features that they all support.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_types::{EventKind, Features, Member, NodeId};
+
+/// A persistent map: while a reader holds a snapshot, a change copies one path of the tree, and not all members.
+type ByName<T> = immutable_chunkmap::map::Map<NodeId, T, 16>;
 
 /// All members at one moment. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -11,9 +13,9 @@ pub struct MemberTable(pub(super) Arc<Table>);
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Table {
-    pub(super) members: BTreeMap<NodeId, Arc<Member>>,
-    /// The members whose `joined` was published. A member that is first heard of as failed or left is not introduced.
-    pub(super) introduced: BTreeSet<NodeId>,
+    pub(super) members: ByName<Arc<Member>>,
+    /// The members whose `joined` was not published, because they were first heard of as failed or left.
+    pub(super) unintroduced: ByName<()>,
     features_on: Features,
 }
 
@@ -36,7 +38,7 @@ impl MemberTable {
 
     /// Every member that is known and not reaped yet, by name.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Member>> {
-        self.0.members.values()
+        self.0.members.into_iter().map(|(_, member)| member)
     }
 
     /// One member, by its name.
@@ -54,7 +56,7 @@ impl MemberTable {
     /// Whether there are no members.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.members.is_empty()
+        self.len() == 0
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use cluster_types::{Instant, NodeId};
+use cluster_types::{Incarnation, Instant, NodeId};
 
 use super::Swim;
 
@@ -58,10 +58,18 @@ fn millis(now: Instant) -> u64 {
 
 impl Swim {
     /// Sets the wall clock, in milliseconds since 1970.
+    ///
+    /// No member admits a node whose incarnation is more than a day in the future. If this node has not met any member,
+    /// it takes a new incarnation from the corrected clock.
     pub fn set_wall_clock(&mut self, now: Instant, unix_ms: u64) {
         let clock = &mut self.wall_clock;
         clock.origin_ms = unix_ms.saturating_sub(millis(now));
         clock.latest_origin_ms = clock.latest_origin_ms.max(clock.origin_ms);
+        if self.view.len() == 0 && self.links.is_empty() && !self.own.incarnation.is_plausible(unix_ms) {
+            self.wall_clock = WallClock::new(self.wall_clock.origin_ms);
+            self.own.incarnation = Incarnation::from_unix_ms(unix_ms);
+            self.publish_own_withdrawing(true);
+        }
     }
 
     /// How far this node's clock is from those of its subjects, if most of them differ from it by more than a minute.
@@ -72,6 +80,12 @@ impl Swim {
         let mut notable: Vec<ClockOffset> = ahead.iter().copied().filter_map(ClockOffset::if_notable).collect();
         notable.sort_unstable();
         (notable.len() * 2 > ahead.len()).then(|| notable[notable.len() / 2])
+    }
+
+    /// The earliest time that the clocks of most members may show, in milliseconds since 1970.
+    pub(super) fn others_unix_ms(&self, now: Instant) -> u64 {
+        let ahead_s = self.clock_offset().map_or(0, |offset| offset.ahead_s);
+        self.wall_clock.unix_s(now).saturating_sub_signed(ahead_s).saturating_sub(TOLERATED_S).saturating_mul(1_000)
     }
 
     /// How far a subject's clock is from this node's, if by more than a minute.

@@ -294,6 +294,7 @@ impl Swim {
     pub(super) fn flush(&mut self, now: Instant) {
         self.settle_plan(now);
         self.correct(now);
+        self.request_certificates();
         let listeners = match std::mem::replace(&mut self.urgency, Urgency::None) {
             Urgency::None => return,
             // The news of one crash is passed on at once, from member to member. If more news keeps coming, it is

@@ -1,18 +1,19 @@
 //! Exchanges on streams: joining, comparing whole views, fetching metadata.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_sites::{buggify, reachable, sometimes};
-use cluster_types::{Claim, Instant, Metadata, NodeId, State};
+use cluster_types::{Instant, NodeId};
 
 use super::dissemination::Urgency;
+use super::lists::{ALL_BUCKETS, Claims, Page, claims_of};
 use super::{Output, PeerInfo, RequestToken, Swim};
-use crate::digest::{Digest, bucket_of};
+use crate::digest::Digest;
 use crate::planted::Bug;
 use crate::sites;
-use crate::wire::exchange::{BODIES_LEN_MAX, INLINE_METADATA_MAX, WHOLE_MAX};
-use crate::wire::{Answer, Entry, Request, Update};
+use crate::wire::exchange::WHOLE_MAX;
+use crate::wire::{Answer, Entry, Request};
 
 /// A request that waits for its answer.
 #[derive(Debug)]
@@ -21,12 +22,23 @@ pub(super) struct Pending {
     what: What,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 enum What {
     Join,
     Sync,
-    Compare,
+    Compare(Comparison),
     Other,
+}
+
+/// A comparison that may take several pages.
+#[derive(Debug)]
+struct Comparison {
+    /// The buckets of the request in flight.
+    asked: BTreeSet<u8>,
+    /// The buckets that did not fit into it.
+    later: BTreeSet<u8>,
+    /// Whether it fetches the further pages of a join.
+    joins: bool,
 }
 
 impl Swim {
@@ -81,11 +93,11 @@ impl Swim {
                     return None;
                 }
                 self.learn_entry(now, entry, &peer.node);
-                Some(Answer::Entries(self.entries_for_newcomer(now)))
+                Some(self.page_for_newcomer(now).into_answer())
             }
             Request::Sync { root } if root == self.digest().root() => Some(Answer::Same),
             Request::Sync { .. } if self.view.len() <= WHOLE_MAX && !buggify!(sites::BUCKETS_EVEN_IF_SMALL) => {
-                Some(Answer::Entries(self.entries(now)))
+                Some(self.page_of(now, ALL_BUCKETS).into_answer())
             }
             Request::Sync { .. } => {
                 sometimes!(sites::COMPARED_BY_BUCKETS, self.view.len() > WHOLE_MAX);
@@ -96,7 +108,7 @@ impl Swim {
                 self.learn_comparing(now, entries, &peer.node);
                 // Computed after merging: some of what was learnt may be about this node, and its response to that must
                 // go back.
-                Some(Answer::Entries(self.lacking_in(now, &theirs, |claim| buckets.contains(&bucket_number(claim)))))
+                Some(self.lacking_in(now, &theirs, buckets.into_iter()).into_answer())
             }
             Request::Push(entries) => {
                 let forgotten = self.forgotten_of(entries.iter().map(|entry| &entry.update.claim));
@@ -113,57 +125,76 @@ impl Swim {
     pub(super) fn conclude(&mut self, now: Instant, pending: Pending, answer: Result<Answer, String>) {
         let Pending { to, what } = pending;
         match (what, answer) {
-            (What::Join, Ok(Answer::Entries(entries))) => {
-                let theirs = claims_of(&entries);
-                self.reputation.begin_anew();
-                self.learn_all(now, entries, &to);
-                // This node may bring a cluster of its own, whose members the other side has never heard of.
-                self.push_lacking(now, &to, &theirs);
-                self.emit(Output::Joined { via: to });
-            }
-            (What::Join, Ok(Answer::Unsupported)) => {
-                self.emit(Output::JoinFailed { via: to, reason: "it does not know this way of joining".into() });
-            }
-            (What::Join, Ok(_)) => {
-                self.emit(Output::JoinFailed { via: to, reason: "an answer to nothing asked".into() })
-            }
-            (What::Join, Err(reason)) => {
-                reachable!(sites::JOIN_EXCHANGE_FAILED);
-                self.emit(Output::JoinFailed { via: to, reason });
-            }
+            (What::Join, answer) => match answer.and_then(Page::from_answer) {
+                Ok(page) => self.enter_cluster(now, &to, page),
+                Err(reason) => self.fail_join(to, reason),
+            },
+            (What::Compare(comparison), answer) => match answer.and_then(Page::from_answer) {
+                Ok(page) => self.turn_page(now, &to, comparison, page),
+                Err(reason) if comparison.joins => self.fail_join(to, reason),
+                Err(_) => {}
+            },
             (What::Sync, Ok(Answer::Entries(entries))) => {
                 let theirs = claims_of(&entries);
                 self.learn_comparing(now, entries, &to);
-                self.push_lacking(now, &to, &theirs);
+                self.push_lacking(now, &to, &theirs, ALL_BUCKETS);
             }
-            (What::Sync, Ok(Answer::Buckets(theirs))) => self.compare(now, &to, &theirs),
-            (What::Compare, Ok(Answer::Entries(entries))) => {
-                let forgotten = self.forgotten_of(entries.iter().map(|entry| &entry.update.claim));
-                self.learn_comparing(now, entries, &to);
-                if !forgotten.is_empty() {
-                    self.request(&to, &Request::Push(forgotten));
-                }
+            (What::Sync, Ok(Answer::Buckets(theirs))) => {
+                let own = self.digest();
+                let pairs = ALL_BUCKETS.zip(own.buckets().iter().zip(&theirs));
+                let differing = pairs.filter(|(_, (own, theirs))| own != theirs).map(|(bucket, _)| bucket);
+                self.compare(now, &to, differing.collect(), false);
             }
             (What::Other, Ok(Answer::Entries(entries))) => self.learn_all(now, entries, &to),
             (What::Other, Ok(Answer::Certificates(held))) => self.learn_certificates(now, &held),
             // The answer to a probe has served as a sign of life. A failed exchange is repeated at its next regular
             // time.
-            (
-                _,
-                Ok(Answer::Same | Answer::Here | Answer::Certificates(_) | Answer::Buckets(_) | Answer::Unsupported)
-                | Err(_),
-            ) => {}
+            (What::Sync | What::Other, _) => {}
         }
     }
 
-    /// The two views differ in some buckets. This node sends what it knows about the members in them, and receives what
-    /// is newer on the other side.
-    fn compare(&mut self, now: Instant, to: &NodeId, theirs: &[u64]) {
-        let own = self.digest();
-        let differing = own.buckets().iter().zip(theirs).enumerate().filter(|(_, (own, theirs))| own != theirs);
-        let buckets: BTreeSet<u8> = differing.filter_map(|(number, _)| u8::try_from(number).ok()).collect();
-        let entries = self.entries_where(now, |claim| buckets.contains(&bucket_number(claim)));
-        self.request_as(to, &Request::Compare { buckets, entries }, What::Compare);
+    /// A member has let this node in, and sent the first page of its view.
+    fn enter_cluster(&mut self, now: Instant, via: &NodeId, Page { entries, next }: Page) {
+        let theirs = claims_of(&entries);
+        self.reputation.begin_anew();
+        self.learn_all(now, entries, via);
+        let mut listed: BTreeSet<u8> = ALL_BUCKETS.collect();
+        let rest = split_at(&mut listed, next);
+        // This node may bring a cluster of its own, whose members the other side has never heard of.
+        self.push_lacking(now, via, &theirs, listed.into_iter());
+        self.compare(now, via, rest, true);
+    }
+
+    fn fail_join(&mut self, via: NodeId, reason: String) {
+        reachable!(sites::JOIN_EXCHANGE_FAILED);
+        self.emit(Output::JoinFailed { via, reason });
+    }
+
+    /// The two views may differ in these buckets. This node sends what it knows about the members in them, and receives
+    /// what is newer on the other side.
+    fn compare(&mut self, now: Instant, to: &NodeId, mut buckets: BTreeSet<u8>, joins: bool) {
+        if !buckets.is_empty() {
+            let Page { entries, next } = self.page_of(now, buckets.iter().copied());
+            let later = split_at(&mut buckets, next);
+            let what = What::Compare(Comparison { asked: buckets.clone(), later, joins });
+            self.request_as(to, &Request::Compare { buckets, entries }, what);
+        } else if joins {
+            self.emit(Output::Joined { via: to.clone() });
+        }
+    }
+
+    /// Merges one page of a comparison, and asks for the next.
+    fn turn_page(&mut self, now: Instant, to: &NodeId, comparison: Comparison, Page { entries, next }: Page) {
+        let forgotten = self.forgotten_of(entries.iter().map(|entry| &entry.update.claim));
+        self.learn_comparing(now, entries, to);
+        if !forgotten.is_empty() {
+            self.request(to, &Request::Push(forgotten));
+        }
+        let Comparison { mut asked, mut later, joins } = comparison;
+        // Whatever the peer says, each page completes a bucket, so the comparison ends.
+        asked.pop_first();
+        later.extend(split_at(&mut asked, next));
+        self.compare(now, to, later, joins);
     }
 
     /// Merges the result of a comparison. Where two views differ, a third may differ as well, so another comparison
@@ -192,94 +223,10 @@ impl Swim {
         }
     }
 
-    fn own_entry(&self) -> Entry {
-        let metadata = inline(&self.own_metadata);
-        Entry { update: self.own_word(), metadata, gone_for: Duration::ZERO }
-    }
-
-    /// As [`entries`](Self::entries), but without the signatures of other members that are alive: a newcomer believes
-    /// these claims without them.
-    fn entries_for_newcomer(&self, now: Instant) -> Vec<Entry> {
-        let mut entries = self.entries(now);
-        let others = entries.iter_mut().filter(|entry| entry.update.claim.node != self.own.node);
-        others.filter(|entry| entry.update.claim.state == State::Alive).for_each(|entry| entry.update.proof = None);
-        entries
-    }
-
-    /// The whole view, including this node.
-    fn entries(&self, now: Instant) -> Vec<Entry> {
-        self.entries_where(now, |_| true)
-    }
-
-    fn entries_where(&self, now: Instant, wanted: impl Fn(&Claim) -> bool) -> Vec<Entry> {
-        let others = self.view.iter().filter(|known| wanted(known.claim())).map(|known| {
-            let metadata = known.member.metadata_arrived.then(|| inline(&known.member.metadata)).flatten();
-            let gone_for = self.gone_for(now, known.member.node());
-            let update = match known.state() {
-                State::Suspect => self.accusation(now, known.claim().clone()),
-                _ => known.word(),
-            };
-            Entry { update, metadata, gone_for }
-        });
-        let own = wanted(&self.own).then(|| self.own_entry());
-        own.into_iter().chain(others).collect()
-    }
-
-    /// How long ago a member went away, failed or left, whichever node noticed it first.
-    fn gone_for(&self, now: Instant, node: &NodeId) -> Duration {
-        let left = self.view.gone().get(node).map(|reap_at| reap_at.since(now));
-        left.map_or(Duration::ZERO, |left| self.config.reap_after.saturating_sub(left))
-    }
-
-    /// The full entries of these members, as many as fit into one answer. The asking node requests the others again.
-    fn full_entries(&self, nodes: &[NodeId]) -> Vec<Entry> {
-        let (mut entries, mut len) = (Vec::new(), 0);
-        for entry in nodes.iter().filter_map(|node| self.full_entry(node)) {
-            len += entry.metadata.as_ref().map_or(0, Metadata::len);
-            if len > BODIES_LEN_MAX && !entries.is_empty() {
-                break;
-            }
-            entries.push(entry);
-        }
-        entries
-    }
-
-    fn full_entry(&self, node: &NodeId) -> Option<Entry> {
-        if *node == self.own.node {
-            let metadata = Some(self.own_metadata.clone());
-            return Some(Entry { metadata, ..self.own_entry() });
-        }
-        let known = self.view.get(node).filter(|known| known.member.metadata_arrived)?;
-        let accused = matches!(known.state(), State::Suspect | State::Failed);
-        let update = match &known.proof {
-            // The member's own claim: the asking node may have missed it.
-            Some(proof) if accused => {
-                let claim = Claim { state: State::Alive, ..known.claim().clone() };
-                Update { claim, vote: None, proof: Some(proof.clone()) }
-            }
-            _ => known.word(),
-        };
-        Some(Entry { update, metadata: Some(known.member.metadata.clone()), gone_for: Duration::ZERO })
-    }
-
-    /// What this node knows and the author of `theirs` does not, and the members that were forgotten here but not
-    /// there.
-    fn lacking_in(
-        &self,
-        now: Instant,
-        theirs: &BTreeMap<NodeId, Claim>,
-        wanted: impl Fn(&Claim) -> bool,
-    ) -> Vec<Entry> {
-        let mut lacking = self.entries_where(now, |claim| {
-            wanted(claim) && theirs.get(&claim.node).is_none_or(|theirs| claim.supersedes(theirs))
-        });
-        lacking.extend(self.forgotten_of(theirs.values()));
-        lacking
-    }
-
-    /// Sends the author of `theirs` what it does not know.
-    fn push_lacking(&mut self, now: Instant, to: &NodeId, theirs: &BTreeMap<NodeId, Claim>) {
-        let lacking = self.lacking_in(now, theirs, |_| true);
+    /// Sends the author of `theirs` what it does not know of these buckets. If that is more than a page, the comparison
+    /// that follows every change finds the rest.
+    fn push_lacking(&mut self, now: Instant, to: &NodeId, theirs: &Claims, buckets: impl Iterator<Item = u8>) {
+        let lacking = self.lacking_in(now, theirs, buckets).entries;
         if !lacking.is_empty() {
             reachable!(sites::PUSHED_BACK);
             self.request(to, &Request::Push(lacking));
@@ -297,15 +244,7 @@ impl Swim {
     }
 }
 
-fn claims_of(entries: &[Entry]) -> BTreeMap<NodeId, Claim> {
-    entries.iter().map(|entry| (entry.update.claim.node.clone(), entry.update.claim.clone())).collect()
-}
-
-fn bucket_number(claim: &Claim) -> u8 {
-    // There are 256 buckets.
-    u8::try_from(bucket_of(claim)).unwrap_or(u8::MAX)
-}
-
-fn inline(metadata: &Metadata) -> Option<Metadata> {
-    (1..=INLINE_METADATA_MAX).contains(&metadata.len()).then(|| metadata.clone())
+/// Takes the buckets from `next` on.
+fn split_at(buckets: &mut BTreeSet<u8>, next: Option<u8>) -> BTreeSet<u8> {
+    next.map(|next| buckets.split_off(&next)).unwrap_or_default()
 }

@@ -3,6 +3,9 @@
 //! In a large cluster, the observers of a member are rarely linked to each other. An observer with too few helpers
 //! cannot tell a dead member from a dead path, and its accusation would reach every node. So it first dials a few of the
 //! other observers and asks them. These links last for as long as they are used.
+//!
+//! A helper could lie, and hide a death for ever. So its word alone counts only for a short time. If no other helper
+//! hears the member then, it is suspected, and proves with a signed refutation that it lives.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,6 +35,11 @@ const SEVERAL: usize = 2;
 /// given up. Its path has died, although both ends are alive.
 const APART_AGAIN: Duration = Duration::from_secs(1);
 const APART: Duration = Duration::from_secs(3);
+
+/// For how many periods one helper is believed although no other confirms it: at first, and after the member has refuted
+/// a suspicion, which shows that this helper really is the only way to it.
+const VOUCHED_PERIODS: u32 = 2;
+pub(super) const VOUCHED_PERIODS_PROVEN: u32 = 60;
 
 impl Swim {
     /// The direct stage of a round has ended without an answer: asks the linked helpers, and tries a stream.
@@ -183,18 +191,39 @@ impl Swim {
         self.open_round(now, target, stage, Why::Helping);
     }
 
-    pub(super) fn hear_relayed(&mut self, now: Instant, seq: u64) {
-        let Some(round) = self.rounds.get(seq) else {
+    /// A helper says that the target has answered it.
+    pub(super) fn hear_relayed(&mut self, now: Instant, seq: u64, helper: &NodeId) {
+        let Some(Round { stage: Stage::Indirect(indirect), target, started, .. }) = self.rounds.get_mut(seq) else {
             return;
         };
-        if matches!(round.stage, Stage::Indirect(_)) {
+        let (target, began, asked) = (target.clone(), *started, indirect.asked);
+        if !indirect.silent.remove(helper) {
+            return;
+        }
+        // This node evidently hears its helpers, so it need not wait longer for the others than a healthy node would.
+        indirect.deadline = indirect.deadline.min(now + self.config.probe_timeout);
+        if self.believes_helper(now, helper, (&target, began), asked) {
             reachable!(sites::ANSWERED_THROUGH_ANOTHER);
-            let target = round.target.clone();
-            // It answered a helper, so it is alive, although this node cannot reach it at the moment.
-            let began = self.rounds.remove(seq).map_or(now, |round| round.started);
+            self.rounds.remove(seq);
             self.note_life_through_others(now, &target);
             self.note_apart(now, &target, began);
         }
+    }
+
+    /// Whether one of `asked` helpers is believed. It always is if another has said the same before it. Alone, it never
+    /// saves a suspect; otherwise it is believed for a while, or for as long as there are too few to contradict it.
+    fn believes_helper(
+        &mut self,
+        now: Instant,
+        helper: &NodeId,
+        (target, began): (&NodeId, Instant),
+        asked: usize,
+    ) -> bool {
+        let Some(known) = self.view.get_mut(target) else { return false };
+        let vouched = &mut known.ensure_contact().vouched;
+        let is_second = vouched.take_if(|(former, _)| former != helper).is_some();
+        let (_, until) = vouched.get_or_insert((helper.clone(), began + self.config.budget.period() * VOUCHED_PERIODS));
+        is_second || (!self.suspects.contains(target) && (now < *until || asked < HELPERS_MIN))
     }
 
     /// Others hear a member that this node is linked to but does not hear. If that happens a few times in a row, the

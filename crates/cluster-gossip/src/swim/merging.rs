@@ -8,6 +8,7 @@ use cluster_types::limits::MEMBERS_MAX;
 use cluster_types::{Claim, Evidence, Instant, Member, Metadata, NodeId, State};
 
 use super::dissemination::Urgency;
+use super::indirect::VOUCHED_PERIODS_PROVEN;
 use super::{Output, PeerInfo, Swim};
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
@@ -72,6 +73,9 @@ impl Swim {
         let takes_part = known.as_deref().is_some_and(|known| known.state().keeps_its_place());
         if gone_for >= self.retention(claim.state) && !takes_part {
             return self.forget_with_others(now, &claim);
+        }
+        if known.is_none() && self.outweighs_hearsay(&claim, proof.is_some(), from) {
+            self.tombstones.remove(&claim.node);
         }
         if known.is_none() && !self.may_enter(now, &claim, from) {
             return;
@@ -272,6 +276,9 @@ impl Swim {
                 // Only the node itself raises its incarnation, so it was alive a moment ago.
                 contact.last_sign = now;
                 contact.missed_since = None;
+                if let Some((_, until)) = &mut contact.vouched {
+                    *until = now + self.config.budget.period() * VOUCHED_PERIODS_PROVEN;
+                }
             }
             if new_incarnation || state != State::Suspect {
                 contact.suspicion.clear();

@@ -82,7 +82,9 @@ impl Swim {
         // With signatures, no member accepts an accusation that goes beyond its subject's own claim.
         let far = ahead && self.seal.is_demanded() && matches!(heard.state, State::Suspect | State::Failed);
         let too_far = of_this_life && (far || !heard.incarnation.is_plausible_accusation(self.own.incarnation));
-        if too_far || !heard.incarnation.is_plausible(self.wall_clock.latest_unix_ms(now)) {
+        // A node that followed a claim further than the others believe could no longer refute anything.
+        let unix_ms = self.wall_clock.latest_unix_ms(now);
+        if too_far || (ahead && !heard.incarnation.is_plausible(self.others_unix_ms(now).min(unix_ms))) {
             // No higher incarnation can refute this. Its sender may believe it all the same, so it is sent this node's
             // own claim.
             self.stats.implausible += 1;
@@ -176,10 +178,15 @@ impl Swim {
 
     /// This node's claim has changed: it is signed, and used in hellos from now on.
     pub(super) fn publish_own(&mut self) {
+        self.publish_own_withdrawing(false);
+    }
+
+    /// `withdraws` if the claim replaces one with a higher incarnation.
+    pub(super) fn publish_own_withdrawing(&mut self, withdraws: bool) {
         self.own_proof = self.seal.sign(&statement_of(&self.own));
         self.emit(Output::OwnChanged { claim: self.own.clone(), proof: self.hello_proof() });
         let (claim, metadata) = (self.own.clone(), self.own_metadata.clone());
         let member = Arc::new(Member::new(claim, Instant::ORIGIN).with_metadata(metadata));
-        self.emit(Output::Publish(Statement { member, evidence: None, withdraws: false }));
+        self.emit(Output::Publish(Statement { member, evidence: None, withdraws }));
     }
 }

@@ -94,7 +94,7 @@ impl Swim {
                     self.help(now, from, seq, &target);
                 }
             }
-            DatagramKind::Relayed => self.hear_relayed(now, seq),
+            DatagramKind::Relayed => self.hear_relayed(now, seq, from),
             DatagramKind::Nack => self.hear_nack(seq, from),
             DatagramKind::Leave => self.hear_leave(now, from, seq, span),
             DatagramKind::LeaveAck => self.note_leave_acked(from),

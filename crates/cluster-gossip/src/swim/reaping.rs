@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use cluster_types::{Blame, Blamed, Claim, EventKind, Instant, NodeId, State};
 
+use super::view::MemberRecord;
 use super::{Output, Swim};
 use crate::wire::{Entry, Update};
 
@@ -81,6 +82,8 @@ impl Blamed for ForgetError {
 pub(super) struct Tombstones {
     last_words: BTreeMap<NodeId, (Claim, Instant)>,
     by_age: BTreeSet<(Instant, NodeId)>,
+    /// The members that had never confirmed the incarnation of their last claim: a liar may have raised it.
+    unconfirmed: BTreeSet<NodeId>,
     /// How many were dropped early to make room.
     over_limit: u64,
 }
@@ -90,7 +93,12 @@ impl Tombstones {
         self.last_words.get(node).map(|(claim, _)| claim)
     }
 
+    pub(super) fn unconfirmed(&self, node: &NodeId) -> Option<&Claim> {
+        self.get(node).filter(|_| self.unconfirmed.contains(node))
+    }
+
     pub(super) fn remove(&mut self, node: &NodeId) {
+        self.unconfirmed.remove(node);
         if let Some((_, reaped)) = self.last_words.remove(node) {
             self.by_age.remove(&(reaped, node.clone()));
         }
@@ -107,7 +115,7 @@ impl Tombstones {
             }
             self.over_limit += u64::from(!over);
             if let Some((_, node)) = self.by_age.pop_first() {
-                self.last_words.remove(&node);
+                self.remove(&node);
             }
         }
     }
@@ -162,8 +170,10 @@ impl Swim {
     /// Forgets a member and keeps its last claim as a tombstone.
     fn bury(&mut self, now: Instant, node: NodeId) {
         self.queue.remove(&crate::broadcast::News::Claim(node.clone()));
+        let is_unconfirmed = self.view.get(&node).is_some_and(MemberRecord::is_unconfirmed);
         if let Some(member) = self.view.remove(&node) {
             self.tombstones.insert(now, member.claim.clone());
+            self.tombstones.unconfirmed.extend(is_unconfirmed.then(|| node.clone()));
             self.user_broadcasts.forget(&node);
             self.emit(Output::Forget { node });
         }

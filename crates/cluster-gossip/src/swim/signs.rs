@@ -40,6 +40,7 @@ impl Swim {
             contact.missed_since = None;
             contact.waiting_since = None;
             contact.apart_since = None;
+            contact.vouched = None;
             contact.refusals = 0;
             contact.finding = None;
             contact.deaf = false;

@@ -165,7 +165,7 @@ pub(super) enum Heard {
     /// It differs from the accuser's previous one so much that others should know.
     Renewed,
     /// It contains nothing new.
-    MemberRecord,
+    Known,
 }
 
 impl Suspicion {
@@ -225,15 +225,15 @@ impl Suspicion {
             Some(held) if held.word() < record.word() => {
                 let differs = held.ended != record.ended;
                 let mut record = VoteRecord { told: held.told, accuses_since: held.accuses_since, ..record };
-                (if record.note_told() || differs { Heard::Renewed } else { Heard::MemberRecord }, record)
+                (if record.note_told() || differs { Heard::Renewed } else { Heard::Known }, record)
             }
             Some(held) if held.word() == record.word() => {
                 let mut held = held.clone();
                 held.helpers = record.helpers;
                 held.confirm(record);
-                (Heard::MemberRecord, held)
+                (Heard::Known, held)
             }
-            Some(_) => return Heard::MemberRecord,
+            Some(_) => return Heard::Known,
         };
         if record.ended {
             self.ended.entry(accuser.clone()).or_insert(now);
@@ -289,12 +289,12 @@ mod tests {
     }
 
     #[test]
-    fn charges_are_entered_once_renewed_and_cleared() {
+    fn votes_are_entered_once_renewed_and_cleared() {
         let (a, b): (NodeId, NodeId) = (accuser(), "b".parse().unwrap());
         let mut suspicion = Suspicion::default();
         assert!(!suspicion.accuses(&a));
         assert_eq!(heard(&mut suspicion, 2_100, "a", vote(1, 1_000, 0)), Heard::New);
-        assert_eq!(heard(&mut suspicion, 2_200, "a", vote(1, 1_000, 100)), Heard::MemberRecord, "the same word again");
+        assert_eq!(heard(&mut suspicion, 2_200, "a", vote(1, 1_000, 100)), Heard::Known, "the same word again");
         let sign = Sign::own(Life::new(1, 2), at(1_500));
         assert_eq!(
             suspicion.enter(at(2_600), b.clone(), VoteRecord::own(at(2_600), sign, at(1_500), at(2_500))),
@@ -356,10 +356,10 @@ mod tests {
         let mut suspicion = Suspicion::default();
         assert_eq!(heard(&mut suspicion, 9_000, "a", vote(1, 5_000, 7_000)), Heard::New);
         assert_eq!(heard(&mut suspicion, 9_000, "a", vote(1, 5_251, 6_900)), Heard::Renewed);
-        assert_eq!(heard(&mut suspicion, 9_000, "a", vote(1, 5_000, 7_100)), Heard::MemberRecord);
+        assert_eq!(heard(&mut suspicion, 9_000, "a", vote(1, 5_000, 7_100)), Heard::Known);
         assert_eq!(silent_since(&suspicion), at(1_100), "it came too late");
         assert_eq!(heard(&mut suspicion, 9_000, "a", vote(2, 7, 5_000)), Heard::Renewed, "another process of it");
-        assert_eq!(heard(&mut suspicion, 9_000, "a", vote(1, 9_000, 7_500)), Heard::MemberRecord, "a former one");
+        assert_eq!(heard(&mut suspicion, 9_000, "a", vote(1, 9_000, 7_500)), Heard::Known, "a former one");
         assert_eq!(silent_since(&suspicion), at(3_000));
     }
 
@@ -373,8 +373,8 @@ mod tests {
         assert_eq!(renewed, [false, true, false]);
         heard(&mut suspicion, 1_000, "a", vote(1, 0, 0));
         let heard = [100, 200, 300, 400, 560].map(|sign| heard(&mut suspicion, 1_000, "a", vote(1, sign, 0)));
-        use Heard::{MemberRecord, Renewed};
-        assert_eq!(heard, [MemberRecord, MemberRecord, Renewed, MemberRecord, Renewed], "each by what was told last");
+        use Heard::{Known, Renewed};
+        assert_eq!(heard, [Known, Known, Renewed, Known, Renewed], "each by what was told last");
     }
 
     #[test]

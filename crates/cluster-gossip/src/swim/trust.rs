@@ -20,23 +20,12 @@ use cluster_sites::{reachable, sometimes};
 use cluster_types::{Claim, Instant, NodeId, State};
 
 use super::Swim;
-use super::dissemination::Urgency;
+use super::certificates::{ASKED_AGAIN, Parked};
 use super::view::MemberRecord;
-use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
-use crate::seal::{CertificateTag, Checked, Proof, statement_of, statement_of_vote};
+use crate::seal::{Checked, Proof, statement_of, statement_of_vote};
 use crate::sites;
-use crate::wire::exchange::CERTIFICATES_MAX;
 use crate::wire::{Entry, Request, Update};
-
-/// How many statements may wait for certificates. Further ones are dropped: this sender or another will repeat them.
-const PARKED_MAX: usize = 256;
-
-/// How long a statement waits for a certificate: long enough to request it twice.
-const PARKED_FOR: Duration = Duration::from_secs(6);
-
-/// The pause before a certificate is requested again.
-const ASKED_AGAIN: Duration = Duration::from_secs(1);
 
 /// How many reports of failed unknown nodes are kept until a second member confirms them.
 const HEARSAY_MAX: usize = 1_024;
@@ -59,8 +48,7 @@ pub(super) struct Violations {
 /// Statements that are not believed yet, and members that are no longer believed.
 #[derive(Debug, Default)]
 pub(super) struct Trust {
-    parked: Vec<(Entry, NodeId, Instant)>,
-    asked: BTreeMap<(NodeId, CertificateTag), Instant>,
+    pub(super) parked: Parked,
     /// (peer, member): when the peer was asked for the member's own claim.
     asked_words: BTreeMap<(NodeId, NodeId), Instant>,
     /// Unknown nodes that have failed according to one member, and since when it says so.
@@ -113,7 +101,8 @@ impl Swim {
     /// node asks for the subject's own claim; the accusation will be repeated.
     fn goes_beyond_its_word(&mut self, now: Instant, claim: &Claim, from: &NodeId) -> bool {
         let accuses = matches!(claim.state, State::Suspect | State::Failed);
-        let held = self.view.claim(&claim.node).filter(|held| held.state.is_live() || claim.state == State::Suspect);
+        let held = self.view.claim(&claim.node).or_else(|| self.tombstones.get(&claim.node));
+        let held = held.filter(|held| held.state.is_live() || claim.state == State::Suspect);
         let is_beyond = |held: &Claim| claim.life != held.life || claim.incarnation > held.incarnation;
         let beyond = accuses && held.is_some_and(|held| claim.supersedes(held) && is_beyond(held));
         if beyond {
@@ -136,11 +125,12 @@ impl Swim {
         demanded && self.is_hearsay(claim) && (is_proven || self.speaks_of_itself(from, claim))
     }
 
-    /// Whether the record of a member goes beyond its own claim `said`, and there is no proof that the member ever said
-    /// so.
+    /// Whether the record or tombstone of a member goes beyond its own claim `said`, and there is no proof that the
+    /// member ever said so.
     fn is_hearsay(&self, said: &Claim) -> bool {
-        let held = self.view.get(&said.node).filter(|held| held.proof.is_none() && !held.first_hand);
-        held.map(MemberRecord::claim).is_some_and(|held| held.life == said.life && held.incarnation > said.incarnation)
+        let held = self.view.get(&said.node).filter(|held| held.is_unconfirmed()).map(MemberRecord::claim);
+        let held = held.or_else(|| self.tombstones.unconfirmed(&said.node));
+        held.is_some_and(|held| held.life == said.life && held.incarnation > said.incarnation)
     }
 
     /// Corrects a peer that says more about a member than the member itself has said, if the member's own claim is
@@ -244,6 +234,10 @@ impl Swim {
         if claim.state != State::Failed {
             return Some(entry);
         }
+        if self.view.claim(&claim.node).is_some_and(|held| held.state == State::Away) {
+            // Every node waits for the announced time by itself.
+            return None;
+        }
         if self.view.claim(&claim.node).is_some() || self.tombstones.get(&claim.node).is_some() {
             return Some(entry);
         }
@@ -275,57 +269,6 @@ impl Swim {
         self.stats.forged += 1;
         self.blame(now, from);
         None
-    }
-
-    /// Keeps a statement until the certificate arrives with which it was signed, and asks its sender for the
-    /// certificate.
-    fn park(&mut self, now: Instant, entry: Entry, from: &NodeId) -> Option<Entry> {
-        let tag = entry.update.proof.as_ref()?.certificate();
-        self.trust.parked.retain(|(.., since)| now.since(*since) < PARKED_FOR);
-        // If several peers say the same, one copy waits and all of them are asked.
-        let same = |held: &Entry| held.update.claim == entry.update.claim && held.update.proof == entry.update.proof;
-        if !self.trust.parked.iter().any(|(held, ..)| same(held)) {
-            if self.trust.parked.len() >= PARKED_MAX {
-                self.stats.parked_over_limit += 1;
-                return None;
-            }
-            reachable!(sites::CERTIFICATE_FETCHED);
-            self.trust.parked.push((entry, from.clone(), now));
-        }
-        self.trust.asked.retain(|_, asked| now.since(*asked) < ASKED_AGAIN);
-        let key = (from.clone(), tag);
-        if self.trust.asked.contains_key(&key) || !self.links.contains_key(from) {
-            return None;
-        }
-        self.trust.asked.insert(key, now);
-        self.request(from, &Request::Certificates(vec![tag]));
-        None
-    }
-
-    /// Certificates have arrived: statements that waited for them are checked again.
-    pub(super) fn learn_certificates(&mut self, now: Instant, certificates: &[Vec<u8>]) {
-        let learnt = certificates.iter().filter(|certificate| self.seal.learn(certificate)).count();
-        if learnt == 0 {
-            return;
-        }
-        for (entry, from, since) in std::mem::take(&mut self.trust.parked) {
-            if now.since(since) >= PARKED_FOR {
-                continue;
-            }
-            // A member's own claim was believed before, but gossiped without its signature. Now that the signature is
-            // verified, the claim is gossiped again.
-            let node = Some(entry.update.claim.node.clone()).filter(|node| *node == from);
-            self.learn_entry(now, entry, &from);
-            let proven = |node: &NodeId| self.view.get(node).is_some_and(|known| known.proof.is_some());
-            if let Some(node) = node.filter(proven) {
-                self.queue.push(Rank::Membership, News::Claim(node));
-                self.urgency = self.urgency.max(Urgency::Some);
-            }
-        }
-    }
-
-    pub(super) fn certificates(&self, tags: &[CertificateTag]) -> Vec<Vec<u8>> {
-        tags.iter().take(CERTIFICATES_MAX).filter_map(|tag| self.seal.certificate(*tag)).collect()
     }
 
     /// Holds an invalid or impossible statement against a linked peer.

@@ -9,7 +9,7 @@ use cluster_failure::RttEstimator;
 use cluster_types::{Claim, Finding, Instant, Member, NodeId, Seed, State};
 
 use super::suspicion::Suspicion;
-use crate::digest::Digest;
+use crate::digest::{BUCKETS, Digest, bucket_of};
 use crate::health::Pulse;
 use crate::seal::{Proof, is_same_word};
 use crate::slots::{Named, Slots};
@@ -41,6 +41,8 @@ pub(super) struct Contact {
     pub(super) waiting_since: Option<Instant>,
     /// Since when the member has answered others but not this node, although they are linked.
     pub(super) apart_since: Option<Instant>,
+    /// The helper that has reported answers since the last packet from the member, and until when it is believed alone.
+    pub(super) vouched: Option<(NodeId, Instant)>,
     /// How often the operating system has refused to send to it since the last sign of life.
     pub(super) refusals: u8,
     /// What the kernel of its machine reported, if it was asked since the last sign of life.
@@ -73,6 +75,11 @@ impl MemberRecord {
         Update { claim: self.claim().clone(), vote: None, proof }
     }
 
+    /// Whether this node has only the word of others that the member has ever announced this incarnation.
+    pub(super) const fn is_unconfirmed(&self) -> bool {
+        self.proof.is_none() && !self.first_hand
+    }
+
     pub(super) fn state(&self) -> State {
         self.member.state()
     }
@@ -97,6 +104,7 @@ impl MemberRecord {
                 missed_since: None,
                 waiting_since: None,
                 apart_since: None,
+                vouched: None,
                 refusals: 0,
                 finding: None,
                 pulse: None,
@@ -138,6 +146,8 @@ pub(super) struct View {
     slots: Slots<MemberRecord>,
     live: usize,
     digest: Digest,
+    /// The slots of the members in each bucket of the digest.
+    buckets: Vec<Vec<u32>>,
     /// Members whose metadata still has to be fetched.
     lacking: BTreeSet<NodeId>,
     /// Members that are away, failed or left, and when each is forgotten at the latest.
@@ -150,6 +160,7 @@ impl View {
             slots: Slots::new(key),
             live: 0,
             digest: Digest::default(),
+            buckets: vec![Vec::new(); BUCKETS],
             lacking: BTreeSet::new(),
             gone: BTreeMap::new(),
         }
@@ -174,6 +185,10 @@ impl View {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &MemberRecord> {
         self.slots.iter()
+    }
+
+    pub(super) fn in_bucket(&self, bucket: u8) -> impl Iterator<Item = &MemberRecord> {
+        self.buckets[usize::from(bucket)].iter().filter_map(|slot| self.slots.at(*slot))
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut MemberRecord> {
@@ -232,7 +247,8 @@ impl View {
                 known.member = member;
             }
             None => {
-                self.slots.insert(MemberRecord { member, proof: None, first_hand: false, contact: None });
+                let bucket = &mut self.buckets[usize::from(bucket_of(&node))];
+                bucket.push(self.slots.insert(MemberRecord { member, proof: None, first_hand: false, contact: None }));
             }
         }
         if self.slots.get(&node).is_some_and(MemberRecord::lacks_metadata) {
@@ -244,6 +260,8 @@ impl View {
 
     /// Forgets a member.
     pub(super) fn remove(&mut self, node: &NodeId) -> Option<Arc<Member>> {
+        let slot = self.slots.find(node)?;
+        self.buckets[usize::from(bucket_of(node))].retain(|other| *other != slot);
         let known = self.slots.remove(node)?;
         self.discount(&known.member);
         self.lacking.remove(node);

@@ -152,11 +152,11 @@ impl Swim {
             return;
         }
         let heard = suspicion.enter(now, accuser.clone(), record);
-        sometimes!(sites::LATE_VOTE, heard == Heard::MemberRecord && accuser != self.own.node);
+        sometimes!(sites::LATE_VOTE, heard == Heard::Known && accuser != self.own.node);
         if heard == Heard::Renewed {
             reachable!(sites::ACCUSER_HEARD_AGAIN);
         }
-        if heard != Heard::MemberRecord {
+        if heard != Heard::Known {
             self.judge_soon(now);
             if ended {
                 self.timers.next_judgement = self.timers.next_judgement.min(now);

@@ -265,13 +265,14 @@ impl DatagramWriter {
 
     /// Adds an update if it fits; returns whether it did.
     pub fn push(&mut self, update: &Update) -> bool {
-        let bytes = bytes_of(&update.encode());
-        let fits = self.len() + bytes.len() + self.reserved <= DATAGRAM_LEN_MAX;
-        if fits && usize::from(self.count) < UPDATES_MAX {
-            self.updates.extend_from_slice(&bytes);
+        let before = self.updates.len();
+        self.updates.reserve(DATAGRAM_LEN_MAX.saturating_sub(before));
+        update.put(&mut self.updates);
+        if self.len() + self.reserved <= DATAGRAM_LEN_MAX && usize::from(self.count) < UPDATES_MAX {
             self.count += 1;
             return true;
         }
+        self.updates.truncate(before);
         false
     }
 
@@ -313,12 +314,9 @@ impl DatagramWriter {
     /// The encoded datagram.
     #[must_use]
     pub fn finish(self) -> Vec<u8> {
-        let mut body = self.head;
-        body.push(self.count);
-        body.extend_from_slice(&self.updates);
-        body.push(self.broadcast_count);
-        body.extend_from_slice(&self.broadcasts);
-        body.extend_from_slice(&self.tail);
+        let body =
+            [&self.head[..], &[self.count], &self.updates, &[self.broadcast_count], &self.broadcasts, &self.tail]
+                .concat();
         Envelope { kind: self.kind.number(), body: &body }.encode()
     }
 }

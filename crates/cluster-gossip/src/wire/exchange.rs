@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use cluster_types::limits::MEMBERS_MAX;
 use cluster_types::{Metadata, NodeId};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::proof::{CERTIFICATE_LEN_MAX, CertificateTag};
 use super::update::Update;
-use super::{Read, WireError, body, body_and_rest, bytes_of};
+use super::{Read, WireError, body, body_and_rest, bytes_of, put, put_sized};
 
 /// Metadata of up to this many bytes is included in lists of members. Longer metadata is fetched separately.
 pub const INLINE_METADATA_MAX: usize = 512;
@@ -23,6 +23,9 @@ pub const BODIES_MAX: usize = 1_024;
 
 /// How many bytes of metadata one answer contains, unless the first member's is longer.
 pub const BODIES_LEN_MAX: usize = 256 * 1_024;
+
+/// How long a list of members may be, in bytes, unless a single bucket is longer. Longer lists are sent in pages.
+pub const PAGE_LEN_MAX: usize = 256 * 1_024;
 
 /// A member in a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,6 +70,13 @@ pub enum Request {
 pub enum Answer {
     /// You have joined, or our views differ. This is what I know.
     Entries(Vec<Entry>),
+    /// As [`Entries`](Self::Entries), but there is more. Ask for it with [`Request::Compare`].
+    Page {
+        /// The first bucket that was left out.
+        next: u8,
+        /// The entries of the buckets before it.
+        entries: Vec<Entry>,
+    },
     /// Our views differ, and mine is long. These are the hashes of its 256 buckets.
     Buckets(Vec<u64>),
     /// Our views are the same, or I have merged what you sent.
@@ -92,12 +102,13 @@ const HERE: u16 = 42;
 const BUCKETS: u16 = 43;
 const UNSUPPORTED: u16 = 44;
 const HELD: u16 = 45;
+const PAGE: u16 = 46;
 
 /// How many certificates one request may ask for.
 pub const CERTIFICATES_MAX: usize = 16;
 
 /// In lists, each entry has its length in front.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct WireEntry<'a> {
     update: &'a [u8],
     #[serde(borrow)]
@@ -107,11 +118,28 @@ struct WireEntry<'a> {
 
 impl Entry {
     fn encode(&self) -> Vec<u8> {
-        bytes_of(&WireEntry {
-            update: &self.update.encode(),
-            metadata: self.metadata.as_ref().map(|metadata| metadata.iter().collect()),
-            gone_s: u32::try_from(self.gone_for.as_secs()).unwrap_or(u32::MAX),
-        })
+        let mut bytes = Vec::new();
+        self.put(&mut bytes);
+        bytes
+    }
+
+    /// Appends the fields of a [`WireEntry`].
+    fn put(&self, bytes: &mut Vec<u8>) {
+        self.update.put(bytes);
+        let metadata = self.metadata.as_ref().map(|metadata| Vec::from_iter(metadata.iter()));
+        put(bytes, &(metadata, u32::try_from(self.gone_for.as_secs()).unwrap_or(u32::MAX)));
+    }
+
+    /// An upper bound of its length in a list, in bytes.
+    pub(crate) fn len_max(&self) -> usize {
+        // The numbers, addresses and length prefixes of an entry and of a vote, each at its longest.
+        const ENTRY: usize = 100;
+        const VOTE: usize = 37;
+        let Update { claim, vote, proof } = &self.update;
+        let vote = vote.as_ref().map_or(0, |vote| VOTE + vote.accuser.as_str().len());
+        let proof = proof.as_ref().map_or(0, |proof| proof.as_bytes().len());
+        let metadata = self.metadata.as_ref().map_or(0, |metadata| metadata.len() + 6 * metadata.iter().count());
+        ENTRY + claim.node.as_str().len() + claim.facts.unknown().len() + vote + proof + metadata
     }
 
     /// Decodes one entry. `None` if its update uses something that this version does not know.
@@ -127,9 +155,11 @@ impl Entry {
     }
 }
 
-/// A list in the form in which it is sent, each entry with its length.
-fn list_of(entries: &[Entry]) -> Vec<Vec<u8>> {
-    entries.iter().take(MEMBERS_MAX).map(Entry::encode).collect()
+/// Appends a list: the number of entries, and each with its length.
+fn with_list(mut bytes: Vec<u8>, entries: &[Entry]) -> Vec<u8> {
+    put(&mut bytes, &entries.len().min(MEMBERS_MAX));
+    entries.iter().take(MEMBERS_MAX).for_each(|entry| put_sized(&mut bytes, |bytes| entry.put(bytes)));
+    bytes
 }
 
 fn decode_entries(bytes: &[u8]) -> Result<Read<Vec<Entry>>, WireError> {
@@ -180,8 +210,8 @@ impl Request {
         match self {
             Self::Join(entry) => (JOIN, entry.encode()),
             Self::Sync { root } => (SYNC, bytes_of(root)),
-            Self::Compare { buckets, entries } => (COMPARE, bytes_of(&(buckets, list_of(entries)))),
-            Self::Push(entries) => (PUSH, bytes_of(&list_of(entries))),
+            Self::Compare { buckets, entries } => (COMPARE, with_list(bytes_of(buckets), entries)),
+            Self::Push(entries) => (PUSH, with_list(Vec::new(), entries)),
             Self::Probe => (PROBE, Vec::new()),
             Self::Metadata(nodes) => {
                 let mut names = nodes.iter().map(NodeId::as_str);
@@ -225,11 +255,16 @@ impl Answer {
     #[must_use]
     pub fn encode(&self) -> (u16, Vec<u8>) {
         match self {
-            Self::Entries(entries) => (ENTRIES, bytes_of(&list_of(entries))),
+            Self::Entries(entries) => (ENTRIES, with_list(Vec::new(), entries)),
+            Self::Page { next, entries } => (PAGE, with_list(vec![*next], entries)),
             Self::Buckets(buckets) => (BUCKETS, buckets.iter().flat_map(|bucket| bucket.to_le_bytes()).collect()),
             Self::Same => (SAME, Vec::new()),
             Self::Here => (HERE, Vec::new()),
-            Self::Certificates(held) => (HELD, bytes_of(held)),
+            Self::Certificates(held) => {
+                let mut bytes = bytes_of(&held.len());
+                held.iter().for_each(|one| put_sized(&mut bytes, |bytes| bytes.extend_from_slice(one)));
+                (HELD, bytes)
+            }
             Self::Unsupported => (UNSUPPORTED, Vec::new()),
         }
     }
@@ -241,6 +276,10 @@ impl Answer {
     pub fn decode(kind: u16, bytes: &[u8]) -> Result<Read<Self>, WireError> {
         Ok(match kind {
             ENTRIES => decode_entries(bytes)?.map(Self::Entries),
+            PAGE => {
+                let (next, list) = body_and_rest(bytes)?;
+                decode_entries(list)?.map(|entries| Self::Page { next, entries })
+            }
             // Fixed width: they are hashes, which a variable-length encoding would only make longer.
             BUCKETS => {
                 let short = WireError::Range { field: "bytes of buckets", found: bytes.len() as u64 };
@@ -315,6 +354,14 @@ mod tests {
     }
 
     #[test]
+    fn a_page_is_a_list_with_the_next_bucket_in_front() {
+        let page = Answer::Page { next: 200, entries: vec![entry("c")] };
+        let bytes = [vec![200], Answer::Entries(vec![entry("c")]).encode().1].concat();
+        assert_eq!(page.encode(), (46, bytes.clone()));
+        assert_eq!(Answer::decode(46, &bytes), Ok(Read::whole(page)));
+    }
+
+    #[test]
     fn a_liars_count_does_not_allocate() {
         // A count of 2^32 - 1 entries in five bytes, then nothing.
         let error = Request::decode(PUSH, &[0xff, 0xff, 0xff, 0xff, 0x0f]).unwrap_err();
@@ -322,12 +369,12 @@ mod tests {
         assert_eq!(Request::decode(ENTRIES, &[]), Err(WireError::Kind { kind: ENTRIES }));
         assert_eq!(Answer::decode(JOIN, &[]), Err(WireError::Kind { kind: JOIN }));
         assert!(!WireError::Kind { kind: JOIN }.is_unknown_kind(), "it is known, and belongs elsewhere");
-        assert!(Answer::decode(46, &[]).unwrap_err().is_unknown_kind());
+        assert!(Answer::decode(47, &[]).unwrap_err().is_unknown_kind());
     }
 
     proptest! {
         #[test]
-        fn no_bytes_panic(kind in 30u16..46, bytes: Vec<u8>) {
+        fn no_bytes_panic(kind in 30u16..47, bytes: Vec<u8>) {
             let _ = Request::decode(kind, &bytes);
             let _ = Answer::decode(kind, &bytes);
         }

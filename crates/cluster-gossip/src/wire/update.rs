@@ -10,7 +10,7 @@ use cluster_types::{Claim, Facts, Incarnation, Life, NodeId, State};
 use serde::{Deserialize, Serialize};
 
 use super::proof::Proof;
-use super::{WireError, body, bytes_of};
+use super::{WireError, body, in_one_piece, put, put_sized};
 
 /// One member's accusation of another. Durations are relative to the moment of signing or of sending, so that no two
 /// clocks are compared.
@@ -73,6 +73,7 @@ struct WireUpdate<'a> {
     vote: Option<WireVote<'a>>,
     facts: &'a [u8],
     /// Empty if there is none.
+    #[serde(serialize_with = "in_one_piece")]
     proof: &'a [u8],
 }
 
@@ -98,10 +99,10 @@ fn number_of(state: State) -> u8 {
 }
 
 impl Update {
-    /// The encoded update, without its length.
-    pub(super) fn encode(&self) -> Vec<u8> {
+    /// Appends the update, with its length in front.
+    pub(super) fn put(&self, bytes: &mut Vec<u8>) {
         let Self { claim, vote, proof } = self;
-        bytes_of(&WireUpdate {
+        let wire = WireUpdate {
             node: claim.node.as_str(),
             life: claim.life.get(),
             incarnation: claim.incarnation.get(),
@@ -119,7 +120,8 @@ impl Update {
             }),
             facts: &claim.facts.encode(),
             proof: proof.as_ref().map_or(&[], Proof::as_bytes),
-        })
+        };
+        put_sized(bytes, |bytes| put(bytes, &wire));
     }
 
     /// Decodes one update. `None` if it uses something that this version does not know.

@@ -1,5 +1,6 @@
 //! Which statements are believed from which members, when statements are signed.
 
+mod attacks;
 mod certificates;
 
 use std::collections::BTreeSet;

@@ -11,15 +11,11 @@ impl Driver {
         let (lifelines, lifelines_missing) = self.kernels.count();
         let (withheld, withheld_total) = (self.withheld.lately(), self.withheld.total());
         let held_up = Health { gaps, gaps_total, withheld, withheld_total, ..self.engine.health() };
-        // A node that has met others had a plausible clock when it started, so the clock must be wrong now.
-        let is_stranger = held_up.live_others + held_up.lost == 0;
-        let from_the_future = is_stranger && !self.engine.swim().own().incarnation.is_plausible(self.clock.unix_ms());
         let name_lost = self.name_lost.borrow().is_some();
         let ways = self.links.values().map(|link| (link.node().clone(), link.way()));
         let detours = ways.filter(|(_, way)| *way != Way::Usual).collect();
         Health {
             name_lost,
-            from_the_future,
             lifelines,
             lifelines_missing,
             detours,

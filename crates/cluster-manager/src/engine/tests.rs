@@ -1,6 +1,7 @@
 //! Joins and searches of one engine, stepped by hand.
 
 use super::*;
+use cluster_gossip::wire::{DatagramKind, DatagramWriter, Update};
 use cluster_types::{Incarnation, Life};
 
 fn at(ms: u64) -> Instant {
@@ -158,4 +159,135 @@ fn a_node_waits_until_every_discovered_address_is_withdrawn() {
     assert!(engine.health().joining);
     engine.withdrawn(&[JoinSeed::Addr(addr(8))]);
     assert!(!engine.health().joining);
+}
+
+fn seeds(ports: &[u16]) -> Vec<JoinSeed> {
+    ports.iter().map(|port| JoinSeed::Addr(addr(*port))).collect()
+}
+
+/// Member z, at port 9, links to this node and introduces itself.
+fn meet_z(engine: &mut Engine) -> Claim {
+    let z = Claim::alive("z".parse().unwrap(), Life::new(1, 2), Incarnation::from_unix_ms(1), addr(9));
+    engine.handle_link_up(at(0), (&z).into());
+    let mut gossip = DatagramWriter::new(DatagramKind::Gossip, 0, None);
+    gossip.push(&Update::unproven(z.clone()));
+    engine.handle_datagram(at(0), &z.node, &gossip.finish());
+    z
+}
+
+/// Runs the engine while every dial fails at once. Returns when it dialled a port, in seconds.
+fn dials_of(engine: &mut Engine, port: u16, seconds: std::ops::Range<u64>) -> Vec<u64> {
+    let mut dials = Vec::new();
+    for ms in (seconds.start * 1_000..seconds.end * 1_000).step_by(50) {
+        engine.handle_timeout(at(ms));
+        while let Some(output) = engine.poll_output() {
+            if let Output::Dial(target) = output {
+                dials.extend((target.addr == addr(port)).then_some(ms / 1_000));
+                engine.handle_dialled(at(ms), &target, Err(no_answer()));
+            }
+        }
+    }
+    dials
+}
+
+#[test]
+fn health_follows_a_member_from_its_link_to_its_failure() {
+    let mut engine = engine();
+    let z = meet_z(&mut engine);
+    let counts = |h: Health| (h.live_others, h.most_seen, h.links_wanted, h.links_up, h.lost, h.missing, h.isolated);
+    assert_eq!((counts(engine.health()), engine.link_failure(&z.node)), ((1, 2, 1, 1, 0, 0, false), None));
+    (0..9).for_each(|_| engine.handle_datagram(at(0), &z.node, b"?"));
+    assert_eq!((engine.health().muted, engine.health().stats.malformed), (vec![z.node.clone()], 9));
+    let reason = (z.node.clone(), "no answer".to_owned());
+    engine.handle_link_down(at(0), &z.node, z.life);
+    dials_of(&mut engine, 9, 0..1);
+    assert_eq!(counts(engine.health()), (1, 2, 1, 0, 0, 0, false));
+    assert_eq!(
+        (engine.health().links_missing, engine.link_failure(&z.node)),
+        (vec![reason.clone()], Some("no answer"))
+    );
+    dials_of(&mut engine, 9, 1..12);
+    assert_eq!((counts(engine.health()), engine.health().lost_because), ((0, 2, 0, 0, 1, 1, true), Some(reason)));
+    engine.handle_gap(at(13_000), Duration::from_secs(1));
+    engine.leave(at(13_000), None);
+    assert_eq!((engine.health().leaving, engine.health().local_health), (true, 1));
+}
+
+#[test]
+fn members_that_had_left_are_awaited_for_ten_seconds_and_others_for_ever() {
+    for (ports, waits) in [(&[2][..], false), (&[2, 3], true)] {
+        let mut engine = engine();
+        engine.expect_nobody_at(vec![addr(2)]);
+        engine.join(at(0), seeds(ports), true);
+        dials_of(&mut engine, 2, 0..10);
+        assert!(engine.health().seeds_failed.contains(&(addr(2).to_string(), "no answer".to_owned())));
+        assert!(engine.health().joining && matches!(engine.standing(at(9_950)), Standing::Isolated { .. }));
+        engine.handle_timeout(at(10_000));
+        assert_eq!((engine.health().joining, engine.health().seeds_failed.is_empty()), (waits, !waits));
+    }
+}
+
+#[test]
+fn a_node_waits_for_discovered_addresses_until_the_last_is_withdrawn() {
+    let mut engine = engine();
+    engine.discovered(at(0), seeds(&[2]));
+    engine.discovered(at(0), seeds(&[3, 4]));
+    engine.withdrawn(&seeds(&[2, 3]));
+    assert!(engine.health().joining);
+    read(&mut engine);
+    fail(&mut engine, at(50), 2, no_answer());
+    engine.handle_timeout(at(50));
+    assert_eq!(read(&mut engine).0, [4]);
+    engine.withdrawn(&seeds(&[4]));
+    assert!(!engine.health().joining);
+    engine.join(at(60), seeds(&[5]), true);
+    engine.withdrawn(&seeds(&[5]));
+    assert!(engine.health().joining, "the application has named this one");
+}
+
+#[test]
+fn a_node_that_has_lost_all_others_tries_its_seeds_every_ten_seconds() {
+    let mut engine = engine();
+    engine.discovered(at(0), seeds(&[2]));
+    meet_z(&mut engine);
+    assert_eq!(dials_of(&mut engine, 2, 0..1), [0]);
+    // A single attempt that fails does not replace the seeds.
+    engine.join(at(1_000), seeds(&[3]), false);
+    assert_eq!(dials_of(&mut engine, 2, 1..40), [16, 26, 36], "z fails after 6.3 s");
+    engine.leave(at(40_000), None);
+    assert_eq!(dials_of(&mut engine, 2, 40..70), [0; 0]);
+}
+
+#[test]
+fn a_single_attempt_does_not_end_a_join_that_retries() {
+    let mut engine = engine();
+    engine.join(at(0), seeds(&[2]), true);
+    engine.join(at(0), seeds(&[3]), false);
+    assert!(dials_of(&mut engine, 2, 0..60).iter().any(|at| *at >= 20));
+}
+
+#[test]
+fn new_credentials_and_a_corrected_clock_change_the_hello() {
+    const DAY_MS: u64 = 86_400_000;
+    let announced = |engine: &mut Engine| {
+        let own = |output| if let Output::OwnChanged { claim, .. } = output { Some(claim.incarnation) } else { None };
+        std::iter::from_fn(|| engine.poll_output()).filter_map(own).last()
+    };
+    for has_met in [false, true] {
+        let own = Claim { incarnation: Incarnation::from_unix_ms(3 * DAY_MS), ..engine().swim().own().clone() };
+        let (cluster, first) = ("test".parse().unwrap(), own.incarnation);
+        let mut engine =
+            Engine::new(SwimConfig::lan(), &cluster, own, Metadata::default(), 3 * DAY_MS, Seed::new(1), at(0));
+        if has_met {
+            let z = meet_z(&mut engine);
+            engine.handle_link_down(at(0), &z.node, z.life);
+        }
+        read(&mut engine);
+        engine.set_wall_clock(at(0), 2 * DAY_MS);
+        assert_eq!(announced(&mut engine), None, "a day is tolerated");
+        engine.resign(at(0));
+        assert_eq!(announced(&mut engine), Some(first));
+        engine.set_wall_clock(at(0), DAY_MS);
+        assert_eq!(announced(&mut engine), (!has_met).then_some(Incarnation::from_unix_ms(DAY_MS)));
+    }
 }

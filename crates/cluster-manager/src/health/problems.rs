@@ -36,9 +36,6 @@ impl Health {
     fn fatal(&self) -> Vec<String> {
         present([
             self.name_lost.then(|| "another live process has this node's name: end this one, or give it another name".into()),
-            self.from_the_future.then(|| {
-                "the clock was more than a day ahead when this process was started, and no member accepts it: start it again".into()
-            }),
             self.address_gone.map(|ip| {
                 format!("the others know this node by {ip}, which this machine has no more: start it again with an address that is there")
             }),

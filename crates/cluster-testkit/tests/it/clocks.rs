@@ -56,14 +56,8 @@ fn a_clock_that_is_a_day_off_keeps_a_node_out_and_is_named() {
         assert_eq!([0, 1, 2].map(|i| world.state(i, 3)), [None; 3], "{hours}: nobody holds it to be a member");
         world.step_wall_clock(3, -hours * HOUR_MS);
         world.run_for(secs(5));
-        if hours > 0 {
-            // No node will accept this process before tomorrow, so its health tells the operator to start another one.
-            let health = health(&mut world, 3);
-            assert!(!health.is_live() && health.problems()[0].contains("start it again"), "{health}");
-            world.crash(3);
-            world.start(3, &[0, 1]);
-            world.run_for(secs(5));
-        }
+        let own = |i| world.cluster(i).member("n003").map(|member| member.incarnation);
+        assert_eq!(own(3), own(0), "{hours}");
         assert!(health(&mut world, 3).is_ready(), "{hours}: {}", health(&mut world, 3));
         assert_eq!([0, 1, 2].map(|i| world.state(i, 3)), [Some(State::Alive); 3], "{hours}");
     }

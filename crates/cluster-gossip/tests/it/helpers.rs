@@ -1,0 +1,66 @@
+//! How far helpers are believed when they say that a silent member has answered them.
+
+use std::time::Duration;
+
+use cluster_gossip::wire::DatagramKind::{Ack, Nack, Ping, PingReq, Relayed};
+use cluster_types::State;
+
+use crate::hand::{Hand, alive, ms, node, raised};
+
+const PEERS: [&str; 4] = ["a", "b", "c", "x"];
+
+/// x is silent. The `vouching` nodes answer every ping-req with "it has answered", all others with a nack. Returns the
+/// time from the first ping-req to the suspicion of x, if there is one within `span`.
+fn suspected_after(hand: &mut Hand, vouching: &[&str], span: Duration) -> Option<Duration> {
+    let (end, mut first) = (hand.now + span, None);
+    while hand.now < end {
+        hand.step();
+        for (to, datagram) in hand.sent().into_iter().filter(|(to, _)| to != "x") {
+            match datagram.kind {
+                Ping => hand.receive(&to, Ack, datagram.seq, None, &[]),
+                PingReq => {
+                    first.get_or_insert(hand.now);
+                    vouching.iter().for_each(|helper| hand.receive(helper, Relayed, datagram.seq, None, &[]));
+                    hand.receive(&to, Nack, datagram.seq, None, &[]);
+                }
+                _ => {}
+            }
+        }
+        if hand.swim.member(&node("x"))?.state() == State::Suspect {
+            return Some(hand.now.since(first?));
+        }
+    }
+    None
+}
+
+fn settled(peers: &[&str]) -> Hand {
+    let mut hand = Hand::with(peers);
+    hand.pass(ms(10_000), peers);
+    hand
+}
+
+#[test]
+fn one_helper_of_three_hides_a_death_for_seconds_only() {
+    let after = suspected_after(&mut settled(&PEERS), &["a"], ms(30_000));
+    assert!(after.is_some_and(|after| ms(2_000) <= after && after <= ms(4_000)), "{after:?}");
+}
+
+#[test]
+fn two_helpers_are_believed_and_so_is_one_of_two() {
+    assert_eq!(suspected_after(&mut settled(&PEERS), &["a", "b"], ms(30_000)), None);
+    assert_eq!(suspected_after(&mut settled(&PEERS[1..]), &["b"], ms(30_000)), None);
+}
+
+#[test]
+fn a_node_that_was_not_asked_is_no_helper() {
+    assert_eq!(suspected_after(&mut settled(&PEERS), &["y", "z"], ms(30_000)), Some(ms(500)));
+}
+
+#[test]
+fn the_only_way_to_a_member_that_has_refuted_is_trusted_for_a_minute() {
+    let mut hand = settled(&PEERS);
+    assert!(suspected_after(&mut hand, &["a"], ms(30_000)).is_some());
+    hand.hear("a", &[raised(alive("x"), 1)]);
+    assert_eq!(suspected_after(&mut hand, &["a"], ms(58_000)), None);
+    assert!(suspected_after(&mut hand, &["a"], ms(8_000)).is_some());
+}

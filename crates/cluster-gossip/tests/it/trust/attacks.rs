@@ -1,0 +1,62 @@
+//! Attacks by one member that take several steps, or exploit a limit.
+
+use super::*;
+use crate::hand::BOOT_MS;
+
+/// The member could never refute an incarnation that is so far ahead of its own.
+#[test]
+fn a_tombstone_that_a_liar_has_raised_does_not_keep_a_member_out() {
+    for (raise, is_signed, is_back) in [(1 << 20, true, true), (1 << 20, false, false), (0, true, false)] {
+        let mut hand = sealed();
+        hand.pass(ms(60_000), &["a", "b", "c"]);
+        tell(&mut hand, "a", Update::unproven(state(raised(alive("x"), raise), State::Failed)));
+        hand.swim.forget(hand.now, &node("x")).unwrap();
+        tell(&mut hand, "b", if is_signed { word(alive("x")) } else { Update::unproven(alive("x")) });
+        assert_eq!(held(&hand, "x"), is_back.then_some((State::Alive, alive("x").incarnation)), "{raise} {is_signed}");
+    }
+}
+
+#[test]
+fn an_accusation_does_not_bring_back_a_forgotten_member() {
+    let mut hand = sealed();
+    tell(&mut hand, "x", word(state(alive("x"), State::Left)));
+    hand.swim.forget(hand.now, &node("x")).unwrap();
+    tell(&mut hand, "a", Update::unproven(state(raised(alive("x"), 5), State::Suspect)));
+    assert_eq!(held(&hand, "x"), None);
+}
+
+#[test]
+fn a_member_that_is_away_fails_at_its_deadline_whatever_others_say() {
+    let mut hand = sealed();
+    let away = Claim { facts: alive("x").facts.back_within(ms(30_000)), ..state(alive("x"), State::Away) };
+    tell(&mut hand, "x", word(away.clone()));
+    tell(&mut hand, "a", Update::unproven(state(away, State::Failed)));
+    for (span, expected) in [(29_000, State::Away), (2_000, State::Failed)] {
+        hand.pass(ms(span), &PEERS[..3]);
+        assert_eq!(held(&hand, "x").unwrap().0, expected);
+    }
+}
+
+#[test]
+fn statements_with_invented_certificates_do_not_crowd_out_those_of_others() {
+    let mut hand = sealed();
+    for i in 0..600 {
+        tell(&mut hand, "a", vote_of(&format!("v{i}"), alive("x"), ms(1)));
+    }
+    assert_eq!(asked(&mut hand).len(), 256);
+    hand.receive("b", DatagramKind::Gossip, 0, None, &["y", "z"].map(|by| vote_of(by, alive("x"), ms(1))));
+    let tags = ["y", "z"].map(|name| CertificateTag(tag(name)));
+    assert_eq!(asked(&mut hand), [("b".to_owned(), Request::Certificates(tags.to_vec()))]);
+}
+
+/// Its clock may be a minute ahead of the others without its knowing.
+#[test]
+fn a_node_is_not_lured_into_an_incarnation_that_others_would_reject() {
+    for (short_of_a_day_s, refutes) in [(59, false), (61, true)] {
+        let mut hand = sealed();
+        let incarnation = Incarnation::from_unix_ms(BOOT_MS + (10 + 86_400 - short_of_a_day_s) * 1_000);
+        let former = Claim { life: Life::new(1, 1), incarnation, ..state(alive("m"), State::Failed) };
+        tell(&mut hand, "a", Update::unproven(former));
+        assert_eq!(hand.swim.own().incarnation > incarnation, refutes);
+    }
+}
