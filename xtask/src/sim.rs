@@ -6,7 +6,7 @@ use crate::Outcome;
 use crate::shell::run as run_visibly;
 
 /// The runner's subcommands, apart from scenarios.
-const RUNNER_WORDS: [&str; 14] = [
+const RUNNER_WORDS: [&str; 15] = [
     "planted",
     "speed",
     "membership",
@@ -14,6 +14,7 @@ const RUNNER_WORDS: [&str; 14] = [
     "memory",
     "quiet",
     "liars",
+    "returns",
     "standings",
     "list",
     "replay",

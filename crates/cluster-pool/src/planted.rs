@@ -35,4 +35,15 @@ impl Bug {
         Self::CancelLooksComplete,
         Self::RejectedUncounted,
     ];
+
+    /// Whether this is the planted bug. Never true without the feature.
+    pub(crate) fn is(self, planted: Option<Self>) -> bool {
+        cfg!(feature = "planted") && planted == Some(self) && take_effect()
+    }
+}
+
+/// Stays in a binary as a symbol if any bug can take effect there: `cargo xtask release symbols` looks for it.
+#[inline(never)]
+fn take_effect() -> bool {
+    std::hint::black_box(true)
 }

@@ -19,7 +19,7 @@ pub(crate) fn write(bundles: &Path, job: &Job) -> io::Result<PathBuf> {
     Saved::new(job.level, job.seed, scenario).save(&dir.join("schedule.json"))?;
     // In a separate process, because the run may crash.
     let everything = Job { picture: Some(dir.join("picture.html")), ..job.clone() };
-    let WorkerReport { findings, lines, reported, peers, hash, .. } = super::campaign::run_one(&everything);
+    let WorkerReport { findings, lines, reported, peers, hash, .. } = super::spawn::run_one(&everything);
     fs::write(dir.join("trace.txt"), lines.join("\n") + "\n")?;
     let counts: String = reported.iter().map(|(event, count)| format!("{event}: {count}\n")).collect();
     let (findings, peers) = (findings.join("\n"), peers.join("\n"));
@@ -30,7 +30,7 @@ pub(crate) fn write(bundles: &Path, job: &Job) -> io::Result<PathBuf> {
 
 /// Runs a saved schedule.
 pub(crate) fn replay(file: &Path, plant: Option<&str>) -> bool {
-    if let Err(why) = plant.map_or(Ok(()), super::campaign::can_plant) {
+    if let Err(why) = plant.map_or(Ok(()), super::spawn::can_plant) {
         eprintln!("error: {why}");
         return false;
     }

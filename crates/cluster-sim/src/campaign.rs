@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -14,6 +13,7 @@ use cluster_testkit::scenario::{CATALOGUE, Entry, Saved, entry};
 use cluster_testkit::{Level, LoopbackWorld};
 
 use super::coverage::{Coverage, PRODUCT_FROM, WORLDS_FROM};
+use super::spawn::{can_plant, run_one};
 use super::stopwatch::Stopwatch;
 use super::worker::{Job, WorkerReport};
 use super::{bundle, shrink, verify};
@@ -176,20 +176,6 @@ fn run_from(options: &Options, base: u64, workers: usize) -> bool {
     failed.is_empty() && all_covered
 }
 
-#[cfg(feature = "planted")]
-pub(crate) fn can_plant(name: &str) -> Result<(), String> {
-    let names = cluster_testkit::planted::names();
-    if names.iter().any(|known| known == name) {
-        return Ok(());
-    }
-    Err(format!("there is no mistake {name:?} to plant: {}", names.join(", ")))
-}
-
-#[cfg(not(feature = "planted"))]
-pub(crate) fn can_plant(name: &str) -> Result<(), String> {
-    Err(format!("to plant {name:?} this program must be built with feature `planted`"))
-}
-
 /// Prints the coverage table; returns whether the coverage is sufficient.
 fn covered(results: &[(&Job, &WorkerReport)]) -> bool {
     let mut coverage = Coverage::default();
@@ -261,36 +247,6 @@ fn work_through(jobs: &[Job], workers: usize, twice: bool) -> Vec<WorkerReport> 
 fn length(job: &Job) -> (bool, bool, bool) {
     let (rare, large) = entry(&job.scenario).map_or((false, false), |e| (e.runs_max < u64::MAX, e.large));
     (rare, large && job.level == Level::L1, large)
-}
-
-/// Runs a job in a separate process. A crash of that process counts as a finding.
-pub(crate) fn run_one(job: &Job) -> WorkerReport {
-    run_one_with(job, "off")
-}
-
-pub(crate) fn run_one_with(job: &Job, log: &str) -> WorkerReport {
-    let failed = |what: String| WorkerReport { findings: vec![what], ..WorkerReport::default() };
-    let exe = match std::env::current_exe() {
-        Ok(exe) => exe,
-        Err(error) => return failed(format!("this program does not find itself: {error}")),
-    };
-    let output = Command::new(exe).args(job.args()).env("RUST_LOG", log).stdin(Stdio::null()).output();
-    let output = match output {
-        Ok(output) => output,
-        Err(error) => return failed(format!("the worker did not start: {error}")),
-    };
-    let text = String::from_utf8_lossy(&output.stdout);
-    match text.lines().last().map(serde_json::from_str) {
-        Some(Ok(told)) => told,
-        _ => failed(format!("the worker ended with {}: {}", output.status, tail(&output.stderr))),
-    }
-}
-
-/// The last lines of a worker's output.
-fn tail(stderr: &[u8]) -> String {
-    let text = String::from_utf8_lossy(stderr);
-    let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(6)..].join(" | ")
 }
 
 /// The progress line.

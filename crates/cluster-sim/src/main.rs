@@ -9,6 +9,7 @@ mod measure;
 mod measurements;
 mod planted;
 mod shrink;
+mod spawn;
 mod speed;
 mod stopwatch;
 mod verify;
@@ -104,6 +105,15 @@ enum What {
         #[arg(long, value_name = "MISTAKE")]
         plant: Option<String>,
     },
+    /// Takes some nodes away and brings them back: no node that stayed may declare another that stayed failed.
+    Returns {
+        /// How many clusters.
+        #[arg(long, default_value_t = 1_000)]
+        seeds: usize,
+        /// The seed of the first cluster.
+        #[arg(long, default_value_t = 1)]
+        base: u64,
+    },
     /// Checks that no node in good standing is declared failed by another one in good standing.
     Standings {
         /// How many clusters.
@@ -153,6 +163,7 @@ fn main() -> ExitCode {
         What::Decide { seed } => measurements::decide(cli.jobs, *seed),
         What::Memory => measurements::memory(),
         What::Liars { seeds, base, plant } => measurements::liars(cli.jobs, *base, *seeds, plant.as_deref()),
+        What::Returns { seeds, base } => measurements::returns(cli.jobs, *base, *seeds),
         What::Standings { seeds, base, overlap, plant } => {
             measurements::standings(cli.jobs, *base, *seeds, *overlap, plant.as_deref())
         }

@@ -2,10 +2,13 @@
 
 mod batch;
 mod decide;
+mod joins;
 mod liars;
 mod membership;
 mod metadata;
+mod returns;
 mod standings;
+mod views;
 mod worst;
 
 use std::time::{Duration, Instant};
@@ -18,6 +21,7 @@ use cluster_testkit::{EngineWorld, WorldConfig};
 pub(crate) use decide::decide;
 pub(crate) use liars::liars;
 pub(crate) use membership::{Part, membership};
+pub(crate) use returns::returns;
 pub(crate) use standings::standings;
 
 /// Resident memory of this process, in bytes; 0 if the system does not report it.

@@ -44,8 +44,8 @@ mod shown {
     use cluster_testkit::scenario::{Saved, entry};
 
     use super::Options;
-    use crate::campaign::{can_plant, run_one};
     use crate::shrink::{Shrunk, Size, check_of, keep, shrink};
+    use crate::spawn::{can_plant, run_one};
     use crate::worker::Job;
 
     /// Each bug must be found within this many seeds of the scenario meant for it.

@@ -8,7 +8,7 @@ use cluster_testkit::Scenario;
 use cluster_testkit::scenario::Saved;
 use cluster_testkit::shrink::{Attempts, file_name, smallest, units};
 
-use super::campaign::run_one;
+use super::spawn::run_one;
 use super::worker::Job;
 
 pub(crate) use cluster_testkit::shrink::Size;
@@ -105,7 +105,7 @@ impl Attempts for Processes<'_> {
 
 /// `shrink BUNDLE`: shrinks its schedule and saves the smallest one next to it.
 pub(crate) fn command(bundle: &Path, plant: Option<&String>, budget: Duration) -> bool {
-    if let Err(why) = plant.map_or(Ok(()), |name| super::campaign::can_plant(name)) {
+    if let Err(why) = plant.map_or(Ok(()), |name| super::spawn::can_plant(name)) {
         eprintln!("error: {why}");
         return false;
     }

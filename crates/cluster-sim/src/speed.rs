@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster_testkit::{EngineWorld, Level, StackConfig, StackWorld, WorldConfig};
 use cluster_types::Seed;
 
-use super::campaign::run_one;
+use super::spawn::run_one;
 use super::stopwatch::Stopwatch;
 use super::worker::Job;
 

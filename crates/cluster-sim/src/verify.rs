@@ -3,7 +3,7 @@
 
 use cluster_testkit::trace::CHECKPOINT_EVERY;
 
-use super::campaign::{run_one, run_one_with};
+use super::spawn::{run_one, run_one_with};
 use super::worker::{Job, WorkerReport};
 
 /// Runs a job twice; a difference is a finding.

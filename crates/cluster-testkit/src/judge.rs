@@ -5,11 +5,13 @@
 //! against it, with one check per promise.
 
 mod checks;
+mod expiry;
 mod finding;
 mod links;
 mod locks;
 mod merges;
 mod reach;
+mod span;
 mod story;
 mod truth;
 mod verdicts;

@@ -89,6 +89,7 @@ pub fn body(kind: u16, body: &[u8]) -> Vec<u8> {
         1..=3 | 33 | 35 | 36 | 38 | 41..=45 => Some(with_field(body)),
         32 => entry(body).map(|entry| with_field(&entry)),
         34 | 40 => entries(&mut Reader(body)),
+        46 => body.split_first().and_then(|(next, list)| Some([vec![*next], entries(&mut Reader(list))?].concat())),
         37 => {
             let mut reader = Reader(body);
             let (before, count) = (reader.0.len(), reader.varint());

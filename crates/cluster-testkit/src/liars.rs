@@ -57,7 +57,12 @@ impl Course {
     fn draw(seed: Seed) -> Self {
         let mut draws = seed.stream();
         let mut below = |n: usize| usize::try_from(draws.below(n as u64)).unwrap_or(0);
-        let nodes = [3, 4, 5, 5, 6, 8, 12, 16, 24, 64][below(10)];
+        // A liar has most power in a small cluster, and a large one takes as long as fifty small ones.
+        let nodes = match below(100) {
+            0 => 64,
+            1..4 => 24,
+            _ => [3, 4, 5, 5, 5, 6, 6, 8, 12, 16][below(10)],
+        };
         let latency = [(1, 2), (1, 2), (5, 10), (40, 60), (100, 150)][below(5)];
         let loss = [0.0, 0.0, 0.0, 0.02][below(4)];
         let honest = |at: usize| 1 + at % (nodes - 1);

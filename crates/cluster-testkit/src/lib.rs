@@ -23,6 +23,7 @@ pub mod planted;
 pub mod play;
 mod program;
 pub mod relay;
+pub mod returns;
 pub mod scenario;
 pub mod shrink;
 pub mod simulation;

@@ -206,7 +206,7 @@ fn note<T>(link: &Link, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
 
 impl Drop for WatchedSend {
     fn drop(&mut self) {
-        if cfg!(feature = "planted") && self.stream.link.0.bug == Some(Bug::CancelLooksComplete) {
+        if Bug::CancelLooksComplete.is(self.stream.link.0.bug) {
             self.half.finish();
         }
     }

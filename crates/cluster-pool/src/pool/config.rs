@@ -167,7 +167,7 @@ impl PoolConfig {
     /// Whether this bug is planted.
     #[cfg(feature = "planted")]
     pub(crate) fn has(&self, bug: crate::planted::Bug) -> bool {
-        self.bug == Some(bug)
+        bug.is(self.bug)
     }
 
     /// The planted bug, if any.

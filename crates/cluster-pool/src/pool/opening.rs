@@ -146,7 +146,7 @@ impl ConnectionPool {
         link.hold_place(Kept::new(place));
         // Leased first: a link without a lease could be closed at once.
         let lease = Lease::new(link.clone());
-        dial::install(&self.0, link, None).await;
+        super::serve::install(&self.0, link, None).await;
         Ok(lease)
     }
 }

@@ -1,5 +1,6 @@
 //! The accepting side, and the task that runs for the whole life of each link.
 
+mod install;
 mod streams;
 
 use std::sync::atomic::Ordering;
@@ -15,7 +16,7 @@ use super::limits::{Holder, Permit};
 use super::pulse::{self, Pulse};
 use super::reached::Limit;
 use super::slots::Arriving;
-use super::{Shared, dial, parting};
+use super::{Shared, parting};
 use crate::hello::{Admission, Hello, Refusal, greet_as_server};
 use crate::identity::Fingerprint;
 use crate::link::{Kept, Link};
@@ -23,6 +24,7 @@ use crate::planted::Bug;
 use crate::quic::DATA_STREAMS;
 use crate::sites;
 use crate::transport::{CloseCode, ConnectionError, Incoming, LinkClass};
+pub(super) use install::install;
 use streams::accept_streams;
 
 /// A replaced control link is closed after it has had no streams for this long. By then, any streams that the peer
@@ -147,7 +149,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, _knock: Knock) {
                 }
                 None => None,
             };
-            dial::install(&shared, link, kept).await;
+            install(&shared, link, kept).await;
         }
         Ok(Err(reason)) => {
             shared.limited_log.say(|held_back| tracing::warn!(%from, %reason, held_back, "a peer did not get in"))

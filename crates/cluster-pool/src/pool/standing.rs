@@ -82,7 +82,7 @@ async fn succeed(shared: &Arc<Shared>, link: &Link) {
     }
     let target = DialTarget { addr: link.remote().addr, node: Some(link.node().clone()) };
     match dial::attempt(shared, LinkClass::Control, &target).await {
-        Ok(successor) => drop(dial::install(shared, successor, None).await),
+        Ok(successor) => drop(serve::install(shared, successor, None).await),
         Err(error) => tracing::debug!(peer = %link.node(), error = %error.chain(), "a link found no successor"),
     }
 }

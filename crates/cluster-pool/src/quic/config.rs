@@ -13,7 +13,7 @@ use quinn_proto::congestion::{BbrConfig, ControllerFactory, CubicConfig};
 
 use super::connection_ids::{ConnectionIds, first_of_dial};
 use super::tls::Tls;
-use super::window::FlooredConfig;
+use super::window::{DATAGRAMS_WAITING, FlooredConfig};
 use crate::crypto::{hkdf, hmac};
 use crate::identity::NodeSecret;
 use crate::transport::LinkClass;
@@ -185,10 +185,6 @@ const LATE_BY: f32 = 1.5;
 /// member's link, and on a client's, because there may be many clients.
 const UNREAD_STREAMS: u32 = 16;
 const UNREAD_STREAMS_OF_CLIENTS: u32 = 1;
-
-/// Bytes of datagrams that may wait for a link: about sixty of 1,100 B, with quinn's overhead for each. Late probes are
-/// worthless, so the oldest are dropped first.
-pub(super) const DATAGRAMS_WAITING: usize = 64 * 1_100;
 
 /// The clock by which the tokens of Retry packets expire.
 struct TokenTime(UnixTime);

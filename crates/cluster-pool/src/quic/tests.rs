@@ -103,7 +103,7 @@ async fn only_control_links_keep_the_floor_of_their_congestion_window() {
     let (_here, there) = connect(&both).await;
     let has_floor = |class| {
         there.set_class(class);
-        there.path().unwrap().window >= config::DATAGRAMS_WAITING as u64
+        there.path().unwrap().window >= window::DATAGRAMS_WAITING as u64
     };
     assert_eq!([LinkClass::Control, LinkClass::Data].map(has_floor), [true, false]);
 }

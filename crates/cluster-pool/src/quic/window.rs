@@ -17,7 +17,9 @@ use std::time::Instant;
 use quinn_proto::RttEstimator;
 use quinn_proto::congestion::{Controller, ControllerFactory, ControllerMetrics};
 
-use super::config::DATAGRAMS_WAITING;
+/// Bytes of datagrams that may wait for a link: about sixty of 1,100 B, with quinn's overhead for each. Late probes are
+/// worthless, so the oldest are dropped first.
+pub(super) const DATAGRAMS_WAITING: usize = 64 * 1_100;
 
 /// As much as the datagrams that may wait for a control link.
 const FLOOR: u64 = DATAGRAMS_WAITING as u64;

@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
+use cluster_testkit::returns::Absence;
 use cluster_testkit::scenario::PathFault;
 use cluster_testkit::world::name_of;
 use cluster_testkit::{EngineWorld, WorldConfig};
@@ -24,19 +25,6 @@ pub(crate) enum Trouble {
     KilledAmongBusy,
     /// This many are away for this long, and return.
     Away(usize, Duration, Absence),
-}
-
-/// The way in which nodes are away.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Absence {
-    /// No packets pass between them and the others.
-    Cut,
-    /// They receive nothing, but can still send.
-    Deaf,
-    /// They do not run.
-    Stopped,
-    /// They run, and their network calls block.
-    Blocked,
 }
 
 /// The conditions of one day.
@@ -76,10 +64,6 @@ const SETTLE: Duration = Duration::from_secs(20);
 const WATCHED: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(100);
 
-/// Ids of the faults: from the nodes that are away, and to them.
-const THERE: u32 = 1;
-const BACK: u32 = 2;
-
 /// Runs one world.
 pub(crate) fn live_through(day: &Day, seed: u64) -> Came {
     let links = day.path.links(0.0);
@@ -110,9 +94,9 @@ pub(crate) fn live_through(day: &Day, seed: u64) -> Came {
         Trouble::KilledAmongBusy => sim.crash(0),
         Trouble::Away(count, span, how) => {
             let (them, others): (Vec<usize>, Vec<usize>) = (0..day.nodes).partition(|i| *i < count);
-            begin(&mut sim, &them, &others, how);
+            how.begin(&mut sim, &them, &others);
             watch.run(&mut sim, span, |_, _| {});
-            end(&mut sim, &them, how);
+            how.end(&mut sim, &them);
             watch.is_over = true;
         }
     }
@@ -141,27 +125,6 @@ pub(crate) fn live_through(day: &Day, seed: u64) -> Came {
         rest,
         peak: watch.peak as f64 / survivors,
         meanwhile,
-    }
-}
-
-fn begin(sim: &mut EngineWorld, them: &[usize], others: &[usize], how: Absence) {
-    match how {
-        Absence::Cut => {
-            sim.fault(THERE, them, others, &PathFault::Cut);
-            sim.fault(BACK, others, them, &PathFault::Cut);
-        }
-        Absence::Deaf => sim.fault(BACK, others, them, &PathFault::Cut),
-        Absence::Stopped => them.iter().for_each(|i| sim.pause(*i)),
-        Absence::Blocked => them.iter().for_each(|i| sim.hold_io(*i)),
-    }
-}
-
-fn end(sim: &mut EngineWorld, them: &[usize], how: Absence) {
-    match how {
-        // Only these faults end: the regions stay as far apart as they are.
-        Absence::Cut | Absence::Deaf => [THERE, BACK].into_iter().for_each(|id| sim.mend(id)),
-        Absence::Stopped => them.iter().for_each(|i| sim.resume(*i)),
-        Absence::Blocked => them.iter().for_each(|i| sim.release_io(*i)),
     }
 }
 

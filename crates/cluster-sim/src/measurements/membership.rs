@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use cluster_gossip::SwimConfig;
 
 use super::batch::{LARGE, run, run_all};
-use super::{metadata, worst};
+use super::{joins, metadata, views, worst};
 use crate::measure::{Conditions, Crash, Outcome, Path, crash_at, html, markdown, phases};
 
 /// The parts that can be run alone.
@@ -23,10 +23,15 @@ pub(crate) enum Part {
     Worst,
     /// One node changes its metadata, or all do at once.
     Metadata,
+    /// Ten nodes crash, in a hundred worlds: do all survivors see the same changes?
+    Views,
+    /// All nodes join through one: what does it cost that one?
+    Joins,
 }
 
 impl Part {
-    const ALL: [Self; 6] = [Self::Sizes, Self::Paths, Self::Phases, Self::Large, Self::Worst, Self::Metadata];
+    const ALL: [Self; 8] =
+        [Self::Sizes, Self::Paths, Self::Phases, Self::Large, Self::Worst, Self::Metadata, Self::Views, Self::Joins];
 }
 
 /// A table and its heading.
@@ -49,6 +54,14 @@ pub(crate) fn membership(jobs: usize, seed: u64, nodes_max: usize, part: Option<
             }
             Part::Metadata => {
                 good &= metadata::print(jobs, seed, nodes_max);
+                continue;
+            }
+            Part::Views => {
+                good &= views::print(jobs, seed, nodes_max);
+                continue;
+            }
+            Part::Joins => {
+                good &= joins::print(nodes_max);
                 continue;
             }
             Part::Sizes => sizes(seed, nodes_max),

@@ -19,7 +19,7 @@ const LEN: usize = 8;
 
 /// Prints how long it took; returns whether all nodes learnt of the change in every world.
 pub(super) fn print(jobs: usize, seed: u64, nodes_max: usize) -> bool {
-    let sizes = [40, 100, 300].into_iter().filter(|nodes| *nodes <= nodes_max);
+    let sizes = [40, 100, 300, 1_000].into_iter().filter(|nodes| *nodes <= nodes_max);
     let rows: Vec<(usize, usize)> = sizes.flat_map(|nodes| [(nodes, 1), (nodes, nodes)]).collect();
     let took = run(jobs, rows.len() * SEEDS, |i| known_after(rows[i / SEEDS], seed + (i % SEEDS) as u64));
     println!("### Metadata\n\n| nodes | change theirs at once | known to all, median | the longest | bytes a node |");

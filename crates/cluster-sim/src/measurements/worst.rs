@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
+use cluster_testkit::returns::Absence;
 
 use super::batch::run;
-use crate::measure::{Absence, Came, Day, Path, Trouble, live_through, worst_days};
+use crate::measure::{Came, Day, Path, Trouble, live_through, worst_days};
 
 /// Worlds per row.
 const SEEDS: usize = 5;

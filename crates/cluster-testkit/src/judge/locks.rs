@@ -1,15 +1,8 @@
 //! Nodes that cannot make new links for a while although their paths are open: their certificate has expired, or the
 //! names of their seeds cannot be resolved. Existing links remain.
 
-use cluster_types::EventKind;
-
-use super::finding::{Finding, Findings};
-use super::story::{ms, short, subject};
-use super::truth::{Span, Truth};
+use super::span::{NEVER, Span};
 use crate::scenario::{Act, Scenario};
-use crate::world::Reported;
-
-const NEVER: u64 = u64::MAX;
 
 /// How soon links are dialled after a certificate was renewed: the longest back-off (10 s), and the rest of a dial that
 /// had begun before (5 s).
@@ -18,10 +11,6 @@ const DIALS_AGAIN_MS: u64 = 15_000;
 /// How soon names are looked up after the name service recovered: the rest of a lookup that had begun before (5 s), and
 /// the longest back-off of a join (2 s).
 const LOOKS_AGAIN_MS: u64 = 7_000;
-
-/// How long after the expiry of a certificate a new link may still be reported: certificates count in whole seconds,
-/// and a handshake that ended in time is reported afterwards.
-const REPORTED_MS: u64 = 3_000;
 
 /// Wrong clocks are wrong by less than this.
 const CLOCKS_WITHIN_S: u64 = 3_600;
@@ -98,39 +87,16 @@ impl Locks {
             }
         }
     }
-
-    /// Checks that no link comes up with an expired certificate.
-    pub(super) fn check(&self, truth: &Truth, reports: &[Reported], findings: &mut Findings) {
-        for reported in reports {
-            let (EventKind::LinkUp { .. }, Some(about)) = (&reported.kind, subject(reported)) else { continue };
-            let (by, at) = (reported.by, ms(reported));
-            let concerns = |lock: &&Lock| [by, about].contains(&lock.node) && lock.span.contains(at);
-            for lock in self.expired.iter().filter(concerns) {
-                let late = REPORTED_MS + truth.allowance(lock.span.from, at);
-                let awake = [by, about].iter().all(|node| truth.is_up_between(*node, lock.span.from, at));
-                if awake && at > lock.span.from + late {
-                    let what = format!(
-                        "at {:.3} s node {by}: {}, and the certificate of {} was over at {:.3} s",
-                        at as f64 / 1e3,
-                        short(&reported.kind),
-                        lock.node,
-                        lock.span.from as f64 / 1e3
-                    );
-                    findings.add(
-                        Finding::new("nobody links with a certificate that is over", what).at(at).by(by).about(about),
-                    );
-                }
-            }
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::judge::finding::Findings;
+    use crate::judge::truth::Truth;
     use crate::scenario::NameFault;
-    use crate::world::name_of;
-    use cluster_types::{Incarnation, Instant};
+    use crate::world::{Reported, name_of};
+    use cluster_types::{EventKind, Incarnation, Instant};
     use std::time::Duration;
 
     const fn s(s: u64) -> Duration {

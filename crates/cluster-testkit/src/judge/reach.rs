@@ -5,7 +5,8 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
 
-use super::truth::{Cut, Span, Truth};
+use super::span::Span;
+use super::truth::{Cut, Truth};
 
 /// A contact that is shorter than this may end before a packet gets across.
 const CONTACT_MS: u64 = 200;

@@ -13,8 +13,9 @@ use cluster_types::EventKind;
 use super::finding::{Finding, Findings};
 use super::links::Links;
 use super::reach::Reach;
+use super::span::Span;
 use super::story::{Story, ms, short, subject};
-use super::truth::{Process, Span, Truth};
+use super::truth::{Process, Truth};
 use super::votes::{self, Known};
 use crate::world::Reported;
 

@@ -7,13 +7,16 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::environment::{Environment, SCHEDULE_VARIABLE, SEED_VARIABLE};
-use super::run::{LIVELOCKED, Plan};
+use super::seed_run::Plan;
 use super::{BROKEN_AT, Simulation};
 use crate::judge::Finding;
 use crate::picture;
 use crate::scenario::{Level, Saved, Scenario, Step};
 use crate::shrink::{self, Attempts, Size};
 use crate::trace::Trace;
+
+/// The name of the check that virtual time keeps passing.
+pub(super) const LIVELOCKED: &str = "livelock";
 
 /// A seed that broke a promise.
 #[derive(Debug, Clone)]

@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::environment::Environment;
-use super::failure::Failure;
-use super::seed_run::Ran;
+use super::failure::{Failure, LIVELOCKED};
+use super::seed_run::{Plan, Ran};
 use super::{Simulation, verify};
 use crate::assertions::{Seen, catalogue};
 use crate::judge::Finding;
@@ -23,22 +23,10 @@ const LOOK_AT_THREAD: Duration = Duration::from_millis(2);
 /// How often a run of many seeds reports its progress.
 const PROGRESS: Duration = Duration::from_secs(5);
 
-/// The name of the check that virtual time keeps passing.
-pub(super) const LIVELOCKED: &str = "livelock";
-
 /// What the caller asked to run: a seed, with everything drawn from it, or a saved schedule.
 enum Wanted {
     Seed(u64),
     Schedule(u64, Box<Scenario>),
-}
-
-/// What to run: the schedule drawn from a seed, or a saved one.
-#[derive(Debug, Clone)]
-pub(super) struct Plan {
-    pub(super) seed: u64,
-    pub(super) schedule: Scenario,
-    /// Whether to run the nemesis. A saved schedule already contains its acts.
-    pub(super) with_nemesis: bool,
 }
 
 impl Simulation {

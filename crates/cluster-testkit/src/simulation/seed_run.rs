@@ -20,6 +20,15 @@ use crate::world::stack::StackWorld;
 /// How often invariants are checked, in virtual time.
 const LOOK_EVERY_MS: u64 = 100;
 
+/// What to run: the schedule drawn from a seed, or a saved one.
+#[derive(Debug, Clone)]
+pub(super) struct Plan {
+    pub(super) seed: u64,
+    pub(super) schedule: Scenario,
+    /// Whether to run the nemesis. A saved schedule already contains its acts.
+    pub(super) with_nemesis: bool,
+}
+
 /// The result of one run.
 #[derive(Debug, Clone)]
 pub(super) struct Ran {

@@ -2,8 +2,7 @@
 //! differs is reported.
 
 use super::Simulation;
-use super::run::Plan;
-use super::seed_run::Ran;
+use super::seed_run::{Plan, Ran};
 use crate::judge::Finding;
 use crate::trace::{CHECKPOINT_EVERY, Trace};
 

@@ -29,7 +29,15 @@ use super::user::DiskFile;
 ///     .run();
 /// ```
 #[derive(Debug, Clone)]
-pub struct BlockingFile(pub(super) DiskFile);
+pub struct BlockingFile(DiskFile);
+
+impl DiskFile {
+    /// The same file, for synchronous code.
+    #[must_use]
+    pub fn blocking(&self) -> BlockingFile {
+        BlockingFile(self.clone())
+    }
+}
 
 impl BlockingFile {
     /// The length of the file in bytes.

@@ -4,7 +4,6 @@ use std::io;
 use std::time::Duration;
 
 use super::SimDisk;
-use super::blocking::BlockingFile;
 use super::files::FileId;
 use crate::host::gate::Gate;
 use crate::scenario::DiskFault;
@@ -253,7 +252,8 @@ impl DiskFile {
         self.save()
     }
 
-    /// Waits as long as the slow disk takes for one operation. Calls on a [`BlockingFile`] do not wait themselves.
+    /// Waits as long as the slow disk takes for one operation. Calls on a
+    /// [`BlockingFile`](crate::BlockingFile) do not wait themselves.
     ///
     /// # Errors
     /// The process has been killed.
@@ -262,12 +262,6 @@ impl DiskFile {
     /// Safe.
     pub async fn turn(&self) -> io::Result<()> {
         self.disk.turn().await
-    }
-
-    /// The same file, for synchronous code.
-    #[must_use]
-    pub fn blocking(&self) -> BlockingFile {
-        BlockingFile(self.clone())
     }
 
     pub(super) fn contents<T>(&self, read: impl FnOnce(&[u8]) -> io::Result<T>) -> io::Result<T> {

@@ -122,8 +122,8 @@ impl EngineWorld {
         let linked = self.nodes[to].links.get(number).is_some_and(|end| end.peer.life.get() == sender_life);
         if own_life == self.nodes[to].life() && linked {
             self.note_heard(to, from);
-            if let Some(liar) = self.liar.as_mut().filter(|liar| liar.node == to) {
-                liar.hear(bytes);
+            if let Some(lie) = self.liar.as_mut().filter(|liar| liar.node == to).and_then(|liar| liar.hear(bytes)) {
+                self.send(to, &sender, lie);
             }
             return self.nodes[to].engine.handle_datagram(self.now, &sender, bytes);
         }

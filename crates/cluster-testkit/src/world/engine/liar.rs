@@ -40,6 +40,8 @@ pub(super) struct Liar {
     datagrams: VecDeque<Vec<u8>>,
     proofs: VecDeque<Proof>,
     claims: VecDeque<Claim>,
+    /// Whether it answers every ping-req at once, saying that the target has answered.
+    covers_up: bool,
     /// The number of lies so far.
     lies: u64,
 }
@@ -53,14 +55,16 @@ impl Liar {
         from[self.draw(from.len())].clone()
     }
 
-    /// Remembers a received datagram and what it contains.
-    pub(super) fn hear(&mut self, bytes: &[u8]) {
+    /// Remembers a received datagram and what it contains. Returns a false answer to it, if there is one.
+    pub(super) fn hear(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
         keep(&mut self.datagrams, bytes.to_vec());
-        let Ok(datagram) = Datagram::decode(bytes) else { return };
+        let datagram = Datagram::decode(bytes).ok()?;
         for Update { claim, proof, .. } in datagram.updates {
             keep(&mut self.claims, claim);
             proof.into_iter().for_each(|proof| keep(&mut self.proofs, proof));
         }
+        let answers = self.covers_up && datagram.kind == DatagramKind::PingReq;
+        answers.then(|| DatagramWriter::new(DatagramKind::Relayed, datagram.seq, None).finish())
     }
 }
 
@@ -76,7 +80,8 @@ impl EngineWorld {
     pub fn begin_to_lie(&mut self, node: usize) {
         let draws = self.seed.derive("liar", node as u64).stream();
         let (datagrams, proofs, claims) = Default::default();
-        self.liar = Some(Liar { node, draws, datagrams, proofs, claims, lies: 0 });
+        let covers_up = self.seed.derive("covers up", 0).below(0, 2) == 0;
+        self.liar = Some(Liar { node, draws, datagrams, proofs, claims, covers_up, lies: 0 });
         self.push(self.now, Happening::Lie { node });
     }
 
@@ -122,6 +127,7 @@ impl EngineWorld {
             1 => Answer::Here,
             2 => Answer::Buckets((0..256).map(|_| liar.draws.below(u64::MAX)).collect()),
             3 => Answer::Certificates(vec![vec![7; 480], self.nodes[node].seal.shown()]),
+            4 => Answer::Page { next: liar.draw(256) as u8, entries: self.entries(&mut liar) },
             _ => Answer::Entries(self.entries(&mut liar)),
         });
         self.liar = Some(liar);

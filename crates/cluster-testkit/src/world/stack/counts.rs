@@ -9,7 +9,8 @@ use cluster_manager::Metrics;
 use cluster_pool::Outcome;
 use cluster_pool::peer::NotSent;
 
-use super::ledger::Run;
+/// A node and the number of its run.
+pub(super) type Run = (usize, u64);
 
 /// A metric of the node: its name, and the value of its label.
 pub(super) type Number = (&'static str, &'static str);

@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use super::counts::Counts;
-use super::ledger::Run;
+use super::counts::Run;
 use crate::reachable;
 
 /// The channel of the balls. It has no handler, so they arrive in the peers' inboxes.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cluster_pool::{Outcome, Priority};
 
-use super::counts::Counts;
+use super::counts::{Counts, Run};
 
 /// The kinds of items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,9 +17,6 @@ pub(super) enum Kind {
     /// A caller requests a link; there is nothing to receive.
     Link,
 }
-
-/// A node and the number of its run.
-pub(super) type Run = (usize, u64);
 
 /// The outcome for the sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -15,7 +15,8 @@ use cluster_types::seed::Draws;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 
-use super::ledger::{End, Kind, Ledger, Run};
+use super::counts::Run;
+use super::ledger::{End, Kind, Ledger};
 use crate::host::gate::Gate;
 use crate::{reachable, sometimes};
 

@@ -1,0 +1,50 @@
+//! Starts worker processes and reads their reports.
+
+use std::process::{Command, Stdio};
+
+use super::worker::{Job, WorkerReport};
+
+/// Runs a job in a separate process. A crash of that process counts as a finding.
+pub(crate) fn run_one(job: &Job) -> WorkerReport {
+    run_one_with(job, "off")
+}
+
+pub(crate) fn run_one_with(job: &Job, log: &str) -> WorkerReport {
+    let failed = |what: String| WorkerReport { findings: vec![what], ..WorkerReport::default() };
+    let exe = match std::env::current_exe() {
+        Ok(exe) => exe,
+        Err(error) => return failed(format!("this program does not find itself: {error}")),
+    };
+    let output = Command::new(exe).args(job.args()).env("RUST_LOG", log).stdin(Stdio::null()).output();
+    let output = match output {
+        Ok(output) => output,
+        Err(error) => return failed(format!("the worker did not start: {error}")),
+    };
+    let text = String::from_utf8_lossy(&output.stdout);
+    match text.lines().last().map(serde_json::from_str) {
+        Some(Ok(told)) => told,
+        _ => failed(format!("the worker ended with {}: {}", output.status, tail(&output.stderr))),
+    }
+}
+
+/// The last lines of a worker's output.
+fn tail(stderr: &[u8]) -> String {
+    let text = String::from_utf8_lossy(stderr);
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(6)..].join(" | ")
+}
+
+/// Whether a worker could plant a bug of this name.
+#[cfg(feature = "planted")]
+pub(crate) fn can_plant(name: &str) -> Result<(), String> {
+    let names = cluster_testkit::planted::names();
+    if names.iter().any(|known| known == name) {
+        return Ok(());
+    }
+    Err(format!("there is no mistake {name:?} to plant: {}", names.join(", ")))
+}
+
+#[cfg(not(feature = "planted"))]
+pub(crate) fn can_plant(name: &str) -> Result<(), String> {
+    Err(format!("to plant {name:?} this program must be built with feature `planted`"))
+}
