@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use crate::cli::{ClusterTask, IntegrationArgs};
 use crate::shell::{self, has_cargo_command};
-use crate::{Outcome, crates, integration, interrupt, play, tests, tidy};
+use crate::{Outcome, crates, integration, interrupt, play, release, tests, tidy};
 
 /// A named step.
 type Step = (&'static str, fn(&Path) -> Outcome);
@@ -14,7 +14,7 @@ type Step = (&'static str, fn(&Path) -> Outcome);
 /// run by hand.
 const SCENARIO_SEEDS: &str = "10";
 
-const STEPS: [Step; 15] = [
+const STEPS: [Step; 16] = [
     ("format", |root| shell::run(root, "cargo", &["fmt", "--all", "--check"])),
     ("tidy", |root| tidy::run(root, false)),
     ("lints", |root| {
@@ -38,9 +38,11 @@ const STEPS: [Step; 15] = [
     }),
     ("crates", |root| crates::run_all(root, false)),
     ("examples", tests::examples),
-    // Built once for the next four steps: building each package separately would compile most crates again.
+    // Built once for the following steps: building each package separately would compile most crates again.
     ("release", |root| shell::run(root, "cargo", &RELEASE)),
     ("scenarios", |root| released(root, "cluster-sim", &["scenarios", "--each", SCENARIO_SEEDS])),
+    // Seeds that no run has tried before. The runner prints the base, and saves a bundle for each failure.
+    ("new seeds", |root| released(root, "cluster-sim", &["scenarios", "--each", "1", "--fresh"])),
     ("planted", |root| released(root, "cluster-sim", &["planted"])),
     ("demo", |root| released(root, "cluster", &["demo", "--nodes", "16", "--json"])),
     // Deployment files, as far as the tools on this machine can check them.
@@ -98,11 +100,16 @@ fn now() -> Instant {
 }
 
 fn licences(root: &Path) -> Outcome {
-    if has_cargo_command("deny") {
-        return shell::run(root, "cargo", &["deny", "check", "licenses", "bans", "sources"]);
+    if !has_cargo_command("deny") {
+        println!("\n=== cargo deny is not installed: licences, duplicates and advisories are not checked here");
+        return Ok(());
     }
-    println!("\n=== cargo deny is not installed: licences and duplicates are not checked here");
-    Ok(())
+    shell::run(root, "cargo", &["deny", "check", "--hide-inclusion-graph", "licenses", "bans", "sources"])?;
+    if shell::output(root, "timeout", &["60", "cargo", "deny", "fetch", "db"]).is_err() {
+        println!("\n=== the advisory database cannot be fetched: advisories are not checked here");
+        return Ok(());
+    }
+    release::run_all(root, &[release::Check::Advisories])
 }
 
 fn docs(root: &Path) -> Outcome {

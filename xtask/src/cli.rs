@@ -68,6 +68,8 @@ pub(crate) enum Task {
         #[arg(long)]
         table: bool,
     },
+    /// Run the checks before a release; all of them by default
+    Release { checks: Vec<crate::release::Check> },
     /// Run everything that CI runs, in the same order
     Ci,
 }

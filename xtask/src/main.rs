@@ -12,6 +12,7 @@ mod integration;
 mod interrupt;
 mod mutants;
 mod play;
+mod release;
 mod shell;
 mod sim;
 mod tests;
@@ -42,6 +43,7 @@ fn main() -> ExitCode {
         Task::Mutants(args) => mutants::run(&root, &args),
         Task::Crates { cold } => crates::run_all(&root, cold),
         Task::Tidy { table } => tidy::run(&root, table),
+        Task::Release { checks } => release::run_all(&root, &checks),
         Task::Ci => ci::run(&root),
     };
     match outcome {

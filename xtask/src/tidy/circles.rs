@@ -1,4 +1,8 @@
-//! Forbids cycles among the modules of a crate, so that one module can be read without first reading all others.
+//! Forbids cycles among sibling modules, at every depth, so that one can be read without first reading all others.
+//!
+//! A module counts together with the files below it. These may use their parent: that is how Rust spreads one type over
+//! several files. Only paths are followed, so a method call on that type, or a name that the parent re-exports, is no
+//! edge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -6,73 +10,77 @@ use std::path::Path;
 use super::code::tokens::{Token, tokens};
 use super::files::Source;
 
-/// Which of a crate's top-level modules uses which others.
+/// Which of the modules with one parent uses which others.
 type Uses = BTreeMap<String, BTreeSet<String>>;
 
-/// A finding for each crate with a cycle.
+/// The path of a module or an item, beginning with its crate.
+type Place<'a> = Vec<&'a str>;
+
+/// A finding for each cycle.
 pub(super) fn check(sources: &[Source]) -> Vec<String> {
-    let mut crates: BTreeMap<String, Uses> = BTreeMap::new();
+    let mut parents: BTreeMap<String, Uses> = BTreeMap::new();
     for Source { path, text } in sources {
-        if let Some((name, module)) = place(path) {
-            // Unit tests may use any module.
-            let code = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
-            crates.entry(name).or_default().entry(module).or_default().extend(used(code));
+        let Some(module) = place(path) else { continue };
+        // Unit tests may use any module.
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        for item in used(&module, code) {
+            let Some(fork) = module.iter().zip(&item).position(|(a, b)| a != b) else { continue };
+            let siblings = parents.entry(module[..fork].join("::")).or_default();
+            siblings.entry(module[fork].to_owned()).or_default().insert(item[fork].to_owned());
         }
     }
-    let mut findings = Vec::new();
-    for (name, uses) in &crates {
-        let Some(module) = uses.keys().find(|module| reaches(uses, module, module)) else { continue };
-        let in_circle = |other: &&str| reaches(uses, module, other) && reaches(uses, other, module);
-        let circle: Vec<&str> = uses.keys().map(String::as_str).filter(in_circle).collect();
-        findings.push(format!("{name} has a circle of modules: {}", circle.join(", ")));
+    let mut findings = BTreeSet::new();
+    for (parent, uses) in &parents {
+        for module in uses.keys().filter(|module| reaches(uses, module, module)) {
+            let in_circle = |other: &&str| reaches(uses, module, other) && reaches(uses, other, module);
+            let circle: Vec<&str> = uses.keys().map(String::as_str).filter(in_circle).collect();
+            findings.insert(format!("{parent} has a circle of modules: {}", circle.join(", ")));
+        }
     }
-    findings
+    findings.into_iter().collect()
 }
 
-/// The crate and the top-level module that a file belongs to; `None` for tests, and for the files that put the modules
-/// together.
-fn place(path: &Path) -> Option<(String, String)> {
-    let parts: Vec<&str> = path.iter().filter_map(|part| part.to_str()).collect();
-    let ["crates", name, "src", module, ..] = parts[..] else { return None };
-    let module = module.trim_end_matches(".rs");
-    let of_tests = parts.iter().any(|part| part.trim_end_matches(".rs") == "tests");
-    (!of_tests && !matches!(module, "lib" | "main")).then(|| (name.to_owned(), module.to_owned()))
+/// The module in a file; `None` for tests, and for the root of a crate.
+fn place(path: &Path) -> Option<Place<'_>> {
+    let parts: Place<'_> = path.iter().filter_map(|part| Some(part.to_str()?.trim_end_matches(".rs"))).collect();
+    let ["crates", name, "src", modules @ ..] = &parts[..] else { return None };
+    (!modules.contains(&"tests") && !matches!(modules, ["lib" | "main"])).then(|| [&[*name], modules].concat())
 }
 
-/// The modules named after `crate::`, either one or several in braces.
-fn used(code: &str) -> BTreeSet<String> {
-    let tokens = tokens(code);
-    let mut named = BTreeSet::new();
-    for (at, four) in tokens.windows(4).enumerate() {
-        match four {
-            [Token::Word("crate"), Token::Mark(':'), Token::Mark(':'), Token::Word(module)] => {
-                named.insert((*module).to_owned());
+/// Everything that a module names by a path that begins with `crate` or `super`.
+fn used<'a>(module: &Place<'a>, code: &'a str) -> Vec<Place<'a>> {
+    let (tokens, mut found) = (tokens(code), Vec::new());
+    let mut rest = &tokens[..];
+    while let [first, others @ ..] = rest {
+        rest = match first {
+            Token::Word("crate" | "super") => read_path(rest, module.clone(), &mut found),
+            _ => others,
+        };
+    }
+    found
+}
+
+/// Reads one path, which may branch in braces. Returns the tokens after it.
+fn read_path<'t, 'a>(tokens: &'t [Token<'a>], mut place: Place<'a>, found: &mut Vec<Place<'a>>) -> &'t [Token<'a>] {
+    let [first, rest @ ..] = tokens else { return tokens };
+    match first {
+        Token::Word("crate") => place.truncate(1),
+        Token::Word("super") => drop(place.pop()),
+        Token::Word(name) => place.push(name),
+        Token::Mark('{') => {
+            let mut rest = rest;
+            while !matches!(rest, [] | [Token::Mark('}'), ..]) {
+                rest = read_path(rest, place.clone(), found);
             }
-            [Token::Word("crate"), Token::Mark(':'), Token::Mark(':'), Token::Mark('{')] => {
-                named.extend(heads(&tokens[at + 4..]));
-            }
-            _ => {}
+            return rest.get(1..).unwrap_or_default();
         }
+        _ => return rest,
     }
-    named
-}
-
-/// The first word of each item in a group, up to the closing brace.
-fn heads(group: &[Token<'_>]) -> Vec<String> {
-    let (mut heads, mut depth, mut begins) = (Vec::new(), 1, true);
-    for token in group {
-        match token {
-            Token::Mark('{') => depth += 1,
-            Token::Mark('}') => depth -= 1,
-            Token::Word(word) if begins => heads.push((*word).to_owned()),
-            _ => {}
-        }
-        if depth == 0 {
-            break;
-        }
-        begins = depth == 1 && matches!(token, Token::Mark(','));
+    if let [Token::Mark(':'), Token::Mark(':'), rest @ ..] = rest {
+        return read_path(rest, place, found);
     }
-    heads
+    found.push(place);
+    rest
 }
 
 /// Whether one module uses another, directly or through others.
@@ -118,5 +126,17 @@ mod tests {
             source("crates/x/src/d.rs", "use crate::a;"),
         ];
         assert_eq!(check(&sources), ["x has a circle of modules: a, b, c"]);
+    }
+
+    #[test]
+    fn files_within_a_module_may_use_their_parent_but_not_each_other_in_a_circle() {
+        let sources = [
+            source("crates/x/src/m.rs", "use crate::m::a::A;"),
+            source("crates/x/src/m/a.rs", "#[cfg(test)]\nmod tests;\nuse super::{M, b::B};"),
+            source("crates/x/src/m/b/deep.rs", "pub(super) fn f() { super::super::c::g() }"),
+            source("crates/x/src/m/c.rs", "use crate::m::{self, a};"),
+        ];
+        assert_eq!(check(&sources[..3]), Vec::<String>::new());
+        assert_eq!(check(&sources), ["x::m has a circle of modules: a, b, c"]);
     }
 }

@@ -1,0 +1,95 @@
+//! The checks before a release. Each needs a build of its own, another tool or the network, so the gate runs only the
+//! advisories.
+
+use std::path::Path;
+
+use clap::ValueEnum;
+
+use crate::Outcome;
+use crate::shell::{has_cargo_command, output, run, text_of};
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum Check {
+    /// No dependency has a security advisory (needs cargo-deny and the network)
+    Advisories,
+    /// The crates compile with the oldest supported Rust: rustup's, or the compiler in MSRV_RUSTC
+    Msrv,
+    /// Each crate can be packaged, and builds from its package
+    Package,
+    /// Nothing breaks the users of the last tagged version (needs cargo-semver-checks)
+    Semver,
+    /// No planted bug can take effect in a release build of the agent (needs nm)
+    Symbols,
+}
+
+/// Runs these checks, or all of them, and reports each that fails.
+pub(crate) fn run_all(root: &Path, checks: &[Check]) -> Outcome {
+    let checks = if checks.is_empty() { Check::value_variants() } else { checks };
+    let outcomes = checks.iter().map(|check| match check {
+        Check::Advisories => run(root, "cargo", &["deny", "check", "advisories"]),
+        Check::Msrv => msrv(root),
+        Check::Package => run(root, "cargo", &["package", "--package", "cluster-*"]),
+        Check::Semver => semver(root),
+        Check::Symbols => symbols(root),
+    });
+    let failures: Vec<String> = outcomes.filter_map(Result::err).collect();
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
+}
+
+fn msrv(root: &Path) -> Outcome {
+    let version = env!("CARGO_PKG_RUST_VERSION");
+    let rustc =
+        std::env::var("MSRV_RUSTC").or_else(|_| output(root, "rustup", &["which", "--toolchain", version, "rustc"]));
+    let rustc = rustc.map_err(|why| format!("{why}\nrun `rustup toolchain install {version}`, or set MSRV_RUSTC"))?;
+    let found = output(root, rustc.trim(), &["--version"])?;
+    if !found.starts_with(&format!("rustc {version}.")) {
+        return Err(format!("MSRV_RUSTC is {}, not {version}", found.trim()));
+    }
+    let (rustc, dir) = (format!("RUSTC={}", rustc.trim()), crate::target(root).join("msrv"));
+    run(root, "env", &[&rustc, "cargo", "check", "--quiet", "--package", "cluster-*", "--target-dir", text_of(&dir)?])
+}
+
+fn semver(root: &Path) -> Outcome {
+    let tags = output(root, "git", &["tag", "--list", "v*", "--merged", "HEAD", "--sort=-version:refname"])?;
+    let Some(tag) = tags.lines().next() else {
+        println!("\n=== no version is tagged yet: there is nothing to compare with");
+        return Ok(());
+    };
+    if !has_cargo_command("semver-checks") {
+        return Err("cargo-semver-checks is not installed: `cargo install cargo-semver-checks --locked`".into());
+    }
+    let mut args = vec!["semver-checks", "--default-features", "--baseline-rev", tag];
+    args.extend(LIBRARIES.iter().flat_map(|name| ["--package", name]));
+    run(root, "cargo", &args)
+}
+
+const LIBRARIES: [&str; 10] = [
+    "cluster-sites",
+    "cluster-types",
+    "cluster-failure",
+    "cluster-gossip",
+    "cluster-pool",
+    "cluster-lifeline",
+    "cluster-manager",
+    "cluster-grpc",
+    "cluster-raft",
+    "cluster-testkit",
+];
+
+/// Also builds the agent with the bugs, to show that they would be found.
+fn symbols(root: &Path) -> Outcome {
+    let agent = crate::target(root).join("release/cluster");
+    for (features, expected) in
+        [("cluster-manager/planted", &["cluster_gossip", "cluster_manager", "cluster_pool"][..]), ("", &[])]
+    {
+        run(root, "cargo", &["build", "--release", "--quiet", "--package", "cluster-agent", "--features", features])?;
+        let symbols = output(root, "nm", &["--demangle", text_of(&agent)?])?;
+        let names = symbols.split_whitespace().filter_map(|word| word.split_once("::planted::take_effect"));
+        let mut found: Vec<&str> = names.map(|(name, _)| name).collect();
+        found.sort_unstable();
+        if found != expected {
+            return Err(format!("with features {features:?}, bugs can be planted in {found:?}; expected {expected:?}"));
+        }
+    }
+    Ok(())
+}
