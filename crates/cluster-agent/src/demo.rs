@@ -87,7 +87,7 @@ fn summary(args: DemoArgs, figures: &Figures) -> String {
     let lost = if args.hang { "stopped" } else { "killed" };
     format!(
         "ok: {nodes} agents met within {joined_ms} ms, noticed a {lost} one after {failed_first_ms} to {failed_all_ms} ms, \
-         saw a farewell within {left_all_ms} ms, and never declared a live one failed"
+         saw a leave within {left_all_ms} ms, and never declared a live one failed"
     )
 }
 

@@ -5,6 +5,8 @@
 //! that (`lagged`), and continues from a snapshot. A closed pipe ends the output and nothing else.
 
 mod json;
+#[cfg(test)]
+mod tests;
 mod text;
 
 use std::io::{self, Write};

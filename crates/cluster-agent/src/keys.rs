@@ -167,3 +167,29 @@ impl Keys {
 pub(crate) fn other_name(name: &NodeId, holder: &Identity) -> String {
     format!("the certificate is for {holder}, not for {name}: leave the name out, or give the certificate of {name}")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn args(given: &str, value: &str) -> KeyArgs {
+        let path = |flag| given.split(' ').any(|word| word == flag).then(|| value.into());
+        KeyArgs { pki: path("pki"), cert: path("cert"), key: path("key"), ca: path("ca"), ..KeyArgs::default() }
+    }
+
+    #[test]
+    fn flags_override_the_file_and_remove_what_they_exclude() {
+        for (flags, file, merged) in [
+            ("pki", "cert key ca", "flag - - -"),
+            ("cert", "pki", "- flag - -"),
+            ("key", "pki", "- - flag -"),
+            ("ca", "pki", "- - - flag"),
+            ("key", "cert key ca", "- file flag file"),
+            ("", "pki", "file - - -"),
+        ] {
+            let KeyArgs { pki, cert, key, ca, .. } = args(flags, "flag").over(args(file, "file"));
+            let sources = [pki, cert, key, ca].map(|path| path.map_or("-".into(), |path| path.display().to_string()));
+            assert_eq!(sources.join(" "), merged, "{flags} over {file}");
+        }
+    }
+}

@@ -85,7 +85,7 @@ fn why(finding: Option<&str>) -> &'static str {
         Some("process_hangs") => {
             "why so late: its kernel still answers for it, so it may be a pause, and those of 5 s are forgiven"
         }
-        _ => "no kernel was heard: whoever is silent gets the time that a pause may take",
+        _ => "no kernel was heard: a silent member gets the time that a pause may take",
     }
 }
 
@@ -270,5 +270,43 @@ impl Story {
             // Killed on purpose, so the exit code does not matter.
             let _ = agent.wait(Duration::from_secs(2)).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ledger_counts_each_agents_first_report_and_finds_false_failures() {
+        let (mut ledger, start) = (Ledger { dead: ["x".to_owned()].into(), ..Ledger::default() }, Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let lines = [
+            (0, "joined", "x"),
+            (1, "failed", "y"),
+            (0, "failed", "x"),
+            (1, "failed", "x"),
+            (0, "failed", "x"),
+            (2, "joined", "x"),
+        ];
+        for (second, (agent, event, node)) in (0..).zip(lines) {
+            let line = serde_json::json!({ "event": event, "node": node, "evidence": { "finding": event } });
+            ledger.note(&Heard { agent, line, at: at(second) }, "r");
+        }
+        assert_eq!(
+            [("failed", "x"), ("failed", "y"), ("left", "x")].map(|(event, node)| ledger.count(event, node)),
+            [2, 1, 0]
+        );
+        assert_eq!(ledger.all_said(&[0, 1].into(), "failed", "x"), Some((at(2), at(3))));
+        assert_eq!(ledger.all_said(&[0, 2].into(), "failed", "x"), None);
+        assert_eq!(ledger.false_failures, ["r declared y failed, which was alive"]);
+        assert_eq!(ledger.finding.as_deref(), Some("failed"));
+    }
+
+    #[test]
+    fn each_finding_has_its_explanation() {
+        assert!(why(Some("process_ended")).contains("dead and not paused"));
+        assert!(why(Some("process_hangs")).contains("may be a pause"));
+        assert!(why(None).contains("no kernel"));
     }
 }

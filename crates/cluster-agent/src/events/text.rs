@@ -42,7 +42,7 @@ fn event_line(event: &Event) -> String {
         EventKind::HealthCheckFailed { fault: HealthFault::Overdue { phi_milli }, .. } => {
             format!("is overdue (phi {})", *phi_milli as f64 / 1_000.0)
         }
-        EventKind::HealthCheckFailed { fault: HealthFault::Unhealthy, .. } => "says that it is not well".into(),
+        EventKind::HealthCheckFailed { fault: HealthFault::Unhealthy, .. } => "says that it is unhealthy".into(),
         EventKind::LinkUp { addr, .. } => format!("linked at {addr}"),
         EventKind::LinkDown { reason, .. } => format!("unlinked: {}", plain(reason)),
         EventKind::Broadcast { payload, .. } => format!("says to all: {}", plain(&String::from_utf8_lossy(payload))),

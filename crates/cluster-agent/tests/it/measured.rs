@@ -24,6 +24,15 @@ fn loopback_bytes() -> u64 {
     bytes - 14 * packets
 }
 
+/// The mean CPU time that the present threads of these agents have used.
+fn cpu_each(agents: &[Agent]) -> Duration {
+    let threads =
+        agents.iter().flat_map(|agent| std::fs::read_dir(format!("/proc/{}/task", agent.id())).expect("it runs"));
+    let stats = threads.flatten().flat_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")));
+    let nanos: u64 = stats.filter_map(|stat| stat.split(' ').next()?.parse::<u64>().ok()).sum();
+    Duration::from_nanos(nanos / agents.len() as u64)
+}
+
 /// How long after `onset` each other agent reported the event; waits until all have.
 fn all_say(agents: &mut [Agent], but: usize, event: &str, onset: Instant) -> Vec<Duration> {
     let node = agents[but].name.clone();
@@ -50,10 +59,11 @@ fn run(nodes: usize) {
     let mut agents = site.cluster(nodes, &[]);
     rest(Duration::from_secs(20));
 
-    let before = loopback_bytes();
+    let (before, busy) = (loopback_bytes(), cpu_each(&agents));
     rest(Duration::from_secs(60));
     let per_node = (loopback_bytes() - before) as f64 / (60.0 * nodes as f64);
-    checked(nodes, &format!("at rest {per_node:.0} B/s sent by each"));
+    let percent = cpu_each(&agents).saturating_sub(busy).as_secs_f64() / 0.6;
+    checked(nodes, &format!("at rest {per_node:.0} B/s sent by each, and {percent:.3} % of a core"));
 
     for pause in [1, 2, 4, 5] {
         let marks: Vec<usize> = agents.iter_mut().map(|agent| agent.catch_up().len()).collect();
@@ -133,6 +143,27 @@ fn kill(nodes: usize, times: usize) {
         let words = format!("{half:.1?} half, {most:.1?} 99 of 100, {longest:.1?} the longest");
         checked(nodes, &format!("{times} killed: declared by {whom} within {words}"));
     }
+}
+
+#[test]
+#[ignore = "takes two minutes and 64 processes"]
+fn sixty_four_agents_start_at_once_measured() {
+    let site = Site::new("prod");
+    // The first start issues the certificates.
+    drop(site.cluster(64, &[]));
+    let (mut took, mut busy, mut suspected) = (Vec::new(), Duration::ZERO, 0);
+    for _ in 0..20 {
+        let onset = Instant::now();
+        let mut agents = site.cluster(64, &[]);
+        took.push(onset.elapsed());
+        busy += cpu_each(&agents) / 20;
+        rest(Duration::from_secs(2));
+        suspected += agents.iter_mut().map(|agent| since(agent, 0, "suspected").len()).sum::<usize>();
+        assert!(!agents.iter_mut().any(|agent| agent.has_said("failed")));
+    }
+    took.sort_unstable();
+    let times = format!("{:.2?} ({:.2?} to {:.2?})", took[10], took[0], took[19]);
+    checked(64, &format!("20 starts: all know all after {times}, {busy:.0?} of CPU each, {suspected} suspicions"));
 }
 
 #[test]
