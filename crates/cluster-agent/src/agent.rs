@@ -26,7 +26,7 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
     let settings = Arc::new(Settings::load(*args)?);
     let mut stop = Stop::new()?;
     let hang_up =
-        signal(SignalKind::hangup()).map_err(|e| Failure::new(format!("signals cannot be listened to: {e}")))?;
+        signal(SignalKind::hangup()).map_err(|e| Failure::new(format!("cannot install signal handlers: {e}")))?;
     let mut places = Vec::new();
     for at in &settings.admin {
         places.push(Listening::for_admin(at).await?);
@@ -132,7 +132,7 @@ async fn start(settings: &Settings) -> Result<Started, Failure> {
 
 /// The node was not told to stop: one of its threads has panicked, and has printed why.
 fn ended_by_itself() -> Failure {
-    Failure::new("the node has ended by itself, which is a mistake in this program; what is above says where")
+    Failure::new("the node stopped unexpectedly, which is a bug; see the log above")
 }
 
 fn name_taken(name: &NodeId, holder: std::net::SocketAddr) -> Failure {
@@ -167,7 +167,7 @@ struct Stop {
 
 impl Stop {
     fn new() -> Result<Self, Failure> {
-        let listen = |kind| signal(kind).map_err(|e| Failure::new(format!("signals cannot be listened to: {e}")));
+        let listen = |kind| signal(kind).map_err(|e| Failure::new(format!("cannot install signal handlers: {e}")));
         Ok(Self { terminate: listen(SignalKind::terminate())?, interrupt: listen(SignalKind::interrupt())? })
     }
 

@@ -95,7 +95,7 @@ pub(crate) async fn doctor(agent: &Agent, args: DoctorArgs) -> Result<ExitCode, 
         let Examination { asked, answered, took_ms, findings, .. } = &told;
         let all_are_healthy = if findings.is_empty() { ": nothing stands out" } else { "" };
         let mut text =
-            format!("{answered} of {asked} agents have said how they are, within {took_ms} ms{all_are_healthy}\n");
+            format!("{answered} of {asked} agents reported their status within {took_ms} ms{all_are_healthy}\n");
         if args.pairs {
             text += &format!("{} paths between them were tried\n", told.pairs.len());
         }

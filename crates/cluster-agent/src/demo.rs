@@ -36,7 +36,7 @@ pub(crate) struct Figures {
 }
 
 pub(crate) async fn run(args: DemoArgs) -> Result<(), Failure> {
-    let listen = |kind| signal(kind).map_err(|e| Failure::new(format!("signals cannot be listened to: {e}")));
+    let listen = |kind| signal(kind).map_err(|e| Failure::new(format!("cannot install signal handlers: {e}")));
     let [mut interrupt, mut terminate, mut hang_up] =
         [listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?, listen(SignalKind::hangup())?];
     let interrupted = async {
@@ -52,7 +52,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Failure> {
     let mut story = Story::new(args, dir.path().join("pki"));
     let played = tokio::select! {
         biased;
-        () = &mut interrupted => Err(Failure::new("interrupted; every agent was ended")),
+        () = &mut interrupted => Err(Failure::new("interrupted; all agents were stopped")),
         played = play(args, &mut story) => played,
     };
     let kept = match args.keep && played.is_ok() {

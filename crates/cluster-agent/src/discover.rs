@@ -27,7 +27,7 @@ impl fmt::Display for UnknownDiscovery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{:?} names no discovery: use dns:NAME:PORT (addresses of a name), srv:NAME (services of a name) or file:PATH (a list that \
+            "{:?} is not a discovery source: use dns:NAME:PORT (addresses of a name), srv:NAME (services of a name) or file:PATH (a list that \
              something else writes)",
             self.0
         )
@@ -87,7 +87,7 @@ mod tests {
             ["", "dns", "dns:", "dns:db", "dns::7", "dns:db:0", "dns:db:70000", "srv:", "file:", "consul:x", "db:7946"]
         {
             let error = wrong.parse::<Discover>().unwrap_err().to_string();
-            assert!(error.starts_with(&format!("{wrong:?} names no discovery: use dns:NAME:PORT")), "{error}");
+            assert!(error.starts_with(&format!("{wrong:?} is not a discovery source: use dns:NAME:PORT")), "{error}");
         }
     }
 }

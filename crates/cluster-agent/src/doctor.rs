@@ -120,7 +120,7 @@ pub(crate) struct Agent {
 
 /// Answers [`Examine`].
 pub(crate) async fn checkup(context: Context, _: Examine) -> Result<Checkup, HandlerError> {
-    let cluster = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this agent is about to end"))?;
+    let cluster = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this agent is shutting down"))?;
     let (health, config) = (cluster.health().await, cluster.config());
     let links = cluster.links(LinkClass::Control);
     let paths: BTreeMap<&NodeId, u16> = links.iter().filter_map(|link| Some((link.node(), link.path()?.mtu))).collect();

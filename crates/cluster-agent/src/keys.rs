@@ -104,7 +104,7 @@ impl KeyArgs {
                 }))
             }
             (None, None, None, None) => Err(Failure::usage(
-                "it is not said where the node's keys are: give --pki DIR, or --cert, --key and --ca, as flags, in the environment or in the --config file",
+                "the node's keys are not configured: give --pki DIR, or --cert, --key and --ca, as flags, in the environment or in the --config file",
             )),
             (Some(_), ..) => Err(Failure::usage("give either --pki, or --cert, --key and --ca")),
             (None, ..) => Err(Failure::usage("--cert, --key and --ca belong together: give all three")),
@@ -119,7 +119,7 @@ impl KeyArgs {
         let Some(cluster) = cluster else {
             return match self.identity.iter().chain(&self.client_identity).next() {
                 Some(pattern) => Err(Failure::usage(format!(
-                    "--identity {pattern}: such names do not say which cluster it is, so --cluster must"
+                    "--identity {pattern}: this pattern does not include the cluster name, so --cluster is required"
                 ))),
                 None => Ok(Naming::uris()),
             };

@@ -69,7 +69,7 @@ pub(crate) fn start() -> Result<(), Failure> {
     let as_json = match told("CLUSTER_LOG_FORMAT").as_str() {
         "" | "text" => false,
         "json" => true,
-        other => return Err(Failure::usage(format!("CLUSTER_LOG_FORMAT={other}: it is text or json"))),
+        other => return Err(Failure::usage(format!("CLUSTER_LOG_FORMAT={other}: expected text or json"))),
     };
     let (jobs, waiting) = sync_channel::<Job>(LINES_MAX);
     let thread = std::thread::Builder::new().name("log".into()).spawn(move || {
@@ -104,7 +104,7 @@ pub(crate) fn start() -> Result<(), Failure> {
 
 /// Changes the log levels from now on; accepts what `CLUSTER_LOG` accepts.
 pub(crate) fn change(levels: &str) -> Result<(), String> {
-    let filter = understood(levels).map_err(|error| format!("{levels}: {error}; it is {LEVELS}"))?;
+    let filter = understood(levels).map_err(|error| format!("{levels}: {error}; expected {LEVELS}"))?;
     CHANGE.get().map_or_else(|| Err("this process does not log".into()), |change| change(filter))
 }
 
@@ -116,14 +116,14 @@ const DEFAULT: &str = "warn,cluster::reload=info";
 
 fn filter(told: &str) -> Result<EnvFilter, Failure> {
     let told = if told.is_empty() { DEFAULT } else { told };
-    understood(told).map_err(|error| Failure::usage(format!("CLUSTER_LOG={told}: {error}; it is {LEVELS}")))
+    understood(told).map_err(|error| Failure::usage(format!("CLUSTER_LOG={told}: {error}; expected {LEVELS}")))
 }
 
 /// A mistyped level would be taken for the name of a target, and silence all others.
 fn understood(levels: &str) -> Result<EnvFilter, String> {
     let is_known = |part: &&str| part.contains(['=', '[']) || part.parse::<LevelFilter>().is_ok();
     match levels.split(',').map(str::trim).find(|part| !is_known(part)) {
-        Some(unknown) => Err(format!("{unknown:?} is no level")),
+        Some(unknown) => Err(format!("{unknown:?} is not a log level")),
         None => EnvFilter::try_new(levels).map_err(|error| error.to_string()),
     }
 }

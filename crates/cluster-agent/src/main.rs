@@ -135,7 +135,7 @@ fn done(outcome: Result<(), Failure>) -> Result<ExitCode, Failure> {
 
 fn block_on<T>(work: impl Future<Output = T>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|e| Failure::new(format!("the system gives no runtime: {e}")))?;
+    let runtime = runtime.map_err(|e| Failure::new(format!("cannot start the async runtime: {e}")))?;
     let done = runtime.block_on(work);
     // A blocked standard output must not delay the exit.
     runtime.shutdown_background();

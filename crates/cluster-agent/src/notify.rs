@@ -7,7 +7,7 @@ use sd_notify::NotifyState;
 /// Reports a change of the agent's state.
 pub(crate) fn tell(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
-        tracing::warn!(%error, "NOTIFY_SOCKET cannot be told how the agent is");
+        tracing::warn!(%error, "cannot send the agent's status to NOTIFY_SOCKET");
     }
 }
 

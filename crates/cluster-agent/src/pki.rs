@@ -41,7 +41,7 @@ pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
             made.map(|request| {
                 let certificate = request.with_extension("crt");
                 format!(
-                    "wrote {}: have it signed for servers and clients, and put the certificate into {}, with those between it and its authority behind it",
+                    "wrote {}: have it signed for servers and clients, and put the certificate into {}, followed by any intermediate certificates",
                     request.display(),
                     certificate.display()
                 )
@@ -63,11 +63,11 @@ pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
             }
             made.map(|new| match new {
                 true => format!(
-                    "{name} is revoked in {}: agents that share it let it in no more within 30 s, and at once on SIGHUP; copy the file to those that have one of \
+                    "{name} is revoked in {}: agents that share this file will reject it within 30 s, and at once on SIGHUP; copy the file to those that have one of \
                      their own",
                     dir.join("revoked").display()
                 ),
-                false => format!("{name} was revoked before"),
+                false => format!("{name} is already revoked"),
             })
         }
     };
@@ -118,7 +118,7 @@ pub(crate) fn advice(error: &PkiError, name: Option<&NodeId>) -> Failure {
     let (dir, name) = (dir.display(), name.map_or("NAME", NodeId::as_str));
     if has_authority {
         return Failure::new(format!(
-            "{error}\nwhere ca.key is, have a certificate made for this node:\n  cluster pki issue DIR --name {name}\n\
+            "{error}\non the machine that has ca.key, issue a certificate for this node:\n  cluster pki issue DIR --name {name}\n\
              and copy {name}.crt, {name}.key and {name}.secret to {dir}"
         ));
     }

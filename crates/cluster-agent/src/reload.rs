@@ -22,8 +22,8 @@ pub(crate) async fn now(cluster: &Cluster) -> Result<bool, RenewalError> {
     notify::tell_reloading();
     let renewed = cluster.renew_now().await;
     match &renewed {
-        Ok(true) => tracing::info!("key and certificate were read again, and what is new is in use"),
-        Ok(false) => tracing::info!("key and certificate were read again: nothing is new"),
+        Ok(true) => tracing::info!("key and certificate were reloaded: the changes are in effect"),
+        Ok(false) => tracing::info!("key and certificate were reloaded: no changes"),
         Err(error) => tracing::error!("{error}"),
     }
     notify::tell(&[NotifyState::Ready]);

@@ -168,9 +168,9 @@ pub(crate) fn check(path: &Path) -> Result<String, Failure> {
     };
     let settings = Settings::merge(args, file)?;
     check_places(&settings, &missing)?;
-    let mut words = vec![format!("pauses of {:?} are forgiven", settings.config.swim.budget.pause())];
-    words.push(format!("who is silent is declared failed after {:?}", settings.config.swim.budget.total()));
-    words.extend(missing.into_iter().map(|missing| format!("{missing} in it, so a flag must say it")));
+    let mut words = vec![format!("pauses of {:?} are tolerated", settings.config.swim.budget.pause())];
+    words.push(format!("a silent member is declared failed after {:?}", settings.config.swim.budget.total()));
+    words.extend(missing.into_iter().map(|missing| format!("{missing} in the file, so a flag must provide it")));
     Ok(words.join("; "))
 }
 
@@ -182,7 +182,7 @@ fn check_places(settings: &Settings, missing: &[String]) -> Result<(), Failure> 
         None if config.bind.ip().is_unspecified() => {
             return Err(Failure::in_file(
                 "bind",
-                &format!("{} cannot be dialled by others: say which address in advertise", config.bind),
+                &format!("{} cannot be dialled by others: set advertise to a reachable address", config.bind),
             ));
         }
         Some(addr) if addr.ip().is_unspecified() || addr.port() == 0 => {
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_wrong_is_named() {
+    fn errors_name_the_missing_or_invalid_setting() {
         let error = |file: &str| merge(AgentArgs::default(), file).unwrap_err();
         assert!(error("").starts_with("--name is missing"));
         assert!(error("name = \"a\"").starts_with("--bind is missing"));

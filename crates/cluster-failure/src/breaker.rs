@@ -42,13 +42,17 @@ impl BreakerConfig {
         trials: u32,
     ) -> Result<Self, ConfigError> {
         if failures == 0 {
-            return Err(ConfigError::new("failures", failures, "it must be at least 1, or it is open before it began"));
+            return Err(ConfigError::new("failures", failures, "it must be at least 1, or the breaker starts open"));
         }
         if !(failure_rate > 0.0 && failure_rate <= 1.0) {
             return Err(ConfigError::new("failure_rate", failure_rate, "it must be above 0 and at most 1"));
         }
         if cool_down.is_zero() {
-            return Err(ConfigError::new("cool_down", cool_down, "it must be above zero, or it never holds"));
+            return Err(ConfigError::new(
+                "cool_down",
+                cool_down,
+                "it must be above zero, or the breaker never stays open",
+            ));
         }
         if cool_down_max < cool_down {
             return Err(ConfigError::new("cool_down_max", cool_down_max, "it must not be below cool_down"));
@@ -100,7 +104,7 @@ pub struct Refused {
 }
 
 /// Permission for one attempt. Return it with the outcome. If it is dropped instead, the attempt does not count.
-#[must_use = "a permit that is dropped gives its place back"]
+#[must_use = "dropping a permit releases its slot"]
 pub struct Permit {
     generation: u64,
     /// Number of trials in progress; decremented when the permit of a trial is dropped.

@@ -63,7 +63,11 @@ impl FixedTimeout {
     /// If the timeout is zero, as every node would be overdue at once.
     pub fn new(timeout: Duration, now: Instant) -> Result<Self, ConfigError> {
         if timeout.is_zero() {
-            return Err(ConfigError::new("timeout", timeout, "it must be above zero, or everybody is overdue at once"));
+            return Err(ConfigError::new(
+                "timeout",
+                timeout,
+                "it must be above zero, or every peer is overdue immediately",
+            ));
         }
         Ok(Self { timeout, last_heard: now })
     }

@@ -95,7 +95,7 @@ impl PhiAccrualDetector {
     /// If `period` is zero.
     pub fn with_period(mut self, period: Duration) -> Result<Self, ConfigError> {
         if period.is_zero() {
-            return Err(ConfigError::new("period", period, "it must be above zero: beats take time"));
+            return Err(ConfigError::new("period", period, "it must be above zero: it is the time between heartbeats"));
         }
         self.set_period(period);
         Ok(self)

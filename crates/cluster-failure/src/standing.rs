@@ -164,14 +164,14 @@ mod tests {
     }
 
     #[test]
-    fn who_never_answered_is_no_majority() {
+    fn members_that_never_answered_do_not_count_towards_a_majority() {
         assert_eq!(until(&whole(&[0, 0]), 1_000), None);
         assert_eq!(until(&whole(&[900, 0]), 1_000), Some(900 + 4_793));
         assert_eq!(until(&whole(&[900, 0, 0]), 1_000), None);
     }
 
     #[test]
-    fn who_is_alone_from_the_start_is_in_good_standing_and_who_lost_the_others_is_not() {
+    fn a_lone_node_is_in_good_standing_unless_it_lost_the_other_members() {
         assert_eq!(until(&whole(&[]), 1_000), Some(1_000 + 4_793));
         assert_eq!(until(&Circle { missing: 1, ..whole(&[]) }, 1_000), None);
         assert_eq!(until(&Circle { missing: 2, ..whole(&[900]) }, 1_000), None, "two of four");

@@ -133,11 +133,7 @@ impl PauseBudget {
         }
         for (field, given) in [("pause", pause), ("period", period), ("wake", wake)] {
             if given > Self::PART_MAX {
-                return Err(ConfigError::new(
-                    field,
-                    given,
-                    "it must be at most a day: nobody waits longer for a verdict",
-                ));
+                return Err(ConfigError::new(field, given, "it must be at most a day: a later verdict is not useful"));
             }
         }
         Ok(Self { pause, period, wake, votes: VoteRule::TwoThirds })
@@ -294,7 +290,7 @@ mod tests {
 
     /// There are no votes to wait for, but the time limits still apply.
     #[test]
-    fn who_hears_nobody_needs_no_votes_and_no_less_time() {
+    fn an_isolated_judge_needs_no_votes_but_waits_just_as_long() {
         let budget = PauseBudget::lan();
         let alone = Case { alone: true, ..case(1, 9, 10) };
         assert!(budget.has_votes(&alone) && !budget.has_votes(&case(1, 9, 10)) && budget.has_votes(&case(7, 0, 10)));

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn least_told_goes_first_then_newest_and_a_farewell_before_all() {
+    fn the_queue_sends_leaves_first_then_the_least_sent_then_the_newest() {
         let mut queue = BroadcastQueue::default();
         queue.push(Rank::Membership, claim("a"));
         queue.push(Rank::Membership, claim("b"));

@@ -138,13 +138,13 @@ impl SwimConfig {
     pub fn check(self) -> Result<Self, ConfigError> {
         let fail = |field, given: String, rule| Err(ConfigError { field, given, rule });
         if !(1..=COUNT_MAX).contains(&self.observers) {
-            return fail("observers", self.observers.to_string(), "it must be 1 to 256: somebody must look");
+            return fail("observers", self.observers.to_string(), "it must be 1 to 256: each member needs an observer");
         }
         if !(1..=COUNT_MAX).contains(&self.gossip_fanout) {
             return fail(
                 "gossip_fanout",
                 self.gossip_fanout.to_string(),
-                "it must be 1 to 256: news must go somewhere",
+                "it must be 1 to 256: updates need at least one recipient",
             );
         }
         let spans = [
@@ -160,14 +160,18 @@ impl SwimConfig {
         }
         if self.reap_after < self.budget.total() * 10 {
             let given = format!("{:?}", self.reap_after);
-            return fail("reap_after", given, "it must be ten pause budgets at least, or a partition makes strangers");
+            return fail(
+                "reap_after",
+                given,
+                "it must be at least ten pause budgets, or members forget each other during a partition",
+            );
         }
         for (field, timer) in [("gossip_interval", self.gossip_interval), ("sync_interval", self.sync_interval)] {
             if timer < TIMER_MIN {
                 return fail(
                     field,
                     format!("{timer:?}"),
-                    "it must be at least 10 ms: a timer that is shorter hardly sleeps",
+                    "it must be at least 10 ms: a shorter timer is almost a busy loop",
                 );
             }
         }

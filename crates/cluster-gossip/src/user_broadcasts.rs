@@ -100,7 +100,7 @@ pub enum BroadcastError {
         len: usize,
     },
     /// Too many broadcasts are in flight.
-    #[error("{BROADCASTS_MAX} broadcasts are under way: wait for their rounds to end")]
+    #[error("{BROADCASTS_MAX} broadcasts are in flight: wait for their rounds to end")]
     Full,
     /// The node is leaving.
     #[error("the node is leaving")]
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_a_limit_to_what_is_under_way() {
+    fn broadcasts_are_limited_in_size_and_in_number_in_flight() {
         let mut news = UserBroadcasts::default();
         let life = Life::new(1, 1);
         assert_eq!(news.begin(origin(), life, &[0; 201]), Err(BroadcastError::TooLong { len: 201 }));

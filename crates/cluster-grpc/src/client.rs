@@ -89,7 +89,7 @@ impl MemberChannel {
 
     /// Opens a stream for a call. A member that cannot be reached has not seen the call, so the next one is tried.
     async fn open(&self, headers: &Headers, ends: Option<Instant>) -> Result<LinkStream, Status> {
-        let mut last = Status::unavailable("nobody was asked");
+        let mut last = Status::unavailable("no member was tried");
         let members = self.members()?;
         for (tried, node) in members.iter().enumerate() {
             // Divide the remaining time equally between the remaining members, so that an unreachable one does not use
@@ -222,7 +222,7 @@ impl http_body::Body for Answer {
         Poll::Ready(Some(match received {
             Ok(Received::Messages(bytes)) => Ok(Frame::data(bytes)),
             Ok(Received::Metadata(metadata::TRAILERS, trailers)) => Ok(Frame::trailers(trailers)),
-            Ok(other) => Err(Status::internal(format!("a response goes on with {other:?}"))),
+            Ok(other) => Err(Status::internal(format!("a response continues with {other:?}"))),
             Err(status) => Err(status),
         }))
     }
@@ -248,7 +248,7 @@ fn timeout(headers: &http::HeaderMap) -> Result<Option<Duration>, Status> {
             _ => return None,
         })
     });
-    span.map(Some).ok_or_else(|| Status::invalid_argument(format!("{value:?} is no grpc-timeout")))
+    span.map(Some).ok_or_else(|| Status::invalid_argument(format!("{value:?} is not a valid grpc-timeout")))
 }
 
 #[cfg(test)]

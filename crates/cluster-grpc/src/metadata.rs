@@ -64,6 +64,6 @@ pub(crate) fn framed(out: &mut BytesMut, what: u8, map: &HeaderMap) -> Result<()
 }
 
 pub(crate) fn unframed(bytes: Bytes) -> Result<HeaderMap, Status> {
-    let headers = Headers::from_bytes(bytes).ok_or_else(|| Status::internal("what came as metadata is none"))?;
+    let headers = Headers::from_bytes(bytes).ok_or_else(|| Status::internal("the received metadata is malformed"))?;
     read(&headers)
 }

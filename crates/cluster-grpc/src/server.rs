@@ -108,7 +108,7 @@ impl Services {
         let path = context.headers().text(metadata::PATH).unwrap_or_default();
         let name = path.trim_start_matches('/').split('/').next().unwrap_or_default();
         let Some(serve) = self.0.get(name) else {
-            return Status::unimplemented(format!("no service {name:?} is there")).into_http();
+            return Status::unimplemented(format!("unknown service {name:?}")).into_http();
         };
         match request(context, path, receiving) {
             Ok(request) => serve(request).await,
@@ -120,7 +120,8 @@ impl Services {
 fn request(context: &Context, path: &str, receiving: Receiving) -> Result<http::Request<Body>, Status> {
     let mut request = http::Request::new(Body::new(Asked(receiving)));
     *request.method_mut() = http::Method::POST;
-    *request.uri_mut() = path.parse().map_err(|e| Status::invalid_argument(format!("{path:?} is no method: {e}")))?;
+    *request.uri_mut() =
+        path.parse().map_err(|e| Status::invalid_argument(format!("{path:?} is not a valid method path: {e}")))?;
     *request.headers_mut() = metadata::read(context.headers())?;
     request.extensions_mut().insert(context.clone());
     Ok(request)
@@ -148,7 +149,9 @@ impl StreamHandler for Services {
                     std::panic::resume_unwind(panic);
                 }
             }
-            Err(Unsent::Unread(error)) => tracing::debug!(peer = %context.node(), %error, "nobody reads an answer"),
+            Err(Unsent::Unread(error)) => {
+                tracing::debug!(peer = %context.node(), %error, "the caller is no longer reading the response")
+            }
             Err(Unsent::Failed(status)) => {
                 tracing::warn!(peer = %context.node(), %status, "an answer cannot be sent");
                 send.reset(CloseCode::FAILED);

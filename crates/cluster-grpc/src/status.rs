@@ -36,11 +36,13 @@ pub(crate) fn cut_short(error: &io::Error) -> Status {
         return Status::unavailable(format!("the link ended before the call did: {error}"));
     };
     let (status, words) = match code {
-        CloseCode::UNSUPPORTED => (Code::Unimplemented, "no gRPC is served there"),
+        CloseCode::UNSUPPORTED => (Code::Unimplemented, "the peer does not serve gRPC"),
         // A caller that cancels does not wait for a status: here the member has given the call up, to stop.
-        CloseCode::DRAINING | CloseCode::SHUTDOWN | CloseCode::CANCELLED => (Code::Unavailable, "it is about to go"),
-        CloseCode::DEADLINE => (Code::DeadlineExceeded, "the deadline of the call has passed there"),
-        CloseCode::OVERLOADED => (Code::ResourceExhausted, "it has too much to do"),
+        CloseCode::DRAINING | CloseCode::SHUTDOWN | CloseCode::CANCELLED => {
+            (Code::Unavailable, "the peer is shutting down")
+        }
+        CloseCode::DEADLINE => (Code::DeadlineExceeded, "the call's deadline expired on the peer"),
+        CloseCode::OVERLOADED => (Code::ResourceExhausted, "the peer is overloaded"),
         _ => return Status::internal(format!("the stream of the call was ended: {code}")),
     };
     Status::new(status, words)

@@ -62,7 +62,8 @@ impl Visitors {
             RecvAncillaryMessage::ScmRights(mut files) => files.next(),
             _ => None,
         });
-        file.map(TcpStream::from).ok_or_else(|| io::Error::other("a connection was lost on its way"))
+        file.map(TcpStream::from)
+            .ok_or_else(|| io::Error::other("a connection was lost while being passed between threads"))
     }
 }
 

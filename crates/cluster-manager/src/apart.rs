@@ -13,6 +13,6 @@ pub(crate) fn reason(peer: &Hello, own: &NodeId, unix_ms: u64) -> Option<String>
     is_ahead.then(|| {
         let ahead = peer.life.boot().saturating_sub(Duration::from_millis(unix_ms));
         let (node, hours) = (&peer.node, ahead.as_secs().div_ceil(3_600));
-        format!("{node} was started with a clock that is {hours} hours ahead of {own}'s: set the one that is wrong")
+        format!("{node} was started with a clock that is {hours} hours ahead of {own}'s: correct the wrong clock")
     })
 }

@@ -135,6 +135,6 @@ impl CredentialsUser for Certificate {
         held.by_source = revoked;
         let ended = self.apply(held.all());
         drop(held);
-        tracing::warn!(ended, "others are revoked than before");
+        tracing::warn!(ended, "the revocation list has changed");
     }
 }

@@ -54,7 +54,7 @@ pub enum StartError {
         addr: std::net::SocketAddr,
     },
     /// The state file exists but cannot be read, or cannot be moved out of the way.
-    #[error("the state file {} cannot be used: {source}; mend it, or give another path", .path.display())]
+    #[error("the state file {} cannot be used: {source}; repair it, or give another path", .path.display())]
     State {
         /// Its path.
         path: std::path::PathBuf,
@@ -132,7 +132,7 @@ pub enum MessageError {
     },
     /// The name is this node's own, and a [`Peer`](crate::Peer) was requested. Messages, requests and streams to the
     /// node itself work without one. Nothing was sent.
-    #[error("that is this node itself, to which no link leads")]
+    #[error("the target is this node, which has no link to itself")]
     Myself,
     /// The node is shutting down. Nothing was sent.
     #[error("this node is shutting down")]

@@ -160,7 +160,7 @@ impl Explanation {
             writeln!(f, "  clock        {offset} {}", if self.own { "most others" } else { "this node's" })?;
         }
         if self.own {
-            return writeln!(f, "  local health {} of 8 (0: it trusts itself fully)", grounds.local_health);
+            return writeln!(f, "  local health {} of 8 (0 is healthiest)", grounds.local_health);
         }
         match &self.link {
             Some(LinkReport { remote_addr, rtt, outbound, way }) => {
@@ -183,7 +183,7 @@ impl Explanation {
         }
         match grounds.last_sign {
             Some(ago) => write!(f, "  heard        {} ago", span(ago))?,
-            None => write!(f, "  heard        not watched from here: what is held of it was told by others")?,
+            None => write!(f, "  heard        not watched from here: its state is reported by other members")?,
         }
         if let Some(phi) = grounds.phi_milli {
             write!(f, ", phi {:.1} (overdue at 8)", phi as f64 / 1e3)?;
@@ -193,12 +193,12 @@ impl Explanation {
             writeln!(f, "  deaf         its packets arrive, but it hears no member: check its inbound firewall rules")?;
         }
         if grounds.unhealthy {
-            writeln!(f, "  application  says that it is not well")?;
+            writeln!(f, "  application  says that it is unhealthy")?;
         }
         match grounds.probing {
-            Some(Probing::Direct) => writeln!(f, "  probe        under way, directly"),
-            Some(Probing::Indirect) => writeln!(f, "  probe        under way, through others"),
-            Some(Probing::Helping) => writeln!(f, "  probe        under way, for another member"),
+            Some(Probing::Direct) => writeln!(f, "  probe        in flight, direct"),
+            Some(Probing::Indirect) => writeln!(f, "  probe        in flight, indirect"),
+            Some(Probing::Helping) => writeln!(f, "  probe        in flight, for another member"),
             None => Ok(()),
         }
     }
@@ -211,13 +211,13 @@ impl Explanation {
         }
         for vote in &grounds.votes {
             let (accuser, silence, unanswered) = (&vote.accuser, span(vote.silence), span(vote.unanswered));
-            writeln!(f, "    {accuser} heard it {silence} ago and has asked in vain for {unanswered}")?;
+            writeln!(f, "    {accuser} heard it {silence} ago and has had no reply to probes for {unanswered}")?;
         }
         if let Some(left) = grounds.fails_in {
             let votes = grounds.votes.len();
             writeln!(
                 f,
-                "  verdict      failed in {} unless it answers ({votes} accuse it; more of them make it sooner)",
+                "  verdict      failed in {} unless it answers ({votes} accuse it; more votes shorten the wait)",
                 span(left)
             )?;
         }
@@ -236,16 +236,20 @@ impl Explanation {
 /// Formats evidence as a sentence.
 fn sentence(evidence: &Evidence) -> String {
     let how = match evidence.accusation {
-        Accusation::ProbeUnanswered => "probed from here in vain",
-        Accusation::Phi => "overdue for its rhythm, then probed from here in vain",
-        Accusation::Gossip => "told by others",
+        Accusation::ProbeUnanswered => "probed from here with no reply",
+        Accusation::Phi => "overdue, then probed from here with no reply",
+        Accusation::Gossip => "reported by others",
         Accusation::ProcessEnded => "its kernel says that its process has ended",
         Accusation::NotBack => "it said that it would be back by now",
         other => other.as_str(),
     };
     let mut words = format!("{how}; silent for {}", span(evidence.silence));
     if !evidence.accusers.is_empty() {
-        words += &format!("; accused by {} ({} make it quick)", names(&evidence.accusers), evidence.votes_needed);
+        words += &format!(
+            "; accused by {} ({} needed for a quick verdict)",
+            names(&evidence.accusers),
+            evidence.votes_needed
+        );
     }
     if evidence.helpers_asked > 0 {
         words += &format!("; {} of {} helpers got no answer either", evidence.helpers_agreed, evidence.helpers_asked);
@@ -253,7 +257,7 @@ fn sentence(evidence: &Evidence) -> String {
     words += match evidence.finding.filter(|_| evidence.accusation != Accusation::ProcessEnded) {
         Some(Finding::ProcessEnded) => "; its kernel says that its process has ended",
         Some(Finding::ProcessHangs) => "; its kernel answers and its process does not: it is stopped, or hangs",
-        Some(Finding::MachineSilent) => "; not even its kernel answers: the machine is lost, or the path to it",
+        Some(Finding::MachineSilent) => "; not even its kernel answers: the machine is down or unreachable",
         _ => "",
     };
     if evidence.send_refused {
@@ -276,9 +280,9 @@ fn happened(kind: &EventKind) -> String {
         EventKind::HealthCheckFailed { fault: HealthFault::Overdue { phi_milli }, .. } => {
             format!("phi {:.1}", *phi_milli as f64 / 1e3)
         }
-        EventKind::HealthCheckFailed { fault: HealthFault::Unhealthy, .. } => "its application is not well".into(),
+        EventKind::HealthCheckFailed { fault: HealthFault::Unhealthy, .. } => "its application is unhealthy".into(),
         EventKind::Broadcast { payload, .. } => format!("{} bytes", payload.len()),
-        EventKind::FeatureOff { feature, .. } => format!("it does not know {feature}"),
+        EventKind::FeatureOff { feature, .. } => format!("it does not support {feature}"),
         _ => return kind.as_str().to_owned(),
     };
     format!("{}: {detail}", kind.as_str())

@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_counted() {
+    fn seeds_and_addresses_over_the_limit_are_counted() {
         let addr = |n: usize| SocketAddr::from(([10, 0, (n / 250) as u8, 1], 1_000 + n as u16));
         let seed: Seed = "db:7000".parse().unwrap();
         let mut join = Join::new(vec![seed.clone()], true, at(0), cluster_types::Seed::new(1));

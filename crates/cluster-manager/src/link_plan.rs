@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn dials_under_way_are_bounded() {
+    fn dials_in_flight_are_bounded() {
         let mut plan = plan();
         let names: Vec<String> = (0..100).map(|i| format!("z{i:03}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();

@@ -62,92 +62,92 @@ macro_rules! table {
 }
 
 table! {
-    build_info Gauge "version" "always 1; which version of the software this node is"
+    build_info Gauge "version" "always 1; the label gives this node's software version"
     protocol_version Gauge "" "the version of the wire protocol that this node speaks"
-    config_hash Gauge "" "a hash of the membership settings that all nodes should share; it differs where they do"
-    live Gauge "" "1 while the process does its work at all; 0: restart it"
+    config_hash Gauge "" "a hash of the membership settings that all nodes should share; differing values indicate a mismatch"
+    live Gauge "" "1 while the process is responsive; 0: restart it"
     ready Gauge "" "1 while the node takes part in its cluster and may be given work"
     isolated Gauge "" "1 while the node has lost contact with all other members"
     clock_offset_seconds Gauge "" "how far this node's clock is ahead of most others; 0 if within a minute"
-    certificate_seconds Gauge "" "how long this node's certificate is still accepted; 0: new links fail, and with them messages"
-    certificate_renewals_total Counter "" "other certificates taken into use, where they come from files or an authority"
-    certificate_renewal_failures_total Counter "" "times that what was found there could not be used: the reason is in health"
-    members Gauge "state" "members known, this node included, by what they are held to be"
-    local_health Gauge "" "how little this node trusts its own judgement: 0 fully, 8 hardly"
-    probes_total Counter "" "probes begun on this node's own turn"
-    probes_unanswered_total Counter "" "probe rounds that nobody answered, neither directly nor through others"
+    certificate_seconds Gauge "" "how long this node's certificate is still accepted; 0: new links fail, as do messages that need them"
+    certificate_renewals_total Counter "" "renewed certificates loaded from files or an authority"
+    certificate_renewal_failures_total Counter "" "failed certificate renewals; the health report gives the reason"
+    members Gauge "state" "members known, this node included, by state"
+    local_health Gauge "" "local health score, from 0 (healthy) to 8 (worst)"
+    probes_total Counter "" "scheduled probes started by this node"
+    probes_unanswered_total Counter "" "probe rounds with no direct or indirect reply"
     suspicions_refuted_total Counter "" "suspicions of this node that it refuted: others did not hear it for a while"
     good_standing Gauge "" "1 while a majority answers this node, so that nobody has taken over from it; missing where its application never asks"
-    lifelines Gauge "" "members whose end would be known at once, from the kernels of their machines"
-    lifelines_ended_total Counter "" "lifelines that ended though nobody had said goodbye: a process has died, or somebody between the two closed them"
-    death_hints_false_total Counter "" "of these and of other questions to kernels, those whose member was heard after all"
+    lifelines Gauge "" "members with a lifeline, whose kernel would report a crash immediately"
+    lifelines_ended_total Counter "" "lifelines that closed unexpectedly: a process died, or a middlebox closed the connection"
+    death_hints_false_total Counter "" "crash hints from lifelines and other kernel checks where the member turned out to be alive"
     loop_gaps_total Counter "" "times the membership loop was held up: a pause of the process or the machine"
-    loop_gap_seconds_total Counter "" "for how long in all"
-    cpu_withheld_seconds_total Counter "" "for how long a quota of CPU has kept the process from running"
+    loop_gap_seconds_total Counter "" "total time the membership loop was held up"
+    cpu_withheld_seconds_total Counter "" "total time the process was throttled by a CPU quota"
     gossip_malformed_total Counter "" "datagrams, requests and answers of members that could not be decoded"
-    gossip_unknown_total Counter "" "messages and updates of members of a kind that only later versions know, left out"
+    gossip_unknown_total Counter "" "messages and updates from members ignored because only later versions support their type"
     claims_implausible_total Counter "" "claims of members that cannot be true, dropped"
-    claims_forged_total Counter "" "words and accusations of members that somebody else signed: whoever told them made them up, or has not looked"
-    claims_unproven_total Counter "" "words and accusations of members that came unsigned from others, left out"
-    claims_muted_total Counter "" "what was not listened to, because its teller went on saying what cannot be true"
-    members_over_limit_total Counter "" "members not taken in because the view is full"
+    claims_forged_total Counter "" "member claims and votes with the wrong signature: the sender forged them or did not verify them"
+    claims_unproven_total Counter "" "relayed member claims and votes ignored because they were unsigned"
+    claims_muted_total Counter "" "claims ignored because their sender kept making impossible claims"
+    members_over_limit_total Counter "" "members not added because the view is full"
     datagrams_dropped_total Counter "" "datagrams of peers dropped because the loop was behind"
     events_total Counter "event" "events published"
     events_dropped_total Counter "" "events that slow subscribers missed"
-    handshakes_refused_total Counter "" "handshakes of peers refused because too many were under way"
+    handshakes_refused_total Counter "" "incoming handshakes refused because too many were in flight"
     limits_reached_total Counter "limit" "times that something was dropped or refused because a limit was reached, by the limit: see LIMITS"
     links Gauge "class" "connections open: control for membership, data for users"
     links_wanted Gauge "" "control links that membership wants"
-    links_up Gauge "" "of these, the ones that are up"
-    pool_places Gauge "" "places of the pool taken, by data connections and dials"
-    pool_idle Gauge "" "data connections that nobody uses"
+    links_up Gauge "" "wanted control links that are up"
+    pool_places Gauge "" "pool slots used by data connections and dials"
+    pool_idle Gauge "" "idle data connections"
     pool_dials_total Counter "" "dials of data connections begun"
     pool_dial_failures_total Counter "" "dials of data connections that failed"
     pool_evictions_total Counter "" "data connections closed to make room, or because nobody used them"
-    pool_reuses_total Counter "" "calls that were given a connection that was there"
-    peer_round_trip_seconds Gauge "peer" "round trips to the 64 members with the most traffic, on the data connection that is there"
-    peer_bytes_sent Gauge "peer" "bytes sent to them on the data connections that are there"
-    peer_bytes_received Gauge "peer" "and received"
-    peer_packets_sent Gauge "peer" "packets sent on them"
-    peer_packets_lost Gauge "peer" "of these, the ones held to be lost"
-    peers Gauge "" "members that something was said to"
-    peers_breaker_open Gauge "" "of these, the ones that are not dialled for a while because so many dials failed"
-    messages_queued_total Counter "" "messages taken for sending"
-    messages_total Counter "outcome" "messages that ended, by how; rejected ones were never taken"
+    pool_reuses_total Counter "" "calls that reused an existing connection"
+    peer_round_trip_seconds Gauge "peer" "round trips to the 64 members with the most traffic, on the current data connection"
+    peer_bytes_sent Gauge "peer" "bytes sent to the peer on open data connections"
+    peer_bytes_received Gauge "peer" "bytes received from the peer on open data connections"
+    peer_packets_sent Gauge "peer" "packets sent to the peer on open data connections"
+    peer_packets_lost Gauge "peer" "packets to the peer considered lost on open data connections"
+    peers Gauge "" "members that this node has sent messages or requests to"
+    peers_breaker_open Gauge "" "peers whose circuit breaker is open after repeated dial failures"
+    messages_queued_total Counter "" "messages accepted for sending"
+    messages_total Counter "outcome" "completed messages, by outcome; rejected ones were never queued"
     messages_waiting Gauge "" "messages that wait for a connection or a turn"
-    messages_waiting_bytes Gauge "" "and their bytes"
-    messages_in_flight Gauge "" "messages sent whose receiver has not said that it took them"
-    message_seconds Histogram "le" "how long delivered messages took, from sending to the receiver's word"
+    messages_waiting_bytes Gauge "" "total size of waiting messages"
+    messages_in_flight Gauge "" "messages sent but not yet acknowledged"
+    message_seconds Histogram "le" "how long delivered messages took, from send to acknowledgement"
     requests_total Counter "" "requests made"
     replies_total Counter "" "requests that were answered"
     request_seconds Histogram "le" "how long answered requests took"
-    handled_total Counter "what" "what handlers here were given, and what became of it"
-    discovery_answers_total Counter "discovery" "answers of a discovery"
-    discovery_failures_total Counter "discovery" "times a discovery did not answer"
-    discovery_strangers Gauge "discovery" "places it named last where no member is known to be"
+    handled_total Counter "what" "messages and requests passed to local handlers, and their outcomes"
+    discovery_answers_total Counter "discovery" "successful discovery lookups"
+    discovery_failures_total Counter "discovery" "failed discovery lookups"
+    discovery_strangers Gauge "discovery" "addresses in the latest discovery result that belong to no known member"
 }
 
 /// Limits without a metric of their own, and what was dropped or refused when one was reached.
 pub const LIMITS: &[(&str, &str)] = &[
-    ("votes", "accusations of a member that has as many accusers as are counted, twice its observers"),
-    ("broadcasts", "broadcasts: 64 are under way at once"),
+    ("votes", "votes against a member that already has the maximum: twice its number of observers"),
+    ("broadcasts", "broadcasts: at most 64 in flight"),
     ("rivals", "claims to this node's name, where 16 other lives claim it"),
-    ("certificates", "words and accusations that wait for the certificate they were signed with: 256 at once"),
-    ("tombstones", "members that were forgotten before their time: the last word on 65,536 is kept"),
-    ("join_places", "places to join through: 4,096 at once, and 256 of a name"),
-    ("discovery", "names and places in the answers of discoveries: 256 and 4,096"),
-    ("pool_callers", "data connections that this node asked for: all places of the pool were in use"),
+    ("certificates", "claims and votes waiting for their signing certificate: at most 512, 256 per sender"),
+    ("tombstones", "tombstones evicted early: at most 65,536 are kept"),
+    ("join_places", "seed addresses: at most 4,096 in total and 256 per name"),
+    ("discovery", "names and addresses in discovery results: 256 and 4,096"),
+    ("pool_callers", "data connections that this node asked for: all pool slots were in use"),
     ("pool_peers", "data connections that others asked for, for the same reason"),
     ("pool_addresses", "addresses of the pool that were forgotten: 4,096 are remembered"),
-    ("pool_peer_counts", "what the pool counts in all only, and not by peer: 4,096 have counts of their own"),
+    ("pool_peer_counts", "pool activity counted only in the totals: at most 4,096 peers have their own counters"),
     (
         "socket",
-        "packets that came and for which the socket had no room: this process read too slowly, or net.core.rmem_max is too small",
+        "incoming packets dropped because the socket buffer was full: this process read too slowly, or net.core.rmem_max is too small",
     ),
     ("control_requests", "requests of members that were refused because the loop was behind"),
     ("control_datagrams", "datagrams to members that were too long for the path, or made room for newer ones"),
-    ("unreachable_hints", "words of the system that an address cannot be sent to, of which the loop was not told"),
-    ("requests", "requests that waited in vain for their turn among those to one member"),
+    ("unreachable_hints", "unreachable-address errors from the OS that were not delivered to the loop"),
+    ("requests", "requests that timed out in a member's request queue"),
     ("request_len", "requests that were too long"),
     ("reply_len", "replies of handlers here that were too long"),
     ("peer_events", "events of peers that this node itself missed: it looked at their breakers instead"),

@@ -175,7 +175,7 @@ impl Writer {
         let error = self.file.save_to(&*self.storage, peers.into_values()).await.err().map(|error| error.to_string());
         cluster_sites::sometimes!(crate::sites::STATE_NOT_WRITTEN, error.is_some());
         if let Some(reason) = error.as_ref().filter(|_| error != self.last_error) {
-            tracing::warn!(file = %self.file.path().display(), %reason, "the members cannot be written down; it is tried again");
+            tracing::warn!(file = %self.file.path().display(), %reason, "cannot write the state file; retrying");
         }
         self.failures = if error.is_some() { self.failures.saturating_add(1) } else { 0 };
         self.last_error = error;
@@ -194,7 +194,7 @@ fn clear_unfinished(storage: &dyn Storage, path: &Path) {
     let file = path.display();
     match storage.remove_unfinished(path) {
         Ok(0) => {}
-        Ok(count) => tracing::info!(%file, count, "writings of the state file that were cut short are cleared away"),
-        Err(reason) => tracing::warn!(%file, %reason, "what was left beside the state file cannot be cleared away"),
+        Ok(count) => tracing::info!(%file, count, "removed leftovers of interrupted state file writes"),
+        Err(reason) => tracing::warn!(%file, %reason, "cannot remove leftovers of interrupted state file writes"),
     }
 }

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_withheld_counts_for_a_minute() {
+    fn throttled_cpu_time_counts_as_recent_for_a_minute() {
         let at = |s| Instant::after_origin(Duration::from_secs(s));
         let (mut withheld, mut looks) = (Withheld::default(), 0);
         // Two threads of a process wait for 5 s in every 10, from the 100th to the 160th second.

@@ -128,7 +128,7 @@ fn bind(config: &ClusterConfig, credentials: &Credentials) -> Result<Host, Start
                 continue;
             }
             Some(Err(error)) => {
-                tracing::warn!(%addr, %error, "nothing can listen here over TCP: a crash of this node will be known by its silence only");
+                tracing::warn!(%addr, %error, "cannot listen on TCP: a crash of this node will only be detected by timeout");
                 Some(Arc::new(OthersOnly))
             }
         };
@@ -151,7 +151,7 @@ async fn welcome(visitors: Visitors, transport: Weak<QuicTransport>) {
             (_, None) => return,
             (Ok(stream), Some(transport)) => transport.take_tcp(stream),
             (Err(error), _) => {
-                tracing::debug!(%error, "a connection over TCP was not taken");
+                tracing::debug!(%error, "failed to accept a TCP connection");
                 tokio::time::sleep(AGAIN).await;
             }
         }

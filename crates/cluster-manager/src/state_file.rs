@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_saved_is_loaded_and_nothing_else_is_left() {
+    fn saved_peers_are_loaded_back_and_no_temporary_file_remains() {
         let dir = tempfile::tempdir().unwrap();
         let state = file(dir.path(), "a");
         assert_eq!(state.load().unwrap(), Loaded::Fresh);

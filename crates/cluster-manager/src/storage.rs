@@ -116,8 +116,9 @@ impl Storage for SystemStorage {
             let candidate = path.with_extension(if n == 0 { "damaged".to_owned() } else { format!("damaged-{n}") });
             (!candidate.exists()).then_some(candidate)
         };
-        let to =
-            (0..1_000).find_map(free).ok_or_else(|| io::Error::other("a thousand damaged files are there already"))?;
+        let to = (0..1_000)
+            .find_map(free)
+            .ok_or_else(|| io::Error::other("1,000 damaged files have already been set aside"))?;
         std::fs::rename(path, &to)?;
         Ok(to)
     }

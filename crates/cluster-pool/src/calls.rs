@@ -210,7 +210,7 @@ impl<T: DeserializeOwned> ItemReceiver<T> {
                 // A frame kind of a later version.
                 Some(_) => {}
                 None if self.outcome_due => {
-                    return Err(CallError::CutShort("nobody said how it went".into()));
+                    return Err(CallError::CutShort("the call ended without a status".into()));
                 }
                 None => return Ok(None),
             }

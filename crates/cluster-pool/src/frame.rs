@@ -40,7 +40,7 @@ pub enum FrameError {
         silence: Duration,
     },
     /// A message of another kind was expected.
-    #[error("message of kind {found} where {wanted} was due")]
+    #[error("message of kind {found} where {wanted} was expected")]
     Unexpected {
         /// The kind found.
         found: u16,

@@ -89,7 +89,7 @@ impl Admission for AdmitAll {
 #[non_exhaustive]
 pub enum HelloError {
     /// The peer sent nothing in time. Safe to retry.
-    #[error("the peer opened a connection and said nothing for {HELLO_TIMEOUT:?}")]
+    #[error("the peer opened a connection and sent nothing for {HELLO_TIMEOUT:?}")]
     Silent,
     /// The connection ended during the hello. Safe to retry.
     #[error("the connection ended during the hello")]
@@ -143,7 +143,7 @@ pub enum HelloError {
     #[error("the peer is shutting down")]
     Draining,
     /// The peer has its maximum number of connections, and all are in use. Safe to retry later.
-    #[error("the peer has all the connections it may have")]
+    #[error("the peer has reached its connection limit")]
     Full,
     /// The clocks of the two sides disagree.
     #[error("refused: {reason}")]

@@ -176,7 +176,7 @@ pub enum IdentityError {
         reason: String,
     },
     /// There is no URI in the subject alternative names.
-    #[error("the certificate carries no cluster:// URI, so it is nobody's identity in a cluster")]
+    #[error("the certificate carries no cluster:// URI, so it has no cluster identity")]
     Absent,
     /// There is more than one URI.
     #[error("the certificate carries {count} URIs, exactly one is allowed")]

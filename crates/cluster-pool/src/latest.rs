@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn whoever_waits_is_woken_in_the_order_in_which_he_came() {
+    async fn waiting_readers_are_woken_in_arrival_order() {
         let latest = Latest::new(0);
         let order: Arc<Mutex<Vec<usize>>> = Arc::default();
         let mut waiting = tokio::task::JoinSet::new();

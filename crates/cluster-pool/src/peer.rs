@@ -308,9 +308,9 @@ impl Peer {
 
 fn check_addr(node: &NodeId, addr: SocketAddr) -> Result<(), PeerError> {
     let reason = match (addr.ip().is_unspecified(), addr.ip().is_multicast(), addr.port()) {
-        (true, ..) => "the address stands for all of a machine, and says not which",
-        (_, true, _) => "it is a group's address",
-        (.., 0) => "port 0 is no port",
+        (true, ..) => "it is a wildcard address, which does not identify a host",
+        (_, true, _) => "it is a multicast address",
+        (.., 0) => "port 0 cannot be dialled",
         _ => return Ok(()),
     };
     Err(PeerError::InvalidAddress { node: node.clone(), addr, reason })

@@ -123,7 +123,7 @@ impl ConnectionPool {
         serving: Serving,
     ) -> (Self, mpsc::Receiver<PoolEvent>) {
         if let Err(error) = config.check() {
-            panic!("no pool can work with these settings: {error}");
+            panic!("invalid pool settings: {error}");
         }
         let (events, receiver) = mpsc::channel(config.event_queue_len);
         let links = serving.links.clone().or_else(|| transport.links());

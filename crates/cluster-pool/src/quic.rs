@@ -216,7 +216,7 @@ impl QuicTransport {
         self.tasks.spawn(Box::pin(async move {
             let Ok((stream, from)) = tunnels::greet(stream).await else { return };
             let Some(mut tunnel) = tunnels.open_for(own, from) else {
-                return tracing::warn!(%from, "too many peers come over TCP: one is turned away");
+                return tracing::warn!(%from, "too many peers are connecting over TCP: rejected one");
             };
             let addr = tunnel.addr();
             let ended = tokio::select! {
@@ -224,7 +224,7 @@ impl QuicTransport {
                 // No certificate is needed to connect, but one is needed to stay.
                 () = common.is_of_no_use(addr) => Ok(()),
             };
-            tracing::debug!(%from, ?ended, "a peer's packets come over TCP no more");
+            tracing::debug!(%from, ?ended, "a peer's packets no longer arrive over TCP");
         }));
     }
 }

@@ -269,7 +269,7 @@ impl Router {
             add(&self.0.counters.blocked);
             let (peer, channel) = (context.node(), context.channel());
             self.0.blocked_told.say(|held_back| {
-                tracing::warn!(%peer, %channel, ?held, held_back, "a handler blocked its thread, on which others wait");
+                tracing::warn!(%peer, %channel, ?held, held_back, "a handler blocked its thread, delaying other tasks");
             });
         };
         let _ending = context.ending();
@@ -355,7 +355,7 @@ impl StreamServer for Router {
                     match link.add_stripe(place, stream) {
                         Ok(()) => return,
                         Err(back) => {
-                            self.note_violation(link, &"a part of a large transfer that belongs to none");
+                            self.note_violation(link, &"a part of an unknown large transfer");
                             return end(back, CloseCode::PROTOCOL);
                         }
                     }

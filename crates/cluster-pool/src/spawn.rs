@@ -145,7 +145,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     #[test]
-    fn what_had_not_begun_when_a_runtime_ended_runs_at_home() {
+    fn tasks_not_started_when_a_runtime_ends_run_on_the_home_runtime() {
         let build = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let (there, home) = (build(), build());
         let spawner = |runtime: &tokio::runtime::Runtime| Arc::new(RuntimeSpawner(runtime.handle().clone()));

@@ -55,7 +55,7 @@ pub trait TypedRequest: Serialize + DeserializeOwned + Send + 'static {
 #[non_exhaustive]
 pub enum TypedError {
     /// The value cannot be serialized: for example, a sequence whose length is not known in advance.
-    #[error("a {type_name} cannot be written down: {reason}")]
+    #[error("a {type_name} cannot be serialized: {reason}")]
     Encode {
         /// The value's type.
         type_name: &'static str,
@@ -64,7 +64,7 @@ pub enum TypedError {
     },
     /// The other side uses another type for this channel.
     #[error(
-        "{len} bytes that are no {name}: whoever sent them means another type by this channel, or calls it otherwise"
+        "{len} bytes are not a {name}: the sender uses a different type on this channel, or a different name for it"
     )]
     OtherType {
         /// The name of the expected type.
@@ -73,7 +73,7 @@ pub enum TypedError {
         len: usize,
     },
     /// The two sides have different versions of the type.
-    #[error("{len} bytes are no {type_name}: {reason}; do both sides have the same version of it?")]
+    #[error("{len} bytes are not a valid {type_name}: {reason}; do both sides have the same version of it?")]
     Decode {
         /// The expected type.
         type_name: &'static str,

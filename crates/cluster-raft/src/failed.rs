@@ -11,16 +11,16 @@ use crate::wire::Unreadable;
 pub(crate) enum Failed {
     #[error(transparent)]
     Unheard(#[from] Unheard),
-    #[error("{0:?} is no name that a member can have")]
+    #[error("{0:?} is not a valid member name")]
     NoName(RaftId),
     #[error(transparent)]
     Message(#[from] MessageError),
-    #[error("it was given up")]
+    #[error("it was cancelled")]
     Ended,
     #[error("its stream failed: {0}")]
     Stream(#[from] std::io::Error),
-    #[error("what it said cannot be read: {0}")]
+    #[error("its message cannot be decoded: {0}")]
     Unreadable(#[from] Unreadable),
-    #[error("it cannot be written: {0}")]
+    #[error("it cannot be encoded: {0}")]
     Unwritten(#[from] postcard::Error),
 }

@@ -17,7 +17,7 @@ const SPEAKS_ONE_IN: u128 = 4;
 
 /// The error returned for messages that the leader does not send.
 #[derive(Debug, thiserror::Error)]
-#[error("no majority has answered for {0:.1?}: this leader is silent, so that there can be another")]
+#[error("no majority has answered for {0:.1?}: this leader is staying silent so that another can be elected")]
 pub(crate) struct Unheard(Duration);
 
 /// Returns the sets of voters, each of which needs a majority.

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_nobody_waits_for_ends_by_itself() {
+    async fn a_request_runs_to_completion_without_being_awaited() {
         let spawner = RuntimeSpawner::current();
         let (slow, is_over) = request();
         tokio::time::timeout(Duration::from_millis(100), begin(&spawner, slow)).await.expect_err("it takes longer");

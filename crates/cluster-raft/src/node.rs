@@ -61,7 +61,7 @@ pub enum StartError {
     #[error(transparent)]
     ChannelTaken(#[from] ChannelTaken),
     /// The settings of the group are invalid.
-    #[error("the settings of the group: {0}")]
+    #[error("invalid group settings: {0}")]
     Config(#[from] openraft::ConfigError),
     /// Raft could not start, for example because its storage could not be read.
     #[error(transparent)]
@@ -148,7 +148,7 @@ async fn follow<C: RaftTypeConfig<NodeId = RaftId>>(mut node: Events, raft: Raft
         return;
     }
     if let Err(error) = raft.shutdown().await {
-        tracing::warn!(%error, "Raft did not end in order");
+        tracing::warn!(%error, "Raft did not shut down cleanly");
     }
 }
 
@@ -223,7 +223,7 @@ impl<C: RaftTypeConfig<NodeId = RaftId>> RaftNode<C> {
             cluster.router().remove(self.group.channel);
         }
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "Raft did not end in order");
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
     }
 }

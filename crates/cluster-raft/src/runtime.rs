@@ -64,7 +64,7 @@ pub struct Runtime;
 
 /// A task panicked, or its runtime ended before it did.
 #[derive(Debug, thiserror::Error)]
-#[error("{}", if self.panicked { "the task panicked" } else { "the task was ended" })]
+#[error("{}", if self.panicked { "the task panicked" } else { "the task was cancelled" })]
 pub struct TaskError {
     panicked: bool,
 }

@@ -86,7 +86,7 @@ where
 {
     async fn handle_stream(&self, context: &Context, stream: LinkStream) {
         if let Err(error) = self.serve(context, stream).await {
-            tracing::info!(from = %context.node(), %error, "a transfer broke off");
+            tracing::info!(from = %context.node(), %error, "a transfer was interrupted");
         }
     }
 }

@@ -43,7 +43,7 @@ pub(crate) async fn follow<C: RaftTypeConfig<NodeId = RaftId>>(raft: &Raft<C>, g
         return;
     }
     let turn = voters.iter().filter(|voter| **voter > own && **voter != gone).count();
-    tracing::info!(leader = %gone, "the leader is gone: an election is held at once");
+    tracing::info!(leader = %gone, "the leader is gone: starting an election immediately");
     let elect = async || {
         if let Err(error) = raft.trigger().elect().await {
             tracing::debug!(%error, "no election: Raft has ended");

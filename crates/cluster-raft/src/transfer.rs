@@ -89,7 +89,7 @@ async fn read_frame(stream: &mut LinkStream, max: usize) -> io::Result<Vec<u8>> 
     if len > max {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("{len} bytes are announced where {max} may come"),
+            format!("{len} bytes were announced, but at most {max} are allowed"),
         ));
     }
     let mut bytes = Vec::new();

@@ -33,15 +33,15 @@ const APPEND_BYTES: usize = 1024 * 1024;
 pub(crate) enum Unreadable {
     #[error("it is empty")]
     Empty,
-    #[error("no request of kind {0} is known here: the sender is of a later version")]
+    #[error("unknown request kind {0}: the sender runs a newer version")]
     UnknownKind(u8),
-    #[error("it is damaged, or of another group of types: {0}")]
+    #[error("it is damaged, or uses a different type configuration: {0}")]
     Damaged(#[from] postcard::Error),
     #[error("it wants a snapshot of {len} bytes from byte {start} on")]
     Beyond { start: u64, len: u64 },
-    #[error("what arrived of the snapshot is not what was sent; it begins anew")]
+    #[error("the received snapshot does not match what was sent; restarting the transfer")]
     Changed,
-    #[error("{speaker} speaks for another member")]
+    #[error("{speaker} claims to be another member")]
     NotItsVote { speaker: RaftId },
 }
 

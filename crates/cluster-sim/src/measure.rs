@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn who_never_hears_of_a_crash_is_not_left_out() {
+    fn a_node_that_never_learns_of_a_crash_still_counts_in_the_statistics() {
         let told = [3, 4, 5].map(|s| Instant::ORIGIN + Duration::from_secs(s));
         let since = Instant::ORIGIN + Duration::from_secs(1);
         let crash = Crash::new(&told, 4, since);

@@ -86,7 +86,7 @@ fn a_failure_comes_with_a_schedule_that_plays_again() {
 }
 
 #[test]
-fn what_cannot_be_run_is_said_in_words() {
+fn the_runner_explains_why_it_cannot_run_its_input() {
     let dir = tempfile::tempdir().unwrap();
     let output = run(&["scenarios", "no-such"], dir.path());
     assert!(!output.status.success());

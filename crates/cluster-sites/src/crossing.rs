@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn somebody_comes_between_while_it_is_asked_for_and_on_this_thread_only() {
+    fn a_crossing_hook_runs_only_while_installed_and_only_on_its_own_thread() {
         cross();
         let crossings = at_crossings(|| CAME.set(CAME.get() + 1));
         cross();

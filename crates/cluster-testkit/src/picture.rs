@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_run_says_is_text_and_no_part_of_the_page() {
+    fn text_from_a_run_is_escaped_in_the_page() {
         let page = drawn("</script><b>{{JS}} & x");
         assert!(page.contains("<title>&lt;/script>&lt;b>{{JS}} &amp; x"), "{}", &page[..400]);
         assert_eq!(run_of(&page)["title"], "</script><b>{{JS}} & x");

@@ -246,10 +246,10 @@ impl<S: Clone, E> Subscription<S, E> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Empty {
     /// Nothing new yet.
-    #[error("nothing is new yet")]
+    #[error("no new events yet")]
     Pending,
     /// The bus is closed, and everything has been read.
-    #[error("nothing more comes")]
+    #[error("no more events will arrive")]
     Closed,
 }
 

@@ -156,7 +156,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_encoded_is_parsed_and_the_rest_is_left(
+        fn an_envelope_round_trips_and_leaves_trailing_bytes_unread(
             kind: u16, body: Vec<u8>, rest: Vec<u8>,
         ) {
             let mut bytes = Envelope { kind, body: &body }.encode();

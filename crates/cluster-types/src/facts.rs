@@ -32,7 +32,7 @@ pub enum FactsError {
         len: usize,
     },
     /// A number is truncated or does not fit into 32 bits: a set of features, or the time until the node is back.
-    #[error("the features, or the time until the node is back, are no number of 32 bits")]
+    #[error("the features, or the time until the node is back, cannot be read as a 32-bit number")]
     Features,
 }
 
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn who_goes_away_says_for_how_long() {
+    fn the_facts_of_an_away_member_say_how_soon_it_returns() {
         let facts = Facts::of(Features::from_bits(5, 0));
         assert_eq!(facts.returns_within(), None);
         let away = facts.back_within(Duration::from_millis(59_001));
@@ -280,14 +280,17 @@ mod tests {
     fn bad_facts_are_named() {
         let decode = |bytes: &[u8]| Facts::decode(bytes).unwrap_err().to_string();
         assert_eq!(decode(&[0; FACTS_LEN_MAX + 1]), "65 bytes of facts: at most 64 are carried");
-        assert_eq!(decode(&[0x80]), "the features, or the time until the node is back, are no number of 32 bits");
+        assert_eq!(
+            decode(&[0x80]),
+            "the features, or the time until the node is back, cannot be read as a 32-bit number"
+        );
         assert_eq!(
             decode(&[0xff, 0xff, 0xff, 0xff, 0x1f]),
-            "the features, or the time until the node is back, are no number of 32 bits"
+            "the features, or the time until the node is back, cannot be read as a 32-bit number"
         );
         assert_eq!(
             decode(&[1, 0x80, 0x80, 0x80, 0x80, 0x80, 1]),
-            "the features, or the time until the node is back, are no number of 32 bits"
+            "the features, or the time until the node is back, cannot be read as a 32-bit number"
         );
         let most = Facts::decode(&[0xff, 0xff, 0xff, 0xff, 0x0f]).unwrap();
         assert_eq!(most.features().fabric_bits(), u32::MAX);

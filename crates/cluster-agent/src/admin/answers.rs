@@ -133,7 +133,7 @@ pub(super) async fn doctor_with_pairs(State(cluster): State<Cluster>) -> Answer<
     let (members, most) = (cluster.live_members().len(), doctor::pairs::MEMBERS_MAX);
     if members > most {
         return Err(wrong(format!(
-            "pairs are tried among at most {most} members, and there are {members}: leave out --pairs"
+            "pair checks support at most {most} members, but there are {members}: omit --pairs"
         )));
     }
     Ok(Json(doctor::examine_with_pairs(&cluster).await))
@@ -180,7 +180,7 @@ impl MessageBody {
             None | Some("normal") => Ok(Priority::Normal),
             Some("high") => Ok(Priority::High),
             Some("low") => Ok(Priority::Low),
-            Some(other) => Err(wrong(format!("{other:?} is no priority: use high, normal or low"))),
+            Some(other) => Err(wrong(format!("{other:?} is not a priority: use high, normal or low"))),
         }
     }
 }
@@ -238,12 +238,12 @@ fn failed(error: &MessageError) -> Refused {
 
 /// The response for unknown paths.
 pub(super) async fn unknown(uri: axum::http::Uri) -> Refused {
-    Refused(StatusCode::NOT_FOUND, format!("there is no {}; there are {}", uri.path(), Admin::ROUTES.join(", ")))
+    Refused(StatusCode::NOT_FOUND, format!("unknown path {}; available: {}", uri.path(), Admin::ROUTES.join(", ")))
 }
 
 /// The same on the server for metrics and health.
 pub(super) async fn only_numbers(uri: axum::http::Uri) -> Refused {
-    let words = format!("there is no {}; there are /metrics, /healthz and /readyz", uri.path());
+    let words = format!("unknown path {}; available: /metrics, /healthz and /readyz", uri.path());
     Refused(StatusCode::NOT_FOUND, words)
 }
 

@@ -96,7 +96,7 @@ impl BoundedListener {
             match self.listener.accept().await {
                 Ok(accepted) => {
                     if told {
-                        tracing::warn!("connections to the admin address are taken again");
+                        tracing::warn!("accepting connections on the admin address again");
                     }
                     return accepted;
                 }
@@ -104,7 +104,7 @@ impl BoundedListener {
                 Err(error) if is_of_the_caller(&error) => {}
                 Err(error) => {
                     if !told {
-                        tracing::error!(%error, "no connection can be taken on the admin address: it is tried again every 100 ms");
+                        tracing::error!(%error, "cannot accept connections on the admin address; retrying every 100 ms");
                         told = true;
                     }
                     tokio::time::sleep(AGAIN).await;
@@ -265,7 +265,7 @@ async fn whole(request: Request) -> Result<Request, Refused> {
             ))
         }
         Err(_elapsed) => {
-            Err(Refused::new(StatusCode::REQUEST_TIMEOUT, format!("the body was not there after {QUESTION:?}")))
+            Err(Refused::new(StatusCode::REQUEST_TIMEOUT, format!("the body did not arrive within {QUESTION:?}")))
         }
     }
 }
@@ -274,16 +274,16 @@ fn judge(method: &Method, headers: &HeaderMap) -> Result<(), &'static str> {
     let text = |name| headers.get(name).map(|value: &header::HeaderValue| value.to_str().unwrap_or_default());
     if !text(header::HOST).is_some_and(is_loopback) {
         return Err(
-            "the Host header must be a loopback address or localhost: a name that leads here may be somebody's trick",
+            "the Host header must be a loopback address or localhost: any other name could be a DNS rebinding attack",
         );
     }
     if headers.contains_key(header::ORIGIN) {
-        return Err("web pages are not answered: this is for programs on this machine");
+        return Err("requests from web pages are rejected: this API is for programs on this machine");
     }
     // The agent's own page may read, but change nothing.
     let is_own = |site: &str| site == "none" || (site == "same-origin" && method == Method::GET);
     if text(header::HeaderName::from_static("sec-fetch-site")).is_some_and(|site| !is_own(site)) {
-        return Err("web pages are not answered: this is for programs on this machine");
+        return Err("requests from web pages are rejected: this API is for programs on this machine");
     }
     Ok(())
 }
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_web_page_sends_is_turned_away() {
+    fn cross_site_browser_requests_are_rejected() {
         let headers = |pairs: &[(&'static str, &'static str)]| {
             pairs
                 .iter()

@@ -42,7 +42,7 @@ pub(crate) fn serve(cluster: &Cluster, operators: Vec<NodeId>, parts: Parts) -> 
                 }
             };
             if let Err(error) = ended {
-                tracing::debug!(client = %context.node(), %error, "a question was not answered to its end");
+                tracing::debug!(client = %context.node(), %error, "an admin response was not completed");
             }
         }
     };

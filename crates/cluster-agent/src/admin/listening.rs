@@ -61,7 +61,7 @@ impl Listening {
     pub(crate) async fn at(what: &str, addr: SocketAddr) -> Result<Self, Failure> {
         let hint = |e: &io::Error| match e.kind() {
             io::ErrorKind::AddrInUse => {
-                "; another agent may have it: give another one, also where a variable such as CLUSTER_ADMIN is set"
+                "; another agent may be using it: choose a different address, and check variables such as CLUSTER_ADMIN"
             }
             _ => "",
         };

@@ -21,7 +21,7 @@ pub(crate) fn note_start() {
 /// them, and no label, so dashboards for any process work with this one, too.
 pub(super) fn page(node: &NodeId) -> String {
     let mut page = format!(
-        "# HELP cluster_log_lines_lost_total log lines lost because whoever reads them is too slow\n\
+        "# HELP cluster_log_lines_lost_total log lines lost because the log reader is too slow\n\
          # TYPE cluster_log_lines_lost_total counter\n\
          cluster_log_lines_lost_total{{node=\"{node}\"}} {}\n",
         lines_lost()
@@ -30,12 +30,17 @@ pub(super) fn page(node: &NodeId) -> String {
     // Large values are rounded, which does not matter for bytes.
     let whole = |number: Option<u64>| number.map(|number| number as f64);
     let numbers = [
-        ("cpu_seconds_total", "counter", "CPU time taken, of user and system", process.cpu_seconds_total),
-        ("resident_memory_bytes", "gauge", "memory that it holds", whole(process.resident_memory_bytes)),
-        ("open_fds", "gauge", "file descriptors that are open", whole(process.open_fds)),
-        ("max_fds", "gauge", "how many may be", whole(process.max_fds)),
-        ("threads", "gauge", "threads of it", whole(process.threads)),
-        ("start_time_seconds", "gauge", "when it started, in seconds since 1970", Some(STARTED.as_secs_f64())),
+        ("cpu_seconds_total", "counter", "total user and system CPU time", process.cpu_seconds_total),
+        ("resident_memory_bytes", "gauge", "resident memory size", whole(process.resident_memory_bytes)),
+        ("open_fds", "gauge", "open file descriptors", whole(process.open_fds)),
+        ("max_fds", "gauge", "maximum number of open file descriptors", whole(process.max_fds)),
+        ("threads", "gauge", "number of threads", whole(process.threads)),
+        (
+            "start_time_seconds",
+            "gauge",
+            "process start time, in seconds since the Unix epoch",
+            Some(STARTED.as_secs_f64()),
+        ),
     ];
     for (name, kind, meaning, number) in numbers {
         // Metrics that this system does not provide are left out.

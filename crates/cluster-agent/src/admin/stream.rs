@@ -28,7 +28,8 @@ pub(super) async fn events(
     Extension(visitor): Extension<Visitor>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Refused> {
     let Ok(place) = Arc::clone(&shared.parts.readers).try_acquire_owned() else {
-        let words = format!("{READERS} read the events already: more would leave no place for questions");
+        let words =
+            format!("{READERS} clients are already streaming events: more would leave no room for other requests");
         return Err(Refused::new(StatusCode::SERVICE_UNAVAILABLE, words));
     };
     let boot = shared.cluster.life().boot();

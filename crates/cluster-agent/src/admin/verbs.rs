@@ -33,7 +33,7 @@ pub(super) async fn join(
 ) -> Answer<Json<Value>> {
     let Seeds { seeds } = told(seeds, r#"{"seeds": ["HOST:PORT"]}"#)?;
     if seeds.is_empty() {
-        return Err(wrong("no seed is named"));
+        return Err(wrong("no seed was given"));
     }
     let seeds: Vec<JoinSeed> = seeds.iter().map(|seed| seed.parse()).collect::<Result<_, _>>().map_err(wrong)?;
     let report = shared.cluster.join(seeds).await.map_err(|e| Refused::new(StatusCode::BAD_GATEWAY, e))?;

@@ -35,13 +35,13 @@ impl Visitor {
         match self {
             Self::Owner | Self::Somebody(Role::Operate) | Self::Client(_, Role::Operate) => Ok(()),
             Self::Somebody(Role::Read) => Err(
-                "every user of this machine reaches this address, so it is for looking only: give the agent a socket as well (--admin PATH) and ask there, or \
+                "every user of this machine can reach this address, so it is read-only: give the agent a socket as well (--admin PATH) and ask there, or \
                  start it with --admin-role operate"
                     .to_owned(),
             ),
             Self::Client(context, Role::Read) => {
                 let name = context.node();
-                Err(format!("client {name} may look and change nothing: start the agent with --operator {name}"))
+                Err(format!("client {name} has read-only access: start the agent with --operator {name}"))
             }
         }
     }

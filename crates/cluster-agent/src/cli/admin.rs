@@ -42,7 +42,7 @@ pub(crate) fn loopback(text: &str) -> Result<SocketAddr, String> {
         return Ok(addr);
     }
     Err(format!(
-        "{addr} is not a loopback address, and whoever reaches it would need no certificate: use 127.0.0.0/8, ::1 or a socket here, and --remote from other machines"
+        "{addr} is not a loopback address, and anyone who can reach it would have access without a certificate: use 127.0.0.0/8, ::1 or a socket here, and --remote from other machines"
     ))
 }
 

@@ -77,7 +77,7 @@ impl Agent {
         let at = &self.at;
         let unreachable = |e: std::io::Error| match e.kind() {
             std::io::ErrorKind::PermissionDenied => Failure::new(format!(
-                "{at} is for root and the user who runs the agent: ask as one of them, or look at its loopback address"
+                "{at} is restricted to root and the user who runs the agent: run as one of them, or use its read-only loopback address"
             )),
             _ => Failure::new(format!("no agent answers at {at}: {e}; was it started with --admin {at}?")),
         };
@@ -107,7 +107,7 @@ async fn credentials(args: AdminArgs) -> Result<Credentials, Failure> {
         (Keys::Directory(pki), Some(client)) => pki.load(Role::Client(client)),
         (Keys::Directory(_), None) => {
             return Err(Failure::usage(
-                "--as is missing: the client whose certificate `cluster pki issue --client` has made",
+                "--as is missing: name a client whose certificate was issued with `cluster pki issue --client`",
             ));
         }
         (keys @ Keys::Files(_), _) => keys.source(None)?.credentials(now).await,

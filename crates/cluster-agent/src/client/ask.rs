@@ -135,7 +135,7 @@ impl AdminRequest {
 
 fn broken(agent: &Agent, e: &dyn std::fmt::Display) -> Failure {
     Failure::new(format!(
-        "{} does not answer as an agent does: {e}; is it its admin address? That by which members reach it is asked with --remote",
+        "{} does not respond like an agent: {e}; is this its admin address? For its cluster address, use --remote",
         agent.at()
     ))
 }

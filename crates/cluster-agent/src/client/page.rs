@@ -21,7 +21,7 @@ pub(crate) async fn page(agent: &Agent, args: PageArgs) -> Result<(), Failure> {
     print(&format!("the page of {} is at http://{}/ until Ctrl-C\n", agent.at(), server.place()))?;
     let asked = tokio::signal::ctrl_c().await;
     server.stop().await;
-    asked.map_err(|e| Failure::new(format!("signals cannot be listened to: {e}")))
+    asked.map_err(|e| Failure::new(format!("cannot install signal handlers: {e}")))
 }
 
 async fn pass_on(State(agent): State<Agent>, question: Request) -> Response {

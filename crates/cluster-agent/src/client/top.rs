@@ -54,7 +54,7 @@ pub(crate) async fn top(agent: &Agent, args: TopArgs) -> Result<(), Failure> {
         return print(&(seen.join("\n") + "\n"));
     }
     // Listens before it switches screens, so that the terminal is restored after any signal.
-    let listen = |kind| signal(kind).map_err(|e| Failure::new(format!("signals cannot be listened to: {e}")));
+    let listen = |kind| signal(kind).map_err(|e| Failure::new(format!("cannot install signal handlers: {e}")));
     let (mut interrupted, mut terminated) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
     print(ENTER)?;
     let _screen = Screen;
@@ -70,7 +70,7 @@ pub(crate) async fn top(agent: &Agent, args: TopArgs) -> Result<(), Failure> {
             looked = again => match looked {
                 Ok(lines) => seen = lines,
                 // The last state stays on the screen, marked as old.
-                Err(failure) => seen[0] = format!("{}: below is what was seen before", plain(&failure.to_string())),
+                Err(failure) => seen[0] = format!("{}: showing the last known state", plain(&failure.to_string())),
             },
         }
     }
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_not_well_comes_first() {
+    fn unhealthy_members_are_listed_first() {
         let seen = seen();
         assert!(
             seen[0].ends_with("Z  prod, as n1 sees it: 2 alive, 1 suspect, 1 failed, 1 left; n1 is ready"),

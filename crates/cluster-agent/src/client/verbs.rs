@@ -40,18 +40,18 @@ pub(crate) async fn meta(agent: &Agent, args: MetaArgs) -> Result<(), Failure> {
 pub(crate) async fn broadcast(agent: &Agent, args: BroadcastArgs) -> Result<(), Failure> {
     let told = json!({ "text": args.text });
     AdminRequest::post("/broadcast", Some(told)).of(agent).await?.success()?;
-    print("told to all, who do not answer\n")
+    print("broadcast to all members (no acknowledgements expected)\n")
 }
 
 pub(crate) async fn log(agent: &Agent, args: LogArgs) -> Result<(), Failure> {
     let told = json!({ "levels": args.levels });
     AdminRequest::post("/log", Some(told)).of(agent).await?.success()?;
-    print(&format!("the agent logs {} until it ends\n", args.levels))
+    print(&format!("the log level is {} until the agent exits\n", args.levels))
 }
 
 pub(crate) async fn reload(agent: &Agent) -> Result<(), Failure> {
     let told: Value = parsed(&AdminRequest::post("/reload", None).of(agent).await?.success()?)?;
-    print(if told["new"] == true { "read again, and what is new is in use\n" } else { "read again: nothing is new\n" })
+    print(if told["new"] == true { "reloaded: the changes are in effect\n" } else { "reloaded: no changes\n" })
 }
 
 /// The routes that a debug bundle saves, and their files. The doctor comes last, because it causes events itself.
@@ -96,7 +96,7 @@ pub(crate) async fn debug(agent: &Agent, args: DebugArgs) -> Result<(), Failure>
     }
     if unanswered > 0 {
         return Err(Failure::new(format!(
-            "{}: the agent left {unanswered} questions unanswered; the files say which",
+            "{}: the agent left {unanswered} requests unanswered; the files say which",
             dir.display()
         )));
     }

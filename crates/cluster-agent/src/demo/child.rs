@@ -42,7 +42,8 @@ impl Agent {
         join: Option<&str>,
         heard: mpsc::Sender<Heard>,
     ) -> Result<Self, Failure> {
-        let program = std::env::current_exe().map_err(|e| Failure::new(format!("this program's own file: {e}")))?;
+        let program =
+            std::env::current_exe().map_err(|e| Failure::new(format!("cannot locate this executable: {e}")))?;
         let mut command = Command::new(program);
         command.args(["agent", "--name", &name, "--bind", "127.0.0.1:0", "--profile", "lan", "--events", "json"]);
         command.arg("--pki").arg(pki);
@@ -63,7 +64,7 @@ impl Agent {
         // Keeps a terminal's Ctrl-C from the agents: the demo ends them itself.
         command.process_group(0);
         let mut process = command.spawn().map_err(|e| Failure::new(format!("{name} cannot be started: {e}")))?;
-        let output = process.stdout.take().ok_or_else(|| Failure::new("an agent without an output"))?;
+        let output = process.stdout.take().ok_or_else(|| Failure::new("cannot capture the agent's output"))?;
         #[expect(clippy::disallowed_methods, reason = "ends with the child's output; aborted on drop")]
         let reader = tokio::spawn(async move {
             let mut lines = BufReader::new(output).lines();
@@ -95,7 +96,7 @@ impl Agent {
         match tokio::time::timeout(timeout, self.process.wait()).await {
             Ok(Ok(status)) if status.success() => Ok(()),
             Ok(Ok(status)) => Err(format!("{} ended with {status}", self.name)),
-            Ok(Err(e)) => Err(format!("{} cannot be waited for: {e}", self.name)),
+            Ok(Err(e)) => Err(format!("cannot wait for {}: {e}", self.name)),
             Err(_elapsed) => {
                 // Kills and waits. If that fails, there is nothing else to try.
                 let _ = self.process.kill().await;

@@ -83,9 +83,9 @@ fn why(finding: Option<&str>) -> &'static str {
             "why so soon: its kernel closed its connections and refuses new ones, so it is dead and not paused"
         }
         Some("process_hangs") => {
-            "why so late: its kernel still answers for it, so it may be a pause, and those of 5 s are forgiven"
+            "why so late: its kernel still answers for it, so it may be a pause, and pauses of up to 5 s are tolerated"
         }
-        _ => "no kernel was heard: a silent member gets the time that a pause may take",
+        _ => "no response from its kernel: a silent member gets the full pause budget",
     }
 }
 
@@ -249,8 +249,8 @@ impl Story {
 
     async fn next_line(&mut self, deadline: Instant, waiting_for: &str) -> Result<Heard, Failure> {
         let heard = tokio::time::timeout_at(deadline, self.heard.recv()).await;
-        let heard = heard.map_err(|_elapsed| Failure::new(format!("waited in vain for {waiting_for}")))?;
-        let heard = heard.ok_or_else(|| Failure::new("no agent is left to listen to"))?;
+        let heard = heard.map_err(|_elapsed| Failure::new(format!("timed out waiting for {waiting_for}")))?;
+        let heard = heard.ok_or_else(|| Failure::new("all agents have exited"))?;
         self.note(&heard);
         if heard.line == Value::Null && !self.ledger.ending.contains(&heard.agent) {
             return Err(Failure::new(format!("{} ended early", self.agents[heard.agent].name)));
@@ -307,6 +307,6 @@ mod tests {
     fn each_finding_has_its_explanation() {
         assert!(why(Some("process_ended")).contains("dead and not paused"));
         assert!(why(Some("process_hangs")).contains("may be a pause"));
-        assert!(why(None).contains("no kernel"));
+        assert!(why(None).contains("no response from its kernel"));
     }
 }

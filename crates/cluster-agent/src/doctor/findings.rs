@@ -77,7 +77,7 @@ fn silent(patients: &[Patient]) -> Vec<Finding> {
         Err(Silence::Unreachable(why)) => Some(Finding {
             level: Level::Problem,
             nodes: vec![patient.node.clone()],
-            what: format!("it takes part, and has not said how it is: {why}"),
+            what: format!("it is a live member but did not report its status: {why}"),
             remedy: "look at its log, and at what `cluster explain` says of it here".into(),
         }),
         _ => None,
@@ -88,12 +88,12 @@ fn silent(patients: &[Patient]) -> Vec<Finding> {
                 Level::Problem,
                 format!("it has failed, {} ago", in_words(*span)),
                 format!(
-                    "`cluster explain {0}` says why; start it again, or have it forgotten if it will not be back: `cluster forget {0}`",
+                    "`cluster explain {0}` says why; restart it, or remove it if it will not return: `cluster forget {0}`",
                     patient.node
                 ),
             ),
             Err(Silence::Away(span)) => {
-                (Level::Note, format!("it went for a restart, {} ago", in_words(*span)), "wait: it is declared failed if it is not back in time".into())
+                (Level::Note, format!("it left to restart {} ago", in_words(*span)), "wait: it is declared failed if it is not back in time".into())
             }
             _ => return None,
         };
@@ -102,7 +102,7 @@ fn silent(patients: &[Patient]) -> Vec<Finding> {
     let strangers = (!strangers.is_empty()).then(|| Finding {
         level: Level::Note,
         nodes: strangers,
-        what: "no agent of this version: what it sees is not known".into(),
+        what: "not an agent of this version: its view is unknown".into(),
         remedy: "upgrade it if it is an agent; a node inside an application reports through `Cluster::health`".into(),
     });
     unreachable.chain(gone).chain(strangers).collect()
@@ -141,7 +141,7 @@ fn clocks(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
             level: Level::Problem,
             nodes: vec![(*node).to_owned()],
             what: format!("its clock is {seconds:.1} s {side} the others'"),
-            remedy: "certificates are judged by the clock: have it set by NTP".into(),
+            remedy: "certificate validation depends on the clock: sync it with NTP".into(),
         })
     });
     wrong.collect()
@@ -192,9 +192,9 @@ fn sights(answers: &BTreeMap<&str, &Answer>, states: &States) -> Vec<Finding> {
         found.extend(told.into_iter().map(|(state, by)| Finding {
             level: Level::Problem,
             nodes: vec![(*node).to_owned()],
-            what: format!("{state} at {}, and it answers here", some(&by)),
+            what: format!("{state} at {}, but it answers here", some(&by)),
             remedy: format!(
-                "if it lasts, packets pass between some of them only: `cluster explain {node}` at {} says what is heard of it there",
+                "if this persists, only some members can reach each other: `cluster explain {node}` at {} shows that node's view of it",
                 by[0]
             ),
         }));
@@ -218,8 +218,8 @@ fn paths(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
     vec![Finding {
         level: Level::Problem,
         nodes: pair.iter().map(|node| (*node).to_owned()).collect(),
-        what: format!("a round trip between them takes {ms} ms, where the settings are made for {limit} ms{others}"),
-        remedy: "where that is the distance, use --profile wan everywhere; else look for a link that is full".into(),
+        what: format!("a round trip between them takes {ms} ms, but the settings are tuned for {limit} ms{others}"),
+        remedy: "if this is due to distance, use --profile wan everywhere; otherwise look for a saturated link".into(),
     }]
 }
 
@@ -238,7 +238,7 @@ fn narrow_paths(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
         what: format!(
             "the largest packet between them is {least} B, where {usual} B is usual; narrow paths in all: {narrow}"
         ),
-        remedy: "this only costs throughput; if it lasts, compare the MTU of their interfaces and tunnels".into(),
+        remedy: "this only costs throughput; if it persists, compare the MTU of their interfaces and tunnels".into(),
     })
 }
 
@@ -265,7 +265,9 @@ fn versions(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
         level: Level::Note,
         nodes: told.values().flatten().map(|node| (*node).to_owned()).collect(),
         what: format!("several versions: {}", words.join(", ")),
-        remedy: "they work together; what all must know stays off until the last one is replaced".into(),
+        remedy:
+            "they are compatible; features that need every member's support stay off until the last one is upgraded"
+                .into(),
     })
 }
 
@@ -327,7 +329,7 @@ mod tests {
         let troubles: [(&str, Trouble); 15] = [
             ("failed", |all| all[1].answer = Err(Silence::Failed(Duration::from_millis(72_300)))),
             ("away", |all| all[1].answer = Err(Silence::Away(Duration::from_secs(5)))),
-            ("silent", |all| all[1].answer = Err(Silence::Unreachable("no reply of b within 1.5s".into()))),
+            ("silent", |all| all[1].answer = Err(Silence::Unreachable("no reply from b within 1.5s".into()))),
             ("no agent", |all| all[1].answer = Err(Silence::NoAgent)),
             ("two ail", |all| {
                 for patient in &mut all[1..] {

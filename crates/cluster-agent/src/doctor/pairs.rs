@@ -46,7 +46,7 @@ enum Path {
 
 /// Answers [`TryPaths`].
 pub(crate) async fn try_paths(context: Context, _: TryPaths) -> Result<Vec<Pair>, HandlerError> {
-    let cluster = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this agent is about to end"))?;
+    let cluster = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this agent is shutting down"))?;
     let others = cluster.live_members().into_iter().filter(|member| member.node != *cluster.node());
     let pair = async |to: NodeId| {
         let path = try_path(&cluster, &to).await.unwrap_or_else(|reason| Path::Blocked { reason });

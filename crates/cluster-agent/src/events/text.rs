@@ -49,8 +49,8 @@ fn event_line(event: &Event) -> String {
         EventKind::Merged { members: 1 } => "1 member is back after a partition".into(),
         EventKind::Merged { members } => format!("{members} members are back after a partition"),
         EventKind::Conflict { reason, .. } => format!("CONFLICT: {}", plain(reason)),
-        EventKind::FeatureOn { feature } => format!("every member knows {feature}: it is ON"),
-        EventKind::FeatureOff { feature, .. } => format!("does not know {feature}: it is OFF"),
+        EventKind::FeatureOn { feature } => format!("every member supports {feature}: it is ON"),
+        EventKind::FeatureOff { feature, .. } => format!("does not support {feature}: it is OFF"),
         EventKind::JoinFailed { seed, reason, .. } => format!("could not join through {seed}: {}", plain(reason)),
         other => other.as_str().replace('_', " "),
     };
@@ -66,7 +66,7 @@ fn why(evidence: &Evidence) -> String {
     let what = match evidence.finding {
         Some(Finding::ProcessEnded) => return format!("its process has ended, as its kernel told {accusers}"),
         Some(Finding::ProcessHangs) => "its process is stopped or hangs, ",
-        Some(Finding::MachineSilent) => "its machine is lost, or the path to it, ",
+        Some(Finding::MachineSilent) => "its machine is down or unreachable, ",
         _ => "",
     };
     format!("{what}silent for {silent:.1} s, accused by {accusers} ({} needed)", evidence.votes_needed)

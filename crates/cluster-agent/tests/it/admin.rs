@@ -58,7 +58,7 @@ fn numbers_may_be_had_beside_the_admin_address() {
     assert!(ask("/healthz").starts_with("HTTP/1.1 200"));
     for other in ["/members", "/leave"] {
         let answer = ask(other);
-        assert!(answer.starts_with("HTTP/1.1 404") && answer.contains("there are /metrics"), "{answer}");
+        assert!(answer.starts_with("HTTP/1.1 404") && answer.contains("available: /metrics"), "{answer}");
     }
 }
 
@@ -133,7 +133,7 @@ fn the_survivor_of_two_is_ready() {
 
 /// The other node may be dead, or this one may be isolated.
 #[test]
-fn whoever_hears_nobody_any_more_is_not_ready_and_says_why() {
+fn an_isolated_agent_is_not_ready_and_says_why() {
     let site = Site::new("prod");
     let mut agents = site.cluster(2, &["--readiness", "majority", "--profile", "local", "--admin", "127.0.0.1:0"]);
     let admin = agents[0].admin.clone().expect("an admin address");
@@ -147,7 +147,7 @@ fn whoever_hears_nobody_any_more_is_not_ready_and_says_why() {
 }
 
 #[test]
-fn what_is_not_understood_is_told_what_there_is() {
+fn invalid_admin_requests_get_errors_that_say_what_is_accepted() {
     let site = Site::new("prod");
     let agent = site.agent("n1", &["--admin", "127.0.0.1:0"]);
     let admin = agent.admin.clone().expect("an admin address");
@@ -181,7 +181,7 @@ fn what_is_not_understood_is_told_what_there_is() {
 
 /// Browsers can reach loopback, too: requests from web pages are rejected, and so are host names made to resolve to it.
 #[test]
-fn a_web_page_is_turned_away_and_silence_takes_no_place_for_long() {
+fn cross_site_requests_are_rejected_and_stalled_connections_time_out() {
     let site = Site::new("prod");
     let agent = site.agent("n1", &["--admin", "127.0.0.1:0"]);
     let admin = agent.admin.clone().expect("an admin address");

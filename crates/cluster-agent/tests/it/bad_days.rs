@@ -57,7 +57,7 @@ fn without_keys_the_agent_prints_the_two_commands_that_make_them() {
 }
 
 #[test]
-fn a_second_process_with_a_name_that_is_taken_is_turned_away() {
+fn a_second_process_with_a_taken_name_is_rejected() {
     let site = Site::new("prod");
     let mut agents = site.cluster(3, &[]);
     let (holder, seed) = (agents[1].bind.clone(), agents[0].bind.clone());

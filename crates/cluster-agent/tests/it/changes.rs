@@ -22,7 +22,7 @@ fn times(agent: &mut Agent, event: &str, node: &str) -> usize {
 
 /// Each agent in turn leaves, stops, and returns at its old address by joining through another one.
 #[test]
-fn a_rolling_restart_is_a_row_of_farewells_and_returns() {
+fn a_rolling_restart_is_a_series_of_leaves_and_rejoins() {
     let site = Site::new("prod");
     let mut agents = site.cluster(nodes_or(5), &[]);
     let count = agents.len();
@@ -159,7 +159,7 @@ fn certificates_and_the_authority_itself_are_replaced_while_it_runs() {
 /// Makes each agent reload its keys, and waits until it has.
 fn hang_up(agents: &[Agent]) {
     agents.iter().for_each(|agent| agent.signal(Signal::HUP));
-    agents.iter().for_each(|agent| agent.until_error("key and certificate were read again"));
+    agents.iter().for_each(|agent| agent.until_error("key and certificate were reloaded"));
 }
 
 fn copy(from: &std::path::Path, to: &std::path::Path) {

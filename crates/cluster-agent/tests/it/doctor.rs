@@ -13,7 +13,7 @@ fn a_doctor_hears_everybody_and_says_what_does_not_fit_together() {
     let well = cluster(&["doctor", "--admin", &admin]);
     let told = text(&well.stdout);
     assert!(
-        told.starts_with("3 of 3 agents have said how they are, within ") && told.ends_with(": nothing stands out\n"),
+        told.starts_with("3 of 3 agents reported their status within ") && told.ends_with(": nothing stands out\n"),
         "{told}"
     );
     assert_eq!(well.status.code(), Some(0));
@@ -38,7 +38,7 @@ fn a_doctor_hears_everybody_and_says_what_does_not_fit_together() {
                 && finding["what"].as_str().is_some_and(|what| what.contains(words))
         })
     };
-    assert!(about("n2", "has not said how it is: no reply of n2 within 1.5s"), "{findings:#?}");
+    assert!(about("n2", "did not report its status: no reply from n2 within 1.5s"), "{findings:#?}");
     assert!(about("n4", "silence that is forgiven: 15s at n4, 6s 300ms at n1, n3"), "{findings:#?}");
 }
 

@@ -29,10 +29,10 @@ fn an_agent_without_descriptors_lives_says_so_and_recovers() {
 
     // Silent connections are closed after five seconds, so new ones keep arriving until the agent reports the problem.
     let held: Vec<TcpStream> = (0..200).map(|_| TcpStream::connect(&admin).expect("the system queues it")).collect();
-    second.until_error("no connection can be taken");
+    second.until_error("cannot accept connections");
     // It cannot read its keys, either, so the previous ones stay in use.
     second.signal(Signal::HUP);
-    second.until_error("those before stay in use");
+    second.until_error("the previous ones stay in use");
 
     // Membership keeps working: a new member joins, and both see each other.
     let third = site.agent("n3", &["--join", &first.bind.clone()]);
@@ -55,7 +55,7 @@ fn an_agent_without_descriptors_lives_says_so_and_recovers() {
     };
     assert_eq!(members.lines().count(), 4, "{members}");
     second.signal(Signal::HUP);
-    second.until_error("key and certificate were read again");
+    second.until_error("key and certificate were reloaded");
     for agent in [&mut first, &mut second, &mut third] {
         for event in ["failed", "suspected", "link_down"] {
             assert!(!agent.has_said(event), "{} said {event}: {:#?}", agent.name, agent.said);
@@ -119,7 +119,7 @@ fn an_agent_that_a_quota_of_cpu_holds_up_lives_and_says_so() {
     let told = loop {
         assert_eq!(get(&admin, "/metrics").0, 200);
         let health = get(&admin, "/healthz").1;
-        if health.contains("a quota of CPU kept this process from running for") {
+        if health.contains("a CPU quota throttled this process for") {
             break health;
         }
         assert!(Instant::now() < deadline, "{health}");

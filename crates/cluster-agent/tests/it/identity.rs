@@ -126,7 +126,7 @@ impl Mesh {
 
     fn read_now(&self) {
         self.agents.iter().for_each(|agent| agent.signal(Signal::HUP));
-        self.agents.iter().for_each(|agent| agent.until_error("key and certificate were read again"));
+        self.agents.iter().for_each(|agent| agent.until_error("key and certificate were reloaded"));
     }
 }
 
@@ -249,7 +249,7 @@ fn files_of_another_authority_are_all_that_an_agent_needs() {
         text(&ended.stderr)
     };
     let told = refused("other.key", &[]);
-    assert!(told.contains("other.key cannot be used: the key does not fit the certificate"), "{told}");
+    assert!(told.contains("other.key cannot be used: the key does not match the certificate"), "{told}");
     let told = refused("db-1.key", &["--name", "db-2"]);
     assert!(told.contains("the certificate is for cluster://prod/db-1, not for db-2"), "{told}");
 

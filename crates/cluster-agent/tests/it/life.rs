@@ -181,7 +181,7 @@ fn a_restart_that_was_announced_is_no_end() {
 
 /// As systemd expects with `Type=notify-reload` and a watchdog.
 #[test]
-fn whoever_started_the_agent_is_told_how_it_is() {
+fn the_agent_reports_its_state_to_the_service_manager() {
     let (site, place) = (Site::new("prod"), tempfile::tempdir().expect("a place"));
     let socket = UnixDatagram::bind(place.path().join("notify")).expect("a socket");
     socket.set_read_timeout(Some(TIMEOUT)).expect("a limit");
@@ -206,7 +206,7 @@ fn whoever_started_the_agent_is_told_how_it_is() {
 }
 
 #[test]
-fn a_farewell_is_heard_as_left_and_the_shutdown_is_reported_in_six_phases() {
+fn a_terminated_agent_is_seen_as_left_and_reports_six_shutdown_phases() {
     let site = Site::new("prod");
     let mut agents = site.cluster(4, &[]);
     let mut leaver = agents.pop().expect("the fourth");
@@ -250,7 +250,7 @@ fn sixteen_told_to_stop_at_the_same_moment_all_end_within_two_seconds() {
 }
 
 #[test]
-fn leave_on_the_admin_address_is_a_farewell() {
+fn the_admin_leave_command_makes_the_agent_leave_and_exit() {
     let site = Site::new("prod");
     let mut agents = site.cluster(2, &["--admin", "127.0.0.1:0"]);
     let leaver = agents.pop().expect("the second");

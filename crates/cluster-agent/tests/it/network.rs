@@ -282,7 +282,7 @@ fn an_agent_whose_address_is_gone_says_so() {
         }
         assert!(taken.elapsed() < TIMEOUT, "it never noticed");
     };
-    let words = format!("the others know this node by {}, which this machine has no more", Lan::ip(2));
+    let words = format!("the others know this node by {}, which this machine no longer has", Lan::ip(2));
     assert!(said.contains(&words), "{said}");
     checked(agents.len(), &format!("its address was taken away: said after {:.0} s", taken.elapsed().as_secs_f64()));
 }
@@ -313,7 +313,7 @@ fn names_are_looked_up_where_the_system_says_now() {
             assert!(started.elapsed() < TIMEOUT, "never {words:?}: {health}");
         }
     };
-    until_said(2, "a discovery fails");
+    until_said(2, "discovery is failing");
     let me = Ipv4Addr::new(10, 77, 255, 1);
     names::serve(me, "db.test", Lan::ip(1));
     servers(me);

@@ -172,7 +172,7 @@ fn large_cluster(size: usize) -> Router {
     let sees = |node: &str| if node == "n2" { json!([{ "node": "n3", "state": "failed" }]) } else { json!([]) };
     let agents: Value = names().map(|node| json!({ "node": node, "sees": sees(&node) })).collect();
     let states: Value = names().map(|node| (node, "alive")).collect();
-    let findings = json!([{ "level": "problem", "nodes": ["n3"], "what": "failed at n2, and it answers here" }]);
+    let findings = json!([{ "level": "problem", "nodes": ["n3"], "what": "failed at n2, but it answers here" }]);
     let doctor = json!({ "asked": size, "answered": size, "states": states, "agents": agents, "findings": findings });
     let health = json!({ "node": "n1", "cluster": "prod", "live": true, "ready": true, "problems": [], "lost": 0 });
     Router::new()

@@ -156,7 +156,7 @@ fn watched_through_a_sidecar() -> (Site, Sidecar, Vec<Agent>, Agent) {
 }
 
 #[test]
-fn whoever_answers_for_a_dead_process_costs_the_speed_and_nothing_else() {
+fn a_sidecar_answering_for_a_dead_process_only_delays_the_verdict() {
     let (_site, _sidecar, mut agents, behind) = watched_through_a_sidecar();
     let onset = Instant::now();
     behind.signal(Signal::KILL);

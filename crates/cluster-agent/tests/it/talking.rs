@@ -28,7 +28,7 @@ fn a_text_is_written_by_its_receiver_and_an_echo_comes_back() {
     agents[1].signal(Signal::CONT);
     assert_eq!(failed.status.code(), Some(1));
     assert!(
-        text(&failed.stderr).contains("no reply of n2 within 300ms (it may have been handled)"),
+        text(&failed.stderr).contains("no reply from n2 within 300ms (it may have been handled)"),
         "{}",
         text(&failed.stderr)
     );
@@ -46,7 +46,7 @@ fn keys_are_read_again_and_who_is_revoked_is_let_in_no_more() {
     let issued = cluster(&["pki", "issue", pki, "--name", "n1"]);
     assert!(issued.status.success(), "{}", text(&issued.stderr));
     agents[0].signal(Signal::HUP);
-    agents[0].until_error("key and certificate were read again");
+    agents[0].until_error("key and certificate were reloaded");
     let mut fourth = site.agent("n4", &["--join", &seed]);
     fourth.until_event("joined", "n1");
     assert!(!agents[0].has_said("link_down"));
@@ -57,11 +57,11 @@ fn keys_are_read_again_and_who_is_revoked_is_let_in_no_more() {
     let good = std::fs::read(&key).expect("it is there");
     std::fs::write(&key, "damaged").expect("written");
     agents[0].signal(Signal::HUP);
-    agents[0].until_error("those before stay in use");
+    agents[0].until_error("the previous ones stay in use");
     std::fs::write(&key, good).expect("written");
     std::fs::write(site.pki().join("n1.crt"), "damaged").expect("written");
     agents[0].signal(Signal::HUP);
-    agents[0].until_error("what is new is in use");
+    agents[0].until_error("the changes are in effect");
     let mut fifth = site.agent("n5", &["--join", &seed]);
     fifth.until_event("joined", "n1");
 
@@ -71,7 +71,7 @@ fn keys_are_read_again_and_who_is_revoked_is_let_in_no_more() {
     let revoked = cluster(&["pki", "revoke", pki, "--name", "n3"]);
     assert!(text(&revoked.stdout).starts_with("n3 is revoked in "), "{}", text(&revoked.stdout));
     let again = cluster(&["pki", "revoke", pki, "--name", "n3"]);
-    assert_eq!(text(&again.stdout), "n3 was revoked before\n");
+    assert_eq!(text(&again.stdout), "n3 is already revoked\n");
     let mistyped = cluster(&["pki", "revoke", pki, "--name", "n33"]);
     assert!(text(&mistyped.stderr).contains("n33.crt: is the name right?"), "{}", text(&mistyped.stderr));
     for agent in [&mut agents[0], &mut fourth, &mut fifth] {
@@ -90,7 +90,7 @@ fn keys_are_read_again_and_who_is_revoked_is_let_in_no_more() {
 
 /// Its process runs and answers, so an operator would search in vain for what blocks it.
 #[test]
-fn whoever_is_revoked_is_not_said_to_hang() {
+fn a_revoked_member_is_not_reported_as_hanging() {
     let site = Site::new("prod");
     let mut agents = site.cluster(3, &["--profile", "local"]);
     // n1 is the first by name, so the others wait a moment for it to dial, and may ask its kernel before they dial it
@@ -111,7 +111,7 @@ fn whoever_is_revoked_is_not_said_to_hang() {
 
 /// A node's directory to which its certificate has not been copied.
 #[test]
-fn who_has_no_certificate_is_told_where_one_is_made() {
+fn the_missing_certificate_error_says_how_to_issue_one() {
     let dir = tempfile::tempdir().expect("a directory");
     let [authority, node] = ["authority", "node"].map(|name| dir.path().join(name));
     let made = cluster(&["pki", "init", authority.to_str().expect("a path"), "--cluster", "prod"]);

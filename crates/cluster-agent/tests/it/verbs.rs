@@ -36,8 +36,8 @@ fn agents_are_joined_renamed_told_and_looked_into_while_they_run() {
     let long = cluster(&["broadcast", &"x".repeat(201), "--admin", &b]);
     assert!(text(&long.stderr).contains("at most 200"), "{long:?}");
 
-    assert_eq!(told(&["reload", "--admin", &a]), "read again: nothing is new\n");
-    assert_eq!(told(&["log", "debug", "--admin", &a]), "the agent logs debug until it ends\n");
+    assert_eq!(told(&["reload", "--admin", &a]), "reloaded: no changes\n");
+    assert_eq!(told(&["log", "debug", "--admin", &a]), "the log level is debug until the agent exits\n");
     let wrong = cluster(&["log", "cluster_pool=loud", "--admin", &a]);
     assert!(text(&wrong.stderr).contains("error, warn, info, debug, trace"), "{wrong:?}");
 
@@ -73,7 +73,7 @@ fn a_member_that_will_not_be_back_is_forgotten_by_all() {
     let admin = agents[0].admin.clone().expect("an address");
     let unwilling = cluster(&["forget", "n3", "--admin", &admin]);
     assert!(
-        text(&unwilling.stderr).contains("n3 is alive: whoever has failed or left can be forgotten"),
+        text(&unwilling.stderr).contains("n3 is alive: only members that have failed or left can be forgotten"),
         "{unwilling:?}"
     );
     agents.pop().expect("the third").signal(Signal::KILL);

@@ -21,7 +21,7 @@ fn an_address_is_for_looking_and_a_socket_for_everything() {
     assert!(text(&cluster(&["members", "--admin", &address]).stdout).contains("a     alive"));
     let refused = cluster(&["meta", "role=db", "--admin", &address]);
     assert_eq!(refused.status.code(), Some(1));
-    assert!(text(&refused.stderr).contains("it is for looking only: give the agent a socket as well"), "{refused:?}");
+    assert!(text(&refused.stderr).contains("it is read-only: give the agent a socket as well"), "{refused:?}");
     assert_eq!(text(&cluster(&["meta", "--admin", &address]).stdout), "", "nothing has changed, and this asks too");
 
     assert_eq!(text(&cluster(&["meta", "role=db", "--admin", socket]).stdout), "role=db\n");

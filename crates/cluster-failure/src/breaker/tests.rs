@@ -60,7 +60,7 @@ fn the_failure_rate_over_the_last_twenty_opens_it() {
 }
 
 #[test]
-fn what_has_left_the_window_is_forgotten_and_a_success_never_opens_it() {
+fn outcomes_outside_the_window_are_forgotten_and_a_success_never_opens_the_breaker() {
     let mut breaker = by_rate();
     for _ in 0..19 {
         assert_eq!(attempt(&mut breaker, at(0), Failure), [], "no rate before there are twenty");

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_stays_keeps_its_turn() {
+    fn a_remaining_subject_keeps_its_turn() {
         let mut turns = two();
         let spaced = ["b", "c"].map(|name| (node(name), PERIOD * 3));
         turns.replace(spaced.into_iter().collect(), || at(900));

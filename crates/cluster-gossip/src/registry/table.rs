@@ -66,7 +66,7 @@ mod tests {
     use cluster_types::Feature;
 
     #[test]
-    fn what_is_on_follows_from_the_events() {
+    fn enabled_features_follow_from_the_events() {
         let feature = |number| Feature::application(number).unwrap();
         let off = |number| EventKind::FeatureOff { feature: feature(number), node: "x".parse().unwrap() };
         let mut table = MemberTable::default();

@@ -128,7 +128,7 @@ fn a_snapshot_is_untouched_by_later_writes() {
 }
 
 #[test]
-fn who_is_forgotten_is_reaped_once_and_may_join_again() {
+fn a_forgotten_member_is_reaped_once_and_may_join_again() {
     let registry = registry();
     let x: NodeId = "x".parse().unwrap();
     assert_eq!(registry.forget(Instant::ORIGIN, &x), None);

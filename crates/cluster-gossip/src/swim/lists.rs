@@ -52,8 +52,8 @@ impl Page {
         match answer {
             Answer::Entries(entries) => Ok(Self { entries, next: None }),
             Answer::Page { next, entries } => Ok(Self { entries, next: Some(next) }),
-            Answer::Unsupported => Err("it does not know this way of joining".into()),
-            _ => Err("an answer to nothing asked".into()),
+            Answer::Unsupported => Err("it does not support this join method".into()),
+            _ => Err("an unsolicited reply".into()),
         }
     }
 }

@@ -62,7 +62,7 @@ pub enum ForgetError {
         node: NodeId,
     },
     /// The node takes part, or is expected back.
-    #[error("{node} is {state}: whoever has failed or left can be forgotten, and nobody else")]
+    #[error("{node} is {state}: only members that have failed or left can be forgotten")]
     StillThere {
         /// Its name.
         node: NodeId,

@@ -290,7 +290,7 @@ mod tests {
     use cluster_types::{Incarnation, Life, Metadata};
 
     #[test]
-    fn what_is_held_of_a_member_is_four_words() {
+    fn a_member_record_takes_32_bytes() {
         assert_eq!(size_of::<MemberRecord>(), 32);
         assert_eq!(size_of::<Option<MemberRecord>>(), 32);
     }

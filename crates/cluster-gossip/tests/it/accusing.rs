@@ -207,7 +207,7 @@ fn an_accuser_that_was_elsewhere_has_heard_the_accused_later() {
 
 /// One member says every second that it has just heard a dead member, and has only just started to probe it.
 #[test]
-fn whoever_begins_to_accuse_again_and_again_puts_the_verdict_off_once() {
+fn a_voter_that_keeps_restarting_its_suspicion_delays_the_verdict_only_once() {
     let mut hand = met();
     hand.pass(ms(3_000), &OTHERS);
     for accuser in ["a", "b", "c"] {

@@ -51,7 +51,7 @@ fn answer(hand: &mut Hand, token: cluster_gossip::RequestToken, of: &[(&str, u32
 }
 
 #[test]
-fn whoever_told_of_it_is_asked_for_all_that_is_lacking_at_once() {
+fn missing_metadata_is_requested_in_one_batch_from_the_peer_that_announced_it() {
     let mut hand = Hand::with(&["a", "b"]);
     hand.hear("a", &[saying("x", 1), saying("y", 1)]);
     hand.hear("b", &[saying("z", 3)]);
@@ -96,7 +96,7 @@ fn only_newcomers_with_metadata_wait() {
 
 /// Metadata that no nearby node has is requested again, at growing intervals.
 #[test]
-fn what_does_not_come_is_asked_for_less_and_less_often() {
+fn unanswered_metadata_requests_are_retried_with_backoff() {
     let mut hand = Hand::with(&["a"]);
     hand.hear("a", &[saying("x", 1)]);
     let mut times = Vec::new();

@@ -128,7 +128,7 @@ fn a_small_difference_between_large_views_costs_little() {
 
 /// Whichever of the two forgot a member, and whichever asks: afterwards both have forgotten it.
 #[test]
-fn who_is_forgotten_by_one_is_forgotten_by_all() {
+fn comparing_views_spreads_the_removal_of_a_forgotten_member() {
     let now = Instant::after_origin(std::time::Duration::from_secs(1));
     for (count, asker_knows, end) in
         [(10, true, State::Failed), (10, false, State::Left), (300, true, State::Left), (300, false, State::Failed)]

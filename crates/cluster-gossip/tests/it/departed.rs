@@ -63,7 +63,7 @@ fn dead_members_are_reaped_on_time_and_old_news_does_not_bring_them_back() {
 }
 
 #[test]
-fn whoever_still_holds_a_departed_member_alive_is_told() {
+fn a_peer_that_reports_a_left_member_as_alive_is_corrected() {
     let mut hand = Hand::with(&["a", "b"]);
     hand.hear("a", &[alive("x"), state(alive("x"), State::Left)]);
     hand.pass(ms(10_000), &["a", "b"]);
@@ -75,7 +75,7 @@ fn whoever_still_holds_a_departed_member_alive_is_told() {
 }
 
 #[test]
-fn failed_members_that_come_back_together_are_one_reunion() {
+fn failed_members_that_come_back_together_are_one_merge() {
     let mut hand = Hand::with(&["a", "b"]);
     let failed = ["x", "y", "z"].map(|name| state(alive(name), State::Failed));
     hand.hear("a", &failed);

@@ -174,7 +174,7 @@ fn two_words_from_one_machine_are_one() {
 /// The last but one member leaves, and the last one dies a moment later. The vote of the member that has left is not
 /// waited for.
 #[test]
-fn whoever_is_left_alone_by_one_needs_no_second_word_against_the_next() {
+fn a_judge_needs_no_second_vote_once_the_only_other_voter_has_left() {
     let mut hand = settled(&["a", "x"]);
     hand.hear("a", &[state(raised(apart("a"), 1), State::Left)]);
     end(&mut hand, "x", life(), LifelineEnd::Closed);

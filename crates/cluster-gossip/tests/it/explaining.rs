@@ -71,7 +71,7 @@ fn a_suspect_is_explained_with_its_accusers_and_the_time_it_has_left() {
 }
 
 #[test]
-fn what_is_asked_at_this_moment_is_said() {
+fn an_explanation_shows_the_probe_in_flight() {
     let mut hand = Hand::with(&ALL);
     hand.pass(ms(5_000), &ALL);
     let mut seen = std::collections::BTreeSet::new();

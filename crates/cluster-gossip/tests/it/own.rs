@@ -45,7 +45,7 @@ fn a_refutation_is_told_to_every_linked_member_at_once() {
 }
 
 #[test]
-fn what_is_older_than_this_life_is_ignored() {
+fn claims_about_an_earlier_life_of_this_node_are_ignored() {
     let mut hand = Hand::with(&["a"]);
     for old in [State::Alive, State::Suspect, State::Failed, State::Left] {
         let former = Claim {
@@ -172,7 +172,7 @@ fn claims_that_cannot_be_true_are_refused_and_counted() {
 
 /// The refutation may have been lost on a path that was cut. A member that repeats the accusation has not heard it.
 #[test]
-fn whoever_repeats_what_was_refuted_hears_the_refutation() {
+fn a_peer_that_repeats_a_refuted_claim_is_sent_the_refutation() {
     for accusation in [State::Suspect, State::Failed, State::Left] {
         let mut hand = Hand::with(&["a", "b"]);
         let heard = state(alive("m"), accusation);

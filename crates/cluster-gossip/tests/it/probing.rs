@@ -123,7 +123,7 @@ fn an_unanswered_ping_asks_all_other_observers_and_tries_a_stream() {
 }
 
 #[test]
-fn an_answer_through_somebody_else_ends_the_round_well() {
+fn an_ack_relayed_by_a_helper_completes_the_probe_round() {
     let mut hand = Hand::with(&["a", "b", "c"]);
     let (target, seq) = next_ping(&mut hand);
     let others = but(&["a", "b", "c"], &target);

@@ -132,7 +132,7 @@ fn a_crossing_whose_round_is_answered_is_no_suspicion() {
 }
 
 #[test]
-fn an_unwell_application_is_reported_once_until_it_is_well() {
+fn an_unhealthy_application_is_reported_once_until_it_recovers() {
     let mut hand = Hand::with(&["a", "b"]);
     let ack = |hand: &mut Hand, unhealthy| {
         let bytes = DatagramWriter::ack(1, None, unhealthy).finish();
@@ -222,7 +222,7 @@ fn late_turns_are_this_nodes_own_trouble() {
 
 /// A suspicion makes every observer of the accused member probe it at once, rather than at its turn.
 #[test]
-fn whoever_observes_the_accused_probes_it_at_once() {
+fn an_observer_probes_a_suspected_subject_at_once() {
     let mut hand = Hand::with(&["a", "b", "x"]);
     hand.pass(ms(10_000), &["a", "b", "x"]);
     hand.read();
@@ -236,7 +236,7 @@ fn whoever_observes_the_accused_probes_it_at_once() {
 /// If "a" hears "x" and this node does not, the path between them is dead. The link is given up, so that a new one may
 /// take another path. This happens only after several probes, and not if "x" itself is heard meanwhile.
 #[test]
-fn a_link_to_somebody_whom_only_others_hear_is_given_up() {
+fn a_link_to_a_member_that_answers_only_through_helpers_is_closed() {
     for heard_between in [false, true] {
         let mut hand = Hand::with(&["a", "x"]);
         hand.pass(ms(10_000), &["a", "x"]);

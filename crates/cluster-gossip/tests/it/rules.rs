@@ -112,7 +112,7 @@ fn news_of_a_member_spreads_and_old_news_does_not() {
 
 /// A member that was isolated may come back and claim that all others have failed.
 #[test]
-fn a_verdict_about_somebody_just_heard_is_taken_for_a_suspicion() {
+fn a_verdict_about_a_recently_heard_member_is_treated_as_a_suspicion() {
     let mut hand = Hand::with(&["a", "b", "x"]);
     hand.pass(ms(10_000), &["a", "b", "x"]);
     hand.hear("a", &[alive("y")]);
@@ -156,7 +156,7 @@ fn a_member_that_failed_hears_of_it_with_every_word() {
 }
 
 #[test]
-fn a_process_that_lost_the_name_does_not_say_goodbye_for_it() {
+fn a_leave_from_a_process_that_lost_its_name_is_ignored() {
     let mut hand = Hand::with(&["a", "x"]);
     // "x" is another life now, which this node has heard of but has no link to.
     let successor = Claim { life: cluster_types::Life::new(9, 9), ..raised(alive("x"), 5) };

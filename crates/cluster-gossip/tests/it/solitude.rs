@@ -56,7 +56,7 @@ fn the_last_one_knows_of_the_end_of_all_others_after_p() {
 }
 
 #[test]
-fn what_was_concluded_alone_is_taken_back_when_a_known_process_is_heard() {
+fn conclusions_reached_in_isolation_are_withdrawn_when_a_known_process_is_heard() {
     for span in [4_000, 20_000, 60_000] {
         let mut hand = met();
         alone_for(&mut hand, span);
@@ -80,7 +80,7 @@ fn what_was_concluded_alone_is_taken_back_when_a_known_process_is_heard() {
 /// Links end during the silence. Dials and probes that started in it fail after it, which says nothing about their
 /// targets.
 #[test]
-fn what_was_asked_in_the_silence_accuses_nobody_after_it() {
+fn probes_sent_during_isolation_raise_no_suspicion_afterwards() {
     for span in (2_000..9_000).step_by(50) {
         let mut hand = met();
         alone_for(&mut hand, span);
@@ -100,7 +100,7 @@ fn what_was_asked_in_the_silence_accuses_nobody_after_it() {
 
 /// After four seconds without hearing any member, one of five answers and the others do not.
 #[test]
-fn what_is_not_answered_when_it_is_asked_again_is_said_aloud() {
+fn suspicions_from_isolation_are_gossiped_if_a_new_probe_goes_unanswered() {
     let mut hand = met();
     alone_for(&mut hand, 4_000);
     hand.receive("a", Ping, 9, None, &[]);
@@ -139,7 +139,7 @@ fn a_new_process_of_a_dead_member_takes_nothing_back() {
 
 /// With few members left, turns are seconds apart, so the node probes all linked members before it assumes the worst.
 #[test]
-fn who_hears_nobody_for_two_periods_asks_around() {
+fn a_node_isolated_for_two_periods_pings_the_other_members() {
     let mut hand = met();
     alone_for(&mut hand, 1_900);
     hand.pass(ms(1_200), &[]);

@@ -12,7 +12,7 @@ use crate::hand::{BOOT_MS, Hand, alive, ms, node, raised, state};
 const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 #[test]
-fn who_joins_through_one_knows_all_and_is_known_to_all() {
+fn a_node_joining_through_one_seed_knows_all_and_is_known_to_all() {
     let mut cores = Cores::met(&FIVE);
     cores.add("f", Metadata::default());
     cores.join("f", "c");
@@ -32,7 +32,7 @@ fn who_joins_through_one_knows_all_and_is_known_to_all() {
 /// Two clusters that settled long ago, so that their members are no longer gossiped about: one link and one join unite
 /// them.
 #[test]
-fn who_joins_brings_whom_it_knows() {
+fn a_joining_node_introduces_the_members_it_knows() {
     let mut cores = Cores::default();
     for (name, first) in [("a", "a"), ("b", "a"), ("c", "c"), ("d", "c")] {
         cores.add_alone(name, Metadata::default());
@@ -87,7 +87,7 @@ fn metadata_short_and_long_reaches_all_and_each_change_is_one_version() {
 }
 
 #[test]
-fn a_farewell_is_known_to_all_at_once_and_counted() {
+fn a_leave_reaches_all_members_at_once_and_its_acks_are_counted() {
     let mut cores = Cores::met(&FIVE);
     let now = cores.now;
     assert_eq!(cores.core("b").leave_progress(), None);
@@ -107,7 +107,7 @@ fn a_farewell_is_known_to_all_at_once_and_counted() {
 }
 
 #[test]
-fn a_farewell_is_repeated_to_the_silent_until_they_are_gone() {
+fn a_leave_is_resent_to_silent_members_until_their_links_go_down() {
     let mut cores = Cores::met(&FIVE);
     cores.down.insert(node("e"));
     let now = cores.now;
@@ -127,7 +127,7 @@ fn a_farewell_is_repeated_to_the_silent_until_they_are_gone() {
 /// The link to one member is closed on its side only. Once others know of the leave, that member hears it from them,
 /// and it is not waited for.
 #[test]
-fn a_farewell_that_others_know_waits_two_seconds_for_the_last() {
+fn a_partly_acknowledged_leave_waits_two_seconds_for_the_last_ack() {
     let mut cores = Cores::met(&FIVE);
     cores.down.insert(node("e"));
     let now = cores.now;
@@ -173,7 +173,7 @@ fn all_can_leave_at_once() {
 }
 
 #[test]
-fn who_lost_its_name_leaves_without_a_word() {
+fn a_node_that_lost_its_name_leaves_without_announcing_it() {
     let mut cores = Cores::met(&["a", "b"]);
     let now = cores.now;
     // A newcomer that was rejected, and has found the process that holds the name.
@@ -278,7 +278,7 @@ fn a_failed_dial_is_looked_into_where_there_is_no_link() {
 }
 
 #[test]
-fn what_is_plausible_follows_the_wall_clock() {
+fn the_limit_on_plausible_incarnations_follows_the_wall_clock() {
     let mut hand = Hand::with(&["a", "b"]);
     let two_days = 2 * 24 * 3_600 * 1_000;
     let future = cluster_types::Claim { incarnation: Incarnation::from_unix_ms(BOOT_MS + two_days), ..alive("b") };
@@ -290,7 +290,7 @@ fn what_is_plausible_follows_the_wall_clock() {
 }
 
 #[test]
-fn stale_news_is_put_right_where_somebody_still_acts_on_it() {
+fn stale_claims_are_corrected_when_the_sender_would_still_act_on_them() {
     let claim = |by, s| state(raised(alive("x"), by), s);
     let cases = [
         // held, said, corrected
@@ -321,7 +321,7 @@ fn stale_news_is_put_right_where_somebody_still_acts_on_it() {
 }
 
 #[test]
-fn a_request_of_a_stranger_to_join_for_somebody_else_is_refused() {
+fn a_join_request_on_behalf_of_another_node_is_refused() {
     let mut cores = Cores::met(&["a", "b"]);
     let entry = cluster_gossip::wire::Entry {
         update: cluster_gossip::wire::Update::unproven(alive("x")),

@@ -97,7 +97,7 @@ fn asked(hand: &mut Hand) -> Vec<(String, Request)> {
 }
 
 #[test]
-fn a_farewell_counts_when_it_is_its_own_or_signed() {
+fn a_leave_counts_only_when_sent_or_signed_by_the_leaving_member() {
     let mut hand = sealed();
     let left = state(raised(alive("x"), 1), State::Left);
     for forged in [None, Some(signed("a", &statement_of(&left))), Some(signed("x", b"something else"))] {
@@ -138,7 +138,7 @@ fn a_members_word_is_its_own_and_nobody_elses() {
 }
 
 #[test]
-fn an_accusation_counts_in_the_name_of_whoever_signed_it() {
+fn a_vote_counts_only_for_the_voter_that_signed_it() {
     let mut hand = sealed();
     let genuine = vote_of("b", alive("x"), ms(2_000));
     let votes = |hand: &Hand| hand.swim.explain(hand.now, &node("x")).unwrap().votes.len();
@@ -265,7 +265,7 @@ fn an_accusation_beyond_ones_own_word_is_answered_with_that_word() {
 /// A newcomer may hear things about an unknown member that the member could never refute. The member's own claim,
 /// signed or over its own link, replaces them.
 #[test]
-fn the_own_word_of_somebody_is_better_than_an_accusation_beyond_it() {
+fn a_claim_by_the_subject_overrides_an_unproven_one_with_a_higher_incarnation() {
     let both = [State::Suspect, State::Alive];
     for (over_its_link, made_up) in both.into_iter().flat_map(|made_up| [(true, made_up), (false, made_up)]) {
         let mut hand = sealed();

@@ -133,7 +133,7 @@ fn facts_of_a_hello_are_facts() {
 
 /// Of two claims that differ only in their facts, all nodes keep the same one: the one with facts.
 #[test]
-fn facts_are_not_lost_to_whoever_has_none() {
+fn known_facts_survive_claims_that_carry_none() {
     let mut hand = Hand::with(&["a"]);
     for claim in [alive("x"), later("x"), alive("x")] {
         hand.hear("a", &[claim]);

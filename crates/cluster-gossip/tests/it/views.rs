@@ -47,7 +47,7 @@ fn changes_within_the_window_are_one() {
 }
 
 #[test]
-fn what_leaves_the_view_as_it_was_is_no_change() {
+fn events_that_leave_the_view_the_same_produce_no_change() {
     check(&[(0, "a", 1, Suspect), (10, "b", 1, Away), (20, "c", 1, Failed), (30, "c", 1, Alive)], &[]);
     check(&[(0, "d", 1, Alive), (10, "d", 1, Left)], &[]);
 }

@@ -255,7 +255,7 @@ impl ClusterBuilder {
                 let _ = tokio::task::spawn_blocking(move || thread.join()).await;
                 Err(error)
             }
-            Err(_dropped) => Err(StartError::Thread(std::io::Error::other("the I/O thread ended at once"))),
+            Err(_dropped) => Err(StartError::Thread(std::io::Error::other("the I/O thread exited during startup"))),
         }
     }
 

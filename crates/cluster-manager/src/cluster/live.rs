@@ -323,7 +323,7 @@ mod tests {
 
     /// Metadata arrives later, and may be the same as before.
     #[test]
-    fn whoever_waits_for_metadata_is_told_when_they_have_arrived() {
+    fn a_watcher_gets_an_update_when_metadata_arrives() {
         let mut scene = Scene::new();
         scene.hear("a", 1, State::Alive, "store");
         assert_eq!(scene.changes(), "a up");
@@ -338,7 +338,7 @@ mod tests {
 
     /// Even if so much happens that events are lost, the outcome is reported.
     #[test]
-    fn whoever_was_too_slow_is_told_what_became_of_all() {
+    fn a_lagging_watcher_is_told_the_net_change_of_every_member() {
         let mut scene = Scene::new();
         for node in ["stays", "goes", "comes back"] {
             scene.hear(&node.replace(' ', "-"), 1, State::Alive, "store");

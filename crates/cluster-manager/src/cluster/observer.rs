@@ -100,13 +100,13 @@ pub(crate) fn serve(router: &Router) {
     let served = router.on_call::<Observe, _, _>(|context, _, told| tell(context, told));
     if let Err(error) = served {
         // Most likely by another node that uses the same router: the handler then finds the right node in its context.
-        tracing::debug!(%error, "observers are served already");
+        tracing::debug!(%error, "observers are already being served");
     }
 }
 
 async fn tell(context: Context, mut told: ItemSender<(u64, Update)>) -> Result<(), HandlerError> {
     // The call must not keep the node alive.
-    let mut watch = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this node is about to end"))?.watch();
+    let mut watch = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this node is shutting down"))?.watch();
     let mut number = 0;
     let mut is_complete = false;
     loop {
@@ -230,7 +230,7 @@ impl Observer {
             None => self.known.lose_unnamed(),
             Some(Ok(Some((_, told)))) => self.known.take(Instant::now(), told),
             Some(ended) => {
-                tracing::debug!(?ended, "a node that was observed has ended, or its link");
+                tracing::debug!(?ended, "the observed node stopped, or its link closed");
                 self.heard = None;
             }
         }
@@ -254,7 +254,7 @@ impl Observer {
                 self.known.begin_anew();
             }
             Err(error) => {
-                tracing::debug!(%error, "no node can be observed; another attempt follows");
+                tracing::debug!(%error, "no node can be observed; retrying");
                 tokio::time::sleep(AGAIN).await;
             }
         }

@@ -48,7 +48,7 @@ mod tests {
     /// A new machine replaces an old one: nothing moves while both are there, and then the new one gets all keys of the
     /// old one.
     #[test]
-    fn who_takes_the_place_of_another_gets_what_that_one_had() {
+    fn a_replacement_member_inherits_the_keys_of_its_predecessor() {
         let member = |name: &str, state, life, place: Option<&str>| MemberInfo {
             node: name.parse().unwrap(),
             life: Life::new(1, life),

@@ -27,7 +27,7 @@ impl TryFrom<String> for Span {
 
     fn try_from(text: String) -> Result<Self, String> {
         let span = humantime::parse_duration(&text);
-        span.map(Self).map_err(|e| format!("{text:?} is no span: {e}; write it like \"500ms\" or \"1m 30s\""))
+        span.map(Self).map_err(|e| format!("{text:?} is not a duration: {e}; write it like \"500ms\" or \"1m 30s\""))
     }
 }
 
@@ -37,7 +37,7 @@ impl TryFrom<String> for Span {
 pub struct Size(u64);
 
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "no size: write it like \"64 MiB\", or as a number of bytes")]
+#[serde(untagged, expecting = "not a size: write it like \"64 MiB\", or as a number of bytes")]
 enum Written {
     Bytes(u64),
     Text(String),
@@ -72,7 +72,7 @@ impl TryFrom<Written> for Size {
             Written::Text(text) => {
                 let size = text.parse::<ByteSize>();
                 size.map(|size| Self(size.0))
-                    .map_err(|_reason| format!("{text:?} is no size: write it like \"64 MiB\""))
+                    .map_err(|_reason| format!("{text:?} is not a size: write it like \"64 MiB\""))
             }
         }
     }

@@ -96,7 +96,7 @@ impl DnsDiscovery {
             return Ok(resolver.clone());
         }
         let made = self.make();
-        let made = made.map_err(|e| self.failed(format!("the system's name servers cannot be found out: {e}")))?;
+        let made = made.map_err(|e| self.failed(format!("cannot determine the system's name servers: {e}")))?;
         Ok(resolver.insert(made).clone())
     }
 
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn services_that_are_not_looked_up_are_counted_until_somebody_asks() {
+    fn skipped_service_targets_are_counted_until_the_count_is_taken() {
         let discovery = DnsDiscovery::services("_cluster._udp.test.");
         let services = |n: usize| vec![("a.test.".to_owned(), 1); n];
         assert_eq!(discovery.some_of(services(TARGETS_MAX)).len(), TARGETS_MAX);

@@ -68,7 +68,7 @@ impl Discovery for FileDiscovery {
         });
         let text = read.await.map_err(|e| self.unavailable(e))?.map_err(|e| self.unavailable(e))?;
         if text.len() as u64 > FILE_LEN_MAX {
-            return Err(self.unavailable("it is longer than 1 MiB, and so no list of seeds"));
+            return Err(self.unavailable("it is longer than 1 MiB, the limit for a seed list"));
         }
         self.parse(&text)
     }
@@ -94,7 +94,7 @@ mod tests {
         assert_eq!(found, ["10.0.0.1:7946", "db-1.internal:7946"].map(|s| s.parse::<Seed>().unwrap()));
         std::fs::write(&path, "10.0.0.1:7946\n10.0.0.2\n").unwrap();
         let wrong = discovery.find().await.unwrap_err().to_string();
-        assert!(wrong.contains("seeds line 2: \"10.0.0.2\" is no seed"), "{wrong}");
+        assert!(wrong.contains("seeds line 2: \"10.0.0.2\" is not a valid seed"), "{wrong}");
         std::fs::write(&path, "#".repeat(1024 * 1024 + 1)).unwrap();
         assert!(discovery.find().await.unwrap_err().to_string().contains("longer than 1 MiB"));
         std::fs::write(&path, [0xff, 0xfe]).unwrap();

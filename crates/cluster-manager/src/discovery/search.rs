@@ -219,7 +219,7 @@ impl Search {
         status.last_error = Some(words);
         drop(status);
         if is_news {
-            tracing::warn!(%error, "a discovery failed; it is asked again");
+            tracing::warn!(%error, "discovery failed; retrying");
         }
     }
 

@@ -203,7 +203,7 @@ async fn hold(
                 }
             }
             Err(error) => {
-                tracing::debug!(%node, %addr, error, "no lifeline: its end will be known by its silence");
+                tracing::debug!(%node, %addr, error, "no lifeline: a crash of this member will only be detected by timeout");
                 if pause >= MISSING_AFTER {
                     // This address had its chance: perhaps only the second one can be reached from here.
                     addr = places.next().unwrap_or(addr);

@@ -65,7 +65,7 @@ impl Driver {
                 there.iter().for_each(|node| self.engine.handle_send_refused(now, node));
             }
             PoolEvent::Request(request) => self.handle_request(now, request),
-            _ => tracing::debug!("an event of the pool that this driver does not know"),
+            _ => tracing::debug!("unknown pool event"),
         }
     }
 

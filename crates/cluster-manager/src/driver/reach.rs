@@ -82,7 +82,7 @@ impl Reach {
     pub(super) fn note(&mut self, (node, addr): Word) {
         if let Some(addr) = addr {
             if self.not_reached.insert(node.clone(), addr) != Some(addr) {
-                tracing::warn!(%node, %addr, "a member does not answer at the address that it gives");
+                tracing::warn!(%node, %addr, "a member does not answer at its advertised address");
             }
         } else {
             self.looked_for.remove(&node);
@@ -97,7 +97,7 @@ impl Reach {
         if *reached == 1 {
             self.unreached_by.remove(from);
         } else {
-            tracing::warn!(by = %from, %addr, "this node is not reached at the address that it gives");
+            tracing::warn!(by = %from, %addr, "this node is unreachable at its advertised address");
             self.unreached_by.insert(from.clone(), addr);
         }
     }

@@ -42,7 +42,7 @@ fn no_answer() -> DialFailure {
 
 /// Addresses found while another one is being tried are tried next, not lost.
 #[test]
-fn what_is_found_during_a_search_is_tried_after_it() {
+fn seeds_discovered_during_a_join_attempt_are_tried_after_it() {
     let mut engine = engine();
     engine.discovered(at(0), vec![JoinSeed::Addr(addr(2))]);
     assert_eq!(read(&mut engine), (vec![2], vec![]));
@@ -78,7 +78,7 @@ fn many_seeds_do_not_keep_a_node_from_its_work() {
 
 /// A join by the application ends as if nothing had been discovered; the discovered addresses are tried after it.
 #[test]
-fn a_join_under_way_ends_with_its_own_seeds() {
+fn a_join_in_flight_ends_with_its_own_seeds() {
     let mut engine = engine();
     engine.join(at(0), vec![JoinSeed::Addr(addr(2))], false);
     engine.discovered(at(1), vec![JoinSeed::Addr(addr(3))]);

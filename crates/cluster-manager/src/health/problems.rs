@@ -24,7 +24,7 @@ impl Health {
         match (self.loop_answers, self.leaving) {
             (false, true) => vec!["the node has stopped".into()],
             (false, false) => {
-                vec!["the membership loop did not answer within a second: restart the process if it lasts".into()]
+                vec!["the membership loop did not answer within a second: restart the process if this persists".into()]
             }
             (true, _) => {
                 [self.fatal(), self.membership(), self.machine(), self.trust(), self.paths(), self.links()].concat()
@@ -35,9 +35,9 @@ impl Health {
     /// The problems that only a restart solves.
     fn fatal(&self) -> Vec<String> {
         present([
-            self.name_lost.then(|| "another live process has this node's name: end this one, or give it another name".into()),
+            self.name_lost.then(|| "another live process has this node's name: stop this one, or give it another name".into()),
             self.address_gone.map(|ip| {
-                format!("the others know this node by {ip}, which this machine has no more: start it again with an address that is there")
+                format!("the others know this node by {ip}, which this machine no longer has: restart it with a current address")
             }),
         ])
     }
@@ -57,14 +57,14 @@ impl Health {
             (!self.application_healthy).then(|| "the application says that it is unhealthy: see its log".into()),
         ]);
         let failing = self.discoveries.iter().filter_map(|discovery| discovery.last_error.as_ref());
-        problems.extend(failing.map(|error| format!("a discovery fails: {error}; check its name or path")));
+        problems.extend(failing.map(|error| format!("discovery is failing: {error}; check its name or path")));
         problems
     }
 
     fn join_problem(&self) -> String {
         if let Some(expected) = self.expected {
             return format!(
-                "{} of {expected} expected members have come: start the others, or expect fewer",
+                "{} of {expected} expected members have joined: start the others, or expect fewer",
                 self.most_seen
             );
         }
@@ -90,10 +90,10 @@ impl Health {
         let seconds = self.withheld.as_secs();
         present([
             (self.withheld >= WITHHELD_MUCH).then(|| {
-                format!("a quota of CPU kept this process from running for {seconds} s of the last minute: give it more, or a limit that lets it run in bursts (cpu.max of its control group)")
+                format!("a CPU quota throttled this process for {seconds} s of the last minute: give it more, or a limit that lets it run in bursts (cpu.max of its control group)")
             }),
-            (self.local_health >= 4).then(|| "this node trusts its own judgement little: check the machine's load and packet loss".into()),
-            self.clock_offset.map(|offset| format!("this node's clock is {offset} most others: set it by NTP")),
+            (self.local_health >= 4).then(|| "this node's local health is poor: check the machine's load and packet loss".into()),
+            self.clock_offset.map(|offset| format!("this node's clock is {offset} most others: sync it with NTP")),
         ])
     }
 
@@ -111,12 +111,12 @@ impl Health {
         let down = self.links_wanted.saturating_sub(self.links_up);
         present([
             (self.lifelines == 0 && self.lifelines_missing > 0).then(|| {
-                "TCP passes to no other member: crashes are known after seconds, not milliseconds; allow it on the port that is used over UDP".into()
+                "no other member is reachable over TCP: crashes take seconds to detect, not milliseconds; allow TCP on the same port as UDP".into()
             }),
             (down > 0).then(|| {
                 let known = self.links_missing.iter().take(LINKS_TOLD);
                 let why: String = known.map(|(node, why)| format!("; none to {node}: {why}")).collect();
-                format!("{down} of {} control links are down{why}; check the firewalls if it lasts", self.links_wanted)
+                format!("{down} of {} control links are down{why}; check the firewalls if this persists", self.links_wanted)
             }),
         ])
     }
@@ -124,16 +124,18 @@ impl Health {
     /// The problems with the network paths between this node and others.
     fn paths(&self) -> Vec<String> {
         let unreached = self.unreached_by.iter().map(|(node, addr)| {
-            format!("{node} does not reach this node at {addr}, which it gives as its address: let it advertise one that others can dial")
+            format!(
+                "{node} does not reach this node at {addr}, its advertised address: advertise one that others can dial"
+            )
         });
         let not_reached = self.not_reached.iter().map(|(node, addr)| {
-            format!("{node} does not answer at {addr}, which it gives as its address: messages to it will fail; check its firewall and the address that it advertises")
+            format!("{node} does not answer at {addr}, its advertised address: messages to it will fail; check its firewall and the address that it advertises")
         });
         let detours = self.detours.iter().map(|(node, way)| match way {
-            Way::Tcp => format!("{node} is reached over TCP only, which is slower: let UDP pass between the two"),
+            Way::Tcp => format!("{node} is reached over TCP only, which is slower: allow UDP between the two"),
             _ => format!(
-                "{node} is reached from another port of this node only: something on the way drops what goes between the usual ones, such as an old translation of \
-                 addresses, or one dead path of several; check the connection tracking and the routes between them"
+                "{node} is reached from another port of this node only: traffic between the usual ports is being dropped, for example by a stale NAT \
+                 mapping, or one dead path of several; check the connection tracking and the routes between them"
             ),
         });
         unreached.chain(not_reached).chain(detours).collect()
@@ -145,15 +147,15 @@ impl Health {
         let soon = self.certificate_span.map_or(CERTIFICATE_SOON, |span| CERTIFICATE_SOON.min(span / share));
         let failing = self.renewal.as_ref().and_then(|renewal| renewal.last_error.as_ref());
         let cause = match failing {
-            Some(error) => format!("it is not renewed: {error}"),
+            Some(error) => format!("renewal is failing: {error}"),
             None if self.renewal.is_some() => "check the tool that renews it: its files are read every 30 s".to_owned(),
-            None => "issue a new one, and have it read".to_owned(),
+            None => "issue a new one and reload it".to_owned(),
         };
         if left.is_zero() {
-            let effect = "links that are there stay for an hour, new ones fail, and with them messages";
+            let effect = "existing links stay up for an hour; new links fail, as do messages that need them";
             return Some(format!("this node's certificate is not valid now: {effect}; {cause}"));
         }
-        let words = || format!("this node's certificate ends in {}; {cause}", rounded(left));
+        let words = || format!("this node's certificate expires in {}; {cause}", rounded(left));
         (left < soon || failing.is_some()).then(words)
     }
 }

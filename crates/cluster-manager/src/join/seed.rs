@@ -31,7 +31,9 @@ pub enum Seed {
 
 /// A text that is neither an address nor a name with a port.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no seed: give an address with its port (10.0.0.1:7000) or a name with one (db.internal:7000)")]
+#[error(
+    "{0:?} is not a valid seed: give an address with its port (10.0.0.1:7000) or a name with one (db.internal:7000)"
+)]
 pub struct SeedError(String);
 
 impl FromStr for Seed {
@@ -99,7 +101,7 @@ mod tests {
             ["", "db", "db:", ":7000", "db:0", "db:65536", "10.0.0.256:7000", "a b:1", "::1:7000", "http://db:1"]
         {
             let error = wrong.parse::<Seed>().unwrap_err().to_string();
-            assert!(error.starts_with(&format!("{wrong:?} is no seed")), "{error}");
+            assert!(error.starts_with(&format!("{wrong:?} is not a valid seed")), "{error}");
         }
     }
 }

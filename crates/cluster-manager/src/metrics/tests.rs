@@ -183,7 +183,7 @@ fn each_drop_with_a_number_of_its_own_is_read_from_it() {
 
 /// A loop that does not answer makes no counter fall.
 #[test]
-fn what_only_the_loop_knows_is_left_out_while_it_does_not_answer() {
+fn loop_metrics_are_omitted_while_the_loop_is_unresponsive() {
     let stuck = Sources { health: Health::default(), ..sources() };
     let metrics = Metrics::from_sources(stuck);
     assert!(OF_THE_LOOP.iter().all(|name| metrics.value(name, "").is_none()));

@@ -5,7 +5,7 @@ use cluster_failure::BreakerState::{Closed, HalfOpen, Open};
 
 /// If events were missed, the breaker's present state is published, once.
 #[test]
-fn what_was_missed_of_a_breaker_is_told_as_it_is_now() {
+fn missed_breaker_events_are_replaced_by_the_current_state() {
     let mut told = PublishedBreaker::default();
     let after_missing = |told: &mut PublishedBreaker, now| told.news(&PeerEvent::Lagged(70), || now);
     assert_eq!(after_missing(&mut told, Some(Closed)), None, "it is what it was");

@@ -229,7 +229,7 @@ fn a_power_cut_between_any_two_operations_leaves_the_former_state_or_the_new_one
 }
 
 #[test]
-fn what_was_cut_short_is_cleared_away_and_nothing_else() {
+fn cleanup_removes_only_abandoned_temporary_files() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join(NAME);
     let names =

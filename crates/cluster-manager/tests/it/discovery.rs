@@ -57,7 +57,7 @@ async fn a_node_is_ready_once_a_stale_record_is_gone() {
 }
 
 #[tokio::test]
-async fn a_list_is_asked_until_somebody_is_there() {
+async fn a_fixed_list_is_retried_until_a_node_answers() {
     let authority = authority();
     let later = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port");
     let addr = later.local_addr().expect("an address");
@@ -111,7 +111,7 @@ async fn two_clusters_become_one_when_one_is_told_of_the_other() {
 
 /// A member leaves, and another one with a new name takes its address: a list with that address still leads there.
 #[tokio::test]
-async fn who_takes_the_place_of_one_who_left_is_found() {
+async fn a_new_node_at_the_address_of_a_left_member_is_discovered() {
     let authority = authority();
     let gone = Cluster::local("gone", &authority).start().await.expect("it starts");
     let place = gone.local_addr();
@@ -155,7 +155,7 @@ async fn a_discovery_that_panics_has_failed_and_is_asked_again() {
     };
     tokio::time::timeout(TIMEOUT, asked_twice).await.expect("it is asked again");
     let health = node.health().await;
-    assert!(health.to_string().contains("a discovery fails: a planted panic: it panicked"), "{health}");
+    assert!(health.to_string().contains("discovery is failing: a planted panic: it panicked"), "{health}");
     assert!(node.shutdown(TIMEOUT).await.is_clean());
 }
 

@@ -128,7 +128,7 @@ async fn metadata_reaches_the_others() {
 
 /// Two parts of a program change one key each, at the same time.
 #[tokio::test]
-async fn who_changes_one_thing_that_it_says_leaves_the_others() {
+async fn changing_one_metadata_key_keeps_the_others() {
     let (a, b) = pair(&authority()).await;
     let own = |key: &str, value: Option<&str>| [(key.to_owned(), value.map(str::to_owned))];
     let mut events = a.subscribe();
@@ -162,7 +162,7 @@ async fn a_broadcast_is_an_event_at_the_others_and_too_long_a_one_is_refused() {
 
 /// The application reports that it is unhealthy: the others publish that, and do not declare the node failed.
 #[tokio::test]
-async fn an_unwell_application_is_reported_by_the_others() {
+async fn an_unhealthy_application_is_reported_by_the_other_members() {
     let (a, b) = pair(&authority()).await;
     let mut events = a.subscribe();
     b.set_healthy(false).await;
@@ -231,7 +231,7 @@ fn threads() -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_dropped_handle_says_goodbye_and_leaves_no_thread_and_no_socket() {
+async fn a_dropped_handle_leaves_the_cluster_and_frees_its_thread_and_socket() {
     let authority = authority();
     let a = start("a", &authority).await;
     let b = start("dropped", &authority).await;
@@ -250,7 +250,7 @@ async fn a_dropped_handle_says_goodbye_and_leaves_no_thread_and_no_socket() {
 }
 
 #[tokio::test]
-async fn a_taken_name_ends_the_join_and_the_loser_says_no_goodbye() {
+async fn a_taken_name_ends_the_join_and_the_loser_announces_no_leave() {
     let authority = authority();
     let (a, b) = pair(&authority).await;
     let second = start("b", &authority).await;
@@ -287,7 +287,7 @@ async fn a_start_that_fails_says_why_and_leaves_nothing() {
     let bad = Cluster::local("c", &authority).configure(|config| config.swim.observers = 0).start().await;
     assert_eq!(
         bad.expect_err("nobody looks").to_string(),
-        "[membership] observers = 0: it must be 1 to 256: somebody must look"
+        "[membership] observers = 0: it must be 1 to 256: each member needs an observer"
     );
     assert!(Cluster::local("not a name", &authority).start().await.is_err());
     assert!(!threads().iter().any(|name| name == "cluster c"));

@@ -137,7 +137,7 @@ async fn a_node_talks_with_itself() {
     let served = a.service(a.node()).oneshot(Request::new(ECHO, "tower", TIMEOUT)).await;
     assert_eq!(served.expect("answered").body, "tower");
     let refused = a.request(a.node(), WORDS, "x", TIMEOUT).await.expect_err("nobody serves it");
-    assert_eq!(refused.to_string(), format!("a refused it (unsupported): nobody there serves {WORDS}"));
+    assert_eq!(refused.to_string(), format!("a refused it (unsupported): the peer has no handler for {WORDS}"));
     let refused = a.send(a.node(), Message::new(ECHO, "x")).await.expect("taken").await;
     assert_eq!(refused.to_string(), "not sent: the receiver refused it: unsupported");
     let shouted = [a.open_stream(a.node(), UPPER, TIMEOUT).await, a.open_bulk(a.node(), UPPER, TIMEOUT).await];
@@ -163,7 +163,7 @@ async fn a_node_talks_with_itself() {
 
 /// Queued messages are handled, and a handler that would go on for ever can still finish cleanly.
 #[tokio::test]
-async fn what_a_node_says_to_itself_is_over_before_it_ends() {
+async fn messages_and_streams_from_a_node_to_itself_finish_before_it_shuts_down() {
     let authority = Cluster::local_authority("test").expect("an authority");
     // No message is handled before the end has begun.
     let ending = CancellationToken::new();
@@ -249,7 +249,7 @@ async fn a_handler_has_its_node_and_does_not_keep_it() {
 }
 
 #[tokio::test]
-async fn what_is_sent_to_all_ends_for_each() {
+async fn send_to_all_returns_an_outcome_for_each_member() {
     let authority = Cluster::local_authority("test").expect("an authority");
     let a = start("a", &authority, Router::new()).await;
     let ((serving_b, mut heard_b), (serving_c, mut heard_c)) = (router(), router());
@@ -302,7 +302,7 @@ async fn the_breaker_of_a_member_is_an_event_and_no_verdict() {
     let (a, b) = with_one_who_has_no_room().await;
     let mut events = a.subscribe();
     let error = a.request(b.node(), ECHO, "x", TIMEOUT).await.expect_err("it has no place for anybody");
-    assert!(error.to_string().contains("the peer has all the connections it may have"), "{error}");
+    assert!(error.to_string().contains("the peer has reached its connection limit"), "{error}");
     assert_eq!(error.fate(), Fate::NotSent);
     until(&mut events, "the breaker", about("breaker_open", "b")).await;
     assert!(a.member("b").expect("known").state.is_live());
@@ -315,7 +315,7 @@ async fn the_breaker_of_a_member_is_an_event_and_no_verdict() {
 
 /// As for an upgrade: the node keeps its keys, and messages to it wait.
 #[tokio::test]
-async fn who_restarts_keeps_its_place_and_its_messages() {
+async fn a_restarted_member_keeps_its_placement_and_its_queued_messages() {
     let authority = Cluster::local_authority("test").expect("an authority");
     let a = start("a", &authority, Router::new()).await;
     let b = start("b", &authority, Router::new()).await;

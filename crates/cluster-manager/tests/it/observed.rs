@@ -30,7 +30,7 @@ impl Write for Log {
 }
 
 #[tokio::test]
-async fn what_happens_is_counted_and_told_within_the_span_of_its_node() {
+async fn activity_is_counted_and_logged_within_the_span_of_its_node() {
     let log = Log::default();
     let writer = log.clone();
     tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).init();

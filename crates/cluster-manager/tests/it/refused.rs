@@ -20,7 +20,7 @@ fn issue(authority: &Authority, cluster: &str, from_hours: i64) -> Credentials {
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_certificate_a_clock_or_a_name_is_told_apart() {
+async fn join_errors_distinguish_certificate_clock_and_name_problems() {
     let prod = authority("prod");
     let seed = Cluster::local("a", &prod).revoked("b".parse::<Revocations>().expect("a name")).start();
     let friendly = Cluster::local("c", &prod).start();

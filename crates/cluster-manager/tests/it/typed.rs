@@ -101,16 +101,16 @@ async fn values_go_as_they_are_and_come_as_they_were() {
 }
 
 #[tokio::test]
-async fn who_means_another_type_by_a_channel_is_told_so() {
+async fn a_type_mismatch_on_a_channel_is_reported_to_the_caller() {
     let (a, b, _heard) = pair().await;
     // A variant that the other side does not know yet: nothing was done.
     let error = a.ask(b.node(), &LaterBalance::Since(3), TIMEOUT).await.expect_err("not known over there");
     assert_eq!(error.fate(), Fate::NotSent);
     let words = error.to_string();
-    assert!(words.contains("bytes are no Balance") && words.contains("same version"), "{words}");
+    assert!(words.contains("bytes are not a valid Balance") && words.contains("same version"), "{words}");
     // An unrelated type: the two bytes derived from its name give it away.
     let error = a.ask(b.node(), &Weather, TIMEOUT).await.expect_err("nobody knows the weather there");
-    assert!(error.to_string().contains("are no Balance: whoever sent them means another type"), "{error}");
+    assert!(error.to_string().contains("are not a Balance: the sender uses a different type"), "{error}");
     // A variant that it knows, but a reply that this side cannot decode: the request was handled.
     let error = a.ask(b.node(), &LaterBalance::Of("ann".into()), TIMEOUT).await.expect_err("not to be read");
     assert!(matches!(error, MessageError::Unreadable { .. }), "{error}");

@@ -22,10 +22,10 @@ pub enum CallError {
     #[error("the call was rejected: {0}")]
     Refused(String),
     /// The handler failed part-way through.
-    #[error("it failed over there: {0}")]
+    #[error("the remote handler failed: {0}")]
     Failed(String),
     /// The link or the stream ended before the outcome was known.
-    #[error("it was cut short: {0}")]
+    #[error("the call was interrupted: {0}")]
     CutShort(String),
     /// The call's deadline has passed.
     #[error("its deadline has passed")]
@@ -34,7 +34,7 @@ pub enum CallError {
     #[error(transparent)]
     Typed(#[from] TypedError),
     /// The item is too long: send it as several.
-    #[error("{len} bytes at once, and at most {ITEM_LEN_MAX} are said")]
+    #[error("the item is {len} bytes long: at most {ITEM_LEN_MAX} are allowed")]
     TooLong {
         /// Its length in bytes.
         len: usize,
@@ -85,8 +85,8 @@ impl From<CallError> for HandlerError {
 pub(super) fn cut_short(name: &str, error: io::Error) -> CallError {
     match stream_code(&error) {
         Some(CloseCode::DEADLINE) => CallError::Late,
-        Some(CloseCode::UNSUPPORTED) => CallError::Refused(format!("nobody there serves {name}")),
-        Some(CloseCode::DRAINING) => CallError::Refused("it is about to go".into()),
+        Some(CloseCode::UNSUPPORTED) => CallError::Refused(format!("the peer has no handler for {name}")),
+        Some(CloseCode::DRAINING) => CallError::Refused("the peer is shutting down".into()),
         Some(code) => CallError::CutShort(code.to_string()),
         None => CallError::CutShort(error.to_string()),
     }

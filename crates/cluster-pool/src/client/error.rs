@@ -76,7 +76,7 @@ pub enum ClientError {
         failures: Vec<String>,
     },
     /// The source has no credentials.
-    #[error("there are no credentials to begin with")]
+    #[error("the initial credentials cannot be loaded")]
     Credentials {
         /// The cause.
         source: PkiError,
@@ -88,7 +88,7 @@ pub enum ClientError {
         identity: String,
     },
     /// A setting is invalid.
-    #[error("the settings cannot work: {reason}")]
+    #[error("invalid settings: {reason}")]
     Config {
         /// Which one, and why.
         reason: String,

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_says_nothing_is_asked_last_until_it_does() {
+    async fn a_silent_host_is_tried_last_until_it_answers() {
         let hosts = hosts(3);
         assert!(chosen(&hosts, 100).contains(&2));
         let asking = hosts.all()[1].ask();

@@ -105,7 +105,7 @@ impl Authority {
                 .is_ok_and(|parsed| *parsed.subject_public_key_info() == public[..])
         };
         let certificate = certificates.iter().find(is_its).cloned().ok_or_else(|| PkiError::Issue {
-            reason: "the authority's key belongs to none of its certificates: one of the two files is another's".into(),
+            reason: "the authority's key matches none of its certificates: one of the two files belongs to another authority".into(),
         })?;
         let cluster = super::cluster_of_authority(&certificate).map_err(|source| PkiError::Identity { source })?;
         // A signed certificate takes only the issuer's name and key id from these, and both follow from the cluster and

@@ -9,15 +9,15 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, Certificat
 #[non_exhaustive]
 pub enum EncodingError {
     /// The file is empty.
-    #[error("it is empty: whoever writes it had not finished, or found no room")]
+    #[error("it is empty: it was not fully written, or the disk is full")]
     Empty,
     /// The file is UTF-16 text.
     #[error("it is UTF-16 text, as PowerShell's `>` writes it: save it as UTF-8 or ASCII")]
     Utf16,
     /// The key needs a password.
     #[error(
-        "the key is protected by a password, for which nobody can be asked: write it without one (`openssl pkey -in KEY -out NEW`) \
-         and let its owner alone read it"
+        "the key is protected by a password, which cannot be prompted for: write it without one (`openssl pkey -in KEY -out NEW`) \
+         and make it readable only by its owner"
     )]
     Encrypted,
     /// The file contains something else.
@@ -43,7 +43,7 @@ pub enum EncodingError {
 const CERTIFICATE: &str = "certificate";
 const KEY: &str = "private key";
 const LIST: &str = "revocation list";
-const REQUEST: &str = "request for a certificate";
+const REQUEST: &str = "certificate request";
 
 /// All certificates, in the order of the file.
 pub(super) fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, EncodingError> {
@@ -67,7 +67,7 @@ pub(super) fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Encodi
     if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(EncodingError::Encrypted);
     }
-    let hint = ": are the files of key and certificate the wrong way round?";
+    let hint = ": are the key and certificate files the wrong way round?";
     let mut keys: Vec<PrivateKeyDer<'static>> = all_of(bytes, KEY, hint)?;
     Ok(keys.swap_remove(0))
 }
@@ -113,7 +113,7 @@ fn all_of<T: PemObject>(bytes: &[u8], wanted: &'static str, hint: &'static str) 
     let found = match kinds.last() {
         Some(SectionKind::Certificate) => "a certificate",
         Some(SectionKind::PrivateKey | SectionKind::RsaPrivateKey | SectionKind::EcPrivateKey) => "a private key",
-        Some(SectionKind::Csr) => "a request for a certificate",
+        Some(SectionKind::Csr) => "a certificate request",
         Some(SectionKind::Crl) => "a revocation list",
         Some(SectionKind::PublicKey) => "a public key",
         _ if bytes.windows(10).any(|at| at == b"-----BEGIN") => "something else",
@@ -124,9 +124,9 @@ fn all_of<T: PemObject>(bytes: &[u8], wanted: &'static str, hint: &'static str) 
 
 fn words_of(error: PemError) -> String {
     match error {
-        PemError::MissingSectionEnd { .. } => "it ends in the middle: whoever writes the file had not finished".into(),
+        PemError::MissingSectionEnd { .. } => "it is truncated: the file was not fully written".into(),
         PemError::IllegalSectionStart { line } => {
-            format!("{:?} begins nothing", String::from_utf8_lossy(&line).trim_end())
+            format!("{:?} is not a valid BEGIN line", String::from_utf8_lossy(&line).trim_end())
         }
         PemError::Base64Decode(_) => "there are characters in it that do not belong there, or some are missing".into(),
         other => other.to_string(),

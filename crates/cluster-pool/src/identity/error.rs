@@ -80,13 +80,13 @@ pub enum PkiError {
         wanted: Box<Identity>,
     },
     /// A certificate names no identity.
-    #[error("the certificate is of no use")]
+    #[error("the certificate is unusable")]
     Identity {
         /// Why.
         source: IdentityError,
     },
     /// Credentials that were not loaded from a file are unusable.
-    #[error("the credentials are of no use")]
+    #[error("the credentials are unusable")]
     Credentials {
         /// Why.
         #[from]

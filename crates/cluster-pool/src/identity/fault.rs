@@ -32,7 +32,7 @@ pub enum CredentialsError {
     },
     /// The key belongs to another certificate.
     #[error(
-        "the key does not fit the certificate: they come from two requests, or one of the two files is not renewed yet"
+        "the key does not match the certificate: they come from two requests, or one of the two files is not renewed yet"
     )]
     OtherKey,
     /// Keys of this kind cannot sign here.
@@ -42,7 +42,9 @@ pub enum CredentialsError {
         reason: String,
     },
     /// There are more certificates between the node's own and an authority than peers accept.
-    #[error("{count} certificates lead up from the node's own, and peers take 8: leave out those that nobody needs")]
+    #[error(
+        "the chain has {count} certificates above the node's own, but peers accept at most 8: remove the unneeded ones"
+    )]
     TooMany {
         /// How many, including the node's own.
         count: usize,
@@ -53,7 +55,7 @@ pub enum CredentialsError {
     )]
     NoAuthority,
     /// The certificate names no member or client.
-    #[error("the certificate is nobody's in this cluster: {source}")]
+    #[error("the certificate has no identity in this cluster: {source}")]
     Identity {
         /// Why.
         source: IdentityError,
@@ -101,14 +103,14 @@ pub(super) fn fault_of_chain(error: &Error, facts: Option<&CertificateFacts>, un
         Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => {
             let (end, now) = (date(not_after.as_secs()), date(unix_s));
             let reason = format!(
-                "the certificate, or one between it and its authority, ended on {end}, and it is {now}: renew it, or set the clock"
+                "the certificate, or one between it and its authority, expired on {end}, and it is now {now}: renew it, or set the clock"
             );
             return CredentialsError::NotNow { reason };
         }
         Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. }) => {
             let (beginning, now) = (date(not_before.as_secs()), date(unix_s));
             let reason = format!(
-                "the certificate begins on {beginning}, and it is {now}: one of the clocks is wrong, this machine's or the authority's"
+                "the certificate is not valid until {beginning}, and it is now {now}: one of the clocks is wrong, this machine's or the authority's"
             );
             return CredentialsError::NotNow { reason };
         }
@@ -123,11 +125,11 @@ fn remedy(fault: &CertificateError, facts: Option<&CertificateFacts>) -> String 
     match fault {
         CertificateError::UnknownIssuer => format!(
             "no authority that is trusted here has signed the certificate: add {issuer} to the authorities, or, if it is an intermediate one, put its \
-             certificate behind the node's own"
+             certificate after the node's own"
         ),
         CertificateError::BadSignature => {
             format!(
-                "another authority that is also called {issuer} has signed the certificate: one of the two files is of another cluster, or old"
+                "another authority that is also called {issuer} has signed the certificate: one of the two files belongs to another cluster or is out of date"
             )
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {

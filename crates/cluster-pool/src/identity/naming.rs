@@ -22,7 +22,7 @@ use super::{Identity, IdentityError, Role};
 /// let vault = Naming::of("prod".parse()?).members("*.db.example.org")?.clients("*.apps.example.org")?;
 ///
 /// let error = Naming::of("prod".parse()?).members("spiffe://*/db").unwrap_err();
-/// assert!(error.to_string().contains("behind the host"));
+/// assert!(error.to_string().contains("after the host"));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Default)]
@@ -229,7 +229,7 @@ impl Pattern {
         if let Some((_scheme, rest)) = before.split_once("://") {
             if !rest.contains('/') {
                 return Err(wrong(
-                    "the * must come behind the host: whoever signs for another host would choose the name",
+                    "the * must come after the host: otherwise the issuer for another host could choose the name",
                 ));
             }
         } else if is_uri || text.contains('/') {
@@ -355,12 +355,12 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_that_lets_somebody_choose_a_name_is_none() {
+    fn a_malformed_or_spoofable_name_pattern_is_rejected() {
         let wrong = |pattern: &str| naming().members(pattern).unwrap_err().to_string();
         assert!(wrong("spiffe://example.org/db").contains("a * must stand for the name"));
         assert!(wrong("*.*.example.org").contains("more than one *"));
-        assert!(wrong("spiffe://*/db").contains("behind the host"));
-        assert!(wrong("spiffe://example.*").contains("behind the host"));
+        assert!(wrong("spiffe://*/db").contains("after the host"));
+        assert!(wrong("spiffe://example.*").contains("after the host"));
         assert!(wrong("*/db").contains("neither a URI"));
     }
 }

@@ -146,7 +146,7 @@ impl Pki {
     pub fn load_or_issue(&self, holder: impl Into<Role>, unix_s: u64) -> Result<Credentials, PkiError> {
         let (credentials, obstacle) = self.load_or_try_to_issue(&holder.into(), unix_s)?;
         if let Some(error) = obstacle {
-            tracing::warn!(%error, "no new certificate can be made: the one that is there is used");
+            tracing::warn!(%error, "cannot issue a new certificate: using the existing one");
         }
         Ok(credentials)
     }

@@ -27,7 +27,7 @@ use super::Identity;
 #[non_exhaustive]
 pub enum ReloadError {
     /// They are for another identity: a process keeps its name for life.
-    #[error("the new certificate is for {found}, this process is {own}: the one before stays in use")]
+    #[error("the new certificate is for {found}, this process is {own}: the previous one stays in use")]
     OtherIdentity {
         /// The identity of this process.
         own: Box<Identity>,
@@ -35,13 +35,13 @@ pub enum ReloadError {
         found: Box<Identity>,
     },
     /// No peer would accept them now, and the previous ones are still valid.
-    #[error("the new certificate is not taken, the one before stays in use: {reason}")]
+    #[error("the new certificate was rejected, the previous one stays in use: {reason}")]
     Refused {
         /// Why peers would refuse them, and what to do.
         reason: String,
     },
     /// TLS cannot use them.
-    #[error("the new certificate cannot be used, the one before stays: {reason}")]
+    #[error("the new certificate cannot be used, the previous one stays in use: {reason}")]
     Unusable {
         /// The TLS library's message.
         reason: String,

@@ -68,7 +68,7 @@ impl NodeSecret {
     pub fn kept_in_or_new(path: &Path) -> Result<Self, PkiError> {
         match Self::kept_in(path) {
             Err(PkiError::File { source, .. }) if !path.exists() => {
-                tracing::debug!(path = %path.display(), reason = %source, "no secret is kept: peers notice a restart later");
+                tracing::debug!(path = %path.display(), reason = %source, "the secret cannot be stored: peers will take longer to notice a restart");
                 Self::generate()
             }
             other => other,

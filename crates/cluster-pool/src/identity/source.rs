@@ -68,7 +68,7 @@ impl CredentialsSource for PkiSource {
         let obstacle = obstacle.map(|error| in_words(&error));
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(reason) = obstacle.as_ref().filter(|reason| said.as_ref() != Some(reason)) {
-            tracing::warn!(%reason, "the authority's key is here, and no new certificate can be made with it: the one that is there is used");
+            tracing::warn!(%reason, "the authority's key is present, but issuing a new certificate failed: using the existing one");
         }
         *said = obstacle;
         Ok(credentials)

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_member_signed_is_good_in_its_name_alone() {
+    fn a_signature_is_valid_only_for_the_member_that_made_it() {
         let authority = Authority::generate("test".parse().unwrap(), NOW).unwrap();
         let [a, b] = ["a", "b"].map(|name| credentials(&authority, name));
         let (signer, judge) = (Signatures::new(&a).unwrap(), Signatures::new(&b).unwrap());

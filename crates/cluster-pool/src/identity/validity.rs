@@ -76,7 +76,7 @@ mod tests {
     const NOW: u64 = 1_795_000_000;
 
     #[test]
-    fn what_is_left_falls_to_nothing_and_is_nothing_before_the_beginning() {
+    fn remaining_validity_falls_to_zero_and_is_zero_before_the_start() {
         let validity = Validity { from_unix_s: NOW, until_unix_s: NOW + 100 };
         let left = [NOW - 1, NOW, NOW + 40, NOW + 100, NOW + 101].map(|at| validity.left_at(at).as_secs());
         assert_eq!(left, [0, 100, 60, 0, 0]);

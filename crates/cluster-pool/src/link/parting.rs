@@ -206,7 +206,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_told_is_heard_and_no_bytes_panic(opened: u64, seen: u64, idle: bool, later: Vec<u8>) {
+        fn stream_counts_round_trip_and_decoding_never_panics(opened: u64, seen: u64, idle: bool, later: Vec<u8>) {
             let told = StreamCounts { opened, seen, idle };
             let bytes = [&told.encode(3)[1..], &later].concat();
             prop_assert_eq!(StreamCounts::decode(&bytes), Some(told));

@@ -242,7 +242,7 @@ impl Link {
 }
 
 /// A request in flight. If it is dropped before its answer, the other side stops, too.
-#[must_use = "a request that is dropped is given up"]
+#[must_use = "dropping a request cancels it"]
 pub(crate) struct Asking<'a> {
     link: &'a Link,
     place: usize,

@@ -129,7 +129,7 @@ impl StripedRecv {
             let next = (self.turn.stripe + ended) % stripes;
             ready!(Pin::new(&mut *self.stripes[next]).poll_read(cx, &mut rest))?;
             if !rest.filled().is_empty() {
-                let words = "a large transfer ended on one of its streams and goes on on another";
+                let words = "a large transfer ended on one of its streams but continues on another";
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, words)));
             }
             ended += 1;

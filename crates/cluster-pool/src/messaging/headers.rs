@@ -40,13 +40,13 @@ pub struct Headers(
 #[non_exhaustive]
 pub enum HeaderError {
     /// The name is empty, too long, or has a character that HTTP and gRPC do not allow.
-    #[error("{name:?} is no name of a header: it may have a-z, 0-9, `-`, `_` and `.`, and 1 to 255 of them")]
+    #[error("{name:?} is not a valid header name: use 1 to 255 characters from a-z, 0-9, `-`, `_` and `.`")]
     Name {
         /// The name.
         name: String,
     },
     /// The headers would be too long.
-    #[error("with {name:?} the headers have {len} bytes, and at most {HEADERS_LEN_MAX} are sent")]
+    #[error("with {name:?} the headers have {len} bytes: at most {HEADERS_LEN_MAX} are allowed")]
     TooLong {
         /// The header that does not fit.
         name: String,
@@ -202,7 +202,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn what_is_set_is_there_once_and_what_is_added_is_there_too() {
+    fn insert_replaces_a_header_and_append_adds_another() {
         let mut headers = Headers::new();
         headers.insert("tenant", "a").unwrap();
         headers.append("hop", [0, 255]).unwrap();
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_sent_is_named_and_changes_nothing() {
+    fn an_invalid_header_is_named_in_the_error_and_changes_nothing() {
         let mut headers = Headers::new();
         headers.insert("a", "1").unwrap();
         let before = headers.clone();
@@ -226,7 +226,7 @@ mod tests {
         // The first header takes five bytes, and the second one four in addition to its value.
         let room = HEADERS_LEN_MAX - 5 - 4;
         let error = headers.append("b", vec![7; room + 1]).unwrap_err();
-        assert_eq!(error.to_string(), "with \"b\" the headers have 8193 bytes, and at most 8192 are sent");
+        assert_eq!(error.to_string(), "with \"b\" the headers have 8193 bytes: at most 8192 are allowed");
         assert_eq!(headers, before);
         headers.append("b", vec![7; room]).unwrap();
         headers.insert("b", vec![8; room]).expect("the one before makes room");

@@ -133,8 +133,8 @@ pub enum NotSent {
 impl fmt::Display for NotSent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Expired => f.write_str("its time to live was over"),
-            Self::Dropped => f.write_str("it made room for a newer one"),
+            Self::Expired => f.write_str("its time to live expired"),
+            Self::Dropped => f.write_str("it was dropped to make room for a newer one"),
             Self::Closed => f.write_str("the peer was closed"),
             Self::Refused(code) => write!(f, "the receiver refused it: {code}"),
         }
@@ -156,8 +156,8 @@ pub enum Unknown {
 impl fmt::Display for Unknown {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::LinkLost => "the link ended before the receiver had answered for it",
-            Self::Restarted => "the receiver was started anew before it had answered for it",
+            Self::LinkLost => "the link ended before the receiver acknowledged it",
+            Self::Restarted => "the receiver restarted before acknowledging it",
             Self::HandlerFailed => "the receiver's handler failed",
         })
     }

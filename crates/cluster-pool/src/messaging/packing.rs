@@ -116,15 +116,15 @@ pub(crate) fn len_of(packed: &[u8]) -> Result<usize, Unreadable> {
         #[cfg(feature = "lz4")]
         Some((1, body)) => {
             let len = body.first_chunk().map(|len| u32::from_le_bytes(*len) as usize);
-            len.ok_or_else(|| "a body packed by LZ4 that does not say how long it is".into())
+            len.ok_or_else(|| "an LZ4-compressed body without a length".into())
         }
         #[cfg(feature = "zstd")]
         Some((2, body)) => match zstd::zstd_safe::get_frame_content_size(body) {
             Ok(Some(len)) => usize::try_from(len).map_err(|e| e.to_string()),
-            _ => Err("a body packed by Zstandard that does not say how long it is".into()),
+            _ => Err("a Zstandard-compressed body without a length".into()),
         },
-        Some((code, _)) => Err(format!("a body that is packed in way {code}, which is not known here")),
-        None => Err("a packed body without a first byte".into()),
+        Some((code, _)) => Err(format!("a body with unknown compression method {code}")),
+        None => Err("a compressed body without a method byte".into()),
     }
 }
 
@@ -144,7 +144,7 @@ fn expand(code: u8, body: &[u8], len: usize) -> Result<Vec<u8>, Unreadable> {
         1 => lz4_flex::block::decompress_size_prepended(body).map_err(|e| e.to_string()),
         #[cfg(feature = "zstd")]
         2 => zstd::bulk::decompress(body, len).map_err(|e| e.to_string()),
-        _ => Err(format!("{} bytes of way {code}, which is not known here, for {len}", body.len())),
+        _ => Err(format!("{} bytes with unknown compression method {code}, {len} uncompressed", body.len())),
     }
 }
 
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_shrink_or_cannot_be_read_goes_as_it_is() {
+    fn a_body_goes_uncompressed_if_it_does_not_shrink_or_the_peer_lacks_the_codec() {
         let rows = Bytes::from("one row like the others\n".repeat(1_000));
         // Random data, in which nothing repeats.
         let mut noise = cluster_types::Seed::new(1).stream();
@@ -188,7 +188,7 @@ mod tests {
 
     /// For any bytes, nothing panics, and no body becomes longer than it states.
     #[test]
-    fn what_is_no_packed_body_is_an_error() {
+    fn unpacking_a_malformed_body_is_an_error() {
         for wrong in [&[][..], &[9, 1, 2], &[1], &[1, 5, 0, 0, 0, 0xff], &[2], &[2, 0x28, 0xb5, 0x2f, 0xfd], &[2; 40]] {
             assert!(unpack(&Bytes::copy_from_slice(wrong)).is_err(), "{wrong:?}");
         }

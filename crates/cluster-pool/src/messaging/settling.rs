@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_repeated_is_recognised_and_told_again_when_it_is_known() {
+    fn a_duplicate_message_is_recognised_and_its_outcome_is_resent_once_known() {
         let settling = Settling::default();
         assert!(settling.is_new(5), "numbers begin anywhere");
         settling.settle(5, CloseCode::DONE);

@@ -30,7 +30,9 @@ pub struct TraceParent {
 
 /// The text is not a valid `traceparent`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no traceparent: one is `00-`, 32 hexadecimal digits, `-`, 16, `-` and 2, and no id is 0")]
+#[error(
+    "{text:?} is not a valid traceparent: expected `00-`, 32 hexadecimal digits, `-`, 16, `-` and 2, with non-zero ids"
+)]
 pub struct TraceParentError {
     /// The text.
     pub text: String,
@@ -94,7 +96,7 @@ mod tests {
             "00-+af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
         ] {
             let error = wrong.parse::<TraceParent>().unwrap_err().to_string();
-            assert!(error.starts_with(&format!("{wrong:?} is no traceparent: one is `00-`")), "{error}");
+            assert!(error.starts_with(&format!("{wrong:?} is not a valid traceparent: expected `00-`")), "{error}");
         }
     }
 }

@@ -266,9 +266,9 @@ fn take_headers(what: &'static str, later: &mut Bytes, carried: &mut Bytes) -> R
         return Ok(Headers::new());
     }
     if len > carried.len() {
-        return Err(malformed(what, format!("{len} bytes of headers are announced, and {} came", carried.len())));
+        return Err(malformed(what, format!("{len} bytes of headers were announced, but {} arrived", carried.len())));
     }
-    Headers::from_bytes(carried.split_to(len)).ok_or_else(|| malformed(what, "its headers are none".into()))
+    Headers::from_bytes(carried.split_to(len)).ok_or_else(|| malformed(what, "its headers are malformed".into()))
 }
 
 /// The priority and the series of a lane; `None` if the priority is unknown here.
@@ -327,7 +327,7 @@ pub(crate) fn read_ask(body: Bytes) -> Result<(u64, Asked), FrameError> {
 }
 
 pub(crate) fn read_given_up(body: Bytes) -> Result<u64, FrameError> {
-    split("a request that is given up", body).map(|(number, _)| u64::from_le_bytes(number))
+    split("a request cancellation", body).map(|(number, _)| u64::from_le_bytes(number))
 }
 
 /// The number of a reply or a refusal on a lane.
@@ -343,9 +343,9 @@ pub(crate) fn read_reply(body: Bytes) -> Result<Bytes, FrameError> {
 }
 
 pub(crate) fn read_settled(body: Bytes) -> Result<Vec<(u64, CloseCode)>, FrameError> {
-    let ([], mut pairs) = split("what is settled", body)?;
+    let ([], mut pairs) = split("an acknowledgement", body)?;
     if !pairs.len().is_multiple_of(12) {
-        return Err(malformed("what is settled", format!("{} bytes are no pairs", pairs.len())));
+        return Err(malformed("an acknowledgement", format!("{} bytes are not a whole number of pairs", pairs.len())));
     }
     let mut settled = Vec::with_capacity(pairs.len() / 12);
     while pairs.has_remaining() {

@@ -183,7 +183,7 @@ impl Peer {
                 self.open_stream(channel, deadline.saturating_duration_since(Moment::now())).await
             }
             Err(_elapsed) => {
-                let last = "the connection for a large transfer was not there in time".to_owned();
+                let last = "the connection for a large transfer was not ready in time".to_owned();
                 Err(PeerError::NotConnected { node: node.clone(), timeout, last })
             }
         }

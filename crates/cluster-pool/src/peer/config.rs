@@ -127,11 +127,11 @@ impl PeerConfig {
         }
         if !(1..=MESSAGE_LEN_LIMIT).contains(&self.message_len_max) {
             let value = self.message_len_max.to_string();
-            return wrong("message_len_max", value, "it must be 1 to 1073741824: longer things go on streams");
+            return wrong("message_len_max", value, "it must be 1 to 1073741824: use a stream for larger payloads");
         }
         if self.queue_bytes_max < ENTRY {
             let value = self.queue_bytes_max.to_string();
-            return wrong("queue_bytes_max", value, "it must be at least 64, which an empty message counts for");
+            return wrong("queue_bytes_max", value, "it must be at least 64, the size counted for an empty message");
         }
         if !(1..=COUNT_MAX).contains(&self.requests_max) {
             let value = self.requests_max.to_string();
@@ -142,7 +142,7 @@ impl PeerConfig {
             return wrong("in_flight_len_max", value, "it must be 1 to 1048576: with 0 no message is sent");
         }
         if self.rest_after.is_zero() {
-            return wrong("rest_after", "0s".into(), "it must be above zero, or a link is let go before it is used");
+            return wrong("rest_after", "0s".into(), "it must be above zero, or a link is closed before it is used");
         }
         if self.queue_age_max.is_zero() {
             return wrong("queue_age_max", "0s".into(), "it must be above zero, or every message expires at once");

@@ -111,7 +111,7 @@ impl PeerDriver {
             End::Lost(reason, orderly) => (reason, orderly),
             End::WoundDown => ("the link was wound down".into(), true),
             End::Rested => return shared.steer(|course, _| course.handle_rested()),
-            End::Reconnect => ("connected anew by its owner".into(), true),
+            End::Reconnect => ("reconnected by its owner".into(), true),
             End::Closed => return,
         };
         shared.steer(|course, now| course.handle_disconnected(now, reason, orderly));

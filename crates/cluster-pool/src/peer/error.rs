@@ -59,7 +59,7 @@ pub enum PeerError {
         node: NodeId,
     },
     /// The body is too long. Nothing was sent: use a stream.
-    #[error("a message of {len} bytes to {node}: at most {max} are allowed, longer things go on streams")]
+    #[error("a message of {len} bytes to {node}: at most {max} are allowed, use a stream for larger payloads")]
     TooLong {
         /// The peer.
         node: NodeId,
@@ -91,7 +91,7 @@ pub enum PeerError {
         last: String,
     },
     /// The maximum number of requests was in flight until the deadline. Nothing was sent.
-    #[error("{max} requests to {node} were under way for all of {timeout:?}")]
+    #[error("{max} requests to {node} were in flight for the whole {timeout:?}")]
     Busy {
         /// The peer.
         node: NodeId,
@@ -101,7 +101,7 @@ pub enum PeerError {
         max: usize,
     },
     /// The request was sent, but no reply came before the deadline. The other side was told to stop.
-    #[error("no reply of {node} within {timeout:?}")]
+    #[error("no reply from {node} within {timeout:?}")]
     Timeout {
         /// The peer.
         node: NodeId,
@@ -135,7 +135,7 @@ pub enum PeerError {
         words: String,
     },
     /// The request was handled, but its reply is longer than one of the sides accepts.
-    #[error("the reply of {node} is too long: {words}")]
+    #[error("the reply from {node} is too long: {words}")]
     ReplyTooLong {
         /// The peer.
         node: NodeId,
@@ -151,7 +151,7 @@ pub enum PeerError {
         words: String,
     },
     /// The answer is not a valid reply.
-    #[error("{node} answered with something that is no reply")]
+    #[error("{node} answered with something that is not a reply")]
     Malformed {
         /// The peer.
         node: NodeId,
@@ -239,7 +239,7 @@ impl Blamed for PeerError {
 /// # }
 /// ```
 #[derive(Debug, thiserror::Error)]
-#[error("the message to {node} was not taken: {reason}")]
+#[error("the message to {node} was not accepted: {reason}")]
 #[non_exhaustive]
 pub struct Rejected {
     /// The peer.
@@ -255,7 +255,7 @@ pub struct Rejected {
 #[non_exhaustive]
 pub enum RejectReason {
     /// The queue is full, and the [`Overflow`](super::Overflow) setting makes no room for this message.
-    #[error("{len} messages of {bytes} bytes wait, and there is no room for it")]
+    #[error("the queue is full: {len} messages ({bytes} bytes) are waiting")]
     Full {
         /// Messages in the queue.
         len: usize,
@@ -263,7 +263,7 @@ pub enum RejectReason {
         bytes: usize,
     },
     /// The message is too long: use a stream.
-    #[error("it has {len} bytes, at most {max} are allowed: longer things go on streams")]
+    #[error("it has {len} bytes, at most {max} are allowed: use a stream for larger payloads")]
     TooLong {
         /// Bytes of the body.
         len: usize,

@@ -44,7 +44,7 @@ pub(crate) async fn exchange(
 
 /// No handler serves the channel, so the request was not looked at.
 pub(crate) fn unserved(node: NodeId, channel: Channel) -> PeerError {
-    PeerError::Refused { node, code: CloseCode::UNSUPPORTED, words: format!("nobody there serves {channel}") }
+    PeerError::Refused { node, code: CloseCode::UNSUPPORTED, words: format!("the peer has no handler for {channel}") }
 }
 
 async fn ask(
@@ -209,7 +209,7 @@ fn unopened(link: &Link, error: &ConnectionError) -> PeerError {
 }
 
 fn no_stream(link: &Link, timeout: Duration) -> PeerError {
-    let last = "the peer granted no stream: it has as many under way as it allows".to_owned();
+    let last = "the peer granted no stream: it has reached its limit of concurrent streams".to_owned();
     PeerError::NotConnected { node: link.node().clone(), timeout, last }
 }
 
@@ -229,7 +229,9 @@ fn unread(node: &NodeId, error: FrameError, timeout: Duration) -> PeerError {
         FrameError::Io(error) => match stream_code(&error) {
             // These codes are sent before a request is looked at: the channel has no handler, or the peer is draining.
             Some(code @ CloseCode::UNSUPPORTED) => PeerError::Refused { node, code, words: String::new() },
-            Some(code @ CloseCode::DRAINING) => PeerError::Refused { node, code, words: "it is about to go".into() },
+            Some(code @ CloseCode::DRAINING) => {
+                PeerError::Refused { node, code, words: "the peer is shutting down".into() }
+            }
             // The peer knows the deadline, too, and its clock ran a little faster.
             Some(CloseCode::DEADLINE) => PeerError::Timeout { node, timeout },
             Some(code) => PeerError::HandlerFailed { node, words: code.to_string() },
@@ -243,7 +245,7 @@ fn unread(node: &NodeId, error: FrameError, timeout: Duration) -> PeerError {
 }
 
 fn too_long(node: &NodeId, len: usize, max: usize) -> PeerError {
-    PeerError::ReplyTooLong { node: node.clone(), words: format!("{len} bytes, and at most {max} are read here") }
+    PeerError::ReplyTooLong { node: node.clone(), words: format!("{len} bytes, but at most {max} are accepted here") }
 }
 
 fn answered(node: &NodeId, answer: Option<(u16, Bytes)>, len_max: usize) -> Result<Bytes, PeerError> {

@@ -92,7 +92,7 @@ impl fmt::Display for PeerReport {
             let lost = lost as f64 * 100.0 / sent.max(1) as f64;
             writeln!(
                 f,
-                "  its path loses {lost:.1} % of {sent} packets, carries {mtu} B in one and {window} B at once"
+                "  its path loses {lost:.1} % of {sent} packets, carries {mtu} B per packet and {window} B in flight"
             )?;
         }
         if let Some(error) = &self.last_error {
@@ -103,7 +103,7 @@ impl fmt::Display for PeerReport {
             writeln!(f, "  {why}next attempt in {:.1} s", retry_in.as_secs_f64())?;
         }
         let (len, bytes) = (metrics.queue_len, metrics.queue_bytes);
-        write!(f, "  {len} messages wait ({bytes} B), {} are under way", metrics.in_flight)?;
+        write!(f, "  {len} messages queued ({bytes} B), {} in flight", metrics.in_flight)?;
         if let Some(oldest) = self.oldest {
             write!(f, "; the oldest has waited for {:.1} s", oldest.as_secs_f64())?;
         }

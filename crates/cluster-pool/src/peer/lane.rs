@@ -228,7 +228,7 @@ impl Lane {
             }),
             wire::KIND_GOAWAY => Some(Step::GoAway),
             found if wire::is_known(found) => {
-                Some(Step::Failed(FrameError::Unexpected { found, wanted: "the receiver's word" }))
+                Some(Step::Failed(FrameError::Unexpected { found, wanted: "an acknowledgement" }))
             }
             _ => None,
         }

@@ -92,11 +92,11 @@ impl PoolConfig {
     /// The first setting that cannot work, and why.
     pub fn check(&self) -> Result<(), ConfigError> {
         let counts = [
-            ("dials_max", self.dials_max, "it must be 1 to 1048576: with 0 nobody is dialled"),
-            ("handshakes_max", self.handshakes_max, "it must be 1 to 1048576: with 0 nobody gets in"),
-            ("streams_served_max", self.streams_served_max, "it must be 1 to 1048576: with 0 nobody is served"),
-            ("event_queue_len", self.event_queue_len, "it must be 1 to 1048576: with 0 nothing is heard"),
-            ("max_per_peer", self.max_per_peer, "it must be 1 to 1048576: with 0 no message goes to anybody"),
+            ("dials_max", self.dials_max, "it must be 1 to 1048576: with 0 no peer can be dialled"),
+            ("handshakes_max", self.handshakes_max, "it must be 1 to 1048576: with 0 no peer can connect"),
+            ("streams_served_max", self.streams_served_max, "it must be 1 to 1048576: with 0 no peer is served"),
+            ("event_queue_len", self.event_queue_len, "it must be 1 to 1048576: with 0 nothing is received"),
+            ("max_per_peer", self.max_per_peer, "it must be 1 to 1048576: with 0 no message can be sent"),
         ];
         for (field, given, rule) in counts {
             if !(1..=COUNT_MAX).contains(&given) {

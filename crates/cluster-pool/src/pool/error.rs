@@ -30,7 +30,7 @@ pub enum DialError {
         silence: Option<Silence>,
     },
     /// The node that answered has all the connections it may have.
-    #[error("{current} of {max} connections to whoever answered there are in use")]
+    #[error("{current} of {max} connections to the peer at that address are in use")]
     Full {
         /// Connections in use.
         current: usize,

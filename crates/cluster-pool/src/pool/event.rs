@@ -90,7 +90,7 @@ pub enum PoolEvent {
 
 /// A request that waits for its answer. Dropping it resets the stream.
 #[derive(Debug)]
-#[must_use = "dropping it turns the request away"]
+#[must_use = "dropping it rejects the request"]
 pub struct InboundRequest {
     /// The link it came on.
     pub link: Link,
@@ -143,7 +143,7 @@ pub trait StreamServer: Send + Sync + fmt::Debug {
 
     /// Serves one stream on which only the peer sends. The default refuses it.
     async fn serve_uni(&self, link: &Link, mut stream: LinkRecv) {
-        tracing::debug!(peer = %link.node(), "a stream on which only the peer sends is served by nobody here");
+        tracing::debug!(peer = %link.node(), "no handler for an incoming unidirectional stream");
         stream.half.stop(CloseCode::UNSUPPORTED);
     }
 }

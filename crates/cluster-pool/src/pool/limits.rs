@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_taken_for_an_address_becomes_that_of_whoever_answers() {
+    fn a_slot_reserved_for_an_address_passes_to_the_node_that_answers() {
         let limits = limits(3, 1);
         let at = Holder::At("127.0.0.1:9".parse().unwrap());
         let first = limits.reserve(at.clone()).unwrap().pass_to(node(1)).unwrap();

@@ -151,9 +151,9 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, _knock: Knock) {
             };
             install(&shared, link, kept).await;
         }
-        Ok(Err(reason)) => {
-            shared.limited_log.say(|held_back| tracing::warn!(%from, %reason, held_back, "a peer did not get in"))
-        }
+        Ok(Err(reason)) => shared
+            .limited_log
+            .say(|held_back| tracing::warn!(%from, %reason, held_back, "an incoming connection failed")),
         Err(_elapsed) => shared.limited_log.say(
             |held_back| tracing::warn!(%from, ?timeout, held_back, "a peer began a handshake and did not finish it"),
         ),

@@ -359,7 +359,7 @@ mod tests {
 
     /// An inbound link answers the dial and ends before the dial has begun. The dial must keep its place.
     #[test]
-    fn a_dial_keeps_its_place_when_somebody_else_has_answered_it() {
+    fn a_dial_keeps_its_slot_when_another_link_has_satisfied_it() {
         let (slots, limits) =
             (Slots::default(), Limits::new(Max { total: 1, per_peer: 1, per_client: 1, bulk_per_peer: 1 }));
         let [b, c]: [NodeId; 2] = ["b", "c"].map(|name| name.parse().unwrap());

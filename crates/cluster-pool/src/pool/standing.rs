@@ -49,12 +49,12 @@ fn look_at(shared: &Arc<Shared>, link: Link, ending: &mut BTreeSet<LinkId>) {
         Standing::Good => return,
         Standing::Expired(since) if since < shared.config.certificate_grace => return,
         Standing::Expired(_) => "expired",
-        Standing::Untrusted => "of an authority that is not trusted any more",
+        Standing::Untrusted => "issued by an authority that is no longer trusted",
         Standing::Revoked => return link.close(CloseCode::REVOKED),
     };
     if ending.insert(link.id()) {
         reachable!(sites::CERTIFICATE_OVER);
-        tracing::info!(peer = %link.node(), class = link.class().as_str(), reason, "a link is renewed: its certificates are no longer good");
+        tracing::info!(peer = %link.node(), class = link.class().as_str(), reason, "renewing a link: its certificates are no longer valid");
         shared.spawn(end(Arc::clone(shared), link));
     }
 }
@@ -83,6 +83,6 @@ async fn succeed(shared: &Arc<Shared>, link: &Link) {
     let target = DialTarget { addr: link.remote().addr, node: Some(link.node().clone()) };
     match dial::attempt(shared, LinkClass::Control, &target).await {
         Ok(successor) => drop(serve::install(shared, successor, None).await),
-        Err(error) => tracing::debug!(peer = %link.node(), error = %error.chain(), "a link found no successor"),
+        Err(error) => tracing::debug!(peer = %link.node(), error = %error.chain(), "a link could not be replaced"),
     }
 }

@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_counted_by_peer_is_counted_as_such() {
+    fn peers_beyond_the_stats_limit_count_in_the_totals_and_as_overflow() {
         let counters = Counters::default();
         let peer = |n: usize| format!("p{n}").parse().unwrap();
         (0..PEERS_MAX + 2).for_each(|n| counters.note(&peer(n), Counted::Dialled));

@@ -225,7 +225,7 @@ impl QuicConfig {
         if let Some(dir) = &self.qlog
             && !cfg!(feature = "qlog")
         {
-            let rule = "this build writes none: build it with feature `qlog` of `cluster-pool`";
+            let rule = "this build cannot write qlog traces: build it with feature `qlog` of `cluster-pool`";
             return Err(ConfigError { field: "qlog", given: dir.display().to_string(), rule });
         }
         if self.threads > 256 {

@@ -113,7 +113,8 @@ impl QuicConnection {
             }
             return Ok(accepted);
         }
-        let detail = format!("{} came in by a door that is not for its kind", accepted.shown.identity());
+        let detail =
+            format!("{} connected with a protocol that is not allowed for its role", accepted.shown.identity());
         accepted.close(CloseCode::PROTOCOL);
         Err(ConnectError::Handshake { addr, source: ConnectionError::Incompatible { detail } })
     }

@@ -48,7 +48,7 @@ impl QuicTransport {
             // The usual way was only slow, and is nearly there.
             tokio::time::sleep(detour::LATE).await;
         } else if self.detours.note(to.0) {
-            tracing::warn!(addr = %to.0, port = self.local_addr.port(), "nothing comes back from there to this node's port, and to another one it does: a translation of addresses on the way is out of date, or one of several paths is dead");
+            tracing::warn!(addr = %to.0, port = self.local_addr.port(), "the peer's replies reach another local port but not this node's: a NAT mapping is stale, or one of several paths is dead");
         }
         Ok(dialled)
     }
@@ -65,7 +65,7 @@ impl QuicTransport {
         if !socket.tunnels().carry(addr) {
             let connected = async {
                 tunnels::connect(addr).await.map_err(|e| {
-                    tracing::debug!(%addr, error = %e, "no packets over TCP");
+                    tracing::debug!(%addr, error = %e, "cannot send packets over TCP");
                     ConnectError::NoAnswer { addr }
                 })
             };
@@ -79,7 +79,7 @@ impl QuicTransport {
             if let Some(mut tunnel) = socket.tunnels().open(own, addr) {
                 let is_forced = usual.is_none();
                 if !is_forced {
-                    tracing::warn!(%addr, "UDP does not get through to there: packets go over TCP until it does");
+                    tracing::warn!(%addr, "UDP does not get through to the peer: packets go over TCP until it does");
                 }
                 self.tasks.spawn(Box::pin(async move {
                     let passes = async {
@@ -89,7 +89,7 @@ impl QuicTransport {
                         inquiry::passes(own.ip(), addr).await;
                     };
                     let ended = tunnel.run_until(stream, passes).await;
-                    tracing::debug!(%addr, ?ended, "packets go over TCP no more");
+                    tracing::debug!(%addr, ?ended, "packets no longer go over TCP");
                 }));
             }
         }

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_told_of_a_time_is_told_a_date() {
+    fn certificate_errors_show_times_as_dates() {
         let (time, other) = (at(1_767_225_600), at(1_767_222_000));
         let over = Error::InvalidCertificate(CertificateError::ExpiredContext { time, not_after: other });
         let to_come = Error::InvalidCertificate(CertificateError::NotValidYetContext { time: other, not_before: time });
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_says_nothing_is_told_in_words() {
+    fn a_transport_error_without_a_reason_gets_a_readable_description() {
         let said = |code: quinn::TransportErrorCode| transport_error(Side::Peer, code, String::new());
         assert_eq!(said(quinn::TransportErrorCode::APPLICATION_ERROR), ConnectionError::GivenUp);
         let full = said(quinn::TransportErrorCode::CONNECTION_REFUSED).to_string();

@@ -54,7 +54,7 @@ impl Router {
         match done {
             Ok(Ok(Ok(reply))) if reply.len() > max => {
                 add(&counters.replies_too_long);
-                let words = format!("{} bytes, and at most {max} are sent", reply.len());
+                let words = format!("{} bytes, but at most {max} can be sent", reply.len());
                 tracing::warn!(peer = %context.node(), %channel, "a reply is too long: {words}");
                 Answer::Refusal(CloseCode::REPLY_TOO_LARGE, words)
             }
@@ -115,7 +115,8 @@ impl Router {
     pub(super) async fn refuse_long(&self, mut stream: LinkStream, len: usize) {
         add(&self.0.counters.refused);
         stream.recv.stop(CloseCode::TOO_LARGE);
-        let words = format!("a request of {len} bytes, and at most {} are read", self.0.room.limits.message_len_max);
+        let words =
+            format!("a request of {len} bytes, but at most {} are accepted", self.0.room.limits.message_len_max);
         if write_answer(&mut *stream.send, &[wire::refusal(CloseCode::TOO_LARGE, &words), Bytes::new()]).await.is_ok() {
             stream.send.finish();
         }

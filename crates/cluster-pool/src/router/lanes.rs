@@ -144,7 +144,7 @@ impl Serving<'_> {
         self.untold += 1;
         if self.settling.is_new(self.number) {
             add(&self.router.0.counters.refused);
-            tracing::debug!(peer = %self.link.node(), "a message is longer than is read here");
+            tracing::debug!(peer = %self.link.node(), "a message exceeds this node's size limit");
             self.settling.settle(self.number, CloseCode::TOO_LARGE);
         }
     }

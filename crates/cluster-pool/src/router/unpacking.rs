@@ -9,7 +9,7 @@ use crate::messaging::{Compression, packing, wire};
 use crate::room::{Reservation, SHORT};
 
 const fn unreadable(reason: String) -> FrameError {
-    FrameError::Body { what: "a packed body", reason }
+    FrameError::Body { what: "a compressed body", reason }
 }
 
 /// The length after unpacking.

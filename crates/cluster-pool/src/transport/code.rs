@@ -80,10 +80,10 @@ impl fmt::Display for CloseCode {
             Self::TOO_LARGE => "too large",
             Self::FAILED => "failed",
             Self::DRAINING => "draining",
-            Self::RECONNECT => "connected anew",
+            Self::RECONNECT => "reconnected",
             Self::SILENT => "silent for too long",
             Self::REPLY_TOO_LARGE => "reply too large",
-            Self::EXPIRED => "certificate no longer good",
+            Self::EXPIRED => "certificate no longer valid",
             Self(code) => return write!(f, "code {code}"),
         })
     }

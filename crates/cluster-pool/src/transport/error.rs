@@ -28,11 +28,11 @@ pub enum ConnectionError {
     Reset,
     /// The other side gave up the connection before it was established. Connect again later.
     #[error(
-        "the peer gave up the connection before it was established: it is about to end, or has no place for this node"
+        "the peer abandoned the connection before it was established: it is shutting down, or has no capacity for this node"
     )]
     GivenUp,
     /// Nothing was received for the idle timeout. Connect again.
-    #[error("nothing was heard from the peer for the idle time")]
+    #[error("nothing was heard from the peer within the idle timeout")]
     TimedOut,
     /// A certificate was refused; a dialler may learn this only after its handshake. Retrying does not help.
     #[error("{}", refusal_text(*.side, *.fault, .detail))]
@@ -103,7 +103,7 @@ impl fmt::Display for CertificateFault {
         f.write_str(match self {
             Self::Expired => "has expired: issue a new one",
             Self::NotYetValid => "is not valid yet: compare the clocks",
-            Self::OtherAuthority => "was signed by another authority: it belongs to another cluster, or to nobody",
+            Self::OtherAuthority => "was signed by another authority: it belongs to another cluster, or to none",
             Self::Missing => "is missing: every member must show one",
             Self::Revoked => "was revoked",
             Self::WrongIdentity => "carries no identity of this cluster",
@@ -151,7 +151,7 @@ pub enum ConnectError {
     },
     /// The address is an IPv6 address, and this node is bound to an IPv4 address.
     #[error(
-        "{addr} is an address of IPv6, and this node is bound to {own}: bind one of the two to [::], which is both"
+        "{addr} is an IPv6 address, but this node is bound to {own}: bind one of the two to [::], which is dual-stack"
     )]
     NoCommonFamily {
         /// The address given.

@@ -68,7 +68,7 @@ impl Pipe {
 }
 
 fn dead() -> io::Error {
-    io::Error::new(io::ErrorKind::NotConnected, "the connection is over")
+    io::Error::new(io::ErrorKind::NotConnected, "the connection is closed")
 }
 
 /// Runs when the stream is first written to, finished or reset: the peer sees the stream from then on.

@@ -55,9 +55,9 @@ impl fmt::Display for Silence {
             Self::Complete => {
                 "nothing at all comes back: the machine is down, the address is wrong, or a firewall drops everything"
             }
-            Self::NobodyListens => "the machine is there, and nobody listens on that port",
+            Self::NobodyListens => "the machine is reachable, but nothing is listening on that port",
             Self::TcpOnly => "the port answers over TCP and not over UDP: a firewall drops UDP, or the process hangs",
-            Self::Busy => "packets get there and back, and the handshake does not end: whoever is there is too busy",
+            Self::Busy => "packets get there and back, but the handshake does not complete: the peer is too busy",
             Self::Narrow { carries } => {
                 let mtu = carries.saturating_add(HEADERS);
                 return write!(

@@ -26,9 +26,9 @@ fn a_typed_message_is_read_as_it_was_written_and_nothing_else_is() {
     assert_eq!(message.channel, Channel(7));
     assert_eq!(received(message.body.clone()).read::<Order>().unwrap(), order);
     let short = received(message.body.slice(..5)).read::<Order>().unwrap_err().to_string();
-    assert!(short.starts_with("3 bytes are no Order: "), "{short}");
+    assert!(short.starts_with("3 bytes are not a valid Order: "), "{short}");
     let long = received([&message.body[..], b"!!"].concat()).read::<Order>().unwrap_err().to_string();
-    assert!(long.contains("8 bytes are no Order: 2 bytes are left over; do both sides"), "{long}");
+    assert!(long.contains("8 bytes are not a valid Order: 2 bytes are left over; do both sides"), "{long}");
 }
 
 /// The bytes would also decode as an order of 5 pieces.

@@ -72,8 +72,8 @@ async fn how_it_ended_is_said_behind_all_that_was() {
     let (mut a, b, peer) = adding();
     let ends = [
         (-1, "the call was rejected: nothing below zero", Fate::NotSent),
-        (-2, "it failed over there: half way", Fate::MaybeDelivered),
-        (-3, "it was cut short: cancelled", Fate::MaybeDelivered),
+        (-2, "the remote handler failed: half way", Fate::MaybeDelivered),
+        (-3, "the call was interrupted: cancelled", Fate::MaybeDelivered),
     ];
     for (number, words, fate) in ends {
         let (mut numbers, mut sums) = open(&peer, None).await;
@@ -93,7 +93,7 @@ async fn how_it_ended_is_said_behind_all_that_was() {
     let refused = in_time("an end", sums.next()).await.unwrap_err();
     assert_eq!(
         (refused.to_string().as_str(), refused.fate()),
-        ("the call was rejected: nobody there serves Sums", Fate::NotSent)
+        ("the call was rejected: the peer has no handler for Sums", Fate::NotSent)
     );
     a.drivers.abort_all();
 }
@@ -108,13 +108,13 @@ impl StreamingCall for Echoes {
 }
 
 #[tokio::test]
-async fn who_means_another_call_by_a_channel_is_told_at_the_first_item() {
+async fn a_call_type_mismatch_is_reported_at_the_first_item() {
     let (_a, b, peer) = adding();
     let open = || peer.open_call::<Echoes>(Headers::new(), None, TIMEOUT);
     let (mut numbers, mut echoes) = in_time("a call", open()).await.unwrap();
     numbers.send(&5).await.unwrap();
     let error = in_time("an end", echoes.next()).await.unwrap_err();
-    let words = "it failed over there: 3 bytes that are no Sums: whoever sent them means another type by this channel, or calls it otherwise";
+    let words = "the remote handler failed: 3 bytes are not a Sums: the sender uses a different type on this channel, or a different name for it";
     assert_eq!(error.to_string(), words);
 
     // If the called side sends the first item, its caller detects the mismatch.
@@ -165,7 +165,7 @@ impl Drop for NotifyOnDrop {
 
 /// A side that does not read holds up the other one, which has credit for 1 MiB.
 #[tokio::test]
-async fn whoever_is_slow_holds_up_the_other_side() {
+async fn a_slow_reader_applies_backpressure_to_the_sender() {
     let (mut a, b) = pair(Router::new());
     let said = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&said);

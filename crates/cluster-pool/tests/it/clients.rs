@@ -59,7 +59,7 @@ async fn a_client_has_no_more_connections_than_clients_may_have() {
         match process.pool.get_or_create_at(member.addr).await {
             Ok(lease) => held.push((lease, process)),
             Err(PoolError::DialAt { source, .. }) => {
-                assert_eq!((n, source.to_string()), (2, "the peer has all the connections it may have".into()));
+                assert_eq!((n, source.to_string()), (2, "the peer has reached its connection limit".into()));
             }
             Err(other) => panic!("{other}"),
         }
@@ -71,7 +71,7 @@ async fn a_client_has_no_more_connections_than_clients_may_have() {
 
 /// By address or by name, from many callers at once: one dial, one link, one place.
 #[tokio::test]
-async fn whoever_knows_an_address_and_whoever_knows_a_name_share_one_link() {
+async fn dials_by_address_and_by_name_share_one_link() {
     let prod = authority("prod");
     let (a, b) = (
         Node::with(&credentials(&prod, "a"), {
@@ -134,7 +134,7 @@ async fn certificates_and_authorities_are_replaced_without_a_restart() {
 }
 
 #[tokio::test]
-async fn credentials_of_somebody_else_are_not_taken_and_those_before_stay() {
+async fn reload_rejects_credentials_of_another_identity_and_keeps_the_old_ones() {
     let prod = authority("prod");
     let of_a = credentials(&prod, "a");
     let transport = transport(&of_a);
@@ -142,14 +142,14 @@ async fn credentials_of_somebody_else_are_not_taken_and_those_before_stay() {
     assert!(matches!(error, ReloadError::OtherIdentity { .. }));
     assert_eq!(
         error.to_string(),
-        "the new certificate is for cluster://prod/b, this process is cluster://prod/a: the one before stays in use"
+        "the new certificate is for cluster://prod/b, this process is cluster://prod/a: the previous one stays in use"
     );
     assert!(transport.reload(&credentials(&authority("test"), "a")).is_err(), "another cluster's");
     assert!(transport.reload(&credentials(&prod, "a")).is_ok());
 }
 
 #[tokio::test]
-async fn whoever_is_revoked_is_out_at_once_and_does_not_come_back() {
+async fn a_revoked_peer_is_disconnected_at_once_and_cannot_reconnect() {
     let prod = authority("prod");
     let [of_a, of_b] = ["a", "b"].map(|name| credentials(&prod, name));
     let (mut a, mut b) = (Node::fresh(&of_a), Node::fresh(&of_b));

@@ -59,7 +59,7 @@ async fn long_bodies_are_short_on_their_way_in_both_directions() {
 /// Bodies that fill a sender's whole room at the receiver, and longer ones: no request may wait for room that it holds
 /// itself.
 #[tokio::test]
-async fn what_fills_the_room_of_its_sender_gets_through() {
+async fn bodies_that_fill_the_per_sender_read_budget_get_through() {
     let (router, _heard) = router(ReadLimits::default().with_bytes_max(300_000, 1_000_000));
     let (mut a, b) = pair(router);
     let peer = a.peer(&b);
@@ -77,7 +77,7 @@ async fn what_fills_the_room_of_its_sender_gets_through() {
 }
 
 #[tokio::test]
-async fn what_would_be_too_long_is_not_unpacked() {
+async fn a_body_that_would_exceed_the_length_limit_is_not_decompressed() {
     let (_a, _b, peer, mut heard) = acquainted(ReadLimits::default().with_message_len_max(100_000)).await;
     // A thousandth of this is sent.
     let bomb = Bytes::from(vec![0; 10_000_000]);

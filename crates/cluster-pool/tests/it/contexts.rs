@@ -72,7 +72,7 @@ async fn a_handler_knows_from_whom_it_is_and_what_was_said_beside_it() {
 /// Three nodes: the second one asks the third, and would wait for it much longer than the first one waits. It does not
 /// matter where the handlers run.
 #[tokio::test]
-async fn what_a_handler_calls_waits_no_longer_than_its_caller_and_belongs_to_its_trace() {
+async fn a_nested_call_inherits_the_deadline_and_trace_of_its_caller() {
     let authority = authority("prod");
     let node = |name: &str, router: Router| Speaker::new(&credentials(&authority, name), router);
     let say = request_fn(|context: Context, _| async move { Ok(seen(&context).into()) });

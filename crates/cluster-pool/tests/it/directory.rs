@@ -12,7 +12,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// The key stays where it was made. The request contains the names that the patterns match.
 #[test]
-fn a_request_is_signed_by_somebodys_authority() {
+fn a_certificate_request_can_be_signed_by_an_external_authority() {
     let files = Openssl::new();
     files.root("ca", "ec:P-256");
     let naming = Naming::of("prod".parse().unwrap()).members("*.db.example.org").unwrap();
@@ -52,19 +52,19 @@ fn requests_of_others_are_signed_here() {
     }
     let nobodys = request("e", "ec:P-256", "");
     let refused = |file: &std::path::Path| pki.sign(file, None, unix_s(), DAY).unwrap_err().to_string();
-    assert!(refused(&nobodys).contains("say for whom it is"));
+    assert!(refused(&nobodys).contains("specify who it is for"));
     let client = Role::Client("loader".parse().unwrap());
     let (identity, _) = pki.sign(&nobodys, Some(client), unix_s(), DAY).unwrap();
     assert_eq!(identity.uri(), "cluster://prod/client/loader");
     let foreign = request("f", "ec:P-256", "-addext subjectAltName=URI:cluster://test/f");
-    assert!(refused(&foreign).contains("it is for cluster://test/f, and this authority is that of prod"));
+    assert!(refused(&foreign).contains("it is for cluster://test/f, and this authority is for prod"));
     // A request with another node's key: the signature does not match.
     files.run("req -in a.csr -outform DER -out stolen.csr");
     let mut stolen = files.read("stolen.csr");
     *stolen.last_mut().unwrap() ^= 1;
     files.write("stolen.csr", stolen);
-    assert!(refused(&files.path("stolen.csr")).contains("its key has not signed it"));
-    assert!(refused(&files.path("a.key")).contains("it holds a private key and no request"));
+    assert!(refused(&files.path("stolen.csr")).contains("it is not signed by its own key"));
+    assert!(refused(&files.path("a.key")).contains("it holds a private key and no certificate request"));
 }
 
 /// Each fault is reported for the certificate that has it.
@@ -91,8 +91,8 @@ fn a_directory_says_what_is_in_it() {
         assert_eq!(problem(good), None);
     }
     assert_eq!(problem("cluster://prod/gone"), Some("it is revoked"));
-    assert_eq!(problem("cluster://prod/over"), Some("it has ended: renew it"));
-    assert!(problem("cluster://prod/other-key").is_some_and(|why| why.contains("the key does not fit")));
+    assert_eq!(problem("cluster://prod/over"), Some("it has expired: renew it"));
+    assert!(problem("cluster://prod/other-key").is_some_and(|why| why.contains("the key does not match")));
 
     let shown = CertificateReport::of_file(&files.path("pki/good.crt"), now).unwrap().swap_remove(0).to_string();
     assert!(shown.contains("issuer  CN=prod cluster authority") && shown.contains("365 days left"), "{shown}");

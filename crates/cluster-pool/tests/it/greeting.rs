@@ -69,7 +69,7 @@ async fn nothing_was_said_before(node: &mut Node, connection: &dyn Connection) {
 }
 
 #[tokio::test]
-async fn whoever_is_dialled_says_and_hears_no_datagram_before_the_welcome() {
+async fn the_accepting_side_exchanges_no_datagrams_before_the_welcome() {
     let prod = authority("prod");
     let door = Arc::new(Hesitating { asked: Semaphore::new(0), decided: Semaphore::new(0) });
     let serving = Serving { admission: Arc::clone(&door) as _, ..Serving::default() };
@@ -93,7 +93,7 @@ async fn whoever_is_dialled_says_and_hears_no_datagram_before_the_welcome() {
 }
 
 #[tokio::test]
-async fn whoever_dials_says_and_hears_no_datagram_before_the_welcome() {
+async fn the_dialling_side_exchanges_no_datagrams_before_the_welcome() {
     let prod = authority("prod");
     let any = "127.0.0.1:0".parse().unwrap();
     let far = QuicTransport::bind(any, QuicConfig::default(), &credentials(&prod, "db-1")).unwrap();

@@ -76,7 +76,7 @@ fn frame(kind: u16, body: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn what_is_not_understood_ends_its_stream_and_nothing_else() {
+async fn a_malformed_or_unknown_frame_ends_only_its_own_stream() {
     let scene = scene().await;
     let another_version = [9, 70, 0, 4, 0, 0, 0];
     let too_long = cluster_types::envelope::header(70, 1 << 30);
@@ -100,7 +100,7 @@ async fn what_is_not_understood_ends_its_stream_and_nothing_else() {
     stream.send.write_all(&too_long).await.unwrap();
     let mut answer = Vec::new();
     tokio::time::timeout(TIMEOUT, stream.recv.read_to_end(&mut answer)).await.unwrap().unwrap();
-    let words = "a request of 1073741824 bytes, and at most 67108864 are read";
+    let words = "a request of 1073741824 bytes, but at most 67108864 are accepted";
     assert!(answer.ends_with(words.as_bytes()), "{}", String::from_utf8_lossy(&answer));
     // A stream for a channel that has no handler is not a violation.
     assert_eq!(scene.said(&frame(73, &[2, 9, 0])).await, Some(CloseCode::UNSUPPORTED));
@@ -184,7 +184,7 @@ async fn a_thousand_streams_wait_in_the_transport() {
 
 /// A peer asks for megabytes and reads nothing: its own streams fill up, but no others.
 #[tokio::test]
-async fn whoever_does_not_read_holds_up_himself() {
+async fn a_peer_that_does_not_read_its_replies_blocks_only_itself() {
     let scene = scene().await;
     let mut unread = Vec::new();
     // A head of six bytes: the channel, and how long the caller waits.

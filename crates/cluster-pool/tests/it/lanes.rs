@@ -57,7 +57,7 @@ async fn a_thousand_small_requests_share_one_stream_and_each_has_its_own_answer(
 /// Long bodies have streams of their own in either direction, and so has the next request on a channel with long
 /// answers.
 #[tokio::test]
-async fn what_is_long_goes_by_itself() {
+async fn long_requests_and_replies_get_their_own_streams() {
     let zeroes = request_fn(|_, body: Bytes| async move {
         let len: usize = std::str::from_utf8(&body).unwrap().parse().unwrap();
         Ok(Bytes::from(vec![0; len]))

@@ -113,7 +113,7 @@ async fn a_peer_for_whom_there_is_no_place_is_told_so() {
     let held = a.data(&others[0]).await;
     let error = others[1].pool.get_or_create(&a.name, a.addr).await.unwrap_err();
     let PoolError::Dial { source, .. } = &error else { panic!("{error}") };
-    assert_eq!(source.to_string(), "the peer has all the connections it may have");
+    assert_eq!(source.to_string(), "the peer has reached its connection limit");
     let limits = a.pool.stats().limits;
     assert_eq!((limits.peers, limits.callers), (1, 0), "counted where the place is missing");
     // An idle connection makes room for one that a peer dials, too.
@@ -237,7 +237,7 @@ async fn a_pool_says_what_it_holds_and_whether_it_takes_more() {
 
 /// The owner reads nothing: events wait, datagrams and requests are dropped, and both are counted.
 #[tokio::test]
-async fn what_an_owner_does_not_read_in_time_is_dropped_and_counted() {
+async fn input_that_overflows_the_event_queue_is_dropped_and_counted() {
     let authority = authority("prod");
     let mut one_event = PoolConfig::new();
     one_event.event_queue_len = 1;

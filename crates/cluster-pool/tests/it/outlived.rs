@@ -159,7 +159,7 @@ async fn an_authority_that_is_dropped_takes_its_links_along() {
 
 /// An authority's revocation list ends existing links at once.
 #[tokio::test]
-async fn whoever_is_on_a_list_is_out_at_once() {
+async fn a_peer_on_a_revocation_list_is_disconnected_at_once() {
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     let [mut a, mut stolen] = ["a", "stolen"].map(|name| {

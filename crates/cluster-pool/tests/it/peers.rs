@@ -22,7 +22,7 @@ use crate::node::{TIMEOUT, until};
 use crate::speakers::{ECHO, WORDS, echo_router, in_time, outcome, pair, received, words};
 
 #[tokio::test]
-async fn what_is_sent_is_received_in_order_and_its_sender_knows() {
+async fn messages_arrive_in_order_and_their_delivery_is_confirmed() {
     let (mut a, mut b) = pair(Router::new());
     let (to_b, from_a) = (a.peer(&b), b.peer(&a));
     let mut tickets = Vec::new();
@@ -281,7 +281,7 @@ async fn a_queue_for_a_peer_that_is_not_there_is_bounded_and_everything_is_repor
     let back = peer.send(words("second")).await.unwrap_err();
     assert_eq!(
         back.to_string(),
-        "the message to b was not taken: 1 messages of 69 bytes wait, and there is no room for it"
+        "the message to b was not accepted: the queue is full: 1 messages (69 bytes) are waiting"
     );
     assert_eq!(back.message.body, "second");
     let metrics = peer.metrics();
@@ -308,7 +308,7 @@ async fn senders_wait_for_room_where_that_is_the_rule() {
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused_at_once() {
+async fn an_invalid_peer_address_or_config_is_refused_at_once() {
     let (a, b) = pair(Router::new());
     let new = |addr: &str, config| {
         let made = Peer::new(&a.node.pool, &a.router, b.node.name.clone(), addr.parse().unwrap(), config);

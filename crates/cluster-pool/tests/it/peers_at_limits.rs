@@ -15,7 +15,7 @@ use crate::speakers::{ECHO, Speaker, WORDS, echo_router, in_time, outcome, pair,
 
 /// A peer moves: waiting messages go to its new address, without waiting for the attempts at the old one to fail.
 #[tokio::test]
-async fn who_has_moved_is_dialled_where_it_is_now() {
+async fn a_peer_that_moved_is_dialled_at_its_new_address() {
     let (mut a, mut b) = pair(echo_router());
     let from_a = b.peer(&a);
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -28,7 +28,7 @@ async fn who_has_moved_is_dialled_where_it_is_now() {
     let metrics = peer.metrics();
     assert_eq!((metrics.queue_len, metrics.queue_bytes > 5, metrics.queued), (1, true, 1));
     let error = peer.set_addr("0.0.0.0:1".parse().unwrap()).unwrap_err();
-    assert!(error.to_string().contains("says not which"), "{error}");
+    assert!(error.to_string().contains("wildcard address"), "{error}");
     assert_eq!(peer.addr(), nowhere, "it stays where it was");
     peer.set_addr(b.node.addr).unwrap();
     assert_eq!(peer.addr(), b.node.addr);
@@ -96,7 +96,7 @@ async fn the_longest_of_all_bodies_goes_there_and_back() {
 
 /// The longest body is sent, and one that is a byte longer is refused. The same holds for requests.
 #[tokio::test]
-async fn what_is_a_byte_too_long_is_refused_and_what_is_not_goes() {
+async fn a_body_at_the_length_limit_is_sent_and_one_byte_more_is_refused() {
     let (mut a, mut b) = pair(echo_router());
     let from_a = b.peer(&a);
     let mut config = PeerConfig::default();
@@ -154,7 +154,7 @@ async fn a_reply_that_is_too_long_is_not_sent_and_counted() {
     assert_eq!((reply.body.len(), b.router.stats().replies_too_long), (LEN, 0));
     let error = in_time("an error", peer.request(ECHO, "x", TIMEOUT)).await.unwrap_err();
     assert!(matches!(error, PeerError::ReplyTooLong { .. }) && error.fate() == Fate::MaybeDelivered, "{error:?}");
-    assert_eq!(error.to_string(), "the reply of b is too long: 100001 bytes, and at most 100000 are sent");
+    assert_eq!(error.to_string(), "the reply from b is too long: 100001 bytes, but at most 100000 can be sent");
     assert_eq!((b.router.stats().replies_too_long, b.router.stats().failures), (1, 0));
     let mut config = PeerConfig::default();
     config.message_len_max = 10;
@@ -187,7 +187,7 @@ async fn a_receiver_reads_no_more_than_it_says() {
     );
     let error = in_time("an error", peer.request(ECHO, vec![2; LEN + 1], TIMEOUT)).await.unwrap_err();
     assert_eq!(error.fate(), Fate::NotSent);
-    let words = "b refused it (too large): a request of 100001 bytes, and at most 100000 are read";
+    let words = "b refused it (too large): a request of 100001 bytes, but at most 100000 are accepted";
     assert_eq!(error.to_string(), words);
     assert_eq!((b.router.stats().refused, b.router.stats().violations), (3, 0));
 }
@@ -196,7 +196,10 @@ async fn a_receiver_reads_no_more_than_it_says() {
 fn why_something_was_not_sent_is_told_in_words() {
     let words = [NotSent::Expired, NotSent::Dropped, NotSent::Closed, NotSent::Refused(CloseCode::UNSUPPORTED)];
     let words: Vec<String> = words.iter().map(ToString::to_string).collect();
-    assert_eq!(words[..3], ["its time to live was over", "it made room for a newer one", "the peer was closed"]);
+    assert_eq!(
+        words[..3],
+        ["its time to live expired", "it was dropped to make room for a newer one", "the peer was closed"]
+    );
     assert!(words[3].starts_with("the receiver refused it: ") && words[3].len() > 30, "{}", words[3]);
     let unknown = [Unknown::LinkLost, Unknown::HandlerFailed].map(|unknown| unknown.to_string());
     assert_ne!(unknown[0], unknown[1]);

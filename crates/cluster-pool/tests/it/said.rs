@@ -30,7 +30,10 @@ impl Said {
         let (who, mut said) = (format!("from={from} "), None);
         let mut find = || {
             let lines = self.lines.lock().unwrap();
-            said = lines.iter().find(|line| line.contains("a peer did not get in") && line.contains(&who)).cloned();
+            said = lines
+                .iter()
+                .find(|line| line.contains("an incoming connection failed") && line.contains(&who))
+                .cloned();
             said.is_some()
         };
         until("whoever was dialled says why", &mut find).await;

@@ -38,7 +38,7 @@ impl Policy<Request, Reply, PeerError> for Unsent {
 }
 
 #[tokio::test]
-async fn what_was_not_handled_is_asked_again_within_a_budget() {
+async fn rejected_requests_are_retried_within_a_budget() {
     let (first, tries) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicU32::new(0)));
     let busy = {
         let (first, tries) = (Arc::clone(&first), Arc::clone(&tries));

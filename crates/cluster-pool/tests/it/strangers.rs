@@ -23,7 +23,7 @@ async fn a_client_is_not_taken_for_the_member_of_its_name() {
 }
 
 #[tokio::test]
-async fn somebody_else_at_the_address_is_not_taken_for_the_one_dialled() {
+async fn another_node_at_the_address_is_not_mistaken_for_the_one_dialled() {
     let prod = authority("prod");
     let (mut a, b) = (Node::fresh(&credentials(&prod, "a")), Node::fresh(&credentials(&prod, "b")));
     a.pool.dial_control(DialTarget { addr: b.addr, node: Some("c".parse().unwrap()) });

@@ -81,8 +81,9 @@ async fn nobody_speaks_for_another() {
     let mut body = vec![1];
     body.extend(postcard::to_allocvec(&forged).expect("written"));
     let error = b.0.request(a.0.node(), GROUP, body, TIMEOUT).await.expect_err("refused").to_string();
-    assert!(error.contains("b speaks for another member"), "{error}");
-    for (body, why) in [(vec![], "it is empty"), (vec![9, 9], "no request of kind 9"), (vec![0, 200], "it is damaged")]
+    assert!(error.contains("b claims to be another member"), "{error}");
+    for (body, why) in
+        [(vec![], "it is empty"), (vec![9, 9], "unknown request kind 9"), (vec![0, 200], "it is damaged")]
     {
         let error = b.0.request(a.0.node(), GROUP, body, TIMEOUT).await.expect_err("refused").to_string();
         assert!(error.contains(why), "{error}");
@@ -93,7 +94,7 @@ async fn nobody_speaks_for_another() {
 
 /// The membership knows this, so no timeout is needed.
 #[tokio::test]
-async fn whoever_is_no_member_is_unreachable_at_once() {
+async fn a_non_member_is_unreachable_at_once() {
     use cluster_raft::openraft::error::RPCError;
     use cluster_raft::openraft::network::RPCOption;
     use cluster_raft::openraft::{RaftNetwork, RaftNetworkFactory};

@@ -39,7 +39,7 @@ fn b() -> RaftId {
 
 /// The second member joins after the log entries that it needs were purged.
 #[tokio::test]
-async fn whoever_comes_late_gets_a_snapshot() {
+async fn a_late_learner_gets_a_snapshot() {
     let nodes = group(&["a", "b"], |builder| builder).await;
     let (leader, late) = (nodes[0].1.raft(), &nodes[1].1);
     fill(leader, 20).await;

@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_happened_counts_as_the_latest() {
+    fn an_event_that_never_happened_sorts_as_the_latest() {
         let spans = [Some(Duration::from_secs(6)), None, Some(Duration::from_secs(5))];
         assert_eq!(Spread::of_spans(spans).cell(1), "6.0 (5.0 to never)");
     }

@@ -9,6 +9,11 @@ use crate::measure::{Conditions, Outcome, measure};
 /// Worlds of this size and above run one at a time.
 pub(super) const LARGE: usize = 5_000;
 
+/// The worlds of a row in which a large share of the nodes is affected at once. A thousand nodes take minutes then.
+pub(super) const fn worlds_of(nodes: usize) -> usize {
+    if nodes < 1_000 { 5 } else { 1 }
+}
+
 /// Runs `work` for each of `count` tasks, `jobs` at once and in order; returns the results in order.
 pub(super) fn run<T: Send>(jobs: usize, count: usize, work: impl Fn(usize) -> T + Sync) -> Vec<Option<T>> {
     let next = AtomicUsize::new(0);

@@ -5,10 +5,7 @@ use std::time::Duration;
 use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::Metadata;
 
-use super::batch::run;
-
-/// Worlds per row.
-const SEEDS: usize = 5;
+use super::batch::{run, worlds_of};
 
 const SETTLED: Duration = Duration::from_secs(15);
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -21,13 +18,13 @@ const LEN: usize = 8;
 pub(super) fn print(jobs: usize, seed: u64, nodes_max: usize) -> bool {
     let sizes = [40, 100, 300, 1_000].into_iter().filter(|nodes| *nodes <= nodes_max);
     let rows: Vec<(usize, usize)> = sizes.flat_map(|nodes| [(nodes, 1), (nodes, nodes)]).collect();
-    let took = run(jobs, rows.len() * SEEDS, |i| known_after(rows[i / SEEDS], seed + (i % SEEDS) as u64));
     println!("### Metadata\n\n| nodes | change theirs at once | known to all, median | the longest | bytes a node |");
     println!("|---|---|---|---|---|");
     let mut good = true;
-    for ((nodes, changed), took) in rows.into_iter().zip(took.chunks(SEEDS)) {
+    for (nodes, changed) in rows {
+        let took = run(jobs, worlds_of(nodes), |i| known_after((nodes, changed), seed + i as u64));
         let mut took: Vec<(Duration, u64)> = took.iter().flatten().flatten().copied().collect();
-        good &= took.len() == SEEDS;
+        good &= took.len() == worlds_of(nodes);
         took.sort_unstable();
         if let (Some((median, bytes)), Some((most, _))) = (took.get(took.len() / 2), took.last()) {
             println!("| {nodes} | {changed} | {:.1} s | {:.1} s | {bytes} |", median.as_secs_f64(), most.as_secs_f64());

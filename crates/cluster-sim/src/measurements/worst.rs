@@ -5,11 +5,8 @@ use std::time::Duration;
 use cluster_gossip::SwimConfig;
 use cluster_testkit::returns::Absence;
 
-use super::batch::run;
-use crate::measure::{Came, Day, Path, Trouble, live_through, worst_days};
-
-/// Worlds per row.
-const SEEDS: usize = 5;
+use super::batch::{run, worlds_of};
+use crate::measure::{Day, Path, Trouble, live_through, worst_days};
 
 /// Prints the results; returns whether no healthy node was declared failed by another healthy one.
 pub(super) fn print(jobs: usize, seed: u64, nodes_max: usize) -> bool {
@@ -17,12 +14,11 @@ pub(super) fn print(jobs: usize, seed: u64, nodes_max: usize) -> bool {
     for (name, days) in
         [("Killed where paths are long", long_paths()), ("Many killed at once", mass()), ("Coming back", back())]
     {
-        let days: Vec<Day> = days.into_iter().filter(|day| day.nodes <= nodes_max).collect();
-        let came = run(jobs, days.len() * SEEDS, |i| live_through(&days[i / SEEDS], seed + (i % SEEDS) as u64));
-        let came: Vec<Option<Came>> = came;
-        good &= came.iter().all(|came| came.is_some_and(|came| came.wrong == 0));
-        let rows =
-            days.into_iter().zip(came.chunks(SEEDS)).map(|(day, came)| (day, came.iter().flatten().copied().collect()));
+        let rows = days.into_iter().filter(|day| day.nodes <= nodes_max).map(|day| {
+            let came = run(jobs, worlds_of(day.nodes), |i| live_through(&day, seed + i as u64));
+            good &= came.iter().all(|came| came.is_some_and(|came| came.wrong == 0));
+            (day, came.into_iter().flatten().collect())
+        });
         println!("### {name}\n\n{}", worst_days(&rows.collect::<Vec<_>>()));
     }
     good

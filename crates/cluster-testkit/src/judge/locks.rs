@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn who_starts_while_names_are_not_known_is_excused() {
+    fn a_node_that_starts_during_a_name_resolution_fault_is_excused() {
         let names = Scenario::new("x")
             .cluster(2)
             .at(s(10), Act::Names(Some(NameFault::Hang)))

@@ -252,7 +252,7 @@ mod tests {
     /// 0 hears no other node from 20 s on, when 2 is stopped. The time in which 2 itself is stopped does not count for
     /// 2.
     #[test]
-    fn who_nothing_gets_to_is_alone_while_it_runs() {
+    fn a_node_that_receives_nothing_counts_as_isolated_while_it_runs() {
         let truth = truth();
         let reach = Reach::of(&truth);
         let alone = |node, at| reach.alone_for(node, at, 8_000);
@@ -262,7 +262,7 @@ mod tests {
 
     /// A peer that is heard but hears nothing gives up the link after a while.
     #[test]
-    fn who_is_heard_one_way_only_is_heard_for_a_while() {
+    fn a_mute_node_counts_as_isolated_only_after_a_delay() {
         let cut = Act::Cut { from: vec![0], to: vec![1] };
         let truth = Truth::of(&Scenario::new("x").cluster(2).at(s(10), cut).then_quiet(s(60)));
         let reach = Reach::of(&truth);

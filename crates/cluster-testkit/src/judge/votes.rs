@@ -96,13 +96,13 @@ mod tests {
     }
 
     #[test]
-    fn who_is_suspected_counts_beside_two_who_speak() {
+    fn suspected_members_count_towards_a_verdict_only_alongside_two_voters() {
         assert!(allow(&known(&[P; 2], 5, 10), P));
         assert!(!allow(&known(&[P; 1], 9, 10), P));
     }
 
     #[test]
-    fn who_hears_nobody_needs_no_other_word() {
+    fn an_isolated_judge_needs_no_other_vote() {
         let alone = |alone_for, silence| allow(&Known { alone_for, ..known(&[silence], 3, 10) }, P);
         assert!(alone(3_000, P - 1_300) && !alone(2_999, P) && !alone(P, P - 1_301) && !alone(0, P));
     }

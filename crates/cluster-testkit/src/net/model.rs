@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_longer_than_the_path_takes_vanishes() {
+    fn packets_larger_than_the_path_mtu_are_dropped() {
         let mut path = PathState::new(Seed::new(1), 0, 1);
         assert!(LinkModel::lan().deliver(&mut path, ms(0), 1_473).is_empty());
         assert!(!LinkModel::lan().deliver(&mut path, ms(0), 1_472).is_empty());

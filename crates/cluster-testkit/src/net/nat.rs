@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_reached_answers_from_where_it_was_reached() {
+    fn a_host_replies_from_the_address_at_which_it_was_reached() {
         let mut translations = Translations::default();
         let [one, two] = [addr(1), addr(2)];
         translations.rebind(one);

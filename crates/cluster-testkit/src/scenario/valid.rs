@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_said_with_its_step() {
+    fn an_invalid_scenario_is_reported_with_the_offending_step() {
         let two = || Scenario::new("x").cluster(2).then_quiet(S);
         let why = |scenario: Scenario| scenario.check().unwrap_err();
         assert_eq!(why(Scenario::new("x")), "no node is started");

@@ -91,7 +91,7 @@ mod tests {
     const S: Duration = Duration::from_secs(1);
 
     #[test]
-    fn what_is_left_broken_or_without_quiet_is_not_allowed() {
+    fn shrinking_may_not_leave_a_fault_unhealed_or_shorten_the_quiet_period() {
         let fault = Act::Fault { id: 7, from: vec![0], to: vec![1], fault: PathFault::Cut };
         let pairs = [
             (Act::Split(vec![0], vec![1]), Act::Heal),

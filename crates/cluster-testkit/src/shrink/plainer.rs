@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_plain_already_is_not_tried() {
+    fn simplifications_that_change_nothing_are_not_tried() {
         let mut scenario = Scenario::new("x").cluster(2).then_quiet(S);
         assert_eq!((plainer(&scenario).len(), extras(&scenario)), (0, 0));
         scenario.traffic = true;

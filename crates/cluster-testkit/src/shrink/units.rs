@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_belongs_together_is_one_unit() {
+    fn related_steps_form_one_unit() {
         assert_eq!(units(&schedule()), [vec![3, 4, 6], vec![5, 8], vec![7, 9], vec![10], vec![11, 13], vec![12]]);
     }
 

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_counts_and_what_cannot_be_is_named() {
+    fn environment_variables_are_applied_and_invalid_ones_are_named() {
         let said = [(SEED_VARIABLE, "7..9"), (VERIFY_VARIABLE, "1"), (JOBS_VARIABLE, "3"), (SHRINK_VARIABLE, "0")];
         let Environment { seeds, verify, jobs, shrink, .. } = read(&said).unwrap();
         assert_eq!((seeds, verify, jobs, shrink), (Some(vec![7, 8]), true, 3, Duration::ZERO));

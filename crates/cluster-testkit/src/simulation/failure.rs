@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_client_complains_of_is_one_thing_and_another() {
+    fn findings_with_different_causes_are_of_different_kinds() {
         let of_client = |what: &str| Finding::new("a client", what.to_owned());
         assert!(is_of_a_kind(&of_client("of client 0: 17 is lost"), &of_client("of client 0: 3 is lost")));
         assert!(!is_of_a_kind(&of_client("of client 0: 17 is lost"), &of_client("of client 0: nobody is there")));

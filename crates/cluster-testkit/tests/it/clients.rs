@@ -178,7 +178,7 @@ fn prop_retry_with_exponential_backoff() {
 }
 
 #[tokio::test]
-async fn what_was_turned_away_is_tried_elsewhere() {
+async fn a_rejected_request_is_retried_on_another_server() {
     let servers = TestServer::start_all(2);
     servers[0].act(Script::Refuse);
     let manager = manager(&servers, |config| config.with_policy(Policy::RoundRobin)).await;

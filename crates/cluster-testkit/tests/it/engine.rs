@@ -205,7 +205,7 @@ fn wrongly_failed(world: &EngineWorld, since: Instant, such: impl Fn(usize, usiz
 /// A node that was isolated for so long that it declared all others failed comes back. The others trust what they hear
 /// themselves.
 #[test]
-fn who_comes_back_with_wrong_verdicts_convinces_nobody() {
+fn a_node_returning_with_wrong_verdicts_convinces_no_other_member() {
     for n in [5, 16, 40] {
         let mut world = met(n, 31, WorldConfig::default());
         let others: Vec<usize> = (1..n).collect();
@@ -238,7 +238,7 @@ fn a_member_whose_links_are_closed_is_declared_all_the_same() {
 
 /// A reaped member stays reaped, even if a node joins later than all others.
 #[test]
-fn the_departed_are_forgotten_by_all_and_equal_views_result() {
+fn dead_members_are_reaped_by_all_and_the_views_converge() {
     let mut config = WorldConfig::default();
     config.swim.reap_after = secs(100);
     let mut world = met(5, 3, config);

@@ -22,7 +22,7 @@ fn a_leave_is_known_to_all_at_once_and_acknowledged() {
 }
 
 #[test]
-fn who_goes_away_for_a_moment_is_expected_and_has_failed_if_it_is_not_back() {
+fn an_away_member_fails_only_if_it_does_not_return_in_time() {
     for comes_back in [true, false] {
         let mut world = met(16, 9, WorldConfig::default());
         let told = world.now();

@@ -22,7 +22,7 @@ fn known_after(world: &mut EngineWorld, nodes: usize, changed: usize, len: usize
 /// As after a rollout, when most nodes are not linked to a node that has the news. `cargo xtask sim membership --part
 /// metadata` measures larger clusters.
 #[test]
-fn what_all_say_of_themselves_at_once_is_known_within_seconds() {
+fn simultaneous_metadata_changes_reach_all_members_within_seconds() {
     for (nodes, len) in [(16, 8), (40, 8), (40, 2_000), (100, 8)] {
         let mut world = EngineWorld::new(WorldConfig::default(), 1);
         world.start_joined(nodes);
@@ -36,7 +36,7 @@ fn what_all_say_of_themselves_at_once_is_known_within_seconds() {
 
 /// An application that decides by zone or role when a member joins cannot use metadata that arrives later.
 #[test]
-fn whoever_joins_is_introduced_with_what_it_says_of_itself() {
+fn a_joined_event_carries_the_metadata_of_the_new_member() {
     for seed in 0..5 {
         let nodes = 20;
         let mut world = EngineWorld::new(WorldConfig::default(), seed);

@@ -146,7 +146,7 @@ async fn a_router_gives_each_handler_what_is_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_decides_who_gets_in_is_asked_with_the_hello_and_his_words_are_told() {
+async fn admission_is_given_the_hello_and_its_refusal_reaches_the_dialler() {
     let mut cluster = TestCluster::new(Wire::memory());
     let mut admission = MockAdmission::new();
     admission

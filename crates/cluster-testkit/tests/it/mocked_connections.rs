@@ -53,7 +53,7 @@ async fn a_connection_that_ends_before_the_hello_is_closed_and_the_dial_says_why
 /// An incoming connection ends before the greeting could be sent. No stream is handled, no peer is admitted, and no
 /// place stays in use.
 #[tokio::test(start_paused = true)]
-async fn whoever_comes_in_and_is_gone_before_the_greeting_leaves_nothing() {
+async fn an_inbound_connection_reset_before_the_greeting_leaves_nothing_behind() {
     let mut connection = MockConnection::new();
     let greeted = Arc::new(tokio::sync::Notify::new());
     let tried = Arc::clone(&greeted);
@@ -118,7 +118,7 @@ async fn hints_that_an_owner_does_not_read_are_counted() {
 
 /// A handler of all streams of a pool also gets the unidirectional ones.
 #[tokio::test(start_paused = true)]
-async fn a_pool_gives_its_streams_to_whoever_serves_them() {
+async fn a_pool_passes_its_streams_to_the_stream_server() {
     let mut cluster = TestCluster::new(Wire::memory());
     let mut server = MockStreamServer::new();
     server.expect_serve().withf(|link, _| link.node().as_str() == "a").times(1).returning(|_, mut stream| {
@@ -142,7 +142,7 @@ async fn a_pool_gives_its_streams_to_whoever_serves_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_router_gives_each_stream_to_whoever_serves_its_channel() {
+async fn a_router_passes_each_stream_to_the_handler_of_its_channel() {
     let mut cluster = TestCluster::new(Wire::memory());
     let mut served = MockStreamHandler::new();
     served.expect_handle_stream().withf(|context, _| context.node().as_str() == "a").times(2).returning(

@@ -100,7 +100,7 @@ async fn where_no_lifeline_can_be_held_it_is_tried_more_and_more_rarely_and_said
     assert!(waits.ends_with(&doubling), "{waits:?}");
     let health = nodes[0].health().await;
     assert_eq!((health.lifelines, health.lifelines_missing), (0, 1));
-    assert!(health.is_ready() && health.to_string().contains("TCP passes to no other member"), "{health}");
+    assert!(health.is_ready() && health.to_string().contains("no other member is reachable over TCP"), "{health}");
     for node in nodes {
         assert!(node.shutdown(TIMEOUT).await.is_clean());
     }

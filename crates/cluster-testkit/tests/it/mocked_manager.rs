@@ -88,7 +88,7 @@ async fn a_join_asks_for_its_names_in_each_round_and_says_what_it_was_told() {
 
 /// The names that a discovery returns are resolved and used as seeds. A known member is not dialled again for that.
 #[tokio::test(start_paused = true)]
-async fn whoever_a_discovery_names_is_looked_up_and_joined_through() {
+async fn discovered_names_are_resolved_and_used_as_seeds() {
     let (net, authority) = (MemoryNet::new(), authority());
     let first = start(&net, &authority, "a", MockResolver::new());
     let addr = first.local_addr();
@@ -118,7 +118,7 @@ async fn whoever_a_discovery_names_is_looked_up_and_joined_through() {
 /// An answer that is too long is truncated. The names that are not resolved are counted, and so are those that the
 /// discovery itself left out.
 #[tokio::test(start_paused = true)]
-async fn what_is_left_out_of_the_answers_of_a_discovery_is_counted() {
+async fn discovery_results_over_the_limit_are_counted() {
     let (net, authority) = (MemoryNet::new(), authority());
     let mut resolver = MockResolver::new();
     resolver.expect_resolve().times(256).returning(|_| Ok(Vec::new()));
@@ -162,7 +162,7 @@ async fn a_discovery_that_fails_is_asked_again_and_again() {
     assert!(waits[3..].iter().all(|wait| (4_000..=8_001).contains(wait)), "{waits:?}");
     let health = node.health().await;
     assert!(health.joining && !health.is_ready(), "nobody has said yet whether there is a cluster");
-    assert!(health.to_string().contains("a discovery fails: a mock: it sleeps"), "{health}");
+    assert!(health.to_string().contains("discovery is failing: a mock: it sleeps"), "{health}");
     let failures = node.metrics().await.value("cluster_discovery_failures_total", "a mock");
     assert!(failures >= Some(7.0), "{failures:?}");
     assert!(node.shutdown(TIMEOUT).await.is_clean(), "it is not waited for");

@@ -193,7 +193,7 @@ fn a_task_that_was_spawned_outside_of_every_node_is_found() {
 
 /// Everything that leaves virtual time is reported: real sockets, and other threads of the runtime.
 #[test]
-fn what_gets_out_of_the_simulation_is_named() {
+fn os_sockets_and_threads_used_in_a_simulation_are_reported() {
     let socket = broken(&Simulation::new(1).workload(|_| async {
         drop(tokio::net::UdpSocket::bind("127.0.0.1:0").await);
     }));
@@ -273,7 +273,7 @@ fn a_site_that_no_seed_hits_fails_a_simulation_that_is_to_cover() {
 }
 
 #[test]
-fn what_cannot_be_played_is_said_and_not_played() {
+fn an_invalid_simulation_is_reported_and_not_run() {
     let why = |simulation: Simulation| broken(&simulation).findings[0].to_string();
     assert_eq!(why(Simulation::new(0)), "the schedule can be played: no node is started");
     let early = Simulation::new(2).nemesis(9 * S..S, |_| std::future::pending::<()>());

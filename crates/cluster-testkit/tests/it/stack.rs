@@ -74,7 +74,7 @@ fn links_outlive_an_address_that_others_see_change() {
 }
 
 #[test]
-fn a_name_is_resolved_anew_in_each_round_until_somebody_is_there() {
+fn a_name_is_resolved_again_each_round_until_a_node_answers() {
     let mut world = StackWorld::new(StackConfig::default(), 6);
     world.start(0, &[]);
     world.start_through(1, "db:7000");
@@ -91,7 +91,7 @@ fn a_name_is_resolved_anew_in_each_round_until_somebody_is_there() {
 
 /// The other nodes are gone for good, and their name now stands for a new cluster at another address.
 #[test]
-fn who_lost_everybody_finds_its_cluster_where_the_name_is_now() {
+fn a_node_that_lost_all_peers_rejoins_by_resolving_its_seed_name_again() {
     let mut world = StackWorld::new(StackConfig::default(), 7);
     world.set_name("db:7000", &[0]);
     world.start(0, &[]);
@@ -115,7 +115,7 @@ fn who_lost_everybody_finds_its_cluster_where_the_name_is_now() {
 /// Losses while a node heard nothing do not delay what is sent once it hears again, even if its links have had such
 /// losses before.
 #[test]
-fn who_was_deaf_is_heard_at_once_when_its_paths_are_whole_again() {
+fn a_deaf_node_recovers_promptly_when_its_paths_heal() {
     let mut world = met(5, 34);
     for deaf_for in [secs(6), secs(10), secs(20), secs(25)] {
         world.run_for(secs(5));

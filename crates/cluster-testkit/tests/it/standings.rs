@@ -5,7 +5,7 @@ use cluster_gossip::SwimConfig;
 use cluster_testkit::standings::{Partitions, live_through};
 
 #[test]
-fn nobody_in_good_standing_is_declared_by_somebody_in_good_standing() {
+fn members_in_good_standing_never_declare_each_other_failed() {
     let mut declared = 0;
     for seed in 1..=40 {
         let outcome = live_through(&SwimConfig::lan(), Partitions::Follow, seed);
@@ -19,7 +19,7 @@ fn nobody_in_good_standing_is_declared_by_somebody_in_good_standing() {
 /// one, and declared it failed half a minute after everything was healed. Another one that was cut off believed a
 /// verdict of others that had been cut off, too, before P was over.
 #[test]
-fn whoever_was_cut_off_convicts_nobody_later() {
+fn a_formerly_isolated_node_causes_no_wrong_verdict_later() {
     for seed in [10_581, 16_178, 17_594] {
         assert_eq!(live_through(&SwimConfig::lan(), Partitions::Follow, seed).findings, Vec::<String>::new(), "{seed}");
     }

@@ -265,7 +265,7 @@ fn a_world_shares_a_value_and_no_other_world_does() {
 
 /// A check that panics, a handler that panics, and a node that never starts are findings, reported with the seed.
 #[test]
-fn what_would_pass_unseen_is_found() {
+fn panics_and_hangs_that_would_go_unnoticed_are_reported() {
     let check = broken(&Simulation::new(1).invariant("it can be looked at", |nodes| {
         assert!(nodes.len() > 1, "too few");
         true

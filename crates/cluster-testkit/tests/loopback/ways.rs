@@ -267,7 +267,7 @@ async fn reasons_for_silence_are_told_apart() {
     let expected = [
         (JoinFailure::PathTooNarrow, "IP packets of 1200 bytes at most"),
         (JoinFailure::UdpBlocked, "answers over TCP and not over UDP"),
-        (JoinFailure::NobodyListens, "nobody listens on that port"),
+        (JoinFailure::NobodyListens, "nothing is listening on that port"),
         (JoinFailure::NoCommonFamily, "bind one of the two to [::]"),
     ];
     for ((kind, reason), (expected, words)) in told.iter().zip(expected) {

@@ -12,7 +12,7 @@ const ECHO: Channel = Channel(1);
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[tokio::test(start_paused = true)]
-async fn whoever_makes_room_leaves_no_request_in_doubt() {
+async fn eviction_leaves_no_request_in_doubt() {
     evictions(1, 1).await;
     evictions(2, 5).await;
 }
@@ -81,7 +81,7 @@ async fn evictions(seed: u64, burst: u32) -> (u32, u64) {
 /// The first packet that a new process receives closes a connection that its predecessor was to accept. Quinn waits
 /// forever for the end of that connection. The process still shuts down and leaves nothing behind.
 #[tokio::test(start_paused = true)]
-async fn a_process_that_hears_a_farewell_first_ends_in_order() {
+async fn a_process_whose_first_packet_received_is_a_close_shuts_down_cleanly() {
     let mut cluster = TestCluster::new(Wire::simulated(1, LinkModel::lan()));
     let mut node = |name| cluster.node(name, Router::new(), PoolConfig::default());
     let (a, b) = (node("a"), node("b"));

@@ -77,7 +77,7 @@ async fn invented_addresses_keep_nobody_out() {
 /// One client, with as many connections as it may have, sends a hundred megabytes on each to a handler that never
 /// answers. The memory that the node uses for it is bounded, and members are not affected.
 #[tokio::test(start_paused = true)]
-async fn whoever_sends_as_much_as_it_can_fills_its_own_share_and_no_more() {
+async fn a_flooding_client_fills_only_its_own_share_of_memory() {
     const CONNECTIONS: usize = 32;
     const MIB: u64 = 1 << 20;
     let mut cluster = TestCluster::new(Wire::simulated(2, LinkModel::lan()));

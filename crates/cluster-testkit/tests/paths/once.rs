@@ -21,7 +21,7 @@ fn number_of(message: &Received) -> (usize, u32) {
 
 /// Links break all the time, from either side, with messages in flight, handlers at work, and a full inbox.
 #[tokio::test(start_paused = true)]
-async fn what_is_under_way_when_a_link_breaks_is_handled_once_and_in_order() {
+async fn messages_in_flight_when_a_link_breaks_are_handled_once_and_in_order() {
     for seed in 0..5 {
         let mut cluster = TestCluster::new(Wire::simulated(seed, LinkModel::lan().with_loss(0.01)));
         let handled: Arc<Mutex<[Vec<u32>; 3]>> = Arc::default();

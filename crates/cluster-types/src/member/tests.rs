@@ -112,7 +112,7 @@ fn metadata_lists_its_pairs_by_key_and_keeps_the_last_value() {
 }
 
 #[test]
-fn what_is_not_changed_stays() {
+fn a_metadata_change_keeps_untouched_keys() {
     let own = |text: &str| text.to_owned();
     let before = Metadata::new([(own("role"), own("follower")), (own("zone"), own("a"))]).unwrap();
     let after = before.with([(own("role"), Some(own("leader"))), (own("load"), None), (own("id"), Some(own("7")))]);

@@ -136,7 +136,7 @@ fn it_is_one_store_whatever_happens_to_its_nodes() {
 }
 
 #[test]
-fn what_it_has_said_outlives_a_power_cut() {
+fn acknowledged_writes_survive_a_power_cut() {
     power_cuts(Planted::Nothing).named("raft_kv in the dark").seeds(0..4).run();
 }
 

@@ -191,7 +191,7 @@ async fn a_deadline_ends_a_call_on_both_sides() {
 }
 
 #[tokio::test]
-async fn whoever_gives_up_ends_the_call_over_there() {
+async fn a_caller_that_gives_up_cancels_the_call_on_the_server() {
     let (services, given_up) = acting();
     let (a, b) = pair(services).await;
     let mut client = EchoClient::new(channel(&a, b.node()));
@@ -206,7 +206,7 @@ async fn whoever_gives_up_ends_the_call_over_there() {
 
 /// An unknown name, a member without gRPC, a member without the service, and this node itself.
 #[tokio::test]
-async fn whoever_does_not_serve_is_named() {
+async fn a_call_that_no_node_serves_gets_a_status_that_says_why() {
     let (a, b) = pair(Services::new()).await;
     let authority = Cluster::local_authority("test").unwrap();
     let call = |from: &Cluster, node: &str| {
@@ -217,12 +217,12 @@ async fn whoever_does_not_serve_is_named() {
     let status = call(&a, "nobody").await;
     assert_eq!((status.code(), status.message()), (Code::Unavailable, "nobody is not a live member of the cluster"));
     let status = call(&a, "b").await;
-    let words = "no service \"grpc.examples.echo.Echo\" is there";
+    let words = "unknown service \"grpc.examples.echo.Echo\"";
     assert_eq!((status.code(), status.message()), (Code::Unimplemented, words));
     assert_eq!(call(&a, "a").await.code(), Code::Unimplemented, "itself it asks as it does others");
     b.router().remove(cluster_grpc::CHANNEL);
     let status = call(&a, "b").await;
-    assert_eq!((status.code(), status.message()), (Code::Unimplemented, "no gRPC is served there"));
+    assert_eq!((status.code(), status.message()), (Code::Unimplemented, "the peer does not serve gRPC"));
     // A node that knows no other members.
     let alone = node(&authority, "alone", Services::new()).await;
     let status = EchoClient::new(channel_to_any(&alone, |_| true)).unary_echo(said("x")).await.unwrap_err();

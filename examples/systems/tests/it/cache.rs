@@ -68,7 +68,7 @@ fn given_to(node: &SimNode) -> usize {
 }
 
 #[test]
-fn who_comes_back_is_given_its_values_by_those_who_kept_them() {
+fn a_restarted_node_gets_its_values_from_the_nodes_that_kept_them() {
     Simulation::new(4)
         .named("sharded cache with one who comes back")
         .sharing(Made::default)
@@ -86,7 +86,7 @@ fn who_comes_back_is_given_its_values_by_those_who_kept_them() {
 }
 
 #[test]
-fn values_are_right_and_move_to_whoever_keeps_them() {
+fn values_are_correct_and_move_to_their_owners() {
     Simulation::new(5)
         .named("sharded cache")
         .system(look_up)

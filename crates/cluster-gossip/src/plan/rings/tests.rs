@@ -140,7 +140,7 @@ fn few_in_a_zone_of_their_own_do_not_observe_everybody() {
 
 /// With two observers, no ring chooses inside the zone. The zone must still exist after one member leaves it.
 #[test]
-fn whoever_leaves_a_zone_leaves_the_others_in_it() {
+fn removing_a_member_of_a_zone_gives_the_same_observers_as_a_fresh_plan() {
     let zone = |i: usize| ["a", "b"][i % 2];
     let plan = |members: &[usize]| {
         let mut plan = RingPlan::new(&"c".parse().unwrap(), node(0), 2, PERIOD, Seed::new(0));

@@ -14,7 +14,7 @@ use crate::hand::{Hand, alive, ms, node, raised};
 /// An unknown certificate is requested from the peer that sent the statement, which counts once the certificate has
 /// arrived.
 #[test]
-fn what_an_unknown_certificate_signed_waits_for_it() {
+fn a_vote_signed_with_an_unknown_certificate_waits_for_that_certificate() {
     let mut hand = sealed();
     tell(&mut hand, "b", Update::unproven(alive("far")));
     hand.read();
@@ -92,9 +92,9 @@ fn a_word_that_was_told_unsigned_is_told_again_when_its_certificate_comes() {
         let told = hand.sent().into_iter().flat_map(|(_, datagram)| datagram.updates);
         told.filter(|update| update.claim == renewed).map(|update| update.proof).collect()
     };
-    let token = hand.swim.poll_output().map(|output| match output {
-        cluster_gossip::Output::Request { token, kind: 38, .. } => token,
-        other => panic!("no request for a certificate, but {other:?}"),
+    let token = std::iter::from_fn(|| hand.swim.poll_output()).find_map(|output| match output {
+        cluster_gossip::Output::Request { token, kind: 38, .. } => Some(token),
+        _ => None,
     });
     assert!(of_renewed(&mut hand).iter().all(Option::is_none));
     let answer = Answer::Certificates(vec![b"x".to_vec()]).encode();

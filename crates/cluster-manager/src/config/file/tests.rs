@@ -150,7 +150,7 @@ fn every_setting_out_of_range_is_named_with_what_is_allowed() {
 }
 
 #[test]
-fn what_is_no_setting_is_named_with_its_line() {
+fn invalid_settings_are_reported_with_their_line() {
     insta::assert_snapshot!(
         [
             "[membership]\npaus = '1s'",

@@ -43,8 +43,8 @@ impl CertificateReport {
             names.push(facts.subject);
         }
         let problem = match facts.validity {
-            validity if unix_s > validity.until_unix_s => Some("it has ended: renew it".to_owned()),
-            validity if unix_s < validity.from_unix_s => Some("it has not begun: is a clock wrong?".to_owned()),
+            validity if unix_s > validity.until_unix_s => Some("it has expired: renew it".to_owned()),
+            validity if unix_s < validity.from_unix_s => Some("it is not valid yet: is a clock wrong?".to_owned()),
             _ => None,
         };
         Ok(Self {

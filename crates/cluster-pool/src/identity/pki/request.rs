@@ -62,9 +62,9 @@ impl Pki {
             None => match asked.identity() {
                 Some(identity) if identity.cluster == cluster => identity,
                 Some(other) => {
-                    return Err(unusable(format!("it is for {other}, and this authority is that of {cluster}")));
+                    return Err(unusable(format!("it is for {other}, and this authority is for {cluster}")));
                 }
-                None => return Err(unusable("it holds no URI cluster://CLUSTER/NODE: say for whom it is".into())),
+                None => return Err(unusable("it holds no URI cluster://CLUSTER/NODE: specify who it is for".into())),
             },
         };
         check_name(&identity.role)?;
@@ -114,7 +114,7 @@ impl Request {
             .find(|key| key.subject_public_key_info() == wanted)
             .ok_or("its key is none of ECDSA (P-256, P-384), Ed25519 and RSA")?;
         if !is_signed_by_its_key(&request).map_err(damaged)? {
-            return Err("its key has not signed it: whoever sends it may not have that key".into());
+            return Err("it is not signed by its own key: the sender may not have that key".into());
         }
         Ok(Self { key, uris: uris_of(&request).map_err(damaged)? })
     }

@@ -97,7 +97,7 @@ fn many_starts_at_once_end_with_one_key() {
 }
 
 #[test]
-fn what_is_missing_or_damaged_is_named() {
+fn errors_name_the_missing_or_damaged_pki_file() {
     let (dir, pki) = fresh();
     let empty = Pki::new(dir.path().join("nothing")).load_or_issue(&node("a"), NOW).unwrap_err();
     assert!(matches!(empty, PkiError::NoAuthority { .. }), "{empty}");
@@ -185,7 +185,7 @@ fn a_check_foretells_whether_a_start_succeeds() {
 }
 
 #[test]
-fn whoever_only_looks_writes_nothing() {
+fn checking_and_reporting_write_no_files() {
     let (dir, pki) = fresh();
     pki.issue(&node("a"), NOW).unwrap();
     fs::remove_file(dir.path().join("pki/a.secret")).unwrap();

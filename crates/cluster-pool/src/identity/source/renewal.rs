@@ -36,7 +36,7 @@ pub struct RenewalStatus {
 
 /// Why credentials were not renewed. The previous ones are in use.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the credentials were not renewed, those before stay in use: {reason}")]
+#[error("the credentials were not renewed, the previous ones stay in use: {reason}")]
 pub struct RenewalError {
     /// What is wrong, and what to do.
     pub reason: String,
@@ -211,7 +211,7 @@ impl Watch {
             return Ok(false);
         }
         self.user.reload(&read).map_err(|e| e.to_string())?;
-        tracing::info!(until = %date(read.validity().until_unix_s), "another certificate is in use");
+        tracing::info!(until = %date(read.validity().until_unix_s), "a new certificate is in use");
         lock(&self.status).renewed += 1;
         self.credentials = read;
         Ok(true)
@@ -222,7 +222,7 @@ impl Watch {
         let mut status = lock(&self.status);
         status.failures += 1;
         if status.last_error.as_ref() != Some(&reason) {
-            tracing::error!(%reason, "the credentials cannot be renewed: those before stay in use");
+            tracing::error!(%reason, "the credentials cannot be renewed: the previous ones stay in use");
             status.last_error = Some(reason);
         }
     }
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_stays_wrong_is_said_once_and_forgotten_when_it_is_mended() {
+    async fn a_persistent_renewal_error_is_reported_once_and_cleared_when_fixed() {
         let site = Site::start().await;
         let key = std::fs::read(site.dir.path().join("a.key")).unwrap();
         site.write("a.key", b"");
@@ -347,7 +347,7 @@ mod tests {
         site.at(95).await;
         assert_eq!((site.renewal.status().failures, site.taken()), (3, 0));
         let told = site.renewal.look_now().await.unwrap_err().to_string();
-        assert!(told.contains("those before stay in use") && told.contains("it is empty"), "{told}");
+        assert!(told.contains("the previous ones stay in use") && told.contains("it is empty"), "{told}");
         site.write("a.key", &key);
         assert_eq!(site.renewal.look_now().await, Ok(false));
         assert_eq!(site.renewal.status().last_error, None);
@@ -361,7 +361,7 @@ mod tests {
         site.write("a.crt", &certificate);
         site.write("revoked", b"b\n");
         let told = site.renewal.look_now().await.unwrap_err().to_string();
-        assert!(told.contains("the key does not fit"), "{told}");
+        assert!(told.contains("the key does not match"), "{told}");
         assert_eq!(*site.taken.revoked.lock().unwrap(), ["b".parse::<Revocations>().unwrap()]);
 
         site.write("a.key", &key);

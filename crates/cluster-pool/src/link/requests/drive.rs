@@ -40,7 +40,7 @@ impl Link {
         match ended.await {
             Ok(()) => {}
             Err(FrameError::Io(error)) => lane.code = stream_code(&error),
-            Err(error) => tracing::warn!(peer = %self.node(), %error, "what answers requests is not understood"),
+            Err(error) => tracing::warn!(peer = %self.node(), %error, "cannot decode a reply on the request lane"),
         }
     }
 }

@@ -135,8 +135,8 @@ fn a_head_that_is_too_short_is_named_and_a_priority_of_a_later_version_is_none()
     assert!(read(&[6, 1, 0, 0]).contains("4 bytes are too few"));
     assert!(read(&[2, 1, 0, 7, 7, 7, 7]).contains("7 bytes are too few"), "what it carries is no head");
     let read = |bytes: &'static [u8]| read_message(Bytes::from_static(bytes)).unwrap_err().to_string();
-    assert!(read(&[4, 1, 0, 3, 0, 7, 7]).contains("3 bytes of headers are announced, and 2 came"));
-    assert!(read(&[4, 1, 0, 2, 0, 7, 7]).contains("its headers are none"), "a name of seven bytes");
+    assert!(read(&[4, 1, 0, 3, 0, 7, 7]).contains("3 bytes of headers were announced, but 2 arrived"));
+    assert!(read(&[4, 1, 0, 2, 0, 7, 7]).contains("its headers are malformed"), "a name of seven bytes");
     assert_eq!(read_lane(Bytes::from_static(&[9, 3, 0, 0, 0, 0, 0, 0, 0, 0])).unwrap(), None);
     assert!(read_lane(Bytes::from_static(&[0])).is_err());
 }

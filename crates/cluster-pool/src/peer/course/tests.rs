@@ -108,7 +108,7 @@ fn another_life_is_told_once() {
 }
 
 #[test]
-fn what_comes_after_closing_changes_nothing() {
+fn events_after_closing_change_nothing() {
     let mut course = course();
     course.next(at(0), true);
     course.handle_close();
@@ -123,7 +123,7 @@ fn what_comes_after_closing_changes_nothing() {
 
 /// This side's own limits do not count as failures of the peer.
 #[test]
-fn what_was_not_even_tried_waits_and_leaves_the_breaker_alone() {
+fn a_dial_that_was_never_attempted_backs_off_without_affecting_the_breaker() {
     let mut course = course();
     let mut now = at(0);
     for _ in 0..10 {
@@ -270,7 +270,7 @@ fn the_last_error_is_kept_until_a_link_proves_itself() {
 
 /// If a link is no longer wanted during the back-off, the peer waits to the end and then rests.
 #[test]
-fn who_waits_and_is_not_wanted_rests_after_its_time() {
+fn an_unneeded_peer_goes_idle_when_its_backoff_ends() {
     let mut course = course();
     let now = fail(&mut course, at(0), 1);
     let Next::Wait(until) = course.next(now, true) else { panic!("it waits") };

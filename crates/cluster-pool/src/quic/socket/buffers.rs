@@ -70,7 +70,7 @@ mod tests {
 
     /// Sends packets that are never read, until the buffer is full.
     #[test]
-    fn what_the_kernel_drops_is_counted() {
+    fn packets_dropped_by_the_kernel_are_counted() {
         let socket = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
         SockRef::from(&socket).set_recv_buffer_size(4_096).unwrap();
         let addr = socket.local_addr().unwrap();

@@ -33,7 +33,7 @@ async fn an_address_that_the_system_refuses_is_told_once_and_ends_nothing() {
 
 /// The receiving runtime was told that the socket is full, and is then blocked: packets must be sent anyway.
 #[tokio::test]
-async fn packets_leave_while_whoever_receives_is_blocked() {
+async fn packets_are_sent_while_the_receiving_runtime_is_blocked() {
     let socket = Arc::new(NodeSocket::bind(([127, 0, 0, 1], 0).into()).unwrap());
     let blocked = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     {

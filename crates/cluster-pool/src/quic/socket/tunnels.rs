@@ -202,7 +202,7 @@ mod tests {
 
     /// A peer that connects over TCP from a member's address must not get packets that go to that member over UDP.
     #[tokio::test]
-    async fn who_comes_over_tcp_takes_nothing_from_anybody() {
+    async fn an_inbound_tcp_tunnel_does_not_capture_traffic_for_the_address_it_claims() {
         let (tunnels, own) = (Tunnels::default(), "10.0.0.1:7000".parse().unwrap());
         let member: SocketAddr = "10.0.0.2:7000".parse().unwrap();
         let visitor = tunnels.open_for(own, member).unwrap();

@@ -114,7 +114,7 @@ fn a_story_out_of_order_is_found() {
 }
 
 #[test]
-fn who_disagrees_at_the_end_is_found() {
+fn disagreement_at_the_end_of_a_run_is_found() {
     let mut told = ScriptedWorld::three();
     told.states.insert((1, 2), State::Suspect);
     told.states.remove(&(2, 0));
@@ -152,7 +152,7 @@ fn a_death_may_be_known_a_little_later_where_a_voter_stands_still() {
 }
 
 #[test]
-fn an_end_that_somebody_does_not_hear_of_is_found() {
+fn a_crash_or_leave_that_a_member_does_not_learn_of_in_time_is_found() {
     let crashed = three().at(s(20), Act::Crash(2)).expecting(|e| e.crash_known_within_ms = Some(7_000));
     let mut told = ScriptedWorld::three();
     for i in 0..2 {
@@ -201,7 +201,7 @@ fn a_death_that_stays_unknown_is_found_without_being_asked_for() {
 }
 
 #[test]
-fn who_is_said_to_have_left_was_told_to() {
+fn a_member_reported_as_left_without_being_told_to_leave_is_found() {
     let mut told = ScriptedWorld::three();
     told.say(s(30), 0, EventKind::Left(member(2, State::Left, 1)));
     told.say(s(31), 0, EventKind::Alive(member(2, State::Alive, 2)));
@@ -250,7 +250,7 @@ fn a_subscriber_whose_deltas_do_not_add_up_is_found() {
 }
 
 #[test]
-fn who_wakes_and_accuses_is_found() {
+fn a_node_that_raises_a_suspicion_right_after_resuming_is_found() {
     let paused = three().at(s(10), Act::Pause(0)).at(s(14), Act::Resume(0));
     let mut told = ScriptedWorld::three();
     let accused =

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_one_signed_is_proven_in_its_name_alone_to_whoever_holds_its_certificate() {
+    fn a_proof_verifies_only_for_its_signer_and_only_with_its_certificate() {
         let [a, b]: [NodeId; 2] = ["a", "b"].map(|name| name.parse().unwrap());
         let [signer, judge] = [&a, &b].map(|node| WorldSeal::new(node.clone(), Seed::new(7)));
         let proof = signer.sign(b"said").unwrap();

@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_has_heard_yet_is_excused_and_not_one_more() {
+    fn counts_may_exceed_observed_outcomes_only_by_the_messages_still_pending() {
         let mut numbers = EQUAL.to_vec();
         numbers.push(((MESSAGES, "closed"), 1));
         assert_eq!(wrong(&counts(), &told(&numbers)), [""; 0], "the second message may have ended");
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_happens_is_not_counted() {
+    fn a_counter_that_must_stay_zero_is_reported_when_it_is_not() {
         assert_eq!(wrong(&Counts::default(), &told(&[(NEVER[0], 1)])).len(), 1);
     }
 }

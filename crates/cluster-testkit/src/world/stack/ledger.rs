@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_run_that_has_ended_had_under_way_is_excused() {
+    fn requests_in_flight_from_an_ended_run_are_excused() {
         let ledger = Ledger::default();
         let number = ledger.begin(Kind::Request, A);
         ledger.take(number, B);

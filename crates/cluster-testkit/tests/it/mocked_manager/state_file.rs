@@ -80,7 +80,7 @@ async fn a_writing_that_failed_is_tried_again_though_nothing_changes() {
 
 /// The members that a former process wrote down are used as seeds. A file that cannot be read prevents the start.
 #[tokio::test(start_paused = true)]
-async fn what_was_written_down_is_remembered_and_what_cannot_be_read_is_said() {
+async fn saved_peers_are_remembered_and_an_unreadable_state_file_is_reported() {
     let (net, authority) = (MemoryNet::new(), authority());
     let mut storage = MockStorage::new();
     storage.expect_remove_unfinished().returning(|_| Err(std::io::ErrorKind::PermissionDenied.into()));
@@ -100,7 +100,7 @@ async fn what_was_written_down_is_remembered_and_what_cannot_be_read_is_said() {
     storage.expect_remove_unfinished().returning(|_| Ok(0));
     storage.expect_read().returning(|_| Err(std::io::ErrorKind::PermissionDenied.into()));
     let error = start(storage).unwrap_err().to_string();
-    assert_eq!(error, "the state file state cannot be used: permission denied; mend it, or give another path");
+    assert_eq!(error, "the state file state cannot be used: permission denied; repair it, or give another path");
 }
 
 /// All nodes but one have left. When that one restarts, it looks for the others but does not wait for them: it is the

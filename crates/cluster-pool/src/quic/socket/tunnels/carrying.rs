@@ -177,7 +177,7 @@ async fn receive(all: &Tunnels, from: SocketAddr, stream: OwnedReadHalf, pulse: 
         let packet = async {
             let len = stream.read_u16().await?;
             if len < PACKET_LEN_MIN {
-                return Err(io::Error::other("that is no packet of QUIC"));
+                return Err(io::Error::other("not a QUIC packet"));
             }
             let mut packet = vec![0; len.into()];
             stream.read_exact(&mut packet).await?;
@@ -235,7 +235,7 @@ pub(in super::super::super) async fn greet(stream: std::net::TcpStream) -> io::R
 async fn hear_word(stream: &mut TcpStream) -> io::Result<()> {
     let mut word = [0; WORD.len()];
     stream.read_exact(&mut word).await?;
-    if word == WORD { Ok(()) } else { Err(io::Error::other("whoever is there carries no packets")) }
+    if word == WORD { Ok(()) } else { Err(io::Error::other("the peer does not tunnel packets over TCP")) }
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ fn told(what: &[&[u8]]) -> BTreeSet<Option<Vec<u8>>> {
 }
 
 #[test]
-fn what_was_synced_is_there_after_every_power_cut() {
+fn synced_writes_survive_every_power_cut() {
     let synced = |files: &mut Files| {
         let log = files.open("log");
         files.write(log, None, b"one").unwrap();
@@ -29,7 +29,7 @@ fn what_was_synced_is_there_after_every_power_cut() {
 }
 
 #[test]
-fn what_was_not_synced_is_lost_torn_kept_or_kept_in_another_order() {
+fn unsynced_writes_are_lost_torn_kept_or_reordered() {
     let written = |files: &mut Files| {
         let log = files.open("log");
         files.write(log, None, b"1").unwrap();

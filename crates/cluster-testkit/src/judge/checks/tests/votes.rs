@@ -10,7 +10,7 @@ use crate::scenario::{Act, PathFault};
 
 /// A node that is cut off excuses no verdicts but its own.
 #[test]
-fn a_verdict_while_somebody_else_is_cut_off_is_found() {
+fn a_wrong_verdict_is_found_even_while_a_third_node_is_partitioned() {
     let told = ScriptedWorld::of(5).wrong(s(30), 1, 3);
     let cut = cluster(5).at(s(20), Act::Split(vec![0], vec![1, 2, 3, 4])).at(s(40), Act::Heal);
     assert_eq!(checks(&cut, &told), [ANSWERED], "3 is cut off from 0, and 1 hears 3");
@@ -86,7 +86,7 @@ fn early(scenario: &Scenario, by: usize, about: usize, at_ms: u64) -> usize {
 /// An observer that was stopped when the subject fell silent has lost no turn by that: the last sign of life is as old
 /// as the others say.
 #[test]
-fn who_slept_when_the_subject_fell_silent_makes_no_verdict_earlier() {
+fn a_node_paused_when_the_subject_fell_silent_excuses_no_early_verdict() {
     let scenario = cluster(5).at(s(19), Act::Pause(4)).at(s(20), Act::Crash(2)).at(s(23), Act::Resume(4));
     assert_eq!(early(&scenario, 0, 2, 23_500), 1, "three and a half seconds");
 }
