@@ -199,10 +199,10 @@ impl PauseBudget {
         self.period
     }
 
-    /// Whether there are enough votes for the short deadline, P.
+    /// Whether there are enough votes for a deadline of P or 2P.
     #[must_use]
     pub fn has_votes(&self, case: &Case) -> bool {
-        multiple(self.votes, case) == 1
+        multiple(self.votes, case) <= 2
     }
 
     /// The time from which [`judge`](Self::judge) returns `Failed`, if the evidence stays as it is.
@@ -294,6 +294,7 @@ mod tests {
         let budget = PauseBudget::lan();
         let alone = Case { alone: true, ..case(1, 9, 10) };
         assert!(budget.has_votes(&alone) && !budget.has_votes(&case(1, 9, 10)) && budget.has_votes(&case(7, 0, 10)));
+        assert!(budget.has_votes(&case(3, 0, 10)) && !budget.has_votes(&case(2, 0, 10)));
         assert_eq!(budget.deadline(&alone), at(7_300));
     }
 

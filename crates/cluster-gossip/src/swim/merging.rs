@@ -272,7 +272,7 @@ impl Swim {
             new_incarnation && state == State::Alive && same_life.is_some_and(|b| b.state() == State::Suspect)
         );
         if let Some(contact) = self.view.get_mut(&node).and_then(|known| known.contact_mut()) {
-            if new_incarnation && state == State::Alive {
+            if before.is_some_and(|before| before.claim.incarnation < incarnation) && state == State::Alive {
                 // Only the node itself raises its incarnation, so it was alive a moment ago.
                 contact.last_sign = now;
                 contact.missed_since = None;

@@ -7,7 +7,8 @@ use cluster_testkit::liars::live_through;
 #[test]
 fn no_lie_fails_an_honest_member_nor_takes_its_name() {
     let mut lies = 0;
-    for seed in 1..=40 {
+    // In 30,831 a newcomer withdraws what the liar had told it about a dead member. That is no sign of life.
+    for seed in (1..=40).chain([30_831]) {
         let outcome = live_through(&SwimConfig::lan(), seed);
         assert_eq!(outcome.findings, Vec::<String>::new(), "seed {seed}");
         lies += outcome.lies;

@@ -268,3 +268,12 @@ fn ten_crashes_are_one_change_of_the_view_everywhere() {
 fn ten_crashes_among_a_thousand_are_one_change_of_the_view_everywhere() {
     ten_crashes_are_one_change(1_000);
 }
+
+/// `cargo xtask sim returns` runs thousands. In 387, a liar raises the incarnation of a member that is held to be failed,
+/// and has it forgotten.
+#[test]
+fn returning_nodes_convict_nobody_even_if_one_of_them_lies() {
+    for seed in 380..390 {
+        assert_eq!(cluster_testkit::returns::live_through(seed), [""; 0], "seed {seed}");
+    }
+}
