@@ -51,6 +51,8 @@ const TRUTH: Duration = Duration::from_secs(30);
 const FEW: usize = 4;
 /// A leave and a death less than this apart may become known in either order.
 const LATE: Duration = Duration::from_secs(7);
+/// How long a lone helper can hide a death: it is believed for two seconds, and the next round takes another.
+const COVERED: Duration = Duration::from_secs(3);
 const STEP: Duration = Duration::from_millis(100);
 
 impl Course {
@@ -202,7 +204,8 @@ fn judge(
         // New members are not checked: they learn of the death from the others.
         for judge in judges {
             let stopped = course.pause.filter(|(node, ..)| node == judge).map_or(Duration::ZERO, |(.., span)| span);
-            let limit = swim.budget.total() * 2 + stopped + Duration::from_millis(3_500);
+            let covered = if world.liar_covers_up() { COVERED } else { Duration::ZERO };
+            let limit = swim.budget.total() * 2 + stopped + covered + Duration::from_millis(3_500);
             match declared.get(judge) {
                 Some(then) if *then <= at + limit => {}
                 Some(then) => find(format!("{judge} declared {dead}, which had died, after {:?}", then.since(at))),

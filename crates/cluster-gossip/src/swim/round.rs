@@ -179,3 +179,18 @@ impl Rounds {
         self.0.iter().filter(|(_, round)| such(round)).map(|(seq, _)| *seq).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn most_helpers_are_silent_if_more_than_half_had_the_time_to_answer() {
+        let names = |count: usize| (0..count).map(|i| format!("h{i}").parse().unwrap()).collect();
+        for (asked, silent, dialled, most) in [(6, 3, 0, false), (7, 4, 0, true), (7, 4, 1, false), (1, 0, 0, false)] {
+            let (silent, dialled) = (names(silent), Some(names(dialled)));
+            let indirect = Indirect { deadline: Instant::ORIGIN, asked, nacks: 0, silent, dialled };
+            assert_eq!(indirect.most_are_silent(), most, "{indirect:?}");
+        }
+    }
+}

@@ -56,8 +56,13 @@ impl Swim {
     #[must_use]
     pub fn next_deadline(&self) -> Instant {
         let gossip = if self.has_news() { self.timers.next_gossip } else { Instant::END };
+        gossip.min(self.next_appointment())
+    }
+
+    /// The next deadline apart from the gossip tick, which is long overdue whenever news ends a quiet time.
+    fn next_appointment(&self) -> Instant {
         if let Some(leaving) = &self.leaving {
-            return leaving.next_send().map_or(gossip, |at| at.min(gossip));
+            return leaving.next_send().unwrap_or(Instant::END);
         }
         let fixed = self
             .plan
@@ -67,7 +72,7 @@ impl Swim {
             .min(self.timers.next_judgement);
         let fixed = fixed.min(self.reputation.next_look()).min(self.bodies.next_deadline());
         let rounds = self.rounds.next_deadline().unwrap_or(Instant::END);
-        fixed.min(gossip).min(rounds).min(self.deaths.next_deadline()).min(self.merge_at().unwrap_or(Instant::END))
+        fixed.min(rounds).min(self.deaths.next_deadline()).min(self.merge_at().unwrap_or(Instant::END))
     }
 
     /// Does everything that is due at `now`.
@@ -125,7 +130,7 @@ impl Swim {
 
     /// A late call counts against this node's own health, one point at most. Gaps do not: `handle_gap` counts them.
     fn note_lag(&mut self, now: Instant) {
-        let late = now.since(self.next_deadline().max(self.timers.excused_until));
+        let late = now.since(self.next_appointment().max(self.timers.excused_until));
         self.health.note_lag(late.min(LAG_TOLERATED), LAG_TOLERATED);
     }
 

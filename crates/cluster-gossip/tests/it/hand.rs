@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_gossip::wire::{Datagram, DatagramKind, DatagramWriter, Update, Vote};
-use cluster_gossip::{NoSeal, Output, PeerInfo, Seal, Statement, Swim, SwimConfig};
+use cluster_gossip::{Grounds, NoSeal, Output, PeerInfo, Seal, Statement, Swim, SwimConfig};
 use cluster_types::{Claim, Incarnation, Instant, Life, Metadata, NodeId, Seed, State};
 
 pub(crate) const BOOT_MS: u64 = 1_795_000_000_000;
@@ -63,6 +63,45 @@ impl Hand {
         }
         hand.read();
         hand
+    }
+
+    /// As [`with`](Self::with), ten seconds later: there is no news left, and every peer has just been heard.
+    pub(crate) fn settled(peers: &[&str]) -> Self {
+        let mut hand = Self::with(peers);
+        hand.pass(ms(10_000), peers);
+        peers.iter().for_each(|peer| hand.hear(peer, &[]));
+        hand.read();
+        hand
+    }
+
+    pub(crate) const fn over(swim: Swim) -> Self {
+        Self { swim, now: Instant::ORIGIN, outputs: Vec::new() }
+    }
+
+    pub(crate) fn grounds(&self, peer: &str) -> Grounds {
+        self.swim.explain(self.now, &node(peer)).expect("a member")
+    }
+
+    pub(crate) fn state_of(&self, peer: &str) -> State {
+        self.grounds(peer).member.state()
+    }
+
+    /// As [`pass`](Self::pass), but returns all outputs.
+    pub(crate) fn record(&mut self, span_ms: u64, answering: &[&str]) -> Log {
+        let (began, mut log) = (self.now, Vec::new());
+        loop {
+            while let Some(output) = self.swim.poll_output() {
+                if let Some((to, seq)) = sent(&output).and_then(ping).filter(|(to, _)| answering.contains(&&**to)) {
+                    self.receive(&to, DatagramKind::Ack, seq, None, &[]);
+                }
+                log.push((self.now.since(began).as_millis(), output));
+            }
+            if self.swim.next_deadline() > began + ms(span_ms) {
+                self.now = began + ms(span_ms);
+                return Log(log);
+            }
+            self.step();
+        }
     }
 
     pub(crate) fn link(&mut self, peer: &str) {
@@ -167,6 +206,37 @@ impl Hand {
     pub(crate) fn published(&mut self) -> Vec<Statement> {
         let published = |output| if let Output::Publish(statement) = output { Some(statement) } else { None };
         self.read().into_iter().filter_map(published).collect()
+    }
+}
+
+/// Outputs, each with its time in milliseconds since the recording began.
+pub(crate) struct Log(pub(crate) Vec<(u128, Output)>);
+
+impl Log {
+    pub(crate) fn times(&self, wanted: impl Fn(&Output) -> bool) -> Vec<u128> {
+        self.0.iter().filter(|(_, output)| wanted(output)).map(|(at, _)| *at).collect()
+    }
+
+    pub(crate) fn datagrams(&self, wanted: impl Fn(&str, &Datagram) -> bool) -> Vec<u128> {
+        self.times(|output| sent(output).is_some_and(|(to, datagram)| wanted(&to, &datagram)))
+    }
+
+    pub(crate) fn of_kind(&self, kind: DatagramKind) -> Vec<u128> {
+        self.datagrams(|_, datagram| datagram.kind == kind)
+    }
+
+    pub(crate) fn pings_to(&self, peer: &str) -> Vec<u128> {
+        self.datagrams(|to, datagram| to == peer && datagram.kind == DatagramKind::Ping)
+    }
+
+    pub(crate) fn syncs(&self) -> Vec<u128> {
+        self.times(|output| matches!(output, Output::Request { kind: 33, .. }))
+    }
+
+    /// When a member was first published in this state.
+    pub(crate) fn became(&self, peer: &str, state: State) -> Option<u128> {
+        let is_it = |claim: &Claim| (claim.node.as_str(), claim.state) == (peer, state);
+        self.times(|output| matches!(output, Output::Publish(said) if is_it(said.claim()))).first().copied()
     }
 }
 

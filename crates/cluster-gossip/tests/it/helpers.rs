@@ -33,32 +33,26 @@ fn suspected_after(hand: &mut Hand, vouching: &[&str], span: Duration) -> Option
     None
 }
 
-fn settled(peers: &[&str]) -> Hand {
-    let mut hand = Hand::with(peers);
-    hand.pass(ms(10_000), peers);
-    hand
-}
-
 #[test]
 fn one_helper_of_three_hides_a_death_for_seconds_only() {
-    let after = suspected_after(&mut settled(&PEERS), &["a"], ms(30_000));
+    let after = suspected_after(&mut Hand::settled(&PEERS), &["a"], ms(30_000));
     assert!(after.is_some_and(|after| ms(2_000) <= after && after <= ms(4_000)), "{after:?}");
 }
 
 #[test]
 fn two_helpers_are_believed_and_so_is_one_of_two() {
-    assert_eq!(suspected_after(&mut settled(&PEERS), &["a", "b"], ms(30_000)), None);
-    assert_eq!(suspected_after(&mut settled(&PEERS[1..]), &["b"], ms(30_000)), None);
+    assert_eq!(suspected_after(&mut Hand::settled(&PEERS), &["a", "b"], ms(30_000)), None);
+    assert_eq!(suspected_after(&mut Hand::settled(&PEERS[1..]), &["b"], ms(30_000)), None);
 }
 
 #[test]
 fn a_node_that_was_not_asked_is_no_helper() {
-    assert_eq!(suspected_after(&mut settled(&PEERS), &["y", "z"], ms(30_000)), Some(ms(500)));
+    assert_eq!(suspected_after(&mut Hand::settled(&PEERS), &["y", "z"], ms(30_000)), Some(ms(500)));
 }
 
 #[test]
 fn the_only_way_to_a_member_that_has_refuted_is_trusted_for_a_minute() {
-    let mut hand = settled(&PEERS);
+    let mut hand = Hand::settled(&PEERS);
     assert!(suspected_after(&mut hand, &["a"], ms(30_000)).is_some());
     hand.hear("a", &[raised(alive("x"), 1)]);
     assert_eq!(suspected_after(&mut hand, &["a"], ms(58_000)), None);

@@ -309,3 +309,42 @@ fn where_observers_are_scarce_nobody_waits_for_the_turns_of_ten() {
     plan.settle(NOW + PERIOD * 2);
     assert!(next(plan).unwrap() <= NOW + PERIOD * 3 + PERIOD / 10);
 }
+
+/// Walks are remembered, and suspects and zones are counted as they change. A plan that has done so agrees with a new one.
+#[test]
+fn a_plan_depends_on_its_members_and_not_on_its_history() {
+    let (now, second) = (Instant::ORIGIN, Duration::from_secs(1));
+    let name = |i: usize| NodeId::new(&format!("h{i}")).unwrap();
+    for zones in [&[""][..], &["a", "a", "a", "b"]] {
+        let plan_of = |count: usize| {
+            let mut plan = RingPlan::new(&"test".parse().unwrap(), name(0), 10, second, Seed::new(1));
+            (0..count).for_each(|i| plan.insert(now, &name(i), zones[i % zones.len()]));
+            (25..count).for_each(|i| plan.set_impaired(now, &name(i), true));
+            plan
+        };
+        let observers = |plan: &RingPlan| Vec::from_iter((0..30).map(|i| plan.observers_of(&name(i))));
+        let (mut used, new) = (plan_of(33), plan_of(30));
+        observers(&used);
+        (30..33).for_each(|i| used.remove(now, &name(i)));
+        assert_eq!(observers(&used), observers(&new));
+        used.set_impaired(now, &name(29), false);
+        assert_eq!((used.impaired, used.settle(now)), (4, true));
+        used.insert(now, &name(4), zones[0]);
+        used.set_impaired(now, &name(29), false);
+        assert_eq!(used.settle_at, None, "nothing has changed");
+    }
+}
+
+#[test]
+fn subjects_whose_observers_are_suspected_are_probed_within_a_quarter_of_a_period() {
+    let (second, name) = (Duration::from_secs(1), |i: usize| NodeId::new(&format!("h{i}")).unwrap());
+    let mut plan = RingPlan::new(&"test".parse().unwrap(), name(0), 10, second, Seed::new(1));
+    let now = Instant::after_origin(second * 10);
+    (0..30).for_each(|i| plan.insert(now, &name(i), ""));
+    plan.settle(now);
+    assert!(plan.next_turn() > now, "first turns are spread over a period");
+    (3..30).for_each(|i| plan.set_impaired(now, &name(i), true));
+    plan.settle(now);
+    assert!(plan.next_turn() > now);
+    assert_eq!(std::iter::from_fn(|| plan.take_turn(now + second / 4)).count(), 29, "three are left to observe all");
+}

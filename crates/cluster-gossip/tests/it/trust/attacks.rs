@@ -44,6 +44,7 @@ fn statements_with_invented_certificates_do_not_crowd_out_those_of_others() {
         tell(&mut hand, "a", vote_of(&format!("v{i}"), alive("x"), ms(1)));
     }
     assert_eq!(asked(&mut hand).len(), 256);
+    assert_eq!(hand.swim.stats().parked_over_limit, 600 - 256);
     hand.receive("b", DatagramKind::Gossip, 0, None, &["y", "z"].map(|by| vote_of(by, alive("x"), ms(1))));
     let tags = ["y", "z"].map(|name| CertificateTag(tag(name)));
     assert_eq!(asked(&mut hand), [("b".to_owned(), Request::Certificates(tags.to_vec()))]);
@@ -58,5 +59,60 @@ fn a_node_is_not_lured_into_an_incarnation_that_others_would_reject() {
         let former = Claim { life: Life::new(1, 1), incarnation, ..state(alive("m"), State::Failed) };
         tell(&mut hand, "a", Update::unproven(former));
         assert_eq!(hand.swim.own().incarnation > incarnation, refutes);
+    }
+}
+
+#[test]
+fn a_sender_is_asked_for_one_certificate_once_a_second() {
+    let mut hand = sealed();
+    for (pause, requests) in [(0, 1), (999, 0), (1, 1)] {
+        hand.now = hand.now + ms(pause);
+        tell(&mut hand, "a", vote_of("y", alive("x"), ms(1)));
+        assert_eq!(asked(&mut hand).len(), requests, "{pause}");
+    }
+}
+
+#[test]
+fn only_an_exact_copy_of_a_known_vote_passes_without_a_check() {
+    type Change = fn(&mut Vote);
+    let changes: [(Change, u64); 3] = [(|_| {}, 0), (|vote| vote.sign_ms += 1, 1), (|vote| vote.ended = true, 1)];
+    for (change, forged) in changes {
+        let (mut hand, mut update) = (sealed(), vote_of("b", alive("x"), ms(1)));
+        tell(&mut hand, "b", update.clone());
+        update.vote.iter_mut().for_each(change);
+        tell(&mut hand, "a", Update { proof: Some(signed("b", b"something else")), ..update });
+        assert_eq!(hand.swim.stats().forged, forged);
+    }
+}
+
+#[test]
+fn a_replayed_claim_does_not_replace_a_later_one_that_its_member_has_confirmed() {
+    let later = raised(alive("x"), 2);
+    for (from, update) in [("a", word(later.clone())), ("x", Update::unproven(later.clone()))] {
+        let mut hand = sealed();
+        tell(&mut hand, from, update);
+        tell(&mut hand, "a", Update::unproven(later.clone()));
+        tell(&mut hand, "a", word(raised(alive("x"), 1)));
+        assert_eq!(held(&hand, "x"), Some((State::Alive, later.incarnation)));
+    }
+}
+
+#[test]
+fn hellos_and_own_votes_are_signed() {
+    let mut hand = sealed();
+    assert_eq!(hand.swim.as_peer().proof, word(alive("m")).proof);
+    hand.pass(ms(8_000), &PEERS[..3]);
+    let mut updates = hand.sent().into_iter().flat_map(|(_, sent)| sent.updates);
+    let Some(Update { claim, vote: Some(vote), proof }) = updates.next() else { panic!("no vote") };
+    assert_eq!(proof, Some(signed("m", &statement_of_vote(&claim, &vote))));
+}
+
+#[test]
+fn a_muted_member_is_listed_for_a_minute() {
+    let mut hand = sealed();
+    (0..9).for_each(|_| hand.swim.handle_datagram(hand.now, &node("a"), b"?"));
+    for (pause, muted) in [(59_000, 1), (2_000, 0)] {
+        hand.pass(ms(pause), &PEERS);
+        assert_eq!(hand.swim.muted().count(), muted);
     }
 }

@@ -80,9 +80,14 @@ impl EngineWorld {
     pub fn begin_to_lie(&mut self, node: usize) {
         let draws = self.seed.derive("liar", node as u64).stream();
         let (datagrams, proofs, claims) = Default::default();
-        let covers_up = self.seed.derive("covers up", 0).below(0, 2) == 0;
+        let covers_up = self.liar_covers_up();
         self.liar = Some(Liar { node, draws, datagrams, proofs, claims, covers_up, lies: 0 });
         self.push(self.now, Happening::Lie { node });
+    }
+
+    /// Whether a liar in this world vouches for every member that it is asked to probe. Half of them do.
+    pub(crate) fn liar_covers_up(&self) -> bool {
+        self.seed.derive("covers up", 0).below(0, 2) == 0
     }
 
     /// Makes the lying node honest again.

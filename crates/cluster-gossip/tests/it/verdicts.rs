@@ -1,0 +1,129 @@
+//! When exactly a verdict is due, and when the verdicts of others are believed.
+
+use cluster_gossip::wire::DatagramKind::PingReq;
+use cluster_types::State;
+
+use crate::hand::{Hand, alive, ms, node, raised, state};
+
+const PEERS: [&str; 4] = ["a", "b", "c", "x"];
+const OTHERS: [&str; 3] = ["a", "b", "c"];
+
+/// x was last heard long ago. No timer has run since, so this node has not probed it.
+fn long_silent() -> Hand {
+    let mut hand = Hand::settled(&PEERS);
+    wait(&mut hand, 20_000);
+    hand
+}
+
+fn wait(hand: &mut Hand, span_ms: u64) {
+    hand.now = hand.now + ms(span_ms);
+    hand.hear("a", &[]);
+}
+
+fn fails_in(hand: &Hand) -> u128 {
+    hand.grounds("x").fails_in.expect("a suspect").as_millis()
+}
+
+#[test]
+fn the_silence_that_others_report_counts_within_bounds() {
+    for (voters, silence, due) in [(3, 1_000, 5_300), (3, 6_000, 3_150), (1, 1_000, 36_800), (1, 15_000, 31_500)] {
+        let mut hand = long_silent();
+        OTHERS[..voters].iter().for_each(|voter| hand.hear_vote(voter, alive("x"), voter, ms(silence)));
+        assert_eq!(fails_in(&hand), due, "{voters} with {silence} ms");
+    }
+}
+
+#[test]
+fn only_an_accuser_that_was_away_can_have_heard_the_suspect_much_later() {
+    for (was_away, due) in [(false, 500 + 6_300 - 3_000), (true, 6_300)] {
+        let mut hand = long_silent();
+        hand.hear("a", &[state(alive("c"), if was_away { State::Left } else { State::Alive })]);
+        OTHERS[..2].iter().for_each(|voter| hand.hear_vote(voter, alive("x"), voter, ms(1_000)));
+        wait(&mut hand, 3_000);
+        hand.hear("c", &[raised(alive("c"), 1)]);
+        hand.hear_vote("c", alive("x"), "c", ms(0));
+        assert_eq!(fails_in(&hand), due);
+        wait(&mut hand, 2_000);
+        hand.hear_vote("c", alive("x"), "c", ms(0));
+        assert_eq!(fails_in(&hand), due - 2_000 + if was_away { 500 } else { 0 }, "renewing helps no further");
+    }
+}
+
+#[test]
+fn each_point_of_local_health_delays_a_verdict_that_lacks_votes_by_a_period() {
+    for (voters, due) in [(2, 36_800 + 2_000), (3, 5_300)] {
+        let mut hand = long_silent();
+        (0..2).for_each(|n| hand.hear("a", &[raised(state(alive("m"), State::Suspect), n)]));
+        OTHERS[..voters].iter().for_each(|voter| hand.hear_vote(voter, alive("x"), voter, ms(1_000)));
+        assert_eq!(fails_in(&hand), due);
+    }
+}
+
+#[test]
+fn a_verdict_is_believed_at_once_only_after_a_long_suspicion_and_with_a_second_source() {
+    use State::{Failed, Suspect};
+    for (voter, silence, suspected_for, heard, expected) in [
+        ("b", 3_150, 3_150, false, Failed),
+        ("a", 3_150, 3_150, false, Suspect),
+        ("b", 3_149, 3_150, false, Suspect),
+        ("b", 6_000, 3_149, false, Suspect),
+        ("b", 3_150, 3_150, true, Suspect),
+        ("b", 3_150, 6_300, true, Failed),
+    ] {
+        let mut hand = long_silent();
+        hand.hear(if heard { "x" } else { "a" }, &[]);
+        hand.hear_vote(voter, alive("x"), voter, ms(silence));
+        wait(&mut hand, suspected_for);
+        (0..2).for_each(|_| hand.hear("a", &[state(alive("x"), Failed)]));
+        assert_eq!(hand.state_of("x"), expected, "{voter} {silence} {suspected_for} {heard}");
+        if expected == Failed {
+            assert_eq!(hand.published().pop().and_then(|said| said.evidence).unwrap().accusers, [node("b")]);
+            assert_eq!(hand.swim.lost_members(), [(node("x"), alive("x").addr)]);
+        }
+    }
+}
+
+#[test]
+fn the_verdict_of_two_that_are_no_observers_is_believed_after_p_and_that_of_one_is_not() {
+    for (tellers, failed) in [(["y", "z"], Some(6_300)), (["y", "y"], None)] {
+        let mut hand = Hand::settled(&PEERS);
+        tellers.iter().for_each(|teller| hand.hear(teller, &[state(alive("x"), State::Failed)]));
+        assert!(hand.sent().iter().any(|(to, sent)| to != "x" && !sent.updates.is_empty()), "so that x can refute");
+        let log = hand.record(10_000, &OTHERS);
+        assert_eq!(log.became("x", State::Failed), failed);
+        let pings = log.pings_to("x");
+        assert!([10, 1_010].iter().all(|at| pings.iter().any(|ping| ping.abs_diff(*at) < 600)), "{pings:?}");
+    }
+}
+
+#[test]
+fn a_suspect_is_asked_once_a_period_and_once_more_if_the_verdict_is_overdue() {
+    let mut hand = Hand::settled(&PEERS);
+    OTHERS.iter().for_each(|voter| hand.hear_vote(voter, alive("x"), voter, ms(0)));
+    let pings = hand.record(5_000, &OTHERS).pings_to("x");
+    assert!(pings.contains(&10) && pings.windows(2).all(|two| two[1] - two[0] <= 1_250), "{pings:?}");
+    assert!((5..=12).contains(&pings.len()), "and twice in each round: {pings:?}");
+    wait(&mut hand, 5_000);
+    assert_eq!(hand.record(1_000, &OTHERS).became("x", State::Failed), Some(500));
+}
+
+#[test]
+fn a_gap_moves_the_rounds_and_the_silences_by_its_length() {
+    let run = |before: u64, gap: u64| {
+        let mut hand = Hand::settled(&PEERS);
+        hand.swim.handle_send_refused(hand.now, &node("x"));
+        hand.record(before, &OTHERS);
+        if gap > 0 {
+            hand.now = hand.now + ms(gap);
+            hand.swim.handle_gap(hand.now, ms(gap));
+        }
+        assert_eq!((hand.grounds("x").last_sign, hand.swim.is_isolated(hand.now)), (Some(ms(before)), false));
+        let log = hand.record(1_500, &OTHERS);
+        let unanswered = hand.grounds("x").evidence.and_then(|of| of.unanswered_for);
+        (log.pings_to("x")[0], log.of_kind(PingReq).first().copied(), log.became("x", State::Suspect), unanswered)
+    };
+    // What was due sooner waits for 200 ms, so that the packets of the gap are read first.
+    assert_eq!(run(0, 0), (100, Some(200), Some(700), Some(ms(1_500))));
+    assert_eq!(run(0, 5_000), (200, Some(400), Some(900), Some(ms(1_500))));
+    assert_eq!(run(300, 5_000).2, run(300, 0).2);
+}
