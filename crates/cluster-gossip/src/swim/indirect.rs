@@ -28,6 +28,9 @@ const HELPERS_MIN: usize = 3;
 /// that come up after that serve the next round.
 const EXTENSION_MAX: Duration = Duration::from_millis(500);
 
+/// How long a node may need to read what arrived while it was stopped.
+const BACKLOG_MAX: Duration = Duration::from_millis(1_500);
+
 /// With this many suspects, more than one node is in trouble.
 const SEVERAL: usize = 2;
 
@@ -48,7 +51,9 @@ impl Swim {
         let mut helpers = self.plan.helpers_for(&target);
         helpers.retain(|helper| self.links.contains_key(helper));
         sometimes!(sites::OTHERS_ASKED, !helpers.is_empty());
-        let deadline = now + self.health.stretch(self.config.probe_timeout);
+        // After a gap, the answers wait behind everything that arrived meanwhile.
+        let backlog_read = self.timers.judge_after.min(self.timers.excused_until + BACKLOG_MAX);
+        let deadline = (now + self.health.stretch(self.config.probe_timeout)).max(backlog_read);
         let silent = helpers.iter().cloned().collect();
         let stage = Stage::Indirect(Indirect { deadline, asked: helpers.len(), nacks: 0, silent, dialled: None });
         self.rounds.insert(seq, Round { stage, ..round });
@@ -210,8 +215,8 @@ impl Swim {
         }
     }
 
-    /// Whether one of `asked` helpers is believed. It always is if another has said the same before it. Alone, it never
-    /// saves a suspect; otherwise it is believed for a while, or for as long as there are too few to contradict it.
+    /// Whether one of `asked` helpers is believed. It is if another has said the same before it, or if there are too few
+    /// to contradict it. Otherwise it is believed for a while, but not about a suspect.
     fn believes_helper(
         &mut self,
         now: Instant,
@@ -223,7 +228,7 @@ impl Swim {
         let vouched = &mut known.ensure_contact().vouched;
         let is_second = vouched.take_if(|(former, _)| former != helper).is_some();
         let (_, until) = vouched.get_or_insert((helper.clone(), began + self.config.budget.period() * VOUCHED_PERIODS));
-        is_second || (!self.suspects.contains(target) && (now < *until || asked < HELPERS_MIN))
+        is_second || asked < HELPERS_MIN || (now < *until && !self.suspects.contains(target))
     }
 
     /// Others hear a member that this node is linked to but does not hear. If that happens a few times in a row, the

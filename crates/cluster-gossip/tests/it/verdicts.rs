@@ -122,8 +122,8 @@ fn a_gap_moves_the_rounds_and_the_silences_by_its_length() {
         let unanswered = hand.grounds("x").evidence.and_then(|of| of.unanswered_for);
         (log.pings_to("x")[0], log.of_kind(PingReq).first().copied(), log.became("x", State::Suspect), unanswered)
     };
-    // What was due sooner waits for 200 ms, so that the packets of the gap are read first.
+    // What was due sooner waits for 200 ms, so that the packets of the gap are read first, and an accusation for 1.5 s.
     assert_eq!(run(0, 0), (100, Some(200), Some(700), Some(ms(1_500))));
-    assert_eq!(run(0, 5_000), (200, Some(400), Some(900), Some(ms(1_500))));
+    assert_eq!(run(0, 5_000), (200, Some(400), Some(1_500), Some(ms(1_500))));
     assert_eq!(run(300, 5_000).2, run(300, 0).2);
 }
