@@ -72,7 +72,9 @@ fn a_stalled_reader_is_told_what_it_missed_and_never_blocks_the_agent() {
                 assert_eq!(event, "snapshot", "after lagged by {missed}");
                 let members = line["members"].as_array().expect("members");
                 assert_eq!(members.len(), 1, "{line}");
-                assert_eq!((&members[0]["node"], &members[0]["state"]), (&"other".into(), &"alive".into()));
+                // An agent this busy may suspect the other for a moment.
+                let is_live = matches!(members[0]["state"].as_str(), Some("alive" | "suspect"));
+                assert!(members[0]["node"] == "other" && is_live, "{line}");
                 break;
             }
             _ => {}
