@@ -110,11 +110,11 @@ fn a_hello_is_a_claim_and_one_of_a_new_or_departed_process_starts_a_comparison()
 #[test]
 fn votes_belong_to_one_incarnation_and_only_a_refutation_is_a_sign_of_life() {
     let mut hand = Hand::settled(&PEERS);
-    hand.now = hand.now + ms(700);
+    hand.now += ms(700);
     for (raise, voter) in [(0, "a"), (1, "b"), (0, "a")] {
         hand.hear_vote(voter, raised(alive("x"), raise), voter, ms(1));
     }
-    hand.now = hand.now + ms(100);
+    hand.now += ms(100);
     let grounds = hand.grounds("x");
     assert_eq!(Vec::from_iter(grounds.votes.iter().map(|vote| (vote.accuser.as_str(), vote.age))), [("b", ms(0))]);
     assert_eq!(grounds.last_sign, Some(ms(800)));

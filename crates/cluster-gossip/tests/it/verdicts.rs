@@ -16,7 +16,7 @@ fn long_silent() -> Hand {
 }
 
 fn wait(hand: &mut Hand, span_ms: u64) {
-    hand.now = hand.now + ms(span_ms);
+    hand.now += ms(span_ms);
     hand.hear("a", &[]);
 }
 
@@ -114,7 +114,7 @@ fn a_gap_moves_the_rounds_and_the_silences_by_its_length() {
         hand.swim.handle_send_refused(hand.now, &node("x"));
         hand.record(before, &OTHERS);
         if gap > 0 {
-            hand.now = hand.now + ms(gap);
+            hand.now += ms(gap);
             hand.swim.handle_gap(hand.now, ms(gap));
         }
         assert_eq!((hand.grounds("x").last_sign, hand.swim.is_isolated(hand.now)), (Some(ms(before)), false));

@@ -66,7 +66,7 @@ fn a_node_is_not_lured_into_an_incarnation_that_others_would_reject() {
 fn a_sender_is_asked_for_one_certificate_once_a_second() {
     let mut hand = sealed();
     for (pause, requests) in [(0, 1), (999, 0), (1, 1)] {
-        hand.now = hand.now + ms(pause);
+        hand.now += ms(pause);
         tell(&mut hand, "a", vote_of("y", alive("x"), ms(1)));
         assert_eq!(asked(&mut hand).len(), requests, "{pause}");
     }
