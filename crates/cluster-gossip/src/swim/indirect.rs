@@ -51,9 +51,7 @@ impl Swim {
         let mut helpers = self.plan.helpers_for(&target);
         helpers.retain(|helper| self.links.contains_key(helper));
         sometimes!(sites::OTHERS_ASKED, !helpers.is_empty());
-        // After a gap, the answers wait behind everything that arrived meanwhile.
-        let backlog_read = self.timers.judge_after.min(self.timers.excused_until + BACKLOG_MAX);
-        let deadline = (now + self.health.stretch(self.config.probe_timeout)).max(backlog_read);
+        let deadline = (now + self.health.stretch(self.config.probe_timeout)).max(self.backlog_read_at());
         let silent = helpers.iter().cloned().collect();
         let stage = Stage::Indirect(Indirect { deadline, asked: helpers.len(), nacks: 0, silent, dialled: None });
         self.rounds.insert(seq, Round { stage, ..round });
@@ -63,6 +61,11 @@ impl Swim {
         if self.links.contains_key(&target) {
             self.request(&target, &Request::Probe);
         }
+    }
+
+    /// When everything that arrived during the last gap has been read. Until then, answers may be waiting behind it.
+    fn backlog_read_at(&self) -> Instant {
+        self.timers.judge_after.min(self.timers.excused_until + BACKLOG_MAX)
     }
 
     /// The indirect stage of a round has ended without an answer.
@@ -198,6 +201,7 @@ impl Swim {
 
     /// A helper says that the target has answered it.
     pub(super) fn hear_relayed(&mut self, now: Instant, seq: u64, helper: &NodeId) {
+        let healthy_deadline = (now + self.config.probe_timeout).max(self.backlog_read_at());
         let Some(Round { stage: Stage::Indirect(indirect), target, started, .. }) = self.rounds.get_mut(seq) else {
             return;
         };
@@ -206,7 +210,7 @@ impl Swim {
             return;
         }
         // This node evidently hears its helpers, so it need not wait longer for the others than a healthy node would.
-        indirect.deadline = indirect.deadline.min(now + self.config.probe_timeout);
+        indirect.deadline = indirect.deadline.min(healthy_deadline);
         if self.believes_helper(now, helper, (&target, began), asked) {
             reachable!(sites::ANSWERED_THROUGH_ANOTHER);
             self.rounds.remove(seq);
@@ -252,6 +256,7 @@ impl Swim {
         if let Some(known) = self.view.get_mut(target) {
             let contact = known.ensure_contact();
             contact.last_sign = contact.last_sign.max(now);
+            contact.was_heard = true;
             contact.missed_since = None;
         }
     }

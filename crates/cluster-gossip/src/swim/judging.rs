@@ -32,9 +32,14 @@ impl Swim {
         let at = suspicion.believed_at?.max(self.timers.judge_after);
         let others = suspicion.votes.iter().filter(|(accuser, _)| **accuser != self.own.node);
         let signs = others.map(|(accuser, record)| self.counted_sign(suspicion, accuser, record));
-        // Without a link, this node only knows the member from others.
-        let own = self.links.contains_key(suspect).then(|| known.last_sign());
+        let own = self.first_hand_sign(suspect, known);
         Some(signs.chain(own).max().map_or(at, |last_sign| at.max(last_sign + self.config.budget.total())))
+    }
+
+    /// The last sign of life of a member; `None` if this node only knows the member from gossip.
+    pub(super) fn first_hand_sign(&self, node: &NodeId, known: &MemberRecord) -> Option<Instant> {
+        let was_heard = known.contact().is_some_and(|contact| contact.was_heard);
+        (was_heard || self.links.contains_key(node)).then(|| known.last_sign())
     }
 
     fn case(&self, now: Instant, subject: &NodeId, known: &MemberRecord) -> Option<Case> {

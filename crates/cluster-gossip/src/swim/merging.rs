@@ -183,8 +183,8 @@ impl Swim {
     /// verdict comes seconds after its votes. The suspicion is gossiped, so that its subject can refute it. A correct
     /// verdict will come again, because nodes that know better correct a mere suspicion.
     ///
-    /// Nor is a single sender enough: another member's votes must show a long enough silence, or a second sender must
-    /// say the same.
+    /// Nor is a single sender enough: other members must have voted, all with a long enough silence, or a second sender
+    /// must say the same.
     fn is_doubtful(&self, now: Instant, claim: &Claim, vote: Option<&Vote>, known: &Member, from: &NodeId) -> bool {
         let same_process = known.state().is_live() && known.claim.life == claim.life;
         if claim.state != State::Failed || !same_process {
@@ -194,18 +194,16 @@ impl Swim {
             // It comes with the reason, so this node judges for itself.
             return true;
         }
-        let budget = &self.config.budget;
-        let heard_lately = self.links.contains_key(&claim.node)
-            && self.view.get(&claim.node).is_some_and(|known| known.last_sign() + budget.total() > now);
+        let Some(record) = self.view.get(&claim.node) else { return true };
+        let is_recent = |sign: Instant| sign + self.config.budget.total() > now;
+        let heard_lately = self.first_hand_sign(&claim.node, record).is_some_and(is_recent);
         let long_suspect = known.state() == State::Suspect && known.since + self.time_to_refute() <= now;
-        let suspicion = self.view.get(&claim.node).and_then(|known| known.contact()).map(|contact| &contact.suspicion);
-        let another = suspicion.is_some_and(|suspicion| {
-            let silent =
-                |accuser: &NodeId, record| self.counted_sign(suspicion, accuser, record) + budget.total() <= now;
-            suspicion.verdict_by.iter().any(|teller| teller != from)
-                || suspicion.votes.iter().any(|(accuser, record)| accuser != from && silent(accuser, record))
+        let confirmed = record.contact().map(|contact| &contact.suspicion).is_some_and(|suspicion| {
+            let others = suspicion.votes.iter().filter(|(accuser, _)| *accuser != from);
+            let latest = others.map(|(accuser, vote)| self.counted_sign(suspicion, accuser, vote)).max();
+            suspicion.verdict_by.iter().any(|teller| teller != from) || latest.is_some_and(|sign| !is_recent(sign))
         });
-        heard_lately || !long_suspect || !another
+        heard_lately || !long_suspect || !confirmed
     }
 
     /// How long an accused member has to refute, before nodes without evidence of their own believe the accusation.

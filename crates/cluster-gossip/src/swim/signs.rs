@@ -37,6 +37,7 @@ impl Swim {
         if let Some(known) = self.view.get_mut(node) {
             let contact = known.ensure_contact();
             contact.last_sign = contact.last_sign.max(now);
+            contact.was_heard = true;
             contact.missed_since = None;
             contact.waiting_since = None;
             contact.apart_since = None;

@@ -31,6 +31,8 @@ pub(super) struct MemberRecord {
 pub(super) struct Contact {
     /// The last sign of life: an authenticated packet from the member, or an answer that it gave to others.
     pub(super) last_sign: Instant,
+    /// Whether this node has ever heard the member, itself or through a helper, and not only of it.
+    pub(super) was_heard: bool,
     pub(super) rtt: RttEstimator,
     pub(super) suspicion: Suspicion,
     /// Since when a probe on behalf of another node has been unanswered. This is not an accusation: the other node may
@@ -99,6 +101,7 @@ impl MemberRecord {
         self.contact.get_or_insert_with(|| {
             Box::new(Contact {
                 last_sign: since,
+                was_heard: false,
                 rtt: RttEstimator::default(),
                 suspicion: Suspicion::default(),
                 missed_since: None,

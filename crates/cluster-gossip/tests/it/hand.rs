@@ -104,6 +104,11 @@ impl Hand {
         }
     }
 
+    /// Ends a loop that waits for something that never happens.
+    pub(crate) fn assert_within_a_minute(&self, since: Instant) {
+        assert!(self.now.since(since) < ms(60_000), "waited for a minute in vain");
+    }
+
     pub(crate) fn link(&mut self, peer: &str) {
         self.swim.handle_link_up(self.now, PeerInfo::from(&alive(peer)));
     }

@@ -84,6 +84,30 @@ fn a_verdict_is_believed_at_once_only_after_a_long_suspicion_and_with_a_second_s
 }
 
 #[test]
+fn one_old_vote_does_not_confirm_a_verdict_against_a_later_sign_in_another() {
+    for (second_silence, expected) in [(3_150, State::Failed), (3_149, State::Suspect)] {
+        let mut hand = long_silent();
+        hand.hear_vote("b", alive("x"), "b", ms(6_000));
+        hand.hear_vote("c", alive("x"), "c", ms(second_silence));
+        wait(&mut hand, 3_150);
+        hand.hear("a", &[state(alive("x"), State::Failed)]);
+        assert_eq!(hand.state_of("x"), expected);
+    }
+}
+
+#[test]
+fn a_sign_of_life_counts_against_the_verdicts_of_others_after_the_link_has_ended() {
+    let mut hand = long_silent();
+    hand.hear_vote("b", alive("x"), "b", ms(6_000));
+    wait(&mut hand, 3_150);
+    hand.hear("x", &[]);
+    hand.swim.handle_link_down(hand.now, &node("x"), alive("x").life);
+    OTHERS.iter().for_each(|teller| hand.hear(teller, &[state(alive("x"), State::Failed)]));
+    assert_eq!(hand.state_of("x"), State::Suspect);
+    assert_eq!(hand.record(10_000, &OTHERS).became("x", State::Failed), Some(6_300));
+}
+
+#[test]
 fn the_verdict_of_two_that_are_no_observers_is_believed_after_p_and_that_of_one_is_not() {
     for (tellers, failed) in [(["y", "z"], Some(6_300)), (["y", "y"], None)] {
         let mut hand = Hand::settled(&PEERS);

@@ -31,16 +31,6 @@ fn leaders(nodes: &[SimNode]) -> usize {
 
 #[test]
 fn one_leads_and_never_two() {
-    schedule_under_faults(&[0, 1, 3, 4, 5, 6, 7, 8]);
-}
-
-#[test]
-#[ignore = "fails: another node's verdict is believed too early (docs/limitations.md)"]
-fn one_leads_and_no_live_member_is_declared_failed_in_seed_two() {
-    schedule_under_faults(&[2]);
-}
-
-fn schedule_under_faults(seeds: &[u64]) {
     Simulation::new(NODES)
         .named("scheduler")
         .sharing(Done::default)
@@ -52,6 +42,6 @@ fn schedule_under_faults(seeds: &[u64]) {
             (1, done) if done.0.load(Ordering::Relaxed) > 20 => Ok(()),
             (leaders, done) => Err(format!("{leaders} lead, and the job was done {:?} times", done.0)),
         })
-        .seeds(seeds.iter().copied())
+        .seeds(0..8)
         .run();
 }
