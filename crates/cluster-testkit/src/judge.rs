@@ -18,5 +18,5 @@ mod verdicts;
 mod views;
 mod votes;
 
-pub(crate) use checks::check_all;
+pub(crate) use checks::{check_all, excuse_closing_links};
 pub use finding::Finding;

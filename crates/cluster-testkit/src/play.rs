@@ -7,7 +7,7 @@ use cluster_gossip::SwimConfig;
 use cluster_manager::{ClusterConfig, Profile};
 use cluster_types::{Accusation, EventKind};
 
-use crate::judge::{Finding, check_all};
+use crate::judge::{Finding, check_all, excuse_closing_links};
 use crate::scenario::{Level, Saved, Scenario};
 use crate::world::engine::{EngineWorld, WorldConfig};
 use crate::world::loopback::LoopbackWorld;
@@ -168,6 +168,7 @@ pub fn play(scenario: &Scenario, mut stage: impl World) -> Outcome {
     let reports = stage.reports();
     note_sites(&reports);
     let peers = stage.peer_reports();
+    excuse_closing_links(&mut findings, &mut stage);
     let left = stage.finish();
     findings.extend(left.into_iter().map(|what| Finding::new("nothing is left", what)));
     let (hash, events) = stage.trace_hash();

@@ -16,6 +16,21 @@ use super::{merges, views};
 use crate::scenario::{Act, Expect, Scenario};
 use crate::world::{Reported, World};
 
+const ONE_LINK: &str = "one live link a pair";
+
+/// How long an idle link takes to drain and close, over the longest simulated path.
+const DRAINS_WITHIN: Duration = Duration::from_secs(2);
+
+/// Withdraws findings about links that were only closing when the run ended. If there are findings about links, the
+/// world runs a little longer, and those that persist are kept.
+pub(crate) fn excuse_closing_links(findings: &mut Vec<Finding>, stage: &mut impl World) {
+    if findings.iter().any(|finding| finding.check == ONE_LINK) {
+        stage.run_for(DRAINS_WITHIN);
+        let lasting = stage.loose_ends();
+        findings.retain(|finding| finding.check != ONE_LINK || lasting.contains(&finding.what));
+    }
+}
+
 /// Runs every check on a world whose run is over.
 ///
 /// `pause_budget` is the pause budget P of the nodes.
@@ -45,7 +60,7 @@ pub(crate) fn check_all(scenario: &Scenario, stage: &impl World, pause_budget: D
     findings.states_follow_in_order(&truth, &reports);
     findings.all_agree(&truth, stage);
     findings.waking_accuses_nobody(scenario, &truth, &reports);
-    stage.loose_ends().into_iter().for_each(|what| findings.add(Finding::new("one live link a pair", what)));
+    stage.loose_ends().into_iter().for_each(|what| findings.add(Finding::new(ONE_LINK, what)));
     for what in stage.subscribers_disagree() {
         findings.add(Finding::new("snapshot and deltas are the state", what));
     }

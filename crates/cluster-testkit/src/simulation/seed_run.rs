@@ -9,7 +9,7 @@ use cluster_types::Seed;
 use super::nemesis::{AtWork, Nemesis, Request, start_again};
 use super::{BROKEN_AT, Checks, End, Simulation};
 use crate::assertions::take_broken_here;
-use crate::judge::{Finding, check_all};
+use crate::judge::{Finding, check_all, excuse_closing_links};
 use crate::panics::catching;
 use crate::play::{Outcome, note_sites, stack_config};
 use crate::scenario::{Act, Scenario, Step};
@@ -234,6 +234,7 @@ impl Run<'_> {
         findings.extend(check_all(&judged(&played, &world.starts()), &world, budget));
         let (reports, peers, span) = (world.reports(), world.peer_reports(), world.now().since_origin());
         note_sites(&reports);
+        excuse_closing_links(&mut findings, &mut world);
         findings.extend(world.stop_all().into_iter().map(|what| Finding::new("nothing is left", what)));
         findings.extend(
             take_broken_here()

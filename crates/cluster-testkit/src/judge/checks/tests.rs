@@ -271,6 +271,15 @@ fn loose_ends_are_findings() {
 }
 
 #[test]
+fn only_loose_ends_that_close_by_themselves_are_excused() {
+    let mut world = ScriptedWorld { loose: vec!["lasting".into()], ..ScriptedWorld::three() };
+    let kept = [Finding::new(ONE_LINK, "lasting"), Finding::new("another check", "closing")];
+    let mut findings = [&kept[..], &[Finding::new(ONE_LINK, "closing")]].concat();
+    excuse_closing_links(&mut findings, &mut world);
+    assert_eq!(findings, kept);
+}
+
+#[test]
 fn a_restart_that_is_not_seen_is_found() {
     let restarted = three()
         .at(s(20), Act::Crash(2))
