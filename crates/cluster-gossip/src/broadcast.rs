@@ -6,6 +6,7 @@
 //! after which a given member has missed it with a probability of about e^-8 (Das, Gupta, Motivala: "SWIM", 2002,
 //! section 4.1). Comparing views finds the rest.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_types::NodeId;
@@ -33,15 +34,15 @@ pub enum Rank {
     Membership,
 }
 
-/// Rank, times sent, newest first, news.
-type Place = (Rank, u32, std::cmp::Reverse<u64>, News);
+/// Rank, times sent, newest first.
+type Place = (Rank, u32, Reverse<u64>);
 
 /// The news that is still to be sent.
 #[derive(Debug, Default)]
 pub struct BroadcastQueue {
-    places: BTreeSet<Place>,
+    places: BTreeMap<Place, News>,
     /// The place of each piece of news. Each has at most one, so the size of the view bounds the queue.
-    by_news: BTreeMap<News, (Rank, u32, u64)>,
+    by_news: BTreeMap<News, Place>,
     /// The accusers whose votes are queued, by subject.
     votes: BTreeMap<NodeId, BTreeSet<NodeId>>,
     next_age: u64,
@@ -64,13 +65,13 @@ impl BroadcastQueue {
     /// Adds news that was sent `told` times already.
     pub fn push_told(&mut self, rank: Rank, news: News, told: u32) {
         self.remove(&news);
-        let age = self.next_age;
+        let place = (rank, told, Reverse(self.next_age));
         self.next_age += 1;
         if let News::Vote { subject, accuser } = &news {
             self.votes.entry(subject.clone()).or_default().insert(accuser.clone());
         }
-        self.by_news.insert(news.clone(), (rank, told, age));
-        self.places.insert((rank, told, std::cmp::Reverse(age), news));
+        self.by_news.insert(news.clone(), place);
+        self.places.insert(place, news);
     }
 
     /// How often queued news was sent; 0 if it is not in the queue.
@@ -81,8 +82,8 @@ impl BroadcastQueue {
 
     /// Removes news from the queue.
     pub fn remove(&mut self, news: &News) {
-        if let Some((rank, told, age)) = self.by_news.remove(news) {
-            self.places.remove(&(rank, told, std::cmp::Reverse(age), news.clone()));
+        if let Some(place) = self.by_news.remove(news) {
+            self.places.remove(&place);
         }
         if let News::Vote { subject, accuser } = news
             && let Some(accusers) = self.votes.get_mut(subject)
@@ -110,21 +111,19 @@ impl BroadcastQueue {
 
     /// The queued news in the order of sending. Does not count it as sent.
     pub fn iter(&self) -> impl Iterator<Item = &News> {
-        self.places.iter().map(|(.., news)| news)
+        self.places.values()
     }
 
     /// Counts news as sent once more, and removes it after `limit` times.
     pub fn note_told(&mut self, news: &News, limit: u32) {
-        let Some((rank, told, age)) = self.by_news.get(news).copied() else {
-            return;
-        };
+        let Some(place) = self.by_news.get_mut(news) else { return };
+        let (rank, told, age) = *place;
         self.told += 1;
         if told + 1 >= limit {
             self.remove(news);
-        } else {
-            self.places.remove(&(rank, told, std::cmp::Reverse(age), news.clone()));
-            self.by_news.insert(news.clone(), (rank, told + 1, age));
-            self.places.insert((rank, told + 1, std::cmp::Reverse(age), news.clone()));
+        } else if let Some(news) = self.places.remove(place) {
+            *place = (rank, told + 1, age);
+            self.places.insert(*place, news);
         }
     }
 

@@ -298,8 +298,10 @@ impl ProbePlan for RingPlan {
         if self.is_complete(subject) {
             return self.everybody_but(subject);
         }
-        let slots = self.observer_slots(subject).into_iter();
-        slots.filter_map(|slot| self.members.at(slot)).map(|p| p.node.clone()).collect()
+        let slots = self.observer_slots(subject);
+        let mut observers = Vec::with_capacity(slots.len());
+        observers.extend(slots.into_iter().filter_map(|slot| self.members.at(slot)).map(|place| place.node.clone()));
+        observers
     }
 
     fn helpers_for(&mut self, subject: &NodeId) -> Vec<NodeId> {

@@ -72,8 +72,7 @@ impl Swim {
         let silent_since = record.silent_since();
         match suspicion.began {
             Some(began) if *accuser != self.own.node => {
-                let budget = &self.config.budget;
-                silent_since.clamp(began - budget.total(), self.latest_sign(began, accuser, record))
+                self.capped(silent_since, began, accuser, record).max(began - self.config.budget.total())
             }
             _ => silent_since,
         }
@@ -84,18 +83,21 @@ impl Swim {
     fn counted_unanswered(&self, began: Option<Instant>, accuser: &NodeId, record: &VoteRecord) -> Instant {
         let since = record.unanswered_since();
         match began {
-            Some(began) if *accuser != self.own.node => since.min(self.latest_sign(began, accuser, record)),
+            Some(began) if *accuser != self.own.node => self.capped(since, began, accuser, record),
             _ => since,
         }
     }
 
-    /// The latest time at which an accuser can have heard the suspect. An accuser that was present all along was asked
-    /// about the suspect like everyone else; a later sign only means that the accuser was stopped itself. An accuser
-    /// that has returned since the first accusation may have heard the suspect until it accused it.
-    fn latest_sign(&self, began: Instant, accuser: &NodeId, record: &VoteRecord) -> Instant {
+    /// Caps `said` at the latest time at which an accuser can have heard the suspect. An accuser that was present all
+    /// along was asked about the suspect like everyone else; a later sign only means that the accuser was stopped
+    /// itself. An accuser that has returned since the first accusation may have heard the suspect until it accused it.
+    fn capped(&self, said: Instant, began: Instant, accuser: &NodeId, record: &VoteRecord) -> Instant {
+        if said <= began {
+            return said;
+        }
         let is_back = self.view.get(accuser).is_some_and(|known| known.member.since > began);
         let since = if is_back { record.accuses_since.max(began) } else { began };
-        since + self.config.budget.period() / 2
+        said.min(since + self.config.budget.period() / 2)
     }
 
     /// When a suspect is declared failed, if nothing more is heard.

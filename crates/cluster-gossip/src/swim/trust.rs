@@ -53,6 +53,8 @@ pub(super) struct Trust {
     asked_words: BTreeMap<(NodeId, NodeId), Instant>,
     /// Unknown nodes that have failed according to one member, and since when it says so.
     hearsay: BTreeMap<NodeId, (NodeId, Instant)>,
+    /// Members whose unconfirmed record one sender has contested: that sender, and when.
+    contested: BTreeMap<NodeId, (NodeId, Instant)>,
     pub(super) violations: BTreeMap<NodeId, Violations>,
     muted: BTreeMap<NodeId, Instant>,
 }
@@ -133,6 +135,15 @@ impl Swim {
         held.is_some_and(|held| held.life == said.life && held.incarnation > said.incarnation)
     }
 
+    /// `from` shows a signed claim that is older than the unconfirmed record of `node`. Either the record was made up,
+    /// or `from` is behind: a signature does not show that its claim is the latest. Returns whether another sender has
+    /// done the same.
+    fn is_contested_twice(&mut self, now: Instant, node: &NodeId, from: &NodeId) -> bool {
+        self.sync_soon(now);
+        let (first, _) = self.trust.contested.entry(node.clone()).or_insert_with(|| (from.clone(), now));
+        first != from
+    }
+
     /// Corrects a peer that says more about a member than the member itself has said, if the member's own claim is
     /// proven here.
     fn show_proven_word(&mut self, node: &NodeId, to: &NodeId) {
@@ -167,6 +178,9 @@ impl Swim {
         }
         let statement = statement_of(&entry.update.claim);
         match self.look_at(&entry.update.claim.node, &statement, entry.update.proof.as_ref()) {
+            Looked::At(Checked::Proven) if !first_hand && self.is_hearsay(&entry.update.claim) => {
+                self.is_contested_twice(now, &entry.update.claim.node, from).then_some(entry)
+            }
             Looked::At(Checked::Proven) => Some(entry),
             // This node needs no signature. The others believe the claim once it has one.
             Looked::Missing if first_hand => Some(entry),
@@ -201,6 +215,10 @@ impl Swim {
         if vote.accuser == self.own.node {
             // If this node does not hold its own vote, the vote is outdated or was never cast.
             return None;
+        }
+        if claim.state == State::Suspect && self.view.claim(&claim.node).is_some_and(|held| held.supersedes(claim)) {
+            // The suspicion is settled, so the vote is not worth checking. Its sender may still need a correction.
+            return Some(Entry { update: Update::unproven(entry.update.claim), ..entry });
         }
         if self.config.has(Bug::BelievesVotes) {
             return Some(entry);
@@ -313,6 +331,7 @@ impl Swim {
     pub(super) fn forgive(&mut self, now: Instant) {
         self.trust.muted.retain(|_, until| now < *until);
         let (kept, view) = (self.hearsay_timeout() * 2, &self.view);
+        self.trust.contested.retain(|_, (_, since)| now.since(*since) < kept);
         self.trust.hearsay.retain(|node, (_, since)| now.since(*since) < kept && view.get(node).is_none());
     }
 

@@ -91,9 +91,9 @@ fn views_are_compared_soon_after_a_link_comes_up_and_then_about_every_half_minut
 fn an_accusation_that_no_one_joins_is_repeated_every_half_of_p() {
     for (voters, repeats) in [(0, 4), (1, 0)] {
         let (mut hand, others) = (Hand::settled(&PEERS), &PEERS[..5]);
-let began = hand.now;
+        let began = hand.now;
         while hand.state_of("x") == State::Alive {
-hand.assert_within_a_minute(began);
+            hand.assert_within_a_minute(began);
             hand.hear("a", &[]);
             hand.record(100, others);
         }

@@ -67,9 +67,9 @@ fn standing_is_renewed_at_half_its_term_by_a_majority_and_one_more() {
 fn an_answer_counts_from_the_first_ping_of_its_round() {
     let mut hand = Hand::settled(&["x"]);
     let mut pings = Vec::new();
-let began = hand.now;
+    let began = hand.now;
     while pings.len() < 2 {
-hand.assert_within_a_minute(began);
+        hand.assert_within_a_minute(began);
         hand.step();
         pings.extend(hand.sent().iter().filter(|(_, sent)| sent.kind == Ping).map(|(_, ping)| (hand.now, ping.seq)));
     }
@@ -103,9 +103,9 @@ fn a_verdict_by_silence_suspends_standing_until_a_majority_has_answered_again() 
     let (mut hand, others) = (keeping(10_000), &PEERS[..5]);
     let epoch = good(&hand).unwrap().1;
     others.iter().for_each(|voter| hand.hear_vote(voter, alive("x"), voter, ms(1_000)));
-let began = hand.now;
+    let began = hand.now;
     while hand.state_of("x") != State::Failed {
-hand.assert_within_a_minute(began);
+        hand.assert_within_a_minute(began);
         hand.record(10, others);
     }
     hand.record(80, others);

@@ -277,6 +277,8 @@ fn a_claim_by_the_subject_overrides_an_unproven_one_with_a_higher_incarnation() 
         } else {
             let token = certificate_of(&mut hand, "y");
             hand.swim.handle_answer(hand.now, token, Ok(Answer::Certificates(vec![b"y".to_vec()]).encode()));
+            (0..2).for_each(|_| tell(&mut hand, "c", word(alive("y"))));
+            assert_ne!(held(&hand, "y").unwrap().1, alive("y").incarnation, "one sender may just be behind");
             tell(&mut hand, "b", word(alive("y")));
         }
         assert_eq!(held(&hand, "y"), Some((State::Alive, alive("y").incarnation)));

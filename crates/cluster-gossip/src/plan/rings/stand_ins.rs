@@ -10,8 +10,8 @@ impl RingPlan {
     /// The rings whose observers are suspected, if the other observers are fewer than two thirds.
     fn too_many_impaired(&self, observers: &[u32]) -> Option<Vec<usize>> {
         let is_impaired = |r: &usize| self.members.at(observers[*r]).is_some_and(|place| place.impaired);
-        let impaired: Vec<usize> = (0..observers.len()).filter(is_impaired).collect();
-        (self.impaired >= IMPAIRED_MIN && impaired.len() * 3 > observers.len()).then_some(impaired)
+        let impaired = (0..observers.len()).filter(is_impaired);
+        (self.impaired >= IMPAIRED_MIN && impaired.clone().count() * 3 > observers.len()).then(|| impaired.collect())
     }
 
     /// The stand-ins for a subject's suspected observers, if too many are suspected: the next healthy nodes on the same

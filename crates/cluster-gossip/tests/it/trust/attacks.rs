@@ -11,7 +11,9 @@ fn a_tombstone_that_a_liar_has_raised_does_not_keep_a_member_out() {
         hand.pass(ms(60_000), &["a", "b", "c"]);
         tell(&mut hand, "a", Update::unproven(state(raised(alive("x"), raise), State::Failed)));
         hand.swim.forget(hand.now, &node("x")).unwrap();
-        tell(&mut hand, "b", if is_signed { word(alive("x")) } else { Update::unproven(alive("x")) });
+        for sender in ["b", "c"] {
+            tell(&mut hand, sender, if is_signed { word(alive("x")) } else { Update::unproven(alive("x")) });
+        }
         assert_eq!(held(&hand, "x"), is_back.then_some((State::Alive, alive("x").incarnation)), "{raise} {is_signed}");
     }
 }
@@ -115,4 +117,17 @@ fn a_muted_member_is_listed_for_a_minute() {
         hand.pass(ms(pause), &PEERS);
         assert_eq!(hand.swim.muted().count(), muted);
     }
+}
+
+#[test]
+fn a_vote_on_a_refuted_suspicion_costs_no_certificate_and_is_corrected() {
+    let mut hand = sealed();
+    tell(&mut hand, "x", word(raised(alive("x"), 1)));
+    hand.pass(ms(5_000), &PEERS);
+    hand.read();
+    tell(&mut hand, "a", vote_of("y", alive("x"), ms(1_000)));
+    let sent: Vec<_> = hand.sent().into_iter().map(|(to, sent)| (to, sent.updates)).collect();
+    assert_eq!(sent, [("a".to_owned(), vec![word(raised(alive("x"), 1))])]);
+    tell(&mut hand, "b", vote_of("z", alive("x"), ms(1_000)));
+    assert!(asked(&mut hand).is_empty());
 }
