@@ -239,7 +239,8 @@ pub(crate) fn assemble(
         pool: OnceLock::new(),
     });
     let hello = Hello { facts, ..Hello::of(identity, life, own.incarnation, addr) };
-    let signatures = Arc::new(Signatures::new(credentials).inspect_err(|_| transport.release())?);
+    let signatures = Signatures::new(credentials).inspect_err(|_| transport.release())?;
+    let signatures = Arc::new(signatures.with_grace(config.pool.certificate_grace));
     signatures.revoke(Arc::new(revoked.all()));
     let seal = Arc::new(CertificateSeal { signatures: Arc::clone(&signatures), wall_clock: Arc::clone(&wall_clock) });
     let serving = Serving { admission: Arc::clone(&guard) as _, streams, links };

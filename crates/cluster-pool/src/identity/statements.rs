@@ -17,6 +17,7 @@ use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::chains::Shows;
+use super::facts::CertificateFacts;
 use super::trust::Trust;
 use super::{Credentials, Fingerprint, Identity, PkiError, ReloadError, Revocations};
 
@@ -52,6 +53,7 @@ pub struct Signatures {
     trust: Trust,
     algorithms: WebPkiSupportedAlgorithms,
     known: Mutex<Known>,
+    grace: Duration,
 }
 
 #[derive(Default)]
@@ -84,7 +86,15 @@ impl Signatures {
     pub fn new(credentials: &Credentials) -> Result<Self, PkiError> {
         let trust = Trust::new(credentials).map_err(|reason| PkiError::Issue { reason })?;
         let algorithms = trust.provider().signature_verification_algorithms;
-        Ok(Self { trust, algorithms, known: Mutex::default() })
+        Ok(Self { trust, algorithms, known: Mutex::default(), grace: Duration::ZERO })
+    }
+
+    /// Also [learns](Self::learn) certificates that expired less than `grace` ago. A member whose links outlive its
+    /// certificate must still be able to refute a suspicion.
+    #[must_use]
+    pub const fn with_grace(mut self, grace: Duration) -> Self {
+        self.grace = grace;
+        self
     }
 
     /// Signs with other credentials of the same holder from now on, and trusts their authorities. Earlier signatures
@@ -182,6 +192,9 @@ impl Signatures {
         if self.known().certificates.get(&tag).is_some_and(|known| known.leaf == *leaf && self.is_still_good(known)) {
             return true;
         }
+        let expiry = CertificateFacts::of(leaf).map_or(unix_s, |facts| facts.validity.until_unix_s);
+        // Within the grace period, the chain is checked as of its last valid second.
+        let unix_s = if unix_s.saturating_sub(expiry) < self.grace.as_secs() { unix_s.min(expiry) } else { unix_s };
         let Some((identity, version)) = self.member_of(&certificates, unix_s) else { return false };
         let (leaf, version) = (leaf.clone().into_owned(), AtomicU64::new(version));
         let held = Arc::new(Certificate { identity, leaf, chain: chain.to_vec(), shown_unix_s: unix_s, version });
@@ -307,6 +320,14 @@ mod tests {
         judge.revoke(Arc::new(Revocations::none().with(&Role::Node("b".parse().unwrap()))));
         assert!(!judge.learn(&shown(&credentials(&authority, "b")), NOW), "revoked");
         assert!(judge.learn(&shown(&credentials(&authority, "d")), NOW));
+    }
+
+    #[test]
+    fn an_expired_certificate_is_learnt_only_within_the_grace_period() {
+        let authority = Authority::generate("test".parse().unwrap(), NOW).unwrap();
+        let judge = Signatures::new(&credentials(&authority, "j")).unwrap().with_grace(Duration::from_secs(60));
+        let (a, expiry) = (shown(&credentials(&authority, "a")), NOW + 2 * 86_400);
+        assert_eq!([NOW - 30 * 86_400, expiry + 60, expiry + 59].map(|at| judge.learn(&a, at)), [false, false, true]);
     }
 
     /// A replaced certificate signs nothing new, but its signatures stay valid.
