@@ -8,6 +8,7 @@ mod top;
 mod verbs;
 
 use std::io::Write;
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -53,6 +54,12 @@ pub(crate) async fn explain(agent: &Agent, args: ExplainArgs) -> Result<(), Fail
     }
     let explanation: Value = parsed(&body)?;
     print(&plain_lines(explanation["text"].as_str().unwrap_or_default()))
+}
+
+/// How many lifelines the agent at this loopback address holds.
+pub(crate) async fn lifelines(admin: SocketAddr) -> Result<u64, Failure> {
+    let health: Value = parsed(&AdminRequest::get("/healthz").of(&Agent::local(admin)).await?.body)?;
+    Ok(health["lifelines"].as_u64().unwrap_or(0))
 }
 
 /// Succeeds if the node is ready or, with `--live`, if it is live.

@@ -119,6 +119,7 @@ fn told(cluster: &Cluster, well: bool, health: &Health) -> Response {
         "lost": health.lost,
         "links_up": health.links_up,
         "links_wanted": health.links_wanted,
+        "lifelines": health.lifelines,
         "local_health": health.local_health,
     });
     (status, Json(answer)).into_response()

@@ -51,6 +51,11 @@ impl Agent {
         Ok(Self { at: at.to_string(), way })
     }
 
+    /// The agent that serves this loopback address.
+    pub(super) fn local(addr: SocketAddr) -> Self {
+        Self { at: addr.to_string(), way: Way::Address(addr) }
+    }
+
     async fn remote(host: String, args: AdminArgs) -> Result<Self, Failure> {
         let credentials = credentials(args).await?;
         let connections = ConnectionManager::start(&credentials, ConnectionConfig::new([&host])).await;

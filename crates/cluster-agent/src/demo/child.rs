@@ -47,11 +47,8 @@ impl Agent {
         let mut command = Command::new(program);
         command.args(["agent", "--name", &name, "--bind", "127.0.0.1:0", "--profile", "lan", "--events", "json"]);
         command.arg("--pki").arg(pki);
-        match join {
-            Some(join) => command.args(["--join", join]),
-            // The first agent serves the status page.
-            None => command.args(["--admin", "127.0.0.1:0"]),
-        };
+        command.args(["--admin", "127.0.0.1:0"]);
+        command.args(join.into_iter().flat_map(|join| ["--join", join]));
         // The timeline already tells what happens; the agents' logs would repeat it.
         if std::env::var_os("CLUSTER_LOG").is_none() {
             command.env("CLUSTER_LOG", "error");

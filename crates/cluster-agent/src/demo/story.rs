@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -18,6 +19,9 @@ use crate::spans::millis;
 
 /// Each member has this many observers, if there are enough members.
 const OBSERVERS: usize = 10;
+
+/// How long the demo waits for lifelines. Where TCP is blocked, they never come.
+const LIFELINES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lines of all agents that may wait to be read: 64 agents with a burst of 64 events.
 const LINES_MAX: usize = 4_096;
@@ -36,6 +40,8 @@ pub(super) struct Story {
 #[derive(Default)]
 struct Ledger {
     reports: Vec<(usize, String, String, Instant)>,
+    /// The admin addresses of the agents.
+    admins: Vec<SocketAddr>,
     /// Agents that may be declared failed.
     dead: BTreeSet<String>,
     /// Agents whose output may end.
@@ -55,13 +61,8 @@ impl Ledger {
         if event == "failed" {
             self.finding = heard.line["evidence"]["finding"].as_str().map(str::to_owned).or(self.finding.take());
         }
+        self.admins.extend(text("admin").parse::<SocketAddr>());
         self.reports.push((heard.agent, event, node, heard.at));
-    }
-
-    /// How many agents have reported `event` about `node`.
-    fn count(&self, event: &str, node: &str) -> usize {
-        let said = self.reports.iter().filter(|report| report.1 == event && report.2 == node);
-        said.map(|report| report.0).collect::<BTreeSet<usize>>().len()
     }
 
     /// The earliest and the latest first report of `event` about `node` among `reporters`; `None` until all have
@@ -172,15 +173,28 @@ impl Story {
         while self.heard.recv().await.is_some() {}
     }
 
+    /// Waits until every observer holds a lifeline to each of its subjects: without one, it notices only silence.
+    async fn await_lifelines(&self) -> Result<(), Failure> {
+        let wanted = self.agents.len() * (self.agents.len() - 1).min(OBSERVERS);
+        let deadline = Instant::now() + LIFELINES_TIMEOUT;
+        let mut polls = tokio::time::interval(Duration::from_millis(20));
+        while Instant::now() < deadline {
+            polls.tick().await;
+            let mut held = 0;
+            for admin in &self.ledger.admins {
+                held += crate::client::lifelines(*admin).await?;
+            }
+            if held >= wanted as u64 {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     async fn lose_one(&mut self) -> Result<(u64, u64), Failure> {
         let place = self.agents.len() - 1;
         let name = self.agents[place].name.clone();
-        // Waits until every observer has a link to the agent: without one, an observer notices only silence.
-        let watching = place.min(OBSERVERS);
-        let deadline = Instant::now() + MEET_TIMEOUT;
-        while self.ledger.count("link_up", &name) < watching {
-            self.next_line(deadline, &format!("{watching} links to {name}")).await?;
-        }
+        self.await_lifelines().await?;
         self.ledger.dead.insert(name.clone());
         self.ledger.ending.insert(place);
         let (what, signal) = match self.args.hang {
@@ -293,10 +307,6 @@ mod tests {
             let line = serde_json::json!({ "event": event, "node": node, "evidence": { "finding": event } });
             ledger.note(&Heard { agent, line, at: at(second) }, "r");
         }
-        assert_eq!(
-            [("failed", "x"), ("failed", "y"), ("left", "x")].map(|(event, node)| ledger.count(event, node)),
-            [2, 1, 0]
-        );
         assert_eq!(ledger.all_said(&[0, 1].into(), "failed", "x"), Some((at(2), at(3))));
         assert_eq!(ledger.all_said(&[0, 2].into(), "failed", "x"), None);
         assert_eq!(ledger.false_failures, ["r declared y failed, which was alive"]);

@@ -30,13 +30,24 @@ fn lines_are_numbered_without_gaps_and_timed() {
     }
 }
 
+/// Kills the process even if the test fails.
+struct KilledOnDrop(Child);
+
+impl Drop for KilledOnDrop {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = (self.0.kill(), self.0.wait());
+    }
+}
+
 /// An agent that reports a thousand failed seeds per round, which quickly fills any pipe.
-fn noisy(site: &Site) -> Child {
+fn noisy(site: &Site) -> KilledOnDrop {
     let seeds: Vec<String> = (0..1_000).map(|i| format!("127.0.{}.{}:0", i / 250, i % 250 + 1)).collect();
     let mut command = cluster_command();
     command.args(["agent", "--name", "noisy", "--bind", "127.0.0.1:0", "--events", "json", "--admin", "127.0.0.1:0"]);
     command.arg("--pki").arg(site.pki()).args(["--join", &seeds.join(",")]);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("the agent starts")
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+    KilledOnDrop(command.spawn().expect("the agent starts"))
 }
 
 fn terminate(child: &mut Child) -> Option<i32> {
@@ -48,7 +59,7 @@ fn terminate(child: &mut Child) -> Option<i32> {
 #[test]
 fn a_stalled_reader_is_told_what_it_missed_and_never_blocks_the_agent() {
     let site = Site::new("prod");
-    let mut child = noisy(&site);
+    let child = &mut noisy(&site).0;
     let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
     let ready: Value = serde_json::from_str(&lines.next().expect("a line").expect("read")).expect("JSON");
     let admin = ready["admin"].as_str().expect("an address").to_owned();
@@ -88,7 +99,7 @@ fn a_stalled_reader_is_told_what_it_missed_and_never_blocks_the_agent() {
 #[test]
 fn a_closed_pipe_ends_only_the_output() {
     let site = Site::new("prod");
-    let mut child = noisy(&site);
+    let child = &mut noisy(&site).0;
     let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
     let ready: Value = serde_json::from_str(&lines.next().expect("a line").expect("read")).expect("JSON");
     drop(lines);
@@ -96,7 +107,7 @@ fn a_closed_pipe_ends_only_the_output() {
     other.until_event("joined", "noisy");
     let admin = ready["admin"].as_str().expect("an address");
     assert!(cluster(&["members", "--admin", admin]).status.success());
-    assert_eq!(terminate(&mut child), Some(0));
+    assert_eq!(terminate(child), Some(0));
     other.until_event("left", "noisy");
 }
 
