@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use cluster_gossip::views::{ViewBatcher, ViewChange};
-use cluster_testkit::world::Reported;
 use cluster_testkit::{EngineWorld, WorldConfig};
-use cluster_types::{Claim, Instant};
+use cluster_types::Claim;
 
 use super::batch::run;
 
@@ -36,23 +34,8 @@ fn crash_ten(nodes: usize, seed: u64) -> (usize, bool) {
         world.run_for(Duration::from_millis(100));
     }
     world.run_for(Duration::from_secs(10));
-    let mut reports = vec![Vec::new(); nodes];
-    world.trace().iter().for_each(|reported| reports[reported.by].push(reported));
     let survivors = (0..nodes).filter(|i| world.is_running(*i));
-    let seen: Vec<_> = survivors.map(|i| changes(&before, &reports[i], world.now())).collect();
+    let seen: Vec<_> = survivors.map(|i| world.view_changes(i, &before)).collect();
     let is_complete = seen[0].iter().map(|change| change.failed.len()).sum::<usize>() == CRASHES;
     (seen.iter().map(Vec::len).max().unwrap_or(0), is_complete && seen.iter().all(|changes| *changes == seen[0]))
-}
-
-/// What `Cluster::view_changes` makes of a node's events, without the first view.
-fn changes(before: &[Claim], reports: &[&Reported], end: Instant) -> Vec<ViewChange> {
-    let mut batcher = ViewBatcher::new(Duration::from_millis(100), Duration::from_secs(2));
-    batcher.handle_snapshot(Instant::ORIGIN, before);
-    let mut changes = Vec::new();
-    for reported in reports {
-        changes.extend(batcher.poll_change(reported.at));
-        reported.kind.member().into_iter().for_each(|member| batcher.handle_claim(reported.at, &member.claim));
-    }
-    changes.extend(batcher.poll_change(end));
-    changes.split_off(1)
 }

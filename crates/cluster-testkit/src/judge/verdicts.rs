@@ -129,7 +129,9 @@ impl<'a> Verdicts<'a> {
         }
         // The node may still act on what was true just before they came back into contact.
         let moments = [Some(at), together, self.heard_nobody_until(by, at)];
-        let known = moments.into_iter().flatten().map(|moment| self.known(by, about, process, moment));
+        let known = moments.into_iter().flatten().flat_map(|moment| {
+            [true, false].map(|with_suspects| self.known(by, about, process, moment, with_suspects))
+        });
         let of_another = |verdicts: &Vec<(usize, u64)>| {
             verdicts
                 .iter()
@@ -143,12 +145,14 @@ impl<'a> Verdicts<'a> {
         Err(("a verdict has the votes that it needs", format!("it could know of {:?}", known[0])))
     }
 
-    /// What a node could know at a time about the silence of a process.
-    fn known(&self, by: usize, about: usize, process: Process, at: u64) -> Known {
+    /// What a node could know at a time about the silence of a process, with or without the votes of members that it
+    /// suspects: that such a vote could have arrived does not mean that it has.
+    fn known(&self, by: usize, about: usize, process: Process, at: u64, with_suspects: bool) -> Known {
         let (members, suspected) = self.story.members(by, at, about);
         let (mut silences, mut speak) = (Vec::new(), Vec::new());
         for voter in (0..self.truth.nodes()).filter(|voter| *voter != about) {
-            if let Some(silence) = self.vote(voter, by, about, process, at) {
+            let is_heard = with_suspects || !suspected.contains(&voter);
+            if let Some(silence) = self.vote(voter, by, about, process, at).filter(|_| is_heard) {
                 silences.push(silence);
                 speak.push(voter);
             }

@@ -19,6 +19,7 @@ mod seal;
 mod starting;
 mod traffic;
 mod version;
+mod views;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
-use cluster_gossip::views::{ViewBatcher, ViewChange, ViewId};
+use cluster_gossip::views::ViewId;
 use cluster_testkit::net::{Latency, LinkModel};
 use cluster_testkit::scenario::PathFault;
 use cluster_testkit::world::name_of;
@@ -229,19 +229,6 @@ fn one_dead_path_among_a_thousand_makes_no_suspicion() {
     one_dead_path(200, secs(600), 2);
 }
 
-/// The batches in which a node would have reported what it has published.
-fn view_changes(world: &EngineWorld, by: usize, before: &[Claim]) -> Vec<ViewChange> {
-    let mut batcher = ViewBatcher::new(ms(100), secs(2));
-    batcher.handle_snapshot(Instant::ORIGIN, before);
-    let mut changes = Vec::new();
-    for reported in world.trace().iter().filter(|reported| reported.by == by) {
-        changes.extend(batcher.poll_change(reported.at));
-        reported.kind.member().into_iter().for_each(|member| batcher.handle_claim(reported.at, &member.claim));
-    }
-    changes.extend(batcher.poll_change(world.now()));
-    changes.split_off(1)
-}
-
 fn ten_crashes_are_one_change(nodes: usize) {
     let mut world = joined(nodes, SwimConfig::lan(), (1, 2), 1);
     let before: Vec<Claim> = (0..nodes).map(|i| world.engine(i).swim().own().clone()).collect();
@@ -253,7 +240,7 @@ fn ten_crashes_are_one_change(nodes: usize) {
     world.run_for(secs(12));
     let after = ViewId::of(before[10..].iter().map(|claim| (&claim.node, claim.life)));
     for by in 10..nodes {
-        let changes = view_changes(&world, by, &before).into_iter().map(|change| (change.failed, change.view));
+        let changes = world.view_changes(by, &before).into_iter().map(|change| (change.failed, change.view));
         assert_eq!(Vec::from_iter(changes), [((0..10).map(name_of).collect(), after)], "at node {by}");
     }
 }
