@@ -47,16 +47,16 @@ pub(crate) fn find(words: &[String]) -> Result<(&'static Bench, Option<&str>), S
         [] => ("layer1", None),
         [name] => (name, None),
         [name, part] => (name, Some(part)),
-        [_, _, further, ..] => return Err(format!("{further:?} is a word too many: a benchmark, and one part of it")),
+        [_, _, further, ..] => return Err(format!("extra argument {further:?}: give a benchmark and one part")),
     };
     let Some(bench) = BENCHES.iter().find(|bench| bench.name == name) else {
         let names: Vec<&str> = BENCHES.iter().map(|bench| bench.name).collect();
-        return Err(format!("there is no benchmark {name:?}: {} are there", names.join(", ")));
+        return Err(format!("there is no benchmark {name:?}: choose from {}", names.join(", ")));
     };
     match part {
-        Some(part) if bench.parts.is_empty() => Err(format!("{name} has no parts, and no {part:?}")),
+        Some(part) if bench.parts.is_empty() => Err(format!("{name} has no parts, so no {part:?}")),
         Some(part) if !bench.parts.contains(&part) => {
-            Err(format!("{name} has no part {part:?}: {} are there", bench.parts.join(", ")))
+            Err(format!("{name} has no part {part:?}: choose from {}", bench.parts.join(", ")))
         }
         _ => Ok((bench, part)),
     }
@@ -116,7 +116,7 @@ mod tests {
         let why = found(&["membership", "tea"]).unwrap_err();
         assert!(why.contains("membership has no parts"), "{why}");
         let why = found(&["links", "lock", "pool"]).unwrap_err();
-        assert!(why.contains("\"pool\" is a word too many"), "{why}");
+        assert!(why.contains("extra argument \"pool\""), "{why}");
     }
 
     /// The program in bench/peers chooses parts by name, from tables whose rows begin with the name.

@@ -28,7 +28,7 @@ const ALONE: [(&str, &[&str]); 15] = [
 ];
 
 /// How many crates a user should have to build at most, and how long that may take.
-const AIM: &str = "aim: at most 150 crates, built from nothing in at most 90 s";
+const AIM: &str = "aim: at most 150 crates, built from scratch in at most 90 s";
 
 pub(crate) fn run_all(root: &Path, cold: bool) -> Outcome {
     let mut table = format!("{:<16} {:<15} {:>6}\n", "CRATE", "FEATURES", "CRATES");
@@ -49,7 +49,7 @@ pub(crate) fn run_all(root: &Path, cold: bool) -> Outcome {
             let started = Instant::now();
             let dir_text = crate::shell::text_of(&dir)?;
             run(root, "cargo", &["build", "--quiet", "--package", package, "--target-dir", dir_text])?;
-            println!("{package} from nothing: {:.0} s", started.elapsed().as_secs_f64());
+            println!("{package} from scratch: {:.0} s", started.elapsed().as_secs_f64());
             let _is_only_space = std::fs::remove_dir_all(&dir);
         }
     }

@@ -92,7 +92,7 @@ impl Hunt {
         match (self.failed.len(), self.left_out.is_empty()) {
             (0, true) => Ok(()),
             (0, false) => Err("time was up before every round was run".into()),
-            (tests, _) => Err(format!("{tests} tests failed now and then")),
+            (tests, _) => Err(format!("{tests} tests failed intermittently")),
         }
     }
 }

@@ -59,7 +59,7 @@ pub(crate) fn run(root: &Path, args: &IntegrationArgs) -> Outcome {
     let took = humantime::format_duration(Duration::from_secs(started.elapsed().as_secs()));
     println!("\n{} passed, {failed} failed, {left_out} skipped in {took}", finished.len() - failed);
     if args.keep {
-        println!("what the nodes wrote is in {}", outputs.display());
+        println!("node logs are in {}", outputs.display());
     }
     if failed == 0 { Ok(()) } else { Err(format!("{failed} integration tests failed")) }
 }

@@ -10,12 +10,12 @@ static ASKED: AtomicBool = AtomicBool::new(false);
 pub(crate) fn listen() -> Result<(), String> {
     static LISTENING: OnceLock<Result<(), String>> = OnceLock::new();
     let set = || ctrlc::set_handler(|| ASKED.store(true, Ordering::Relaxed));
-    LISTENING.get_or_init(|| set().map_err(|e| format!("signals cannot be listened to: {e}"))).clone()
+    LISTENING.get_or_init(|| set().map_err(|e| format!("cannot listen for signals: {e}"))).clone()
 }
 
 /// Fails if a signal has arrived.
 pub(crate) fn check() -> Result<(), String> {
-    if asked() { Err("interrupted; everything that was started is ended".into()) } else { Ok(()) }
+    if asked() { Err("interrupted; all child processes were stopped".into()) } else { Ok(()) }
 }
 
 /// Whether a signal has arrived.

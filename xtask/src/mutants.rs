@@ -47,7 +47,7 @@ pub(crate) fn run(root: &Path, args: &MutantsArgs) -> Outcome {
 pub(crate) fn check(args: &MutantsArgs) -> Outcome {
     let names = PARTS.map(|part| part.name);
     let Some(unknown) = args.parts.iter().find(|name| !names.contains(&name.as_str())) else { return Ok(()) };
-    Err(format!("{unknown:?} has no threshold: {} have", names.join(", ")))
+    Err(format!("{unknown:?} has no threshold: choose from {}", names.join(", ")))
 }
 
 fn judge(parts: &[(&Part, Vec<&Mutant>)], record: &Record) -> Outcome {

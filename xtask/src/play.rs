@@ -83,12 +83,12 @@ impl Place {
                 // Uses the list in memory, because the error may be that the one on disk could not be written.
                 end(&agents.iter().filter(|agent| self.is_ours(agent)).collect::<Vec<_>>(), Signal::KILL);
                 self.forget()?;
-                return Err(format!("{why}; what they wrote is in {}", self.dir.display()));
+                return Err(format!("{why}; their logs are in {}", self.dir.display()));
             }
         };
         let first = &agents[0].admin;
         print!("{members}");
-        println!("\n{nodes} agents are running; what they write is in {}.", self.dir.display());
+        println!("\n{nodes} agents are running; their logs are in {}.", self.dir.display());
         println!("  {} members --admin {first}", self.program.display());
         println!("  {} explain n{nodes} --admin {first}", self.program.display());
         println!("  cargo xtask cluster stop");
@@ -168,13 +168,13 @@ impl Place {
             std::thread::park_timeout(Duration::from_millis(20));
         }
         let (late, gone): (Vec<&Started>, Vec<&Started>) = ours.into_iter().partition(|agent| self.is_ours(agent));
-        println!("{} agents have said goodbye and ended", gone.len());
+        println!("{} agents have left and exited", gone.len());
         end(&late, Signal::KILL);
         self.forget()?;
         let names = |agents: &[&Started]| agents.iter().map(|a| a.name.as_str()).collect::<Vec<_>>().join(", ");
         if !late.is_empty() {
             let limit = LEAVE.as_secs();
-            return Err(format!("{} did not end within {limit} s and were ended by force", names(&late)));
+            return Err(format!("{} did not exit within {limit} s and were killed", names(&late)));
         }
         let lost: Vec<&Started> = agents.iter().filter(|a| !gone.iter().any(|gone| gone.id == a.id)).collect();
         if lost.is_empty() { Ok(()) } else { Err(format!("{} had ended before they were told to", names(&lost))) }

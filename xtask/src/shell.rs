@@ -32,7 +32,7 @@ fn says_its_version(program: &str, args: &[&str]) -> bool {
 
 /// A path as a command-line argument.
 pub(crate) fn text_of(path: &Path) -> Result<&str, String> {
-    path.to_str().ok_or_else(|| format!("{} is no text", path.display()))
+    path.to_str().ok_or_else(|| format!("{} is not UTF-8", path.display()))
 }
 
 /// The standard output of a program.
@@ -42,5 +42,5 @@ pub(crate) fn output(root: &Path, program: &str, args: &[&str]) -> Result<String
     if !output.status.success() {
         return Err(format!("`{program} {}` failed: {}", args.join(" "), String::from_utf8_lossy(&output.stderr)));
     }
-    String::from_utf8(output.stdout).map_err(|e| format!("`{program}` wrote no text: {e}"))
+    String::from_utf8(output.stdout).map_err(|e| format!("`{program}` wrote invalid UTF-8: {e}"))
 }

@@ -74,7 +74,7 @@ pub(crate) fn check(args: &[String], is_scenario: impl Fn(&str) -> bool) -> Outc
             return Err(format!("the runner has no option {name}"));
         };
         if *takes_value && value.or_else(|| args.next()).is_none() {
-            return Err(format!("{name} lacks its value"));
+            return Err(format!("{name} needs a value"));
         }
     }
     match plain[..] {
@@ -83,7 +83,7 @@ pub(crate) fn check(args: &[String], is_scenario: impl Fn(&str) -> bool) -> Outc
         ["speed", "targets" | "stack" | "engine"] => Ok(()),
         ["scenarios", name] if is_scenario(name) => Ok(()),
         ["scenarios", unknown, ..] | [unknown] => Err(format!("there is no scenario {unknown:?}")),
-        [_, further, ..] => Err(format!("{further:?} is a word too many")),
+        [_, further, ..] => Err(format!("unexpected argument {further:?}")),
     }
 }
 

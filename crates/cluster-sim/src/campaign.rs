@@ -80,7 +80,7 @@ fn shrink_in(bundle: &std::path::Path, job: &Job) {
     let shrunk = Saved::load(&file).and_then(|saved| shrink::at(&file, &saved, job.plant.as_ref(), SHRINKS_FOR));
     match shrunk {
         Ok(path) => println!("  the smallest one: cargo xtask sim replay {}", path.display()),
-        Err(reason) => println!("  it could not be made smaller: {reason}"),
+        Err(reason) => println!("  shrinking failed: {reason}"),
     }
 }
 
@@ -99,10 +99,10 @@ fn parse_span(text: &str) -> Result<Duration, String> {
         's' => 1,
         'm' => 60,
         'h' => 3_600,
-        _ => return Err(format!("{text:?} is no time: give one like 90s, 30m or 2h")),
+        _ => return Err(format!("{text:?} is not a duration: try 90s, 30m or 2h")),
     };
     let number = &text[..text.len() - 1];
-    let number: u64 = number.parse().map_err(|e| format!("{number:?} is no number of {unit}: {e}"))?;
+    let number: u64 = number.parse().map_err(|e| format!("{number:?} is not a number of {unit}: {e}"))?;
     Ok(Duration::from_secs(number.saturating_mul(seconds)))
 }
 
@@ -134,7 +134,7 @@ fn run_from(options: &Options, base: u64, workers: usize) -> bool {
         Some(name) => match entry(name) {
             Some(entry) => vec![entry],
             None => {
-                eprintln!("error: there is no scenario {name:?}; these there are:");
+                eprintln!("error: there is no scenario {name:?}; choose one of:");
                 list();
                 return false;
             }
@@ -183,9 +183,7 @@ fn covered(results: &[(&Job, &WorkerReport)]) -> bool {
         coverage.add(job, &told.sites);
     }
     println!("\n{coverage}");
-    println!(
-        "missed sites of the worlds fail a run of {WORLDS_FROM} seeds and more, those of the product one of {PRODUCT_FROM}"
-    );
+    println!("missed sites fail runs of {WORLDS_FROM}+ seeds (testkit) or {PRODUCT_FROM}+ seeds (product)");
     coverage.missing() == 0
 }
 

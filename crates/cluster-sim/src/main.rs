@@ -180,7 +180,7 @@ fn parse_level(text: &str) -> Result<Level, String> {
         "L1" | "l1" => Ok(Level::L1),
         "L2" | "l2" => Ok(Level::L2),
         other => Err(format!(
-            "{other:?} is no level: L0 is the pure engine, L1 the whole stack, L2 real sockets in real time"
+            "{other:?} is not a level: L0 is the pure engine, L1 the whole stack, L2 real sockets in real time"
         )),
     }
 }

@@ -82,10 +82,10 @@ mod shown {
         }
         let good = all - missed.len();
         println!(
-            "\n{good} of {all} mistakes are found within {SEEDS} seeds and become {ACTS_MAX} acts on {NODES_MAX} nodes or fewer"
+            "\n{good} of {all} bugs found in {SEEDS} seeds and shrunk to at most {ACTS_MAX} acts on {NODES_MAX} nodes"
         );
         if !missed.is_empty() {
-            println!("not so: {}", missed.join(", "));
+            println!("exceptions: {}", missed.join(", "));
         }
         missed.is_empty()
     }
@@ -106,12 +106,12 @@ mod shown {
             cpu.as_secs_f64()
         );
         if size.acts > ACTS_MAX || size.nodes > NODES_MAX {
-            return Err(format!("the smallest one is too large: {}", path.display()));
+            return Err(format!("the shrunk schedule is too large: {}", path.display()));
         }
         let sound = run_one(&Job { schedule: Some(path), plant: None, ..job }).findings;
         sound
             .first()
-            .map_or(Ok(()), |finding| Err(format!("the smallest one fails without the mistake, too: {finding}")))
+            .map_or(Ok(()), |finding| Err(format!("the shrunk schedule also fails without the bug: {finding}")))
     }
 
     /// The first seed that shows the bug.

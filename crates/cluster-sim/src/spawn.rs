@@ -13,7 +13,7 @@ pub(crate) fn run_one_with(job: &Job, log: &str) -> WorkerReport {
     let failed = |what: String| WorkerReport { findings: vec![what], ..WorkerReport::default() };
     let exe = match std::env::current_exe() {
         Ok(exe) => exe,
-        Err(error) => return failed(format!("this program does not find itself: {error}")),
+        Err(error) => return failed(format!("cannot locate this executable: {error}")),
     };
     let output = Command::new(exe).args(job.args()).env("RUST_LOG", log).stdin(Stdio::null()).output();
     let output = match output {
@@ -41,7 +41,7 @@ pub(crate) fn can_plant(name: &str) -> Result<(), String> {
     if names.iter().any(|known| known == name) {
         return Ok(());
     }
-    Err(format!("there is no mistake {name:?} to plant: {}", names.join(", ")))
+    Err(format!("there is no bug {name:?} to plant: {}", names.join(", ")))
 }
 
 #[cfg(not(feature = "planted"))]

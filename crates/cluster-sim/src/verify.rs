@@ -34,7 +34,7 @@ fn first_difference(job: &Job, first: &WorkerReport, second: &WorkerReport) -> S
             b.get(i).unwrap_or(&nothing)
         ),
         None => format!(
-            "two runs of one seed differ after event {from}, and two more did not: {} and {}",
+            "two runs of one seed differ after event {from}, but two reruns matched: {} and {}",
             first.hash, second.hash
         ),
     }

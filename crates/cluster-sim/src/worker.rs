@@ -184,7 +184,7 @@ fn tell(outcome: Outcome, trace: &Trace) -> WorkerReport {
     let mut findings: Vec<String> = findings.iter().map(ToString::to_string).collect();
     let sites = catalogue();
     let broken = sites.iter().filter(|seen| seen.is_broken());
-    findings.extend(broken.map(|seen| format!("always: {} ({}), {} times not", seen.name, seen.place, seen.misses)));
+    findings.extend(broken.map(|seen| format!("always: {} ({}), failed {} times", seen.name, seen.place, seen.misses)));
     let mut reported = BTreeMap::new();
     for report in &reports {
         *reported.entry(report.kind.as_str().to_owned()).or_default() += 1;

@@ -94,7 +94,7 @@ fn the_runner_explains_why_it_cannot_run_its_input() {
     let file = dir.path().join("x.json");
     std::fs::write(&file, "{").unwrap();
     let output = run(&["replay", file.to_str().unwrap()], dir.path());
-    assert!(text(&output).contains("x.json: it is cut short (EOF"), "{}", text(&output));
+    assert!(text(&output).contains("x.json: it is truncated (EOF"), "{}", text(&output));
     let output = run(&["scenarios", "closed-links", "--level", "L0"], dir.path());
     assert!(text(&output).contains("nothing to show at that level"), "{}", text(&output));
     let output = run(&["scenarios", "--level", "L7"], dir.path());
@@ -116,8 +116,8 @@ fn a_schedule_that_cannot_be_played_is_said_to_be_so() {
     cut_from_nobody["scenario"]["steps"][1]["act"] = serde_json::json!({ "Split": [[0], [88]] });
     let whole = good.to_string();
     let bad = [
-        (whole[..whole.len() / 2].to_owned(), "it is cut short (EOF", "copy it once more"),
-        (String::new(), "it is cut short (EOF", "copy it once more"),
+        (whole[..whole.len() / 2].to_owned(), "it is truncated (EOF", "copy it again"),
+        (String::new(), "it is truncated (EOF", "copy it again"),
         (
             of_tomorrow.to_string(),
             "it has version 2, and this program reads version 1",
@@ -156,7 +156,7 @@ fn planted_mistakes_become_as_small_as_promised_and_play_again_elsewhere() {
     let output = run(&[&["planted", "--bundles", "kept"], &some[..]].concat(), dir.path());
     let said = text(&output);
     assert!(output.status.success(), "{said}");
-    assert!(said.contains("5 of 5 mistakes are found within 3 seeds and become 4 acts on 5 nodes or fewer"), "{said}");
+    assert!(said.contains("5 of 5 bugs found in 3 seeds and shrunk to at most 4 acts on 5 nodes"), "{said}");
     let kept: Vec<_> = std::fs::read_dir(dir.path().join("kept")).unwrap().map(|file| file.unwrap().path()).collect();
     assert_eq!(kept.len(), some.len(), "one file each, and nothing else: {kept:?}");
     for mistake in some {
@@ -175,7 +175,7 @@ fn planted_mistakes_become_as_small_as_promised_and_play_again_elsewhere() {
         assert!(sound.status.success(), "{}", text(&sound));
     }
     let output = run(&["planted", "Nothing"], dir.path());
-    assert!(text(&output).contains("there is no mistake \"Nothing\" to plant"), "{}", text(&output));
+    assert!(text(&output).contains("there is no bug \"Nothing\" to plant"), "{}", text(&output));
 }
 
 /// From the bug to the schedule that shows it, with the commands that a user would run.
@@ -189,7 +189,7 @@ fn a_planted_mistake_gives_a_schedule_and_a_command_that_show_it_again() {
     let said = text(&output);
     let again = said.lines().find_map(|line| line.trim().strip_prefix("again: cargo xtask sim ")).expect(&said);
     assert!(again.ends_with("--level L1 --plant KeepLoser"), "{again}");
-    let broken = said.lines().find(|line| line.contains("one live link a pair")).expect(&said);
+    let broken = said.lines().find(|line| line.contains("one live link per pair")).expect(&said);
     let bundle = dir.path().join("target/sim/simultaneous-1-L1");
     let trace = std::fs::read_to_string(bundle.join("trace.txt")).unwrap();
     assert!(trace.lines().count() > 1_000 && trace.contains("packet 0 -> 1"));
@@ -203,7 +203,7 @@ fn a_planted_mistake_gives_a_schedule_and_a_command_that_show_it_again() {
     let output = run(&["replay", bundle.join("schedule.json").to_str().unwrap()], dir.path());
     assert!(output.status.success(), "{}", text(&output));
     let output = run(&["scenarios", "--plant", "Nothing"], dir.path());
-    assert!(text(&output).contains("there is no mistake \"Nothing\" to plant: SkipRefutation"), "{}", text(&output));
+    assert!(text(&output).contains("there is no bug \"Nothing\" to plant: SkipRefutation"), "{}", text(&output));
 }
 
 /// A failing schedule is shrunk, and the result breaks the same promise.

@@ -39,18 +39,18 @@ type Check = fn(Pair) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 /// All checks, by name.
 const CHECKS: [(&str, Check); 14] = [
     ("each side knows who the other is", |pair| Box::pin(identities(pair))),
-    ("nobody answers where nobody is", |pair| Box::pin(nobody(pair))),
-    ("whoever is refused at the door is told", |pair| Box::pin(refused(pair))),
+    ("dialling an unused address gets no answer", |pair| Box::pin(nobody(pair))),
+    ("a rejected dialler is notified", |pair| Box::pin(refused(pair))),
     ("datagrams arrive whole", |pair| Box::pin(datagrams(pair))),
-    ("a close tells its code to the other side and to every waiter", |pair| Box::pin(closing(pair))),
+    ("a close code reaches the peer and every waiter", |pair| Box::pin(closing(pair))),
     ("a closed transport ends everything and accepts nobody", |pair| Box::pin(closed_transport(pair))),
-    ("whoever is revoked is refused", |pair| Box::pin(revoked(pair))),
+    ("a revoked peer is refused", |pair| Box::pin(revoked(pair))),
     ("a stream carries bytes both ways, and its end", |pair| Box::pin(streams::both_ways(pair))),
-    ("a stream of one direction carries bytes and its end", |pair| Box::pin(streams::one_way(pair))),
-    ("a stream that is dropped is no complete stream", |pair| Box::pin(streams::dropped(pair))),
-    ("a reset tells its code, and a stop does", |pair| Box::pin(streams::codes(pair))),
+    ("a unidirectional stream carries bytes and its end", |pair| Box::pin(streams::one_way(pair))),
+    ("a dropped stream does not look complete", |pair| Box::pin(streams::dropped(pair))),
+    ("reset and stop both deliver their codes", |pair| Box::pin(streams::codes(pair))),
     ("a writer waits for a reader that does not read", |pair| Box::pin(streams::backpressure(pair))),
-    ("the limit of streams holds up whoever opens more, and can be raised", |pair| Box::pin(streams::limits(pair))),
+    ("the stream limit blocks further opens and can be raised", |pair| Box::pin(streams::limits(pair))),
     ("the end of a connection ends its streams", |pair| Box::pin(streams::ended(pair))),
 ];
 
@@ -137,7 +137,7 @@ async fn datagrams(pair: Pair) {
         assert_eq!(arrived, datagram);
         while tokio::time::timeout(QUIET, far.read_datagram()).await.is_ok() {}
     }
-    near.send_datagram(Bytes::from(vec![7; 60_000])).expect("too long a datagram is dropped, and no error");
+    near.send_datagram(Bytes::from(vec![7; 60_000])).expect("an oversized datagram is silently dropped");
     quiet("it arrived", far.read_datagram()).await;
     assert!(near.bytes().0 >= 1_103 && far.bytes().1 >= 1_103);
 }
@@ -167,7 +167,7 @@ async fn closed_transport(pair: Pair) {
     assert_eq!(near.closed().await, ConnectionError::ClosedByPeer { code: CloseCode::SHUTDOWN });
     assert!(far.open_bi().await.is_err());
     let late = pair.near.connect(pair.far.local_addr(), LinkClass::Data);
-    assert!(!matches!(tokio::time::timeout(QUIET, late).await, Ok(Ok(_))), "a closed transport was connected to");
+    assert!(!matches!(tokio::time::timeout(QUIET, late).await, Ok(Ok(_))), "a closed transport accepted a connection");
 }
 
 async fn revoked(pair: Pair) {

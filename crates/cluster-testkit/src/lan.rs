@@ -50,10 +50,7 @@ impl Lan {
     #[must_use]
     pub fn new(size: usize) -> Self {
         let allowed = std::env::var_os(NETWORKS_VARIABLE).is_some();
-        assert!(
-            allowed,
-            "this test changes networks: see cluster_testkit::lan for how to run it where it can damage none"
-        );
+        assert!(allowed, "this test changes networks: see cluster_testkit::lan for how to run it safely");
         // Removes what an earlier test in the same process left behind.
         run("mount -t tmpfs none /run");
         run("mkdir -p /run/netns");

@@ -175,10 +175,10 @@ fn judge(
                 Some(_) => find(format!("{by} declared {about} failed after {at:?}, too soon")),
                 // A member that missed the leave message may declare the leaving member failed.
                 None if left == Some(about) => {}
-                None => find(format!("{by} declared {about} failed after {at:?}, which could answer")),
+                None => find(format!("{by} declared {about} failed after {at:?}, though it could answer")),
             },
             EventKind::Left(..) if about != LIAR && left != Some(about) => {
-                find(format!("{by} held {about} to have left after {at:?}"));
+                find(format!("{by} considered {about} to have left after {at:?}"));
             }
             _ => {}
         }
@@ -192,7 +192,7 @@ fn judge(
         for about in honest.iter().filter(|about| *about != node) {
             let held = world.member(*node, *about).map(|member| member.state());
             if held != Some(State::Alive) {
-                find(format!("{node} holds {about} to be {held:?} half a minute after the last lie"));
+                find(format!("{node} sees {about} as {held:?} half a minute after the last lie"));
             }
         }
     }
@@ -208,8 +208,8 @@ fn judge(
             let limit = swim.budget.total() * 2 + stopped + covered + Duration::from_millis(3_500);
             match declared.get(judge) {
                 Some(then) if *then <= at + limit => {}
-                Some(then) => find(format!("{judge} declared {dead}, which had died, after {:?}", then.since(at))),
-                None => find(format!("{judge} never declared {dead}, which had died")),
+                Some(then) => find(format!("{judge} declared dead node {dead} failed after {:?}", then.since(at))),
+                None => find(format!("{judge} never declared dead node {dead} failed")),
             }
         }
         outcome.declared_after = declared.values().max().map(|last| last.since(at));

@@ -231,7 +231,7 @@ impl TestCluster {
                     ..self.quic.clone()
                 };
                 let over = QuicTransport::over(Arc::new(socket), Arc::new(gate.clone()), config, credentials);
-                Arc::new(over.unwrap_or_else(|e| panic!("credentials are of use: {e}")))
+                Arc::new(over.unwrap_or_else(|e| panic!("invalid credentials: {e}")))
             }
         };
         (transport, gate)

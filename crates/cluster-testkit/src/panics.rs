@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 const NO_SOCKETS: &str =
-    " (a simulated world has no real sockets: members speak by their cluster, programs by `SimClient::connect`)";
+    " (a simulated world has no real sockets: members use their cluster, and clients use `SimClient::connect`)";
 
 /// Polls a future and turns a panic into text.
 pub(crate) fn poll_catching<T>(

@@ -108,7 +108,7 @@ impl Paths {
     pub fn transport(&self, credentials: &Credentials) -> QuicTransport {
         let socket = Arc::new(self.bind());
         let over = QuicTransport::over(socket, Arc::new(TokioRuntime), QuicConfig::default(), credentials);
-        over.unwrap_or_else(|e| panic!("credentials are of use: {e}"))
+        over.unwrap_or_else(|e| panic!("invalid credentials: {e}"))
     }
 
     fn bind(&self) -> FaultySocket {

@@ -27,11 +27,11 @@ const fn at(mistake: &'static str, scenario: &'static str, level: Level, check: 
 const AGREE: &str = "all agree at the end";
 const VOTES: &str = "a verdict has the votes that it needs";
 const LEFT: &str = "nothing is left";
-const LINKS: &str = "one live link a pair";
-const KERNELS: &str = "nobody is dead whose process runs";
-const NUMBERS: &str = "a node's numbers are what the world counted";
+const LINKS: &str = "one live link per pair";
+const KERNELS: &str = "no running process is declared dead";
+const NUMBERS: &str = "a node's metrics match the world's counts";
 const MET: &str = "all meet in time";
-const LEAVE: &str = "a farewell is known to all";
+const LEAVE: &str = "a leave is known to all";
 
 /// Every bug, with the scenario that finds it.
 pub const SHOWN: &[Shown] = &[
@@ -40,15 +40,15 @@ pub const SHOWN: &[Shown] = &[
     at("RingMissesMember", "crash-one", Level::L0, "a death is known as soon as the rule allows"),
     at("StarvedLeave", "rolling-restart", Level::L1, LEAVE),
     at("VerdictBeforeP", "halves", Level::L1, VOTES),
-    at("WakingAccuses", "pauses", Level::L1, "who wakes accuses nobody"),
-    at("RootsNeverMatch", "quiet", Level::L0, "quiet costs little"),
+    at("WakingAccuses", "pauses", Level::L1, "a waking node suspects nobody"),
+    at("RootsNeverMatch", "quiet", Level::L0, "an idle cluster is cheap"),
     at("OneVoteConvicts", "two-mute", Level::L1, VOTES),
     at("MetadataNotTold", "metadata", Level::L1, "metadata agrees at the end"),
     at("WrongAddress", "cold-start-3", Level::L1, "addresses agree at the end"),
-    at("EventsLost", "metadata", Level::L1, "snapshot and deltas are the state"),
+    at("EventsLost", "metadata", Level::L1, "snapshot plus deltas match the state"),
     at("OneKernelConvicts", "forged-of-stopped", Level::L1, KERNELS),
     at("EndConvicts", "forged-of-stopped", Level::L1, KERNELS),
-    at("RefutesOnce", "mute-short", Level::L1, "who comes back is seen alive in time"),
+    at("RefutesOnce", "mute-short", Level::L1, "a returning node is seen alive in time"),
     at("NewcomerPutsOff", "newcomers-at-a-death", Level::L1, "a death is known as soon as the rule allows"),
     at("KeepLoser", "simultaneous", Level::L1, LINKS),
     at("DropLoserStreams", "simultaneous", Level::L1, LEFT),

@@ -216,7 +216,7 @@ impl Watch {
                 }
                 self.outcome.declared += usize::from(is_new);
                 if good[about] {
-                    self.find(format!("{judge} holds {about} to have failed after {passed:?}, both in good standing"));
+                    self.find(format!("{judge} sees {about} as failed after {passed:?}, both in good standing"));
                 } else if is_new && self.recent.iter().any(|good| good[about]) {
                     self.find(format!("{about} was warned too late that {judge} would declare it after {passed:?}"));
                 }

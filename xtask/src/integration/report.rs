@@ -44,7 +44,7 @@ impl Finished {
         let lines: Vec<&str> = log.lines().collect();
         let tail: String =
             lines[lines.len().saturating_sub(TAIL)..].iter().map(|line| format!("    {line}\n")).collect();
-        format!("FAILED  {name} ({took}): {failure}\n{tail}    what its nodes wrote: {}", self.output.display())
+        format!("FAILED  {name} ({took}): {failure}\n{tail}    node logs: {}", self.output.display())
     }
 
     /// Removes the output of a test that passed, unless it is to be kept.
@@ -91,7 +91,7 @@ pub(super) fn table(finished: &[Finished], skipped: &[(&Stage, String)]) -> Stri
     }
     let failed: Vec<&Finished> = finished.iter().filter(|test| test.failure.is_some()).collect();
     if !failed.is_empty() {
-        table += "\nwhat the nodes of failed tests wrote:\n";
+        table += "\nnode logs of failed tests:\n";
         table.extend(failed.iter().map(|test| format!("  {}\n", test.output.display())));
     }
     table

@@ -34,7 +34,7 @@ pub(super) fn check(sources: &[Source]) -> Vec<String> {
         for module in uses.keys().filter(|module| reaches(uses, module, module)) {
             let in_circle = |other: &&str| reaches(uses, module, other) && reaches(uses, other, module);
             let circle: Vec<&str> = uses.keys().map(String::as_str).filter(in_circle).collect();
-            findings.insert(format!("{parent} has a circle of modules: {}", circle.join(", ")));
+            findings.insert(format!("{parent} has a module cycle: {}", circle.join(", ")));
         }
     }
     findings.into_iter().collect()
@@ -125,7 +125,7 @@ mod tests {
             source("crates/x/src/c.rs", "use crate::{E, e::{F, b}, a};"),
             source("crates/x/src/d.rs", "use crate::a;"),
         ];
-        assert_eq!(check(&sources), ["x has a circle of modules: a, b, c"]);
+        assert_eq!(check(&sources), ["x has a module cycle: a, b, c"]);
     }
 
     #[test]
@@ -137,6 +137,6 @@ mod tests {
             source("crates/x/src/m/c.rs", "use crate::m::{self, a};"),
         ];
         assert_eq!(check(&sources[..3]), Vec::<String>::new());
-        assert_eq!(check(&sources), ["x::m has a circle of modules: a, b, c"]);
+        assert_eq!(check(&sources), ["x::m has a module cycle: a, b, c"]);
     }
 }

@@ -53,7 +53,7 @@ pub(super) fn check(sources: &[Source]) -> Vec<String> {
         }
         let lines = text.lines().count();
         if lines > LINES_MAX {
-            findings.push(format!("{path} has {lines} lines, at most {LINES_MAX}: split it by its ideas"));
+            findings.push(format!("{path} has {lines} lines, at most {LINES_MAX}: split it by topic"));
         }
     }
     let p90 = function_p90(sources);

@@ -29,10 +29,10 @@ fn findings(page: &str, judge: impl Fn(&str) -> Option<String>) -> Vec<String> {
         match read(line) {
             Line::Text => {}
             Line::Hidden => findings.push(format!("{line:?} can hide rows: leave it out")),
-            Line::Broken => findings.push(format!("{line:?} is no row of the form | ID | held or open | tests |")),
+            Line::Broken => findings.push(format!("{line:?} is not a row of the form | ID | held or open | tests |")),
             Line::Row([id, status, evidence]) => {
                 if !seen.insert(id) {
-                    findings.push(format!("{id} stands there twice"));
+                    findings.push(format!("{id} is listed twice"));
                 }
                 if !["held", "open"].contains(&status) {
                     findings.push(format!("{id} is {status:?}: it must be held or open"));
@@ -46,7 +46,7 @@ fn findings(page: &str, judge: impl Fn(&str) -> Option<String>) -> Vec<String> {
         }
     }
     let missing = ids::FIRST_RELEASE.iter().chain(&ids::SECOND_RELEASE).filter(|id| !seen.contains(*id));
-    findings.extend(missing.map(|id| format!("{id} is not there: a promise that is not kept is open, not gone")));
+    findings.extend(missing.map(|id| format!("{id} is missing: mark an unkept promise as open, do not remove it")));
     findings
 }
 

@@ -38,13 +38,13 @@ fn judge(path: &Path, text: &str, sources: &[Source]) -> Option<String> {
     }
     let head = text.lines().take_while(|line| !line.is_empty());
     let Some(named) = head.filter_map(|line| line.strip_prefix("source: ")).next() else {
-        return Some("does not say of which source it is".into());
+        return Some("does not name its source file".into());
     };
     let Some(source) = sources.iter().find(|source| source.path == Path::new(named)) else {
-        return Some(format!("is of {named}, which is not there"));
+        return Some(format!("belongs to {named}, which does not exist"));
     };
     if source.path.parent() != path.parent().and_then(Path::parent) {
-        return Some(format!("is of {named}, which looks for it elsewhere"));
+        return Some(format!("belongs to {named}, which looks for it elsewhere"));
     }
     // `crate__module__test`, followed by a number if the test has several.
     let stem = path.file_stem()?.to_str()?;
@@ -52,7 +52,7 @@ fn judge(path: &Path, text: &str, sources: &[Source]) -> Option<String> {
     let numbered = test.rsplit_once('-').and_then(|(test, n)| Some((test, n.parse::<usize>().ok()?)));
     let (test, number) = numbered.unwrap_or((test, 1));
     let named_there = source.text.contains(&format!("snapshot!(\"{test}\""));
-    (snapshots_of(test, &source.text) < number && !named_there).then(|| format!("is of no test of {named}"))
+    (snapshots_of(test, &source.text) < number && !named_there).then(|| format!("matches no test in {named}"))
 }
 
 /// How many snapshots a test has. insta omits a leading `test_`.

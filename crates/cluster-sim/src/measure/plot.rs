@@ -35,7 +35,7 @@ pub(crate) fn html(tables: &[(String, Vec<(Conditions, Outcome)>)]) -> String {
          <style>body{{font:14px sans-serif;margin:2em}}pre{{background:#f4f4f4;padding:1em}}text{{font:12px sans-serif}}</style>\
          <h1>Membership in figures</h1>\n{}\n{}\n<pre>{}</pre>\n",
         svg("Seconds from a crash until all others have declared it, median", &detection),
-        svg("Bytes per node and second at rest, median", &cost),
+        svg("Bytes per node per second at rest, median", &cost),
         tables.iter().map(|(name, rows)| format!("{name}\n\n{}\n", markdown(rows))).collect::<String>(),
     )
 }

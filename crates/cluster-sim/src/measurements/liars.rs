@@ -68,7 +68,7 @@ pub(super) fn config(plant: Option<&str>) -> Result<SwimConfig, String> {
     let Some(name) = plant else { return Ok(config.swim) };
     cluster_testkit::planted::plant(name, &mut config);
     if config.swim.bug.is_none() {
-        return Err(format!("{name:?} is no mistake of the core"));
+        return Err(format!("{name:?} is not a planted bug of the core"));
     }
     Ok(config.swim)
 }

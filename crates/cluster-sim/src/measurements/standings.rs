@@ -25,7 +25,7 @@ pub(crate) fn standings(jobs: usize, base: u64, seeds: usize, overlap: bool, pla
     let declared: usize = outcomes.iter().map(|outcome| outcome.declared).sum();
     let good: u64 = outcomes.iter().map(|outcome| outcome.good).sum();
     let failed = outcomes.iter().filter(|outcome| !outcome.findings.is_empty()).count();
-    println!("{seeds} clusters: living members declared {declared} times by some in good standing");
+    println!("{seeds} clusters: nodes in good standing declared live members failed {declared} times");
     println!(
         "nodes that could answer were in good standing for {:.1} % of the time",
         good as f64 / seeds as f64 / 10.0

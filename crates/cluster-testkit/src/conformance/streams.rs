@@ -92,7 +92,7 @@ pub(super) async fn backpressure(pair: Pair) {
         send.finish();
         std::future::poll_fn(|cx| send.poll_stopped(cx)).await
     });
-    quiet("much was written that nobody reads", &mut writing).await;
+    quiet("a large write finished with no reader", &mut writing).await;
     let mut heard = Vec::new();
     let reading = asked.read_to_end(&mut heard);
     let (end, read) = tokio::join!(writing, reading);

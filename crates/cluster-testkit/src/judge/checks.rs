@@ -16,7 +16,7 @@ use super::{merges, views};
 use crate::scenario::{Act, Expect, Scenario};
 use crate::world::{Reported, World};
 
-const ONE_LINK: &str = "one live link a pair";
+const ONE_LINK: &str = "one live link per pair";
 
 /// How long an idle link takes to drain and close, over the longest simulated path.
 const DRAINS_WITHIN: Duration = Duration::from_secs(2);
@@ -62,10 +62,10 @@ pub(crate) fn check_all(scenario: &Scenario, stage: &impl World, pause_budget: D
     findings.waking_accuses_nobody(scenario, &truth, &reports);
     stage.loose_ends().into_iter().for_each(|what| findings.add(Finding::new(ONE_LINK, what)));
     for what in stage.subscribers_disagree() {
-        findings.add(Finding::new("snapshot and deltas are the state", what));
+        findings.add(Finding::new("snapshot plus deltas match the state", what));
     }
     for what in stage.numbers_disagree() {
-        findings.add(Finding::new("a node's numbers are what the world counted", what));
+        findings.add(Finding::new("a node's metrics match the world's counts", what));
     }
     for what in stage.damaged_files_lost() {
         findings.add(Finding::new("a damaged file is kept", what));
@@ -80,7 +80,7 @@ pub(crate) fn check_all(scenario: &Scenario, stage: &impl World, pause_budget: D
         findings.ends_are_known(&truth, &by_pair, within, "a crash is known to all", false);
     }
     if let Some(within) = leave_known_within_ms {
-        findings.ends_are_known(&truth, &by_pair, within, "a farewell is known to all", true);
+        findings.ends_are_known(&truth, &by_pair, within, "a leave is known to all", true);
     }
     if let Some(within) = met_within_ms {
         findings.all_meet(&truth, &by_pair, within);
@@ -113,7 +113,7 @@ impl Findings {
                 EventKind::Left(member) => {
                     let process = story.process(truth, about, member.claim.life, ms(reported));
                     if !process.is_some_and(|process| process.left && process.ran.to <= ms(reported)) {
-                        self.add(place(Finding::new("nobody has left that was not told to", what), reported));
+                        self.add(place(Finding::new("no node leaves unless told to", what), reported));
                     }
                 }
                 EventKind::Conflict { .. } => {
@@ -158,7 +158,7 @@ impl Findings {
             };
             if !legal {
                 let what = format!(
-                    "at {:?} node {} says {} of {about}, which it held to be {before:?}",
+                    "at {:?} node {} reports {} for {about}, previously {before:?}",
                     reported.at.since_origin(),
                     reported.by,
                     reported.kind.as_str()
@@ -198,8 +198,8 @@ impl Findings {
                 };
                 let well = truth.is_well_between(accused, step.at_ms.saturating_sub(10_000), ms(reported));
                 if well && evidence.accusation != Accusation::Gossip {
-                    let what = format!("{woken} woke at {soon:?} and accuses {accused}");
-                    self.add(place(Finding::new("who wakes accuses nobody", what), reported));
+                    let what = format!("{woken} woke at {soon:?} and suspects {accused}");
+                    self.add(place(Finding::new("a waking node suspects nobody", what), reported));
                 }
             }
         }
@@ -221,7 +221,7 @@ impl Findings {
                     None => held.is_none(),
                 };
                 if !good {
-                    let what = format!("node {i} holds {j} to be {held:?}");
+                    let what = format!("node {i} sees {j} as {held:?}");
                     self.add(Finding::new("all agree at the end", what).at(end).by(i).about(j));
                 }
             }
@@ -249,7 +249,7 @@ impl Findings {
                         end_known && (end..=by).contains(&ms(r))
                     };
                     if !reports.reports(i, gone).any(knows) {
-                        let what = format!("node {i} does not know {within} ms after the end of {gone} at {end} ms");
+                        let what = format!("node {i} is still unaware {within} ms after {gone} ended at {end} ms");
                         self.add(Finding::new(check, what).at(by).by(i).about(gone));
                     }
                 }
@@ -291,8 +291,8 @@ impl Findings {
         let seconds = (truth.until / 1_000).saturating_sub(from) as f64;
         let cost = payload as f64 / (running * seconds).max(1.0);
         if seconds >= 60.0 && cost > max {
-            let what = format!("{cost:.1} B of membership a node and second when nothing happens, {max:.0} are enough");
-            self.add(Finding::new("quiet costs little", what));
+            let what = format!("idle membership traffic is {cost:.1} B per node per second; the limit is {max:.0}");
+            self.add(Finding::new("an idle cluster is cheap", what));
         }
     }
 
@@ -302,7 +302,7 @@ impl Findings {
         let node_seconds = (0..truth.nodes()).map(ran).sum::<u64>() as f64 / 1_000.0;
         let cost = bytes as f64 / node_seconds.max(1.0);
         if cost > max {
-            let what = format!("{cost:.0} B a node and second, {max:.0} are allowed");
+            let what = format!("{cost:.0} B per node per second; the limit is {max:.0}");
             self.add(Finding::new("the cost is bounded", what));
         }
     }

@@ -24,15 +24,14 @@ impl Locks {
                 let awake = [by, about].iter().all(|node| truth.is_up_between(*node, lock.span.from, at));
                 if awake && at > lock.span.from + late {
                     let what = format!(
-                        "at {:.3} s node {by}: {}, and the certificate of {} was over at {:.3} s",
+                        "at {:.3} s node {by}: {}, but the certificate of {} expired at {:.3} s",
                         at as f64 / 1e3,
                         short(&reported.kind),
                         lock.node,
                         lock.span.from as f64 / 1e3
                     );
-                    findings.add(
-                        Finding::new("nobody links with a certificate that is over", what).at(at).by(by).about(about),
-                    );
+                    findings
+                        .add(Finding::new("nobody links with an expired certificate", what).at(at).by(by).about(about));
                 }
             }
         }

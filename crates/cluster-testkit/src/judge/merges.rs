@@ -47,10 +47,8 @@ fn check_pair(
     }
     let held = story.held(a, b, by);
     if held != Some(State::Alive) {
-        let what = format!(
-            "node {a} holds {b} to be {held:?} {within} ms after {since} ms, when they could hear each other again"
-        );
-        findings.add(Finding::new("who comes back is seen alive in time", what).at(by).by(a).about(b));
+        let what = format!("node {a} still sees {b} as {held:?} {within} ms after contact was restored at {since} ms");
+        findings.add(Finding::new("a returning node is seen alive in time", what).at(by).by(a).about(b));
     }
     let failed = story.last(a, b, since).filter(|held| held.state == Some(State::Failed));
     let back = story.changes(a, b, since, by).iter().find(|held| held.state == Some(State::Alive));
@@ -61,8 +59,8 @@ fn check_pair(
             r.by == a && matches!(r.kind, EventKind::Merged { .. }) && (since..=back.at + MERGED_MS).contains(&ms(r))
         });
         if !told {
-            let what = format!("node {a} saw {b} come back at {} ms and told of no merge", back.at);
-            findings.add(Finding::new("a merge is told", what).at(back.at).by(a).about(b));
+            let what = format!("node {a} saw {b} come back at {} ms but reported no merge", back.at);
+            findings.add(Finding::new("a merge is reported", what).at(back.at).by(a).about(b));
         }
     }
 }

@@ -63,7 +63,7 @@ struct Silence {
 /// observer, no other can contradict a forged report, so that is excused.
 fn by_kernels(process: Process, at: u64, observers: usize) -> Result<(), (&'static str, String)> {
     let why = || format!("its process has run since {} ms", process.ran.from);
-    if process.ran.to <= at || observers <= 1 { Ok(()) } else { Err(("nobody is dead whose process runs", why())) }
+    if process.ran.to <= at || observers <= 1 { Ok(()) } else { Err(("no running process is declared dead", why())) }
 }
 
 /// The allowed verdicts: for each subject and the start of its process, who declared it failed, and when.
@@ -124,7 +124,7 @@ impl<'a> Verdicts<'a> {
         let together = together.map(|since| since.max(process.ran.from));
         let fresh = FRESH_MS + self.truth.allowance(at.saturating_sub(FRESH_MS), at);
         if let Some(since) = together.filter(|since| at - since > fresh) {
-            let why = format!("it could have been asked for {} ms", at - since);
+            let why = format!("it had been reachable for {} ms", at - since);
             return Err(("nobody is declared failed who could have answered", why));
         }
         // The node may still act on what was true just before they came back into contact.
@@ -142,7 +142,7 @@ impl<'a> Verdicts<'a> {
         if by_votes || allowed.get(&(about, process.ran.from)).is_some_and(of_another) {
             return Ok(());
         }
-        Err(("a verdict has the votes that it needs", format!("it could know of {:?}", known[0])))
+        Err(("a verdict has the votes that it needs", format!("the evidence available was {:?}", known[0])))
     }
 
     /// What a node could know at a time about the silence of a process, with or without the votes of members that it
@@ -254,7 +254,7 @@ impl<'a> Verdicts<'a> {
                 for judge in (0..self.truth.nodes()).filter(|judge| *judge != gone) {
                     if let Some(late) = self.is_late(judge, gone, process) {
                         let died = process.ran.to;
-                        let what = format!("node {judge} does not know {late} ms after the end of {gone} at {died} ms");
+                        let what = format!("node {judge} is still unaware {late} ms after {gone} died at {died} ms");
                         findings.add(Finding::new(CHECK, what).at(died + late).by(judge).about(gone));
                     }
                 }

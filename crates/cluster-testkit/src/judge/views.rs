@@ -15,7 +15,7 @@ pub(super) fn check(truth: &Truth, world: &impl World, findings: &mut Findings) 
             let Some(held) = world.view(by, about) else { continue };
             let mut differ = |check: &'static str, equal: bool, held: &dyn Debug, own: &dyn Debug| {
                 if !equal {
-                    let what = format!("node {by} knows {held:?} of {about}, which says {own:?} of itself");
+                    let what = format!("node {by} has {held:?} for {about}, which itself reports {own:?}");
                     findings.add(Finding::new(check, what).at(truth.until).by(by).about(about));
                 }
             };

@@ -143,7 +143,7 @@ impl TestServer {
             let acting = Arc::new(Acting::default());
             let take = message_fn(|_, _: Received| async { Ok(()) });
             let router = Router::builder().on_request(ECHO, Arc::clone(&acting) as _).on_message(ECHO, take).build();
-            let router = router.unwrap_or_else(|e| panic!("one handler a channel: {e}"));
+            let router = router.unwrap_or_else(|e| panic!("one handler per channel: {e}"));
             let config = PoolConfig::default();
             nodes
                 .push((first.node_admitting(&format!("server-{i}"), router, config, Arc::clone(&acting) as _), acting));

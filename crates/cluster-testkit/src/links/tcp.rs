@@ -25,7 +25,7 @@ pub fn transport_over_tcp(config: QuicConfig, credentials: &Credentials) -> (Arc
             return (Arc::clone(&transport), Listening::start(listener, &transport));
         }
     }
-    panic!("no port is free over UDP and over TCP")
+    panic!("no port is free for both UDP and TCP")
 }
 
 /// Accepts connections over TCP until it is dropped.

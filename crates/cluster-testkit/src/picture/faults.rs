@@ -83,7 +83,7 @@ fn fault(act: &Act) -> Option<(&'static str, String, Vec<usize>)> {
         }
         Act::Links(model) => ("rough", format!("all paths: {model:?}"), Vec::new()),
         Act::Disk { node, slow_by_ms, full } if *slow_by_ms > 0 || *full => {
-            ("disk", format!("each writing takes {slow_by_ms} ms, full: {full}"), vec![*node])
+            ("disk", format!("each write takes {slow_by_ms} ms, full: {full}"), vec![*node])
         }
         Act::DiskFault { node, fault: Some(fault) } => ("disk", format!("{fault:?}"), vec![*node]),
         Act::Drift { node, ppm } if *ppm != 0 => ("clock", format!("its wall clock drifts by {ppm} ppm"), vec![*node]),
@@ -113,13 +113,13 @@ pub(super) fn marks_of(scenario: &Scenario) -> Vec<Mark> {
     let mark = |act: &Act| {
         Some(match act {
             Act::Wipe(node) => (Some(*node), "loses its disk".to_owned()),
-            Act::Heal => (None, "all paths are mended".to_owned()),
-            Act::StepWallClock { node, by_ms } => (Some(*node), format!("its wall clock is set by {by_ms} ms")),
+            Act::Heal => (None, "all paths are healed".to_owned()),
+            Act::StepWallClock { node, by_ms } => (Some(*node), format!("its wall clock is stepped by {by_ms} ms")),
             Act::CloseLinks { node, to } => (Some(*node), format!("closes its links to {to}")),
             Act::Rotate { node, valid_s } => (Some(*node), format!("gets a new certificate, for {valid_s} s")),
             Act::Rebind(node) => (Some(*node), "is seen at another address".to_owned()),
-            Act::Forge { at, about, .. } => (Some(*about), format!("is said to have ended, to {at:?}")),
-            Act::Echo(node) => (Some(*node), "what it sent last arrives again".to_owned()),
+            Act::Forge { at, about, .. } => (Some(*about), format!("is reported dead to {at:?}")),
+            Act::Echo(node) => (Some(*node), "its last packets arrive again".to_owned()),
             Act::Metadata { node, zone, version } => (Some(*node), format!("sets metadata {version}, zone {zone:?}")),
             Act::Broadcast { node, bytes } => (Some(*node), format!("broadcasts {bytes} B")),
             Act::Burst { from, to, messages } => (Some(*from), format!("sends {messages} messages to {to} at once")),

@@ -158,7 +158,7 @@
     const dropped = run.dropped_messages > 0 ? `, ${run.dropped_messages.toLocaleString("en")} left out` : "";
     byId("message-count").textContent = `${run.messages.length.toLocaleString("en")}${dropped}`;
     byId("findings").replaceChildren(...run.findings.map(findingButton));
-    if (run.findings.length === 0) byId("findings").append(element("li", { className: "quiet" }, "No finding: every check passed."));
+    if (run.findings.length === 0) byId("findings").append(element("li", { className: "quiet" }, "No findings: every check passed."));
   }
 
   function findingButton(finding, index) {
@@ -228,7 +228,7 @@
   const CARDS = {
     event: (event) => ({
       mark: Picture.glyph(event.kind), title: spoken(event.kind), evidence: event.details,
-      rows: [["at", seconds(event.at_ms, 3)], ["told by", name(event.node)], ["about", event.about === null ? "" : name(event.about)], ["says", event.text]],
+      rows: [["at", seconds(event.at_ms, 3)], ["reported by", name(event.node)], ["about", event.about === null ? "" : name(event.about)], ["says", event.text]],
     }),
     fault: (fault) => ({
       mark: swatch(fault.kind), title: fault.label,
@@ -293,7 +293,7 @@
     const before = `${seconds(focus.at - at)} before`;
     if (type !== "fault") return [at < focus.at ? before : "at this moment", hidden].filter(Boolean).join(", ");
     const fault = run.faults[index];
-    const over = fault.to_ms === null || fault.to_ms > focus.at ? "still going on" : `over ${seconds(focus.at - fault.to_ms)} before`;
+    const over = fault.to_ms === null || fault.to_ms > focus.at ? "still going on" : `ended ${seconds(focus.at - fault.to_ms)} before`;
     const where = concernsAll(run, fault) ? "all nodes" : fault.nodes.length > 3 ? `${fault.nodes.length} nodes` : fault.nodes.map(name).join(" and ");
     return [where, `lasts ${seconds((fault.to_ms ?? run.until_ms) - fault.from_ms)}`, over, pauseNote(fault), hidden].filter(Boolean).join(", ");
   }
@@ -312,11 +312,11 @@
       story.append(action(`Show only ${concerned.map(name).join(" and ")}`, () => { change({ nodes: concerned }); revealState(); }));
     }
     if (focus.at === null) {
-      story.append(element("p", { className: "quiet" }, "This finding is about the whole run; it has no moment to look back from."));
+      story.append(element("p", { className: "quiet" }, "This finding is about the whole run, not a single moment."));
       return;
     }
     const lines = storyLines();
-    const told = focus.by === null || focus.about === null ? "the events they report" : `what ${name(focus.by)} said of ${name(focus.about)}`;
+    const told = focus.by === null || focus.about === null ? "the events they report" : `what ${name(focus.by)} reported about ${name(focus.about)}`;
     const text = `Faults of the nodes concerned and ${told}, in the ${seconds(focus.at - focus.from, 0)} before ${seconds(focus.at)}.`;
     story.append(element("p", { className: "quiet" }, text));
     story.append(lines.length ? element("ol", {}, ...lines.map(storyItem)) : element("p", {}, "Nothing on record: no fault, no event."));

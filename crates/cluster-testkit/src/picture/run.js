@@ -28,7 +28,7 @@ const Run = (() => {
   function problemWith(data) {
     if (data === null || typeof data !== "object") return "The data of this page is not a run.";
     if (!Array.isArray(data.nodes) || data.nodes.length === 0) return "The run names no nodes.";
-    if (data.nodes.some((name) => typeof name !== "string")) return "The run has a node whose name is not a text.";
+    if (data.nodes.some((name) => typeof name !== "string")) return "The run has a node whose name is not a string.";
     if (!(data.until_ms > 0)) return "The run does not say when it ends (until_ms).";
     for (const [list, fields] of Object.entries(LISTS)) {
       if (!Array.isArray(data[list])) return `The run has no list of ${list}.`;
@@ -47,7 +47,7 @@ const Run = (() => {
     const time = times.find((field) => fails(field, Number.isFinite));
     if (time) return `"${time.replace("?", "")}" is not a time`;
     const text = texts.find((field) => typeof entry[field] !== "string");
-    return text ? `"${text}" is not a text` : null;
+    return text ? `"${text}" is not a string` : null;
   }
 
   function read(text) {

@@ -69,7 +69,7 @@ where
         let (system, machine) = (Arc::clone(&system), node.machine.clone());
         let run = ending(move || system(node));
         Box::pin(async move {
-            let unstarted = || "it returned without having started its node: `node.start(node.builder())` does";
+            let unstarted = || "it returned without starting its node: call `node.start(node.builder())`";
             run.await.or_else(|| machine.cluster().is_none().then(unstarted).map(str::to_owned))
         })
     })

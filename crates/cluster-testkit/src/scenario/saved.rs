@@ -49,9 +49,7 @@ impl Saved {
     fn parse(bytes: &[u8]) -> Result<Self, String> {
         let wrong = |e: serde_json::Error| {
             if e.is_eof() {
-                return format!(
-                    "it is cut short ({e}): copy it once more, or have the seed run again, which writes it anew"
-                );
+                return format!("it is truncated ({e}): copy it again, or rerun the seed to regenerate it");
             }
             format!("it is not a saved schedule: {e}")
         };

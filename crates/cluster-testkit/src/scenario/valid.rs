@@ -30,7 +30,7 @@ impl Scenario {
             before = step.at_ms;
             if let Act::StartAt { node, place, .. } = step.act {
                 if node != nodes.len() {
-                    return failed(format!("a newcomer has the next number, which is {}", nodes.len()));
+                    return failed(format!("a newcomer must take the next number, {}", nodes.len()));
                 }
                 if nodes.get(place).copied().unwrap_or(true) {
                     return failed(format!("the place of node {place} is not free"));
@@ -38,7 +38,7 @@ impl Scenario {
             }
             if let Act::Start { node, .. } | Act::StartAt { node, .. } = step.act {
                 if node >= NODES_MAX {
-                    return failed(format!("{NODES_MAX} nodes are the most"));
+                    return failed(format!("the limit is {NODES_MAX} nodes"));
                 }
                 if node > nodes.len() {
                     return failed(format!(
@@ -50,7 +50,7 @@ impl Scenario {
                     nodes.push(false);
                 }
                 if nodes[node] {
-                    return failed(format!("node {node} runs already"));
+                    return failed(format!("node {node} is already running"));
                 }
                 nodes[node] = true;
             }
@@ -148,7 +148,7 @@ impl Act {
 fn links(model: &LinkModel) -> Result<(), String> {
     let LinkModel { latency, loss, burst, duplicate, reorder, damage, bandwidth, mtu, refused } = model;
     let share = |name: &str, share: f64| {
-        if (0.0..=1.0).contains(&share) { Ok(()) } else { Err(format!("{name} is {share}: a share is from 0 to 1")) }
+        if (0.0..=1.0).contains(&share) { Ok(()) } else { Err(format!("{name} is {share}: it must be from 0 to 1")) }
     };
     share("loss", *loss)?;
     share("duplicate", *duplicate)?;
@@ -172,7 +172,7 @@ fn links(model: &LinkModel) -> Result<(), String> {
         Latency::Constant(_) | Latency::Exponential(..) => {}
     }
     if bandwidth.is_some_and(|bandwidth| bandwidth.bytes_per_s == 0) {
-        return Err("a bandwidth of nothing: cut the path instead".into());
+        return Err("the bandwidth is zero: cut the path instead".into());
     }
     // The minimum that QUIC requires.
     if *mtu < 1_200 { Err(format!("an MTU of {mtu} B: QUIC needs 1,200")) } else { Ok(()) }
@@ -200,9 +200,9 @@ mod tests {
         let why = |scenario: Scenario| scenario.check().unwrap_err();
         assert_eq!(why(Scenario::new("x")), "no node is started");
         let start = |node| Act::Start { node, seeds: vec![] };
-        assert!(why(two().at(S, start(1))).contains("node 1 runs already"));
+        assert!(why(two().at(S, start(1))).contains("node 1 is already running"));
         assert!(why(two().at(S, start(7))).contains("next is 2"));
-        assert!(why(two().at(S, start(usize::MAX))).contains("are the most"));
+        assert!(why(two().at(S, start(usize::MAX))).contains("the limit is"));
         for act in [Act::Crash(2), Act::Transfer { from: 0, to: 2, bytes: 1 }, Act::CloseLinks { node: 2, to: 0 }] {
             let why = why(two().at(S, act));
             assert!(why.starts_with("step 2, ") && why.ends_with("node 2 was never started, or not yet"), "{why}");

@@ -119,14 +119,14 @@ impl Simulation {
         let dir = environment.dir.join(name);
         match self.bundle(failure, &dir) {
             Ok(repeats) => {
-                failure.notes.push(format!("written down in {}: picture.html shows it", dir.display()));
+                failure.notes.push(format!("saved in {}: open picture.html to see it", dir.display()));
                 let first = failure.findings.first().cloned().filter(|_| repeats);
                 if let Some(first) = first.filter(|_| !environment.shrink.is_zero()) {
                     failure.notes.extend(self.shrunk(failure, &first, &dir, environment.shrink));
                 }
                 failure.bundle = Some(dir);
             }
-            Err(error) => failure.notes.push(format!("it could not be written down in {}: {error}", dir.display())),
+            Err(error) => failure.notes.push(format!("it could not be saved in {}: {error}", dir.display())),
         }
     }
 
@@ -164,11 +164,11 @@ impl Simulation {
         let file = dir.join(shrink::file_name(&file_name(&smallest.name), failure.seed, first.check));
         let kept = Saved::new(Level::L1, failure.seed, smallest.clone()).save(&file);
         let acts = if acts == 1 { "one act".to_owned() } else { format!("{acts} acts") };
-        let mut lines = vec![format!("made smaller, {acts} on {nodes} nodes in {:.0} s:", ms as f64 / 1_000.0)];
+        let mut lines = vec![format!("shrunk to {acts} on {nodes} nodes in {:.0} s:", ms as f64 / 1_000.0)];
         lines.extend(steps(&smallest));
         lines.push(match kept {
             Ok(()) => format!("to play that: {SCHEDULE_VARIABLE}={} {}", file.display(), command()),
-            Err(error) => format!("it could not be kept in {}: {error}", file.display()),
+            Err(error) => format!("it could not be saved in {}: {error}", file.display()),
         });
         lines
     }

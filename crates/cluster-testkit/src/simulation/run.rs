@@ -109,7 +109,7 @@ impl Simulation {
             [("the nemesis", self.nemesis.as_ref().map(|(during, _)| during)), ("the swarm", self.swarm.as_ref())];
         for (who, during) in spans {
             if let Some(Range { start, end }) = during.filter(|during| during.is_empty()) {
-                return Err(cannot(format!("{who} is at work from {start:?} to {end:?}")));
+                return Err(cannot(format!("{who} has an empty time span, {start:?} to {end:?}")));
             }
         }
         let Some(wanted) = self.wanted(environment).map_err(cannot)? else { return Ok(()) };
@@ -130,10 +130,10 @@ impl Simulation {
             let file = if file.is_dir() { file.join("schedule.json") } else { file.clone() };
             let Saved { level, seed, scenario, .. } = Saved::load(&file)?;
             if level != Level::L1 {
-                return Err(format!("{}: it is of {level}; whole nodes are L1", file.display()));
+                return Err(format!("{}: it was saved at {level}; simulations need L1", file.display()));
             }
             if scenario.name != self.scenario.name {
-                say(&format!("{}: it is of {}; {} is not played", file.display(), scenario.name, self.scenario.name));
+                say(&format!("{}: it is for {}; {} is skipped", file.display(), scenario.name, self.scenario.name));
                 return Ok(None);
             }
             return Ok(Some(vec![Wanted::Schedule(seed, Box::new(scenario))]));
@@ -203,9 +203,7 @@ impl Simulation {
             still = if before == Some(now) { still + LOOK_AT_THREAD } else { Duration::ZERO };
             before = Some(now);
             if still >= self.watchdog {
-                let what = format!(
-                    "no virtual time has passed for {still:?} since {now:?}: a task spins without an await that waits, or blocks its thread"
-                );
+                let what = format!("virtual time stuck for {still:?} at {now:?}: a task spins or blocks its thread");
                 let findings = vec![Finding::new(LIVELOCKED, what)];
                 return Ran { outcome: Outcome::broken(findings, &watched), played: plan.schedule.clone() };
             }

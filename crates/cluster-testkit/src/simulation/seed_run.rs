@@ -130,7 +130,7 @@ impl Run<'_> {
             Act::Crash(node) | Act::Leave(node) | Act::Pause(node) | Act::HalfStop(node)
                 if !self.world.is_running(*node) =>
             {
-                Err(format!("node {node} does not run"))
+                Err(format!("node {node} is not running"))
             }
             _ => Ok(()),
         }
@@ -211,8 +211,8 @@ impl Run<'_> {
             for node in &end.nodes {
                 let broken = match world.within(|| catching(|| holds(node))) {
                     Ok(true) => continue,
-                    Ok(false) => format!("not of node {}: {name}", node.index()),
-                    Err(words) => format!("not of node {}: {name}: {words}", node.index()),
+                    Ok(false) => format!("fails on node {}: {name}", node.index()),
+                    Err(words) => format!("fails on node {}: {name}: {words}", node.index()),
                 };
                 findings.push(Finding::new("finally", broken));
             }
@@ -239,12 +239,12 @@ impl Run<'_> {
         findings.extend(
             take_broken_here()
                 .into_iter()
-                .map(|(name, place, times)| Finding::new("always", format!("{name} ({place}), {times} times not"))),
+                .map(|(name, place, times)| Finding::new("always", format!("{name} ({place}), failed {times} times"))),
         );
         // Errors of the user's systems come first because they often explain the rest.
         let unstarted = unstarted.into_iter().map(|node| {
             format!(
-                "of node {node}: it had not started its node when the run was over: `node.start(node.builder())` does"
+                "of node {node}: it had not started its node by the end of the run: call `node.start(node.builder())`"
             )
         });
         let errors = world.workload_errors().into_iter().chain(unstarted).map(|what| {

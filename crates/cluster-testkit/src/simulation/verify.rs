@@ -33,6 +33,6 @@ fn first_difference(simulation: &Simulation, plan: &Plan, traces: &[Trace; 2]) -
             a.get(n).unwrap_or(&end),
             b.get(n).unwrap_or(&end)
         ),
-        None => format!("two runs differ after event {from}, and two more did not"),
+        None => format!("two runs differ after event {from}, but two reruns matched"),
     }
 }

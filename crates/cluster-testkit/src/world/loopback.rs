@@ -84,7 +84,7 @@ impl fmt::Debug for LoopbackWorld {
 
 fn runtime() -> Runtime {
     let built = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    built.unwrap_or_else(|e| panic!("the system gives no runtime: {e}"))
+    built.unwrap_or_else(|e| panic!("cannot build a runtime: {e}"))
 }
 
 fn now_s() -> u64 {
@@ -193,7 +193,7 @@ impl LoopbackWorld {
         // A second call waits for the first and returns the same report.
         let report = self.world().block_on(process.cluster.shutdown(SHUTDOWN_TIMEOUT));
         if !report.is_clean() {
-            self.troubles.add(format!("node {i} did not stop in order: {report}"));
+            self.troubles.add(format!("node {i} did not stop cleanly: {report}"));
         }
         process.runtime.shutdown_timeout(KILL_TIMEOUT);
     }

@@ -111,7 +111,7 @@ impl Default for StackConfig {
 }
 
 /// What it means if the runtime starts another thread.
-const ESCAPED: &str = "a thread of the runtime's was used: `spawn_blocking`, `tokio::fs` and look-ups of names run outside of virtual time, \
+const ESCAPED: &str = "a blocking thread was used: `spawn_blocking`, `tokio::fs` and DNS run outside virtual time, \
      where nothing repeats; a node's files are on its `disk()`";
 
 /// How long a node may take to shut down.
@@ -187,7 +187,7 @@ impl StackWorld {
             .global_queue_interval(u32::MAX)
             .on_thread_start(move || noted.add(ESCAPED.to_owned()));
         let built = builder.build();
-        let runtime = built.unwrap_or_else(|e| panic!("a runtime without I/O asks the system for nothing: {e}"));
+        let runtime = built.unwrap_or_else(|e| panic!("cannot build a runtime without I/O: {e}"));
         let entered = runtime.enter();
         let origin = Moment::now();
         let net = SimNet::new(seed.derive("net", 0), config.link.clone(), trace.clone());

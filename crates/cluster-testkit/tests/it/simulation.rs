@@ -55,13 +55,13 @@ fn the_workloads_own_error_and_its_panic_are_told_first() {
 #[test]
 fn an_invariant_that_breaks_for_a_moment_and_an_end_that_does_not_hold_are_found() {
     let alone = |nodes: &[SimNode]| nodes.iter().all(|node| node.peers().len() == 2);
-    let failure = broken(&Simulation::new(3).at(30 * S, Act::Crash(2)).invariant("all three are there", alone));
+    let failure = broken(&Simulation::new(3).at(30 * S, Act::Crash(2)).invariant("all three are up", alone));
     assert_eq!(failure.findings.len(), 1, "once, not every 100 ms: {failure}");
     let failure = broken(
-        &Simulation::new(3).at(30 * S, Act::Crash(2)).finally("all three are there", |node| node.peers().len() == 2),
+        &Simulation::new(3).at(30 * S, Act::Crash(2)).finally("all three are up", |node| node.peers().len() == 2),
     );
     let told: Vec<String> = failure.findings.iter().map(ToString::to_string).collect();
-    assert_eq!(told, ["finally: not of node 0: all three are there", "finally: not of node 1: all three are there"]);
+    assert_eq!(told, ["finally: fails on node 0: all three are up", "finally: fails on node 1: all three are up"]);
     let text = failure.to_string();
     assert!(text.contains("30.000 s  Crash(2)") && text.contains("SIMULATION_SEED=0"), "{text}");
 }
@@ -203,7 +203,7 @@ fn os_sockets_and_threads_used_in_a_simulation_are_reported() {
         assert_eq!(tokio::task::spawn_blocking(|| 7).await.map_err(|e| e.to_string()), Ok(7));
     }));
     let told = thread.findings[0].to_string();
-    assert!(told.starts_with("nothing is left: a thread of the runtime's was used: `spawn_blocking`"), "{told}");
+    assert!(told.starts_with("nothing is left: a blocking thread was used: `spawn_blocking`"), "{told}");
 }
 
 /// A system that uses other sources of randomness is found by running each seed twice. A system that repeats is not
@@ -255,7 +255,7 @@ fn an_always_that_breaks_fails_the_seed_and_goes_on() {
     assert_eq!(failure.findings.len(), 1);
     let finding = failure.findings[0].to_string();
     assert!(
-        finding.starts_with("always: a workload counts to three (") && finding.ends_with("2 times not"),
+        finding.starts_with("always: a workload counts to three (") && finding.ends_with("failed 2 times"),
         "{finding}"
     );
 }
@@ -277,8 +277,8 @@ fn an_invalid_simulation_is_reported_and_not_run() {
     let why = |simulation: Simulation| broken(&simulation).findings[0].to_string();
     assert_eq!(why(Simulation::new(0)), "the schedule can be played: no node is started");
     let early = Simulation::new(2).nemesis(9 * S..S, |_| std::future::pending::<()>());
-    assert!(why(early).contains("the nemesis is at work from 9s to 1s"));
+    assert!(why(early).contains("the nemesis has an empty time span, 9s to 1s"));
     assert!(why(Simulation::new(2).seeds([])).contains("there are no seeds"));
     assert!(why(Simulation::new(2).at(S, Act::Crash(9))).contains("node 9 was never started"));
-    assert!(why(Simulation::new(2).restart(S..2 * S, 1).restart(S..3 * S, 1)).contains("runs already"));
+    assert!(why(Simulation::new(2).restart(S..2 * S, 1).restart(S..3 * S, 1)).contains("is already running"));
 }

@@ -56,7 +56,7 @@ fn a_system_serves_what_it_likes_and_finds_its_files_when_it_boots_again() {
 #[test]
 fn a_system_that_starts_no_node_or_two_is_told_so() {
     let none = broken(&Simulation::new(1).system(|_node| async {}));
-    let what = "a system: of node 0: it returned without having started its node: `node.start(node.builder())` does";
+    let what = "a system: of node 0: it returned without starting its node: call `node.start(node.builder())`";
     assert_eq!(none.findings[0].to_string(), what);
     let two = broken(&Simulation::new(1).system(|node| async move {
         node.start(node.builder()).await.map_err(|e| e.to_string())?;
@@ -161,7 +161,7 @@ fn a_nemesis_sees_the_nodes_and_what_it_did_plays_again() {
                 nemesis.sleep(Duration::from_millis(12_345)).await;
                 nemesis.heal().await?;
                 nemesis.crash(leader).await?;
-                assert_eq!(nemesis.crash(leader).await, Err(format!("node {leader} does not run")));
+                assert_eq!(nemesis.crash(leader).await, Err(format!("node {leader} is not running")));
                 assert_eq!(nemesis.act(Act::Crash(9)).await, Err("node 9 was never started, or not yet".to_owned()));
                 noted.lock().unwrap().push(leader);
                 std::future::pending::<Result<(), String>>().await
@@ -204,7 +204,7 @@ fn a_failure_is_written_down_and_plays_again() {
     let bundle = dir.path().join("bundled-0");
     assert_eq!(failure.bundle.as_deref(), Some(bundle.as_path()));
     let page = std::fs::read_to_string(bundle.join("picture.html")).expect("a picture");
-    assert!(page.contains("<html") && page.contains("not of node 1: nobody is ever content"));
+    assert!(page.contains("<html") && page.contains("fails on node 1: nobody is ever content"));
     assert!(std::fs::read_to_string(bundle.join("trace.txt")).expect("a trace").contains("node 0 reports"));
     let again = failing.try_schedule(&bundle).expect_err("it fails again");
     assert_eq!((&again.findings, again.seed), (&failure.findings, 0));
@@ -231,7 +231,7 @@ fn a_failure_is_made_smaller() {
         });
     let failure = failing.try_run_into(dir.path(), 60 * S).expect_err("it must fail");
     let told = failure.to_string();
-    let (_, smaller) = told.split_once("made smaller, one act on ").expect(&told);
+    let (_, smaller) = told.split_once("shrunk to one act on ").expect(&told);
     assert!(smaller.contains("Crash("), "{told}");
     assert!(!smaller.contains("Pause(") && !smaller.contains("Split("), "{told}");
     let kept = std::fs::read_dir(dir.path().join("shrunk-0")).expect("a bundle");

@@ -26,7 +26,7 @@ pub(super) fn judge(line: &str, sources: &[Source], tests: &TestList) -> Option<
     let words: Vec<&str> = line.split_whitespace().collect();
     let ["cargo", "xtask", words @ ..] = &words[..] else {
         let known = OTHERS.contains(&words.join(" ").as_str());
-        return (!known).then(|| format!("is none of our commands: `cargo xtask ..`, `{}`", OTHERS.join("`, `")));
+        return (!known).then(|| format!("is not one of our commands: `cargo xtask ..`, `{}`", OTHERS.join("`, `")));
     };
     let read = Cli::try_parse_from(once("cargo xtask").chain(words.iter().copied()));
     let outcome = match read {
@@ -44,7 +44,7 @@ fn check(task: &Task, sources: &[Source], tests: &TestList) -> Result<(), String
         Task::Integration(args) => {
             let full: Vec<String> = tests.iter().filter_map(full_name).collect();
             let unknown = args.filter.iter().find(|part| !full.iter().any(|name| name.contains(part.as_str())));
-            unknown.map_or(Ok(()), |part| Err(format!("no test of it has {part:?} in its name")))
+            unknown.map_or(Ok(()), |part| Err(format!("none of its tests has {part:?} in its name")))
         }
         Task::Test { args } => match args.first() {
             Some(word) => Err(format!("{word:?} goes to the test runner: name the tests themselves")),

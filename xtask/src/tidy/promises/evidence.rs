@@ -40,7 +40,7 @@ impl Evidence<'_> {
         match self.tests.named(name)[..] {
             [] => Some(self.no_test(name)),
             [test] => obstacle(test),
-            ref several => Some(format!("stands in {} places: write {}", several.len(), self.written(several))),
+            ref several => Some(format!("appears in {} places: write {}", several.len(), self.written(several))),
         }
     }
 
@@ -50,9 +50,9 @@ impl Evidence<'_> {
         if !elsewhere.is_empty() {
             format!("is not there: write {}", self.written(&elsewhere))
         } else if self.tests.has_function(own) {
-            "is a function, but no test that is run".into()
+            "is a function, but not a test that runs".into()
         } else if !own.is_empty() && self.sources.iter().any(|source| source.text.contains(&format!("fn {own}("))) {
-            "stands in a comment or in a string only".into()
+            "appears only in a comment or a string".into()
         } else {
             "does not exist".into()
         }
@@ -81,7 +81,7 @@ fn obstacle(test: &Test) -> Option<String> {
 fn page(root: &Path, name: &str) -> Option<String> {
     let path = Path::new(name);
     if !path.components().all(|part| matches!(part, Component::Normal(_))) {
-        return Some("is no path within the repository".into());
+        return Some("is not a path within the repository".into());
     }
-    (!root.join(path).is_file()).then(|| "is no file of the repository".into())
+    (!root.join(path).is_file()).then(|| "is not a file in the repository".into())
 }

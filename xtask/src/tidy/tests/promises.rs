@@ -49,13 +49,13 @@ fn assert_found(planted: &[(&str, &str)]) {
 #[test]
 fn a_planted_name_of_what_is_no_test_or_does_not_run_is_found() {
     assert_found(&[
-        ("planted_helper", "is a function, but no test that is run"),
+        ("planted_helper", "is a function, but not a test that runs"),
         ("planted_and_ignored", "is ignored (it is slow): name the command that runs it"),
         ("soak", "name the command that runs it, `cargo xtask integration soak`"),
-        ("planted_in_a_comment", "stands in a comment or in a string only"),
-        ("planted_behind_slashes", "stands in a comment or in a string only"),
-        ("planted_in_a_string", "stands in a comment or in a string only"),
-        ("nothing", "stands in a comment or in a string only"),
+        ("planted_in_a_comment", "appears only in a comment or a string"),
+        ("planted_behind_slashes", "appears only in a comment or a string"),
+        ("planted_in_a_string", "appears only in a comment or a string"),
+        ("nothing", "appears only in a comment or a string"),
         ("planted_for_a_feature", "is built only with feature = \"tea\""),
         ("cluster_types::elsewhere::planted_well", "is not there: write `planted_well`"),
         ("planted_nowhere", "does not exist"),
@@ -77,21 +77,21 @@ fn a_planted_command_that_is_not_there_is_found() {
         ("cargo xtask tidy --tea", "does not run"),
         ("cargo xtask sim tea", "there is no scenario \"tea\""),
         ("cargo xtask sim --tea", "the runner has no option --tea"),
-        ("cargo xtask integration no_such_test", "no test of it has \"no_such_test\" in its name"),
+        ("cargo xtask integration no_such_test", "none of its tests has \"no_such_test\" in its name"),
         ("cargo xtask mutants -p cluster-tea", "\"cluster-tea\" has no threshold"),
         ("cargo xtask test tea", "name the tests themselves"),
-        ("cargo make tea", "is none of our commands"),
-        ("cargo", "is none of our commands"),
+        ("cargo make tea", "is not one of our commands"),
+        ("cargo", "is not one of our commands"),
     ]);
 }
 
 #[test]
 fn a_planted_path_of_no_file_is_found() {
     assert_found(&[
-        ("/etc/passwd", "is no path within the repository"),
-        ("docs/../../secret.md", "is no path within the repository"),
-        ("docs/", "is no file of the repository"),
-        ("docs/tea.md", "is no file of the repository"),
+        ("/etc/passwd", "is not a path within the repository"),
+        ("docs/../../secret.md", "is not a path within the repository"),
+        ("docs/", "is not a file in the repository"),
+        ("docs/tea.md", "is not a file in the repository"),
         ("crates", "does not exist"),
     ]);
 }
@@ -101,7 +101,7 @@ fn a_planted_row_that_is_none_is_found() {
     for row in ["| zz-1 | held | `planted_well` |", "| ZZ-1 | held |", "ZZ-1 | held | `planted_well`"] {
         let found = findings(|at| append(&at(PAGE), &format!("{row}\n")));
         assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].contains("is no row of the form"), "{found:?}");
+        assert!(found[0].contains("is not a row of the form"), "{found:?}");
     }
 }
 
@@ -113,7 +113,7 @@ fn a_row_that_was_taken_out_is_missed() {
         fs::write(at(PAGE), rest.collect::<String>()).unwrap();
     });
     assert_eq!(found.len(), 1, "{found:?}");
-    assert!(found[0].contains("INC-1 is not there"), "{found:?}");
+    assert!(found[0].contains("INC-1 is missing"), "{found:?}");
 }
 
 #[test]
@@ -141,6 +141,6 @@ fn a_planted_promise_without_its_test_is_found() {
     });
     assert_eq!(found.len(), 3, "{found:?}");
     assert!(found[0].contains("ZZ-1 names `no_such_test_anywhere`, which does not exist"), "{found:?}");
-    assert!(found.iter().any(|f| f.contains("ZZ-1 stands there twice")), "{found:?}");
+    assert!(found.iter().any(|f| f.contains("ZZ-1 is listed twice")), "{found:?}");
     assert!(found.iter().any(|f| f.contains("ZZ-1 is \"maybe\"")), "{found:?}");
 }

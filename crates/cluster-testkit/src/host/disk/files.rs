@@ -281,7 +281,7 @@ impl Files {
 }
 
 fn gone() -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, "the file is no more: its disk was lost, or its machine went down")
+    io::Error::new(io::ErrorKind::NotFound, "the file is gone: its disk was lost, or its machine went down")
 }
 
 #[cfg(test)]

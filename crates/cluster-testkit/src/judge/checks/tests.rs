@@ -35,7 +35,7 @@ fn a_quiet_cluster_breaks_no_promise() {
 const ANSWERED: &str = "nobody is declared failed who could have answered";
 const VOTES: &str = "a verdict has the votes that it needs";
 const AGREE: &str = "all agree at the end";
-const BACK: &str = "who comes back is seen alive in time";
+const BACK: &str = "a returning node is seen alive in time";
 
 #[test]
 fn a_verdict_on_the_living_is_found_and_one_on_the_dead_is_not() {
@@ -84,7 +84,7 @@ fn a_certificate_that_is_over_ends_new_links_alone() {
     let renewed = over().at(s(40), Act::Rotate { node: 2, valid_s: 3_600 }).then_quiet(s(60));
     assert_eq!(checks(&renewed, &lost), [BACK, AGREE]);
     lost.say(s(20), 0, link(2));
-    assert_eq!(checks(&over(), &lost), ["nobody links with a certificate that is over"]);
+    assert_eq!(checks(&over(), &lost), ["nobody links with an expired certificate"]);
 }
 
 /// The death of 1 needs two votes. One of them is from 2, which could not make new links.
@@ -168,7 +168,7 @@ fn a_crash_or_leave_that_a_member_does_not_learn_of_in_time_is_found() {
         told.states.insert((i, 2), State::Left);
         told.say(Duration::from_millis(20_100 + 500 * i as u64), i, EventKind::Left(member(2, State::Left, 2)));
     }
-    assert_eq!(checks(&left, &told), ["a farewell is known to all"], "one hears of it 600 ms later");
+    assert_eq!(checks(&left, &told), ["a leave is known to all"], "one hears of it 600 ms later");
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn a_member_reported_as_left_without_being_told_to_leave_is_found() {
     let mut told = ScriptedWorld::three();
     told.say(s(30), 0, EventKind::Left(member(2, State::Left, 1)));
     told.say(s(31), 0, EventKind::Alive(member(2, State::Alive, 2)));
-    assert_eq!(checks(&three(), &told), ["nobody has left that was not told to"]);
+    assert_eq!(checks(&three(), &told), ["no node leaves unless told to"]);
 }
 
 #[test]
@@ -221,8 +221,8 @@ fn a_return_that_is_seen_late_or_not_told_as_a_merge_is_found() {
         checks(&apart, &told)
     };
     assert!(back(34, true).is_empty());
-    assert_eq!(back(36, true), ["who comes back is seen alive in time"]);
-    assert_eq!(back(34, false), ["a merge is told"]);
+    assert_eq!(back(36, true), ["a returning node is seen alive in time"]);
+    assert_eq!(back(34, false), ["a merge is reported"]);
 }
 
 #[test]
@@ -246,7 +246,7 @@ fn views_that_differ_are_found() {
 #[test]
 fn a_subscriber_whose_deltas_do_not_add_up_is_found() {
     let told = ScriptedWorld { subscribers: vec!["event 2 follows event 0".into()], ..ScriptedWorld::three() };
-    assert_eq!(checks(&three(), &told), ["snapshot and deltas are the state"]);
+    assert_eq!(checks(&three(), &told), ["snapshot plus deltas match the state"]);
 }
 
 #[test]
@@ -261,13 +261,13 @@ fn a_node_that_raises_a_suspicion_right_after_resuming_is_found() {
     told.say(Duration::from_millis(14_520), 0, accused(Accusation::ProbeUnanswered));
     told.say(Duration::from_millis(14_530), 0, EventKind::Alive(member(2, State::Alive, 3)));
     let found = checks(&paused, &told);
-    assert!(found.contains(&"who wakes accuses nobody"), "{found:?}");
+    assert!(found.contains(&"a waking node suspects nobody"), "{found:?}");
 }
 
 #[test]
 fn loose_ends_are_findings() {
     let told = ScriptedWorld { loose: vec!["two links".into()], ..ScriptedWorld::three() };
-    assert_eq!(checks(&three(), &told), ["one live link a pair"]);
+    assert_eq!(checks(&three(), &told), ["one live link per pair"]);
 }
 
 #[test]

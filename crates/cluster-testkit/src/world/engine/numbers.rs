@@ -16,12 +16,12 @@ impl EngineWorld {
         let counted = node.registry.iter().flat_map(SharedNodeRegistry::event_counts);
         let events = counted.filter(|(word, n)| told(word) != *n);
         let mut wrong: Vec<String> =
-            events.map(|(word, n)| format!("it counts {n} events {word}, and told of {}", told(word))).collect();
+            events.map(|(word, n)| format!("it counts {n} {word} events but reported {}", told(word))).collect();
         if stats.refuted > raised || (stats.refuted == 0) != (raised == 0) {
-            wrong.push(format!("it counts {} refutations, and raised its incarnation by {raised}", stats.refuted));
+            wrong.push(format!("it counts {} refutations but raised its incarnation by {raised}", stats.refuted));
         }
         if stats.malformed + stats.over_limit > 0 {
-            wrong.push(format!("nobody sent anything malformed or too much, and it counts {stats:?}"));
+            wrong.push(format!("nobody sent malformed or excess traffic, yet it counts {stats:?}"));
         }
         wrong.into_iter().map(|what| format!("node {i}: {what}")).collect()
     }

@@ -86,7 +86,7 @@ impl EngineWorld {
     /// # Panics
     /// If the world already has nodes.
     pub fn start_joined(&mut self, count: usize) {
-        assert!(self.nodes.is_empty(), "a joined cluster is the beginning of a world");
+        assert!(self.nodes.is_empty(), "a joined cluster needs an empty world");
         let boot_ms = self.boot_ms();
         let claims: Vec<Claim> = (0..count).map(|i| claim_of(i, name_of(i), boot_ms, self.seed_of(i))).collect();
         let all = Acquainted::new(self.config.swim.clone(), &cluster_name(), &claims, self.seed, self.now);

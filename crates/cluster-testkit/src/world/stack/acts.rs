@@ -80,7 +80,7 @@ impl StackWorld {
         let running = self.hosts[i].running().and_then(Process::cluster);
         let taken = running.map(|cluster| cluster.reload(&credentials));
         if let Some(Err(error)) = taken {
-            self.troubles.add(format!("node {i} does not take its new certificate: {error}"));
+            self.troubles.add(format!("node {i} rejected its new certificate: {error}"));
         }
         self.hosts[i].credentials = credentials;
     }
@@ -118,7 +118,7 @@ impl StackWorld {
                 let report = cluster.shutdown(SHUTDOWN_TIMEOUT).await;
                 workload.kill();
                 if let Some(troubles) = troubles.filter(|_| !report.is_clean()) {
-                    troubles.add(format!("node {i} did not stop in order: {report}"));
+                    troubles.add(format!("node {i} did not stop cleanly: {report}"));
                 }
             });
         }
@@ -132,7 +132,7 @@ impl StackWorld {
 
     /// Reports where each leftover task was spawned, if backtraces are enabled.
     fn note_origins(&self, i: usize, node: &Gate) {
-        node.origins().into_iter().for_each(|origin| self.troubles.add(format!("a task that node {i} left: {origin}")));
+        node.origins().into_iter().for_each(|origin| self.troubles.add(format!("node {i} leaked a task: {origin}")));
     }
 
     /// Releases a node that has stopped, and ends the user tasks that still run on it. Returns how many of the node's
@@ -289,7 +289,7 @@ impl StackWorld {
         sometimes!(self.ledger.sent_and_arrived().1 > 100, "a hundred things of the traffic are known to have arrived");
         self.end_workloads();
         for Game { from, to, rounds } in self.games.unfinished() {
-            self.troubles.add(format!("the game of {rounds} rounds between {from} and {to} was not played to its end"));
+            self.troubles.add(format!("the game of {rounds} rounds between {from} and {to} did not finish"));
         }
         for transfer in self.transfers.unfinished() {
             // A transfer cannot end if its sender or receiver has ended since it began.
@@ -351,7 +351,7 @@ impl StackWorld {
             let (cluster, troubles) = (cluster.clone(), self.troubles.clone());
             process.application.spawn_here(async move {
                 if let Err(error) = cluster.broadcast(payload).await {
-                    troubles.add(format!("a broadcast of node {i} was not taken: {error}"));
+                    troubles.add(format!("a broadcast of node {i} was rejected: {error}"));
                 }
             });
         }

@@ -81,7 +81,7 @@ impl World for StackWorld {
     fn damaged_files_lost(&self) -> Vec<String> {
         let lost =
             self.hosts.iter().enumerate().flat_map(|(i, host)| host.disk.lost().into_iter().map(move |path| (i, path)));
-        lost.map(|(i, path)| format!("node {i} wrote over {}, of which a part was lost", path.display())).collect()
+        lost.map(|(i, path)| format!("node {i} overwrote the damaged file {}", path.display())).collect()
     }
 
     fn bytes_sent(&self) -> u64 {

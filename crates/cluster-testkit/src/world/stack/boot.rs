@@ -36,9 +36,9 @@ impl StackWorld {
     /// # Panics
     /// If `i` is not the next number, or if the node at `place` is still running.
     pub fn start_in_place_of(&mut self, i: usize, place: usize, seeds: &[usize]) {
-        assert_eq!(i, self.hosts.len(), "a newcomer has the next number");
+        assert_eq!(i, self.hosts.len(), "a newcomer must take the next number");
         let former = &mut self.hosts[place];
-        assert!(former.running().is_none(), "node {place} is in its place");
+        assert!(former.running().is_none(), "node {place} is still running");
         let addr = former.addr;
         if former.stopping {
             let left = self.reap(place);
@@ -81,7 +81,7 @@ impl StackWorld {
             Some(serve) => machine.builder().streams(serve(i)),
             None => {
                 let router = traffic::serve(CountingSink::serve(), &self.ledger, run, self.config.handling).build();
-                machine.builder().router(router.unwrap_or_else(|e| panic!("one handler a channel: {e}")))
+                machine.builder().router(router.unwrap_or_else(|e| panic!("one handler per channel: {e}")))
             }
         };
         let cluster = machine.start(builder).unwrap_or_else(|e| panic!("node {i} did not start: {e}"));
@@ -181,7 +181,7 @@ impl StackWorld {
         let (node, observer) = (gate("node"), gate("the observer of"));
         let (application, workload) = (gate("the owner of"), gate("the workload of"));
         let host = self.hosts.get_mut(i).unwrap_or_else(|| panic!("nodes are numbered from 0 without gaps"));
-        assert!(host.process.is_none(), "node {i} runs already");
+        assert!(host.process.is_none(), "node {i} is already running");
         host.boots += 1;
         host.stopping = false;
         host.stops = Stops::default();

@@ -209,7 +209,7 @@ impl Count {
         let name = words(number);
         let more = if unheard == 0 { String::new() } else { format!(" to {}", counted + unheard) };
         (!(counted..=counted + unheard).contains(&told))
-            .then(|| format!("{name} is {told}, and the world counted {counted}{more}"))
+            .then(|| format!("{name} is {told}, but the world counted {counted}{more}"))
     }
 
     /// Checks the queued messages and their outcomes. A message whose outcome the user has not heard yet may have any
@@ -223,7 +223,7 @@ impl Count {
         let ended = ends.map(|end| told.number(end)).iter().sum::<u64>();
         let most = ends.map(|end| self.of(end)).iter().sum::<u64>() + self.unheard;
         if differences.is_empty() && ended > most {
-            differences.push(format!("{ended} messages ended, and no more than {most} were sent"));
+            differences.push(format!("{ended} messages ended, but at most {most} were sent"));
         }
         differences
     }
@@ -237,7 +237,7 @@ impl Count {
         let each = heard.filter_map(|(number, _)| self.exactly(told, *number, unheard));
         let mut differences: Vec<String> = each.collect();
         if told.events() != published {
-            differences.push(format!("{EVENTS} is {} in all, and {published} events have numbers", told.events()));
+            differences.push(format!("{EVENTS} is {} in all, but {published} events were published", told.events()));
         }
         differences
     }
@@ -296,10 +296,7 @@ mod tests {
         numbers.push(((MESSAGES, "closed"), 1));
         assert_eq!(wrong(&counts(), &told(&numbers)), [""; 0], "the second message may have ended");
         numbers.push(((MESSAGES, "delivered"), 1));
-        assert_eq!(
-            wrong(&counts(), &told(&numbers)),
-            ["run 1 of node 3: 3 messages ended, and no more than 2 were sent"]
-        );
+        assert_eq!(wrong(&counts(), &told(&numbers)), ["run 1 of node 3: 3 messages ended, but at most 2 were sent"]);
         let heard = counts();
         heard.ended(RUN, &Outcome::Delivered { life: Life::new(1, 1) });
         assert_eq!(wrong(&heard, &told(&EQUAL)).len(), 1, "an end that was heard must have been counted");

@@ -93,7 +93,7 @@ impl Ledger {
     pub(super) fn take(&self, number: u64, by: Run) {
         let mut book = self.lock();
         let Some(entry) = book.entries.get_mut(&number) else {
-            return book.wrong.push(format!("number {number} arrived and was never sent"));
+            return book.wrong.push(format!("number {number} arrived but was never sent"));
         };
         entry.taken += 1;
         let (kind, from) = (entry.kind, entry.from);

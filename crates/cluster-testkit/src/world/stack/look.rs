@@ -29,7 +29,7 @@ impl StackWorld {
     }
 
     pub(super) fn process(&self, i: usize) -> &Process {
-        self.hosts[i].process.as_ref().unwrap_or_else(|| panic!("node {i} does not run"))
+        self.hosts[i].process.as_ref().unwrap_or_else(|| panic!("node {i} is not running"))
     }
 
     /// The current virtual time.

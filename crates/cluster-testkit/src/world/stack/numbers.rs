@@ -39,21 +39,21 @@ impl StackWorld {
             value("cluster_loop_gaps_total").filter(|gaps| !(stops.certain..=stops.possible).contains(gaps))
         {
             let Stops { certain, possible, .. } = stops;
-            wrong.push(format!("node {i} counts {gaps} gaps, and was stopped {certain} to {possible} times"));
+            wrong.push(format!("node {i} counts {gaps} gaps but was stopped {certain} to {possible} times"));
         }
         let places = value("cluster_pool_places").unwrap_or_default();
         let of_users = [LinkClass::Data, LinkClass::Private, LinkClass::Bulk];
         let open: usize = of_users.iter().map(|class| cluster.open_links(*class)).sum();
         let open = open as u64;
         if places > open {
-            wrong.push(format!("node {i} has {places} places of its pool taken, and {open} connections are open"));
+            wrong.push(format!("node {i} has {places} pool slots in use, but {open} connections are open"));
         }
         let raised =
             self.member(i, i).map(|own| own.claim.incarnation.get()).zip(*first).map(|(now, first)| now - first);
         if let Some((refuted, raised)) = value("cluster_suspicions_refuted_total").zip(raised)
             && (refuted > raised || (refuted == 0) != (raised == 0))
         {
-            wrong.push(format!("node {i} counts {refuted} refutations, and raised its incarnation by {raised}"));
+            wrong.push(format!("node {i} counts {refuted} refutations but raised its incarnation by {raised}"));
         }
         wrong
     }

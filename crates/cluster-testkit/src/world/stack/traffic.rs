@@ -212,9 +212,7 @@ impl Talker {
                 matches!(&link, Err(PoolError::Dial { source, .. }) if matches!(**source, DialError::Closing));
             // While a node shuts down, all its dials are cancelled.
             if cancelled && cluster.member(cluster.node().as_str()).is_some_and(|own| own.state.is_live()) {
-                ledger.complain(format!(
-                    "a caller on {run:?} who wants a link to {to} is told of another's cancellation"
-                ));
+                ledger.complain(format!("a caller on {run:?} dialling {to} got another caller's cancellation"));
             }
             ledger.end(number, End::Maybe);
         });

@@ -154,6 +154,6 @@ fn files_are_read_written_cut_removed_and_lost_with_their_disk() {
     // A process that has the file open can still read it.
     assert_eq!(files.contents(a).unwrap().len(), 3);
     files.wipe();
-    assert!(files.contents(a).unwrap_err().to_string().contains("is no more"));
+    assert!(files.contents(a).unwrap_err().to_string().contains("is gone"));
     assert_ne!(files.open("a"), a);
 }
