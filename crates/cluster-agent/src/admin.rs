@@ -114,15 +114,15 @@ impl Admin {
     /// Answers requests on this machine. Callers are not identified on an address: there, all of them have `role`.
     pub(crate) fn start(listening: Listening, cluster: Cluster, parts: Parts, role: Role) -> Result<Self, Failure> {
         let router = match listening {
-            Listening::Address(_) => routes().layer(from_fn(bounded::guard)).layer(Extension(Visitor::Somebody(role))),
-            Listening::Socket(..) => routes().layer(from_fn(bounded::whole_question)).layer(Extension(Visitor::Owner)),
+            Listening::Address(_) => routes().layer(from_fn(bounded::guard)).layer(Extension(Visitor::LocalUser(role))),
+            Listening::Socket(..) => routes().layer(from_fn(bounded::whole_request)).layer(Extension(Visitor::Owner)),
         };
         Self::serve(BoundedListener::new(listening), router.with_state(parts.of(cluster)))
     }
 
     /// Serves metrics and health only, to anyone.
-    pub(crate) fn start_numbers(listening: Listening, cluster: Cluster) -> Result<Self, Failure> {
-        let router = numbers().fallback(answers::only_numbers).layer(from_fn(bounded::one_question));
+    pub(crate) fn start_metrics(listening: Listening, cluster: Cluster) -> Result<Self, Failure> {
+        let router = numbers().fallback(answers::only_metrics).layer(from_fn(bounded::one_request));
         Self::serve(BoundedListener::for_all(listening), router.with_state(cluster))
     }
 

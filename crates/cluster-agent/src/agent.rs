@@ -43,7 +43,7 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
     let mut servers: Vec<Admin> = places.into_iter().map(start).collect::<Result<_, _>>()?;
     let admin = servers.iter().map(|server| server.place().to_owned()).collect();
     if let Some(numbers) = numbers {
-        servers.push(Admin::start_numbers(numbers, cluster.clone())?);
+        servers.push(Admin::start_metrics(numbers, cluster.clone())?);
     }
     let ready = Ready { node: cluster.node().clone(), bind: cluster.local_addr(), admin, boot: cluster.life().boot() };
     let writer = Writer::start(settings.events, ready, events, heard)
@@ -57,7 +57,7 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
     let joining = async {
         if !seeds.is_empty() {
             // Ends once the node has joined or stopped.
-            let _ = cluster.join_patiently(seeds).await;
+            let _ = cluster.join_retrying(seeds).await;
         }
         std::future::pending::<()>().await
     };
@@ -72,7 +72,7 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
         holder = cluster.name_lost() => Err(name_taken(cluster.node(), holder)),
         () = reload::on(hang_up, &cluster) => Ok(()),
         () = joining => Ok(()),
-        () = notify::keep_watchdog_quiet(&cluster) => Ok(()),
+        () = notify::feed_watchdog(&cluster) => Ok(()),
         () = cluster.stopped() => Err(ended_by_itself()),
     };
     notify::tell(&[NotifyState::Stopping]);

@@ -15,7 +15,7 @@ use cluster_manager::{JoinSeed, NodeId, Profile, Readiness};
 use crate::discover::Discover;
 use crate::keys::KeyArgs;
 pub(crate) use admin::{AdminArgs, AdminAt, Role};
-pub(crate) use pki::{PkiCommand, Whom};
+pub(crate) use pki::{PkiCommand, Subject};
 pub(crate) use verbs::{BroadcastArgs, DebugArgs, ForgetArgs, JoinArgs, LogArgs, MetaArgs, PageArgs, TopArgs};
 
 /// Cluster membership: an agent, and its tools.

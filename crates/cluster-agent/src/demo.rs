@@ -2,7 +2,7 @@
 //! live agent is ever declared failed.
 
 mod child;
-mod story;
+mod script;
 
 use std::io::Write;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::Failure;
 use crate::cli::DemoArgs;
-use story::Story;
+use script::DemoRun;
 
 /// What the demo measured, in milliseconds.
 #[derive(Debug, Default, Serialize)]
@@ -49,7 +49,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Failure> {
     };
     tokio::pin!(interrupted);
     let dir = tempfile::tempdir().map_err(|e| Failure::new(format!("no temporary directory: {e}")))?;
-    let mut story = Story::new(args, dir.path().join("pki"));
+    let mut story = DemoRun::new(args, dir.path().join("pki"));
     let played = tokio::select! {
         biased;
         () = &mut interrupted => Err(Failure::new("interrupted; all agents were stopped")),
@@ -64,11 +64,11 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Failure> {
         false => Ok(()),
     };
     // Cleans up in any case: first the processes, then the directory.
-    story.end_everybody().await;
+    story.kill_all().await;
     played.and(kept)
 }
 
-async fn play(args: DemoArgs, story: &mut Story) -> Result<(), Failure> {
+async fn play(args: DemoArgs, story: &mut DemoRun) -> Result<(), Failure> {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let name = "demo".parse().map_err(|e| Failure::from_error(&e))?;
     Pki::new(story.pki()).init(name, now).map_err(|e| Failure::from_error(&e))?;

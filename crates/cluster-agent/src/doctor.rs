@@ -52,12 +52,12 @@ pub(crate) struct Checkup {
     packets_dropped: u64,
     /// The system's limit for that buffer, if known.
     buffer_bytes_max: Option<u64>,
-    sees: Vec<Sight>,
+    sees: Vec<PeerView>,
 }
 
 /// One member, as another one sees it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Sight {
+pub(crate) struct PeerView {
     node: String,
     state: String,
     round_trip_us: Option<u64>,
@@ -67,7 +67,7 @@ pub(crate) struct Sight {
 
 /// A member that was asked.
 #[derive(Debug, Clone)]
-pub(crate) struct Patient {
+pub(crate) struct Examinee {
     node: String,
     answer: Result<Answer, Silence>,
 }
@@ -115,7 +115,7 @@ pub(crate) struct Agent {
     answered_in_us: u64,
     clock_ahead_ms: i64,
     /// The members that it is linked to, or sees otherwise than [`Examination::states`].
-    sees: Vec<Sight>,
+    sees: Vec<PeerView>,
 }
 
 /// Answers [`Examine`].
@@ -124,7 +124,7 @@ pub(crate) async fn checkup(context: Context, _: Examine) -> Result<Checkup, Han
     let (health, config) = (cluster.health().await, cluster.config());
     let links = cluster.links(LinkClass::Control);
     let paths: BTreeMap<&NodeId, u16> = links.iter().filter_map(|link| Some((link.node(), link.path()?.mtu))).collect();
-    let sees = cluster.members().into_iter().map(|member| Sight {
+    let sees = cluster.members().into_iter().map(|member| PeerView {
         state: member.state.as_str().to_owned(),
         round_trip_us: member.rtt.map(micros),
         largest_packet: paths.get(&member.node).copied().filter(|_| member.state_for >= Some(MTU_FOUND_AFTER)),
@@ -148,15 +148,15 @@ pub(crate) async fn checkup(context: Context, _: Examine) -> Result<Checkup, Han
 
 /// Keeps the sights that say more than `states` does: another state, or a path. All sights of a thousand agents would
 /// be a million.
-fn beyond(states: &States, mut sees: Vec<Sight>) -> Vec<Sight> {
+fn beyond(states: &States, mut sees: Vec<PeerView>) -> Vec<PeerView> {
     let seen: BTreeSet<&String> = sees.iter().map(|sight| &sight.node).collect();
-    let unknown = |node: &String| Sight {
+    let unknown = |node: &String| PeerView {
         node: node.clone(),
         state: "unknown".into(),
         round_trip_us: None,
         largest_packet: None,
     };
-    let mut kept: Vec<Sight> = states.keys().filter(|node| !seen.contains(node)).map(unknown).collect();
+    let mut kept: Vec<PeerView> = states.keys().filter(|node| !seen.contains(node)).map(unknown).collect();
     sees.retain(|sight| sight.round_trip_us.is_some() || states.get(&sight.node) != Some(&sight.state));
     kept.append(&mut sees);
     kept
@@ -169,26 +169,26 @@ pub(crate) async fn examine(cluster: &Cluster) -> Examination {
     let states: States =
         live.iter().chain(&others).map(|member| (member.node.to_string(), member.state.to_string())).collect();
     let asked = live.into_iter().map(|member| ask(cluster, member.node, &states));
-    let mut patients: Vec<Patient> = stream::iter(asked).buffer_unordered(AT_ONCE).collect().await;
+    let mut examinees: Vec<Examinee> = stream::iter(asked).buffer_unordered(AT_ONCE).collect().await;
     // Members that have left are not missing.
-    patients.extend(others.iter().filter_map(|member| {
+    examinees.extend(others.iter().filter_map(|member| {
         let span = member.state_for.unwrap_or_default();
         let silence = match member.state {
             State::Failed => Silence::Failed(span),
             State::Away => Silence::Away(span),
             _ => return None,
         };
-        Some(Patient { node: member.node.to_string(), answer: Err(silence) })
+        Some(Examinee { node: member.node.to_string(), answer: Err(silence) })
     }));
-    patients.sort_by(|a, b| a.node.cmp(&b.node));
-    let agents: Vec<Agent> = patients.iter().filter_map(Agent::of).collect();
+    examinees.sort_by(|a, b| a.node.cmp(&b.node));
+    let agents: Vec<Agent> = examinees.iter().filter_map(Agent::of).collect();
     Examination {
-        asked: patients.len(),
+        asked: examinees.len(),
         answered: agents.len(),
         took_ms: millis(started.elapsed()),
         agents,
         pairs: Vec::new(),
-        findings: findings::of(&patients, &states),
+        findings: findings::of(&examinees, &states),
         states,
     }
 }
@@ -203,7 +203,7 @@ pub(crate) async fn examine_with_pairs(cluster: &Cluster) -> Examination {
     examination
 }
 
-async fn ask(cluster: &Cluster, node: NodeId, states: &States) -> Patient {
+async fn ask(cluster: &Cluster, node: NodeId, states: &States) -> Examinee {
     let (began, began_at) = (tokio::time::Instant::now(), unix_ms());
     let answer = match cluster.ask(&node, &Examine, TIMEOUT).await {
         Ok(checkup) => {
@@ -216,14 +216,14 @@ async fn ask(cluster: &Cluster, node: NodeId, states: &States) -> Patient {
         Err(MessageError::Peer(PeerError::Refused { .. }) | MessageError::Unreadable { .. }) => Err(Silence::NoAgent),
         Err(error) => Err(Silence::Unreachable(error.to_string())),
     };
-    Patient { node: node.to_string(), answer }
+    Examinee { node: node.to_string(), answer }
 }
 
 impl Agent {
-    fn of(patient: &Patient) -> Option<Self> {
-        let Answer { took, clock_ahead_ms, checkup } = patient.answer.clone().ok()?;
+    fn of(examinee: &Examinee) -> Option<Self> {
+        let Answer { took, clock_ahead_ms, checkup } = examinee.answer.clone().ok()?;
         Some(Self {
-            node: patient.node.clone(),
+            node: examinee.node.clone(),
             version: checkup.version,
             ready: checkup.ready,
             answered_in_us: micros(took),

@@ -37,7 +37,7 @@ pub(crate) struct Ready {
 
 /// One line of the output.
 #[derive(Debug)]
-enum Say<'a> {
+enum Record<'a> {
     Ready(&'a Ready),
     Event { seq: u64, event: &'a Event },
     Lagged { at: Duration, seq: u64, of: &'static str, missed: u64 },
@@ -114,7 +114,7 @@ fn write_all(
     report: &Receiver<ShutdownReport>,
 ) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    let say = |say: Say<'_>| {
+    let say = |say: Record<'_>| {
         let line = match format {
             EventFormat::Json => json::line(&say, ready.boot),
             EventFormat::Text => text::line(&say),
@@ -125,7 +125,7 @@ fn write_all(
         stdout.write_all(b"\n")?;
         stdout.flush()
     };
-    say(Say::Ready(ready))?;
+    say(Record::Ready(ready))?;
     let started = tokio::time::Instant::now();
     let mut seq = 0;
     let mut lagged = false;
@@ -134,12 +134,12 @@ fn write_all(
             Next::Delivery(delivery) => delivery,
             Next::TextsMissed(missed) => {
                 seq += 1;
-                say(Say::Lagged { at: started.elapsed(), seq, of: "messages", missed })?;
+                say(Record::Lagged { at: started.elapsed(), seq, of: "messages", missed })?;
                 continue;
             }
             Next::Heard(heard) => {
                 seq += 1;
-                say(Say::Message { at: started.elapsed(), seq, heard: &heard })?;
+                say(Record::Message { at: started.elapsed(), seq, heard: &heard })?;
                 continue;
             }
         };
@@ -150,15 +150,15 @@ fn write_all(
             Delivery::Snapshot { .. } if !lagged => continue,
             Delivery::Snapshot { state, .. } => {
                 members = state;
-                Say::Snapshot { at: started.elapsed(), seq: seq + 1, members: &members, own: &ready.node }
+                Record::Snapshot { at: started.elapsed(), seq: seq + 1, members: &members, own: &ready.node }
             }
             Delivery::Event { event: shared, .. } => {
                 event = shared;
-                Say::Event { seq: seq + 1, event: &event }
+                Record::Event { seq: seq + 1, event: &event }
             }
             Delivery::Lagged { missed } => {
                 lagged = true;
-                Say::Lagged { at: started.elapsed(), seq: seq + 1, of: "events", missed }
+                Record::Lagged { at: started.elapsed(), seq: seq + 1, of: "events", missed }
             }
         };
         seq += 1;
@@ -167,7 +167,7 @@ fn write_all(
     // The shutdown closes the bus and sends its report a moment later. If the agent ends without one, the sender is
     // dropped.
     match report.recv() {
-        Ok(report) => say(Say::Shutdown(&report)),
+        Ok(report) => say(Record::Shutdown(&report)),
         Err(_dropped) => Ok(()),
     }
 }

@@ -21,7 +21,7 @@ pub(crate) fn tell_reloading() {
 
 /// Feeds the watchdog twice per interval while the node works. The node's own loop must answer, not only this task.
 /// Never returns.
-pub(crate) async fn keep_watchdog_quiet(cluster: &Cluster) {
+pub(crate) async fn feed_watchdog(cluster: &Cluster) {
     let Some(span) = sd_notify::watchdog_enabled() else { return std::future::pending().await };
     let mut turns = tokio::time::interval(span / 2);
     loop {

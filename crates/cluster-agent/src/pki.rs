@@ -8,7 +8,7 @@ use cluster_manager::pool::identity::CertificateReport;
 use cluster_manager::{NodeId, Pki, PkiError};
 
 use crate::Failure;
-use crate::cli::{PkiCommand, Whom};
+use crate::cli::{PkiCommand, Subject};
 use crate::keys::KeyArgs;
 
 pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
@@ -102,7 +102,7 @@ fn show(path: &Path, json: bool, now: u64) -> Result<(), Failure> {
     }
 }
 
-impl Whom {
+impl Subject {
     fn role(self) -> Result<Role, Failure> {
         let holder = self.name.map(Role::Node).or_else(|| self.client.map(Role::Client));
         holder.ok_or_else(|| Failure::usage("give --name or --client"))

@@ -25,14 +25,14 @@ const DRIFT_PER_MILLE: u32 = 1;
 /// What a node knows about the members that could declare it failed.
 ///
 /// ```
-/// use cluster_failure::{Circle, PauseBudget, STANDING_MARGIN};
+/// use cluster_failure::{Electorate, PauseBudget, STANDING_MARGIN};
 /// use cluster_types::Instant;
 /// use std::time::Duration;
 ///
 /// // Two other nodes observe this one. One of them has answered a question that was sent a second ago.
 /// let now = Instant::after_origin(Duration::from_secs(60));
 /// let asked = now - Duration::from_secs(1);
-/// let circle = Circle { answered: vec![asked, Instant::ORIGIN], others: 2, ..Circle::default() };
+/// let circle = Electorate { answered: vec![asked, Instant::ORIGIN], others: 2, ..Electorate::default() };
 /// assert_eq!(circle.needed(), 1, "with this node it is a majority of three");
 ///
 /// // The other may have heard this node a period earlier. Even then, the margin ends before a verdict.
@@ -45,7 +45,7 @@ const DRIFT_PER_MILLE: u32 = 1;
 /// assert_eq!(budget.good_until(&circle, until), None);
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Circle {
+pub struct Electorate {
     /// For each observer of this node, when the last question that it has answered was sent; [`Instant::ORIGIN`] if it
     /// has answered none.
     pub answered: Vec<Instant>,
@@ -62,7 +62,7 @@ pub struct Circle {
     pub accusers: usize,
 }
 
-impl Circle {
+impl Electorate {
     /// How many observers must answer this node. Together with the node itself they form a majority: of all members if
     /// all others observe it, and of the observers otherwise.
     #[must_use]
@@ -91,7 +91,7 @@ impl PauseBudget {
     /// Until then, and for another [`STANDING_MARGIN`], no member that is itself in good standing declares this node
     /// failed because of silence.
     #[must_use]
-    pub fn good_until(&self, circle: &Circle, now: Instant) -> Option<Instant> {
+    pub fn good_until(&self, circle: &Electorate, now: Instant) -> Option<Instant> {
         // Suspected members may agree with two accusers.
         if circle.accusers >= 2 {
             return None;
@@ -131,11 +131,15 @@ mod tests {
     }
 
     /// A cluster of only this node and its observers, which answered this many milliseconds after the origin.
-    fn whole(answered: &[u64]) -> Circle {
-        Circle { answered: answered.iter().map(|ms| at(*ms)).collect(), others: answered.len(), ..Circle::default() }
+    fn whole(answered: &[u64]) -> Electorate {
+        Electorate {
+            answered: answered.iter().map(|ms| at(*ms)).collect(),
+            others: answered.len(),
+            ..Electorate::default()
+        }
     }
 
-    fn until(circle: &Circle, now: u64) -> Option<u64> {
+    fn until(circle: &Electorate, now: u64) -> Option<u64> {
         let until = PauseBudget::lan().good_until(circle, at(now))?;
         Some(u64::try_from(until.since_origin().as_millis()).unwrap())
     }
@@ -173,36 +177,36 @@ mod tests {
     #[test]
     fn a_lone_node_is_in_good_standing_unless_it_lost_the_other_members() {
         assert_eq!(until(&whole(&[]), 1_000), Some(1_000 + 4_793));
-        assert_eq!(until(&Circle { missing: 1, ..whole(&[]) }, 1_000), None);
-        assert_eq!(until(&Circle { missing: 2, ..whole(&[900]) }, 1_000), None, "two of four");
-        assert_eq!(until(&Circle { missing: 1, ..whole(&[900]) }, 1_000), Some(900 + 4_793), "two of three");
+        assert_eq!(until(&Electorate { missing: 1, ..whole(&[]) }, 1_000), None);
+        assert_eq!(until(&Electorate { missing: 2, ..whole(&[900]) }, 1_000), None, "two of four");
+        assert_eq!(until(&Electorate { missing: 1, ..whole(&[900]) }, 1_000), Some(900 + 4_793), "two of three");
     }
 
     #[test]
     fn two_accusers_are_enough_to_doubt_and_one_is_not() {
-        let accused = |accusers| until(&Circle { accusers, ..whole(&[900, 900, 900, 900]) }, 1_000);
+        let accused = |accusers| until(&Electorate { accusers, ..whole(&[900, 900, 900, 900]) }, 1_000);
         assert_eq!([accused(0), accused(1), accused(2)], [Some(5_693), Some(5_693), None]);
     }
 
     #[test]
     fn in_a_large_cluster_the_observers_answer_and_not_too_many_others_are_in_doubt() {
-        let circle = |suspected, missing| Circle {
+        let circle = |suspected, missing| Electorate {
             answered: vec![at(9_900); 10],
             others: 59 - missing,
             suspected,
             missing,
-            ..Circle::default()
+            ..Electorate::default()
         };
         // A quarter of P, as long as there is no news about the other members.
         assert_eq!(until(&circle(0, 0), 10_000), Some(11_575));
         assert_eq!(until(&circle(20, 0), 10_000), Some(11_575), "a third of sixty");
         assert_eq!([until(&circle(21, 0), 10_000), until(&circle(11, 10), 10_000)], [None, None]);
-        let silent = Circle { answered: [vec![at(9_900); 5], vec![at(100); 5]].concat(), ..circle(0, 0) };
+        let silent = Electorate { answered: [vec![at(9_900); 5], vec![at(100); 5]].concat(), ..circle(0, 0) };
         assert_eq!(until(&silent, 10_000), None, "six of ten are needed");
         // Once there has been time to hear of all members, half of them decide.
         let settled = |suspected, missing, quiet_for| {
             let quiet_for = Duration::from_millis(quiet_for);
-            until(&Circle { quiet_for, ..circle(suspected, missing) }, 10_000).is_some()
+            until(&Electorate { quiet_for, ..circle(suspected, missing) }, 10_000).is_some()
         };
         assert_eq!([settled(0, 29, 12_600), settled(0, 30, 12_600)], [true, false]);
         assert_eq!([settled(0, 29, 12_599), settled(1, 29, 12_600)], [false, false]);

@@ -5,7 +5,7 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use cluster_gossip::swim::Acquainted;
+use cluster_gossip::swim::Prejoined;
 use cluster_gossip::wire::{Datagram, DatagramKind, DatagramWriter, Update};
 use cluster_gossip::{PeerInfo, ProbePlan, RingPlan, Swim, SwimConfig};
 use cluster_types::{Claim, Incarnation, Instant, Life, NodeId, Seed};
@@ -29,7 +29,7 @@ fn core() -> (Swim, NodeId) {
     let claims: Vec<Claim> = (0..NODES).map(claim).collect();
     let cluster = "bench".parse().expect("a name");
     let now = Instant::ORIGIN;
-    let all = Acquainted::new(SwimConfig::lan(), &cluster, &claims, Seed::new(1), now);
+    let all = Prejoined::new(SwimConfig::lan(), &cluster, &claims, Seed::new(1), now);
     let mut swim = all.core_of(claim(0), BOOT_MS, Seed::new(2), now);
     swim.handle_timeout(now);
     let neighbours = swim.wanted_links();

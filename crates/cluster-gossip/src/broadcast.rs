@@ -59,11 +59,11 @@ pub fn transmissions(members: usize) -> u32 {
 impl BroadcastQueue {
     /// Adds news that was not sent yet. If the same news is queued already, it starts again from zero.
     pub fn push(&mut self, rank: Rank, news: News) {
-        self.push_told(rank, news, 0);
+        self.push_sent(rank, news, 0);
     }
 
     /// Adds news that was sent `told` times already.
-    pub fn push_told(&mut self, rank: Rank, news: News, told: u32) {
+    pub fn push_sent(&mut self, rank: Rank, news: News, told: u32) {
         self.remove(&news);
         let place = (rank, told, Reverse(self.next_age));
         self.next_age += 1;
@@ -76,7 +76,7 @@ impl BroadcastQueue {
 
     /// How often queued news was sent; 0 if it is not in the queue.
     #[must_use]
-    pub fn times_told(&self, news: &News) -> u32 {
+    pub fn times_sent(&self, news: &News) -> u32 {
         self.by_news.get(news).map_or(0, |(_, told, _)| *told)
     }
 
@@ -115,7 +115,7 @@ impl BroadcastQueue {
     }
 
     /// Counts news as sent once more, and removes it after `limit` times.
-    pub fn note_told(&mut self, news: &News, limit: u32) {
+    pub fn note_sent(&mut self, news: &News, limit: u32) {
         let Some(place) = self.by_news.get_mut(news) else { return };
         let (rank, told, age) = *place;
         self.told += 1;
@@ -168,10 +168,10 @@ mod tests {
         queue.push(Rank::Membership, claim("a"));
         queue.push(Rank::Membership, claim("b"));
         assert_eq!(order(&queue), "b a");
-        queue.note_told(&claim("b"), 9);
+        queue.note_sent(&claim("b"), 9);
         assert_eq!(order(&queue), "a b");
         queue.push(Rank::Leave, claim("c"));
-        queue.note_told(&claim("c"), 9);
+        queue.note_sent(&claim("c"), 9);
         assert_eq!(order(&queue), "c a b");
     }
 
@@ -179,14 +179,14 @@ mod tests {
     fn news_is_done_after_its_limit_and_starts_over_when_it_changes() {
         let mut queue = BroadcastQueue::default();
         queue.push(Rank::Membership, claim("a"));
-        queue.note_told(&claim("a"), 2);
+        queue.note_sent(&claim("a"), 2);
         queue.push(Rank::Membership, claim("a"));
         assert_eq!(queue.len(), 1);
-        queue.note_told(&claim("a"), 2);
+        queue.note_sent(&claim("a"), 2);
         assert!(!queue.is_empty());
-        queue.note_told(&claim("a"), 2);
+        queue.note_sent(&claim("a"), 2);
         assert!(queue.is_empty());
-        queue.note_told(&claim("a"), 2);
+        queue.note_sent(&claim("a"), 2);
         assert!(queue.is_empty(), "telling what is not there changes nothing");
         assert_eq!((queue.told(), queue.len()), (3, 0));
     }

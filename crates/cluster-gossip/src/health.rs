@@ -20,12 +20,12 @@ const MIN_SAMPLES: usize = 5;
 
 /// The rhythm of one member's scheduled beats.
 #[derive(Debug, Clone)]
-pub(crate) struct Pulse<D = PhiAccrualDetector> {
+pub(crate) struct Heartbeat<D = PhiAccrualDetector> {
     detector: D,
     tripped: bool,
 }
 
-impl Pulse {
+impl Heartbeat {
     pub(crate) fn new(period: Duration, now: Instant) -> Self {
         let phi = PhiAccrualDetector::new(THRESHOLD, WINDOW, MIN_SAMPLES).and_then(|phi| phi.with_period(period));
         let phi = phi.unwrap_or_else(|e| unreachable!("constants, and a period above zero: {e}"));
@@ -45,7 +45,7 @@ impl Pulse {
     }
 }
 
-impl<D: FailureDetector> Pulse<D> {
+impl<D: FailureDetector> Heartbeat<D> {
     const fn of(detector: D) -> Self {
         Self { detector, tripped: false }
     }
@@ -107,7 +107,7 @@ impl Default for HealthConfig {
 #[derive(Debug)]
 struct Watched<D> {
     life: Life,
-    pulse: Pulse<D>,
+    beats: Heartbeat<D>,
 }
 
 /// Creates the detector of a member when the member starts being watched.
@@ -169,7 +169,7 @@ impl HealthChecker {
     /// The current phi of a member, if the member is watched.
     #[must_use]
     pub fn phi(&self, now: Instant, node: &NodeId) -> Option<f64> {
-        self.watched.get(node).map(|watched| watched.pulse.detector.phi(now))
+        self.watched.get(node).map(|watched| watched.beats.detector.phi(now))
     }
 }
 
@@ -183,14 +183,14 @@ impl<D: FailureDetector> HealthChecker<D> {
     /// Records a scheduled beat of a member. Ignored until a [`check`](Self::check) has seen the member.
     pub fn note_beat(&mut self, now: Instant, node: &NodeId) {
         if let Some(watched) = self.watched.get_mut(node) {
-            watched.pulse.beat(now);
+            watched.beats.beat(now);
         }
     }
 
     /// Records any other authenticated sign of life from a member.
     pub fn note_sign(&mut self, now: Instant, node: &NodeId) {
         if let Some(watched) = self.watched.get_mut(node) {
-            watched.pulse.sign(now);
+            watched.beats.sign(now);
         }
     }
 
@@ -205,7 +205,7 @@ impl<D: FailureDetector> HealthChecker<D> {
         let mut published = Vec::new();
         for member in table.iter().filter(|member| *member.node() != self.own && member.state().is_live()) {
             let life = member.claim.life;
-            let fresh = || Watched { life, pulse: Pulse::of((self.fresh.0)(now)) };
+            let fresh = || Watched { life, beats: Heartbeat::of((self.fresh.0)(now)) };
             let watched = self.watched.entry(member.node().clone()).or_insert_with(fresh);
             if watched.life != life {
                 // What was learnt about the former process says nothing about this one.
@@ -214,7 +214,7 @@ impl<D: FailureDetector> HealthChecker<D> {
             if member.state() == State::Suspect {
                 continue;
             }
-            let Some(phi_milli) = watched.pulse.crossing(now) else { continue };
+            let Some(phi_milli) = watched.beats.crossing(now) else { continue };
             let fault = HealthFault::Overdue { phi_milli };
             let failed = EventKind::HealthCheckFailed { member: std::sync::Arc::clone(member), fault };
             registry.note(now, failed.clone());
@@ -227,7 +227,7 @@ impl<D: FailureDetector> HealthChecker<D> {
     }
 
     fn evidence(&self, now: Instant, node: &NodeId) -> Evidence {
-        let silence = self.watched.get(node).map(|watched| watched.pulse.detector.silence(now)).unwrap_or_default();
+        let silence = self.watched.get(node).map(|watched| watched.beats.detector.silence(now)).unwrap_or_default();
         Evidence { accusers: vec![self.own.clone()], votes_needed: 1, silence, ..Evidence::bare(Accusation::Phi) }
     }
 }

@@ -74,7 +74,7 @@ pub trait ProbePlan: fmt::Debug + Send {
     /// The member to probe now, or `None` if no turn is due.
     fn take_turn(&mut self, now: Instant) -> Option<NodeId>;
     /// A subject has said that this node should probe it next after `turn_in`.
-    fn note_told_turn(&mut self, now: Instant, subject: &NodeId, turn_in: Duration);
+    fn note_given_turn(&mut self, now: Instant, subject: &NodeId, turn_in: Duration);
     /// For this node as the subject: how long until `observer` should probe it next. `None` if `observer` has no agreed
     /// turn.
     fn turn_of(&self, now: Instant, observer: &NodeId) -> Option<Duration>;

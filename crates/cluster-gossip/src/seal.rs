@@ -150,7 +150,7 @@ pub fn statement_of_vote(subject: &Claim, vote: &Vote) -> Vec<u8> {
 
 /// Whether two claims contain the same statement by their subject, whatever others say about it.
 #[must_use]
-pub(crate) fn is_same_word(a: &Claim, b: &Claim) -> bool {
+pub(crate) fn same_statement(a: &Claim, b: &Claim) -> bool {
     (a.life, a.incarnation, a.meta_version, a.addr) == (b.life, b.incarnation, b.meta_version, b.addr)
         && leaving(a.state) == leaving(b.state)
         && a.facts == b.facts
@@ -194,12 +194,12 @@ mod tests {
         ];
         for other in &others {
             assert_ne!(statement_of(other), statement_of(&claim), "{other:?}");
-            assert!(other.node != claim.node || !is_same_word(other, &claim), "{other:?}");
+            assert!(other.node != claim.node || !same_statement(other, &claim), "{other:?}");
         }
         for state in [State::Suspect, State::Failed] {
             let held = Claim { state, ..claim.clone() };
             assert_eq!(statement_of(&held), statement_of(&claim), "its word is the same, whatever others make of it");
-            assert!(is_same_word(&held, &claim));
+            assert!(same_statement(&held, &claim));
         }
         let ms = Duration::from_millis;
         let vote = Vote {

@@ -36,7 +36,7 @@ cluster_sites::sites! {
     OLD_NEWS: Sometimes "news that is not newer changes nothing";
     REFUTATION_BELIEVED: Sometimes "a suspicion ends because its subject refutes it";
     MERGED: Reachable "a failed member is alive again in the same life";
-    // swim/own.rs
+    // swim/refutation.rs
     REFUTED: Reachable "a node hears a false claim about itself and refutes it";
     REFUTATION_IS_HIGHER: Always "a refutation goes above what it refutes";
     // swim/probing.rs
@@ -72,7 +72,7 @@ cluster_sites::sites! {
     // swim/merging.rs
     IMPLAUSIBLE: Reachable "a claim that cannot be true is rejected";
     TOMBSTONE_REJECTS: Reachable "old news of a reaped member is rejected";
-    // swim/own.rs
+    // swim/refutation.rs
     NAME_CONFLICT: Reachable "two living processes have one name";
     NAME_LOST: Reachable "the younger of two processes gives up their name";
 }

@@ -17,26 +17,25 @@
 //! | `clocks` | wall clocks that disagree |
 //! | `voting` | suspicions and votes |
 //! | `judging` | verdicts |
-//! | `dying` | what kernels report about processes |
+//! | `exits` | what kernels report about processes |
 //! | `dissemination` | what each datagram carries, the gossip tick, urgent news |
 //! | `exchange` | joining, comparing views, fetching metadata |
 //! | `lists` | lists of members, in pages |
 //! | `trust` | which statements are believed, and from which members |
 //! | `certificates` | statements that wait for the certificate of their signer |
-//! | `own` | claims about this node: refuting them, and detecting a second process with its name |
+//! | `refutation` | claims about this node: refuting them, and detecting a second process with its name |
 //! | `leaving` | leaving |
 //! | `explaining` | what is known about a member, and why |
 //! | `isolation` | hearing no other member at all |
 //! | `standing` | whether the other members still hear this node |
 //! | `reaping` | members that are gone: reaping, tombstones, merges after a partition |
 
-mod acquainted;
 mod bodies;
 mod certificates;
 mod clocks;
 mod dissemination;
-mod dying;
 mod exchange;
+mod exits;
 mod explaining;
 mod inbound;
 mod indirect;
@@ -47,9 +46,10 @@ mod links;
 mod lists;
 mod merging;
 mod output;
-mod own;
+mod prejoined;
 mod probing;
 mod reaping;
+mod refutation;
 mod round;
 mod signs;
 mod standing;
@@ -74,23 +74,23 @@ use crate::planted::Bug;
 use crate::seal::{NoSeal, Proof, Seal};
 use crate::user_broadcasts::UserBroadcasts;
 
-pub use acquainted::Acquainted;
 pub use clocks::ClockOffset;
 pub use explaining::{Grounds, Probing};
 pub use leaving::LeaveProgress;
 pub use merging::ZONE_KEY;
 pub use output::{Output, PeerInfo, RequestToken, SwimStats};
+pub use prejoined::Prejoined;
 pub use reaping::ForgetError;
 pub use standing::Standing;
 
 use bodies::Bodies;
 use clocks::WallClock;
-use dissemination::Urgency;
-use dying::Deaths;
+use dissemination::{Corrections, Urgency};
 use exchange::Pending;
+use exits::Deaths;
 use isolation::Isolation;
 use leaving::Leave;
-use own::Rivals;
+use refutation::Rivals;
 use round::Rounds;
 use standing::Reputation;
 use timers::Timers;
@@ -103,52 +103,59 @@ const OUTPUTS_KEPT: usize = 64;
 /// The membership core of one node.
 #[derive(Debug)]
 pub struct Swim {
+    // This node.
     config: SwimConfig,
     own: Claim,
+    /// This node's signature of its own claim.
+    own_proof: Option<Proof>,
     own_metadata: Metadata,
-    wall_clock: WallClock,
-    view: View,
-    tombstones: Tombstones,
-    merge: Option<Merge>,
-    suspects: BTreeSet<NodeId>,
-    /// (peer, member): the peer sent outdated news of the member and is to be corrected.
-    corrections: BTreeSet<(NodeId, NodeId)>,
-    /// When each correction was last sent.
-    corrected: BTreeMap<(NodeId, NodeId), Instant>,
     /// Whether the application says that it is healthy. Acknowledgements carry it.
     app_healthy: bool,
+    wall_clock: WallClock,
+    rivals: Rivals,
+    leaving: Option<Leave>,
+
+    // What it knows of the others.
+    view: View,
+    suspects: BTreeSet<NodeId>,
+    /// Members that are away for a moment, and when each is due back.
+    expected: BTreeMap<NodeId, Instant>,
+    tombstones: Tombstones,
+    bodies: Bodies,
+    merge: Option<Merge>,
+
+    // What it believes.
+    /// Signs for this node and checks the signatures of others.
+    seal: Arc<dyn Seal>,
+    trust: Trust,
     /// Set while a long list is merged: its changes are not gossiped one by one.
     in_bulk: bool,
     /// Set while a list is merged: its verdicts come without votes.
     in_list: bool,
-    /// Signs for this node and checks the signatures of others.
-    seal: Arc<dyn Seal>,
-    /// This node's signature of its own claim.
-    own_proof: Option<Proof>,
-    trust: Trust,
+
+    // Failure detection.
+    plan: Box<dyn ProbePlan>,
+    rounds: Rounds,
     /// Helpers that did not answer, and how often. If a helper turns out to be alive, this counts against this node's
     /// own health: the helper was not at fault.
-    unanswering: BTreeMap<NodeId, usize>,
-    isolation: Isolation,
+    silent_helpers: BTreeMap<NodeId, usize>,
+    health: LocalHealth,
     deaths: Deaths,
+    isolation: Isolation,
     reputation: Reputation,
-    /// Members that could not be dialled and have had no link since.
-    unreachable: BTreeSet<NodeId>,
-    links: BTreeMap<NodeId, PeerInfo>,
-    plan: Box<dyn ProbePlan>,
+
+    // Dissemination.
     queue: BroadcastQueue,
     user_broadcasts: UserBroadcasts,
+    corrections: Corrections,
     urgency: Urgency,
-    health: LocalHealth,
-    rounds: Rounds,
-    next_seq: u64,
+
+    // Input and output.
+    links: BTreeMap<NodeId, PeerInfo>,
+    /// Members that could not be dialled and have had no link since.
+    unreachable: BTreeSet<NodeId>,
     requests: BTreeMap<RequestToken, Pending>,
     next_token: u64,
-    rivals: Rivals,
-    bodies: Bodies,
-    leaving: Option<Leave>,
-    /// Members that are away for a moment, and when each is due back.
-    expected: BTreeMap<NodeId, Instant>,
     timers: Timers,
     outputs: VecDeque<Output>,
     draws: Draws,
@@ -199,15 +206,14 @@ impl Swim {
             view: View::new(seed.derive("view", 0)),
             tombstones: Tombstones::default(),
             merge: None,
-            corrections: BTreeSet::new(),
-            corrected: BTreeMap::new(),
+            corrections: Corrections::default(),
             app_healthy: true,
             in_bulk: false,
             in_list: false,
             seal: Arc::new(NoSeal),
             own_proof: None,
             trust: Trust::default(),
-            unanswering: BTreeMap::new(),
+            silent_helpers: BTreeMap::new(),
             isolation: Isolation::new(now),
             deaths: Deaths::default(),
             reputation: Reputation::default(),
@@ -220,7 +226,6 @@ impl Swim {
             urgency: Urgency::None,
             health: LocalHealth::default(),
             rounds: Rounds::default(),
-            next_seq: 1,
             requests: BTreeMap::new(),
             next_token: 1,
             rivals: Rivals::default(),
@@ -324,8 +329,8 @@ impl Swim {
 
     /// Sets whether the application is healthy. A process whose application hangs still answers probes, so its answers
     /// carry this flag.
-    pub fn set_application_health(&mut self, well: bool) {
-        self.app_healthy = well;
+    pub fn set_application_health(&mut self, healthy: bool) {
+        self.app_healthy = healthy;
     }
 
     fn emit(&mut self, output: Output) {

@@ -34,7 +34,7 @@ pub struct BroadcastId {
 /// One broadcast.
 ///
 /// ```
-/// use cluster_gossip::swim::Acquainted;
+/// use cluster_gossip::swim::Prejoined;
 /// use cluster_gossip::wire::Datagram;
 /// use cluster_gossip::{Broadcast, Output, PeerInfo, SwimConfig};
 /// use cluster_types::{Claim, Incarnation, Instant, Life, Seed};
@@ -45,7 +45,7 @@ pub struct BroadcastId {
 ///     Claim::alive(name.parse().expect("a name"), Life::new(boot_ms, 1), Incarnation::from_unix_ms(boot_ms), addr)
 /// };
 /// let claims = [alive("a", 1), alive("b", 2)];
-/// let both = Acquainted::new(SwimConfig::lan(), &"demo".parse()?, &claims, Seed::new(1), now);
+/// let both = Prejoined::new(SwimConfig::lan(), &"demo".parse()?, &claims, Seed::new(1), now);
 /// let [mut a, mut b] = claims.clone().map(|own| both.core_of(own, boot_ms, Seed::new(1), now));
 /// a.handle_link_up(now, PeerInfo::from(&claims[1]));
 ///
@@ -207,7 +207,7 @@ impl UserBroadcasts {
     }
 
     /// Counts these as sent once more. A broadcast is done after `limit` times.
-    pub(crate) fn note_told(&mut self, told: &[BroadcastId], limit: u32) {
+    pub(crate) fn note_sent(&mut self, told: &[BroadcastId], limit: u32) {
         for piece in self.pieces.iter_mut().filter(|piece| told.contains(&piece.broadcast.id)) {
             piece.told += 1;
         }
@@ -255,11 +255,11 @@ mod tests {
         }
         let order = |news: &UserBroadcasts| news.next().iter().map(|b| b.id.seq).collect::<Vec<_>>();
         assert_eq!(order(&news), [1, 2, 3]);
-        news.note_told(&[broadcast(1, 1).id], 2);
+        news.note_sent(&[broadcast(1, 1).id], 2);
         assert_eq!(order(&news), [2, 3, 1]);
-        news.note_told(&[broadcast(1, 1).id, broadcast(2, 1).id], 2);
+        news.note_sent(&[broadcast(1, 1).id, broadcast(2, 1).id], 2);
         assert_eq!(order(&news), [3, 2]);
-        news.note_told(&[broadcast(2, 1).id, broadcast(3, 1).id], 1);
+        news.note_sent(&[broadcast(2, 1).id, broadcast(3, 1).id], 1);
         assert!(news.is_empty());
     }
 
@@ -272,7 +272,7 @@ mod tests {
             news.begin(origin(), life, &[0; 200]).unwrap();
         }
         assert_eq!(news.begin(origin(), life, b"x"), Err(BroadcastError::Full));
-        news.note_told(&[broadcast(9, 1).id], 5);
+        news.note_sent(&[broadcast(9, 1).id], 5);
         let other = BroadcastId { origin: "p".parse().unwrap(), life, seq: 1 };
         assert!(news.hear(&Broadcast { id: other.clone(), payload: b"y".as_slice().into() }, life));
         assert_eq!(news.next().len(), BROADCASTS_MAX);

@@ -118,7 +118,7 @@ impl MemberChannel {
         let LinkStream { send, recv } = self.open(&headers, ends).await?;
 
         let fault = Arc::new(OnceLock::new());
-        let mut sending: Sending = Box::pin(say_all(send, body, Arc::clone(&fault)));
+        let mut sending: Sending = Box::pin(send_body(send, body, Arc::clone(&fault)));
         // Most requests have been sent completely by now. The rest of a longer one is sent while the response arrives,
         // whether or not it is being read, and stops with it.
         let (rest, registration) = AbortHandle::new_pair();
@@ -142,7 +142,7 @@ impl MemberChannel {
 /// A request that is being sent.
 type Sending = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-async fn say_all(mut send: Box<dyn SendHalf>, body: Body, fault: Arc<OnceLock<Status>>) {
+async fn send_body(mut send: Box<dyn SendHalf>, body: Body, fault: Arc<OnceLock<Status>>) {
     let mut out = BytesMut::new();
     let sent = sending::send(&mut *send, &mut out, body).await;
     let flushed = match sent {

@@ -28,12 +28,12 @@ pub(crate) const PATH: &str = "grpc-path";
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Headers that HTTP/2 needs and a link does not.
-fn is_said_anyway(name: &HeaderName, value: &HeaderValue) -> bool {
+fn is_http2_only(name: &HeaderName, value: &HeaderValue) -> bool {
     *name == TE || (*name == CONTENT_TYPE && value == GRPC)
 }
 
 pub(crate) fn write(headers: &mut Headers, map: &HeaderMap) -> Result<(), Status> {
-    for (name, value) in map.iter().filter(|(name, value)| !is_said_anyway(name, value)) {
+    for (name, value) in map.iter().filter(|(name, value)| !is_http2_only(name, value)) {
         let added = headers.append(name.as_str(), value.as_bytes());
         added.map_err(|e| Status::resource_exhausted(format!("this metadata cannot be sent: {e}")))?;
     }

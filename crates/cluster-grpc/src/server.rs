@@ -189,7 +189,7 @@ async fn say(send: &mut dyn SendHalf, response: http::Response<Body>) -> Result<
     let (parts, body) = response.into_parts();
     let mut out = BytesMut::new();
     if let Err(status) = metadata::framed(&mut out, metadata::HEADERS, &parts.headers) {
-        return say_status(send, status).await;
+        return send_status(send, status).await;
     }
     let trailers = match sending::send(send, &mut out, body).await {
         Ok(trailers) => trailers,
@@ -203,7 +203,7 @@ async fn say(send: &mut dyn SendHalf, response: http::Response<Body>) -> Result<
 }
 
 /// Sends only a status, in place of a response that cannot be sent.
-async fn say_status(send: &mut dyn SendHalf, status: Status) -> Result<(), Unsent> {
+async fn send_status(send: &mut dyn SendHalf, status: Status) -> Result<(), Unsent> {
     let mut out = BytesMut::new();
     metadata::framed(&mut out, metadata::HEADERS, &http::HeaderMap::new()).map_err(Unsent::Failed)?;
     metadata::framed(&mut out, metadata::TRAILERS, &trailers_of(&status)).map_err(Unsent::Failed)?;

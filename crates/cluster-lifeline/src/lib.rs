@@ -1,8 +1,8 @@
 //! Learns from the remote kernel that a process has ended.
 #![doc = include_str!("../README.md")]
 
+mod acceptor;
 mod descriptors;
-mod keeper;
 #[cfg_attr(not(target_os = "linux"), path = "visitors/elsewhere.rs")]
 mod visitors;
 mod wire;
@@ -11,14 +11,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_failure::{Knock, LifelineEnd};
+use cluster_failure::{LifelineEnd, PortProbe};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-pub use keeper::Keeper;
-pub use visitors::{Visitors, Word};
+pub use acceptor::Acceptor;
+pub use visitors::{Magic, Visitors};
 pub use wire::Keys;
 
 use wire::{ANSWER_LEN, Ends};
@@ -27,7 +27,7 @@ use wire::{ANSWER_LEN, Ends};
 const SETUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long to wait for the kernel's answer to a new connection.
-const KNOCK_TIMEOUT: Duration = Duration::from_millis(500);
+const PORT_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The TCP keep-alive interval. Firewalls and NAT devices forget idle connections, the strictest after two minutes.
 const KEEPALIVE: Duration = Duration::from_secs(60);
@@ -46,7 +46,7 @@ pub enum HoldError {
     },
     /// A process answered, but not the intended one.
     #[error("no lifeline to {addr}: another process answers there")]
-    Stranger {
+    WrongProcess {
         /// The address that was tried.
         addr: SocketAddr,
     },
@@ -60,7 +60,7 @@ pub struct Lifeline {
 }
 
 impl Lifeline {
-    /// Connects to the [`Keeper`] of a process.
+    /// Connects to the [`Acceptor`] of a process.
     ///
     /// # Errors
     /// If there is no answer within three seconds, or the process that answers does not have the same keys.
@@ -81,7 +81,7 @@ impl Lifeline {
         };
         match timeout(SETUP_TIMEOUT, set_up).await.unwrap_or_else(|_elapsed| Err(late())).map_err(io)? {
             (stream, Some(is_direct)) => Ok(Self { stream, is_direct }),
-            (_, None) => Err(HoldError::Stranger { addr }),
+            (_, None) => Err(HoldError::WrongProcess { addr }),
         }
     }
 
@@ -110,10 +110,10 @@ impl Lifeline {
 ///
 /// # Cancel safety
 /// Safe.
-pub async fn knock(addr: SocketAddr) -> Knock {
-    match timeout(KNOCK_TIMEOUT, TcpStream::connect(addr)).await {
-        Ok(Ok(_taken)) => Knock::Taken,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Knock::Refused,
-        Ok(Err(_)) | Err(_) => Knock::Unanswered,
+pub async fn port_probe(addr: SocketAddr) -> PortProbe {
+    match timeout(PORT_PROBE_TIMEOUT, TcpStream::connect(addr)).await {
+        Ok(Ok(_taken)) => PortProbe::Taken,
+        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => PortProbe::Refused,
+        Ok(Err(_)) | Err(_) => PortProbe::Unanswered,
     }
 }

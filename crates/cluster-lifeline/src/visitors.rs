@@ -16,27 +16,27 @@ use rustix::net::{
 use tokio::io::Interest;
 
 /// The first eight bytes of such a connection.
-pub type Word = [u8; 8];
+pub type Magic = [u8; 8];
 
 /// Receives the connections that are meant for another part of this process.
-/// [`Keeper::listen_with_visitors`](crate::Keeper::listen_with_visitors) has an example.
+/// [`Acceptor::listen_with_visitors`](crate::Acceptor::listen_with_visitors) has an example.
 #[derive(Debug)]
 pub struct Visitors(tokio::net::UnixDatagram);
 
 /// The sending side, before it is moved to the thread with its own table.
 #[derive(Debug)]
-pub(crate) struct Way(Arc<UnixDatagram>, Word);
+pub(crate) struct Way(Arc<UnixDatagram>, Magic);
 
 /// The sending side on that thread.
 #[derive(Debug)]
-pub(crate) struct Usher {
+pub(crate) struct Forwarder {
     way: UnixDatagram,
-    pub(crate) word: Word,
+    pub(crate) word: Magic,
 }
 
 impl Visitors {
     /// Returns the receiving and the sending side. Must be called within a tokio runtime.
-    pub(crate) fn new(word: Word) -> io::Result<(Self, Way)> {
+    pub(crate) fn new(word: Magic) -> io::Result<(Self, Way)> {
         let (here, there) = UnixDatagram::pair()?;
         here.set_nonblocking(true)?;
         there.set_nonblocking(true)?;
@@ -79,14 +79,14 @@ impl Way {
     }
 
     /// Duplicates the descriptor for the current thread.
-    pub(crate) fn enter(self) -> io::Result<Usher> {
-        Ok(Usher { way: self.0.try_clone()?, word: self.1 })
+    pub(crate) fn enter(self) -> io::Result<Forwarder> {
+        Ok(Forwarder { way: self.0.try_clone()?, word: self.1 })
     }
 }
 
-impl Usher {
+impl Forwarder {
     /// Passes a connection on. If the queue is full, the connection is closed.
-    pub(crate) fn hand_on(&self, stream: &mio::net::TcpStream) {
+    pub(crate) fn forward(&self, stream: &mio::net::TcpStream) {
         let files = [stream.as_fd()];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut message = SendAncillaryBuffer::new(&mut space);

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use cluster_failure::{Knock, LifelineEnd};
-use cluster_lifeline::{HoldError, Keeper, Keys, Lifeline, knock};
+use cluster_failure::{LifelineEnd, PortProbe};
+use cluster_lifeline::{Acceptor, HoldError, Keys, Lifeline, port_probe};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -23,7 +23,7 @@ const KEYS: Keys = Keys { question: [3; 32], answer: [4; 32] };
 fn child() {
     let Ok(mib) = std::env::var(CHILD) else { return };
     let mib: usize = mib.parse().unwrap();
-    let keeper = Keeper::listen("127.0.0.1:0".parse().unwrap()).unwrap();
+    let keeper = Acceptor::listen("127.0.0.1:0".parse().unwrap()).unwrap();
     keeper.admit(&KEYS);
     let memory = vec![1_u8; mib << 20];
     println!("\nfiles {}", sockets());
@@ -81,11 +81,11 @@ async fn a_killed_process_is_told_of_and_a_stopped_one_is_not() {
         if ends {
             let end = timeout(Duration::from_secs(10), lifeline.ended()).await;
             assert_eq!(end, Ok(LifelineEnd::Closed), "{signal}");
-            while knock(watched.addr).await != Knock::Refused {}
+            while port_probe(watched.addr).await != PortProbe::Refused {}
         } else {
             // It takes a while to be sure that nothing arrives.
             assert!(timeout(Duration::from_millis(300), lifeline.ended()).await.is_err(), "{signal}");
-            assert_eq!(knock(watched.addr).await, Knock::Taken, "the kernel answers for it");
+            assert_eq!(port_probe(watched.addr).await, PortProbe::Taken, "the kernel answers for it");
         }
     }
 }
@@ -124,7 +124,7 @@ async fn the_end_of_a_process_with_eight_gib_measured() {
         for lifeline in &mut lifelines {
             assert_eq!(lifeline.ended().await, LifelineEnd::Closed);
         }
-        while knock(watched.addr).await != Knock::Refused {}
+        while port_probe(watched.addr).await != PortProbe::Refused {}
         took.push(killed.elapsed());
     }
     took.sort_unstable();
@@ -133,10 +133,10 @@ async fn the_end_of_a_process_with_eight_gib_measured() {
 
 #[tokio::test]
 async fn only_the_process_that_is_meant_keeps_a_lifeline() {
-    let keeper = Keeper::listen("127.0.0.1:0".parse().unwrap()).unwrap();
+    let keeper = Acceptor::listen("127.0.0.1:0".parse().unwrap()).unwrap();
     assert!(matches!(Lifeline::hold(keeper.addr(), &KEYS).await, Err(HoldError::Io { .. })), "it admits nobody");
     keeper.admit(&Keys { answer: [5; 32], ..KEYS });
-    assert!(matches!(Lifeline::hold(keeper.addr(), &KEYS).await, Err(HoldError::Stranger { .. })), "it is another");
+    assert!(matches!(Lifeline::hold(keeper.addr(), &KEYS).await, Err(HoldError::WrongProcess { .. })), "it is another");
     keeper.admit(&KEYS);
     let mut held = Lifeline::hold(keeper.addr(), &KEYS).await.unwrap();
     keeper.dismiss(&KEYS);
@@ -148,7 +148,7 @@ async fn only_the_process_that_is_meant_keeps_a_lifeline() {
 /// alongside.
 #[tokio::test]
 async fn visitors_are_handed_on_as_they_came() {
-    let (keeper, visitors) = Keeper::listen_with_visitors("127.0.0.1:0".parse().unwrap(), *b"visitor!").unwrap();
+    let (keeper, visitors) = Acceptor::listen_with_visitors("127.0.0.1:0".parse().unwrap(), *b"visitor!").unwrap();
     keeper.admit(&KEYS);
     let mut lifeline = Lifeline::hold(keeper.addr(), &KEYS).await.unwrap();
     for n in 0..3_u8 {
@@ -177,7 +177,7 @@ async fn visitors_are_handed_on_as_they_came() {
 #[cfg(target_os = "linux")]
 #[test]
 fn threads_of_lifelines_leave_signals_to_the_others() {
-    let _keeper = Keeper::listen("127.0.0.1:0".parse().unwrap()).unwrap();
+    let _acceptor = Acceptor::listen("127.0.0.1:0".parse().unwrap()).unwrap();
     let field = |status: &str, name: &str| status.lines().find_map(|line| line.strip_prefix(name).map(str::to_owned));
     let threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();
     let statuses = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok());

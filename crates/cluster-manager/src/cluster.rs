@@ -2,8 +2,8 @@
 
 mod builder;
 mod credentials;
+mod diagnostics;
 mod ending;
-mod insight;
 mod joining;
 mod live;
 mod members;
@@ -227,9 +227,9 @@ impl Cluster {
     ///
     /// # Cancel safety
     /// Safe.
-    pub async fn set_healthy(&self, well: bool) {
+    pub async fn set_healthy(&self, healthy: bool) {
         // An error means that the node has stopped.
-        let _ = self.command(Command::SetHealth(well)).await;
+        let _ = self.command(Command::SetHealth(healthy)).await;
     }
 
     /// Broadcasts a small message, of at most 200 bytes, to every member by gossip. Best effort: each member receives

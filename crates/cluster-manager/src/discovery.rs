@@ -9,7 +9,7 @@
 mod dns;
 mod file;
 mod search;
-mod strangers;
+mod unknown_addrs;
 
 use std::fmt;
 use std::time::Duration;

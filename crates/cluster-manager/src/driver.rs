@@ -1,11 +1,11 @@
 //! The main loop of a node: it feeds all inputs to the engine and carries out the engine's outputs. Its select is the
 //! only place that waits.
 
+mod background;
 mod command;
 mod dispatch;
-mod errands;
 mod health;
-mod kernels;
+mod lifeline_set;
 mod links;
 mod log;
 mod reach;
@@ -33,7 +33,7 @@ use crate::seal::CertificateSeal;
 use crate::standing::OwnStanding;
 use cluster_pool::Resolver;
 pub(crate) use command::{COMMANDS_MAX, Command};
-use kernels::{Kernels, Word};
+use lifeline_set::{LifelineSet, Report};
 use log::log;
 use reach::Reach;
 
@@ -71,8 +71,8 @@ enum Input {
     Answer(Answered),
     Resolved(Resolved),
     Rival(Rival),
-    Kernel((NodeId, Life, Word)),
-    Reach(reach::Word),
+    Kernel((NodeId, Life, Report)),
+    Reach(reach::Report),
     Time,
 }
 
@@ -108,7 +108,7 @@ pub(crate) struct Driver {
     /// The certificates that the others have presented.
     seal: Arc<CertificateSeal>,
     links: BTreeMap<NodeId, Link>,
-    kernels: Kernels,
+    kernels: LifelineSet,
     reach: Reach,
     tasks: TaskTracker,
     /// The callers that wait for a join; `true` if the join retries until it succeeds.
@@ -157,7 +157,7 @@ impl Driver {
             rival_sender,
             seal,
             links: BTreeMap::new(),
-            kernels: Kernels::new(lifelines),
+            kernels: LifelineSet::new(lifelines),
             reach: Reach::new(own),
             tasks: TaskTracker::new(),
             joining: Vec::new(),
@@ -195,11 +195,13 @@ impl Driver {
                 Input::Answer(_) if self.has(Bug::LoseAnswers) => {}
                 Input::Answer((token, outcome)) => self.engine.handle_answer(now, token, outcome),
                 Input::Rival((addr, found)) => self.engine.handle_rival(now, addr, found),
-                Input::Kernel((node, life, Word::Ended(end))) => {
+                Input::Kernel((node, life, Report::Ended(end))) => {
                     let rtt = self.links.get(&node).map(Link::rtt).unwrap_or_default();
                     self.engine.handle_lifeline_end(now, &node, life, end, rtt);
                 }
-                Input::Kernel((node, life, Word::Knocked(knock))) => self.engine.handle_knock(now, &node, life, knock),
+                Input::Kernel((node, life, Report::PortProbed(port_probe))) => {
+                    self.engine.handle_port_probe(now, &node, life, port_probe)
+                }
                 Input::Resolved((name, found)) => self.engine.handle_resolved(now, &name, found),
                 Input::Reach(word) => self.reach.note(word),
                 Input::Time => self.engine.set_wall_clock(now, self.clock.unix_ms()),
@@ -213,7 +215,7 @@ impl Driver {
             self.standing.follow(now, &mut self.engine);
             self.look_at_lifelines();
             self.report_leave();
-            if self.abandoned_until.is_some_and(|until| now >= until || self.is_parted()) {
+            if self.abandoned_until.is_some_and(|until| now >= until || self.is_leave_acked()) {
                 self.dispatch();
                 break Ended::Abandoned;
             }
@@ -261,7 +263,7 @@ impl Driver {
                 let _ = done.send(self.engine.broadcast(now, &payload));
             }
             Command::Resign => self.engine.resign(now),
-            Command::SetHealth(well) => self.engine.set_application_health(well),
+            Command::SetHealth(healthy) => self.engine.set_application_health(healthy),
             // The caller may have gone away.
             Command::Leave { done, .. } if self.has(Bug::SkipLeave) => drop(done.send(LeaveProgress::default())),
             Command::Leave { back_within, done } => {
@@ -304,7 +306,7 @@ impl Driver {
     }
 
     /// Whether all members have acknowledged that this node leaves.
-    fn is_parted(&self) -> bool {
+    fn is_leave_acked(&self) -> bool {
         self.engine.swim().leave_progress().is_some_and(|progress| progress.waiting == 0)
     }
 

@@ -77,7 +77,7 @@ pub struct Engine {
     /// The highest number of members that took part at once, including this node.
     most_seen: usize,
     /// The addresses of members that had left before this node last ended.
-    departed: Vec<SocketAddr>,
+    left_addrs: Vec<SocketAddr>,
     /// When it first tried to join.
     joins_since: Option<Instant>,
     /// Addresses that a discovery found during a join that has no further rounds.
@@ -127,7 +127,7 @@ impl Engine {
             before_join: None,
             has_joined: false,
             most_seen: 1,
-            departed: Vec::new(),
+            left_addrs: Vec::new(),
             joins_since: None,
             discovered: Vec::new(),
             is_search: false,
@@ -293,8 +293,8 @@ impl Engine {
     }
 
     /// Sets whether the application is healthy.
-    pub fn set_application_health(&mut self, well: bool) {
-        self.swim.set_application_health(well);
+    pub fn set_application_health(&mut self, healthy: bool) {
+        self.swim.set_application_health(healthy);
     }
 
     /// This node's standing; not good while the node still looks for the members that it was told of.
@@ -355,7 +355,7 @@ impl Engine {
                 SwimOutput::Event(kind) => Output::Event(kind),
                 SwimOutput::OwnChanged { claim, proof } => Output::OwnChanged { claim, proof },
                 SwimOutput::FindRival { addr } => Output::FindRival { addr },
-                SwimOutput::Knock { node, life, addr } => Output::Knock { node, life, addr },
+                SwimOutput::PortProbe { node, life, addr } => Output::PortProbe { node, life, addr },
                 SwimOutput::NameLost { addr } => {
                     self.join = None;
                     Output::NameLost { addr }

@@ -124,7 +124,7 @@ impl fmt::Display for Explanation {
         claim.facts.also_at().map_or(Ok(()), |second| write!(f, " and {second}"))?;
         writeln!(f, " is {} for {}", claim.state, span(*held_for))?;
         writeln!(f, "  incarnation  {}, life {}", claim.incarnation.get(), claim.life)?;
-        self.fmt_sight(f)?;
+        self.fmt_observed(f)?;
         self.fmt_case(f)?;
         if let Some(event) = &self.verdict {
             let ago = span(self.at.since(event.at));
@@ -142,14 +142,14 @@ impl fmt::Display for Explanation {
             writeln!(f, "  lately")?;
         }
         self.recent.iter().try_for_each(|event| {
-            writeln!(f, "    {:>8} ago  {}", span(self.at.since(event.at)), happened(&event.kind))
+            writeln!(f, "    {:>8} ago  {}", span(self.at.since(event.at)), event_text(&event.kind))
         })
     }
 }
 
 impl Explanation {
     /// What this node itself observes of the member.
-    fn fmt_sight(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt_observed(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let grounds = &self.grounds;
         writeln!(
             f,
@@ -270,7 +270,7 @@ fn sentence(evidence: &Evidence) -> String {
 }
 
 /// Formats an event about the member that is being explained.
-fn happened(kind: &EventKind) -> String {
+fn event_text(kind: &EventKind) -> String {
     let detail = match kind {
         EventKind::Suspected(_, evidence) | EventKind::Failed(_, evidence) => {
             format!("silent for {}, accused by {}", span(evidence.silence), names(&evidence.accusers))

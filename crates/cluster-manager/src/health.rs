@@ -171,7 +171,7 @@ impl fmt::Display for Health {
 mod tests {
     use super::*;
 
-    fn well() -> Health {
+    fn healthy() -> Health {
         Health {
             loop_answers: true,
             application_healthy: true,
@@ -185,7 +185,7 @@ mod tests {
     /// Each fault alone: whether the node is still live and ready, and what is reported.
     #[test]
     fn each_fault_alone_says_what_it_takes_away() {
-        assert!(well().is_live() && well().is_ready() && well().problems().is_empty());
+        assert!(healthy().is_live() && healthy().is_ready() && healthy().problems().is_empty());
         type Fault = fn(&mut Health);
         let faults: [(&str, Fault); 31] = [
             ("moved", |h| h.address_gone = Some("10.0.0.5".parse().unwrap())),
@@ -247,7 +247,7 @@ mod tests {
             ("a broken file", |h| (h.live_others, h.state_set_aside) = (0, Some("/var/lib/state.damaged".into()))),
         ];
         let told = faults.map(|(name, fault)| {
-            let mut health = well();
+            let mut health = healthy();
             fault(&mut health);
             assert_eq!(health.problems().len(), 1, "{name}");
             format!("{name:<12} {health}")

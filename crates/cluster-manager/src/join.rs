@@ -98,7 +98,7 @@ impl Join {
     }
 
     /// Whether a failed round is followed by another.
-    pub(crate) const fn goes_on(&self) -> bool {
+    pub(crate) const fn will_retry(&self) -> bool {
         self.retry
     }
 

@@ -8,8 +8,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use cluster_failure::{Knock, LifelineEnd};
-use cluster_lifeline::{Keeper, Keys, Lifeline};
+use cluster_failure::{LifelineEnd, PortProbe};
+use cluster_lifeline::{Acceptor, Keys, Lifeline};
 
 /// Waits for the end of a lifeline.
 pub type LifelineEnded = Pin<Box<dyn Future<Output = LifelineEnd> + Send>>;
@@ -24,7 +24,7 @@ pub(crate) type OwnLifelines = Option<Arc<dyn Lifelines>>;
 /// ```
 /// use async_trait::async_trait;
 /// use cluster_lifeline::Keys;
-/// use cluster_manager::failure::{Knock, LifelineEnd};
+/// use cluster_manager::failure::{PortProbe, LifelineEnd};
 /// use cluster_manager::{LifelineEnded, Lifelines};
 /// use std::collections::BTreeSet;
 /// use std::net::SocketAddr;
@@ -47,8 +47,8 @@ pub(crate) type OwnLifelines = Option<Arc<dyn Lifelines>>;
 ///         }))
 ///     }
 ///
-///     async fn knock(&self, addr: SocketAddr) -> Knock {
-///         if self.0.borrow().contains(&addr) { Knock::Taken } else { Knock::Refused }
+///     async fn port_probe(&self, addr: SocketAddr) -> PortProbe {
+///         if self.0.borrow().contains(&addr) { PortProbe::Taken } else { PortProbe::Refused }
 ///     }
 /// }
 ///
@@ -85,7 +85,7 @@ pub trait Lifelines: Send + Sync + fmt::Debug {
     ///
     /// # Cancel safety
     /// Safe.
-    async fn knock(&self, addr: SocketAddr) -> Knock;
+    async fn port_probe(&self, addr: SocketAddr) -> PortProbe;
 }
 
 /// Holds lifelines to others but accepts none, because another process listens on this node's TCP port.
@@ -103,14 +103,14 @@ impl Lifelines for OthersOnly {
         Ok(Box::pin(async move { lifeline.ended().await }))
     }
 
-    async fn knock(&self, addr: SocketAddr) -> Knock {
-        cluster_lifeline::knock(addr).await
+    async fn port_probe(&self, addr: SocketAddr) -> PortProbe {
+        cluster_lifeline::port_probe(addr).await
     }
 }
 
 /// Lifelines from the kernels, over TCP.
 #[async_trait]
-impl Lifelines for Keeper {
+impl Lifelines for Acceptor {
     fn admit(&self, keys: &Keys) {
         Self::admit(self, keys);
     }
@@ -123,7 +123,7 @@ impl Lifelines for Keeper {
         OthersOnly.hold(addr, keys).await
     }
 
-    async fn knock(&self, addr: SocketAddr) -> Knock {
-        OthersOnly.knock(addr).await
+    async fn port_probe(&self, addr: SocketAddr) -> PortProbe {
+        OthersOnly.port_probe(addr).await
     }
 }

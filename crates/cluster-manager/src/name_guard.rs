@@ -56,7 +56,7 @@ impl NameGuard {
 impl NameGuard {
     /// Closes the links of a process that is gone. If its successor was started with a clock behind its own, the
     /// successor looks like the older of the two and would have to wait until those links time out.
-    fn let_go(&self, node: &NodeId, life: Life) {
+    fn close_links_of(&self, node: &NodeId, life: Life) {
         let Some(pool) = self.pool.get().and_then(WeakPool::upgrade) else { return };
         for class in [LinkClass::Control, LinkClass::Data] {
             if let Some(link) = pool.current(class, node).filter(|link| link.life() == life) {
@@ -94,7 +94,7 @@ impl Admission for NameGuard {
         }
         let taken = self.answers(&member.claim).await;
         if !taken {
-            self.let_go(&hello.node, holder);
+            self.close_links_of(&hello.node, holder);
         }
         let taken = taken && !is_where_it_was;
         cluster_sites::sometimes!(crate::sites::NAME_TAKEN, taken);

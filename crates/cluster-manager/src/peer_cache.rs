@@ -86,11 +86,11 @@ impl PeerCache {
             }
         };
         let remembered = loaded.values().filter(|peer| peer.node != own).cloned().collect();
-        let keeper = Writer { file, storage, registry, own, loaded, last_error: None, failures: 0, bug };
+        let writer = Writer { file, storage, registry, own, loaded, last_error: None, failures: 0, bug };
         let (last, end) = (finish.clone(), stop.clone());
         spawner.spawn(Box::pin(tasks.track_future(async move {
             // A stop interrupts the task wherever it is.
-            end.run_until_cancelled(keeper.keep(last)).await;
+            end.run_until_cancelled(writer.keep(last)).await;
         })));
         Ok(Self { remembered, set_aside, finish, stop, tasks })
     }
@@ -106,7 +106,7 @@ impl PeerCache {
     }
 
     /// The addresses of members that had left by then.
-    pub(crate) fn departed(&self) -> Vec<SocketAddr> {
+    pub(crate) fn left_addrs(&self) -> Vec<SocketAddr> {
         self.remembered.iter().filter(|peer| peer.left).flat_map(Remembered::places).collect()
     }
 

@@ -80,8 +80,8 @@ pub(crate) struct PeerContext {
 }
 
 impl Peers {
-    pub(crate) fn new(ground: PeerContext) -> Self {
-        let PeerContext { own, pool, router, registry, spawner, links, config, seed, clock } = ground;
+    pub(crate) fn new(context: PeerContext) -> Self {
+        let PeerContext { own, pool, router, registry, spawner, links, config, seed, clock } = context;
         let (peers, ledger, events_missed) = (Mutex::default(), Mutex::default(), AtomicU64::default());
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let shared = Arc::new(Shared {

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cluster_gossip::{MemberTable, SharedNodeRegistry, Swim};
-use cluster_lifeline::{Keeper, Visitors};
+use cluster_lifeline::{Acceptor, Visitors};
 use cluster_pool::identity::{CredentialsSource, Renewal, Signatures};
 use cluster_pool::quic::OVER_TCP_WORD;
 use cluster_pool::{
@@ -116,12 +116,12 @@ fn bind(config: &ClusterConfig, credentials: &Credentials) -> Result<Host, Start
         let transport = QuicTransport::bind(config.bind, config.quic.clone(), credentials)?;
         let addr = transport.local_addr();
         let mut visitors = None;
-        let listen = || Keeper::listen_with_visitors(addr, OVER_TCP_WORD);
+        let listen = || Acceptor::listen_with_visitors(addr, OVER_TCP_WORD);
         let lifelines: OwnLifelines = match config.swim.lifelines.then(listen) {
             None => None,
-            Some(Ok((keeper, came))) => {
+            Some(Ok((acceptor, came))) => {
                 visitors = Some(came);
-                Some(Arc::new(keeper))
+                Some(Arc::new(acceptor))
             }
             Some(Err(_)) if tries > 0 => {
                 transport.release();
@@ -263,7 +263,7 @@ pub(crate) fn assemble(
         clock.now(),
     );
     let mut engine = Engine::over(swim.with_seal(Arc::clone(&seal) as _), Seed::new(random), clock.now());
-    engine.expect_nobody_at(peer_cache.departed());
+    engine.set_left_addrs(peer_cache.left_addrs());
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
     let (name_lost_sender, name_lost) = watch::channel(None);
     let standing = Arc::new(OwnStanding::new(clock.clone()));
@@ -292,7 +292,7 @@ pub(crate) fn assemble(
         seed: Seed::new(random).derive("peers", 0),
         clock: clock.clone(),
     });
-    let ground = SearchContext {
+    let context = SearchContext {
         own: own.clone(),
         bound: pool.local_addr(),
         registry: registry.clone(),
@@ -302,7 +302,7 @@ pub(crate) fn assemble(
         clock: clock.clone(),
         seed: Seed::new(random).derive("searches", 0),
     };
-    let searches = Searches::start(ground, discoveries);
+    let searches = Searches::start(context, discoveries);
     let users = Users { pool: pool.downgrade(), signatures, commands: commands.downgrade() };
     let in_use = (credentials.clone(), revoked.by_source.clone());
     let certificate = Arc::new(Certificate::new(credentials.clone(), revoked, Arc::clone(&wall_clock), users));

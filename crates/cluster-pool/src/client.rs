@@ -30,8 +30,8 @@ use crate::hello::Hello;
 use crate::identity::{Credentials, CredentialsSource, Renewal, Role};
 use crate::pool::{ConnectionPool, NoStreams, PoolError, PoolStats, Serving};
 use crate::quic::{QuicConfig, QuicTransport};
+use crate::read_budget::ReadBudget;
 use crate::resolver::{Resolver, SystemResolver};
-use crate::room::Room;
 use crate::spawn::{RuntimeSpawner, Spawner};
 use crate::transport::Transport;
 use attempts::Attempts;
@@ -68,7 +68,7 @@ struct Inner {
     /// Numbers the retried operations, so that each has its own delays.
     operations: AtomicU64,
     /// Memory for replies.
-    room: Arc<Room>,
+    room: Arc<ReadBudget>,
     /// Set if the credentials come from a source.
     renewal: OnceLock<Renewal>,
 }

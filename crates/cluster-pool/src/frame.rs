@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::room::{Reservation, Room, SHORT, Sender};
+use crate::read_budget::{ReadBudget, Reservation, SHORT, Sender};
 
 /// A frame read from a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -220,7 +220,7 @@ impl FrameBuffer {
         &mut self,
         from: &mut R,
         max: usize,
-        room: (&Room, &dyn Sender),
+        room: (&ReadBudget, &dyn Sender),
     ) -> Result<Option<(u16, Bytes)>, FrameError> {
         let filled = std::future::poll_fn(|cx| self.poll_fill(cx, from));
         match tokio::time::timeout(SILENCE_MAX, filled).await {
@@ -243,7 +243,7 @@ impl FrameBuffer {
         &mut self,
         from: &mut R,
         max: usize,
-        room: Option<(&Room, &dyn Sender)>,
+        room: Option<(&ReadBudget, &dyn Sender)>,
     ) -> Result<Option<(u16, Bytes)>, FrameError> {
         loop {
             if let Some(frame) = self.take(max)? {

@@ -7,7 +7,7 @@ use cluster_types::envelope::HEADER_LEN;
 
 use crate::frame::FrameBuffer;
 use crate::messaging::{packing, wire};
-use crate::room::MESSAGE_LEN_MAX;
+use crate::read_budget::MESSAGE_LEN_MAX;
 
 /// Reads the bytes as a hello, as a refusal and as facts. Each is decoded or rejected, and decoded facts must survive a
 /// round trip.

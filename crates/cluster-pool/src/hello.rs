@@ -266,7 +266,7 @@ pub async fn greet_as_client(
 ///
 /// # Errors
 /// See [`HelloError`].
-pub async fn hear_hello(connection: &dyn Connection) -> Result<Hello, HelloError> {
+pub async fn read_hello(connection: &dyn Connection) -> Result<Hello, HelloError> {
     let (_send, mut recv) = in_time(connection.accept_bi()).await?;
     let frame = in_time(read_known(&mut *recv)).await?;
     decode_hello(frame.kind, &frame.body, connection).map(|(hello, _)| hello)

@@ -31,7 +31,7 @@ use cluster_types::{ClusterName, IdError, NodeId};
 use rustls::pki_types::CertificateDer;
 
 pub use authority::Authority;
-pub(crate) use chains::Shows;
+pub(crate) use chains::TlsRole;
 pub use credentials::Credentials;
 pub use encoded::EncodingError;
 pub use error::PkiError;

@@ -21,8 +21,8 @@ pub mod peer;
 pub mod planted;
 pub mod pool;
 pub mod quic;
+mod read_budget;
 pub mod resolver;
-mod room;
 pub mod router;
 pub mod service;
 #[doc(hidden)]
@@ -52,8 +52,8 @@ pub use pool::{
     PoolEvent, PoolStats, Serving, StreamServer, WeakPool,
 };
 pub use quic::{BindError, Congestion, OverTcp, QuicConfig, QuicTransport};
+pub use read_budget::{MESSAGE_LEN_MAX, ReadLimits};
 pub use resolver::{Resolver, SystemResolver};
-pub use room::{MESSAGE_LEN_MAX, ReadLimits};
 pub use router::{
     ChannelTaken, Handled, HandlerError, MessageHandler, RequestHandler, Router, StreamHandler, message_fn, request_fn,
     stream_fn,

@@ -1,8 +1,8 @@
 //! A link: a connection on which both sides have exchanged hellos. Cheap to clone; never held in a map across an await.
 
+pub(crate) mod drain;
 mod error;
 mod opening;
-pub(crate) mod parting;
 pub(crate) mod requests;
 mod stream;
 pub(crate) mod stripes;
@@ -22,10 +22,10 @@ use tokio_util::sync::CancellationToken;
 use crate::hello::Hello;
 use crate::identity::{Fingerprint, Identity};
 use crate::planted::Bug;
-use crate::room::Sender;
+use crate::read_budget::Sender;
 use crate::transport::{CloseCode, Connection, ConnectionError, LinkClass, PathStats, Way};
+use drain::Drain;
 pub use error::RequestError;
-use parting::Drain;
 use requests::Requests;
 pub(crate) use stream::{InUse, Kept, OneWay};
 pub use stream::{LinkRecv, LinkSend, LinkStream};
@@ -175,7 +175,7 @@ impl Link {
     }
 
     /// Whether new work may begin on the link.
-    pub(crate) fn is_of_use(&self) -> bool {
+    pub(crate) fn is_usable(&self) -> bool {
         !self.is_dead() && !self.is_winding_down()
     }
 
@@ -284,11 +284,11 @@ impl Link {
 
     fn end(&self) {
         self.0.dead.store(true, Ordering::Release);
-        self.give_up_place();
+        self.release_place();
     }
 
     /// Releases the link's place in the pool, though the link has not ended.
-    pub(crate) fn give_up_place(&self) {
+    pub(crate) fn release_place(&self) {
         drop(self.0.place.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 

@@ -15,12 +15,12 @@
 
 mod asking;
 mod config;
-mod course;
 mod drive;
 mod error;
 pub(crate) mod exchange;
 mod explain;
 mod lane;
+mod lifecycle;
 mod metrics;
 mod owned;
 mod queue;
@@ -42,11 +42,11 @@ pub use crate::messaging::{
     Request, Ticket, TraceParent, TraceParentError, Unknown,
 };
 pub use config::{PeerConfig, PeerConfigError};
-pub use course::{PeerEvent, PeerState};
 pub use drive::PeerDriver;
 pub use error::{Fate, PeerError, RejectReason, Rejected};
 pub use exchange::Reply;
 pub use explain::PeerReport;
+pub use lifecycle::{PeerEvent, PeerState};
 pub use metrics::{Latencies, PeerMetrics};
 pub use owned::OwnedPeer;
 pub use queue::Overflow;
@@ -56,7 +56,7 @@ use crate::link::Link;
 use crate::pool::ConnectionPool;
 use crate::router::Router;
 use crate::transport::{CloseCode, LinkClass};
-use course::Course;
+use lifecycle::Lifecycle;
 use queue::SendQueue;
 use shared::{Shared, State};
 
@@ -126,7 +126,7 @@ impl Peer {
         let state = State {
             addr,
             queue: SendQueue::new(config.bounds()),
-            course: Course::new(&config),
+            course: Lifecycle::new(&config),
             metrics: PeerMetrics::default(),
             callers: 0,
             reconnect: false,

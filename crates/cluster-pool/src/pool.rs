@@ -7,15 +7,15 @@
 mod addresses;
 mod config;
 mod dial;
+mod drain;
 mod error;
 mod event;
 mod handshake_limits;
+mod heartbeat;
 mod lease;
 mod limits;
 mod opening;
 mod owned;
-mod parting;
-mod pulse;
 mod reached;
 mod registry;
 mod second;
@@ -44,12 +44,12 @@ pub use lease::Lease;
 pub use reached::LimitsReached;
 pub use stats::{PeerStats, PoolStats};
 
-use crate::hello::{Hello, hear_hello};
+use crate::hello::{Hello, read_hello};
 use crate::identity::{Credentials, CredentialsUser, ReloadError, Revocations};
 use crate::latest::Latest;
 use crate::limited_log::RateLimitedLog;
 use crate::link::Link;
-use crate::spawn::{Guest, RuntimeSpawner, Spawner};
+use crate::spawn::{FallbackSpawner, RuntimeSpawner, Spawner};
 use crate::transport::{CloseCode, LinkClass, Transport};
 use addresses::Addresses;
 use limits::{Limits, Max};
@@ -57,7 +57,7 @@ use owned::{Owned, Owner};
 use reached::{Limit, Reached};
 use registry::Registry;
 use second::SecondAddresses;
-use shared::{GOODBYES_LATE, Shared};
+use shared::{CLOSE_WAIT_LATE, Shared};
 use slots::Slots;
 use stats::Counters;
 
@@ -127,7 +127,7 @@ impl ConnectionPool {
         }
         let (events, receiver) = mpsc::channel(config.event_queue_len);
         let links = serving.links.clone().or_else(|| transport.links());
-        let links = links.map(|there| Arc::new(Guest::new(there, Arc::clone(&spawner))) as Arc<dyn Spawner>);
+        let links = links.map(|there| Arc::new(FallbackSpawner::new(there, Arc::clone(&spawner))) as Arc<dyn Spawner>);
         let shared = Arc::new(Shared {
             transport,
             hello: RwLock::new(hello),
@@ -168,7 +168,7 @@ impl ConnectionPool {
             shared.spawn(serve::stand_in(Arc::clone(&shared)));
         }
         shared.spawn(serve::accept_loop(Arc::clone(&shared)));
-        shared.spawn(serve::tell_refused(Arc::clone(&shared)));
+        shared.spawn(serve::report_refused(Arc::clone(&shared)));
         shared.spawn(serve::close_idle(Arc::clone(&shared)));
         shared.spawn(standing::watch(Arc::clone(&shared)));
         (Self(Owned::new(shared)), receiver)
@@ -257,7 +257,7 @@ impl ConnectionPool {
     #[must_use]
     pub fn stats(&self) -> PoolStats {
         // A caller that knows of a link's end must not find its place still taken.
-        self.0.put_away_dead();
+        self.0.remove_dead();
         let places = self.0.limits.taken();
         let counted = self.0.counters.with(&self.0.data.all());
         let limits = self.0.reached.read(counted.limits.peer_counts, self.0.transport.drops());
@@ -337,7 +337,7 @@ impl ConnectionPool {
     pub async fn who_is_at(&self, addr: SocketAddr, timeout: Duration) -> Option<Hello> {
         let ask = async {
             let connection = self.0.transport.connect(addr, LinkClass::Control).await.ok()?;
-            let heard = hear_hello(&*connection).await.ok();
+            let heard = read_hello(&*connection).await.ok();
             connection.close(CloseCode::DONE);
             heard
         };
@@ -360,7 +360,7 @@ impl ConnectionPool {
         shared.tasks.close();
         let ended = tokio::time::timeout_at(deadline, shared.tasks.wait()).await.is_ok();
         // Allows a little extra if the given time is already up.
-        let left = deadline.saturating_duration_since(tokio::time::Instant::now()) + GOODBYES_LATE;
+        let left = deadline.saturating_duration_since(tokio::time::Instant::now()) + CLOSE_WAIT_LATE;
         let _ = tokio::time::timeout(timeout.min(leaves).min(left), shared.transport.wait_idle()).await;
         shared.transport.release();
         drained && ended

@@ -28,7 +28,7 @@ use quinn::{AsyncUdpSocket, Endpoint, Runtime, VarInt};
 
 pub use config::{Congestion, OverTcp, QuicConfig, UnixTime};
 pub(crate) use config::{DATA_STREAMS, DATA_STREAMS_MAX};
-pub use socket::tunnels::WORD as OVER_TCP_WORD;
+pub use socket::tunnels::MAGIC as OVER_TCP_WORD;
 pub use socket::{NodeSocket, SocketStats};
 
 use crate::identity::{Credentials, ReloadError, Revocations};
@@ -222,7 +222,7 @@ impl QuicTransport {
             let ended = tokio::select! {
                 ended = tunnel.run(stream) => ended,
                 // No certificate is needed to connect, but one is needed to stay.
-                () = common.is_of_no_use(addr) => Ok(()),
+                () = common.wait_unused(addr) => Ok(()),
             };
             tracing::debug!(%from, ?ended, "a peer's packets no longer arrive over TCP");
         }));

@@ -4,18 +4,18 @@
 //! It serves the streams of a pool. A slow handler delays only the senders of its own messages. A handler that panics
 //! is counted and reported to the sender, and affects nothing else.
 
-mod ahead;
 mod answering;
 mod builder;
 mod elsewhere;
 mod guarded;
 mod handlers;
 mod lanes;
+mod ordering;
+mod read_ahead;
 mod requests;
 mod stats;
 mod streams;
 mod table;
-mod turns;
 mod unpacking;
 
 use std::any::Any;
@@ -33,7 +33,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use ahead::Ahead;
 pub(crate) use answering::Answer;
 pub use builder::RouterBuilder;
 use elsewhere::Elsewhere;
@@ -42,6 +41,7 @@ pub use handlers::{
 };
 #[cfg(feature = "mock")]
 pub use handlers::{MockMessageHandler, MockRequestHandler, MockStreamHandler};
+use read_ahead::ReadAhead;
 pub use table::ChannelTaken;
 use table::Handlers;
 use unpacking::Unpacked;
@@ -53,7 +53,7 @@ use crate::limited_log::RateLimitedLog;
 use crate::link::{Link, LinkStream};
 use crate::messaging::{Channel, Headers, Inbox, Received, wire};
 use crate::pool::StreamServer;
-use crate::room::Room;
+use crate::read_budget::ReadBudget;
 use crate::spans;
 use crate::spawn::Spawner;
 use crate::transport::CloseCode;
@@ -78,14 +78,14 @@ struct Table {
     /// Where handlers run, if not in the links' own tasks.
     elsewhere: Option<Arc<dyn Spawner>>,
     inboxes: DashMap<NodeId, Arc<Inbox>>,
-    turns: turns::OrderingQueues,
-    violations_told: RateLimitedLog,
-    blocked_told: RateLimitedLog,
+    turns: ordering::OrderingQueues,
+    violation_log: RateLimitedLog,
+    blocked_log: RateLimitedLog,
     /// Memory for data that has been read but not handled yet.
-    room: Room,
+    room: ReadBudget,
     /// The same for unpacked bodies. It is taken only while holding `room` for the packed form, never the other way
     /// round, which rules out a deadlock.
-    unpacked: Room,
+    unpacked: ReadBudget,
     counters: Counters,
 }
 
@@ -175,7 +175,7 @@ impl Router {
         Self(Arc::clone(&self.0), Some(owner))
     }
 
-    pub(crate) fn room(&self) -> &Room {
+    pub(crate) fn room(&self) -> &ReadBudget {
         &self.0.room
     }
 
@@ -268,7 +268,7 @@ impl Router {
         let note_held = |held: Duration| {
             add(&self.0.counters.blocked);
             let (peer, channel) = (context.node(), context.channel());
-            self.0.blocked_told.say(|held_back| {
+            self.0.blocked_log.say(|held_back| {
                 tracing::warn!(%peer, %channel, ?held, held_back, "a handler blocked its thread, delaying other tasks");
             });
         };
@@ -287,7 +287,7 @@ impl Router {
     fn note_violation(&self, link: &Link, what: &dyn fmt::Display) {
         add(&self.0.counters.violations);
         let complain = |held_back| tracing::warn!(peer = %link.node(), %what, held_back, "a peer sent something that is not understood");
-        self.0.violations_told.say(complain);
+        self.0.violation_log.say(complain);
     }
 }
 
@@ -351,7 +351,7 @@ impl StreamServer for Router {
             },
             wire::KIND_STRIPE => match wire::read_stripe(body) {
                 Ok(place) => {
-                    stream.recv = Box::new(Ahead::new(reader.rest(), stream.recv));
+                    stream.recv = Box::new(ReadAhead::new(reader.rest(), stream.recv));
                     match link.add_stripe(place, stream) {
                         Ok(()) => return,
                         Err(back) => {

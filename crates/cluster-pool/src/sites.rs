@@ -11,7 +11,7 @@ cluster_sites::sites! {
     // peer/asking.rs
     REQUESTS_BUSY: Reachable "a request waits because too many are in flight";
     BULK_SHARES: Reachable "a large transfer shares the link because there is no place for one of its own";
-    // peer/course.rs
+    // peer/lifecycle.rs
     PEER_BACKS_OFF_LONG: Sometimes "a peer waits a long time before it dials again";
     NEVER_DIALS_CONNECTED: Always "a peer asks for no next step while it is connected or connecting";
     PEER_RESTARTED: Reachable "a peer is found in a new life";
@@ -30,9 +30,9 @@ cluster_sites::sites! {
     // pool/dial.rs
     DIAL_TIMED_OUT: Reachable "a dial takes too long";
     DIAL_FAILS_AT_ONCE: Buggify "a dial for data fails at once";
-    // pool/parting.rs
+    // pool/drain.rs
     ENDED_WITHOUT_A_WORD: Reachable "a link is closed though the other side says nothing of its end";
-    // pool/pulse.rs
+    // pool/heartbeat.rs
     SILENT_LINK: Reachable "a link that answers nothing is closed";
     // pool/serve.rs
     PROOF_ASKED_FOR: Reachable "whoever knocks must prove where it is, because many do";
@@ -54,7 +54,7 @@ cluster_sites::sites! {
     CERTIFICATE_OVER: Reachable "a link is renewed because its certificates are no longer good";
     // router/lanes.rs
     LANE_MEETS_DRAIN: Buggify "a new lane is refused as if its receiver were draining";
-    // router/turns.rs
+    // router/ordering.rs
     LANE_WAITS_ITS_TURN: Sometimes "messages of a new link wait for those of the link before";
 }
 
@@ -63,9 +63,9 @@ cluster_sites::sites! {
     pub static IN_UNITS;
     // pool/shared.rs: it takes two threads, and a simulated world has one
     EVICTION_LOST_THE_RACE: Sometimes "an idle link is leased again before it can be evicted";
-    // room.rs: it takes thirty megabytes
+    // read_budget.rs: it takes thirty megabytes
     LONG_WAITS_FOR_ROOM: Sometimes "a long message waits until others are handled";
-    // peer/course.rs
+    // peer/lifecycle.rs
     BREAKER_OPENS: Sometimes "a breaker opens";
     BREAKER_TRIES: Sometimes "a breaker lets a trial through";
     BREAKER_CLOSES: Sometimes "a breaker closes";

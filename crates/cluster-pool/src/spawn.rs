@@ -75,30 +75,30 @@ impl Spawner for SpannedSpawner {
 /// Runs tasks on a runtime whose owner may end it too early. Tasks that have not begun by then run on the home spawner
 /// instead.
 #[derive(Debug, Clone)]
-pub(crate) struct Guest {
+pub(crate) struct FallbackSpawner {
     there: Arc<dyn Spawner>,
     home: Arc<dyn Spawner>,
 }
 
-impl Guest {
+impl FallbackSpawner {
     pub(crate) const fn new(there: Arc<dyn Spawner>, home: Arc<dyn Spawner>) -> Self {
         Self { there, home }
     }
 }
 
-impl Spawner for Guest {
+impl Spawner for FallbackSpawner {
     fn spawn(&self, task: Task) {
-        self.there.spawn(Box::pin(Unbegun { task: Some(task), begun: false, home: Arc::clone(&self.home) }));
+        self.there.spawn(Box::pin(Unstarted { task: Some(task), begun: false, home: Arc::clone(&self.home) }));
     }
 }
 
-struct Unbegun {
+struct Unstarted {
     task: Option<Task>,
     begun: bool,
     home: Arc<dyn Spawner>,
 }
 
-impl Future for Unbegun {
+impl Future for Unstarted {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -107,7 +107,7 @@ impl Future for Unbegun {
     }
 }
 
-impl Drop for Unbegun {
+impl Drop for Unstarted {
     fn drop(&mut self) {
         if !self.begun
             && let Some(task) = self.task.take()
@@ -149,7 +149,7 @@ mod tests {
         let build = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let (there, home) = (build(), build());
         let spawner = |runtime: &tokio::runtime::Runtime| Arc::new(RuntimeSpawner(runtime.handle().clone()));
-        let guest = Guest::new(spawner(&there), spawner(&home));
+        let guest = FallbackSpawner::new(spawner(&there), spawner(&home));
         let run = || {
             let (told, heard) = oneshot::channel();
             guest.spawn(Box::pin(async move { told.send(std::thread::current().id()).unwrap() }));

@@ -78,8 +78,9 @@ const SHRINKS_FOR: Duration = Duration::from_secs(60);
 fn shrink_in(bundle: &std::path::Path, job: &Job) {
     let file = bundle.join("schedule.json");
     let shrunk = Saved::load(&file).and_then(|saved| shrink::at(&file, &saved, job.plant.as_ref(), SHRINKS_FOR));
+    let plant = job.plant.as_ref().map(|bug| format!(" --plant {bug}")).unwrap_or_default();
     match shrunk {
-        Ok(path) => println!("  the smallest one: cargo xtask sim replay {}", path.display()),
+        Ok(path) => println!("  the smallest one: cargo xtask sim replay {}{plant}", path.display()),
         Err(reason) => println!("  shrinking failed: {reason}"),
     }
 }

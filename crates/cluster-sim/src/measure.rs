@@ -21,7 +21,7 @@ use cluster_testkit::{EngineWorld, WorldConfig};
 pub(crate) use cell::Outcome;
 pub(crate) use plot::html;
 pub(crate) use table::{markdown, phases};
-pub(crate) use worst::{Day, Trouble, live_through, worst_days};
+pub(crate) use worst::{Day, Trouble, run_world, worst_days};
 
 /// The one-way delay of packets, anywhere between the two limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

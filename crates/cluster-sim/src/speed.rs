@@ -130,7 +130,7 @@ fn messages_of_a_thousand() -> f64 {
 fn quiet_stack(nodes: usize) -> (StackWorld, bool) {
     let mut world = StackWorld::new(StackConfig::default(), 1);
     world.start_cluster(nodes);
-    let met = world.run_until(Duration::from_secs(30), StackWorld::everybody_knows_everybody);
+    let met = world.run_until(Duration::from_secs(30), StackWorld::is_converged);
     world.run_for(Duration::from_secs(5));
     (world, met.is_some())
 }
@@ -170,13 +170,13 @@ fn quiet_engines(nodes: usize) -> EngineWorld {
 
 fn engine(nodes: usize, span: Duration) {
     let mut world = quiet_engines(nodes);
-    let (events, sent, watch) = (world.happenings(), world.sent().datagrams, Stopwatch::start());
+    let (events, sent, watch) = (world.event_count(), world.sent().datagrams, Stopwatch::start());
     world.run_for(span);
     let took = watch.seconds();
     println!(
         "| {nodes} nodes at rest | {:.0} times real time, {:.0} events/s, {:.0} messages/s |",
         span.as_secs_f64() / took,
-        (world.happenings() - events) as f64 / took,
+        (world.event_count() - events) as f64 / took,
         (world.sent().datagrams - sent) as f64 / took
     );
 }

@@ -10,7 +10,7 @@ use cluster_types::EventKind;
 fn main() {
     let mut world = EngineWorld::new(WorldConfig::default().with_loss(0.05), 42);
     world.start_cluster(100);
-    let met = world.run_until(Duration::from_secs(30), EngineWorld::everybody_knows_everybody);
+    let met = world.run_until(Duration::from_secs(30), EngineWorld::is_converged);
     println!("100 nodes met within {:?} at 5 % loss", met.expect("they meet"));
 
     world.pause(7);

@@ -1,18 +1,18 @@
 //! The judge: compares what the nodes reported with what really happened.
 //!
 //! The schedule says which processes were running or stopped and which paths were open (`truth`). From this follows
-//! which nodes could hear each other, and when (`reach`). The reports of the nodes (`story`, `links`) are checked
+//! which nodes could hear each other, and when (`reach`). The reports of the nodes (`history`, `links`) are checked
 //! against it, with one check per promise.
 
 mod checks;
 mod expiry;
 mod finding;
+mod history;
 mod links;
 mod locks;
 mod merges;
 mod reach;
 mod span;
-mod story;
 mod truth;
 mod verdicts;
 mod views;

@@ -28,7 +28,7 @@ pub struct Outcome {
 
 /// The events of a world, drawn from its seed.
 #[derive(Debug, Clone)]
-struct Course {
+struct Timeline {
     nodes: usize,
     latency: (u64, u64),
     loss: f64,
@@ -55,7 +55,7 @@ const LATE: Duration = Duration::from_secs(7);
 const COVERED: Duration = Duration::from_secs(3);
 const STEP: Duration = Duration::from_millis(100);
 
-impl Course {
+impl Timeline {
     fn draw(seed: Seed) -> Self {
         let mut draws = seed.stream();
         let mut below = |n: usize| usize::try_from(draws.below(n as u64)).unwrap_or(0);
@@ -84,7 +84,7 @@ impl Course {
     }
 }
 
-impl fmt::Display for Course {
+impl fmt::Display for Timeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { nodes, latency: (low, high), loss, crash, pause, leave, join } = self;
         write!(f, "{nodes} nodes, {low} to {high} ms, {} % lost", loss * 100.0)?;
@@ -97,8 +97,8 @@ impl fmt::Display for Course {
 
 /// Runs one world that contains a liar, with these settings.
 #[must_use]
-pub fn live_through(swim: &SwimConfig, seed: u64) -> Outcome {
-    let course = Course::draw(Seed::new(seed).derive("liars", 0));
+pub fn run_world(swim: &SwimConfig, seed: u64) -> Outcome {
+    let course = Timeline::draw(Seed::new(seed).derive("liars", 0));
     let (low, high) = course.latency;
     let latency = Latency::Uniform(Duration::from_millis(low), Duration::from_millis(high));
     let config = WorldConfig { swim: swim.clone(), links: LinkModel::lan().with_latency(latency) };
@@ -121,7 +121,7 @@ pub fn live_through(swim: &SwimConfig, seed: u64) -> Outcome {
 }
 
 /// Applies the events that are due in the next tenth of a second.
-fn play(world: &mut EngineWorld, course: &Course, passed: Duration) {
+fn play(world: &mut EngineWorld, course: &Timeline, passed: Duration) {
     let due = |at: Duration| at >= passed && at < passed + STEP;
     if let Some((node, _)) = course.crash.filter(|(_, at)| due(*at)) {
         world.crash(node);
@@ -143,7 +143,7 @@ fn play(world: &mut EngineWorld, course: &Course, passed: Duration) {
 
 fn judge(
     world: &EngineWorld,
-    course: &Course,
+    course: &Timeline,
     (began, seen): (Instant, usize),
     swim: &SwimConfig,
     lies: u64,

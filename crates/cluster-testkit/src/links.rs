@@ -31,7 +31,7 @@ use crate::host::gate::Gate;
 use crate::host::machine::quic_seed;
 use crate::memory::MemoryNet;
 use crate::net::{LinkModel, SimNet};
-use crate::panics::Troubles;
+use crate::panics::ProblemLog;
 use crate::trace::Trace;
 pub use node::TestNode;
 
@@ -102,7 +102,7 @@ pub struct TestCluster {
     /// Dropping these tasks ends them.
     _tasks: JoinSet<()>,
     next_host: usize,
-    troubles: Troubles,
+    troubles: ProblemLog,
     quic: QuicConfig,
     listening: Mutex<Vec<Listening>>,
 }
@@ -126,7 +126,7 @@ impl TestCluster {
             authority: Arc::new(authority),
             _tasks: tasks,
             next_host: 1,
-            troubles: Troubles::default(),
+            troubles: ProblemLog::default(),
             quic: QuicConfig::default(),
             listening: Mutex::default(),
         }
@@ -272,7 +272,8 @@ impl TestCluster {
             addr,
         );
         let counted = Arc::new(Counted { router: router.clone(), ..Counted::default() });
-        let door = Arc::new(CountedDoor { counted: Arc::clone(&counted), admission: Arc::clone(&parts.admission) });
+        let door =
+            Arc::new(CountedAdmission { counted: Arc::clone(&counted), admission: Arc::clone(&parts.admission) });
         let serving = Serving { streams: Arc::clone(&counted) as _, admission: door, links: None };
         // Without membership there are no control links, so no events need to be read.
         let (pool, _events) = ConnectionPool::start_on(
@@ -324,13 +325,13 @@ impl StreamServer for Counted {
 }
 
 #[derive(Debug)]
-struct CountedDoor {
+struct CountedAdmission {
     counted: Arc<Counted>,
     admission: Arc<dyn Admission>,
 }
 
 #[async_trait]
-impl Admission for CountedDoor {
+impl Admission for CountedAdmission {
     async fn admit(&self, hello: &Hello, class: cluster_pool::LinkClass) -> Result<(), cluster_pool::Refusal> {
         self.counted.connections.fetch_add(1, Ordering::Relaxed);
         self.admission.admit(hello, class).await

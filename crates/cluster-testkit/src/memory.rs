@@ -35,7 +35,7 @@ const fn streams_of(class: LinkClass) -> u32 {
 
 #[derive(Debug, Default)]
 struct Net {
-    doors: HashMap<SocketAddr, Arc<Listener>>,
+    listeners: HashMap<SocketAddr, Arc<Listener>>,
     last_port: u16,
 }
 
@@ -92,16 +92,16 @@ impl MemoryNet {
     /// Adds a transport at this address. An earlier one there can no longer dial or be dialled.
     #[must_use]
     pub fn transport_at(&self, addr: SocketAddr, credentials: &Credentials) -> MemoryTransport {
-        let (knock, incoming) = mpsc::channel(BACKLOG);
+        let (inbound, incoming) = mpsc::channel(BACKLOG);
         let trust = RwLock::new((credentials.clone(), Arc::new(Revocations::none())));
-        let door = Arc::new(Listener { addr, trust, knock, connections: Mutex::default() });
-        self.lock().doors.insert(addr, Arc::clone(&door));
+        let listener = Arc::new(Listener { addr, trust, inbound, connections: Mutex::default() });
+        self.lock().listeners.insert(addr, Arc::clone(&listener));
         let incoming = tokio::sync::Mutex::new(incoming);
-        MemoryTransport { net: self.clone(), door, incoming, dials: AtomicU64::new(0) }
+        MemoryTransport { net: self.clone(), listener, incoming, dials: AtomicU64::new(0) }
     }
 
-    fn door(&self, addr: SocketAddr) -> Option<Arc<Listener>> {
-        self.lock().doors.get(&addr).cloned()
+    fn listener(&self, addr: SocketAddr) -> Option<Arc<Listener>> {
+        self.lock().listeners.get(&addr).cloned()
     }
 }
 
@@ -110,14 +110,14 @@ impl MemoryNet {
 struct Listener {
     addr: SocketAddr,
     trust: RwLock<(Credentials, Arc<Revocations>)>,
-    knock: mpsc::Sender<Knock>,
+    inbound: mpsc::Sender<PendingDial>,
     /// All connections made or accepted here, so that closing the transport can end them.
     connections: Mutex<Vec<std::sync::Weak<MemoryConnection>>>,
 }
 
 /// A connection waiting to be accepted.
 #[derive(Debug)]
-struct Knock {
+struct PendingDial {
     from: SocketAddr,
     connection: Arc<MemoryConnection>,
     accepted: oneshot::Sender<Result<(), ConnectionError>>,
@@ -160,9 +160,9 @@ impl Listener {
 #[derive(Debug)]
 pub struct MemoryTransport {
     net: MemoryNet,
-    door: Arc<Listener>,
+    listener: Arc<Listener>,
     /// Only one task accepts at a time.
-    incoming: tokio::sync::Mutex<mpsc::Receiver<Knock>>,
+    incoming: tokio::sync::Mutex<mpsc::Receiver<PendingDial>>,
     dials: AtomicU64,
 }
 
@@ -181,31 +181,31 @@ fn refused(side: Side, (fault, detail): (CertificateFault, String)) -> Connectio
 #[async_trait]
 impl Transport for MemoryTransport {
     fn local_addr(&self) -> SocketAddr {
-        self.door.addr
+        self.listener.addr
     }
 
     async fn connect(&self, addr: SocketAddr, class: LinkClass) -> Result<Arc<dyn Connection>, ConnectError> {
         let dial = self.dials.fetch_add(1, Ordering::Relaxed);
-        if self.net.door(self.door.addr).is_none_or(|door| !Arc::ptr_eq(&door, &self.door)) {
+        if self.net.listener(self.listener.addr).is_none_or(|listener| !Arc::ptr_eq(&listener, &self.listener)) {
             return Err(ConnectError::ShuttingDown);
         }
-        let Some(door) = self.net.door(addr) else {
+        let Some(listener) = self.net.listener(addr) else {
             // As on a real network, there is no answer from an unused address.
             return std::future::pending().await;
         };
         let failed = |source| ConnectError::Handshake { addr, source };
-        let (own, other) = (self.door.credentials(), door.credentials());
-        if let Some(fault) = self.door.fault(&other, true) {
+        let (own, other) = (self.listener.credentials(), listener.credentials());
+        if let Some(fault) = self.listener.fault(&other, true) {
             return Err(failed(refused(Side::Here, fault)));
         }
-        let (near, far) = pair((&own, self.door.addr), (&other, addr), streams_of(class), dial);
-        self.door.keep(&near);
-        door.keep(&far);
+        let (near, far) = pair((&own, self.listener.addr), (&other, addr), streams_of(class), dial);
+        self.listener.keep(&near);
+        listener.keep(&far);
         let (accepted, outcome) = oneshot::channel();
-        let knock = Knock { from: self.door.addr, connection: far, accepted };
+        let inbound = PendingDial { from: self.listener.addr, connection: far, accepted };
         let turned_away =
             || failed(ConnectionError::Transport { detail: "the server refused to accept a new connection".into() });
-        door.knock.try_send(knock).map_err(|_full| turned_away())?;
+        listener.inbound.try_send(inbound).map_err(|_full| turned_away())?;
         match outcome.await {
             Ok(Ok(())) => Ok(near),
             Ok(Err(error)) => Err(failed(error)),
@@ -214,9 +214,9 @@ impl Transport for MemoryTransport {
     }
 
     async fn accept(&self) -> Option<Incoming> {
-        let knock = self.incoming.lock().await.recv().await?;
-        let Knock { from, connection, accepted } = knock;
-        let door = Arc::clone(&self.door);
+        let inbound = self.incoming.lock().await.recv().await?;
+        let PendingDial { from, connection, accepted } = inbound;
+        let listener = Arc::clone(&self.listener);
         let shared = Arc::new(Mutex::new(Some(accepted)));
         let take =
             |shared: &Mutex<Option<oneshot::Sender<_>>>| shared.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -224,7 +224,7 @@ impl Transport for MemoryTransport {
         let handshake = async move {
             let accepted = take(&shared).ok_or(ConnectError::ShuttingDown)?;
             let failed = |source| ConnectError::Handshake { addr: from, source };
-            if let Some(fault) = door.fault(connection.credentials(), false) {
+            if let Some(fault) = listener.fault(connection.credentials(), false) {
                 // As with TLS, the dialler already has its connection when it learns that it was refused.
                 let _ = accepted.send(Ok(()));
                 connection.end(refused(Side::Here, fault.clone()), refused(Side::Peer, fault.clone()));
@@ -246,14 +246,15 @@ impl Transport for MemoryTransport {
 
     fn close(&self, code: CloseCode) {
         self.release();
-        let connections = std::mem::take(&mut *self.door.connections.lock().unwrap_or_else(PoisonError::into_inner));
+        let connections =
+            std::mem::take(&mut *self.listener.connections.lock().unwrap_or_else(PoisonError::into_inner));
         connections.iter().filter_map(std::sync::Weak::upgrade).for_each(|connection| connection.close(code));
     }
 
     async fn wait_idle(&self) {}
 
     fn reload(&self, credentials: &Credentials) -> Result<(), ReloadError> {
-        let mut trust = self.door.trust.write().unwrap_or_else(PoisonError::into_inner);
+        let mut trust = self.listener.trust.write().unwrap_or_else(PoisonError::into_inner);
         if trust.0.identity() != credentials.identity() {
             let (own, found) = (Box::new(trust.0.identity().clone()), Box::new(credentials.identity().clone()));
             return Err(ReloadError::OtherIdentity { own, found });
@@ -263,13 +264,13 @@ impl Transport for MemoryTransport {
     }
 
     fn revoke(&self, revoked: Arc<Revocations>) {
-        self.door.trust.write().unwrap_or_else(PoisonError::into_inner).1 = revoked;
+        self.listener.trust.write().unwrap_or_else(PoisonError::into_inner).1 = revoked;
     }
 
     fn release(&self) {
         let mut net = self.net.lock();
-        if net.doors.get(&self.door.addr).is_some_and(|door| Arc::ptr_eq(door, &self.door)) {
-            net.doors.remove(&self.door.addr);
+        if net.listeners.get(&self.listener.addr).is_some_and(|listener| Arc::ptr_eq(listener, &self.listener)) {
+            net.listeners.remove(&self.listener.addr);
         }
     }
 }

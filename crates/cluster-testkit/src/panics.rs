@@ -35,9 +35,9 @@ pub(crate) fn words(panic: &(dyn Any + Send)) -> String {
 
 /// Everything that went wrong in a world, as text, in the order in which it was noticed. Clones share one list.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Troubles(Arc<Mutex<Vec<String>>>);
+pub(crate) struct ProblemLog(Arc<Mutex<Vec<String>>>);
 
-impl Troubles {
+impl ProblemLog {
     fn lock(&self) -> MutexGuard<'_, Vec<String>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -55,7 +55,7 @@ impl Absence {
 
 /// The events of a world, drawn from its seed.
 #[derive(Debug)]
-struct Course {
+struct Timeline {
     nodes: usize,
     latency_ms: (u64, u64),
     /// This many of the first nodes are away.
@@ -66,7 +66,7 @@ struct Course {
     lies: bool,
 }
 
-impl Course {
+impl Timeline {
     fn draw(seed: Seed) -> Self {
         let mut draws = seed.stream();
         let mut below = |n: u64| usize::try_from(draws.below(n)).unwrap_or(0);
@@ -90,8 +90,8 @@ impl Course {
 
 /// Runs one world, with `lan()` or, over the longest paths, `wan()`. Returns the violations.
 #[must_use]
-pub fn live_through(seed: u64) -> Vec<String> {
-    let course = Course::draw(Seed::new(seed).derive("returns", 0));
+pub fn run_world(seed: u64) -> Vec<String> {
+    let course = Timeline::draw(Seed::new(seed).derive("returns", 0));
     let (low, high) = course.latency_ms;
     let swim = if high > 150 { SwimConfig::wan() } else { SwimConfig::lan() };
     let latency = Latency::Uniform(Duration::from_millis(low), Duration::from_millis(high));
@@ -114,7 +114,7 @@ pub fn live_through(seed: u64) -> Vec<String> {
     judge(&world, &course, back).into_iter().map(|what| format!("{what} ({course:?})")).collect()
 }
 
-fn judge(world: &EngineWorld, course: &Course, back: Instant) -> Vec<String> {
+fn judge(world: &EngineWorld, course: &Timeline, back: Instant) -> Vec<String> {
     let stayed: BTreeMap<NodeId, usize> = (course.away..course.nodes).map(|i| (name_of(i), i)).collect();
     let wrong = world.trace().iter().filter(|reported| reported.by >= course.away).filter_map(|reported| {
         let EventKind::Failed(member, _) = &reported.kind else { return None };

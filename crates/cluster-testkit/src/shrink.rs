@@ -7,7 +7,7 @@
 //! with or without the bug.
 
 mod fair;
-mod plainer;
+mod simplify;
 mod units;
 
 use std::collections::HashSet;
@@ -15,7 +15,7 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::Scenario;
 use fair::End;
-use plainer::{plainer, shorter, smaller};
+use simplify::{plainer, shorter, smaller};
 pub use units::units;
 use units::{without, without_nodes};
 
@@ -38,7 +38,7 @@ impl Size {
     pub fn of(scenario: &Scenario) -> Self {
         let Scenario { until_ms, .. } = scenario;
         let (acts, nodes) = (units(scenario).len(), scenario.nodes());
-        Self { acts, nodes, ms: *until_ms, amounts: plainer::amounts(scenario), extras: plainer::extras(scenario) }
+        Self { acts, nodes, ms: *until_ms, amounts: simplify::amounts(scenario), extras: simplify::extras(scenario) }
     }
 }
 
@@ -52,7 +52,7 @@ pub trait Attempts: Sync {
 
 /// Returns the smallest failing schedule found in the time available. The given schedule must fail.
 pub fn smallest(attempts: &impl Attempts, scenario: &Scenario) -> Scenario {
-    let shrinker = Shrinker { attempts, end: End::of(scenario), in_vain: Mutex::default() };
+    let shrinker = Shrinker { attempts, end: End::of(scenario), passed: Mutex::default() };
     shrinker.smallest(scenario.clone())
 }
 
@@ -68,7 +68,7 @@ struct Shrinker<'a, A> {
     /// The state in which the original schedule ends. Smaller ones must not end in a worse one.
     end: End,
     /// Attempts that did not fail, as text, so that none is repeated.
-    in_vain: Mutex<HashSet<String>>,
+    passed: Mutex<HashSet<String>>,
 }
 
 impl<A: Attempts> Shrinker<'_, A> {
@@ -76,7 +76,7 @@ impl<A: Attempts> Shrinker<'_, A> {
         if self.attempts.is_spent() || scenario.check().is_err() || !self.end.allows(&End::of(scenario)) {
             return false;
         }
-        let known = || self.in_vain.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.passed.lock().unwrap_or_else(PoisonError::into_inner);
         let text = format!("{scenario:?}");
         if known().contains(&text) {
             return false;

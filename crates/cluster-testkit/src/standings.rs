@@ -36,7 +36,7 @@ enum Trouble {
 
 /// The events of a world, drawn from its seed.
 #[derive(Debug, Clone)]
-struct Course {
+struct Timeline {
     nodes: usize,
     latency: (u64, u64),
     loss: f64,
@@ -52,7 +52,7 @@ const MENDED: Duration = Duration::from_secs(10);
 /// How long after the last fault all nodes must be in good standing again.
 const CALM: Duration = Duration::from_secs(40);
 
-impl Course {
+impl Timeline {
     fn draw(seed: Seed, partitions: Partitions) -> Self {
         let mut draws = seed.stream();
         let mut below = |n: usize| usize::try_from(draws.below(n as u64)).unwrap_or(0);
@@ -109,7 +109,7 @@ impl Course {
     }
 }
 
-impl fmt::Display for Course {
+impl fmt::Display for Timeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { nodes, latency: (low, high), loss, troubles } = self;
         write!(f, "{nodes} nodes, {low} to {high} ms, {} % lost", loss * 100.0)?;
@@ -129,8 +129,8 @@ pub enum Partitions {
 
 /// Runs one world with these settings.
 #[must_use]
-pub fn live_through(swim: &SwimConfig, partitions: Partitions, seed: u64) -> Outcome {
-    let course = Course::draw(Seed::new(seed).derive("standings", 0), partitions);
+pub fn run_world(swim: &SwimConfig, partitions: Partitions, seed: u64) -> Outcome {
+    let course = Timeline::draw(Seed::new(seed).derive("standings", 0), partitions);
     let (low, high) = course.latency;
     let latency = Latency::Uniform(Duration::from_millis(low), Duration::from_millis(high));
     let config = WorldConfig { swim: swim.clone(), links: LinkModel::lan().with_latency(latency) };
@@ -157,7 +157,7 @@ pub fn live_through(swim: &SwimConfig, partitions: Partitions, seed: u64) -> Out
     outcome
 }
 
-impl Course {
+impl Timeline {
     /// Applies the events that are due in the next step.
     fn play(&self, world: &mut EngineWorld, passed: Duration) {
         for (id, (at, span, trouble)) in (1..).zip(&self.troubles) {

@@ -16,12 +16,12 @@ pub(crate) struct Subscriber {
     own: NodeId,
     members: BTreeMap<NodeId, Arc<Member>>,
     last: Option<u64>,
-    complaints: Vec<String>,
+    violations: Vec<String>,
 }
 
 impl Subscriber {
     pub(crate) const fn of(own: NodeId) -> Self {
-        Self { own, members: BTreeMap::new(), last: None, complaints: Vec::new() }
+        Self { own, members: BTreeMap::new(), last: None, violations: Vec::new() }
     }
 
     /// Applies a delivery, and records a gap in the event numbers.
@@ -33,7 +33,7 @@ impl Subscriber {
             }
             Delivery::Event { seq, event } => {
                 if self.last.is_none_or(|last| last + 1 != *seq) {
-                    self.complaints.push(format!("event {seq} follows {:?}", self.last));
+                    self.violations.push(format!("event {seq} follows {:?}", self.last));
                 }
                 self.last = Some(*seq);
                 self.apply(&event.kind);
@@ -64,7 +64,7 @@ impl Subscriber {
     /// Describes where the subscriber's members differ from the node's. A member that was already gone when the node
     /// first heard of it is not announced by any event, so it may be missing.
     pub(crate) fn differs_from(&self, table: &MemberTable) -> Vec<String> {
-        let mut all = self.complaints.clone();
+        let mut all = self.violations.clone();
         let known = |node: &NodeId| table.member(node.as_str());
         for (node, member) in self.members.iter().filter(|(node, _)| **node != self.own) {
             let held = known(node);

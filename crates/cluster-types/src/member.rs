@@ -58,7 +58,7 @@ impl State {
 
     /// Whether the node itself announces this state. Suspect and failed are declared by others.
     #[must_use]
-    pub const fn is_own_word(self) -> bool {
+    pub const fn is_self_declared(self) -> bool {
         matches!(self, Self::Alive | Self::Away | Self::Left)
     }
 

@@ -47,7 +47,7 @@ async fn serve(settings: &Settings, store: &Store) {
     let cluster = Cluster::builder(credentials, Profile::Lan).bind(addrs[*place]).start().await.expect("it starts");
     let node = Node::start(&cluster, store).await.expect("it takes part");
     println!("ready");
-    cluster.join_patiently(addrs.iter().copied().filter(|addr| *addr != addrs[*place])).await.expect("it joins");
+    cluster.join_retrying(addrs.iter().copied().filter(|addr| *addr != addrs[*place])).await.expect("it joins");
     let voters: Vec<NodeId> = (0..addrs.len()).map(name).collect();
     node.found(&voters).await.expect("it is one of them");
     std::future::pending().await

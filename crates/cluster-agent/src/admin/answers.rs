@@ -105,8 +105,8 @@ pub(super) async fn readyz(State(cluster): State<Cluster>) -> Response {
     told(&cluster, health.is_ready(), &health)
 }
 
-fn told(cluster: &Cluster, well: bool, health: &Health) -> Response {
-    let status = if well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+fn told(cluster: &Cluster, healthy: bool, health: &Health) -> Response {
+    let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let answer = json!({
         "node": cluster.node().as_str(),
         "cluster": cluster.cluster_name().as_str(),
@@ -243,7 +243,7 @@ pub(super) async fn unknown(uri: axum::http::Uri) -> Refused {
 }
 
 /// The same on the server for metrics and health.
-pub(super) async fn only_numbers(uri: axum::http::Uri) -> Refused {
+pub(super) async fn only_metrics(uri: axum::http::Uri) -> Refused {
     let words = format!("unknown path {}; available: /metrics, /healthz and /readyz", uri.path());
     Refused(StatusCode::NOT_FOUND, words)
 }

@@ -226,7 +226,7 @@ impl AsyncWrite for BoundedStream {
 }
 
 /// Answers one request and closes the connection, which frees its permit.
-pub(super) async fn one_question(request: Request, next: Next) -> Response {
+pub(super) async fn one_request(request: Request, next: Next) -> Response {
     closing(next.run(request).await)
 }
 
@@ -234,13 +234,13 @@ pub(super) async fn one_question(request: Request, next: Next) -> Response {
 /// connection carries one request, so that its permit is freed after the response.
 pub(super) async fn guard(request: Request, next: Next) -> Response {
     match judge(request.method(), request.headers()) {
-        Ok(()) => whole_question(request, next).await,
+        Ok(()) => whole_request(request, next).await,
         Err(why) => closing(Refused::new(StatusCode::FORBIDDEN, why).into_response()),
     }
 }
 
 /// The same where browsers cannot connect.
-pub(super) async fn whole_question(request: Request, next: Next) -> Response {
+pub(super) async fn whole_request(request: Request, next: Next) -> Response {
     closing(match whole(request).await {
         Ok(request) => next.run(request).await,
         Err(refused) => refused.into_response(),

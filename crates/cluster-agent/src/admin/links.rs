@@ -19,7 +19,7 @@ use crate::cli::Role;
 pub(crate) const ADMIN: Channel = Channel(4);
 
 /// How long a response in flight may take once the node is stopping.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+const DRAIN_GRACE: Duration = Duration::from_millis(500);
 
 /// Starts answering clients. `operators` may also change things.
 pub(crate) fn serve(cluster: &Cluster, operators: Vec<NodeId>, parts: Parts) -> Result<(), ChannelTaken> {
@@ -28,7 +28,7 @@ pub(crate) fn serve(cluster: &Cluster, operators: Vec<NodeId>, parts: Parts) -> 
         async move {
             // `None` if the node is about to stop.
             let Some(cluster) = Cluster::of(&context) else { return };
-            let router = routes().layer(from_fn(bounded::whole_question)).layer(Extension(visitor));
+            let router = routes().layer(from_fn(bounded::whole_request)).layer(Extension(visitor));
             let router = router.with_state(parts.of(cluster));
             let service = TowerToHyperService::new(router);
             let mut http = http1::Builder::new();
@@ -38,7 +38,7 @@ pub(crate) fn serve(cluster: &Cluster, operators: Vec<NodeId>, parts: Parts) -> 
                 ended = answering.as_mut() => ended,
                 () = context.winding_down() => {
                     answering.as_mut().graceful_shutdown();
-                    tokio::time::timeout(LAST_WORDS, answering).await.unwrap_or(Ok(()))
+                    tokio::time::timeout(DRAIN_GRACE, answering).await.unwrap_or(Ok(()))
                 }
             };
             if let Err(error) = ended {

@@ -53,5 +53,5 @@ pub(super) async fn events(
         };
         Some((Ok(event), (subscription, texts, place)))
     });
-    Ok(Sse::new(stream.take_until(Box::pin(visitor.must_go()))).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)))
+    Ok(Sse::new(stream.take_until(Box::pin(visitor.closing()))).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)))
 }

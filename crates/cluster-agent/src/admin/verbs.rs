@@ -46,16 +46,16 @@ pub(super) async fn join(
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Whom {
+pub(super) struct ForgetBody {
     node: String,
 }
 
 /// Forgets a member that will not return.
 pub(super) async fn forget(
     State(shared): State<Shared>,
-    whom: Result<Json<Whom>, JsonRejection>,
+    whom: Result<Json<ForgetBody>, JsonRejection>,
 ) -> Answer<StatusCode> {
-    let Whom { node } = told(whom, r#"{"node": NAME}"#)?;
+    let ForgetBody { node } = told(whom, r#"{"node": NAME}"#)?;
     let node = node.parse().map_err(wrong)?;
     shared.cluster.forget(&node).await.map_err(|e| match e {
         ForgetError::Unknown { .. } => Refused::new(StatusCode::NOT_FOUND, e),
@@ -86,16 +86,16 @@ pub(super) async fn change_metadata(
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Words {
+pub(super) struct TextBody {
     text: String,
 }
 
 /// Sends a text to every member. There are no replies.
 pub(super) async fn broadcast(
     State(shared): State<Shared>,
-    words: Result<Json<Words>, JsonRejection>,
+    words: Result<Json<TextBody>, JsonRejection>,
 ) -> Answer<StatusCode> {
-    let Words { text } = told(words, r#"{"text": TEXT}"#)?;
+    let TextBody { text } = told(words, r#"{"text": TEXT}"#)?;
     shared.cluster.broadcast(text).await.map_err(wrong)?;
     Ok(StatusCode::ACCEPTED)
 }

@@ -14,7 +14,7 @@ use crate::cli::Role;
 #[derive(Debug, Clone)]
 pub(super) enum Visitor {
     /// Any user of this machine.
-    Somebody(Role),
+    LocalUser(Role),
     /// The user who runs the agent.
     Owner,
     /// A client on another machine, with a certificate.
@@ -23,18 +23,18 @@ pub(super) enum Visitor {
 
 impl Visitor {
     /// Completes when the client's link is about to close, after which nothing more can be sent.
-    pub(super) async fn must_go(self) {
+    pub(super) async fn closing(self) {
         match self {
             Self::Client(context, _) => context.winding_down().await,
-            Self::Somebody(_) | Self::Owner => std::future::pending().await,
+            Self::LocalUser(_) | Self::Owner => std::future::pending().await,
         }
     }
 
     /// An error says how the caller can get permission.
     fn may_operate(&self) -> Result<(), String> {
         match self {
-            Self::Owner | Self::Somebody(Role::Operate) | Self::Client(_, Role::Operate) => Ok(()),
-            Self::Somebody(Role::Read) => Err(
+            Self::Owner | Self::LocalUser(Role::Operate) | Self::Client(_, Role::Operate) => Ok(()),
+            Self::LocalUser(Role::Read) => Err(
                 "every user of this machine can reach this address, so it is read-only: give the agent a socket as well (--admin PATH) and ask there, or \
                  start it with --admin-role operate"
                     .to_owned(),

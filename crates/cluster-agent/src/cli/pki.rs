@@ -20,7 +20,7 @@ pub(crate) enum PkiCommand {
         /// The directory created by `pki init`
         dir: PathBuf,
         #[command(flatten)]
-        whom: Whom,
+        whom: Subject,
         /// How long the certificate is valid [default: as long as the previous one, or a year]
         #[arg(long = "for", value_name = "SPAN")]
         lifetime: Option<humantime::Duration>,
@@ -30,7 +30,7 @@ pub(crate) enum PkiCommand {
         /// The directory for the key and the request; created if it does not exist
         dir: PathBuf,
         #[command(flatten)]
-        whom: Whom,
+        whom: Subject,
         /// The cluster's name [default: that of the directory's authority]
         #[arg(long, value_name = "NAME")]
         cluster: Option<String>,
@@ -68,14 +68,14 @@ pub(crate) enum PkiCommand {
         /// The directory created by `pki init`
         dir: PathBuf,
         #[command(flatten)]
-        whom: Whom,
+        whom: Subject,
     },
 }
 
 /// A node or a client.
 #[derive(Debug, Clone, Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct Whom {
+pub(crate) struct Subject {
     /// The node's name
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<NodeId>,

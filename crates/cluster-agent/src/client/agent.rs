@@ -17,7 +17,7 @@ use crate::keys::Keys;
 const CONNECT: Duration = Duration::from_secs(5);
 
 /// How long closing the connections may take.
-const GOODBYE: Duration = Duration::from_millis(500);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An agent.
 #[derive(Debug, Clone)]
@@ -100,7 +100,7 @@ impl Agent {
     /// Closes the connections.
     pub(crate) async fn leave(self) {
         if let Way::Links(connections) = self.way {
-            connections.close(GOODBYE).await;
+            connections.close(CLOSE_TIMEOUT).await;
         }
     }
 }

@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Patient, Silence, States};
+use super::{Answer, Examinee, Silence, States};
 use crate::spans::in_words;
 
 /// Clocks may differ by this much without harm.
@@ -50,15 +50,15 @@ pub(super) fn some<T: AsRef<str>>(nodes: &[T]) -> String {
 }
 
 /// All findings, problems first.
-pub(super) fn of(patients: &[Patient], states: &States) -> Vec<Finding> {
+pub(super) fn of(examinees: &[Examinee], states: &States) -> Vec<Finding> {
     let answers: BTreeMap<&str, &Answer> =
-        patients.iter().filter_map(|patient| Some((&*patient.node, patient.answer.as_ref().ok()?))).collect();
+        examinees.iter().filter_map(|examinee| Some((&*examinee.node, examinee.answer.as_ref().ok()?))).collect();
     let mut found = Vec::new();
-    found.extend(silent(patients));
-    found.extend(ailing(&answers));
+    found.extend(silent(examinees));
+    found.extend(own_problems(&answers));
     found.extend(clocks(&answers));
     found.extend(settings(&answers));
-    found.extend(sights(&answers, states));
+    found.extend(disputed(&answers, states));
     found.extend(paths(&answers));
     found.extend(narrow_paths(&answers));
     found.extend(drops(&answers));
@@ -67,29 +67,29 @@ pub(super) fn of(patients: &[Patient], states: &States) -> Vec<Finding> {
     found
 }
 
-fn silent(patients: &[Patient]) -> Vec<Finding> {
-    let strangers: Vec<String> = patients
+fn silent(examinees: &[Examinee]) -> Vec<Finding> {
+    let non_agents: Vec<String> = examinees
         .iter()
-        .filter(|patient| matches!(patient.answer, Err(Silence::NoAgent)))
-        .map(|patient| patient.node.clone())
+        .filter(|examinee| matches!(examinee.answer, Err(Silence::NoAgent)))
+        .map(|examinee| examinee.node.clone())
         .collect();
-    let unreachable = patients.iter().filter_map(|patient| match &patient.answer {
+    let unreachable = examinees.iter().filter_map(|examinee| match &examinee.answer {
         Err(Silence::Unreachable(why)) => Some(Finding {
             level: Level::Problem,
-            nodes: vec![patient.node.clone()],
+            nodes: vec![examinee.node.clone()],
             what: format!("it is a live member but did not report its status: {why}"),
             remedy: "look at its log, and at what `cluster explain` says of it here".into(),
         }),
         _ => None,
     });
-    let gone = patients.iter().filter_map(|patient| {
-        let (level, what, remedy) = match &patient.answer {
+    let gone = examinees.iter().filter_map(|examinee| {
+        let (level, what, remedy) = match &examinee.answer {
             Err(Silence::Failed(span)) => (
                 Level::Problem,
                 format!("it has failed, {} ago", in_words(*span)),
                 format!(
                     "`cluster explain {0}` says why; restart it, or remove it if it will not return: `cluster forget {0}`",
-                    patient.node
+                    examinee.node
                 ),
             ),
             Err(Silence::Away(span)) => {
@@ -97,19 +97,19 @@ fn silent(patients: &[Patient]) -> Vec<Finding> {
             }
             _ => return None,
         };
-        Some(Finding { level, nodes: vec![patient.node.clone()], what, remedy })
+        Some(Finding { level, nodes: vec![examinee.node.clone()], what, remedy })
     });
-    let strangers = (!strangers.is_empty()).then(|| Finding {
+    let non_agents = (!non_agents.is_empty()).then(|| Finding {
         level: Level::Note,
-        nodes: strangers,
+        nodes: non_agents,
         what: "not an agent of this version: its view is unknown".into(),
         remedy: "upgrade it if it is an agent; a node inside an application reports through `Cluster::health`".into(),
     });
-    unreachable.chain(gone).chain(strangers).collect()
+    unreachable.chain(gone).chain(non_agents).collect()
 }
 
 /// Problems that agents report about themselves, grouped, because several may have the same one.
-fn ailing(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
+fn own_problems(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
     let mut told: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (node, answer) in answers {
         for problem in &answer.checkup.problems {
@@ -177,7 +177,7 @@ fn settings(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
 }
 
 /// Members that have answered, although others do not see them as alive.
-fn sights(answers: &BTreeMap<&str, &Answer>, states: &States) -> Vec<Finding> {
+fn disputed(answers: &BTreeMap<&str, &Answer>, states: &States) -> Vec<Finding> {
     let mut found = Vec::new();
     for node in answers.keys() {
         let mut told: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -273,23 +273,23 @@ fn versions(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Checkup, Sight, beyond};
+    use super::super::{Checkup, PeerView, beyond};
     use super::*;
     use std::time::Duration;
 
     /// The findings of an agent that sees all patients as alive.
-    fn of(patients: &[Patient]) -> Vec<Finding> {
-        let states = patients.iter().map(|patient| (patient.node.clone(), "alive".into())).collect();
-        let mut patients = patients.to_vec();
-        for answer in patients.iter_mut().flat_map(|patient| &mut patient.answer) {
+    fn of(examinees: &[Examinee]) -> Vec<Finding> {
+        let states = examinees.iter().map(|examinee| (examinee.node.clone(), "alive".into())).collect();
+        let mut examinees = examinees.to_vec();
+        for answer in examinees.iter_mut().flat_map(|examinee| &mut examinee.answer) {
             answer.checkup.sees = beyond(&states, answer.checkup.sees.clone());
         }
-        super::of(&patients, &states)
+        super::of(&examinees, &states)
     }
 
     #[test]
     fn sights_that_say_nothing_new_are_left_out_and_not_missed() {
-        let mut all = well();
+        let mut all = healthy();
         let sees = &mut all[0].answer.as_mut().unwrap().checkup.sees;
         sees[1].round_trip_us = None;
         let states = ["a", "b", "c"].map(|node| (node.into(), "alive".into())).into();
@@ -298,9 +298,9 @@ mod tests {
     }
 
     /// Three agents without problems.
-    fn well() -> Vec<Patient> {
+    fn healthy() -> Vec<Examinee> {
         let names = ["a", "b", "c"];
-        let sight = |node: &str| Sight {
+        let sight = |node: &str| PeerView {
             node: node.into(),
             state: "alive".into(),
             round_trip_us: Some(900),
@@ -315,16 +315,16 @@ mod tests {
             ..Checkup::default()
         };
         let answer = Answer { took: Duration::from_millis(3), clock_ahead_ms: 0, checkup };
-        names.map(|node| Patient { node: node.into(), answer: Ok(answer.clone()) }).to_vec()
+        names.map(|node| Examinee { node: node.into(), answer: Ok(answer.clone()) }).to_vec()
     }
 
     #[test]
     fn each_trouble_alone_is_said_with_its_remedy() {
-        assert_eq!(of(&well()), []);
+        assert_eq!(of(&healthy()), []);
         assert_eq!(of(&[]), []);
-        type Trouble = fn(&mut [Patient]);
-        fn answer(patient: &mut Patient) -> &mut Answer {
-            patient.answer.as_mut().unwrap()
+        type Trouble = fn(&mut [Examinee]);
+        fn answer(examinee: &mut Examinee) -> &mut Answer {
+            examinee.answer.as_mut().unwrap()
         }
         let troubles: [(&str, Trouble); 15] = [
             ("failed", |all| all[1].answer = Err(Silence::Failed(Duration::from_millis(72_300)))),
@@ -332,8 +332,8 @@ mod tests {
             ("silent", |all| all[1].answer = Err(Silence::Unreachable("no reply from b within 1.5s".into()))),
             ("no agent", |all| all[1].answer = Err(Silence::NoAgent)),
             ("two ail", |all| {
-                for patient in &mut all[1..] {
-                    answer(patient).checkup.problems = vec!["2 of 4 control links are down".into()];
+                for examinee in &mut all[1..] {
+                    answer(examinee).checkup.problems = vec!["2 of 4 control links are down".into()];
                 }
             }),
             ("a clock", |all| answer(&mut all[0]).clock_ahead_ms = -12_300),
@@ -344,8 +344,8 @@ mod tests {
             ("settings", |all| answer(&mut all[2]).checkup.settings[0].1 = "15s".into()),
             ("failed for one", |all| answer(&mut all[0]).checkup.sees[1].state = "failed".into()),
             ("unknown to two", |all| {
-                for patient in &mut all[..2] {
-                    answer(patient).checkup.sees.pop();
+                for examinee in &mut all[..2] {
+                    answer(examinee).checkup.sees.pop();
                 }
             }),
             ("a long path", |all| answer(&mut all[0]).checkup.sees[2].round_trip_us = Some(640_000)),
@@ -363,7 +363,7 @@ mod tests {
             ("versions", |all| answer(&mut all[0]).checkup.version = "0.9.0".into()),
         ];
         let told = troubles.map(|(name, trouble)| {
-            let mut all = well();
+            let mut all = healthy();
             trouble(&mut all);
             let found = of(&all);
             assert!(found.len() <= 1, "{name}: {found:?}");
@@ -376,7 +376,7 @@ mod tests {
     fn many_names_are_cut_and_problems_come_first() {
         assert_eq!(some(&["a"; 6]), "a, a, a, a, a, a");
         assert_eq!(some(&["a"; 50]), "a, a, a, a, a, a and 44 others");
-        let mut all = well();
+        let mut all = healthy();
         all[0].answer = Err(Silence::NoAgent);
         all[1].answer = Err(Silence::Unreachable("no way".into()));
         assert_eq!(of(&all).iter().map(|finding| finding.level).collect::<Vec<_>>(), [Level::Problem, Level::Note]);

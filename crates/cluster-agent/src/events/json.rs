@@ -8,7 +8,7 @@ use cluster_manager::{
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{Ready, Say};
+use super::{Ready, Record};
 use crate::spans::{micros, millis};
 use crate::texts::Heard;
 
@@ -31,24 +31,24 @@ struct Line<'a> {
 }
 
 /// `boot` is when the process started, since 1970.
-pub(super) fn line(say: &Say<'_>, boot: Duration) -> String {
+pub(super) fn line(say: &Record<'_>, boot: Duration) -> String {
     let line = match say {
-        Say::Ready(ready) => return ready_line(ready),
-        Say::Event { seq, event } => event_line(Some(*seq), event).timed(boot),
-        Say::Lagged { at, seq, of, missed } => {
+        Record::Ready(ready) => return ready_line(ready),
+        Record::Event { seq, event } => event_line(Some(*seq), event).timed(boot),
+        Record::Lagged { at, seq, of, missed } => {
             let rest = object(json!({ "of": of, "missed": missed }));
             Line { at_ms: Some(millis(*at)), seq: Some(*seq), event: "lagged", rest, ..Line::default() }.timed(boot)
         }
-        Say::Snapshot { at, seq, members, own } => {
+        Record::Snapshot { at, seq, members, own } => {
             let rest = object(json!({ "members": snapshot(members, own) }));
             Line { at_ms: Some(millis(*at)), seq: Some(*seq), event: "snapshot", rest, ..Line::default() }.timed(boot)
         }
-        Say::Message { at, seq, heard } => {
+        Record::Message { at, seq, heard } => {
             let (node, rest) = (Some(heard.from.as_str()), object(json!({ "text": heard.text })));
             Line { at_ms: Some(millis(*at)), seq: Some(*seq), event: "message", node, rest, ..Line::default() }
                 .timed(boot)
         }
-        Say::Shutdown(report) => {
+        Record::Shutdown(report) => {
             let phases: Vec<Value> = report.phases.iter().map(phase).collect();
             Line { event: "shutdown", rest: object(json!({ "phases": phases })), ..Line::default() }
         }

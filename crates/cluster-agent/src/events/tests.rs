@@ -18,7 +18,7 @@ fn claim(name: &str) -> Claim {
     Claim { facts: Facts::NONE.back_within(Duration::from_secs(90)), ..alive }
 }
 
-fn both(say: &Say<'_>) -> String {
+fn both(say: &Record<'_>) -> String {
     format!("{}\n{}\n", text::line(say), json::line(say, BOOT))
 }
 
@@ -69,7 +69,7 @@ fn every_event_has_a_sentence_and_an_object() {
     let mut words = Vec::from_iter(kinds.iter().map(EventKind::as_str));
     words.dedup();
     assert_eq!(words, EventKind::WORDS);
-    let lines = kinds.map(|kind| both(&Say::Event { seq: 4, event: &Event { at: Instant::START + AT, kind } }));
+    let lines = kinds.map(|kind| both(&Record::Event { seq: 4, event: &Event { at: Instant::START + AT, kind } }));
     insta::assert_snapshot!(lines.concat());
 }
 
@@ -81,9 +81,9 @@ fn a_reader_that_lags_is_told_and_gets_a_snapshot() {
     }
     let heard = Heard { from: node("b"), text: "hello".into() };
     let lines = [
-        both(&Say::Lagged { at: AT, seq: 4, of: "events", missed: 9 }),
-        both(&Say::Snapshot { at: AT, seq: 5, members: &registry.snapshot(), own: &node("a") }),
-        both(&Say::Message { at: AT, seq: 6, heard: &heard }),
+        both(&Record::Lagged { at: AT, seq: 4, of: "events", missed: 9 }),
+        both(&Record::Snapshot { at: AT, seq: 5, members: &registry.snapshot(), own: &node("a") }),
+        both(&Record::Message { at: AT, seq: 6, heard: &heard }),
         streamed(&Delivery::Lagged { missed: 9 }, BOOT).2,
         streamed_text(&heard),
     ];

@@ -2,25 +2,25 @@
 
 use cluster_manager::{Accusation, Event, EventKind, Evidence, Finding, HealthFault};
 
-use super::Say;
+use super::Record;
 use crate::plain::plain;
 
-pub(super) fn line(say: &Say<'_>) -> String {
+pub(super) fn line(say: &Record<'_>) -> String {
     match say {
-        Say::Ready(ready) => {
+        Record::Ready(ready) => {
             let admin = ready.admin.iter().map(|place| format!(", admin on {place}")).collect::<String>();
             format!("{} listens on {}{admin}", ready.node, ready.bind)
         }
-        Say::Event { event, .. } => event_line(event),
-        Say::Lagged { of, missed, .. } => format!("(too slow: {missed} {of} were missed)"),
-        Say::Snapshot { members, .. } => {
+        Record::Event { event, .. } => event_line(event),
+        Record::Lagged { of, missed, .. } => format!("(too slow: {missed} {of} were missed)"),
+        Record::Snapshot { members, .. } => {
             let list = members.iter().map(|m| format!("{} {}", m.node(), m.state())).collect::<Vec<_>>().join(", ");
             format!("members now: {list}")
         }
-        Say::Message { at, heard, .. } => {
+        Record::Message { at, heard, .. } => {
             format!("{:9.3}  {:<12} says: {}", at.as_secs_f64(), heard.from, plain(&heard.text))
         }
-        Say::Shutdown(report) => format!("shut down:\n{}", report.to_string().trim_end()),
+        Record::Shutdown(report) => format!("shut down:\n{}", report.to_string().trim_end()),
     }
 }
 

@@ -156,7 +156,7 @@ impl RingPlan {
         slots
     }
 
-    fn everybody_but(&self, node: &NodeId) -> Vec<NodeId> {
+    fn all_except(&self, node: &NodeId) -> Vec<NodeId> {
         let mut others: Vec<NodeId> =
             self.members.iter().filter(|place| place.node != *node).map(|place| place.node.clone()).collect();
         others.sort_unstable();
@@ -170,7 +170,7 @@ impl RingPlan {
     /// The members that this node observes.
     fn subjects(&self) -> Vec<NodeId> {
         if self.is_complete(&self.own) {
-            return self.everybody_but(&self.own);
+            return self.all_except(&self.own);
         }
         let Some(own) = self.members.find(&self.own) else { return Vec::new() };
         let mut mine: Vec<NodeId> = self
@@ -199,10 +199,10 @@ impl RingPlan {
             let looks = if zoned { r.checked_sub(self.inside()).map_or(1, outside_within) } else { 1 };
             candidates.extend(ring.before(&self.members, place).take(r + looks));
             if self.impaired >= IMPAIRED_MIN {
-                let well = |slot: &u32| self.members.at(*slot).is_some_and(|place| !place.impaired);
+                let healthy = |slot: &u32| self.members.at(*slot).is_some_and(|place| !place.impaired);
                 let mut passed = 0;
                 candidates.extend(ring.before(&self.members, place).take_while(|slot| {
-                    passed += usize::from(well(slot));
+                    passed += usize::from(healthy(slot));
                     passed <= self.rings.len() * 2
                 }));
             }
@@ -296,7 +296,7 @@ impl ProbePlan for RingPlan {
             return self.observers.clone();
         }
         if self.is_complete(subject) {
-            return self.everybody_but(subject);
+            return self.all_except(subject);
         }
         let slots = self.observer_slots(subject);
         let mut observers = Vec::with_capacity(slots.len());
@@ -352,7 +352,7 @@ impl ProbePlan for RingPlan {
         self.turns.take(now)
     }
 
-    fn note_told_turn(&mut self, now: Instant, subject: &NodeId, turn_in: Duration) {
+    fn note_given_turn(&mut self, now: Instant, subject: &NodeId, turn_in: Duration) {
         self.turns.tell(now, subject, turn_in, self.period);
     }
 

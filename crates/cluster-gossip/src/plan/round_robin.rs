@@ -98,7 +98,7 @@ impl ProbePlan for RoundRobinPlan {
         None
     }
 
-    fn note_told_turn(&mut self, _now: Instant, _subject: &NodeId, _turn_in: Duration) {}
+    fn note_given_turn(&mut self, _now: Instant, _subject: &NodeId, _turn_in: Duration) {}
 
     fn turn_of(&self, _now: Instant, _observer: &NodeId) -> Option<Duration> {
         None

@@ -32,7 +32,7 @@ const INTRODUCED_WITHIN: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) struct Bodies {
     /// For each version that was announced but not requested yet, the node that announced it.
-    tellers: BTreeMap<NodeId, NodeId>,
+    sources: BTreeMap<NodeId, NodeId>,
     /// Newcomers that are not introduced yet, and the latest time at which they will be.
     unintroduced: BTreeMap<NodeId, Instant>,
     /// When to request the metadata that was announced lately.
@@ -45,7 +45,7 @@ pub(super) struct Bodies {
 impl Default for Bodies {
     fn default() -> Self {
         let (soon, again) = (Instant::END, Instant::END);
-        Self { tellers: BTreeMap::new(), unintroduced: BTreeMap::new(), soon, again, pause: Duration::ZERO }
+        Self { sources: BTreeMap::new(), unintroduced: BTreeMap::new(), soon, again, pause: Duration::ZERO }
     }
 }
 
@@ -57,7 +57,7 @@ impl Bodies {
 
 impl Swim {
     /// News of a member was accepted from `from`, so the member's metadata may be missing now.
-    pub(super) fn note_told_of(&mut self, now: Instant, node: &NodeId, from: &NodeId, is_new: bool) {
+    pub(super) fn note_announced(&mut self, now: Instant, node: &NodeId, from: &NodeId, is_new: bool) {
         if !self.view.lacking().contains(node) {
             return;
         }
@@ -65,7 +65,7 @@ impl Swim {
         if is_new && !self.in_list {
             self.bodies.unintroduced.insert(node.clone(), now + INTRODUCED_WITHIN);
         }
-        self.bodies.tellers.insert(node.clone(), from.clone());
+        self.bodies.sources.insert(node.clone(), from.clone());
         self.bodies.soon = self.bodies.soon.min(now + SOON);
     }
 
@@ -101,7 +101,7 @@ impl Swim {
             self.bodies.again = if self.view.lacking().is_empty() { Instant::END } else { now + self.bodies.pause };
             self.bodies.soon = Instant::END;
         } else if now >= self.bodies.soon {
-            let told = self.bodies.tellers.keys().filter(|node| self.view.lacking().contains(*node)).cloned().collect();
+            let told = self.bodies.sources.keys().filter(|node| self.view.lacking().contains(*node)).cloned().collect();
             self.ask_for_bodies(told);
             self.bodies.soon = Instant::END;
             self.ask_for_bodies_soon(now);
@@ -109,11 +109,11 @@ impl Swim {
     }
 
     fn ask_for_bodies(&mut self, lacking: Vec<NodeId>) {
-        let (warm, tellers) = (self.warm(), std::mem::take(&mut self.bodies.tellers));
-        let Some(anybody) = self.any_of(&warm) else { return };
+        let (live_linked, sources) = (self.live_linked(), std::mem::take(&mut self.bodies.sources));
+        let Some(anybody) = self.any_of(&live_linked) else { return };
         let mut asked: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
         for node in lacking {
-            let asks = [Some(&node), tellers.get(&node)].into_iter().flatten().find(|asks| warm.contains(asks));
+            let asks = [Some(&node), sources.get(&node)].into_iter().flatten().find(|asks| live_linked.contains(asks));
             asked.entry(asks.unwrap_or(&anybody).clone()).or_default().push(node);
         }
         for (to, mut nodes) in asked {

@@ -1,6 +1,6 @@
 //! What each datagram carries. Every datagram carries news, and urgent news gets datagrams of its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,6 +43,14 @@ const CORRECTED_EVERY: Duration = Duration::from_millis(100);
 /// A sequence number that no ping has, so that no ack matches it.
 const NO_PING: u64 = 0;
 
+/// Answers to outdated news, by the peer that sent it and the member that it was about.
+#[derive(Debug, Default)]
+pub(super) struct Corrections {
+    pub(super) due: BTreeSet<(NodeId, NodeId)>,
+    /// When each was last sent.
+    sent: BTreeMap<(NodeId, NodeId), Instant>,
+}
+
 impl Swim {
     /// Sends a message and fills the datagram with news.
     pub(super) fn send(&mut self, now: Instant, to: &NodeId, kind: DatagramKind, seq: u64, target: Option<&NodeId>) {
@@ -57,9 +65,9 @@ impl Swim {
             return;
         }
         let limit = transmissions(self.view.live() + 1);
-        self.user_broadcasts.note_told(&broadcasts, limit + BROADCASTS_MORE);
+        self.user_broadcasts.note_sent(&broadcasts, limit + BROADCASTS_MORE);
         for news in &told {
-            self.queue.note_told(news, limit);
+            self.queue.note_sent(news, limit);
         }
     }
 
@@ -156,7 +164,7 @@ impl Swim {
     }
 
     /// Handles a broadcast. If it is new, it is delivered to the application and passed on.
-    pub(super) fn hear_broadcast(&mut self, broadcast: &Broadcast) {
+    pub(super) fn handle_broadcast(&mut self, broadcast: &Broadcast) {
         let origin = &broadcast.id.origin;
         let Some(life) = self.view.claim(origin).map(|claim| claim.life) else { return };
         if self.user_broadcasts.hear(broadcast, life) {
@@ -173,7 +181,7 @@ impl Swim {
         match claim.state {
             State::Suspect => Some(self.accusation(now, claim.clone())),
             // A member that leaves knows that it does. But a live member must hear that others believe it has left.
-            State::Away | State::Failed | State::Left => self.word_of(node),
+            State::Away | State::Failed | State::Left => self.update_of(node),
             State::Alive => None,
         }
     }
@@ -181,9 +189,9 @@ impl Swim {
     /// The update for a piece of news. `None` if the news is outdated, or if `to` does not need to hear it.
     fn update_for(&self, now: Instant, news: &News, to: &NodeId) -> Option<Update> {
         match news {
-            News::Claim(node) if *node == self.own.node => Some(self.own_word()),
+            News::Claim(node) if *node == self.own.node => Some(self.own_update()),
             News::Claim(node) => {
-                let word = self.word_of(node)?;
+                let word = self.update_of(node)?;
                 // A member knows that it is alive. But another life under its name is news to it.
                 let same_life = self.links.get(to).is_some_and(|peer| peer.life == word.claim.life);
                 (node != to || !same_life).then_some(word)
@@ -192,7 +200,7 @@ impl Swim {
                 let told = self.vote_of(subject, accuser, now);
                 let (vote, proof) = told.filter(|(vote, proof)| {
                     // This node may send its own vote unsigned, over its own link.
-                    vote.accuser == self.own.node || self.can_tell(proof.as_ref())
+                    vote.accuser == self.own.node || self.can_relay(proof.as_ref())
                 })?;
                 Some(Update { claim: self.view.claim(subject)?.clone(), vote: Some(vote), proof })
             }
@@ -201,12 +209,12 @@ impl Swim {
     }
 
     /// This node's own claim.
-    pub(super) fn own_word(&self) -> Update {
+    pub(super) fn own_update(&self) -> Update {
         Update { claim: self.own.clone(), vote: None, proof: self.own_proof.clone() }
     }
 
     /// The record of a member as an update, with its signature if it made the claim itself.
-    pub(super) fn word_of(&self, node: &NodeId) -> Option<Update> {
+    pub(super) fn update_of(&self, node: &NodeId) -> Option<Update> {
         self.view.get(node).map(MemberRecord::word)
     }
 
@@ -216,25 +224,25 @@ impl Swim {
     }
 
     /// The live members that this node is linked to.
-    pub(super) fn warm(&self) -> Vec<NodeId> {
+    pub(super) fn live_linked(&self) -> Vec<NodeId> {
         self.links.keys().filter(|node| self.view.is_live(node)).cloned().collect()
     }
 
     /// A few linked members, chosen at random.
     fn some(&mut self) -> Vec<NodeId> {
-        let mut warm = self.warm();
-        self.draws.shuffle(&mut warm);
-        warm.truncate(self.config.gossip_fanout);
-        warm
+        let mut live_linked = self.live_linked();
+        self.draws.shuffle(&mut live_linked);
+        live_linked.truncate(self.config.gossip_fanout);
+        live_linked
     }
 
     /// Removes news that no linked member needs to hear: votes that were withdrawn, and news about the only listener.
-    fn drop_moot_news(&mut self, now: Instant) {
-        let warm = self.warm();
-        let moot = |news: &&News| warm.iter().all(|to| self.update_for(now, news, to).is_none());
-        let moot: Vec<News> = self.queue.iter().filter(moot).cloned().collect();
-        if !warm.is_empty() {
-            moot.iter().for_each(|news| self.queue.remove(news));
+    fn drop_stale_news(&mut self, now: Instant) {
+        let live_linked = self.live_linked();
+        let stale = |news: &&News| live_linked.iter().all(|to| self.update_for(now, news, to).is_none());
+        let stale: Vec<News> = self.queue.iter().filter(stale).cloned().collect();
+        if !live_linked.is_empty() {
+            stale.iter().for_each(|news| self.queue.remove(news));
         }
     }
 
@@ -247,7 +255,7 @@ impl Swim {
             told |= self.queue.told() > waiting;
         }
         if !told {
-            self.drop_moot_news(now);
+            self.drop_stale_news(now);
         }
         // A datagram holds ten updates. If there are many more, comparing views is faster.
         if self.queue.iter().filter(|news| matches!(news, News::Claim(_))).nth(WHOLE_MAX).is_some() {
@@ -261,18 +269,18 @@ impl Swim {
 
     /// Tells members that sent outdated news what is known here, at once.
     fn correct(&mut self, now: Instant) {
-        if self.corrections.is_empty() {
+        if self.corrections.due.is_empty() {
             return;
         }
         let mut corrections: BTreeMap<NodeId, Vec<Update>> = BTreeMap::new();
-        self.corrected.retain(|_, at| now.since(*at) < CORRECTED_EVERY);
-        for (to, about) in std::mem::take(&mut self.corrections) {
+        self.corrections.sent.retain(|_, at| now.since(*at) < CORRECTED_EVERY);
+        for (to, about) in std::mem::take(&mut self.corrections.due) {
             // Two members that both insist would correct each other as fast as the network allows.
             if self.links.contains_key(&to)
-                && !self.corrected.contains_key(&(to.clone(), about.clone()))
-                && let Some(update) = self.last_word(&about)
+                && !self.corrections.sent.contains_key(&(to.clone(), about.clone()))
+                && let Some(update) = self.last_known(&about)
             {
-                self.corrected.insert((to.clone(), about), now);
+                self.corrections.sent.insert((to.clone(), about), now);
                 corrections.entry(to).or_default().push(update);
             }
         }
@@ -303,8 +311,8 @@ impl Swim {
                 self.timers.next_gossip = self.timers.next_gossip.min(self.timers.urgent_after);
                 return;
             }
-            Urgency::Soon if now < self.deaths.told_after => {
-                self.timers.next_gossip = self.timers.next_gossip.min(self.deaths.told_after);
+            Urgency::Soon if now < self.deaths.batch_until => {
+                self.timers.next_gossip = self.timers.next_gossip.min(self.deaths.batch_until);
                 return;
             }
             Urgency::Some => {
@@ -312,10 +320,10 @@ impl Swim {
                 self.some()
             }
             Urgency::Soon => {
-                self.deaths.told_after = now + SOON;
+                self.deaths.batch_until = now + SOON;
                 self.some()
             }
-            Urgency::Everybody => self.warm(),
+            Urgency::Everybody => self.live_linked(),
         };
         for to in listeners {
             self.send_filled(now, &to, DatagramKind::Gossip, 0, None);

@@ -19,11 +19,11 @@ use crate::wire::{Answer, Entry, Request};
 #[derive(Debug)]
 pub(super) struct Pending {
     pub(super) to: NodeId,
-    what: What,
+    what: Purpose,
 }
 
 #[derive(Debug)]
-enum What {
+enum Purpose {
     Join,
     Sync,
     Compare(Comparison),
@@ -46,14 +46,14 @@ impl Swim {
     pub fn join(&mut self, via: &NodeId) {
         // The metadata is included whatever its length: the member that admits this node is to know all of it.
         let metadata = (!self.own_metadata.is_empty()).then(|| self.own_metadata.clone());
-        self.request_as(via, &Request::Join(Entry { metadata, ..self.own_entry() }), What::Join);
+        self.request_as(via, &Request::Join(Entry { metadata, ..self.own_entry() }), Purpose::Join);
     }
 
     pub(super) fn request(&mut self, to: &NodeId, request: &Request) {
-        self.request_as(to, request, What::Other);
+        self.request_as(to, request, Purpose::Other);
     }
 
-    fn request_as(&mut self, to: &NodeId, request: &Request, what: What) {
+    fn request_as(&mut self, to: &NodeId, request: &Request, what: Purpose) {
         let token = RequestToken(self.next_token);
         self.next_token += 1;
         self.requests.insert(token, Pending { to: to.clone(), what });
@@ -63,12 +63,12 @@ impl Swim {
 
     pub(super) fn sync_with(&mut self, node: &NodeId) {
         let root = self.digest().root();
-        self.request_as(node, &Request::Sync { root }, What::Sync);
+        self.request_as(node, &Request::Sync { root }, Purpose::Sync);
     }
 
-    pub(super) fn sync_with_somebody(&mut self) {
-        let warm = self.warm();
-        if let Some(peer) = self.any_of(&warm) {
+    pub(super) fn sync_with_any(&mut self) {
+        let live_linked = self.live_linked();
+        if let Some(peer) = self.any_of(&live_linked) {
             self.sync_with(&peer);
         }
     }
@@ -125,38 +125,38 @@ impl Swim {
     pub(super) fn conclude(&mut self, now: Instant, pending: Pending, answer: Result<Answer, String>) {
         let Pending { to, what } = pending;
         match (what, answer) {
-            (What::Join, answer) => match answer.and_then(Page::from_answer) {
+            (Purpose::Join, answer) => match answer.and_then(Page::from_answer) {
                 Ok(page) => self.enter_cluster(now, &to, page),
                 Err(reason) => self.fail_join(to, reason),
             },
-            (What::Compare(comparison), answer) => match answer.and_then(Page::from_answer) {
-                Ok(page) => self.turn_page(now, &to, comparison, page),
+            (Purpose::Compare(comparison), answer) => match answer.and_then(Page::from_answer) {
+                Ok(page) => self.merge_page(now, &to, comparison, page),
                 Err(reason) if comparison.joins => self.fail_join(to, reason),
                 Err(_) => {}
             },
-            (What::Sync, Ok(Answer::Entries(entries))) => {
+            (Purpose::Sync, Ok(Answer::Entries(entries))) => {
                 let theirs = claims_of(&entries);
                 self.learn_comparing(now, entries, &to);
                 self.push_lacking(now, &to, &theirs, ALL_BUCKETS);
             }
-            (What::Sync, Ok(Answer::Buckets(theirs))) => {
+            (Purpose::Sync, Ok(Answer::Buckets(theirs))) => {
                 let own = self.digest();
                 let pairs = ALL_BUCKETS.zip(own.buckets().iter().zip(&theirs));
                 let differing = pairs.filter(|(_, (own, theirs))| own != theirs).map(|(bucket, _)| bucket);
                 self.compare(now, &to, differing.collect(), false);
             }
-            (What::Other, Ok(Answer::Entries(entries))) => self.learn_all(now, entries, &to),
-            (What::Other, Ok(Answer::Certificates(held))) => self.learn_certificates(now, &held),
+            (Purpose::Other, Ok(Answer::Entries(entries))) => self.learn_all(now, entries, &to),
+            (Purpose::Other, Ok(Answer::Certificates(held))) => self.learn_certificates(now, &held),
             // The answer to a probe has served as a sign of life. A failed exchange is repeated at its next regular
             // time.
-            (What::Sync | What::Other, _) => {}
+            (Purpose::Sync | Purpose::Other, _) => {}
         }
     }
 
     /// A member has let this node in, and sent the first page of its view.
     fn enter_cluster(&mut self, now: Instant, via: &NodeId, Page { entries, next }: Page) {
         let theirs = claims_of(&entries);
-        self.reputation.begin_anew();
+        self.reputation.note_joined();
         self.learn_all(now, entries, via);
         let mut listed: BTreeSet<u8> = ALL_BUCKETS.collect();
         let rest = split_at(&mut listed, next);
@@ -176,7 +176,7 @@ impl Swim {
         if !buckets.is_empty() {
             let Page { entries, next } = self.page_of(now, buckets.iter().copied());
             let later = split_at(&mut buckets, next);
-            let what = What::Compare(Comparison { asked: buckets.clone(), later, joins });
+            let what = Purpose::Compare(Comparison { asked: buckets.clone(), later, joins });
             self.request_as(to, &Request::Compare { buckets, entries }, what);
         } else if joins {
             self.emit(Output::Joined { via: to.clone() });
@@ -184,7 +184,7 @@ impl Swim {
     }
 
     /// Merges one page of a comparison, and asks for the next.
-    fn turn_page(&mut self, now: Instant, to: &NodeId, comparison: Comparison, Page { entries, next }: Page) {
+    fn merge_page(&mut self, now: Instant, to: &NodeId, comparison: Comparison, Page { entries, next }: Page) {
         let forgotten = self.forgotten_of(entries.iter().map(|entry| &entry.update.claim));
         self.learn_comparing(now, entries, to);
         if !forgotten.is_empty() {

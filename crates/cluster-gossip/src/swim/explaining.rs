@@ -13,7 +13,7 @@ use crate::wire::Vote;
 /// What the core knows about one member. Durations are as of the moment of the call.
 ///
 /// ```
-/// use cluster_gossip::swim::Acquainted;
+/// use cluster_gossip::swim::Prejoined;
 /// use cluster_gossip::{Grounds, PeerInfo, Probing, SwimConfig};
 /// use cluster_types::{Claim, Incarnation, Instant, Life, NodeId, Seed, State};
 /// use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ use crate::wire::Vote;
 /// // The core of a, in a cluster of two. There is a link to b.
 /// let (a, b): (NodeId, NodeId) = ("a".parse()?, "b".parse()?);
 /// let claims = [alive(&a, 1), alive(&b, 2)];
-/// let both = Acquainted::new(SwimConfig::lan(), &"demo".parse()?, &claims, Seed::new(1), now);
+/// let both = Prejoined::new(SwimConfig::lan(), &"demo".parse()?, &claims, Seed::new(1), now);
 /// let mut swim = both.core_of(claims[0].clone(), boot_ms, Seed::new(1), now);
 /// swim.handle_link_up(now, PeerInfo::from(&claims[1]));
 ///
@@ -124,7 +124,7 @@ impl Swim {
             linked: self.links.contains_key(node),
             last_sign: contact.map(|contact| now.since(contact.last_sign)),
             rtt: contact.and_then(|contact| contact.rtt.smoothed()),
-            phi_milli: contact.and_then(|contact| contact.pulse.as_ref()).map(|pulse| pulse.phi_milli(now)),
+            phi_milli: contact.and_then(|contact| contact.beats.as_ref()).map(|beats| beats.phi_milli(now)),
             unhealthy: contact.is_some_and(|contact| contact.unhealthy),
             deaf: self.is_deaf(node),
             clock_offset: if known.is_some() { self.clock_offset_of(node) } else { self.clock_offset() },

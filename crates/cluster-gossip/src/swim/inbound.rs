@@ -13,7 +13,7 @@ impl Swim {
         let datagram = match Datagram::decode(bytes) {
             Ok(datagram) => datagram,
             Err(error) => {
-                self.hear_unreadable(now, from, &error);
+                self.handle_unreadable(now, from, &error);
                 return self.flush(now);
             }
         };
@@ -23,7 +23,7 @@ impl Swim {
         let Datagram { kind, seq, target, turn, unhealthy, deaf, unix_s, updates, broadcasts, skipped } = datagram;
         self.stats.unknown += skipped;
         if kind == DatagramKind::Ack {
-            self.hear_ack(now, from, seq, turn, unhealthy);
+            self.handle_ack(now, from, seq, turn, unhealthy);
         }
         if let Some(unix_s) = unix_s {
             self.note_clock(now, from, unix_s);
@@ -32,7 +32,7 @@ impl Swim {
         for update in updates {
             self.learn(now, update, from);
         }
-        broadcasts.iter().for_each(|broadcast| self.hear_broadcast(broadcast));
+        broadcasts.iter().for_each(|broadcast| self.handle_broadcast(broadcast));
         self.handle_message(now, from, kind, (seq, turn), target);
         self.flush(now);
     }
@@ -47,7 +47,7 @@ impl Swim {
                 self.answer(now, peer, request)
             }
             Err(error) => {
-                self.hear_unreadable(now, &peer.node, &error);
+                self.handle_unreadable(now, &peer.node, &error);
                 error.is_unknown_kind().then_some(Answer::Unsupported)
             }
         };
@@ -57,7 +57,7 @@ impl Swim {
 
     /// Something could not be decoded. An unknown kind comes from a later version and is a sign of life like any other.
     /// Anything else is held against the sender.
-    fn hear_unreadable(&mut self, now: Instant, from: &NodeId, error: &WireError) {
+    fn handle_unreadable(&mut self, now: Instant, from: &NodeId, error: &WireError) {
         if error.is_unknown_kind() {
             reachable!(sites::UNKNOWN_KIND);
             self.stats.unknown += 1;
@@ -80,7 +80,7 @@ impl Swim {
                 Ok(answer)
             }
             Err(error) => {
-                self.hear_unreadable(now, &pending.to, &error);
+                self.handle_unreadable(now, &pending.to, &error);
                 Err(error.to_string())
             }
         });

@@ -13,7 +13,7 @@ use std::time::Duration;
 use cluster_sites::{reachable, sometimes};
 use cluster_types::{Instant, NodeId};
 
-use super::round::{Indirect, Round, Stage, Why};
+use super::round::{Cause, Indirect, Round, Stage};
 use super::suspicion::Helpers;
 use super::view::MemberRecord;
 use super::{Output, Swim};
@@ -46,7 +46,7 @@ pub(super) const VOUCHED_PERIODS_PROVEN: u32 = 60;
 
 impl Swim {
     /// The direct stage of a round has ended without an answer: asks the linked helpers, and tries a stream.
-    pub(super) fn ask_others(&mut self, now: Instant, seq: u64, round: Round) {
+    pub(super) fn probe_indirect(&mut self, now: Instant, seq: u64, round: Round) {
         let target = round.target.clone();
         let mut helpers = self.plan.helpers_for(&target);
         helpers.retain(|helper| self.links.contains_key(helper));
@@ -78,8 +78,8 @@ impl Swim {
     fn helpers_to_dial(&self, now: Instant, round: &Round) -> BTreeSet<NodeId> {
         let Stage::Indirect(Indirect { asked, dialled: None, .. }) = &round.stage else { return BTreeSet::new() };
         let target = &round.target;
-        let path_failed = round.sent || round.why == Why::LinkLost || self.unreachable.contains(target);
-        let wider_trouble = round.why == Why::LookingAround || self.suspects.len() >= SEVERAL || self.hears_nobody(now);
+        let path_failed = round.sent || round.why == Cause::LinkLost || self.unreachable.contains(target);
+        let wider_trouble = round.why == Cause::Sweep || self.suspects.len() >= SEVERAL || self.hears_nobody(now);
         if !path_failed || wider_trouble || self.suspects.contains(target) {
             return BTreeSet::new();
         }
@@ -102,7 +102,7 @@ impl Swim {
         self.rounds.insert(seq, round);
         if many {
             // Finding a mass failure does not wait for the extension.
-            self.look_around(now);
+            self.sweep(now);
         }
     }
 
@@ -130,9 +130,9 @@ impl Swim {
         // Silent helpers only count against this node once they turn out to be alive. Until then, they may be in
         // trouble themselves.
         for helper in indirect.overdue() {
-            *self.unanswering.entry(helper.clone()).or_default() += 1;
+            *self.silent_helpers.entry(helper.clone()).or_default() += 1;
         }
-        let helpers = Helpers { asked: indirect.asked, agreed: indirect.nacks, overdue: round.why == Why::Overdue };
+        let helpers = Helpers { asked: indirect.asked, agreed: indirect.nacks, overdue: round.why == Cause::Overdue };
         // Several members are silent, not just one: check the others too.
         let many = indirect.most_are_silent() || self.suspects.len() >= SEVERAL;
         // If no node was asked in time, none has failed to answer.
@@ -143,7 +143,7 @@ impl Swim {
         if counts {
             self.accuse(now, &round.target, round.started, helpers);
             if many {
-                self.look_around(now);
+                self.sweep(now);
             }
         } else {
             reachable!(sites::NOBODY_FAILED_TO_ANSWER);
@@ -155,20 +155,20 @@ impl Swim {
 
     /// Probes all linked members, at most once per period. When many members die at once, waiting for their turns would
     /// take too long, and few nodes are left to find those whose observers are dead as well.
-    fn look_around(&mut self, now: Instant) {
-        if now < self.timers.look_around_after {
+    fn sweep(&mut self, now: Instant) {
+        if now < self.timers.sweep_after {
             return;
         }
-        self.timers.look_around_after = now + self.config.budget.period();
+        self.timers.sweep_after = now + self.config.budget.period();
         reachable!(sites::LOOKED_AROUND);
-        for node in self.warm() {
+        for node in self.live_linked() {
             let in_vain = self
                 .view
                 .get(&node)
                 .and_then(MemberRecord::contact)
                 .is_some_and(|w| w.suspicion.accuses(&self.own.node));
             if !in_vain {
-                self.start_round_because(now, &node, Why::LookingAround);
+                self.start_round_because(now, &node, Cause::Sweep);
             }
         }
     }
@@ -196,11 +196,11 @@ impl Swim {
         }
         let timeout = self.probe_timeout(target).min(self.config.probe_timeout.mul_f64(0.8));
         let stage = Stage::Helping { deadline: now + timeout, asker: asker.clone(), seq };
-        self.open_round(now, target, stage, Why::Helping);
+        self.open_round(now, target, stage, Cause::Helping);
     }
 
     /// A helper says that the target has answered it.
-    pub(super) fn hear_relayed(&mut self, now: Instant, seq: u64, helper: &NodeId) {
+    pub(super) fn handle_relayed(&mut self, now: Instant, seq: u64, helper: &NodeId) {
         let healthy_deadline = (now + self.config.probe_timeout).max(self.backlog_read_at());
         let Some(Round { stage: Stage::Indirect(indirect), target, started, .. }) = self.rounds.get_mut(seq) else {
             return;
@@ -214,8 +214,8 @@ impl Swim {
         if self.believes_helper(now, helper, (&target, began), asked) {
             reachable!(sites::ANSWERED_THROUGH_ANOTHER);
             self.rounds.remove(seq);
-            self.note_life_through_others(now, &target);
-            self.note_apart(now, &target, began);
+            self.note_indirect_sign(now, &target);
+            self.note_bad_path(now, &target, began);
         }
     }
 
@@ -237,22 +237,22 @@ impl Swim {
 
     /// Others hear a member that this node is linked to but does not hear. If that happens a few times in a row, the
     /// path is at fault and not packet loss.
-    fn note_apart(&mut self, now: Instant, target: &NodeId, began: Instant) {
+    fn note_bad_path(&mut self, now: Instant, target: &NodeId, began: Instant) {
         if !self.links.contains_key(target) {
             return;
         }
         let Some(contact) = self.view.get_mut(target).and_then(MemberRecord::contact_mut) else { return };
-        let since = *contact.apart_since.get_or_insert(began);
+        let since = *contact.bad_path_since.get_or_insert(began);
         if now.since(since) >= APART {
             reachable!(sites::PATH_DIED);
-            contact.apart_since = None;
+            contact.bad_path_since = None;
             self.emit(Output::Disconnect { node: target.clone() });
         } else {
-            self.plan.note_told_turn(now, target, APART_AGAIN);
+            self.plan.note_given_turn(now, target, APART_AGAIN);
         }
     }
 
-    fn note_life_through_others(&mut self, now: Instant, target: &NodeId) {
+    fn note_indirect_sign(&mut self, now: Instant, target: &NodeId) {
         if let Some(known) = self.view.get_mut(target) {
             let contact = known.ensure_contact();
             contact.last_sign = contact.last_sign.max(now);
@@ -261,7 +261,7 @@ impl Swim {
         }
     }
 
-    pub(super) fn hear_nack(&mut self, seq: u64, from: &NodeId) {
+    pub(super) fn handle_nack(&mut self, seq: u64, from: &NodeId) {
         if let Some(Round { stage: Stage::Indirect(Indirect { nacks, silent, .. }), .. }) = self.rounds.get_mut(seq) {
             *nacks += usize::from(silent.remove(from));
         }

@@ -15,7 +15,7 @@ use cluster_sites::reachable;
 use cluster_types::{Claim, Incarnation, Instant, Life, NodeId, State};
 
 use super::dissemination::Urgency;
-use super::round::{Stage, Why};
+use super::round::{Cause, Stage};
 use super::suspicion::Helpers;
 use super::{Output, Swim, view};
 use crate::broadcast::{News, Rank};
@@ -24,7 +24,7 @@ use crate::sites;
 
 /// What was known about a member before this node, while alone, concluded otherwise.
 #[derive(Debug, Clone, Copy)]
-struct Before {
+struct Prior {
     life: Life,
     incarnation: Incarnation,
     state: State,
@@ -34,14 +34,14 @@ struct Before {
 #[derive(Debug)]
 pub(super) struct Isolation {
     last_heard: Instant,
-    concluded: BTreeMap<NodeId, Before>,
+    concluded: BTreeMap<NodeId, Prior>,
     /// When the others are told of this, if none of the members concerned is heard before.
-    aloud_at: Option<Instant>,
+    announce_at: Option<Instant>,
 }
 
 impl Isolation {
     pub(super) const fn new(now: Instant) -> Self {
-        Self { last_heard: now, concluded: BTreeMap::new(), aloud_at: None }
+        Self { last_heard: now, concluded: BTreeMap::new(), announce_at: None }
     }
 
     /// Whether no member was heard after `moment`.
@@ -65,9 +65,9 @@ impl Isolation {
     }
 
     /// Saves the record of a member before it changes. After several changes, the first saved record counts.
-    pub(super) fn note_before(&mut self, claim: &Claim) {
+    pub(super) fn save_prior(&mut self, claim: &Claim) {
         let Claim { life, incarnation, state, .. } = *claim;
-        self.concluded.entry(claim.node.clone()).or_insert(Before { life, incarnation, state });
+        self.concluded.entry(claim.node.clone()).or_insert(Prior { life, incarnation, state });
     }
 }
 
@@ -95,15 +95,15 @@ impl Swim {
     }
 
     /// A node that hears no member probes all linked members: with few members left, their turns are seconds apart.
-    pub(super) fn ask_around_if_alone(&mut self, now: Instant) {
+    pub(super) fn sweep_if_alone(&mut self, now: Instant) {
         if self.hears_nobody(now) {
-            self.warm().iter().for_each(|node| self.start_round_because(now, node, Why::LookingAround));
+            self.live_linked().iter().for_each(|node| self.start_round_because(now, node, Cause::Sweep));
         }
     }
 
     /// A node that hears no member also suspects the members that others observe, because no observer tells it that
     /// they are alive.
-    pub(super) fn suspect_everybody_if_alone(&mut self, now: Instant) {
+    pub(super) fn suspect_all_if_alone(&mut self, now: Instant) {
         if self.isolation.lasts(now) < self.config.budget.total() / 2 || self.leaving.is_some() {
             return;
         }
@@ -116,7 +116,7 @@ impl Swim {
     }
 
     /// Process `life` of a node was heard.
-    pub(super) fn hear_somebody(&mut self, now: Instant, node: &NodeId, life: Option<Life>) {
+    pub(super) fn note_heard_from(&mut self, now: Instant, node: &NodeId, life: Option<Life>) {
         let lasted = self.isolation.lasts(now);
         self.isolation.last_heard = now;
         if self.isolation.concluded.is_empty() {
@@ -126,14 +126,14 @@ impl Swim {
         if life.is_some_and(|life| held != Some(life)) {
             // This process was not known, so it was started after the known ones had ended. (Without a link, the
             // sender's life is not known.)
-            return self.say_all_aloud();
+            return self.announce_all();
         }
-        self.take_back(now, std::slice::from_ref(node));
+        self.roll_back(now, std::slice::from_ref(node));
         let long = lasted >= self.config.budget.period() * 2;
         if long {
             self.end_isolation(now, lasted);
-        } else if self.isolation.aloud_at.is_none() {
-            self.say_all_aloud();
+        } else if self.isolation.announce_at.is_none() {
+            self.announce_all();
         }
     }
 
@@ -141,21 +141,21 @@ impl Swim {
     /// them openly. It knows nothing about the others, but another node may.
     fn end_isolation(&mut self, now: Instant, lasted: Duration) {
         let budget = &self.config.budget;
-        self.isolation.aloud_at = Some(now + budget.period().mul_f64(1.5));
+        self.isolation.announce_at = Some(now + budget.period().mul_f64(1.5));
         if lasted >= budget.total() {
             self.excuse(now, lasted);
         }
-        let mut doubted = self.forget_what_was_asked();
+        let mut doubted = self.cancel_pending_probes();
         doubted.extend(self.isolation.concluded.keys().cloned());
         let (asked, unknown): (Vec<NodeId>, Vec<NodeId>) =
             doubted.into_iter().partition(|node| self.links.contains_key(node));
-        self.take_back(now, &unknown);
-        asked.iter().for_each(|node| self.start_round_because(now, node, Why::LookingAround));
+        self.roll_back(now, &unknown);
+        asked.iter().for_each(|node| self.start_round_because(now, node, Cause::Sweep));
     }
 
     /// Cancels the probes and dials from the time when no member could answer: if they failed, that would say nothing
     /// about their targets. Returns the members that were being probed.
-    fn forget_what_was_asked(&mut self) -> BTreeSet<NodeId> {
+    fn cancel_pending_probes(&mut self) -> BTreeSet<NodeId> {
         let own = self.rounds.numbers(|round| !matches!(round.stage, Stage::Helping { .. }));
         let asked = own.into_iter().filter_map(|seq| self.rounds.remove(seq)).map(|round| round.target).collect();
         self.view
@@ -166,21 +166,21 @@ impl Swim {
     }
 
     /// Announces what this node concluded while it was alone, if that is due.
-    pub(super) fn say_aloud_in_time(&mut self, now: Instant) {
-        if self.isolation.aloud_at.is_some_and(|at| now >= at) {
-            self.say_all_aloud();
+    pub(super) fn announce_if_due(&mut self, now: Instant) {
+        if self.isolation.announce_at.is_some_and(|at| now >= at) {
+            self.announce_all();
         }
     }
 
-    fn say_all_aloud(&mut self) {
-        self.isolation.aloud_at = None;
+    fn announce_all(&mut self) {
+        self.isolation.announce_at = None;
         let concluded = std::mem::take(&mut self.isolation.concluded);
-        concluded.into_keys().for_each(|node| self.say_aloud(&node));
+        concluded.into_keys().for_each(|node| self.announce(&node));
     }
 
     /// Restores the previous records of these members. The changes were never announced, so this need not be announced
     /// either.
-    fn take_back(&mut self, now: Instant, nodes: &[NodeId]) {
+    fn roll_back(&mut self, now: Instant, nodes: &[NodeId]) {
         let (bulk, urgency) = (std::mem::replace(&mut self.in_bulk, true), self.urgency);
         for node in nodes {
             let Some(before) = self.isolation.concluded.remove(node) else { continue };
@@ -194,25 +194,25 @@ impl Swim {
                     // Others suspected it as well, and it is back all the same.
                     self.note_merge(now);
                 }
-                self.publish_taken_back(node);
+                self.publish_rollback(node);
             }
         }
         (self.in_bulk, self.urgency) = (bulk, urgency);
     }
 
-    fn publish_taken_back(&mut self, node: &NodeId) {
+    fn publish_rollback(&mut self, node: &NodeId) {
         let Some(known) = self.view.get(node) else { return };
         let member = Arc::clone(&known.member);
         self.emit(Output::Publish(Statement { evidence: None, withdraws: true, member }));
     }
 
     /// Tells the others what this node concluded about a member while it heard none.
-    fn say_aloud(&mut self, node: &NodeId) {
+    fn announce(&mut self, node: &NodeId) {
         match self.view.get(node).map(view::MemberRecord::state) {
             Some(State::Suspect) => {
                 let own = self.own.node.clone();
                 if self.any_vote_of(node, &own) {
-                    self.tell_vote(node, &own);
+                    self.gossip_vote(node, &own);
                 }
             }
             Some(State::Failed) => {

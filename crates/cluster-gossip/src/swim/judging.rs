@@ -103,7 +103,8 @@ impl Swim {
     /// When a suspect is declared failed, if nothing more is heard.
     pub(super) fn verdict_at(&self, now: Instant, subject: &NodeId, known: &MemberRecord) -> Option<Instant> {
         let case = self.case(now, subject, known)?;
-        let due = (self.config.budget.deadline(&case) + self.doubt(&case, known)).max(self.refutable_until(known));
+        let due =
+            (self.config.budget.deadline(&case) + self.health_delay(&case, known)).max(self.refutable_until(known));
         Some(due.max(self.timers.judge_after))
     }
 
@@ -124,7 +125,7 @@ impl Swim {
     /// How long a verdict waits because this node may be unhealthy itself: one period for each point of its local
     /// health score, so that others can speak first. If others have accused the suspect as well, and there are enough
     /// votes, this node's health does not matter.
-    fn doubt(&self, case: &Case, known: &MemberRecord) -> Duration {
+    fn health_delay(&self, case: &Case, known: &MemberRecord) -> Duration {
         let own_alone = known
             .contact()
             .is_none_or(|contact| contact.suspicion.votes.keys().all(|accuser| *accuser == self.own.node));
@@ -152,8 +153,7 @@ impl Swim {
         let asks = if is_due { waited >= period * 2 } else { waited >= period && in_time };
         if asks {
             suspicion.asked_at = Some(now);
-            let seq = self.next_seq;
-            self.next_seq += 1;
+            let seq = self.rounds.next_seq();
             // This is not a probe round: any packet from the suspect is a sign of life, and a missing answer adds
             // nothing to the silence.
             self.send(now, suspect, DatagramKind::Ping, seq, None);
@@ -201,8 +201,8 @@ impl Swim {
             let Some(case) = self.case(now, &suspect, known) else {
                 continue;
             };
-            let (doubt, refutable_until) = (self.doubt(&case, known), self.refutable_until(known));
-            self.judge_suspect(now, &suspect, &case, doubt, refutable_until);
+            let (health_delay, refutable_until) = (self.health_delay(&case, known), self.refutable_until(known));
+            self.judge_suspect(now, &suspect, &case, health_delay, refutable_until);
         }
     }
 
@@ -211,17 +211,17 @@ impl Swim {
         now: Instant,
         suspect: &NodeId,
         case: &Case,
-        doubt: Duration,
+        health_delay: Duration,
         refutable_until: Instant,
     ) {
         let early = Duration::from_secs(if self.config.has(Bug::VerdictBeforeP) { 2 } else { 0 });
         let budget = self.budget();
-        let due = (budget.deadline(case) + doubt - early).max(refutable_until);
+        let due = (budget.deadline(case) + health_delay - early).max(refutable_until);
         let is_due = due <= now;
         let waits = self.ask_suspect(now, suspect, due);
         let again = match (is_due, waits) {
             (true, None) => {
-                sometimes!(sites::VERDICT_DELAYED, !doubt.is_zero());
+                sometimes!(sites::VERDICT_DELAYED, !health_delay.is_zero());
                 return self.declare_failed(now, suspect, self.hears_nobody(now));
             }
             (true, Some(wait)) => {
@@ -239,8 +239,8 @@ impl Swim {
 
     /// The suspect's process has ended: its kernel has told enough observers.
     fn declare_ended(&mut self, now: Instant, suspect: &NodeId) {
-        let witnesses = self.words_of_witnesses(now, suspect);
-        let told = self.times_told(suspect, &witnesses);
+        let witnesses = self.witness_votes(now, suspect);
+        let told = self.times_sent(suspect, &witnesses);
         self.declare_failed(now, suspect, false);
         self.tell_witnesses(suspect, witnesses, told);
     }
@@ -254,7 +254,7 @@ impl Swim {
         let before = Arc::clone(&known.member);
         let claim = Claim { state: State::Failed, ..before.claim.clone() };
         if quietly {
-            self.isolation.note_before(&before.claim);
+            self.isolation.save_prior(&before.claim);
             let bulk = std::mem::replace(&mut self.in_bulk, true);
             self.adopt(now, claim, Some(&before));
             self.in_bulk = bulk;

@@ -19,7 +19,7 @@ use crate::wire::DatagramKind;
 const RESEND: Duration = Duration::from_millis(100);
 
 /// Members that have not acknowledged after this time, although another one has, will hear of the leave from others.
-const TOLD_BY_OTHERS: Duration = Duration::from_secs(2);
+const ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct Leave {
@@ -76,8 +76,8 @@ impl Swim {
         if let Some(span) = back_within {
             self.own.facts = self.own.facts.back_within(span);
         }
-        let waiting: BTreeSet<NodeId> = self.warm().into_iter().collect();
-        let alone_until = now + TOLD_BY_OTHERS;
+        let waiting: BTreeSet<NodeId> = self.live_linked().into_iter().collect();
+        let alone_until = now + ACK_TIMEOUT;
         self.leaving = Some(Leave { asked: waiting.len(), acknowledged: 0, waiting, next_send: now, alone_until });
         self.publish_own();
         if !self.config.has(Bug::StarvedLeave) {
@@ -113,7 +113,13 @@ impl Swim {
     }
 
     /// Handles a member's announcement that it is leaving.
-    pub(super) fn hear_leave(&mut self, now: Instant, from: &NodeId, incarnation: u64, back_within: Option<Duration>) {
+    pub(super) fn handle_leave(
+        &mut self,
+        now: Instant,
+        from: &NodeId,
+        incarnation: u64,
+        back_within: Option<Duration>,
+    ) {
         let known = self.view.claim(from).cloned();
         // A process that lost its name to another one does not speak for that name.
         let life = self.links.get(from).map(|peer| peer.life);
@@ -142,7 +148,7 @@ impl Swim {
     }
 
     /// Declares members failed that are away and were due back by now.
-    pub(super) fn give_up_the_expected(&mut self, now: Instant) {
+    pub(super) fn fail_overdue_away(&mut self, now: Instant) {
         let overdue: Vec<NodeId> =
             self.expected.iter().filter(|(_, by)| now >= **by).map(|(node, _)| node.clone()).collect();
         for node in overdue {
@@ -162,7 +168,7 @@ impl Swim {
     }
 
     /// A member that was waited for is gone, so it need not be told any more.
-    pub(super) fn note_leave_moot(&mut self, node: &NodeId) {
+    pub(super) fn waive_leave_ack(&mut self, node: &NodeId) {
         if let Some(leaving) = &mut self.leaving {
             leaving.waiting.remove(node);
         }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use cluster_types::{Instant, Life, NodeId};
 
-use super::round::Why;
+use super::round::Cause;
 use super::suspicion::Helpers;
 use super::{PeerInfo, Swim, view};
 
@@ -14,7 +14,7 @@ impl Swim {
         if peer.node == self.own.node {
             return;
         }
-        self.hear_somebody(now, &peer.node, Some(peer.life));
+        self.note_heard_from(now, &peer.node, Some(peer.life));
         self.links.insert(peer.node.clone(), peer.clone());
         self.unreachable.remove(&peer.node);
         self.greet(now, &peer);
@@ -34,13 +34,13 @@ impl Swim {
         }
         self.links.remove(node);
         self.trust.violations.remove(node);
-        self.note_leave_moot(node);
+        self.waive_leave_ack(node);
         let live = self.view.is_live(node);
         // A link that is not needed, for example one that was used to join, ends by itself. That says nothing about the
         // peer.
         if live && self.leaving.is_none() && self.plan.is_neighbour(node) {
             // This is not a verdict but a reason to probe the member now rather than at its next turn.
-            self.start_round_because(now, node, Why::LinkLost);
+            self.start_round_because(now, node, Cause::LinkLost);
         }
         self.flush(now);
     }

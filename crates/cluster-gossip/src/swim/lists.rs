@@ -92,7 +92,7 @@ impl Swim {
     }
 
     pub(super) fn own_entry(&self) -> Entry {
-        Entry { update: self.own_word(), metadata: inline(&self.own_metadata), gone_for: Duration::ZERO }
+        Entry { update: self.own_update(), metadata: inline(&self.own_metadata), gone_for: Duration::ZERO }
     }
 
     fn entry_of(&self, now: Instant, known: &MemberRecord) -> Entry {

@@ -13,7 +13,7 @@ use super::{Output, PeerInfo, Swim};
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
 use crate::registry::Statement;
-use crate::seal::{Proof, is_same_word};
+use crate::seal::{Proof, same_statement};
 use crate::sites;
 use crate::wire::{Entry, Update, Vote};
 
@@ -24,7 +24,7 @@ pub const ZONE_KEY: &str = "zone";
 /// is gone, or repeats an accusation that was refuted.
 fn is_old_news(said: &Claim, held: &Claim) -> bool {
     let revives = said.state.is_live() && !held.state.is_live();
-    let accuses = !said.state.is_own_word() && held.state.is_live();
+    let accuses = !said.state.is_self_declared() && held.state.is_live();
     held.supersedes(said) && (revives || (accuses && said.incarnation < held.incarnation))
 }
 
@@ -50,14 +50,14 @@ impl Swim {
     pub(super) fn learn_entry(&mut self, now: Instant, entry: Entry, from: &NodeId) {
         if entry.update.claim.node == self.own.node {
             self.note_accused(now, &entry.update, from);
-            return self.hear_about_self(now, &entry.update.claim, from);
+            return self.handle_own_claim(now, &entry.update.claim, from);
         }
         if !self.is_plausible(now, &entry.update.claim) {
             reachable!(sites::IMPLAUSIBLE);
             self.stats.implausible += 1;
             return self.blame(now, from);
         }
-        if let Some(entry) = self.weigh(now, entry, from) {
+        if let Some(entry) = self.vet(now, entry, from) {
             self.take_over(now, entry, from);
         }
     }
@@ -65,7 +65,7 @@ impl Swim {
     /// Merges an entry that is believed.
     fn take_over(&mut self, now: Instant, entry: Entry, from: &NodeId) {
         let Entry { update: Update { claim, vote, proof }, metadata, gone_for } = entry;
-        let first_hand = self.speaks_of_itself(from, &claim);
+        let first_hand = self.is_from_subject(from, &claim);
         let known = self.view.get(&claim.node).map(|known| Arc::clone(&known.member));
         let claim = self.share_facts(claim, known.as_deref());
         let claim = if known.is_none() && self.config.has(Bug::WrongAddress) { moved(claim) } else { claim };
@@ -96,23 +96,23 @@ impl Swim {
         let held = self.view.get(&node).filter(|_| wins && said.state == State::Failed);
         let evidence = held.map(|known| self.evidence(now, &node, known));
         if wins {
-            let is_own_word = claim.state.is_own_word();
+            let is_self_declared = claim.state.is_self_declared();
             self.adopt(now, claim, known.as_deref());
-            if let Some(known) = self.view.get_mut(&node).filter(|_| is_own_word) {
+            if let Some(known) = self.view.get_mut(&node).filter(|_| is_self_declared) {
                 (known.proof, known.first_hand) = (proof.clone(), first_hand);
             }
             self.view.forget_by(&node, now + self.config.reap_after - gone_for);
-        } else if self.is_held_word(&said) {
-            self.confirm_word(&node, proof.clone(), first_hand);
+        } else if self.is_recorded(&said) {
+            self.confirm_claim(&node, proof.clone(), first_hand);
         } else if known.as_ref().is_some_and(|known| is_old_news(&said, &known.claim)) {
-            self.corrections.insert((from.clone(), node.clone()));
+            self.corrections.due.insert((from.clone(), node.clone()));
         }
         if doubtful {
             self.doubt_verdict(now, &node, &said, from);
             // A leaving node does not wait for members that may be dead.
-            self.note_leave_moot(&node);
+            self.waive_leave_ack(&node);
         }
-        let can_be_told = vote.is_some() && self.can_tell(proof.as_ref());
+        let can_be_told = vote.is_some() && self.can_relay(proof.as_ref());
         if wins && said.state == State::Suspect && !can_be_told {
             // There is no vote, or none that can be passed on. Gossip the suspicion itself, so that the member's
             // observers probe it and the member hears of it.
@@ -128,18 +128,18 @@ impl Swim {
                 if known.is_none() && !self.config.has(Bug::NewcomerPutsOff) {
                     self.take_sign_of(now, &node, &vote);
                 }
-                self.hear_vote(now, &node, (vote, proof), from);
+                self.handle_vote(now, &node, (vote, proof), from);
             }
             self.second(now, &node);
             if wins {
-                self.look_at_accused(now, &node);
+                self.probe_accused(now, &node);
             }
         }
         // Metadata belongs to the version with which it was sent, and to no other.
         let of_this_version = (said.life, said.meta_version) == (life, version);
         let held = metadata.is_some_and(|metadata| of_this_version && self.hold_metadata(now, &node, metadata));
         if wins {
-            self.note_told_of(now, &node, from, known.is_none());
+            self.note_announced(now, &node, from, known.is_none());
         }
         if wins || held {
             self.state_publicly(now, &node, evidence, withdraws);
@@ -147,13 +147,13 @@ impl Swim {
     }
 
     /// Whether a member's own claim is the one that is recorded.
-    fn is_held_word(&self, said: &Claim) -> bool {
-        let own_word = said.state.is_own_word();
-        own_word && self.view.claim(&said.node).is_some_and(|held| is_same_word(held, said))
+    fn is_recorded(&self, said: &Claim) -> bool {
+        let own_update = said.state.is_self_declared();
+        own_update && self.view.claim(&said.node).is_some_and(|held| same_statement(held, said))
     }
 
     /// A recorded claim arrived again: signed, or from the member itself.
-    fn confirm_word(&mut self, node: &NodeId, proof: Option<Proof>, first_hand: bool) {
+    fn confirm_claim(&mut self, node: &NodeId, proof: Option<Proof>, first_hand: bool) {
         if let Some(known) = self.view.get_mut(node) {
             known.first_hand |= first_hand;
             if known.proof.is_none() {
@@ -219,7 +219,7 @@ impl Swim {
         if self.tombstones.get(&claim.node).is_some_and(|last| !claim.state.is_live() || !claim.supersedes(last)) {
             reachable!(sites::TOMBSTONE_REJECTS);
             if claim.state == State::Alive {
-                self.corrections.insert((from.clone(), claim.node.clone()));
+                self.corrections.due.insert((from.clone(), claim.node.clone()));
             }
             return false;
         }
@@ -282,7 +282,7 @@ impl Swim {
                 contact.suspicion.clear();
             }
             if same_life.is_none() {
-                contact.pulse = None;
+                contact.beats = None;
                 contact.unhealthy = false;
             }
         }
@@ -303,11 +303,11 @@ impl Swim {
         } else {
             self.plan.remove(now, &node);
             self.unreachable.remove(&node);
-            self.unanswering.remove(&node);
+            self.silent_helpers.remove(&node);
             self.forget_rounds(now, &node);
             self.deaths.void(&node);
             // Members that have left or died will not acknowledge anything.
-            if state.is_leave() { self.note_leave_acked(&node) } else { self.note_leave_moot(&node) }
+            if state.is_leave() { self.note_leave_acked(&node) } else { self.waive_leave_ack(&node) }
         }
         self.note_away(now, &node);
         if state == State::Failed && self.links.contains_key(&node) {

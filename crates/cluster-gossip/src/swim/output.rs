@@ -144,8 +144,8 @@ pub enum Output {
         addr: SocketAddr,
     },
     /// Try to open a new connection to a member's process, and pass the result to
-    /// [`Swim::handle_knock`](super::Swim::handle_knock). A driver without lifelines may ignore this.
-    Knock {
+    /// [`Swim::handle_port_probe`](super::Swim::handle_port_probe). A driver without lifelines may ignore this.
+    PortProbe {
         /// The member whose kernel is asked.
         node: NodeId,
         /// The run of its process.

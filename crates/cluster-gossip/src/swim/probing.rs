@@ -7,15 +7,15 @@ use std::time::Duration;
 use cluster_sites::{buggify, reachable, sometimes};
 use cluster_types::{EventKind, HealthFault, Instant, NodeId};
 
-use super::round::{Round, Stage, Why};
+use super::round::{Cause, Round, Stage};
 use super::view::MemberRecord;
 use super::{Output, Swim};
-use crate::health::Pulse;
+use crate::health::Heartbeat;
 use crate::sites;
 use crate::wire::DatagramKind;
 
 /// After this many refused packets in a row, with nothing heard in between, nothing gets through to the member.
-const REFUSED_FOR_GOOD: u8 = 5;
+const REFUSALS_MAX: u8 = 5;
 
 impl Swim {
     /// Probes every subject whose turn it is.
@@ -28,13 +28,13 @@ impl Swim {
 
     /// Starts a round on this node's own behalf, unless one is in flight.
     pub(super) fn start_round(&mut self, now: Instant, target: &NodeId) {
-        self.start_round_because(now, target, Why::Turn);
+        self.start_round_because(now, target, Cause::Turn);
     }
 
-    pub(super) fn start_round_because(&mut self, now: Instant, target: &NodeId, why: Why) {
+    pub(super) fn start_round_because(&mut self, now: Instant, target: &NodeId, why: Cause) {
         let own = |round: &Round| round.target == *target && !matches!(round.stage, Stage::Helping { .. });
         if self.rounds.values().any(own) {
-            sometimes!(sites::CROSSING_UNHEARD, why == Why::Overdue);
+            sometimes!(sites::CROSSING_UNHEARD, why == Cause::Overdue);
             return;
         }
         let timeout = self.probe_timeout(target);
@@ -43,11 +43,10 @@ impl Swim {
         self.open_round(now, target, stage, why);
     }
 
-    pub(super) fn open_round(&mut self, now: Instant, target: &NodeId, stage: Stage, why: Why) {
+    pub(super) fn open_round(&mut self, now: Instant, target: &NodeId, stage: Stage, why: Cause) {
         let Some(known) = self.view.get_mut(target) else { return };
         known.ensure_contact();
-        let seq = self.next_seq;
-        self.next_seq += 1;
+        let seq = self.rounds.next_seq();
         let sent = self.links.contains_key(target);
         self.rounds.insert(seq, Round { target: target.clone(), started: now, pinged: now, sent, why, stage });
         if sent {
@@ -94,18 +93,25 @@ impl Swim {
                     self.help(now, from, seq, &target);
                 }
             }
-            DatagramKind::Relayed => self.hear_relayed(now, seq, from),
-            DatagramKind::Nack => self.hear_nack(seq, from),
-            DatagramKind::Leave => self.hear_leave(now, from, seq, span),
+            DatagramKind::Relayed => self.handle_relayed(now, seq, from),
+            DatagramKind::Nack => self.handle_nack(seq, from),
+            DatagramKind::Leave => self.handle_leave(now, from, seq, span),
             DatagramKind::LeaveAck => self.note_leave_acked(from),
         }
     }
 
     /// Handles an acknowledgement. It yields a round-trip sample if possible, and says when the subject wants this node
     /// to probe it again and whether its application is healthy.
-    pub(super) fn hear_ack(&mut self, now: Instant, from: &NodeId, seq: u64, turn: Option<Duration>, unhealthy: bool) {
+    pub(super) fn handle_ack(
+        &mut self,
+        now: Instant,
+        from: &NodeId,
+        seq: u64,
+        turn: Option<Duration>,
+        unhealthy: bool,
+    ) {
         if let Some(turn_in) = turn {
-            self.plan.note_told_turn(now, from, turn_in);
+            self.plan.note_given_turn(now, from, turn_in);
         }
         self.note_answered(now, from, seq);
         let round = self.rounds.get(seq).filter(|round| round.target == *from);
@@ -116,13 +122,13 @@ impl Swim {
             sample.into_iter().for_each(|sample| contact.rtt.note_sample(sample));
             match spacing {
                 Some(spacing) if scheduled => {
-                    let pulse = contact.pulse.get_or_insert_with(|| Pulse::new(spacing, now));
-                    pulse.beat_of(now, spacing);
-                    self.timers.pulses_quiet_until = self.timers.pulses_quiet_until.min(pulse.quiet_until());
+                    let beats = contact.beats.get_or_insert_with(|| Heartbeat::new(spacing, now));
+                    beats.beat_of(now, spacing);
+                    self.timers.beats_quiet_until = self.timers.beats_quiet_until.min(beats.quiet_until());
                 }
                 Some(_) => {}
                 // This node does not probe it on a schedule.
-                None => contact.pulse = None,
+                None => contact.beats = None,
             }
         }
         let news = unhealthy && !contact.unhealthy;
@@ -135,30 +141,30 @@ impl Swim {
 
     /// Checks the rhythm of every subject. An overdue subject is probed out of turn, and suspected only if neither this
     /// node nor a helper gets an answer.
-    pub(super) fn check_pulses(&mut self, now: Instant) {
-        if now < self.timers.pulses_quiet_until {
+    pub(super) fn check_heartbeats(&mut self, now: Instant) {
+        if now < self.timers.beats_quiet_until {
             return;
         }
-        self.timers.pulses_quiet_until = Instant::END;
+        self.timers.beats_quiet_until = Instant::END;
         for subject in self.plan.neighbours() {
             let Some(known) = self.view.get_mut(&subject) else { continue };
             let member = Arc::clone(&known.member);
-            let Some(pulse) = known.contact_mut().and_then(|contact| contact.pulse.as_mut()) else { continue };
-            self.timers.pulses_quiet_until = self.timers.pulses_quiet_until.min(pulse.quiet_until());
+            let Some(beats) = known.contact_mut().and_then(|contact| contact.beats.as_mut()) else { continue };
+            self.timers.beats_quiet_until = self.timers.beats_quiet_until.min(beats.quiet_until());
             if self.plan.spacing(&subject).is_none() {
                 continue;
             }
-            let Some(phi_milli) = pulse.crossing(now) else { continue };
+            let Some(phi_milli) = beats.crossing(now) else { continue };
             let fault = HealthFault::Overdue { phi_milli };
             self.emit(Output::Event(EventKind::HealthCheckFailed { member, fault }));
-            self.start_round_because(now, &subject, Why::Overdue);
+            self.start_round_because(now, &subject, Cause::Overdue);
         }
     }
 
     /// Another node accuses a subject of this node, so it is probed now rather than at its turn. This collects the
     /// votes of its observers within one round, although most of them are not linked to each other. An answer refutes
     /// the accusation at once.
-    pub(super) fn look_at_accused(&mut self, now: Instant, subject: &NodeId) {
+    pub(super) fn probe_accused(&mut self, now: Instant, subject: &NodeId) {
         let charged = self.view.get(subject).and_then(|known| known.contact());
         let settled = charged.is_some_and(|w| w.suspicion.accuses(&self.own.node) || w.missed_since.is_some());
         if !settled && self.plan.spacing(subject).is_some() && self.leaving.is_none() {
@@ -171,11 +177,11 @@ impl Swim {
         if self.plan.settle(now) {
             self.emit(Output::LinksChanged);
             // A new subject may have an old pulse.
-            self.timers.pulses_quiet_until = now;
+            self.timers.beats_quiet_until = now;
             // Members that only observe this node have no rhythm to check.
             for node in self.plan.neighbours().iter().filter(|node| self.plan.spacing(node).is_none()) {
                 if let Some(contact) = self.view.get_mut(node).and_then(MemberRecord::contact_mut) {
-                    contact.pulse = None;
+                    contact.beats = None;
                 }
             }
             let (neighbours, links, rounds) = (self.plan.neighbours(), &self.links, &self.rounds);
@@ -194,7 +200,7 @@ impl Swim {
                 continue;
             };
             match round.stage {
-                Stage::Direct { .. } if round.why != Why::LookingAround => self.health.note_success(),
+                Stage::Direct { .. } if round.why != Cause::Sweep => self.health.note_success(),
                 Stage::Direct { .. } | Stage::Indirect(_) => {}
                 Stage::Helping { asker, seq, .. } => self.send(now, &asker, DatagramKind::Relayed, seq, None),
             }
@@ -227,7 +233,7 @@ impl Swim {
                         self.send(now, &target, DatagramKind::Ping, seq, None);
                     }
                 }
-                Stage::Direct { .. } => self.ask_others(now, seq, round),
+                Stage::Direct { .. } => self.probe_indirect(now, seq, round),
                 Stage::Indirect(_) => self.conclude_indirect(now, seq, round),
                 Stage::Helping { asker, seq, .. } => {
                     reachable!(sites::HELPER_HEARD_NOTHING);
@@ -251,7 +257,7 @@ impl Swim {
     }
 
     /// Starts a round if there is none. After an occasional refusal the ping is sent again, because a connection table
-    /// may just be full. After `REFUSED_FOR_GOOD` refusals in a row, the round no longer waits for an answer.
+    /// may just be full. After `REFUSALS_MAX` refusals in a row, the round no longer waits for an answer.
     pub(super) fn note_send_refused(&mut self, now: Instant, node: &NodeId) {
         let Some(known) = self.view.get_mut(node) else { return };
         let contact = known.ensure_contact();
@@ -259,13 +265,13 @@ impl Swim {
         let in_a_row = contact.refusals;
         let open = self.rounds.numbers(|round| round.target == *node && round.sent);
         self.start_round(now, node);
-        if in_a_row < REFUSED_FOR_GOOD {
+        if in_a_row < REFUSALS_MAX {
             for seq in open {
                 self.send(now, node, DatagramKind::Ping, seq, None);
             }
             return;
         }
-        if self.is_inquired(node) {
+        if self.in_exit_check(node) {
             // Its lifeline has ended. Its kernel will soon have said more than any helper could.
             return;
         }

@@ -32,7 +32,7 @@ const MERGE_WINDOW: Duration = Duration::from_secs(1);
 /// Why a member cannot be forgotten before its time.
 ///
 /// ```
-/// use cluster_gossip::swim::Acquainted;
+/// use cluster_gossip::swim::Prejoined;
 /// use cluster_gossip::{ForgetError, SwimConfig};
 /// use cluster_types::{Claim, Incarnation, Instant, Life, Seed, State};
 ///
@@ -42,7 +42,7 @@ const MERGE_WINDOW: Duration = Duration::from_secs(1);
 ///     Claim::alive(name.parse().expect("a name"), Life::new(boot_ms, 1), Incarnation::from_unix_ms(boot_ms), addr)
 /// };
 /// let claims = [alive("a", 1), alive("b", 2), Claim { state: State::Left, ..alive("c", 3) }];
-/// let all = Acquainted::new(SwimConfig::lan(), &"demo".parse()?, &claims, Seed::new(1), now);
+/// let all = Prejoined::new(SwimConfig::lan(), &"demo".parse()?, &claims, Seed::new(1), now);
 /// let mut swim = all.core_of(claims[0].clone(), boot_ms, Seed::new(1), now);
 ///
 /// // b takes part. c has left, and can be forgotten once.
@@ -80,7 +80,7 @@ impl Blamed for ForgetError {
 /// The tombstones: the last claim about each member that was reaped.
 #[derive(Debug, Default)]
 pub(super) struct Tombstones {
-    last_words: BTreeMap<NodeId, (Claim, Instant)>,
+    last_claims: BTreeMap<NodeId, (Claim, Instant)>,
     by_age: BTreeSet<(Instant, NodeId)>,
     /// The members that had never confirmed the incarnation of their last claim: a liar may have raised it.
     unconfirmed: BTreeSet<NodeId>,
@@ -90,7 +90,7 @@ pub(super) struct Tombstones {
 
 impl Tombstones {
     pub(super) fn get(&self, node: &NodeId) -> Option<&Claim> {
-        self.last_words.get(node).map(|(claim, _)| claim)
+        self.last_claims.get(node).map(|(claim, _)| claim)
     }
 
     pub(super) fn unconfirmed(&self, node: &NodeId) -> Option<&Claim> {
@@ -99,7 +99,7 @@ impl Tombstones {
 
     pub(super) fn remove(&mut self, node: &NodeId) {
         self.unconfirmed.remove(node);
-        if let Some((_, reaped)) = self.last_words.remove(node) {
+        if let Some((_, reaped)) = self.last_claims.remove(node) {
             self.by_age.remove(&(reaped, node.clone()));
         }
     }
@@ -107,7 +107,7 @@ impl Tombstones {
     fn insert(&mut self, now: Instant, claim: Claim) {
         self.remove(&claim.node);
         self.by_age.insert((now, claim.node.clone()));
-        self.last_words.insert(claim.node.clone(), (claim, now));
+        self.last_claims.insert(claim.node.clone(), (claim, now));
         while let Some(oldest) = self.oldest() {
             let (over, crowded) = (now.since(oldest) > TOMBSTONE_KEPT, self.by_age.len() > TOMBSTONES_MAX);
             if !over && !crowded {
@@ -141,7 +141,7 @@ impl Swim {
     pub(super) fn reap(&mut self, now: Instant) {
         let is_due = |node: &&NodeId| self.reap_at(node).is_some_and(|at| now >= at);
         let due: Vec<NodeId> = self.view.gone().keys().filter(is_due).cloned().collect();
-        due.into_iter().for_each(|node| self.bury(now, node));
+        due.into_iter().for_each(|node| self.reap_member(now, node));
     }
 
     /// How long a member that is gone in this way is remembered.
@@ -163,12 +163,12 @@ impl Swim {
         let Some(oldest) = dead.min_by_key(|(node, at)| (has_failed(*node), **at)).map(|(node, _)| node.clone()) else {
             return false;
         };
-        self.bury(now, oldest);
+        self.reap_member(now, oldest);
         true
     }
 
     /// Forgets a member and keeps its last claim as a tombstone.
-    fn bury(&mut self, now: Instant, node: NodeId) {
+    fn reap_member(&mut self, now: Instant, node: NodeId) {
         self.queue.remove(&crate::broadcast::News::Claim(node.clone()));
         let is_unconfirmed = self.view.get(&node).is_some_and(MemberRecord::is_unconfirmed);
         if let Some(member) = self.view.remove(&node) {
@@ -190,7 +190,7 @@ impl Swim {
             None => Err(ForgetError::Unknown { node: node.clone() }),
             Some(state) if state.keeps_its_place() => Err(ForgetError::StillThere { node: node.clone(), state }),
             Some(_) => {
-                self.bury(now, node.clone());
+                self.reap_member(now, node.clone());
                 self.sync_soon(now);
                 Ok(())
             }
@@ -201,7 +201,7 @@ impl Swim {
     pub(super) fn forget_with_others(&mut self, now: Instant, said: &Claim) {
         let is_gone = |held: &&Claim| !held.state.keeps_its_place() && !held.supersedes(said);
         if self.view.claim(&said.node).is_some_and(|held| is_gone(&held)) {
-            self.bury(now, said.node.clone());
+            self.reap_member(now, said.node.clone());
             self.sync_soon(now);
         }
     }
@@ -244,11 +244,11 @@ impl Swim {
     }
 
     /// What is known about a member, to correct a node that sent outdated news of it.
-    pub(super) fn last_word(&self, node: &NodeId) -> Option<Update> {
+    pub(super) fn last_known(&self, node: &NodeId) -> Option<Update> {
         if *node == self.own.node {
-            return Some(self.own_word());
+            return Some(self.own_update());
         }
-        self.word_of(node).or_else(|| self.tombstones.get(node).cloned().map(Update::unproven))
+        self.update_of(node).or_else(|| self.tombstones.get(node).cloned().map(Update::unproven))
     }
 }
 
@@ -279,11 +279,11 @@ mod tests {
             tombstones.insert(at(200), claim(i));
         }
         assert!(tombstones.get(&claim(1).node).is_some());
-        assert_eq!((tombstones.last_words.len(), tombstones.over_limit()), (TOMBSTONES_MAX, 0), "age is no limit");
+        assert_eq!((tombstones.last_claims.len(), tombstones.over_limit()), (TOMBSTONES_MAX, 0), "age is no limit");
         tombstones.insert(at(200), claim(TOMBSTONES_MAX + 1));
         assert!(tombstones.get(&claim(1).node).is_none(), "the oldest went");
         assert_eq!(tombstones.over_limit(), 1, "and is counted");
         tombstones.remove(&claim(2).node);
-        assert_eq!((tombstones.last_words.len(), tombstones.by_age.len()), (TOMBSTONES_MAX - 1, TOMBSTONES_MAX - 1));
+        assert_eq!((tombstones.last_claims.len(), tombstones.by_age.len()), (TOMBSTONES_MAX - 1, TOMBSTONES_MAX - 1));
     }
 }

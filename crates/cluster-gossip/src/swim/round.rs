@@ -18,13 +18,13 @@ pub(super) struct Round {
     /// Whether the ping was sent. It may be waiting for a link that is being dialled.
     pub(super) sent: bool,
     /// Why the round was started.
-    pub(super) why: Why,
+    pub(super) why: Cause,
     pub(super) stage: Stage,
 }
 
 /// Why a member is probed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Why {
+pub(super) enum Cause {
     /// It is the member's turn, or there is news that concerns it.
     Turn,
     /// The link to it has ended.
@@ -32,7 +32,7 @@ pub(super) enum Why {
     /// It is overdue by its rhythm.
     Overdue,
     /// Other members are silent, so all linked members are probed. An answer says nothing about this node's own health.
-    LookingAround,
+    Sweep,
     /// Another node asked for it.
     Helping,
 }
@@ -100,48 +100,57 @@ impl Round {
 
     /// Whether this round is the subject's regular turn, so that an answer counts as a beat of its rhythm.
     pub(super) const fn is_scheduled(&self) -> bool {
-        matches!((&self.stage, self.why), (Stage::Direct { .. }, Why::Turn))
+        matches!((&self.stage, self.why), (Stage::Direct { .. }, Cause::Turn))
     }
 }
 
 /// All probe rounds, by sequence number.
 #[derive(Debug, Default)]
-pub(super) struct Rounds(Vec<(u64, Round)>);
+pub(super) struct Rounds {
+    open: Vec<(u64, Round)>,
+    last_seq: u64,
+}
 
 impl Rounds {
+    /// A new sequence number for a ping, from 1.
+    pub(super) const fn next_seq(&mut self) -> u64 {
+        self.last_seq += 1;
+        self.last_seq
+    }
+
     fn find(&self, seq: u64) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&seq, |(known, _)| *known)
+        self.open.binary_search_by_key(&seq, |(known, _)| *known)
     }
 
     pub(super) fn get(&self, seq: u64) -> Option<&Round> {
-        self.find(seq).ok().map(|at| &self.0[at].1)
+        self.find(seq).ok().map(|at| &self.open[at].1)
     }
 
     pub(super) fn get_mut(&mut self, seq: u64) -> Option<&mut Round> {
         let at = self.find(seq).ok()?;
-        Some(&mut self.0[at].1)
+        Some(&mut self.open[at].1)
     }
 
     pub(super) fn insert(&mut self, seq: u64, round: Round) {
         match self.find(seq) {
-            Ok(at) => self.0[at].1 = round,
-            Err(at) => self.0.insert(at, (seq, round)),
+            Ok(at) => self.open[at].1 = round,
+            Err(at) => self.open.insert(at, (seq, round)),
         }
     }
 
     pub(super) fn remove(&mut self, seq: u64) -> Option<Round> {
         let at = self.find(seq).ok()?;
-        Some(self.0.remove(at).1)
+        Some(self.open.remove(at).1)
     }
 
     pub(super) fn clear(&mut self) {
-        self.0.clear();
+        self.open.clear();
     }
 
     /// This node was stopped for `gap`. The deadlines move by as much, and are at least `at_least` away, because
     /// packets that arrived meanwhile are read first.
     pub(super) fn shift(&mut self, now: Instant, gap: Duration, at_least: Duration) {
-        for (_, round) in &mut self.0 {
+        for (_, round) in &mut self.open {
             round.started = (round.started + gap).min(now);
             round.pinged = (round.pinged + gap).min(now);
             let later = |at: Instant| (at + gap).max(now + at_least);
@@ -158,7 +167,7 @@ impl Rounds {
     }
 
     pub(super) const fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.open.is_empty()
     }
 
     /// The earliest deadline of all rounds.
@@ -167,16 +176,16 @@ impl Rounds {
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &Round> {
-        self.0.iter().map(|(_, round)| round)
+        self.open.iter().map(|(_, round)| round)
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut Round)> {
-        self.0.iter_mut().map(|(seq, round)| (*seq, round))
+        self.open.iter_mut().map(|(seq, round)| (*seq, round))
     }
 
     /// The sequence numbers of the rounds that match.
     pub(super) fn numbers(&self, such: impl Fn(&Round) -> bool) -> Vec<u64> {
-        self.0.iter().filter(|(_, round)| such(round)).map(|(seq, _)| *seq).collect()
+        self.open.iter().filter(|(_, round)| such(round)).map(|(seq, _)| *seq).collect()
     }
 }
 

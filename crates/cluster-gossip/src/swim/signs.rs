@@ -18,7 +18,7 @@ impl Swim {
             return self.note_sign(now, node);
         }
         reachable!(sites::DEAF_MEMBER_HEARD);
-        self.hear_somebody(now, node, self.links.get(node).map(|peer| peer.life));
+        self.note_heard_from(now, node, self.links.get(node).map(|peer| peer.life));
         if let Some(known) = self.view.get_mut(node) {
             known.ensure_contact().deaf = true;
         }
@@ -33,31 +33,31 @@ impl Swim {
     /// silence that this node's own accusation counts, here and wherever the accusation is known.
     pub(super) fn note_sign(&mut self, now: Instant, node: &NodeId) {
         let life = self.links.get(node).map(|peer| peer.life);
-        self.hear_somebody(now, node, life);
+        self.note_heard_from(now, node, life);
         if let Some(known) = self.view.get_mut(node) {
             let contact = known.ensure_contact();
             contact.last_sign = contact.last_sign.max(now);
             contact.was_heard = true;
             contact.missed_since = None;
             contact.waiting_since = None;
-            contact.apart_since = None;
+            contact.bad_path_since = None;
             contact.vouched = None;
             contact.refusals = 0;
             contact.finding = None;
             contact.deaf = false;
             let news = contact.suspicion.renew(&self.own.node, now);
-            if let Some(pulse) = &mut contact.pulse {
-                pulse.sign(now);
+            if let Some(beats) = &mut contact.beats {
+                beats.sign(now);
             }
             if news {
                 self.sign_accusation(node);
-                self.tell_vote(node, &self.own.node.clone());
+                self.gossip_vote(node, &self.own.node.clone());
             }
         }
         if self.deaths.void(node) {
             self.stats.deaths_refuted += 1;
         }
-        self.health.note_missed_nacks(self.unanswering.remove(node).unwrap_or(0));
+        self.health.note_missed_nacks(self.silent_helpers.remove(node).unwrap_or(0));
         self.close_rounds(now, node);
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_failure::{Circle, STANDING_MARGIN};
+use cluster_failure::{Electorate, STANDING_MARGIN};
 use cluster_types::{Instant, NodeId, State};
 
 use super::Swim;
@@ -98,7 +98,7 @@ impl Reputation {
     }
 
     /// This node has just joined. An isolated member may still be acting in place of this node's former process.
-    pub(super) fn begin_anew(&mut self) {
+    pub(super) fn note_joined(&mut self) {
         (self.majority_until, self.good_until, self.returns_at) = (Instant::ORIGIN, Instant::ORIGIN, None);
     }
 
@@ -131,7 +131,7 @@ impl Swim {
             self.reputation.next_look = Some(now);
             if self.view.live() > 0 {
                 // Until now it did not ask often enough to know whether it was away.
-                self.reputation.begin_anew();
+                self.reputation.note_joined();
             }
         }
     }
@@ -195,7 +195,7 @@ impl Swim {
     }
 
     /// The evidence for this node. Only answers to pings sent since `counts_since` count.
-    fn circle(&self, now: Instant, observers: &[NodeId], counts_since: Instant) -> Circle {
+    fn circle(&self, now: Instant, observers: &[NodeId], counts_since: Instant) -> Electorate {
         let reputation = &self.reputation;
         // In a large cluster, the observers are only asked if `keep_standing` was called. Otherwise, what counts is how
         // many members are in doubt.
@@ -204,7 +204,7 @@ impl Swim {
             let at = if is_asked { reputation.answered.get(node).copied() } else { Some(now) };
             at.filter(|at| *at >= counts_since).unwrap_or(Instant::ORIGIN)
         };
-        Circle {
+        Electorate {
             answered: observers.iter().map(answered).collect(),
             others: self.view.live(),
             suspected: self.suspects.len(),
@@ -230,8 +230,7 @@ impl Swim {
         let asked_lately = |node: &NodeId| reputation.asked.get(node).is_some_and(|(_, at)| *at >= on_its_way);
         let wanted = wanted.into_iter().filter(|node| self.links.contains_key(*node) && !asked_lately(node));
         for node in wanted.cloned().collect::<Vec<_>>() {
-            let seq = self.next_seq;
-            self.next_seq += 1;
+            let seq = self.rounds.next_seq();
             self.send(now, &node, DatagramKind::Ping, seq, None);
         }
     }

@@ -79,7 +79,7 @@ impl VoteRecord {
     /// An accusation that `teller` sent at `now`. If the teller is the accuser itself, the stated age counts. Otherwise
     /// the accusation counts as signed now, or earlier if a second teller confirms it: a single teller could make a
     /// vote look as old as it likes.
-    pub(super) fn told_by(teller: &NodeId, now: Instant, vote: &Vote, proof: Option<Proof>) -> Self {
+    pub(super) fn sent_by(teller: &NodeId, now: Instant, vote: &Vote, proof: Option<Proof>) -> Self {
         let sign = Sign { life: vote.life, ms: vote.sign_ms };
         let claimed = now - vote.age;
         let first_hand = *teller == vote.accuser;
@@ -129,7 +129,7 @@ impl VoteRecord {
 
     /// Whether its sign is so much later than the last one gossiped that others should know. If so, it counts as
     /// gossiped from now on.
-    fn note_told(&mut self) -> bool {
+    fn note_sent(&mut self) -> bool {
         let later = Duration::from_millis(self.sign.ms.saturating_sub(self.told.ms));
         let news = self.sign.life != self.told.life || later > RENEWED;
         if news {
@@ -192,7 +192,7 @@ impl Suspicion {
         let sign = Sign::own(record.sign.life, now);
         let mut renewed =
             VoteRecord { told: record.told, helpers: record.helpers, ..VoteRecord::own(now, sign, now, now) };
-        let news = renewed.note_told() || record.ended;
+        let news = renewed.note_sent() || record.ended;
         if news {
             self.ended.remove(accuser);
             *record = renewed;
@@ -225,7 +225,7 @@ impl Suspicion {
             Some(held) if held.word() < record.word() => {
                 let differs = held.ended != record.ended;
                 let mut record = VoteRecord { told: held.told, accuses_since: held.accuses_since, ..record };
-                (if record.note_told() || differs { Heard::Renewed } else { Heard::Known }, record)
+                (if record.note_sent() || differs { Heard::Renewed } else { Heard::Known }, record)
             }
             Some(held) if held.word() == record.word() => {
                 let mut held = held.clone();
@@ -279,7 +279,7 @@ mod tests {
 
     /// Delivers a vote that `teller` passes on.
     fn heard(suspicion: &mut Suspicion, now: u64, teller: &str, vote: Vote) -> Heard {
-        let record = VoteRecord::told_by(&teller.parse().unwrap(), at(now), &vote, None);
+        let record = VoteRecord::sent_by(&teller.parse().unwrap(), at(now), &vote, None);
         suspicion.enter(at(now), vote.accuser, record)
     }
 

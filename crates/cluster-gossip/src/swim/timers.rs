@@ -22,11 +22,11 @@ pub(super) struct Timers {
     pub(super) next_judgement: Instant,
     /// Lateness before this has been counted already.
     pub(super) excused_until: Instant,
-    pub(super) next_chore: Instant,
+    pub(super) next_upkeep: Instant,
     /// The next time at which all linked members may be probed at once.
-    pub(super) look_around_after: Instant,
+    pub(super) sweep_after: Instant,
     /// Before this, no subject can be overdue by its rhythm.
-    pub(super) pulses_quiet_until: Instant,
+    pub(super) beats_quiet_until: Instant,
     pub(super) next_gossip: Instant,
     /// Urgent news for a few peers waits until this.
     pub(super) urgent_after: Instant,
@@ -38,9 +38,9 @@ impl Timers {
         // Spread over the period, so that nodes that start together do not probe together.
         let phase = config.budget.period().mul_f64(draws.fraction());
         Self {
-            next_chore: now + phase,
-            look_around_after: now,
-            pulses_quiet_until: now,
+            next_upkeep: now + phase,
+            sweep_after: now,
+            beats_quiet_until: now,
             next_gossip: now,
             urgent_after: now,
             judge_after: now,
@@ -56,18 +56,18 @@ impl Swim {
     #[must_use]
     pub fn next_deadline(&self) -> Instant {
         let gossip = if self.has_news() { self.timers.next_gossip } else { Instant::END };
-        gossip.min(self.next_appointment())
+        gossip.min(self.next_timer())
     }
 
     /// The next deadline apart from the gossip tick, which is long overdue whenever news ends a quiet time.
-    fn next_appointment(&self) -> Instant {
+    fn next_timer(&self) -> Instant {
         if let Some(leaving) = &self.leaving {
             return leaving.next_send().unwrap_or(Instant::END);
         }
         let fixed = self
             .plan
             .next_turn()
-            .min(self.timers.next_chore)
+            .min(self.timers.next_upkeep)
             .min(self.timers.next_sync)
             .min(self.timers.next_judgement);
         let fixed = fixed.min(self.reputation.next_look()).min(self.bodies.next_deadline());
@@ -83,13 +83,13 @@ impl Swim {
             self.resend_leave(now);
         } else {
             self.advance_rounds(now);
-            self.settle_inquests(now);
+            self.settle_exit_checks(now);
             if now >= self.timers.next_judgement {
                 self.pronounce_verdicts(now);
             }
             self.take_turns(now);
-            if now >= self.timers.next_chore {
-                self.do_chores(now);
+            if now >= self.timers.next_upkeep {
+                self.run_upkeep(now);
             } else if now >= self.reputation.next_look() {
                 self.look_at_standing(now);
             }
@@ -97,9 +97,9 @@ impl Swim {
             self.look_for_bodies(now);
             if now >= self.timers.next_sync {
                 self.timers.next_sync = now + self.config.sync_interval.mul_f64(0.75 + self.draws.fraction() / 2.0);
-                self.sync_with_somebody();
+                self.sync_with_any();
             } else if buggify!(sites::SYNC_EARLY) {
-                self.sync_with_somebody();
+                self.sync_with_any();
             }
         }
         if now >= self.timers.next_gossip && self.has_news() {
@@ -110,16 +110,16 @@ impl Swim {
     }
 
     /// What is done once a probe period.
-    fn do_chores(&mut self, now: Instant) {
-        self.timers.next_chore = now + self.config.budget.period();
-        self.check_pulses(now);
-        self.ask_around_if_alone(now);
-        self.suspect_everybody_if_alone(now);
-        self.say_aloud_in_time(now);
-        self.repeat_lonely_accusations(now);
+    fn run_upkeep(&mut self, now: Instant) {
+        self.timers.next_upkeep = now + self.config.budget.period();
+        self.check_heartbeats(now);
+        self.sweep_if_alone(now);
+        self.suspect_all_if_alone(now);
+        self.announce_if_due(now);
+        self.repeat_unconfirmed_votes(now);
         self.reap(now);
-        self.give_up_the_expected(now);
-        self.forgive(now);
+        self.fail_overdue_away(now);
+        self.expire_mutes(now);
         self.forget_witnesses();
         self.look_at_standing(now);
     }
@@ -130,7 +130,7 @@ impl Swim {
 
     /// A late call counts against this node's own health, one point at most. Gaps do not: `handle_gap` counts them.
     fn note_lag(&mut self, now: Instant) {
-        let late = now.since(self.next_appointment().max(self.timers.excused_until));
+        let late = now.since(self.next_timer().max(self.timers.excused_until));
         self.health.note_lag(late.min(LAG_TOLERATED), LAG_TOLERATED);
     }
 
@@ -139,7 +139,7 @@ impl Swim {
     /// stopped again and again still reaches a verdict.
     pub fn handle_gap(&mut self, now: Instant, gap: Duration) {
         if self.config.has(Bug::WakingAccuses) {
-            return self.blame_everybody(now, gap);
+            return self.accuse_all(now, gap);
         }
         self.health.note_late();
         self.isolation.shift(now, gap);

@@ -50,7 +50,7 @@ pub(super) struct Violations {
 pub(super) struct Trust {
     pub(super) parked: Parked,
     /// (peer, member): when the peer was asked for the member's own claim.
-    asked_words: BTreeMap<(NodeId, NodeId), Instant>,
+    asked_claims: BTreeMap<(NodeId, NodeId), Instant>,
     /// Unknown nodes that have failed according to one member, and since when it says so.
     hearsay: BTreeMap<NodeId, (NodeId, Instant)>,
     /// Members whose unconfirmed record one sender has contested: that sender, and when.
@@ -61,16 +61,16 @@ pub(super) struct Trust {
 
 impl Swim {
     /// The part of an entry that can be believed now, given its sender.
-    pub(super) fn weigh(&mut self, now: Instant, mut entry: Entry, from: &NodeId) -> Option<Entry> {
-        let first_hand = self.speaks_of_itself(from, &entry.update.claim);
+    pub(super) fn vet(&mut self, now: Instant, mut entry: Entry, from: &NodeId) -> Option<Entry> {
+        let first_hand = self.is_from_subject(from, &entry.update.claim);
         if !first_hand && self.is_muted(now, from) {
             self.stats.muted += 1;
             return None;
         }
         if !self.seal.is_demanded() {
-            return self.weigh_end(now, entry, from);
+            return self.vet_end(now, entry, from);
         }
-        if self.goes_beyond_its_word(now, &entry.update.claim, from) {
+        if self.exceeds_own_claim(now, &entry.update.claim, from) {
             return None;
         }
         let said = &entry.update.claim;
@@ -81,19 +81,19 @@ impl Swim {
             entry.update.claim = Claim { state: said.state, ..held.clone() };
         }
         match entry.update.claim.state {
-            State::Alive | State::Away | State::Left => self.weigh_word(now, entry, from, first_hand),
+            State::Alive | State::Away | State::Left => self.vet_claim(now, entry, from, first_hand),
             State::Suspect if entry.update.vote.is_none() => {
                 entry.update.proof = None;
                 Some(entry)
             }
-            State::Suspect => self.weigh_vote(now, entry, from),
+            State::Suspect => self.vet_vote(now, entry, from),
             // With the vote of a member that learnt of it from the kernel there.
             State::Failed if entry.update.vote.is_some() && self.view.is_live(&entry.update.claim.node) => {
-                self.weigh_vote(now, entry, from)
+                self.vet_vote(now, entry, from)
             }
             State::Failed => {
                 (entry.update.proof, entry.update.vote) = (None, None);
-                self.weigh_end(now, entry, from)
+                self.vet_end(now, entry, from)
             }
         }
     }
@@ -101,7 +101,7 @@ impl Swim {
     /// Whether an accusation names an incarnation or a life that its subject has not announced here. Only the subject
     /// raises its incarnation, and it could never refute an accusation that it does not take to be about itself. This
     /// node asks for the subject's own claim; the accusation will be repeated.
-    fn goes_beyond_its_word(&mut self, now: Instant, claim: &Claim, from: &NodeId) -> bool {
+    fn exceeds_own_claim(&mut self, now: Instant, claim: &Claim, from: &NodeId) -> bool {
         let accuses = matches!(claim.state, State::Suspect | State::Failed);
         let held = self.view.claim(&claim.node).or_else(|| self.tombstones.get(&claim.node));
         let held = held.filter(|held| held.state.is_live() || claim.state == State::Suspect);
@@ -109,11 +109,11 @@ impl Swim {
         let beyond = accuses && held.is_some_and(|held| claim.supersedes(held) && is_beyond(held));
         if beyond {
             reachable!(sites::BEYOND_ITS_WORD);
-            self.show_proven_word(&claim.node, from);
-            self.trust.asked_words.retain(|_, asked| now.since(*asked) < ASKED_AGAIN);
+            self.send_proven_claim(&claim.node, from);
+            self.trust.asked_claims.retain(|_, asked| now.since(*asked) < ASKED_AGAIN);
             let key = (from.clone(), claim.node.clone());
-            if self.links.contains_key(from) && !self.trust.asked_words.contains_key(&key) {
-                self.trust.asked_words.insert(key, now);
+            if self.links.contains_key(from) && !self.trust.asked_claims.contains_key(&key) {
+                self.trust.asked_claims.insert(key, now);
                 self.request(from, &Request::Metadata(vec![claim.node.clone()]));
             }
         }
@@ -124,7 +124,7 @@ impl Swim {
     /// member has never confirmed.
     pub(super) fn outweighs_hearsay(&self, claim: &Claim, is_proven: bool, from: &NodeId) -> bool {
         let demanded = self.seal.is_demanded() && claim.state == State::Alive;
-        demanded && self.is_hearsay(claim) && (is_proven || self.speaks_of_itself(from, claim))
+        demanded && self.is_hearsay(claim) && (is_proven || self.is_from_subject(from, claim))
     }
 
     /// Whether the record or tombstone of a member goes beyond its own claim `said`, and there is no proof that the
@@ -146,19 +146,19 @@ impl Swim {
 
     /// Corrects a peer that says more about a member than the member itself has said, if the member's own claim is
     /// proven here.
-    fn show_proven_word(&mut self, node: &NodeId, to: &NodeId) {
+    fn send_proven_claim(&mut self, node: &NodeId, to: &NodeId) {
         if self.view.get(node).is_some_and(|known| known.proof.is_some() && known.state() == State::Alive) {
-            self.corrections.insert((to.clone(), node.clone()));
+            self.corrections.due.insert((to.clone(), node.clone()));
         }
     }
 
     /// Whether a peer speaks about itself, over its own link.
-    pub(super) fn speaks_of_itself(&self, from: &NodeId, claim: &Claim) -> bool {
+    pub(super) fn is_from_subject(&self, from: &NodeId, claim: &Claim) -> bool {
         *from == claim.node && self.links.get(from).is_some_and(|peer| peer.life == claim.life)
     }
 
     /// Checks a claim that a node is said to have made about itself.
-    fn weigh_word(&mut self, now: Instant, mut entry: Entry, from: &NodeId, first_hand: bool) -> Option<Entry> {
+    fn vet_claim(&mut self, now: Instant, mut entry: Entry, from: &NodeId, first_hand: bool) -> Option<Entry> {
         let claim = &entry.update.claim;
         let held = self.view.claim(&claim.node).or_else(|| self.tombstones.get(&claim.node));
         let unheard_of = held.is_none() && claim.state == State::Alive;
@@ -178,30 +178,30 @@ impl Swim {
         }
         let statement = statement_of(&entry.update.claim);
         match self.look_at(&entry.update.claim.node, &statement, entry.update.proof.as_ref()) {
-            Looked::At(Checked::Proven) if !first_hand && self.is_hearsay(&entry.update.claim) => {
+            Lookup::At(Checked::Proven) if !first_hand && self.is_hearsay(&entry.update.claim) => {
                 self.is_contested_twice(now, &entry.update.claim.node, from).then_some(entry)
             }
-            Looked::At(Checked::Proven) => Some(entry),
+            Lookup::At(Checked::Proven) => Some(entry),
             // This node needs no signature. The others believe the claim once it has one.
-            Looked::Missing if first_hand => Some(entry),
-            Looked::At(Checked::Unknown) if first_hand => {
+            Lookup::Missing if first_hand => Some(entry),
+            Lookup::At(Checked::Unknown) if first_hand => {
                 // The member has a new certificate, and this link is older than that.
                 let _ = self.park(now, entry.clone(), from);
                 entry.update.proof = None;
                 Some(entry)
             }
-            Looked::At(Checked::Forged) => self.refuse_forged(now, from),
-            Looked::At(Checked::Unknown) => self.park(now, entry, from),
-            Looked::Missing => {
+            Lookup::At(Checked::Forged) => self.refuse_forged(now, from),
+            Lookup::At(Checked::Unknown) => self.park(now, entry, from),
+            Lookup::Missing => {
                 reachable!(sites::UNPROVEN);
                 self.stats.unproven += 1;
-                self.show_proven_word(&entry.update.claim.node, from);
+                self.send_proven_claim(&entry.update.claim.node, from);
                 None
             }
         }
     }
 
-    fn weigh_vote(&mut self, now: Instant, entry: Entry, from: &NodeId) -> Option<Entry> {
+    fn vet_vote(&mut self, now: Instant, entry: Entry, from: &NodeId) -> Option<Entry> {
         let Update { claim, vote, proof } = &entry.update;
         let vote = vote.as_ref()?;
         if self.holds_vote(claim, vote) {
@@ -225,16 +225,16 @@ impl Swim {
         }
         let statement = statement_of_vote(claim, vote);
         match self.look_at(&vote.accuser, &statement, proof.as_ref()) {
-            Looked::At(Checked::Proven) => Some(entry),
-            Looked::At(Checked::Forged) => self.refuse_forged(now, from),
-            Looked::At(Checked::Unknown) => self.park(now, entry, from),
+            Lookup::At(Checked::Proven) => Some(entry),
+            Lookup::At(Checked::Forged) => self.refuse_forged(now, from),
+            Lookup::At(Checked::Unknown) => self.park(now, entry, from),
             // From the accuser itself, the vote counts here but is not passed on.
-            Looked::Missing
+            Lookup::Missing
                 if self.links.get(from).is_some_and(|peer| (&peer.node, peer.life) == (&vote.accuser, vote.life)) =>
             {
                 Some(entry)
             }
-            Looked::Missing => {
+            Lookup::Missing => {
                 self.stats.unproven += 1;
                 None
             }
@@ -242,12 +242,12 @@ impl Swim {
     }
 
     /// Whether others would believe a vote that this node passes on.
-    pub(super) fn can_tell(&self, proof: Option<&Proof>) -> bool {
+    pub(super) fn can_relay(&self, proof: Option<&Proof>) -> bool {
         proof.is_some() || !self.seal.is_demanded()
     }
 
     /// Checks a claim that a member has failed. Only its votes can prove that, not the claim.
-    fn weigh_end(&mut self, now: Instant, entry: Entry, from: &NodeId) -> Option<Entry> {
+    fn vet_end(&mut self, now: Instant, entry: Entry, from: &NodeId) -> Option<Entry> {
         let claim = &entry.update.claim;
         if claim.state != State::Failed {
             return Some(entry);
@@ -278,8 +278,8 @@ impl Swim {
         }
     }
 
-    fn look_at(&self, signer: &NodeId, statement: &[u8], proof: Option<&Proof>) -> Looked {
-        proof.map_or(Looked::Missing, |proof| Looked::At(self.seal.check(signer, statement, proof)))
+    fn look_at(&self, signer: &NodeId, statement: &[u8], proof: Option<&Proof>) -> Lookup {
+        proof.map_or(Lookup::Missing, |proof| Lookup::At(self.seal.check(signer, statement, proof)))
     }
 
     fn refuse_forged(&mut self, now: Instant, from: &NodeId) -> Option<Entry> {
@@ -328,7 +328,7 @@ impl Swim {
 
     /// Listens again to members that were ignored for long enough. Forgets reports of failures that were not repeated,
     /// or whose subject is known by now.
-    pub(super) fn forgive(&mut self, now: Instant) {
+    pub(super) fn expire_mutes(&mut self, now: Instant) {
         self.trust.muted.retain(|_, until| now < *until);
         let (kept, view) = (self.hearsay_timeout() * 2, &self.view);
         self.trust.contested.retain(|_, (_, since)| now.since(*since) < kept);
@@ -343,7 +343,7 @@ impl Swim {
 }
 
 /// The result of looking for a proof.
-enum Looked {
+enum Lookup {
     Missing,
     At(Checked),
 }

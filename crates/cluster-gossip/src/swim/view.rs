@@ -10,8 +10,8 @@ use cluster_types::{Claim, Finding, Instant, Member, NodeId, Seed, State};
 
 use super::suspicion::Suspicion;
 use crate::digest::{BUCKETS, Digest, bucket_of};
-use crate::health::Pulse;
-use crate::seal::{Proof, is_same_word};
+use crate::health::Heartbeat;
+use crate::seal::{Proof, same_statement};
 use crate::slots::{Named, Slots};
 use crate::wire::Update;
 
@@ -42,7 +42,7 @@ pub(super) struct Contact {
     /// unanswered since then.
     pub(super) waiting_since: Option<Instant>,
     /// Since when the member has answered others but not this node, although they are linked.
-    pub(super) apart_since: Option<Instant>,
+    pub(super) bad_path_since: Option<Instant>,
     /// The helper that has reported answers since the last packet from the member, and until when it is believed alone.
     pub(super) vouched: Option<(NodeId, Instant)>,
     /// How often the operating system has refused to send to it since the last sign of life.
@@ -50,7 +50,7 @@ pub(super) struct Contact {
     /// What the kernel of its machine reported, if it was asked since the last sign of life.
     pub(super) finding: Option<Finding>,
     /// The rhythm of its answers, if this node probes it.
-    pub(super) pulse: Option<Pulse>,
+    pub(super) beats: Option<Heartbeat>,
     /// Whether it says that its application is unhealthy.
     pub(super) unhealthy: bool,
     /// Whether it has said, since the last sign of life, that it hears no member.
@@ -72,8 +72,8 @@ impl MemberRecord {
 
     /// The update to send to others about this member, with its signature if it made the claim itself.
     pub(super) fn word(&self) -> Update {
-        let is_own_word = self.state().is_own_word();
-        let proof = if is_own_word { self.proof.clone() } else { None };
+        let is_self_declared = self.state().is_self_declared();
+        let proof = if is_self_declared { self.proof.clone() } else { None };
         Update { claim: self.claim().clone(), vote: None, proof }
     }
 
@@ -106,11 +106,11 @@ impl MemberRecord {
                 suspicion: Suspicion::default(),
                 missed_since: None,
                 waiting_since: None,
-                apart_since: None,
+                bad_path_since: None,
                 vouched: None,
                 refusals: 0,
                 finding: None,
-                pulse: None,
+                beats: None,
                 unhealthy: false,
                 deaf: false,
                 origin_unix_s: None,
@@ -134,11 +134,11 @@ impl Contact {
         self.last_sign = (self.last_sign + gap).min(now);
         self.missed_since = self.missed_since.map(|since| (since + gap).min(now));
         self.waiting_since = self.waiting_since.map(|since| (since + gap).min(now));
-        self.apart_since = None;
+        self.bad_path_since = None;
         self.refusals = 0;
         self.suspicion.shift(own, now, gap);
-        if let Some(pulse) = &mut self.pulse {
-            pulse.excuse(now);
+        if let Some(beats) = &mut self.beats {
+            beats.excuse(now);
         }
     }
 }
@@ -244,7 +244,7 @@ impl View {
         }
         match self.slots.get_mut(&node) {
             Some(known) => {
-                if !is_same_word(known.claim(), &member.claim) {
+                if !same_statement(known.claim(), &member.claim) {
                     (known.proof, known.first_hand) = (None, false);
                 }
                 known.member = member;

@@ -49,7 +49,7 @@ impl Swim {
         // If no member at all was heard since, this node may be deaf. It is not if a kernel has answered it.
         let quiet = !ended && self.isolation.is_since(unanswered_since);
         if quiet {
-            self.isolation.note_before(&before.claim);
+            self.isolation.save_prior(&before.claim);
         }
         if before.state() == State::Alive {
             let claim = Claim { state: State::Suspect, ..before.claim.clone() };
@@ -64,7 +64,7 @@ impl Swim {
         if is_first && !ended {
             // Does the process hang, or is the machine lost? The kernel may answer every observer that the process did
             // not answer.
-            self.inquire(now, target, Duration::ZERO);
+            self.check_exit(now, target, Duration::ZERO);
         }
         if before.state() == State::Alive && !quiet {
             // The suspect is told first, because only it can refute the accusation.
@@ -73,7 +73,7 @@ impl Swim {
     }
 
     /// Handles an accusation of `subject`, which is suspected already, as reported by `teller`.
-    pub(super) fn hear_vote(
+    pub(super) fn handle_vote(
         &mut self,
         now: Instant,
         subject: &NodeId,
@@ -83,7 +83,7 @@ impl Swim {
         if vote.accuser == self.own.node {
             return;
         }
-        let record = VoteRecord::told_by(teller, now, &vote, proof);
+        let record = VoteRecord::sent_by(teller, now, &vote, proof);
         self.enter(now, subject, vote.accuser, record);
     }
 
@@ -160,9 +160,9 @@ impl Swim {
             self.judge_soon(now);
             if ended {
                 self.timers.next_judgement = self.timers.next_judgement.min(now);
-                self.tell_end(now, subject, &accuser);
+                self.gossip_exit(now, subject, &accuser);
             } else if accuser != self.own.node || !self.isolation.is_since(unanswered_since) {
-                self.tell_vote(subject, &accuser);
+                self.gossip_vote(subject, &accuser);
             }
         }
     }
@@ -205,7 +205,7 @@ impl Swim {
     }
 
     /// Gossips a vote, both at once and with the ticks.
-    pub(super) fn tell_vote(&mut self, subject: &NodeId, accuser: &NodeId) {
+    pub(super) fn gossip_vote(&mut self, subject: &NodeId, accuser: &NodeId) {
         let news = News::Vote { subject: subject.clone(), accuser: accuser.clone() };
         self.queue.push(Rank::Membership, news);
         self.urgency = self.urgency.max(Urgency::Some);
@@ -219,13 +219,13 @@ impl Swim {
 
     /// Repeats accusations that only this node makes, twice in each pause budget. The members that were told may all
     /// have been behind a path that was cut, so that none could refute them.
-    pub(super) fn repeat_lonely_accusations(&mut self, now: Instant) {
+    pub(super) fn repeat_unconfirmed_votes(&mut self, now: Instant) {
         let (own, budget) = (self.own.node.clone(), &self.config.budget);
         let is_due = |began: Instant| {
             let (waited, every) = (now.since(began).as_nanos(), budget.total().as_nanos() / 2);
             waited >= every && waited % every.max(1) < budget.period().as_nanos()
         };
-        let lonely = |suspect: &&NodeId| {
+        let unconfirmed = |suspect: &&NodeId| {
             let is_told = !self.isolation.has_concluded(suspect);
             let contact = self.view.get(suspect).and_then(MemberRecord::contact);
             is_told
@@ -234,17 +234,17 @@ impl Swim {
                     votes.len() == 1 && votes.contains_key(&own) && began.is_some_and(is_due)
                 })
         };
-        let lonely: Vec<NodeId> = self.suspects.iter().filter(lonely).cloned().collect();
-        for suspect in &lonely {
+        let unconfirmed: Vec<NodeId> = self.suspects.iter().filter(unconfirmed).cloned().collect();
+        for suspect in &unconfirmed {
             reachable!(sites::ACCUSED_AGAIN);
-            self.tell_vote(suspect, &own);
+            self.gossip_vote(suspect, &own);
         }
     }
 
     /// One of the votes against a suspect: this node's own, if it has one.
     pub(super) fn any_vote(&self, subject: &NodeId, now: Instant) -> Option<(Vote, Option<Proof>)> {
         let suspicion = &self.view.get(subject)?.contact()?.suspicion;
-        let first = suspicion.votes.iter().find(|(_, record)| self.can_tell(record.proof.as_ref()))?.0;
+        let first = suspicion.votes.iter().find(|(_, record)| self.can_relay(record.proof.as_ref()))?.0;
         suspicion.vote_of(&self.own.node, now).or_else(|| suspicion.vote_of(first, now))
     }
 
@@ -255,7 +255,7 @@ impl Swim {
     }
 
     /// Only for the planted bug.
-    pub(super) fn blame_everybody(&mut self, now: Instant, gap: Duration) {
+    pub(super) fn accuse_all(&mut self, now: Instant, gap: Duration) {
         for neighbour in self.plan.neighbours() {
             self.accuse(now, &neighbour, now - gap, Helpers::default());
         }

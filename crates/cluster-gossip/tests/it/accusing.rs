@@ -60,11 +60,11 @@ fn a_copy_fills_a_gap_and_never_makes_a_vote_younger() {
 #[test]
 fn a_later_sign_at_a_voter_is_believed_from_anybody_and_told_on() {
     let mut hand = met();
-    hand.hear_vote("b", alive("x"), "b", ms(3_000));
+    hand.handle_vote("b", alive("x"), "b", ms(3_000));
     hand.read();
-    hand.hear_vote("c", alive("x"), "b", ms(2_750));
+    hand.handle_vote("c", alive("x"), "b", ms(2_750));
     assert_eq!(told(&mut hand, "b"), [], "a quarter of a second is not worth the telling");
-    hand.hear_vote("c", alive("x"), "b", ms(2_749));
+    hand.handle_vote("c", alive("x"), "b", ms(2_749));
     hand.pass(ms(100), &OTHERS);
     let renewed = told(&mut hand, "b");
     assert!(
@@ -99,7 +99,7 @@ fn a_helper_that_got_no_answer_seconds_the_next_accusation() {
         let mut hand = met();
         hand.receive("a", PingReq, 7, Some("x"), &[]);
         if accused_first {
-            hand.hear_vote("a", alive("x"), "a", ms(1_000));
+            hand.handle_vote("a", alive("x"), "a", ms(1_000));
         }
         hand.pass(ms(150), &OTHERS);
         // Another member is heard meanwhile, so it is not this node that is deaf.
@@ -117,7 +117,7 @@ fn a_helper_that_got_no_answer_seconds_the_next_accusation() {
         } else {
             assert_eq!(hand.swim.member(&node("x")).map(|m| m.state()), Some(State::Alive), "no accusation by itself");
             assert_eq!(votes(&sent), 0);
-            hand.hear_vote("a", alive("x"), "a", ms(1_000));
+            hand.handle_vote("a", alive("x"), "a", ms(1_000));
             assert!(votes(&hand.sent()) > 0, "at once");
         }
     }
@@ -130,7 +130,7 @@ fn a_helper_that_heard_it_since_does_not_join_in() {
     hand.pass(ms(450), &OTHERS);
     hand.receive("x", Gossip, 0, None, &[]);
     hand.read();
-    hand.hear_vote("a", alive("x"), "a", ms(1_000));
+    hand.handle_vote("a", alive("x"), "a", ms(1_000));
     hand.pass(ms(150), &ALL);
     assert_eq!(told(&mut hand, "m"), []);
 }
@@ -140,7 +140,7 @@ fn a_helper_that_heard_it_since_does_not_join_in() {
 fn a_verdict_shows_its_evidence() {
     let mut hand = met();
     for voter in ["a", "b", "c"] {
-        hand.hear_vote(voter, alive("x"), voter, ms(1_000));
+        hand.handle_vote(voter, alive("x"), voter, ms(1_000));
     }
     hand.pass(ms(12_000), &OTHERS);
     let verdict = hand.published().into_iter().find(|s| s.claim().state == State::Failed).expect("a verdict");
@@ -169,7 +169,7 @@ fn no_votes_convict_before_a_refutation_could_have_come_however_old_they_are() {
         hand.pass(ms(10_000), &others);
         let observers = hand.swim.explain(hand.now, &node(far)).expect("a member").observers;
         for observer in &observers {
-            hand.hear_vote(others[0], alive(far), observer.as_str(), ms(60_000));
+            hand.handle_vote(others[0], alive(far), observer.as_str(), ms(60_000));
         }
         let held = |hand: &Hand| hand.swim.member(&node(far)).map(|member| member.state());
         // Half of P, 6.3 s.
@@ -189,7 +189,7 @@ fn no_votes_convict_before_a_refutation_could_have_come_however_old_they_are() {
 fn an_accuser_that_was_elsewhere_has_heard_the_accused_later() {
     let mut hand = met();
     hand.pass(ms(7_000), &["a", "d"]);
-    hand.hear_vote("a", alive("x"), "a", ms(6_000));
+    hand.handle_vote("a", alive("x"), "a", ms(6_000));
     for back in ["b", "c"] {
         assert_eq!(hand.swim.member(&node(back)).expect("a member").state(), State::Suspect);
         hand.hear(back, &[raised(alive(back), 1)]);
@@ -197,7 +197,7 @@ fn an_accuser_that_was_elsewhere_has_heard_the_accused_later() {
     let state = |hand: &Hand| hand.swim.member(&node("x")).expect("a member").state();
     assert_eq!(state(&hand), State::Suspect);
     for accuser in ["b", "c"] {
-        hand.hear_vote(accuser, alive("x"), accuser, ms(900));
+        hand.handle_vote(accuser, alive("x"), accuser, ms(900));
     }
     hand.pass(ms(5_300), &OTHERS);
     assert_eq!(state(&hand), State::Suspect, "6.2 seconds");
@@ -211,11 +211,11 @@ fn a_voter_that_keeps_restarting_its_suspicion_delays_the_verdict_only_once() {
     let mut hand = met();
     hand.pass(ms(3_000), &OTHERS);
     for accuser in ["a", "b", "c"] {
-        hand.hear_vote(accuser, alive("x"), accuser, ms(2_500));
+        hand.handle_vote(accuser, alive("x"), accuser, ms(2_500));
     }
     let mut failed_after = None;
     for second in 1..=30 {
-        hand.hear_vote("d", alive("x"), "d", ms(0));
+        hand.handle_vote("d", alive("x"), "d", ms(0));
         hand.pass(ms(1_000), &OTHERS);
         if hand.swim.member(&node("x")).expect("a member").state() == State::Failed {
             failed_after.get_or_insert(second);

@@ -1,6 +1,6 @@
 //! What kernels report about processes, and what the core concludes from it.
 
-use cluster_failure::{Knock, LifelineEnd};
+use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_gossip::wire::{Datagram, DatagramKind, Update, Vote};
 use cluster_gossip::{Output, Statement};
 use cluster_types::{Accusation, Claim, Evidence, Finding, Life, NodeId, State};
@@ -34,9 +34,9 @@ fn end(hand: &mut Hand, subject: &str, life: Life, end: LifelineEnd) -> Vec<Outp
     hand.read()
 }
 
-fn knocked(hand: &mut Hand, knock: Knock) {
+fn port_probed(hand: &mut Hand, port_probe: PortProbe) {
     hand.now += ms(1);
-    hand.swim.handle_knock(hand.now, &node("x"), life(), knock);
+    hand.swim.handle_port_probe(hand.now, &node("x"), life(), port_probe);
 }
 
 /// `from` passes on the vote of `accuser`, which learnt from the kernel there that "x" has ended.
@@ -57,12 +57,12 @@ fn evidence(published: &[Statement], is: State) -> Option<Evidence> {
     published.iter().find(about).and_then(|statement| statement.evidence.clone())
 }
 
-fn knocks(outputs: &[Output]) -> Vec<(NodeId, Life)> {
-    let knock = |output: &Output| match output {
-        Output::Knock { node, life, .. } => Some((node.clone(), *life)),
+fn port_probes(outputs: &[Output]) -> Vec<(NodeId, Life)> {
+    let port_probe = |output: &Output| match output {
+        Output::PortProbe { node, life, .. } => Some((node.clone(), *life)),
         _ => None,
     };
-    outputs.iter().filter_map(knock).collect()
+    outputs.iter().filter_map(port_probe).collect()
 }
 
 /// The lifeline was closed, a new connection is refused, and the process is silent. Another observer on another machine
@@ -72,8 +72,8 @@ fn a_process_that_has_ended_is_declared_failed_within_milliseconds() {
     let mut hand = settled(&["a", "b", "x"]);
     let ended = hand.now;
     let asked = end(&mut hand, "x", life(), LifelineEnd::Closed);
-    assert_eq!(knocks(&asked), [(node("x"), life())]);
-    knocked(&mut hand, Knock::Refused);
+    assert_eq!(port_probes(&asked), [(node("x"), life())]);
+    port_probed(&mut hand, PortProbe::Refused);
     assert!(hand.published().is_empty(), "the ping has its time");
     hand.pass(ms(5), &["a", "b"]);
     let suspected = evidence(&hand.published(), State::Suspect).expect("this node accuses it");
@@ -93,33 +93,36 @@ fn a_process_that_has_ended_is_declared_failed_within_milliseconds() {
 #[test]
 fn anything_less_is_a_reason_to_look_and_no_word_of_a_kernel() {
     use LifelineEnd::{Broken, Closed};
-    for (how, knock) in [(Broken, Knock::Refused), (Closed, Knock::Taken), (Closed, Knock::Unanswered)] {
+    for (how, port_probe) in [(Broken, PortProbe::Refused), (Closed, PortProbe::Taken), (Closed, PortProbe::Unanswered)]
+    {
         let mut hand = settled(&["a", "b", "x"]);
         end(&mut hand, "x", life(), how);
-        knocked(&mut hand, knock);
+        port_probed(&mut hand, port_probe);
         told(&mut hand, "a", "a", State::Suspect);
         hand.pass(ms(3_000), &["a", "b"]);
         let published = hand.published();
-        assert!(evidence(&published, State::Failed).is_none(), "{how:?} {knock:?}: one word alone");
+        assert!(evidence(&published, State::Failed).is_none(), "{how:?} {port_probe:?}: one word alone");
         let explained = hand.swim.explain(hand.now, &node("x")).unwrap().evidence.unwrap();
         // This node's own finding is no evidence against the member: it only accuses it because a probe was not
         // answered.
-        assert_eq!(explained.accusation, Accusation::ProbeUnanswered, "{how:?} {knock:?}");
+        assert_eq!(explained.accusation, Accusation::ProbeUnanswered, "{how:?} {port_probe:?}");
     }
 }
 
 /// The suspicion includes what the kernel reported.
 #[test]
 fn a_stopped_process_and_a_lost_machine_are_told_apart() {
-    for (knock, finding) in [(Knock::Taken, Finding::ProcessHangs), (Knock::Unanswered, Finding::MachineSilent)] {
+    for (port_probe, finding) in
+        [(PortProbe::Taken, Finding::ProcessHangs), (PortProbe::Unanswered, Finding::MachineSilent)]
+    {
         let mut hand = settled(&["a", "b", "x"]);
         let mut asked = Vec::new();
         while asked.is_empty() {
             hand.pass(ms(100), &["a", "b"]);
-            asked = knocks(&hand.read());
+            asked = port_probes(&hand.read());
         }
         assert_eq!(asked, [(node("x"), life())], "whoever is suspected of silence has a kernel that may be asked");
-        knocked(&mut hand, knock);
+        port_probed(&mut hand, port_probe);
         let explained = hand.swim.explain(hand.now, &node("x")).unwrap().evidence.unwrap();
         assert_eq!(explained.finding, Some(finding));
     }
@@ -130,7 +133,7 @@ fn whatever_comes_from_the_process_itself_voids_it() {
     let mut hand = settled(&["a", "b", "x"]);
     end(&mut hand, "x", life(), LifelineEnd::Closed);
     hand.receive("x", DatagramKind::Ack, 0, None, &[]);
-    knocked(&mut hand, Knock::Refused);
+    port_probed(&mut hand, PortProbe::Refused);
     hand.pass(ms(100), &["a", "b", "x"]);
     assert!(hand.published().is_empty());
     assert_eq!((hand.swim.stats().lifelines_ended, hand.swim.stats().deaths_refuted), (1, 1));
@@ -138,7 +141,7 @@ fn whatever_comes_from_the_process_itself_voids_it() {
     // The same after this node has accused the member: it withdraws its vote, and a single vote by another member is
     // not enough.
     end(&mut hand, "x", life(), LifelineEnd::Closed);
-    knocked(&mut hand, Knock::Refused);
+    port_probed(&mut hand, PortProbe::Refused);
     hand.pass(ms(5), &["a", "b"]);
     assert!(evidence(&hand.published(), State::Suspect).is_some());
     hand.receive("x", DatagramKind::Ack, 0, None, &[]);
@@ -178,7 +181,7 @@ fn a_judge_needs_no_second_vote_once_the_only_other_voter_has_left() {
     let mut hand = settled(&["a", "x"]);
     hand.hear("a", &[state(raised(apart("a"), 1), State::Left)]);
     end(&mut hand, "x", life(), LifelineEnd::Closed);
-    knocked(&mut hand, Knock::Refused);
+    port_probed(&mut hand, PortProbe::Refused);
     hand.pass(ms(30), &[]);
     let failed = evidence(&hand.published(), State::Failed).expect("a verdict");
     assert_eq!((failed.accusers, failed.finding), (vec![node("m")], Some(Finding::ProcessEnded)));

@@ -52,7 +52,7 @@ fn a_suspect_is_explained_with_its_accusers_and_the_time_it_has_left() {
     };
     // The others accuse it as well, so less time is left at the same moment.
     for other in OTHERS {
-        hand.hear_vote(other, crate::hand::alive("x"), other, ms(2_000));
+        hand.handle_vote(other, crate::hand::alive("x"), other, ms(2_000));
     }
     let grounds = hand.swim.explain(hand.now, &node("x")).expect("known");
     let left = grounds.fails_in.expect("a suspect has a deadline");

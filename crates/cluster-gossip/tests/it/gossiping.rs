@@ -1,6 +1,6 @@
 //! When news is sent, how often, and to which members.
 
-use cluster_failure::{Knock, LifelineEnd};
+use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_gossip::wire::DatagramKind::{Gossip, Nack, Ping, PingReq};
 use cluster_gossip::wire::{Update, Vote};
 use cluster_gossip::{NoSeal, Output};
@@ -52,7 +52,7 @@ fn a_broadcast_is_sent_eight_times_more_than_news_of_members() {
 #[test]
 fn a_suspect_hears_only_its_accusation_and_an_accuser_not_its_own_vote() {
     let mut hand = Hand::settled(&PEERS);
-    hand.hear_vote("a", alive("x"), "a", ms(1_000));
+    hand.handle_vote("a", alive("x"), "a", ms(1_000));
     hand.hear("a", &[alive("y")]);
     hand.read();
     for (peer, kind, told) in [("x", Ping, "x by a"), ("a", Ping, "y"), ("b", PingReq, ""), ("b", Ping, "x by a, y")] {
@@ -97,7 +97,7 @@ fn an_accusation_that_no_one_joins_is_repeated_every_half_of_p() {
             hand.hear("a", &[]);
             hand.record(100, others);
         }
-        others[..voters].iter().for_each(|voter| hand.hear_vote(voter, alive("x"), voter, ms(1_000)));
+        others[..voters].iter().for_each(|voter| hand.handle_vote(voter, alive("x"), voter, ms(1_000)));
         let mut rounds = 0;
         for tenth in 0..145 {
             hand.hear("a", &[]);
@@ -162,10 +162,10 @@ fn the_first_three_observers_tell_all_members_of_an_ended_process() {
         hand.record(10_000, &PEERS);
         let (x, life) = (node("x"), alive("x").life);
         (0..2).for_each(|_| hand.swim.handle_lifeline_end(hand.now, &x, life, LifelineEnd::Closed, ms(1)));
-        hand.swim.handle_knock(hand.now, &x, life, Knock::Refused);
+        hand.swim.handle_port_probe(hand.now, &x, life, PortProbe::Refused);
         let log = hand.record(9, &PEERS[..5]);
         assert_eq!(
-            (log.times(|output| matches!(output, Output::Knock { .. })), hand.swim.stats().lifelines_ended),
+            (log.times(|output| matches!(output, Output::PortProbe { .. })), hand.swim.stats().lifelines_ended),
             (vec![0], 2)
         );
         assert_eq!(log.datagrams(|to, sent| to != "x" && sent.kind == Gossip), vec![5; if to_all { 5 } else { 0 }]);

@@ -135,7 +135,7 @@ impl Hand {
     }
 
     /// Delivers a vote that `from` passes on.
-    pub(crate) fn hear_vote(&mut self, from: &str, subject: Claim, accuser: &str, silent: Duration) {
+    pub(crate) fn handle_vote(&mut self, from: &str, subject: Claim, accuser: &str, silent: Duration) {
         // As if the accuser's clock showed the same time as this node's.
         let sign_ms =
             u64::try_from((self.now - silent).since_origin().as_millis()).expect("less than half a billion years");

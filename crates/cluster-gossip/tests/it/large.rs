@@ -1,6 +1,6 @@
 //! One node of three hundred, which is linked to its neighbours only.
 
-use cluster_gossip::swim::Acquainted;
+use cluster_gossip::swim::Prejoined;
 use cluster_gossip::wire::DatagramKind::{Nack, Ping, PingReq};
 use cluster_gossip::{Output, Probing, Standing, SwimConfig};
 use cluster_types::{Instant, Seed, State};
@@ -10,7 +10,7 @@ use crate::hand::{BOOT_MS, Hand, Log, alive, ms, node, raised, state};
 /// Runs a test with the node, a subject to whose other observers it has no link, and its other neighbours.
 fn with_node(test: impl FnOnce(&mut Hand, &str, &[&str])) {
     let claims = Vec::from_iter((0..299).map(|i| alive(&format!("p{i}"))).chain([alive("m")]));
-    let all = Acquainted::new(SwimConfig::lan(), &"test".parse().unwrap(), &claims, Seed::new(1), Instant::ORIGIN);
+    let all = Prejoined::new(SwimConfig::lan(), &"test".parse().unwrap(), &claims, Seed::new(1), Instant::ORIGIN);
     let mut hand = Hand::over(all.core_of(alive("m"), BOOT_MS, Seed::new(2), Instant::ORIGIN));
     hand.record(0, &[]);
     let wanted = hand.swim.wanted_links();
@@ -73,7 +73,7 @@ fn the_first_accuser_dials_three_helpers_and_waits_half_a_second_for_them() {
 #[test]
 fn no_helper_is_dialled_if_there_is_other_evidence() {
     with_node(|hand, x, others| {
-        hand.hear_vote(others[0], alive(x), "p0", ms(1_000));
+        hand.handle_vote(others[0], alive(x), "p0", ms(1_000));
         assert_eq!(dials(&hand.record(900, others)), []);
         assert_eq!(hand.grounds(x).votes.len(), 2);
     });
@@ -82,7 +82,7 @@ fn no_helper_is_dialled_if_there_is_other_evidence() {
 #[test]
 fn with_two_suspects_a_third_silence_has_all_neighbours_probed_once_a_period() {
     with_node(|hand, x, others| {
-        strangers(hand, x)[..2].iter().for_each(|far| hand.hear_vote(others[0], alive(far), "p0", ms(1_000)));
+        strangers(hand, x)[..2].iter().for_each(|far| hand.handle_vote(others[0], alive(far), "p0", ms(1_000)));
         for probed in [others.len(), 0, others.len()] {
             hand.swim.handle_send_refused(hand.now, &node(x));
             hand.hear(others[0], &[]);
@@ -119,7 +119,7 @@ fn trouble_with_a_member_that_is_no_neighbour_starts_no_probe_and_leaves_no_stat
         hand.swim.handle_link_down(hand.now, &node(&far[0]), alive(&far[0]).life);
         hand.swim.handle_unreachable(hand.now, &node(&far[0]));
         assert_eq!((hand.grounds(&far[0]).probing, hand.grounds(&far[0]).unreachable), (None, false));
-        hand.hear_vote(x, alive(&far[2]), x, ms(1));
+        hand.handle_vote(x, alive(&far[2]), x, ms(1));
         hand.receive(x, PingReq, 1, Some(&far[3]), &[]);
         // A neighbour leaves, so the plan changes.
         hand.hear(x, &[state(alive(x), State::Left)]);

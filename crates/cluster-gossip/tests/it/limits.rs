@@ -20,7 +20,7 @@ fn stats(hand: &Hand) -> SwimStats {
 fn votes_beyond_their_limit_are_counted() {
     let mut hand = Hand::with(&["a", "x"]);
     let counted = 2 * SwimConfig::lan().observers;
-    let accuse = |hand: &mut Hand, nth: usize| hand.hear_vote("a", alive("x"), &format!("v{nth}"), ms(1_000));
+    let accuse = |hand: &mut Hand, nth: usize| hand.handle_vote("a", alive("x"), &format!("v{nth}"), ms(1_000));
     (0..counted).for_each(|nth| accuse(&mut hand, nth));
     assert_eq!(stats(&hand).votes_over_limit, 0);
     accuse(&mut hand, 0);

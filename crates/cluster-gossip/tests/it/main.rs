@@ -1,6 +1,7 @@
 //! Tests of the membership core through its public API, with full control over inputs, time and outputs.
 
 mod accusing;
+mod beats;
 mod bodies;
 mod comparing;
 mod cores;
@@ -17,7 +18,6 @@ mod limits;
 mod own;
 mod pages;
 mod probing;
-mod pulse;
 mod records;
 mod rules;
 mod signs;

@@ -38,7 +38,7 @@ fn a_list_has_each_member_once_with_a_vote_or_the_time_since_it_left() {
     let mut hand = Hand::settled(&PEERS);
     ask(&mut hand, &Request::Push(vec![Entry { gone_for: ms(60_000), ..entry(state(alive("y"), State::Left), None) }]));
     hand.record(5_000, &PEERS);
-    hand.hear_vote("b", alive("x"), "b", ms(1));
+    hand.handle_vote("b", alive("x"), "b", ms(1));
     let mut listed = ask(&mut hand, &Request::Sync { root: [0; 16] });
     listed.sort_by_key(|entry| entry.update.claim.node.clone());
     let words =
@@ -112,7 +112,7 @@ fn votes_belong_to_one_incarnation_and_only_a_refutation_is_a_sign_of_life() {
     let mut hand = Hand::settled(&PEERS);
     hand.now += ms(700);
     for (raise, voter) in [(0, "a"), (1, "b"), (0, "a")] {
-        hand.hear_vote(voter, raised(alive("x"), raise), voter, ms(1));
+        hand.handle_vote(voter, raised(alive("x"), raise), voter, ms(1));
     }
     hand.now += ms(100);
     let grounds = hand.grounds("x");

@@ -23,7 +23,7 @@ fn a_verdict_falls_p_after_the_last_sign_at_any_voter() {
         hand.pass(ms(100), &["a", "b", "c"]);
         for voter in &voters {
             // They have heard nothing for a minute, but this node heard it a moment ago, and that counts.
-            hand.hear_vote(voter, alive("x"), voter, ms(60_000));
+            hand.handle_vote(voter, alive("x"), voter, ms(60_000));
         }
         let mut declared = None;
         while declared.is_none() && hand.now.since(last_sign) < ms(60_000) {
@@ -86,7 +86,7 @@ fn a_list_longer_than_a_view_fills_it_and_no_more_and_its_sender_is_known() {
 fn a_refutation_always_wins() {
     let mut hand = Hand::with(&["a", "b", "c", "x"]);
     for voter in ["a", "b", "c"] {
-        hand.hear_vote(voter, alive("x"), voter, ms(6_000));
+        hand.handle_vote(voter, alive("x"), voter, ms(6_000));
     }
     assert_eq!(published_state(&mut hand, "x"), Some(State::Suspect));
     hand.hear("a", &[raised(alive("x"), 1)]);
@@ -217,7 +217,7 @@ fn apply(hand: &mut Hand, input: Input) {
             hand.hear(NAMES[from], &[raised(state(alive(NAMES[about]), State::ALL[s]), raise)]);
         }
         Input::Vote { from, about, accuser, silence } => {
-            hand.hear_vote(NAMES[from], alive(NAMES[about]), NAMES[accuser], ms(silence));
+            hand.handle_vote(NAMES[from], alive(NAMES[about]), NAMES[accuser], ms(silence));
         }
         Input::Message { from, kind, seq } => {
             let kind = [Ack, Gossip, LeaveAck, Nack, Ping, PingReq, Relayed][kind];
@@ -273,7 +273,7 @@ fn a_judge_asks_the_suspect_before_it_convicts() {
     let mut hand = Hand::with(&["a", "b", "c", "x"]);
     hand.pass(ms(10_000), &["a", "b", "c", "x"]);
     for voter in ["a", "b", "c"] {
-        hand.hear_vote(voter, alive("x"), voter, ms(5_800));
+        hand.handle_vote(voter, alive("x"), voter, ms(5_800));
     }
     hand.read();
     // The suspect does not answer, but is asked in time.
@@ -292,7 +292,7 @@ fn a_judge_asks_the_suspect_before_it_convicts() {
     hand.pass(ms(10_000), &["a", "b", "c", "x"]);
     hand.receive("x", DatagramKind::Gossip, 0, None, &[]);
     for voter in ["a", "b", "c"] {
-        hand.hear_vote(voter, alive("x"), voter, ms(60_000));
+        hand.handle_vote(voter, alive("x"), voter, ms(60_000));
     }
     // It does not answer for five seconds, and then answers the question before the verdict.
     hand.pass(ms(5_250), &["a", "b", "c"]);
@@ -310,7 +310,7 @@ fn local_health_delays_no_verdict_that_has_its_votes() {
         hand.receive("x", DatagramKind::Gossip, 0, None, &[]);
         let last_sign = hand.now;
         for voter in others {
-            hand.hear_vote(voter, alive("x"), voter, ms(60_000));
+            hand.handle_vote(voter, alive("x"), voter, ms(60_000));
         }
         hand.pass(ms(5_000), others);
         // Each refutation by this node costs it a point of local health.

@@ -84,17 +84,17 @@ fn an_answer_counts_from_the_first_ping_of_its_round() {
 fn accusers_count_until_they_answer_or_for_p() {
     let mut hand = keeping(0);
     hand.hear("c", &[alive("m")]);
-    hand.hear_vote("a", alive("m"), "v", ms(1_000));
+    hand.handle_vote("a", alive("m"), "v", ms(1_000));
     // The node has refuted by now, so only accusers that still say so themselves count.
-    hand.hear_vote("a", alive("m"), "w", ms(1_000));
-    hand.hear_vote("b", alive("m"), "b", ms(1_000));
+    hand.handle_vote("a", alive("m"), "w", ms(1_000));
+    hand.handle_vote("b", alive("m"), "b", ms(1_000));
     hand.hear("d", &[Claim { life: Life::new(1, 1), ..state(alive("m"), State::Failed) }]);
     assert_eq!(accusers(&hand), ["b", "v"].map(node));
     hand.record(6_250, &PEERS);
     assert_eq!(accusers(&hand), [node("v")]);
     hand.record(300, &PEERS);
     assert_eq!(accusers(&hand), []);
-    (1..30).for_each(|i| hand.hear_vote("a", raised(alive("m"), i), &format!("v{i}"), ms(1_000)));
+    (1..30).for_each(|i| hand.handle_vote("a", raised(alive("m"), i), &format!("v{i}"), ms(1_000)));
     assert_eq!(accusers(&hand).len(), 20);
 }
 
@@ -102,7 +102,7 @@ fn accusers_count_until_they_answer_or_for_p() {
 fn a_verdict_by_silence_suspends_standing_until_a_majority_has_answered_again() {
     let (mut hand, others) = (keeping(10_000), &PEERS[..5]);
     let epoch = good(&hand).unwrap().1;
-    others.iter().for_each(|voter| hand.hear_vote(voter, alive("x"), voter, ms(1_000)));
+    others.iter().for_each(|voter| hand.handle_vote(voter, alive("x"), voter, ms(1_000)));
     let began = hand.now;
     while hand.state_of("x") != State::Failed {
         hand.assert_within_a_minute(began);

@@ -28,7 +28,7 @@ fn fails_in(hand: &Hand) -> u128 {
 fn the_silence_that_others_report_counts_within_bounds() {
     for (voters, silence, due) in [(3, 1_000, 5_300), (3, 6_000, 3_150), (1, 1_000, 36_800), (1, 15_000, 31_500)] {
         let mut hand = long_silent();
-        OTHERS[..voters].iter().for_each(|voter| hand.hear_vote(voter, alive("x"), voter, ms(silence)));
+        OTHERS[..voters].iter().for_each(|voter| hand.handle_vote(voter, alive("x"), voter, ms(silence)));
         assert_eq!(fails_in(&hand), due, "{voters} with {silence} ms");
     }
 }
@@ -38,13 +38,13 @@ fn only_an_accuser_that_was_away_can_have_heard_the_suspect_much_later() {
     for (was_away, due) in [(false, 500 + 6_300 - 3_000), (true, 6_300)] {
         let mut hand = long_silent();
         hand.hear("a", &[state(alive("c"), if was_away { State::Left } else { State::Alive })]);
-        OTHERS[..2].iter().for_each(|voter| hand.hear_vote(voter, alive("x"), voter, ms(1_000)));
+        OTHERS[..2].iter().for_each(|voter| hand.handle_vote(voter, alive("x"), voter, ms(1_000)));
         wait(&mut hand, 3_000);
         hand.hear("c", &[raised(alive("c"), 1)]);
-        hand.hear_vote("c", alive("x"), "c", ms(0));
+        hand.handle_vote("c", alive("x"), "c", ms(0));
         assert_eq!(fails_in(&hand), due);
         wait(&mut hand, 2_000);
-        hand.hear_vote("c", alive("x"), "c", ms(0));
+        hand.handle_vote("c", alive("x"), "c", ms(0));
         assert_eq!(fails_in(&hand), due - 2_000 + if was_away { 500 } else { 0 }, "renewing helps no further");
     }
 }
@@ -54,7 +54,7 @@ fn each_point_of_local_health_delays_a_verdict_that_lacks_votes_by_a_period() {
     for (voters, due) in [(2, 36_800 + 2_000), (3, 5_300)] {
         let mut hand = long_silent();
         (0..2).for_each(|n| hand.hear("a", &[raised(state(alive("m"), State::Suspect), n)]));
-        OTHERS[..voters].iter().for_each(|voter| hand.hear_vote(voter, alive("x"), voter, ms(1_000)));
+        OTHERS[..voters].iter().for_each(|voter| hand.handle_vote(voter, alive("x"), voter, ms(1_000)));
         assert_eq!(fails_in(&hand), due);
     }
 }
@@ -72,7 +72,7 @@ fn a_verdict_is_believed_at_once_only_after_a_long_suspicion_and_with_a_second_s
     ] {
         let mut hand = long_silent();
         hand.hear(if heard { "x" } else { "a" }, &[]);
-        hand.hear_vote(voter, alive("x"), voter, ms(silence));
+        hand.handle_vote(voter, alive("x"), voter, ms(silence));
         wait(&mut hand, suspected_for);
         (0..2).for_each(|_| hand.hear("a", &[state(alive("x"), Failed)]));
         assert_eq!(hand.state_of("x"), expected, "{voter} {silence} {suspected_for} {heard}");
@@ -87,8 +87,8 @@ fn a_verdict_is_believed_at_once_only_after_a_long_suspicion_and_with_a_second_s
 fn one_old_vote_does_not_confirm_a_verdict_against_a_later_sign_in_another() {
     for (second_silence, expected) in [(3_150, State::Failed), (3_149, State::Suspect)] {
         let mut hand = long_silent();
-        hand.hear_vote("b", alive("x"), "b", ms(6_000));
-        hand.hear_vote("c", alive("x"), "c", ms(second_silence));
+        hand.handle_vote("b", alive("x"), "b", ms(6_000));
+        hand.handle_vote("c", alive("x"), "c", ms(second_silence));
         wait(&mut hand, 3_150);
         hand.hear("a", &[state(alive("x"), State::Failed)]);
         assert_eq!(hand.state_of("x"), expected);
@@ -98,7 +98,7 @@ fn one_old_vote_does_not_confirm_a_verdict_against_a_later_sign_in_another() {
 #[test]
 fn a_sign_of_life_counts_against_the_verdicts_of_others_after_the_link_has_ended() {
     let mut hand = long_silent();
-    hand.hear_vote("b", alive("x"), "b", ms(6_000));
+    hand.handle_vote("b", alive("x"), "b", ms(6_000));
     wait(&mut hand, 3_150);
     hand.hear("x", &[]);
     hand.swim.handle_link_down(hand.now, &node("x"), alive("x").life);
@@ -123,7 +123,7 @@ fn the_verdict_of_two_that_are_no_observers_is_believed_after_p_and_that_of_one_
 #[test]
 fn a_suspect_is_asked_once_a_period_and_once_more_if_the_verdict_is_overdue() {
     let mut hand = Hand::settled(&PEERS);
-    OTHERS.iter().for_each(|voter| hand.hear_vote(voter, alive("x"), voter, ms(0)));
+    OTHERS.iter().for_each(|voter| hand.handle_vote(voter, alive("x"), voter, ms(0)));
     let pings = hand.record(5_000, &OTHERS).pings_to("x");
     assert!(pings.contains(&10) && pings.windows(2).all(|two| two[1] - two[0] <= 1_250), "{pings:?}");
     assert!((5..=12).contains(&pings.len()), "and twice in each round: {pings:?}");

@@ -117,7 +117,7 @@ fn unknown_facts_are_told_on_however_they_are_told() {
     let in_list = entries.iter().find(|entry| entry.update.claim.node == node("x")).expect("it is in the list");
     assert_eq!(in_list.update.claim.facts, later_facts());
     hand.read();
-    hand.hear_vote("a", later("x"), "a", ms(3_000));
+    hand.handle_vote("a", later("x"), "a", ms(3_000));
     let accused = told(&mut hand, "b", "x");
     assert!(!accused.is_empty() && accused.iter().all(|claim| claim.facts == later_facts()), "{accused:?}");
 }

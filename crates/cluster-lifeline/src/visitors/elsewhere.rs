@@ -7,29 +7,29 @@ use socket2::SockRef;
 use tokio::sync::{Mutex, mpsc};
 
 /// The first eight bytes of such a connection.
-pub type Word = [u8; 8];
+pub type Magic = [u8; 8];
 
 /// Maximum number of connections that wait to be received. Further ones are closed.
 const WAITING_MAX: usize = 64;
 
 /// Receives the connections that are meant for another part of this process.
-/// [`Keeper::listen_with_visitors`](crate::Keeper::listen_with_visitors) has an example.
+/// [`Acceptor::listen_with_visitors`](crate::Acceptor::listen_with_visitors) has an example.
 #[derive(Debug)]
 pub struct Visitors(Mutex<mpsc::Receiver<TcpStream>>);
 
 /// The sending side.
 #[derive(Debug, Clone)]
-pub(crate) struct Way(mpsc::Sender<TcpStream>, Word);
+pub(crate) struct Way(mpsc::Sender<TcpStream>, Magic);
 
 /// The sending side on the lifeline thread.
 #[derive(Debug)]
-pub(crate) struct Usher {
+pub(crate) struct Forwarder {
     way: mpsc::Sender<TcpStream>,
-    pub(crate) word: Word,
+    pub(crate) word: Magic,
 }
 
 impl Visitors {
-    pub(crate) fn new(word: Word) -> io::Result<(Self, Way)> {
+    pub(crate) fn new(word: Magic) -> io::Result<(Self, Way)> {
         let (way, visitors) = mpsc::channel(WAITING_MAX);
         Ok((Self(Mutex::new(visitors)), Way(way, word)))
     }
@@ -58,14 +58,14 @@ impl Way {
         None
     }
 
-    pub(crate) fn enter(self) -> io::Result<Usher> {
-        Ok(Usher { way: self.0, word: self.1 })
+    pub(crate) fn enter(self) -> io::Result<Forwarder> {
+        Ok(Forwarder { way: self.0, word: self.1 })
     }
 }
 
-impl Usher {
+impl Forwarder {
     /// Passes a connection on. If the queue is full, the connection is closed.
-    pub(crate) fn hand_on(&self, stream: &mio::net::TcpStream) {
+    pub(crate) fn forward(&self, stream: &mio::net::TcpStream) {
         if let Ok(stream) = SockRef::from(stream).try_clone() {
             let _ = self.way.try_send(stream.into());
         }

@@ -52,7 +52,7 @@ pub struct ClusterBuilder {
     source: Option<Arc<dyn CredentialsSource>>,
     state: Option<PathBuf>,
     /// Why the metadata is invalid; reported by the start.
-    unsayable: Option<MetadataError>,
+    metadata_error: Option<MetadataError>,
 }
 
 impl ClusterBuilder {
@@ -66,7 +66,7 @@ impl ClusterBuilder {
             revoked: Revoked::default(),
             source: None,
             state: None,
-            unsayable: None,
+            metadata_error: None,
         }
     }
 
@@ -105,7 +105,7 @@ impl ClusterBuilder {
         match Metadata::new(pairs) {
             Ok(metadata) => self.config.metadata = metadata,
             // The start returns this error.
-            Err(error) => self.unsayable = Some(error),
+            Err(error) => self.metadata_error = Some(error),
         }
         self
     }
@@ -178,8 +178,8 @@ impl ClusterBuilder {
 
     /// Checks the settings and returns the parts of the node, with the slot in which its handlers find its handle.
     fn parts(self) -> Result<(Credentials, ClusterConfig, Options, Arc<OwnHandle>), StartError> {
-        let Self { credentials, config, streams, router, discoveries, revoked, source, state, unsayable } = self;
-        unsayable.map_or(Ok(()), Err)?;
+        let Self { credentials, config, streams, router, discoveries, revoked, source, state, metadata_error } = self;
+        metadata_error.map_or(Ok(()), Err)?;
         config.check()?;
         let handle = Arc::new(OwnHandle::new());
         observer::serve(&router);

@@ -30,7 +30,7 @@ impl Cluster {
     ///
     /// # Cancel safety
     /// Safe; the join continues.
-    pub async fn join_patiently(
+    pub async fn join_retrying(
         &self,
         seeds: impl IntoIterator<Item = impl Into<JoinSeed>>,
     ) -> Result<JoinReport, JoinError> {

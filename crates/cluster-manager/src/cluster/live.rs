@@ -8,7 +8,7 @@ use cluster_gossip::MemberTable;
 use cluster_types::{Delivery, Event, EventKind, Member, NodeId};
 use futures_util::stream::{self, Stream};
 
-use super::seats::seated;
+use super::seats::by_place;
 use super::{Cluster, Events, MemberInfo};
 use crate::placement::Placement;
 
@@ -39,17 +39,17 @@ type Filter = Box<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
 #[derive(Debug, Default)]
 pub(crate) struct LiveSet {
     there: BTreeMap<NodeId, MemberInfo>,
-    untold: VecDeque<Change>,
+    pending: VecDeque<Change>,
 }
 
 impl LiveSet {
     pub(crate) fn take_change(&mut self) -> Option<Change> {
-        self.untold.pop_front()
+        self.pending.pop_front()
     }
 
     /// The number of changes not yet taken.
-    pub(crate) fn untold(&self) -> usize {
-        self.untold.len()
+    pub(crate) fn pending(&self) -> usize {
+        self.pending.len()
     }
 
     pub(crate) fn members(&self) -> impl Iterator<Item = &MemberInfo> {
@@ -61,17 +61,17 @@ impl LiveSet {
         let change = match self.there.insert(now.node.clone(), now.clone()) {
             None => Change::Up(now),
             Some(as_it_was) if as_it_was.life != now.life => {
-                self.untold.push_back(Change::Down(as_it_was));
+                self.pending.push_back(Change::Down(as_it_was));
                 Change::Up(now)
             }
-            Some(as_it_was) if says_the_same(&as_it_was, &now) => return,
+            Some(as_it_was) if is_equivalent(&as_it_was, &now) => return,
             Some(_) => Change::Updated(now),
         };
-        self.untold.push_back(change);
+        self.pending.push_back(change);
     }
 
     pub(crate) fn lose(&mut self, node: &NodeId) {
-        self.untold.extend(self.there.remove(node).map(Change::Down));
+        self.pending.extend(self.there.remove(node).map(Change::Down));
     }
 
     /// Removes all members but these.
@@ -163,7 +163,7 @@ pub(super) fn changed_member(kind: &EventKind) -> Option<&Member> {
 }
 
 /// Suspicion and incarnation do not matter to the application.
-fn says_the_same(a: &MemberInfo, b: &MemberInfo) -> bool {
+fn is_equivalent(a: &MemberInfo, b: &MemberInfo) -> bool {
     (a.addr, &a.metadata, a.metadata_arrived, &a.features) == (b.addr, &b.metadata, b.metadata_arrived, &b.features)
 }
 
@@ -222,7 +222,7 @@ impl Cluster {
             let (zone, weight) = (member.metadata.value("zone").unwrap_or_default().to_owned(), weight(&member));
             (place, (member.node, zone, weight))
         };
-        seated(self.members()).into_iter().map(place).collect()
+        by_place(self.members()).into_iter().map(place).collect()
     }
 
     /// Waits until the node has ended: by its [`shutdown`](Self::shutdown), or by itself.

@@ -210,7 +210,7 @@ impl Observer {
     /// the members is up to date.
     #[must_use]
     pub fn revision(&self) -> u64 {
-        self.taken + self.known.set.untold() as u64
+        self.taken + self.known.set.pending() as u64
     }
 
     fn take_change(&mut self) -> Option<Change> {

@@ -26,7 +26,7 @@ use super::MemberInfo;
 pub const PLACE_KEY: &str = "place";
 
 /// The member in each place, by the name of the place.
-pub(super) fn seated(members: impl IntoIterator<Item = MemberInfo>) -> BTreeMap<String, MemberInfo> {
+pub(super) fn by_place(members: impl IntoIterator<Item = MemberInfo>) -> BTreeMap<String, MemberInfo> {
     let mut places: BTreeMap<String, MemberInfo> = BTreeMap::new();
     for member in members.into_iter().filter(|member| member.state.keeps_its_place()) {
         let place = member.metadata.value(PLACE_KEY).unwrap_or(member.node.as_str()).to_owned();
@@ -66,7 +66,7 @@ mod tests {
         let owners = |old: State| {
             let others = [member("a", State::Alive, 1, None), member("b", State::Alive, 2, None)];
             let replaced = [member("old", old, 3, None), member("new", State::Alive, 4, Some("old"))];
-            let seats = seated(others.into_iter().chain(replaced));
+            let seats = by_place(others.into_iter().chain(replaced));
             let placement: Placement =
                 seats.into_iter().map(|(place, m)| (place, (m.node, String::new(), 1))).collect();
             let owner = |key: u32| placement.owner(key.to_le_bytes()).unwrap().to_string();

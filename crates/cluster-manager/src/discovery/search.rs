@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::strangers::UnknownAddresses;
+use super::unknown_addrs::UnknownAddresses;
 use super::{Discovery, DiscoveryError};
 use crate::clock::Clock;
 use crate::driver::Command;
@@ -70,21 +70,21 @@ impl Drop for Searches {
 
 impl Searches {
     /// Starts one search for each discovery.
-    pub(crate) fn start(ground: SearchContext, discoveries: Vec<Arc<dyn Discovery>>) -> Self {
-        let (ground, stop, tasks) = (Arc::new(ground), CancellationToken::new(), TaskTracker::new());
+    pub(crate) fn start(context: SearchContext, discoveries: Vec<Arc<dyn Discovery>>) -> Self {
+        let (context, stop, tasks) = (Arc::new(context), CancellationToken::new(), TaskTracker::new());
         let begin = |(nth, discovery): (usize, Arc<dyn Discovery>)| {
             let status = DiscoveryStatus { what: discovery.describe(), ..DiscoveryStatus::default() };
             let status = Arc::new(Mutex::new(status));
-            let (seed, until) = (ground.seed.derive("search", nth as u64), stop.clone());
-            let strangers = UnknownAddresses::new(ground.seed.derive("strangers", nth as u64));
+            let (seed, until) = (context.seed.derive("search", nth as u64), stop.clone());
+            let strangers = UnknownAddresses::new(context.seed.derive("strangers", nth as u64));
             let search = Search {
-                ground: Arc::clone(&ground),
+                context: Arc::clone(&context),
                 discovery,
                 status: Arc::clone(&status),
                 strangers,
                 offered: BTreeSet::new(),
             };
-            ground.spawner.spawn(Box::pin(tasks.track_future(async move {
+            context.spawner.spawn(Box::pin(tasks.track_future(async move {
                 let search = search.run(seed);
                 // A stop interrupts the search wherever it is.
                 until.run_until_cancelled(search).await;
@@ -126,7 +126,7 @@ struct Places {
 }
 
 struct Search {
-    ground: Arc<SearchContext>,
+    context: Arc<SearchContext>,
     discovery: Arc<dyn Discovery>,
     status: Arc<Mutex<DiscoveryStatus>>,
     strangers: UnknownAddresses,
@@ -142,21 +142,21 @@ impl Search {
         let mut draws = seed.derive("period", 0).stream();
         loop {
             self.look().await;
-            let now = self.ground.clock.now();
-            let wait = if self.has_company() {
+            let now = self.context.clock.now();
+            let wait = if self.has_peers() {
                 alone.reset();
                 // Random, so that nodes that started together do not query together.
                 period.mul_f64(0.75 + draws.fraction() / 2.0)
             } else {
                 alone.note_failure(now)
             };
-            tokio::time::sleep_until(self.ground.clock.at(now + wait)).await;
+            tokio::time::sleep_until(self.context.clock.at(now + wait)).await;
         }
     }
 
-    fn has_company(&self) -> bool {
-        let members = self.ground.registry.snapshot();
-        members.iter().any(|member| member.state().is_live() && *member.node() != self.ground.own.node)
+    fn has_peers(&self) -> bool {
+        let members = self.context.registry.snapshot();
+        members.iter().any(|member| member.state().is_live() && *member.node() != self.context.own.node)
     }
 
     /// Sends one query and handles the answer.
@@ -166,15 +166,15 @@ impl Search {
             Err(error) => return self.note_failure(&error),
         };
         let Places { places, left_out, doubt } = self.places(seeds).await;
-        let now = self.ground.clock.now();
-        let strange = self.strange(&places);
-        let offered = self.strangers.pick(now, &strange);
+        let now = self.context.clock.now();
+        let unknown = self.unknown(&places);
+        let offered = self.strangers.pick(now, &unknown);
         let is_complete = doubt.is_none();
         {
             let mut status = lock(&self.status);
             status.answers += 1;
             status.left_out = status.left_out.saturating_add(left_out);
-            (status.found, status.strangers, status.last_error) = (places.len(), strange.len(), doubt);
+            (status.found, status.strangers, status.last_error) = (places.len(), unknown.len(), doubt);
         }
         if !offered.is_empty() {
             tracing::debug!(?offered, "found by a discovery");
@@ -190,7 +190,7 @@ impl Search {
     }
 
     async fn tell(&self, command: Command) {
-        if let Some(commands) = self.ground.commands.upgrade() {
+        if let Some(commands) = self.context.commands.upgrade() {
             // The node may have stopped.
             let _ = commands.send(command).await;
         }
@@ -234,7 +234,7 @@ impl Search {
         }
         let mut left_out = names.len().saturating_sub(NAMES_MAX) + self.discovery.take_left_out();
         let resolved = names.into_iter().take(NAMES_MAX).map(|name| async move {
-            let lookup = tokio::time::timeout(NAME_TIMEOUT, self.ground.resolver.resolve(&name)).await;
+            let lookup = tokio::time::timeout(NAME_TIMEOUT, self.context.resolver.resolve(&name)).await;
             let found = lookup.unwrap_or_else(|_elapsed| Err(format!("no answer within {NAME_TIMEOUT:?}")));
             found.map_err(|reason| format!("{name} cannot be resolved: {reason}"))
         });
@@ -250,12 +250,12 @@ impl Search {
     }
 
     /// Keeps the addresses that belong neither to a live member nor to this node.
-    fn strange(&self, places: &BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
-        let members = self.ground.registry.snapshot();
+    fn unknown(&self, places: &BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
+        let members = self.context.registry.snapshot();
         let all_of = |claim: &Claim| [Some(claim.addr), claim.facts.also_at()].into_iter().flatten();
         let live = members.iter().filter(|member| member.state().is_live()).flat_map(|member| all_of(&member.claim));
-        let mut known: BTreeSet<SocketAddr> = live.chain(all_of(&self.ground.own)).collect();
-        known.insert(self.ground.bound);
+        let mut known: BTreeSet<SocketAddr> = live.chain(all_of(&self.context.own)).collect();
+        known.insert(self.context.bound);
         places.difference(&known).copied().collect()
     }
 }

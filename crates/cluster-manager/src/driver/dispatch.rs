@@ -55,7 +55,7 @@ impl Driver {
                     hello.proof = proof.map(|proof| proof.as_bytes().to_vec()).unwrap_or_default();
                 }),
                 Output::FindRival { addr } => self.spawn_visit(addr),
-                Output::Knock { node, life, addr } => self.spawn_knock(node, life, addr),
+                Output::PortProbe { node, life, addr } => self.spawn_port_probe(node, life, addr),
                 // The caller may have gone away.
                 Output::RoundFailed(report) => {
                     for (_, joining) in self.joining.extract_if(.., |(patient, _)| !*patient) {

@@ -99,7 +99,7 @@ impl Driver {
 
     fn handle_request(&mut self, now: Instant, request: InboundRequest) {
         if request.frame.kind == reach::KIND {
-            self.reach.note_word(request.link.node(), &request.frame.body);
+            self.reach.note_report(request.link.node(), &request.frame.body);
             return request.answer(reach::KIND, Vec::new());
         }
         let peer = peer_info(&request.link);

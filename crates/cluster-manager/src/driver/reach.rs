@@ -38,13 +38,13 @@ const OWN_EVERY: Duration = Duration::from_secs(5);
 const GONE_AFTER: Duration = Duration::from_secs(10);
 
 /// A member that does not answer at an address; without an address, the member's check has ended.
-pub(super) type Word = (NodeId, Option<SocketAddr>);
+pub(super) type Report = (NodeId, Option<SocketAddr>);
 
 /// The results of the checks.
 #[derive(Debug)]
 pub(super) struct Reach {
-    pub(super) news: mpsc::Receiver<Word>,
-    sender: mpsc::Sender<Word>,
+    pub(super) news: mpsc::Receiver<Report>,
+    sender: mpsc::Sender<Report>,
     looked_for: BTreeSet<NodeId>,
     /// Members that do not answer at their advertised address.
     not_reached: BTreeMap<NodeId, SocketAddr>,
@@ -79,7 +79,7 @@ impl Reach {
     }
 
     /// A check has ended, or has a result.
-    pub(super) fn note(&mut self, (node, addr): Word) {
+    pub(super) fn note(&mut self, (node, addr): Report) {
         if let Some(addr) = addr {
             if self.not_reached.insert(node.clone(), addr) != Some(addr) {
                 tracing::warn!(%node, %addr, "a member does not answer at its advertised address");
@@ -91,7 +91,7 @@ impl Reach {
     }
 
     /// A member reports whether it reaches this node. Invalid reports are ignored.
-    pub(super) fn note_word(&mut self, from: &NodeId, body: &[u8]) {
+    pub(super) fn note_report(&mut self, from: &NodeId, body: &[u8]) {
         let Some((reached, addr)) = body.split_first() else { return };
         let Some(addr) = std::str::from_utf8(addr).ok().and_then(|addr| addr.parse().ok()) else { return };
         if *reached == 1 {
@@ -126,7 +126,7 @@ impl Reach {
     }
 }
 
-async fn look_for(pool: ConnectionPool, link: Link, news: mpsc::Sender<Word>) {
+async fn look_for(pool: ConnectionPool, link: Link, news: mpsc::Sender<Report>) {
     let (node, addr) = (link.node().clone(), link.remote().addr);
     let mut was_told = false;
     loop {
@@ -214,15 +214,15 @@ mod tests {
     #[test]
     fn a_word_is_taken_back_by_another_one_or_with_its_link() {
         let (mut reach, b) = (Reach::new(Vec::new()), "b".parse::<NodeId>().unwrap());
-        reach.note_word(&b, b"\x0010.0.0.9:7000");
+        reach.note_report(&b, b"\x0010.0.0.9:7000");
         assert_eq!(reach.unreached_by(), [(b.clone(), "10.0.0.9:7000".parse().unwrap())]);
         for nonsense in [&b""[..], b"\x00", b"\x01the moon", b"\x01\xff"] {
-            reach.note_word(&b, nonsense);
+            reach.note_report(&b, nonsense);
             assert_eq!(reach.unreached_by().len(), 1);
         }
-        reach.note_word(&b, b"\x0110.0.0.9:7000");
+        reach.note_report(&b, b"\x0110.0.0.9:7000");
         assert!(reach.unreached_by().is_empty());
-        reach.note_word(&b, b"\x0010.0.0.9:7000");
+        reach.note_report(&b, b"\x0010.0.0.9:7000");
         reach.forget(&b);
         assert!(reach.unreached_by().is_empty());
     }

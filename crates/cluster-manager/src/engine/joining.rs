@@ -19,7 +19,7 @@ const SEEDS_AT_ONCE: usize = 32;
 const SEEDS_APART: Duration = Duration::from_millis(20);
 
 /// The number of failed seeds whose reasons are kept.
-const SEEDS_TOLD: usize = 3;
+const SEEDS_SHOWN: usize = 3;
 
 /// How often a node that has lost all others tries the addresses where it once joined.
 const LOOK_FOR_CLUSTER: Duration = Duration::from_secs(10);
@@ -30,8 +30,8 @@ const FIRST_AFTER: Duration = Duration::from_secs(10);
 impl Engine {
     /// Sets the addresses of members that had left before this node last ended: it tries them, but does not wait for
     /// them.
-    pub fn expect_nobody_at(&mut self, departed: Vec<SocketAddr>) {
-        self.departed = departed;
+    pub fn set_left_addrs(&mut self, left_addrs: Vec<SocketAddr>) {
+        self.left_addrs = left_addrs;
     }
 
     /// Whether this node was told of other members and has not found any yet.
@@ -39,7 +39,7 @@ impl Engine {
         if self.has_joined || self.joined_through.is_empty() {
             return false;
         }
-        let has_left = |seed: &JoinSeed| matches!(seed, JoinSeed::Addr(addr) if self.departed.contains(addr));
+        let has_left = |seed: &JoinSeed| matches!(seed, JoinSeed::Addr(addr) if self.left_addrs.contains(addr));
         let waited = self.joins_since.map_or(Duration::ZERO, |since| self.last_turn.since(since));
         waited < FIRST_AFTER || !self.joined_through.iter().all(has_left)
     }
@@ -67,7 +67,7 @@ impl Engine {
         if let Some(former) = self.join.take().filter(|_| !self.is_search) {
             let more: Vec<JoinSeed> = former.seeds().iter().filter(|seed| !seeds.contains(seed)).cloned().collect();
             seeds.extend(more);
-            retry |= former.goes_on();
+            retry |= former.will_retry();
         }
         let before = std::mem::replace(&mut self.joined_through, seeds.clone());
         let before = self.before_join.take().unwrap_or(before);
@@ -89,7 +89,7 @@ impl Engine {
             return;
         }
         match &mut self.join {
-            Some(join) if join.goes_on() => {
+            Some(join) if join.will_retry() => {
                 join.add(seeds);
                 self.places_left_out += join.take_left_out();
             }
@@ -196,7 +196,7 @@ impl Engine {
             SeedOutcome::Failed(failure) => Some((seed.clone(), failure.reason.clone())),
             _ => None,
         });
-        self.seeds_failed = failed.take(SEEDS_TOLD).collect();
+        self.seeds_failed = failed.take(SEEDS_SHOWN).collect();
         // A discovery may keep naming addresses where no node answers: once this node has, or had, company, that is not
         // worth an event.
         if was_search && self.has_joined {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_failure::{Knock, LifelineEnd};
+use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_gossip::{PeerInfo, RequestToken};
 use cluster_pool::DialTarget;
 use cluster_types::{Incarnation, Instant, Life, NodeId};
@@ -44,13 +44,13 @@ impl Engine {
             Some(node) => {
                 self.links.note_dialled(now, node, outcome.is_ok());
                 if let Err(failure) = outcome {
-                    self.links.note_failure(node, failure.into_words());
+                    self.links.note_failure(node, failure.into_failure());
                     self.swim.handle_unreachable(now, node);
                 }
                 let life = self.swim.member(node).map(|member| member.claim.life);
                 if let Some(life) = life.filter(|_| self.links.is_answered(node)) {
                     // An earlier knock may have had another result.
-                    self.swim.handle_knock(now, node, life, Knock::Answered);
+                    self.swim.handle_port_probe(now, node, life, PortProbe::Answered);
                 }
             }
             None => {
@@ -59,7 +59,7 @@ impl Engine {
                     let names = self.join.as_ref().map(|join| join.names_for(target.addr)).unwrap_or_default();
                     self.joined_through.retain(|seed| *seed != JoinSeed::Addr(target.addr) && !names.contains(seed));
                 }
-                let outcome = outcome.map_err(DialFailure::into_words);
+                let outcome = outcome.map_err(DialFailure::into_failure);
                 if let Some(via) = self.join.as_mut().and_then(|join| join.handle_dialled(target.addr, &outcome)) {
                     self.swim.join(&via);
                 }
@@ -81,10 +81,10 @@ impl Engine {
     }
 
     /// The result of a new connection to the address at which a life of a member listens.
-    pub fn handle_knock(&mut self, now: Instant, node: &NodeId, life: Life, knock: Knock) {
+    pub fn handle_port_probe(&mut self, now: Instant, node: &NodeId, life: Life, port_probe: PortProbe) {
         // A member that rejects this node, for example because it is revoked, does not hang.
-        let runs = knock == Knock::Taken && self.links.is_answered(node);
-        self.swim.handle_knock(now, node, life, if runs { Knock::Answered } else { knock });
+        let runs = port_probe == PortProbe::Taken && self.links.is_answered(node);
+        self.swim.handle_port_probe(now, node, life, if runs { PortProbe::Answered } else { port_probe });
         self.drain_swim(now);
     }
 

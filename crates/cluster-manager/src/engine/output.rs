@@ -66,8 +66,8 @@ pub enum Output {
         addr: SocketAddr,
     },
     /// Try a new connection to the address at which a life of a member listens, if lifelines are in use; the outcome
-    /// goes to [`Engine::handle_knock`](super::Engine::handle_knock).
-    Knock {
+    /// goes to [`Engine::handle_port_probe`](super::Engine::handle_port_probe).
+    PortProbe {
         /// The member whose kernel is asked.
         node: NodeId,
         /// The life of the member.
@@ -101,7 +101,7 @@ pub enum DialFailure {
 }
 
 impl DialFailure {
-    pub(crate) fn into_words(self) -> SeedFailure {
+    pub(crate) fn into_failure(self) -> SeedFailure {
         match self {
             Self::Reason(failure) => failure,
             Self::NameTaken { holder } => SeedFailure {

@@ -217,7 +217,7 @@ fn health_follows_a_member_from_its_link_to_its_failure() {
 fn members_that_had_left_are_awaited_for_ten_seconds_and_others_for_ever() {
     for (ports, waits) in [(&[2][..], false), (&[2, 3], true)] {
         let mut engine = engine();
-        engine.expect_nobody_at(vec![addr(2)]);
+        engine.set_left_addrs(vec![addr(2)]);
         engine.join(at(0), seeds(ports), true);
         dials_of(&mut engine, 2, 0..10);
         assert!(engine.health().seeds_failed.contains(&(addr(2).to_string(), "no answer".to_owned())));

@@ -12,7 +12,7 @@ use super::Health;
 const CERTIFICATE_SOON: Duration = Duration::from_secs(7 * 86_400);
 
 /// The number of missing links that are reported with their reasons.
-const LINKS_TOLD: usize = 3;
+const LINKS_SHOWN: usize = 3;
 
 /// More throttling in a minute than this is not just a burst that hit the limit.
 const WITHHELD_MUCH: Duration = Duration::from_secs(6);
@@ -114,7 +114,7 @@ impl Health {
                 "no other member is reachable over TCP: crashes take seconds to detect, not milliseconds; allow TCP on the same port as UDP".into()
             }),
             (down > 0).then(|| {
-                let known = self.links_missing.iter().take(LINKS_TOLD);
+                let known = self.links_missing.iter().take(LINKS_SHOWN);
                 let why: String = known.map(|(node, why)| format!("; none to {node}: {why}")).collect();
                 format!("{down} of {} control links are down{why}; check the firewalls if this persists", self.links_wanted)
             }),

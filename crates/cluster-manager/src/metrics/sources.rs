@@ -83,8 +83,8 @@ fn limits_reached(from: &Sources) -> Vec<(&'static str, u64)> {
         router.replies_too_long,
         from.peer_events_missed,
     ];
-    let untold = if health.loop_answers { 0 } else { LIMITS_OF_THE_LOOP };
-    LIMITS.iter().map(|(limit, _)| *limit).zip(counts).skip(untold).collect()
+    let pending = if health.loop_answers { 0 } else { LIMITS_OF_THE_LOOP };
+    LIMITS.iter().map(|(limit, _)| *limit).zip(counts).skip(pending).collect()
 }
 
 /// The samples of one row of the table.

@@ -255,7 +255,7 @@ async fn a_taken_name_ends_the_join_and_the_loser_announces_no_leave() {
     let (a, b) = pair(&authority).await;
     let second = start("b", &authority).await;
     let mut events = a.subscribe();
-    let joined = tokio::time::timeout(TIMEOUT, second.join_patiently([a.local_addr()])).await.expect("it ends");
+    let joined = tokio::time::timeout(TIMEOUT, second.join_retrying([a.local_addr()])).await.expect("it ends");
     assert!(matches!(joined, Err(JoinError::ShuttingDown)), "{joined:?}");
     assert_eq!(tokio::time::timeout(TIMEOUT, second.name_lost()).await.expect("it is told"), b.advertised_addr());
     second.shutdown(TIMEOUT).await;

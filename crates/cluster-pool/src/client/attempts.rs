@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The next attempt starts in parallel if none has ended for this long.
-const BESIDE_AFTER: Duration = Duration::from_secs(1);
+const HEDGE_AFTER: Duration = Duration::from_secs(1);
 
 type Attempt<'a, T, O> = Pin<Box<dyn Future<Output = (T, O)> + Send + 'a>>;
 
@@ -35,7 +35,7 @@ impl<'a, T: Send + 'a, O> Attempts<'a, T, O> {
     }
 
     fn begin_next(&mut self) {
-        self.next_at = Instant::now() + BESIDE_AFTER;
+        self.next_at = Instant::now() + HEDGE_AFTER;
         if let Some(next) = self.rest.next() {
             self.in_flight.push((self.attempt)(next));
         }

@@ -16,10 +16,10 @@ use crate::link::LinkStream;
 use crate::messaging::{Channel, Headers, Request};
 use crate::peer::{PeerError, Reply, exchange};
 use crate::pool::Lease;
-use crate::room::Room;
+use crate::read_budget::ReadBudget;
 
 /// If a request with at least this timeout gets no reply, its host is avoided for a while by all callers.
-const TELLING: Duration = Duration::from_secs(1);
+const AVOID_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// A connection to one node, in use until it is dropped.
 #[derive(Debug)]
@@ -28,13 +28,13 @@ pub struct ManagedConnection {
     pub(super) lease: Lease,
     pub(super) host: Arc<Host>,
     pub(super) avoid: Duration,
-    pub(super) room: Arc<Room>,
+    pub(super) room: Arc<ReadBudget>,
     /// A failure has been recorded for the host: each use of a connection counts as one failure at most.
     pub(super) failed: AtomicBool,
 }
 
 impl ManagedConnection {
-    pub(super) fn new(lease: Lease, host: Arc<Host>, avoid: Duration, room: Arc<Room>) -> Self {
+    pub(super) fn new(lease: Lease, host: Arc<Host>, avoid: Duration, room: Arc<ReadBudget>) -> Self {
         host.note_connected(lease.node());
         Self { lease, host, avoid, room, failed: AtomicBool::new(false) }
     }
@@ -80,7 +80,7 @@ impl ManagedConnection {
         match &reply {
             Ok(_) => self.host.note_success(),
             // A caller with a short timeout proves little about the host.
-            Err(PeerError::Timeout { .. }) if timeout < TELLING => {}
+            Err(PeerError::Timeout { .. }) if timeout < AVOID_TIMEOUT_MIN => {}
             Err(PeerError::Timeout { .. } | PeerError::LinkLost { .. } | PeerError::Unwritten { .. }) => {
                 self.note_failure()
             }

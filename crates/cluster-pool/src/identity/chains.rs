@@ -23,7 +23,7 @@ use super::facts::CertificateFacts;
 
 /// The role in which a peer presents a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shows {
+pub(crate) enum TlsRole {
     /// The side that was dialled.
     Server,
     /// The side that dials.
@@ -71,7 +71,7 @@ impl Chains {
     /// Checks a certificate at `now`, with the intermediate certificates between it and an authority.
     pub(super) fn check(
         &self,
-        shows: Shows,
+        shows: TlsRole,
         leaf: &CertificateDer<'_>,
         between: &[CertificateDer<'_>],
         now: UnixTime,
@@ -83,7 +83,7 @@ impl Chains {
     /// of a trusted authority is ignored.
     pub(super) fn validity(
         &self,
-        shows: Shows,
+        shows: TlsRole,
         leaf: &CertificateDer<'_>,
         between: &[CertificateDer<'_>],
         now: UnixTime,
@@ -99,15 +99,15 @@ impl Chains {
 
     fn walk<T>(
         &self,
-        shows: Shows,
+        shows: TlsRole,
         leaf: &CertificateDer<'_>,
         between: &[CertificateDer<'_>],
         now: UnixTime,
         then: impl FnOnce(&VerifiedPath<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let usage = match shows {
-            Shows::Server => KeyUsage::server_auth(),
-            Shows::Client => KeyUsage::client_auth(),
+            TlsRole::Server => KeyUsage::server_auth(),
+            TlsRole::Client => KeyUsage::client_auth(),
         };
         let parsed = EndEntityCert::try_from(leaf);
         let way = parsed.as_ref().map_err(Clone::clone).and_then(|parsed| {
@@ -162,14 +162,14 @@ impl Chains {
     /// rustls' error for the same fault: it determines the alert that the peer gets.
     fn in_words(
         &self,
-        shows: Shows,
+        shows: TlsRole,
         leaf: &CertificateDer<'_>,
         between: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Option<Error> {
         let checked = match shows {
-            Shows::Client => self.clients.verify_client_cert(leaf, between, now).map(drop),
-            Shows::Server => ParsedCertificate::try_from(leaf).and_then(|parsed| {
+            TlsRole::Client => self.clients.verify_client_cert(leaf, between, now).map(drop),
+            TlsRole::Server => ParsedCertificate::try_from(leaf).and_then(|parsed| {
                 verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, between, now, self.algorithms.all)
             }),
         };

@@ -9,8 +9,8 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 
-use super::chains::{Chains, Shows};
-use super::facts::{CertificateFacts, way_up};
+use super::chains::{Chains, TlsRole};
+use super::facts::{CertificateFacts, build_chain};
 use super::fault::{CredentialsError, fault_of_chain};
 use super::statements::CHAIN_MAX;
 use super::{Fingerprint, Identity, Naming, NodeSecret, Role, Validity, encoded};
@@ -110,7 +110,7 @@ impl Credentials {
         let identity = naming.identify(&leaf).map_err(of_leaf)?;
         let validity = CertificateFacts::of(&leaf).map_err(of_leaf)?.validity;
         let authorities = authorities_among(authorities, &leaf)?;
-        let chain = way_up(leaf, chain).map_err(of_leaf)?;
+        let chain = build_chain(leaf, chain).map_err(of_leaf)?;
         if chain.len() > CHAIN_MAX {
             return Err(CredentialsError::TooMany { count: chain.len() });
         }
@@ -223,8 +223,8 @@ impl Credentials {
         let chains = Chains::under(&self.authorities, &self.provider).map_err(unusable)?;
         let now = UnixTime::since_unix_epoch(Duration::from_secs(unix_s));
         let between = self.certified_key.cert.get(1..).unwrap_or_default();
-        let as_server = chains.check(Shows::Server, self.certificate(), between, now);
-        let validity = as_server.and_then(|()| chains.validity(Shows::Client, self.certificate(), between, now));
+        let as_server = chains.check(TlsRole::Server, self.certificate(), between, now);
+        let validity = as_server.and_then(|()| chains.validity(TlsRole::Client, self.certificate(), between, now));
         validity.map(|validity| validity.until_unix_s).map_err(|error| {
             let facts = CertificateFacts::of(self.certificate()).ok();
             fault_of_chain(&error, facts.as_ref(), unix_s)

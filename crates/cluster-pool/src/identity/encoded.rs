@@ -105,7 +105,7 @@ fn all_of<T: PemObject>(bytes: &[u8], wanted: &'static str, hint: &'static str) 
     // Windows tools write a byte order mark before UTF-8, which would spoil the first line.
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     let all: Result<Vec<T>, _> = T::pem_slice_iter(bytes).collect();
-    let all = all.map_err(|e| EncodingError::Damaged { wanted, reason: words_of(e) })?;
+    let all = all.map_err(|e| EncodingError::Damaged { wanted, reason: message_of(e) })?;
     if !all.is_empty() {
         return Ok(all);
     }
@@ -122,7 +122,7 @@ fn all_of<T: PemObject>(bytes: &[u8], wanted: &'static str, hint: &'static str) 
     Err(EncodingError::Other { found: found.into(), wanted, hint })
 }
 
-fn words_of(error: PemError) -> String {
+fn message_of(error: PemError) -> String {
     match error {
         PemError::MissingSectionEnd { .. } => "it is truncated: the file was not fully written".into(),
         PemError::IllegalSectionStart { line } => {

@@ -82,7 +82,7 @@ fn unix_s(time: Time) -> u64 {
 
 /// Returns `leaf`, followed by those of `others` that may be in its chain, matched by name. Unrelated certificates in
 /// the file are not sent to peers, nor are roots, which a peer already has or does not trust.
-pub(super) fn way_up(
+pub(super) fn build_chain(
     leaf: CertificateDer<'static>,
     others: Vec<CertificateDer<'static>>,
 ) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
@@ -136,7 +136,7 @@ mod tests {
         let between = Issuer::new(params("between", [0, NOW]), between);
         let leaf = params("leaf", [0, NOW]).signed_by(&key(), &between).unwrap().der().clone();
         let all = vec![root_der, stray, former.clone(), renewed.clone()];
-        assert_eq!(way_up(leaf.clone(), all).unwrap(), [leaf.clone(), former, renewed]);
-        assert_eq!(way_up(leaf.clone(), Vec::new()).unwrap(), [leaf]);
+        assert_eq!(build_chain(leaf.clone(), all).unwrap(), [leaf.clone(), former, renewed]);
+        assert_eq!(build_chain(leaf.clone(), Vec::new()).unwrap(), [leaf]);
     }
 }

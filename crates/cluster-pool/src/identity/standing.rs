@@ -7,7 +7,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
 
 use super::Identity;
-use super::chains::Shows;
+use super::chains::TlsRole;
 use super::trust::{Snapshot, Trust};
 
 /// The state of a connection's certificates under the current trust.
@@ -29,7 +29,7 @@ pub enum Standing {
 pub(crate) struct Shown {
     identity: Identity,
     chain: Vec<CertificateDer<'static>>,
-    shows: Shows,
+    shows: TlsRole,
     /// The time of the handshake.
     at: UnixTime,
     /// When this side's certificate expires, in seconds since 1970.
@@ -51,7 +51,7 @@ impl Shown {
     /// Records a handshake that was accepted at the time `at`.
     pub(crate) fn new(
         trust: &Trust,
-        shows: Shows,
+        shows: TlsRole,
         (identity, chain): (Identity, Vec<CertificateDer<'static>>),
         at: UnixTime,
     ) -> Self {

@@ -16,7 +16,7 @@ use rustls::SignatureScheme;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::chains::Shows;
+use super::chains::TlsRole;
 use super::facts::CertificateFacts;
 use super::trust::Trust;
 use super::{Credentials, Fingerprint, Identity, PkiError, ReloadError, Revocations};
@@ -215,7 +215,7 @@ impl Signatures {
         let (leaf, between) = chain.split_first()?;
         let snapshot = self.trust.current();
         let at = UnixTime::since_unix_epoch(Duration::from_secs(unix_s));
-        snapshot.chains.check(Shows::Server, leaf, between, at).ok()?;
+        snapshot.chains.check(TlsRole::Server, leaf, between, at).ok()?;
         let identity = snapshot.identify(self.trust.own(), leaf).ok()?;
         identity.as_node().is_some().then(|| (identity, snapshot.version()))
     }

@@ -9,7 +9,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use super::chains::{Chains, Shows};
+use super::chains::{Chains, TlsRole};
 use super::{Credentials, Identity, Naming, ReloadError, Revocations};
 
 /// The settings for one handshake.
@@ -37,7 +37,7 @@ impl Snapshot {
     pub(super) fn own_end(&self, now: UnixTime) -> Option<u64> {
         *self.own_end.get_or_init(|| {
             let (leaf, between) = self.certified_key.cert.split_first()?;
-            let validity = self.chains.validity(Shows::Server, leaf, between, now).ok()?;
+            let validity = self.chains.validity(TlsRole::Server, leaf, between, now).ok()?;
             Some(validity.until_unix_s)
         })
     }

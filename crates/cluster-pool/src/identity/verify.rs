@@ -12,7 +12,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, PeerIncompatible, SignatureScheme,
 };
 
-use super::chains::Shows;
+use super::chains::TlsRole;
 use super::trust::{Snapshot, Trust};
 use super::{Fingerprint, Identity, IdentityError};
 
@@ -26,16 +26,16 @@ pub(crate) struct MemberVerifier {
 /// rustls shows a foreign error by its `Debug` output, to the peer, too. For this one, that is the full sentence.
 #[derive(thiserror::Error)]
 #[error(transparent)]
-struct InWords(IdentityError);
+struct ReadableError(IdentityError);
 
-impl std::fmt::Debug for InWords {
+impl std::fmt::Debug for ReadableError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(&self.0, f)
     }
 }
 
 fn refused(error: IdentityError) -> Error {
-    Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(InWords(error)))))
+    Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(ReadableError(error)))))
 }
 
 impl Snapshot {
@@ -73,7 +73,7 @@ impl ServerCertVerifier for MemberVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let snapshot = self.trust.current();
-        snapshot.chains.check(Shows::Server, end_entity, intermediates, now)?;
+        snapshot.chains.check(TlsRole::Server, end_entity, intermediates, now)?;
         let identity = snapshot.identify(self.trust.own(), end_entity)?;
         if identity.as_node().is_none() {
             return Err(refused(IdentityError::NotAMember { found: identity.uri() }));
@@ -117,7 +117,7 @@ impl ClientCertVerifier for MemberVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let snapshot = self.trust.current();
-        snapshot.chains.check(Shows::Client, end_entity, intermediates, now)?;
+        snapshot.chains.check(TlsRole::Client, end_entity, intermediates, now)?;
         snapshot.identify(self.trust.own(), end_entity)?;
         Ok(ClientCertVerified::assertion())
     }

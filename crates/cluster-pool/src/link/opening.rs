@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt;
 
+use super::drain::Opening;
 use super::error::RequestError;
-use super::parting::Opening;
 use super::stream::OpenStream;
 use super::stream::{Kept, OneWay};
 use super::stream::{LinkRecv, LinkSend, LinkStream};

@@ -29,7 +29,7 @@ use crate::transport::{CloseCode, LinkClass};
 pub(crate) const ASKED_MAX: usize = 256;
 
 /// Longer requests get a stream of their own, where they are read once there is room for them.
-const REQUEST_LEN_MAX: usize = crate::room::SHORT;
+const REQUEST_LEN_MAX: usize = crate::read_budget::SHORT;
 
 /// Longer answers get a stream of their own.
 pub(crate) const ANSWER_LEN_MAX: usize = 16 * 1024;

@@ -65,9 +65,9 @@ impl Drop for InUse<'_> {
 }
 
 /// While this exists, one open stream of the link does not count as use. Drop it before the stream.
-pub(crate) struct Aside<'a>(&'a Link);
+pub(crate) struct IdleGuard<'a>(&'a Link);
 
-impl Drop for Aside<'_> {
+impl Drop for IdleGuard<'_> {
     fn drop(&mut self) {
         self.0.note_stream();
     }
@@ -80,9 +80,9 @@ impl Link {
     }
 
     /// Excludes a stream that only waits for possible work from the count.
-    pub(crate) fn set_aside(&self) -> Aside<'_> {
+    pub(crate) fn set_aside(&self) -> IdleGuard<'_> {
         self.note_stream_over();
-        Aside(self)
+        IdleGuard(self)
     }
 }
 

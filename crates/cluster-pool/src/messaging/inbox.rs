@@ -12,7 +12,7 @@ use super::headers::Headers;
 use super::message::{Channel, Priority};
 use super::order::PriorityRotation;
 use super::settling::Settling;
-use crate::room::Reservation;
+use crate::read_budget::Reservation;
 use crate::transport::CloseCode;
 
 /// How many messages of each priority may wait here; further ones wait at their senders. As many as a sender's own

@@ -72,7 +72,7 @@ pub(crate) const fn is_known(kind: u16) -> bool {
 }
 
 /// The longest text of a refusal, in bytes.
-pub(crate) const WORDS_MAX: usize = 1_024;
+pub(crate) const REASON_MAX: usize = 1_024;
 
 /// A frame with its head and its contents.
 fn framed(kind: u16, head: &[&[u8]], carried: &[u8]) -> Bytes {
@@ -221,7 +221,7 @@ pub(crate) fn go_away() -> Bytes {
 
 /// The bytes of a text, cut to the whole characters that fit.
 fn cut(words: &str) -> &[u8] {
-    let fitting = words.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= WORDS_MAX);
+    let fitting = words.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= REASON_MAX);
     &words.as_bytes()[..fitting.last().unwrap_or(0)]
 }
 

@@ -9,9 +9,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant as Moment;
 
 use super::Peer;
-use super::course::PeerState;
 use super::error::PeerError;
 use super::exchange::{self, Reply};
+use super::lifecycle::PeerState;
 use super::shared::Shared;
 use crate::context;
 use crate::deadline::after;

@@ -7,7 +7,7 @@ use cluster_failure::{BackoffConfig, BreakerConfig};
 use super::lane::Window;
 use super::queue::{Bounds, ENTRY, Overflow};
 use crate::messaging::Priority;
-use crate::room::{MESSAGE_LEN_LIMIT, MESSAGE_LEN_MAX};
+use crate::read_budget::{MESSAGE_LEN_LIMIT, MESSAGE_LEN_MAX};
 
 /// Settings of a [`Peer`](super::Peer).
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ pub struct PeerConfig {
     /// receivers accept unless they are [configured otherwise](crate::ReadLimits). Use streams for anything longer.
     pub message_len_max: usize,
     /// Messages of one priority that may be in flight, sent but not acknowledged. Default 256: 5,000 a second with a
-    /// round trip of 50 ms. When a link is lost, it is unknown whether up to this many were delivered.
+    /// round trip of 50 ms. If the receiver's process ends, the fate of up to this many is unknown.
     pub in_flight_len_max: usize,
     /// The same in bytes. Default 1 MiB. A longer message is sent alone.
     pub in_flight_bytes_max: usize,
@@ -168,7 +168,7 @@ impl PeerConfig {
 }
 
 /// A priority's name in logs.
-pub(super) const fn word_of(priority: Priority) -> &'static str {
+pub(super) const fn label_of(priority: Priority) -> &'static str {
     match priority {
         Priority::High => "high",
         Priority::Normal => "normal",
@@ -191,7 +191,7 @@ mod tests {
         for config in [ordinary, bulk, PeerConfig::new().with_queue(1, ENTRY)] {
             assert_eq!(config.check(), Ok(()));
         }
-        assert_eq!(Priority::ALL.map(word_of), ["high", "normal", "low"]);
+        assert_eq!(Priority::ALL.map(label_of), ["high", "normal", "low"]);
     }
 
     /// Values at a limit are accepted, and those one beyond it are rejected with the setting's name.

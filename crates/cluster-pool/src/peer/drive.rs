@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::course::Next;
-use super::course::PeerState;
+use super::lifecycle::Next;
+use super::lifecycle::PeerState;
 use super::session::{End, Session, sleep_until};
 use super::shared::Shared;
 use crate::pool::{Lease, PoolError};

@@ -16,7 +16,7 @@ use crate::link::stripes::{STRIPES, join};
 use crate::link::{Kept, Link, LinkStream};
 use crate::messaging::{Channel, Headers, Request, packing, wire};
 use crate::pool::Lease;
-use crate::room::Room;
+use crate::read_budget::ReadBudget;
 use crate::transport::{CloseCode, ConnectionError, RecvHalf, StreamEnded, StreamPriority, stream_code};
 
 /// The reply to a request.
@@ -34,7 +34,7 @@ pub(crate) async fn exchange(
     link: &Link,
     request: &Request,
     deadline: Moment,
-    room: (&Room, usize),
+    room: (&ReadBudget, usize),
 ) -> Result<Reply, PeerError> {
     match ask(link, request, deadline, room).await {
         Err(PeerError::Refused { node, code: CloseCode::UNSUPPORTED, .. }) => Err(unserved(node, request.channel)),
@@ -51,7 +51,7 @@ async fn ask(
     link: &Link,
     request: &Request,
     deadline: Moment,
-    (room, len_max): (&Room, usize),
+    (room, len_max): (&ReadBudget, usize),
 ) -> Result<Reply, PeerError> {
     let (len, timeout) = (request.body.len(), request.timeout);
     if len > len_max {
@@ -109,7 +109,7 @@ async fn heard(
     link: &Link,
     answer: Answer,
     timeout: Duration,
-    (room, len_max): (&Room, usize),
+    (room, len_max): (&ReadBudget, usize),
 ) -> Result<Bytes, PeerError> {
     let (kind, body) = match answer {
         Answer::Frame(kind, body) => (kind, body),
@@ -139,12 +139,12 @@ async fn heard(
 async fn read_answer(
     recv: &mut dyn RecvHalf,
     len_max: usize,
-    room: (&Room, &Link),
+    room: (&ReadBudget, &Link),
 ) -> Result<Option<(u16, Bytes)>, FrameError> {
     let mut reader = FrameBuffer::default();
     loop {
         // A refusal's text must fit even if replies are limited to less.
-        match reader.next(recv, len_max.max(wire::WORDS_MAX) + wire::HEAD_LEN_MAX, Some((room.0, room.1))).await? {
+        match reader.next(recv, len_max.max(wire::REASON_MAX) + wire::HEAD_LEN_MAX, Some((room.0, room.1))).await? {
             Some((kind, _)) if !wire::is_known(kind) => {}
             answer => return Ok(answer),
         }

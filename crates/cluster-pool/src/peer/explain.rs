@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster_failure::BreakerState;
 use cluster_types::{Life, NodeId};
 
-use super::course::PeerState;
+use super::lifecycle::PeerState;
 use super::metrics::PeerMetrics;
 use super::{Peer, PeerState as State};
 use crate::link::Link;

@@ -14,7 +14,7 @@ use crate::messaging::{Message, Priority, packing, wire};
 use crate::transport::CloseCode;
 
 /// The longest frame on the way back: acknowledgements for a few hundred messages.
-const WORD_LEN_MAX: usize = 8 * 1024;
+const ACK_LEN_MAX: usize = 8 * 1024;
 
 /// Bytes of messages that are handed to a lane at once.
 const TOGETHER_MAX: u64 = 32 * 1024;
@@ -199,7 +199,7 @@ impl Lane {
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
         loop {
-            match self.reader.take(WORD_LEN_MAX) {
+            match self.reader.take(ACK_LEN_MAX) {
                 Ok(Some((kind, body))) => match self.word(kind, body) {
                     Some(step) => return Poll::Ready(step),
                     // A frame of a later version.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_failure::BreakerState;
 
-use super::course::PeerEvent;
+use super::lifecycle::PeerEvent;
 use crate::messaging::{NotSent, Outcome};
 
 /// A histogram of durations, with buckets at powers of two of a microsecond.

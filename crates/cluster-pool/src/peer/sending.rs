@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::Peer;
-use super::course::PeerState;
 use super::error::{RejectReason, Rejected};
+use super::lifecycle::PeerState;
 use super::queue::Overflow;
 use crate::context;
 use crate::messaging::packing;

@@ -5,9 +5,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::time::Instant as Moment;
 
-use super::config::word_of;
-use super::course::PeerState;
+use super::config::label_of;
 use super::lane::{Lane, Step};
+use super::lifecycle::PeerState;
 use super::queue::{Sent, Waiting};
 use super::shared::Shared;
 use crate::deadline::after;
@@ -69,7 +69,7 @@ impl<'a> Session<'a> {
         let mut closed = std::pin::pin!(link.closed());
         let mut winding_down = std::pin::pin!(link.winding_down());
         loop {
-            if let Some(end) = self.told_to_end() {
+            if let Some(end) = self.requested_end() {
                 return end;
             }
             shared.expire();
@@ -110,7 +110,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn told_to_end(&self) -> Option<End> {
+    fn requested_end(&self) -> Option<End> {
         let mut state = self.shared.state();
         if state.course.state() == PeerState::Closed {
             return Some(End::Closed);
@@ -196,7 +196,7 @@ impl<'a> Session<'a> {
     /// The receiver ended one lane, or the link is over, which `turn` notices next.
     fn lose_lane(&mut self, priority: Priority, error: &FrameError, link: &Link) {
         let code = if let FrameError::Io(e) = error { stream_code(e) } else { None };
-        tracing::debug!(peer = %self.shared.node, lane = word_of(priority), %error, "a lane ended");
+        tracing::debug!(peer = %self.shared.node, lane = label_of(priority), %error, "a lane ended");
         let Some(lane) = self.lanes[priority.index()].take() else { return };
         let (writing, in_flight) = lane.give_up();
         if code == Some(CloseCode::DRAINING) {

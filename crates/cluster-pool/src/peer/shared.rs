@@ -11,7 +11,7 @@ use tokio::sync::{Notify, Semaphore, broadcast};
 use tokio::time::Instant as Moment;
 
 use super::config::PeerConfig;
-use super::course::{Course, PeerEvent, PeerState};
+use super::lifecycle::{Lifecycle, PeerEvent, PeerState};
 use super::metrics::PeerMetrics;
 use super::queue::{SendQueue, Waiting};
 use crate::latest::Latest;
@@ -53,7 +53,7 @@ pub(super) struct Shared {
 pub(super) struct State {
     pub(super) addr: SocketAddr,
     pub(super) queue: SendQueue,
-    pub(super) course: Course,
+    pub(super) course: Lifecycle,
     pub(super) metrics: PeerMetrics,
     /// Requests that wait for a link.
     pub(super) callers: usize,
@@ -91,7 +91,7 @@ impl Shared {
     }
 
     /// Changes the course, and publishes the resulting state and events.
-    pub(super) fn steer<T>(&self, change: impl FnOnce(&mut Course, Instant) -> T) -> T {
+    pub(super) fn steer<T>(&self, change: impl FnOnce(&mut Lifecycle, Instant) -> T) -> T {
         crossing!();
         let now = self.now();
         let mut state = self.state();

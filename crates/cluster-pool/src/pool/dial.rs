@@ -136,7 +136,7 @@ pub(super) async fn run_at(shared: Arc<Shared>, addr: SocketAddr, dial: Arc<Dial
     let outcome = match attempt(&shared, LinkClass::Data, &DialTarget { addr, node: None }).await {
         Ok(link) => settle(&shared, link, place).await,
         Err(error) => {
-            shared.counters.note_nobody();
+            shared.counters.note_failed_addr();
             Err(error)
         }
     };

@@ -15,49 +15,49 @@ const UNPROVEN_MAX: usize = 32;
 pub(super) struct HandshakeLimits {
     max: usize,
     /// Handshakes in flight by address. Locked only to count.
-    knocking: Mutex<BTreeMap<IpAddr, usize>>,
+    in_flight: Mutex<BTreeMap<IpAddr, usize>>,
 }
 
 /// A handshake in flight, until this is dropped.
 #[derive(Debug)]
-pub(super) struct Knock {
+pub(super) struct HandshakeGuard {
     handshake_limits: Arc<HandshakeLimits>,
     from: IpAddr,
 }
 
 impl HandshakeLimits {
     pub(super) fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { max, knocking: Mutex::default() })
+        Arc::new(Self { max, in_flight: Mutex::default() })
     }
 
-    fn knocking(&self) -> MutexGuard<'_, BTreeMap<IpAddr, usize>> {
-        self.knocking.lock().unwrap_or_else(PoisonError::into_inner)
+    fn in_flight(&self) -> MutexGuard<'_, BTreeMap<IpAddr, usize>> {
+        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether so many handshakes are in flight that the next peer must prove its address.
     pub(super) fn is_busy(&self) -> bool {
-        self.knocking().values().sum::<usize>() >= UNPROVEN_MAX.min(self.max)
+        self.in_flight().values().sum::<usize>() >= UNPROVEN_MAX.min(self.max)
     }
 
     /// Admits one more handshake; `None` at the limit.
-    pub(super) fn enter(self: &Arc<Self>, from: IpAddr) -> Option<Knock> {
-        let mut knocking = self.knocking();
-        let here = knocking.get(&from).copied().unwrap_or(0);
-        if here >= self.max.div_ceil(2) || knocking.values().sum::<usize>() >= self.max {
+    pub(super) fn enter(self: &Arc<Self>, from: IpAddr) -> Option<HandshakeGuard> {
+        let mut in_flight = self.in_flight();
+        let here = in_flight.get(&from).copied().unwrap_or(0);
+        if here >= self.max.div_ceil(2) || in_flight.values().sum::<usize>() >= self.max {
             return None;
         }
-        knocking.insert(from, here + 1);
-        Some(Knock { handshake_limits: Arc::clone(self), from })
+        in_flight.insert(from, here + 1);
+        Some(HandshakeGuard { handshake_limits: Arc::clone(self), from })
     }
 }
 
-impl Drop for Knock {
+impl Drop for HandshakeGuard {
     fn drop(&mut self) {
-        let mut knocking = self.handshake_limits.knocking();
-        if let Some(here) = knocking.get_mut(&self.from) {
+        let mut in_flight = self.handshake_limits.in_flight();
+        if let Some(here) = in_flight.get_mut(&self.from) {
             *here -= 1;
             if *here == 0 {
-                knocking.remove(&self.from);
+                in_flight.remove(&self.from);
             }
         }
     }
@@ -71,7 +71,7 @@ mod tests {
     fn one_address_has_half_of_the_places_and_proofs_are_asked_for_from_the_thirty_third_on() {
         let handshake_limits = HandshakeLimits::new(100);
         let [one, other, third] = [1, 2, 3].map(|last| IpAddr::from([10, 0, 0, last]));
-        let mut inside: Vec<Knock> = Vec::new();
+        let mut inside: Vec<HandshakeGuard> = Vec::new();
         for _ in 0..32 {
             assert!(!handshake_limits.is_busy());
             inside.extend(handshake_limits.enter(one));
@@ -84,7 +84,7 @@ mod tests {
         inside.truncate(31);
         assert!(!handshake_limits.is_busy() && handshake_limits.enter(third).is_some());
         drop(inside);
-        assert!(handshake_limits.knocking().is_empty());
+        assert!(handshake_limits.in_flight().is_empty());
         assert!(HandshakeLimits::new(1).enter(one).is_some(), "with one place there is one for everybody");
     }
 }

@@ -11,12 +11,12 @@ use async_trait::async_trait;
 use cluster_sites::{buggify, reachable, sometimes};
 
 use super::event::PoolEvent;
-use super::handshake_limits::Knock;
+use super::handshake_limits::HandshakeGuard;
+use super::heartbeat::{self, Heartbeat};
 use super::limits::{Holder, Permit};
-use super::pulse::{self, Pulse};
 use super::reached::Limit;
 use super::slots::Arriving;
-use super::{Shared, parting};
+use super::{Shared, drain};
 use crate::hello::{Admission, Hello, Refusal, greet_as_server};
 use crate::identity::Fingerprint;
 use crate::link::{Kept, Link};
@@ -49,7 +49,7 @@ pub(super) async fn accept_loop(shared: Arc<Shared>) {
             continue;
         }
         match shared.handshakes.enter(incoming.remote_addr.ip()) {
-            Some(knock) => shared.spawn(greet(Arc::clone(&shared), incoming, knock)),
+            Some(guard) => shared.spawn(greet(Arc::clone(&shared), incoming, guard)),
             None => {
                 let from = incoming.remote_addr;
                 shared.refused_handshakes.fetch_add(1, Ordering::Relaxed);
@@ -96,7 +96,7 @@ pub(super) async fn close_idle(shared: Arc<Shared>) {
 const REFUSED_EVERY: Duration = Duration::from_millis(200);
 
 /// Reports addresses that the system refuses to send to.
-pub(super) async fn tell_refused(shared: Arc<Shared>) {
+pub(super) async fn report_refused(shared: Arc<Shared>) {
     loop {
         let addr = tokio::select! {
             biased;
@@ -115,7 +115,7 @@ pub(super) async fn tell_refused(shared: Arc<Shared>) {
     }
 }
 
-async fn greet(shared: Arc<Shared>, incoming: Incoming, _knock: Knock) {
+async fn greet(shared: Arc<Shared>, incoming: Incoming, _handshake: HandshakeGuard) {
     let from = incoming.remote_addr;
     let timeout = shared.config.dial_timeout;
     let stop = shared.stop.clone();
@@ -274,7 +274,7 @@ impl Drop for Running {
 pub(super) async fn run_link(running: Running) {
     let (shared, link) = (Arc::clone(&running.shared), running.link.clone());
     let _open = shared.open.enter(&link);
-    let pulse = Pulse::default();
+    let pulse = Heartbeat::default();
     // Each of these futures lives as long as the link: none is created per message.
     let ended = tokio::select! {
         biased;
@@ -285,11 +285,11 @@ pub(super) async fn run_link(running: Running) {
             return shared.counters.note_end(&link);
         }
         error = link.connection().closed() => error,
-        never = heed_revocations(&shared, &link) => match never {},
+        never = watch_revocations(&shared, &link) => match never {},
         never = run_requests(&shared, &link) => match never {},
         error = read_datagrams(&shared, &link, &pulse) => error,
         error = pulse.watch(&link), if link.class() != LinkClass::Control => error,
-        error = parting::see_off(&link, pulse::PARTING), if link.class() != LinkClass::Control => error,
+        error = drain::run_drain(&link, heartbeat::DRAIN), if link.class() != LinkClass::Control => error,
         error = accept_streams(&shared, &link) => error,
     };
     let ended = link.note_dead(ended);
@@ -308,7 +308,7 @@ pub(super) async fn run_link(running: Running) {
     }
 }
 
-async fn read_datagrams(shared: &Shared, link: &Link, pulse: &Pulse) -> ConnectionError {
+async fn read_datagrams(shared: &Shared, link: &Link, pulse: &Heartbeat) -> ConnectionError {
     loop {
         match link.connection().read_datagram().await {
             Ok(bytes) if link.class() == LinkClass::Control => note_datagram(shared, link, bytes),
@@ -319,7 +319,7 @@ async fn read_datagrams(shared: &Shared, link: &Link, pulse: &Pulse) -> Connecti
 }
 
 /// Closes the link when its peer is revoked. The first check is made at once.
-async fn heed_revocations(shared: &Shared, link: &Link) -> std::convert::Infallible {
+async fn watch_revocations(shared: &Shared, link: &Link) -> std::convert::Infallible {
     let mut revoked = shared.revoked.reader();
     loop {
         if revoked.latest().covers(link.remote_identity(), link.remote_fingerprint()) {

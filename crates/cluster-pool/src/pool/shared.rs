@@ -33,15 +33,15 @@ use crate::transport::{CloseCode, LinkClass, Transport};
 
 /// How long peers have to confirm that they have received everything, in addition to four round trips; and the maximum
 /// in all.
-const LAST_WORDS: Duration = Duration::from_millis(20);
-const LAST_WORDS_MAX: Duration = Duration::from_millis(500);
+const FLUSH_GRACE: Duration = Duration::from_millis(20);
+const FLUSH_GRACE_MAX: Duration = Duration::from_millis(500);
 
 /// How long connections have to send their close frames: three probe timeouts on a path without latency, and the
 /// maximum for the longest path.
-const GOODBYES_MIN: Duration = Duration::from_millis(150);
-const GOODBYES_MAX: Duration = Duration::from_secs(1);
+const CLOSE_WAIT_MIN: Duration = Duration::from_millis(150);
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The same when the pool has used up its time.
-pub(super) const GOODBYES_LATE: Duration = Duration::from_millis(200);
+pub(super) const CLOSE_WAIT_LATE: Duration = Duration::from_millis(200);
 
 /// State shared by the pool's tasks.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ impl Shared {
     }
 
     /// Removes links that have ended from their slots, without waiting for the links' own tasks to do so.
-    pub(super) fn put_away_dead(&self) {
+    pub(super) fn remove_dead(&self) {
         for link in self.data.all().iter().filter(|link| link.is_dead()) {
             self.counters.note_end(link);
             self.data.remove_idle(link);
@@ -144,7 +144,7 @@ impl Shared {
         sometimes!(sites::EVICTION_LOST_THE_RACE, !gone);
         if gone {
             self.counters.note(link.node(), Counted::Evicted);
-            link.give_up_place();
+            link.release_place();
             link.wind_down(code);
         }
     }
@@ -168,7 +168,7 @@ impl Shared {
                 link.closed().await;
             }
         };
-        let _all_or_late = tokio::time::timeout((4 * rtt + LAST_WORDS).min(LAST_WORDS_MAX), closed).await;
+        let _all_or_late = tokio::time::timeout((4 * rtt + FLUSH_GRACE).min(FLUSH_GRACE_MAX), closed).await;
     }
 
     /// How long connections have to send their close frame, and to repeat it to peers that have not received it: three
@@ -176,7 +176,7 @@ impl Shared {
     /// waited for.
     pub(super) fn leaves(&self) -> Duration {
         let longest = self.open.all().iter().map(Link::rtt).max().unwrap_or_default();
-        (GOODBYES_MIN + 8 * longest).min(GOODBYES_MAX)
+        (CLOSE_WAIT_MIN + 8 * longest).min(CLOSE_WAIT_MAX)
     }
 
     /// What the pool passes to a new link.

@@ -166,7 +166,7 @@ impl Slots {
     /// The link to a peer, leased, if there is a live one.
     pub(super) fn lease(&self, node: &NodeId) -> Option<Lease> {
         let slot = self.slots.get(node)?;
-        slot.current.as_ref().filter(|link| link.is_of_use()).map(|link| Lease::new(link.clone()))
+        slot.current.as_ref().filter(|link| link.is_usable()).map(|link| Lease::new(link.clone()))
     }
 
     /// Waits for a link to a peer.
@@ -174,7 +174,7 @@ impl Slots {
         loop {
             let mut came = std::pin::pin!(self.came.notified());
             came.as_mut().enable();
-            if let Some(link) = self.current(node).filter(Link::is_of_use) {
+            if let Some(link) = self.current(node).filter(Link::is_usable) {
                 return link;
             }
             came.await;
@@ -242,7 +242,7 @@ impl Slots {
     pub(super) fn lease_or_dial(&self, node: &NodeId, limits: &Limits) -> Wanted {
         crossing!();
         let mut slot = self.slots.entry(node.clone()).or_default();
-        if let Some(link) = slot.current.as_ref().filter(|link| link.is_of_use()) {
+        if let Some(link) = slot.current.as_ref().filter(|link| link.is_usable()) {
             return Wanted::There(Lease::new(link.clone()));
         }
         if let Some(dial) = &slot.dial {
@@ -294,13 +294,13 @@ impl Slots {
             arriving.end_in(&mut slot);
         }
         let installed = match slot.current.take() {
-            Some(current) if current.is_of_use() && !beats(own, link, &current) => {
+            Some(current) if current.is_usable() && !beats(own, link, &current) => {
                 reachable!(sites::DIALS_CROSSED);
                 slot.current = Some(current.clone());
                 Installed::Duplicate { winner: current }
             }
             replaced => {
-                let rival = || replaced.as_ref().filter(|old| old.is_of_use());
+                let rival = || replaced.as_ref().filter(|old| old.is_usable());
                 sometimes!(sites::NEWER_LIFE_WINS, rival().is_some_and(|old| link.life() > old.life()));
                 always!(sites::BEATEN_BY_NONE, rival().is_none_or(|old| !beats(own, old, link)));
                 slot.current = Some(link.clone());

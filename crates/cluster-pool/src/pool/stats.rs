@@ -100,7 +100,7 @@ impl Counters {
     }
 
     /// Counts a failed dial by address, when it is not known which node the address belongs to.
-    pub(super) fn note_nobody(&self) {
+    pub(super) fn note_failed_addr(&self) {
         let mut stats = self.lock();
         stats.total.dials += 1;
         stats.total.failures += 1;
@@ -157,7 +157,7 @@ mod tests {
         let peer = |n: usize| format!("p{n}").parse().unwrap();
         (0..PEERS_MAX + 2).for_each(|n| counters.note(&peer(n), Counted::Dialled));
         counters.note(&peer(0), Counted::Failed);
-        counters.note_nobody();
+        counters.note_failed_addr();
         let stats = counters.with(&[]);
         assert_eq!((stats.total.dials, stats.total.failures), (PEERS_MAX as u64 + 3, 2));
         assert_eq!((stats.peers.len(), stats.limits.peer_counts), (PEERS_MAX, 2));

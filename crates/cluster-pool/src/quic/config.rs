@@ -196,7 +196,7 @@ impl quinn::TimeSource for TokenTime {
 }
 
 /// A start value that no other process has. It need not be secret.
-fn unlike_any_other() -> u64 {
+fn unique_seed() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
@@ -241,9 +241,8 @@ impl QuicConfig {
         let reset_key = hmac::Key::new(hmac::HMAC_SHA256, &secret.derive("quic stateless reset"));
         let mut config = EndpointConfig::new(Arc::new(reset_key));
         let cid_key = secret.derive("quic connection ids");
-        let first = self
-            .rng_seed
-            .map_or_else(unlike_any_other, |seed| u64::from_le_bytes(*seed.first_chunk().unwrap_or(&[0; 8])));
+        let first =
+            self.rng_seed.map_or_else(unique_seed, |seed| u64::from_le_bytes(*seed.first_chunk().unwrap_or(&[0; 8])));
         config.cid_generator(move || Box::new(ConnectionIds::new(&cid_key, first)));
         config.rng_seed(self.rng_seed);
         // The longest packet that peers may send. A checked config is within QUIC's range, so the call succeeds.
@@ -356,7 +355,7 @@ mod tests {
 
     #[test]
     fn endpoints_start_their_ids_apart_and_take_jumbo_frames() {
-        assert_ne!(unlike_any_other(), unlike_any_other());
+        assert_ne!(unique_seed(), unique_seed());
         let jumbo = QuicConfig { mtu_max: 8_952, ..QuicConfig::default() }.endpoint(&NodeSecret::from_bytes([0; 32]));
         assert_eq!(jumbo.get_max_udp_payload_size(), 8_952);
     }

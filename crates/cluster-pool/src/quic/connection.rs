@@ -19,9 +19,9 @@ use super::detour::Detour;
 use super::fault::connection_error;
 use super::socket::tunnels::Tunnels;
 use super::tasks::Mover;
-use super::tls::{Judge, door_of};
+use super::tls::{Judge, alpn_of};
 use super::window;
-use crate::identity::{Fingerprint, Identity, Role, Shown, Shows, Standing, encode_chain};
+use crate::identity::{Fingerprint, Identity, Role, Shown, Standing, TlsRole, encode_chain};
 use crate::spawn::Spawner;
 use crate::transport::{
     BiStream, CertificateFault, CloseCode, ConnectError, Connection, ConnectionError, LinkClass, PathStats, RecvHalf,
@@ -61,7 +61,7 @@ impl Common {
     }
 
     /// Waits until no connection uses this address, which stands for a peer that came over TCP.
-    pub(super) async fn is_of_no_use(&self, addr: SocketAddr) {
+    pub(super) async fn wait_unused(&self, addr: SocketAddr) {
         loop {
             tokio::time::sleep(USE_EVERY).await;
             if !self.served().values().any(|connection| connection.remote_address() == addr) {
@@ -106,7 +106,7 @@ impl QuicConnection {
         let accepted = Self::new(connected, addr, common)?;
         let data = accepted.connection.handshake_data();
         let door = data.and_then(|any| any.downcast::<HandshakeData>().ok()).and_then(|data| data.protocol);
-        if door.as_deref() == Some(door_of(&accepted.shown.identity().role)) {
+        if door.as_deref() == Some(alpn_of(&accepted.shown.identity().role)) {
             if accepted.common.tunnels.is_some() {
                 let connection = accepted.connection.clone();
                 accepted.common.served().insert(connection.stable_id(), connection);
@@ -130,7 +130,7 @@ impl QuicConnection {
         let trust = &common.judge.trust;
         let identity = trust.current().identify(trust.own(), certificate).map_err(|e| refuse(e.to_string()))?;
         let fingerprint = Fingerprint::of(certificate);
-        let shows = if connection.side().is_client() { Shows::Server } else { Shows::Client };
+        let shows = if connection.side().is_client() { TlsRole::Server } else { TlsRole::Client };
         let shown = common.judge.shown(shows, identity, chain);
         Ok(Self { connection, fingerprint, shown, closed_with: OnceLock::new(), common, task, detour: None })
     }

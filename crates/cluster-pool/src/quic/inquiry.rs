@@ -36,7 +36,7 @@ enum Heard {
 /// machine cannot do it.
 pub(super) async fn why_silent(own: IpAddr, there: SocketAddr) -> Option<Silence> {
     let mut way = Way::to(own, there).ok()?;
-    let (over_tcp, over_udp) = tokio::join!(knock(there), way.carries(question::LEN_MIN));
+    let (over_tcp, over_udp) = tokio::join!(probe_tcp(there), way.carries(question::LEN_MIN));
     Some(match (over_udp, over_tcp) {
         (Heard::Answer, _) => match way.carries(NEEDED).await {
             Heard::Answer => Silence::Busy,
@@ -69,7 +69,7 @@ pub(super) async fn passes(own: IpAddr, there: SocketAddr) {
     }
 }
 
-async fn knock(there: SocketAddr) -> Heard {
+async fn probe_tcp(there: SocketAddr) -> Heard {
     match tokio::time::timeout(TCP, TcpStream::connect(there)).await {
         Ok(Ok(_taken)) => Heard::Answer,
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Heard::Refusal,
@@ -157,7 +157,7 @@ mod tests {
         // No test binds a port this low.
         let closed = SocketAddr::from((Ipv4Addr::LOCALHOST, 2));
         let mut way = Way::to(Ipv6Addr::LOCALHOST.into(), closed).unwrap();
-        assert_eq!((knock(closed).await, way.carries(NEEDED).await), (Heard::Refusal, Heard::Refusal));
+        assert_eq!((probe_tcp(closed).await, way.carries(NEEDED).await), (Heard::Refusal, Heard::Refusal));
         assert_eq!(way.carries(70_000).await, Heard::Nothing, "too long is not refused");
     }
 

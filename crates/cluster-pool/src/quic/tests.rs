@@ -170,7 +170,7 @@ async fn only_an_address_with_a_connection_is_of_use() {
     let both = transports(&QuicConfig::default());
     let (_open, [a, b]) = (connect(&both).await, &both);
     tokio::time::pause();
-    let ends = async |addr| tokio::time::timeout(Duration::from_secs(11), b.common.is_of_no_use(addr)).await.is_ok();
+    let ends = async |addr| tokio::time::timeout(Duration::from_secs(11), b.common.wait_unused(addr)).await.is_ok();
     assert_eq!((ends(a.local_addr).await, ends(b.local_addr).await), (false, true));
 }
 

@@ -14,7 +14,7 @@ use rustls::{ClientConfig, KeyLogFile, ServerConfig};
 
 use crate::identity::trust::{OwnCertificate, Trust};
 use crate::identity::verify::MemberVerifier;
-use crate::identity::{Credentials, Identity, Role, Shown, Shows, Standing};
+use crate::identity::{Credentials, Identity, Role, Shown, Standing, TlsRole};
 
 /// The ALPN protocol with which members dial.
 const MEMBER_ALPN: &[u8] = b"cluster/1";
@@ -22,7 +22,7 @@ const MEMBER_ALPN: &[u8] = b"cluster/1";
 const CLIENT_ALPN: &[u8] = b"cluster-client/1";
 
 /// The ALPN protocol for a role.
-pub(super) const fn door_of(role: &Role) -> &'static [u8] {
+pub(super) const fn alpn_of(role: &Role) -> &'static [u8] {
     match role {
         Role::Node(_) => MEMBER_ALPN,
         Role::Client(_) => CLIENT_ALPN,
@@ -53,7 +53,7 @@ impl Tls {
             None => Arc::new(DefaultTimeProvider),
         };
 
-        let door = door_of(&credentials.identity().role);
+        let door = alpn_of(&credentials.identity().role);
         let mut client =
             client((Arc::clone(&provider), Arc::clone(&time)), Arc::clone(&verifier), Arc::clone(&certificate), door)?;
         let mut server = server((provider, Arc::clone(&time)), verifier, certificate)?;
@@ -122,7 +122,7 @@ pub(super) struct Judge {
 
 impl Judge {
     /// Records the certificates of a handshake that has just completed.
-    pub(super) fn shown(&self, shows: Shows, identity: Identity, chain: Vec<CertificateDer<'static>>) -> Shown {
+    pub(super) fn shown(&self, shows: TlsRole, identity: Identity, chain: Vec<CertificateDer<'static>>) -> Shown {
         let at = self.time.current_time().unwrap_or_else(|| UnixTime::since_unix_epoch(Duration::ZERO));
         Shown::new(&self.trust, shows, (identity, chain), at)
     }

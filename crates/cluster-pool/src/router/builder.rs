@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{CONCURRENCY, ChannelTaken, MessageHandler, RequestHandler, Router, StreamHandler, Table};
 use crate::messaging::Channel;
-use crate::room::{ReadLimits, Room};
+use crate::read_budget::{ReadBudget, ReadLimits};
 use crate::spawn::Spawner;
 
 /// Builds a [`Router`].
@@ -65,7 +65,7 @@ impl RouterBuilder {
     /// # Errors
     /// A channel was given two handlers of one kind.
     pub fn build(self) -> Result<Router, ChannelTaken> {
-        let (room, unpacked) = (Room::new(self.limits), Room::new(self.limits));
+        let (room, unpacked) = (ReadBudget::new(self.limits), ReadBudget::new(self.limits));
         let table = Table { room, unpacked, elsewhere: self.elsewhere, ..Table::default() };
         let router = Router(Arc::new(table), None);
         self.messages.into_iter().try_for_each(|(channel, handler)| router.on_message(channel, handler))?;

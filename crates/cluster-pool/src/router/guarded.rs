@@ -26,13 +26,13 @@ pub(super) async fn guarded<T>(handler: impl Future<Output = T>, note_held: impl
         match polled {
             Ok(Poll::Pending) => Poll::Pending,
             Ok(Poll::Ready(done)) => Poll::Ready(Ok(done)),
-            Err(panic) => Poll::Ready(Err(words_of(&*panic))),
+            Err(panic) => Poll::Ready(Err(message_of(&*panic))),
         }
     })
     .await
 }
 
-fn words_of(panic: &(dyn Any + Send)) -> String {
+fn message_of(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no panic message".into())
 }

@@ -13,14 +13,14 @@ use super::{Router, add, end, unpacking};
 use crate::frame::{FrameBuffer, FrameError};
 use crate::link::{Link, LinkStream};
 use crate::messaging::{Arrived, Priority, Received, Settling, wire};
-use crate::room::{Room, Sender};
+use crate::read_budget::{ReadBudget, Sender};
 use crate::transport::{CloseCode, StreamPriority, stream_code};
 
 /// Messages handled in a row before their outcomes are reported, if they have already arrived: one packet reports them
 /// all.
-const TOLD_TOGETHER: usize = 64;
+const ACK_BATCH_MAX: usize = 64;
 /// The longest delay of a report for that reason.
-const TOLD_WITHIN: Duration = Duration::from_millis(1);
+const ACK_DELAY_MAX: Duration = Duration::from_millis(1);
 
 pub(super) async fn serve(
     router: &Router,
@@ -41,7 +41,7 @@ pub(super) async fn serve(
     let place = settling.begin_lane();
     // Reports are small, and senders keep their messages until they get them.
     stream.send.set_priority(StreamPriority::High);
-    let lane = Serving { router, link, stream, reader, priority, settling, place, number: 0, untold: 0 };
+    let lane = Serving { router, link, stream, reader, priority, settling, place, number: 0, unreported: 0 };
     lane.run().await;
 }
 
@@ -57,7 +57,7 @@ struct Serving<'a> {
     /// The number of the last message.
     number: u64,
     /// Messages whose outcome has not been reported yet.
-    untold: u64,
+    unreported: u64,
 }
 
 impl Serving<'_> {
@@ -65,9 +65,9 @@ impl Serving<'_> {
         let (mut ended, mut told_to_go) = (false, false);
         let settling = Arc::clone(&self.settling);
         let frame_len_max = self.router.frame_len_max();
-        let room: Option<(&Room, &dyn Sender)> = Some((&self.router.0.room, self.link));
+        let room: Option<(&ReadBudget, &dyn Sender)> = Some((&self.router.0.room, self.link));
         loop {
-            if ended && self.untold == 0 {
+            if ended && self.unreported == 0 {
                 return self.stream.send.finish();
             }
             tokio::select! {
@@ -126,7 +126,7 @@ impl Serving<'_> {
             }
             self.take_one(kind, body).await?;
             taken += 1;
-            if taken >= TOLD_TOGETHER || began.elapsed() >= TOLD_WITHIN {
+            if taken >= ACK_BATCH_MAX || began.elapsed() >= ACK_DELAY_MAX {
                 break;
             }
             next = match self.reader.take(self.router.frame_len_max()) {
@@ -141,7 +141,7 @@ impl Serving<'_> {
     /// Refuses a message that is too long to read. Its sender is told, and the messages behind it are not affected.
     fn refuse_long(&mut self) {
         self.number += 1;
-        self.untold += 1;
+        self.unreported += 1;
         if self.settling.is_new(self.number) {
             add(&self.router.0.counters.refused);
             tracing::debug!(peer = %self.link.node(), "a message exceeds this node's size limit");
@@ -173,7 +173,7 @@ impl Serving<'_> {
             return Ok(());
         }
         self.number += 1;
-        self.untold += 1;
+        self.unreported += 1;
         let number = self.number;
         if !self.settling.is_new(number) {
             return Ok(());
@@ -204,7 +204,7 @@ impl Serving<'_> {
         }
         let arrived = Arrived { received, number, settling: Arc::clone(&self.settling), _held: held };
         let Some(inbox) = self.router.inbox(self.link) else {
-            self.turn_away(&arrived);
+            self.reject(&arrived);
             return Ok(());
         };
         // Recorded before the application can take the message.
@@ -214,7 +214,7 @@ impl Serving<'_> {
         entering.arrived();
         match put {
             Ok(()) => add(&self.router.0.counters.messages),
-            Err(back) => self.turn_away(&back),
+            Err(back) => self.reject(&back),
         }
         Ok(())
     }
@@ -240,15 +240,15 @@ impl Serving<'_> {
         }
     }
 
-    fn turn_away(&self, arrived: &Arrived) {
+    fn reject(&self, arrived: &Arrived) {
         add(&self.router.0.counters.refused);
         self.settling.settle(arrived.number, CloseCode::UNSUPPORTED);
     }
 
     async fn tell(&mut self) -> std::io::Result<()> {
-        let settled = self.settling.take(TOLD_TOGETHER);
+        let settled = self.settling.take(ACK_BATCH_MAX);
         // Some may belong to an earlier link.
-        self.untold = self.untold.saturating_sub(settled.len() as u64);
+        self.unreported = self.unreported.saturating_sub(settled.len() as u64);
         self.stream.send.write_all(&wire::settled(&settled)).await
     }
 }

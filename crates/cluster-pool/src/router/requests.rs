@@ -168,7 +168,7 @@ impl Lane<'_> {
             if self.is_full() {
                 return Ok(Requests::More);
             }
-            match self.reader.take(crate::room::SHORT + wire::HEAD_LEN_MAX)? {
+            match self.reader.take(crate::read_budget::SHORT + wire::HEAD_LEN_MAX)? {
                 Some((kind, body)) => self.take_one(kind, body, cx)?,
                 None => match self.reader.poll_fill(cx, &mut *self.stream.recv) {
                     Poll::Ready(more) => self.ended = !more?,

@@ -1,6 +1,6 @@
 //! Passes raw streams to their handlers.
 
-use super::ahead::Ahead;
+use super::read_ahead::ReadAhead;
 use super::stats::add;
 use super::{Router, end};
 use crate::context::Context;
@@ -19,7 +19,7 @@ impl Router {
     ) {
         if self.0.streams.has(context.channel()) {
             // Bytes that were read along with the first frame belong to the handler.
-            stream.recv = Box::new(Ahead::new(read.rest(), stream.recv));
+            stream.recv = Box::new(ReadAhead::new(read.rest(), stream.recv));
             stream.send.set_priority(StreamPriority::Bulk);
             if link.class() == LinkClass::Bulk {
                 let Ok(others) = tokio::time::timeout(SILENCE_MAX, link.stripes()).await else {

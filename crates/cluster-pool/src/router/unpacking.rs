@@ -6,7 +6,7 @@ use super::Router;
 use crate::frame::FrameError;
 use crate::link::Link;
 use crate::messaging::{Compression, packing, wire};
-use crate::room::{Reservation, SHORT};
+use crate::read_budget::{Reservation, SHORT};
 
 const fn unreadable(reason: String) -> FrameError {
     FrameError::Body { what: "a compressed body", reason }

@@ -41,7 +41,7 @@ pub(crate) struct Day {
 
 /// The results of one world.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Came {
+pub(crate) struct RunResult {
     /// Wrong verdicts about running nodes that were never away, made by such nodes.
     pub(crate) wrong: usize,
     /// Verdicts that nodes which had been away made after their return, about any node.
@@ -65,7 +65,7 @@ const WATCHED: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(100);
 
 /// Runs one world.
-pub(crate) fn live_through(day: &Day, seed: u64) -> Came {
+pub(crate) fn run_world(day: &Day, seed: u64) -> RunResult {
     let links = day.path.links(0.0);
     let mut sim = EngineWorld::new(WorldConfig { swim: day.swim.1.clone(), links }, seed);
     sim.start_joined(day.nodes);
@@ -116,7 +116,7 @@ pub(crate) fn live_through(day: &Day, seed: u64) -> Came {
     let survivors = (day.nodes - dead) as f64;
     let meanwhile = (sim.sent() - from).wire as f64 / survivors / WATCHED.max(timeout).as_secs_f64();
     let all = (watch.told.len() == dead * (day.nodes - dead)).then_some(watch.last).flatten();
-    Came {
+    RunResult {
         wrong: watch.wrong,
         wrong_by_others: watch.wrong_by_others,
         suspected: watch.suspected,
@@ -172,9 +172,9 @@ impl Watch {
         for reported in &sim.trace()[self.seen..] {
             let Some(member) = reported.kind.member() else { continue };
             let Some(about) = self.numbers.get(member.node()).copied() else { continue };
-            let well = about >= self.dead.max(self.away);
+            let healthy = about >= self.dead.max(self.away);
             match &reported.kind {
-                EventKind::Suspected(..) => self.suspected += usize::from(well && reported.by >= self.away),
+                EventKind::Suspected(..) => self.suspected += usize::from(healthy && reported.by >= self.away),
                 EventKind::Failed(..) if about < self.dead => {
                     self.first.get_or_insert(reported.at);
                     if self.told.insert((reported.by, about)) {
@@ -183,7 +183,7 @@ impl Watch {
                 }
                 // While it is away, a node cannot know better.
                 EventKind::Failed(..) if reported.by < self.away => self.wrong_by_others += usize::from(self.is_over),
-                EventKind::Failed(..) => self.wrong += usize::from(well),
+                EventKind::Failed(..) => self.wrong += usize::from(healthy),
                 _ => {}
             }
         }
@@ -192,20 +192,20 @@ impl Watch {
 }
 
 /// A table with one row per day.
-pub(crate) fn worst_days(rows: &[(Day, Vec<Came>)]) -> String {
+pub(crate) fn worst_days(rows: &[(Day, Vec<RunResult>)]) -> String {
     let mut table = String::from(
         "| nodes | paths | settings | what happens | first knows | all know | failed wrongly | by those who were back | suspected wrongly | B/s before | meanwhile | peak |\n\
          |---:|---|---|---|---:|---:|---:|---:|---:|---:|---:|---:|\n",
     );
     for (day, came) in rows {
-        let sum = |of: fn(&Came) -> usize| came.iter().map(of).sum::<usize>();
-        let seconds = |of: fn(&Came) -> Option<Duration>| {
+        let sum = |of: fn(&RunResult) -> usize| came.iter().map(of).sum::<usize>();
+        let seconds = |of: fn(&RunResult) -> Option<Duration>| {
             if matches!(day.trouble, Trouble::Away(..)) {
                 return "-".to_owned();
             }
             Spread::of_spans(came.iter().map(of)).cell(2)
         };
-        let bytes = |of: fn(&Came) -> f64| Spread::new(came.iter().map(of)).cell(0);
+        let bytes = |of: fn(&RunResult) -> f64| Spread::new(came.iter().map(of)).cell(0);
         let path =
             day.regions.map_or_else(|| day.path.to_string(), |far| format!("{}, three regions {far} apart", day.path));
         let _ = writeln!(

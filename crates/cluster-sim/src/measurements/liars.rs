@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_gossip::SwimConfig;
 #[cfg(feature = "planted")]
 use cluster_manager::{ClusterConfig, Profile};
-use cluster_testkit::liars::{Outcome, live_through};
+use cluster_testkit::liars::{Outcome, run_world};
 
 use super::batch::run;
 
@@ -27,7 +27,7 @@ pub(crate) fn liars(jobs: usize, base: u64, seeds: usize, plant: Option<&str>) -
     };
     let done = AtomicUsize::new(0);
     let outcomes: Vec<Outcome> = run(jobs, seeds, |i| {
-        let outcome = live_through(&config, base + i as u64);
+        let outcome = run_world(&config, base + i as u64);
         let count = done.fetch_add(1, Ordering::Relaxed) + 1;
         if count.is_multiple_of(TOLD_EVERY) {
             eprintln!("{count} of {seeds}");

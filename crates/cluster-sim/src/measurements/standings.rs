@@ -1,6 +1,6 @@
 //! Thousands of clusters whose nodes ask for their own standing.
 
-use cluster_testkit::standings::{Outcome, Partitions, live_through};
+use cluster_testkit::standings::{Outcome, Partitions, run_world};
 
 use super::batch::run;
 use super::liars::config;
@@ -18,7 +18,7 @@ pub(crate) fn standings(jobs: usize, base: u64, seeds: usize, overlap: bool, pla
         }
     };
     let partitions = if overlap { Partitions::Overlap } else { Partitions::Follow };
-    let outcomes: Vec<Outcome> = run(jobs, seeds, |i| live_through(&config, partitions, base + i as u64))
+    let outcomes: Vec<Outcome> = run(jobs, seeds, |i| run_world(&config, partitions, base + i as u64))
         .into_iter()
         .map(Option::unwrap_or_default)
         .collect();

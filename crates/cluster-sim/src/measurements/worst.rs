@@ -6,7 +6,7 @@ use cluster_gossip::SwimConfig;
 use cluster_testkit::returns::Absence;
 
 use super::batch::{run, worlds_of};
-use crate::measure::{Day, Path, Trouble, live_through, worst_days};
+use crate::measure::{Day, Path, Trouble, run_world, worst_days};
 
 /// Prints the results; returns whether no healthy node was declared failed by another healthy one.
 pub(super) fn print(jobs: usize, seed: u64, nodes_max: usize) -> bool {
@@ -15,7 +15,7 @@ pub(super) fn print(jobs: usize, seed: u64, nodes_max: usize) -> bool {
         [("Killed where paths are long", long_paths()), ("Many killed at once", mass()), ("Coming back", back())]
     {
         let rows = days.into_iter().filter(|day| day.nodes <= nodes_max).map(|day| {
-            let came = run(jobs, worlds_of(day.nodes), |i| live_through(&day, seed + i as u64));
+            let came = run(jobs, worlds_of(day.nodes), |i| run_world(&day, seed + i as u64));
             good &= came.iter().all(|came| came.is_some_and(|came| came.wrong == 0));
             (day, came.into_iter().flatten().collect())
         });

@@ -89,7 +89,7 @@ impl SimDisk {
         let mut files = self.files();
         files.before.clear();
         files.fault = fault;
-        self.users().keep_promises();
+        self.users().persist_acked();
     }
 
     /// The machine goes down: data that was not really on the disk is lost.

@@ -18,7 +18,7 @@ use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
-use crate::panics::{Troubles, poll_catching};
+use crate::panics::{ProblemLog, poll_catching};
 use crate::{reachable, sometimes};
 
 const RUNNING: u8 = 0;
@@ -38,7 +38,7 @@ struct Inner {
     live: AtomicUsize,
     /// The number of live tasks that belong to the transport.
     live_transport: AtomicUsize,
-    troubles: Troubles,
+    troubles: ProblemLog,
     /// The owner of the tasks, for messages.
     whose: String,
     /// Decides which polls are put off. Without it, tasks run in the order in which they were woken.
@@ -61,7 +61,7 @@ struct Tracked {
 pub(crate) struct Gate(Arc<Inner>);
 
 impl Gate {
-    pub(crate) fn new(runtime: Handle, whose: String, troubles: Troubles) -> Self {
+    pub(crate) fn new(runtime: Handle, whose: String, troubles: ProblemLog) -> Self {
         Self(Arc::new(Inner {
             runtime,
             mode: AtomicU8::new(RUNNING),
@@ -77,7 +77,7 @@ impl Gate {
     }
 
     /// Like [`new`](Self::new), but the seed decides the order in which ready tasks run.
-    pub(crate) fn shuffled(runtime: Handle, whose: String, troubles: Troubles, order: Seed) -> Self {
+    pub(crate) fn shuffled(runtime: Handle, whose: String, troubles: ProblemLog, order: Seed) -> Self {
         let mut gate = Self::new(runtime, whose, troubles);
         if let Some(inner) = Arc::get_mut(&mut gate.0) {
             inner.order = Some(order);
@@ -279,7 +279,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn late_timers_fire_on_resume() {
-        let gate = Gate::new(Handle::current(), "a test".into(), Troubles::default());
+        let gate = Gate::new(Handle::current(), "a test".into(), ProblemLog::default());
         let noted = ticking(&gate);
         tokio::task::yield_now().await;
         pass(2).await;
@@ -307,9 +307,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_tasks_of_a_gate_run_in_an_order_that_the_seed_draws() {
-        let gate = |seed| Gate::shuffled(Handle::current(), "a test".into(), Troubles::default(), Seed::new(seed));
+        let gate = |seed| Gate::shuffled(Handle::current(), "a test".into(), ProblemLog::default(), Seed::new(seed));
         let in_turn: Vec<usize> = (0..20).collect();
-        assert_eq!(order(&Gate::new(Handle::current(), "a test".into(), Troubles::default())).await, in_turn);
+        assert_eq!(order(&Gate::new(Handle::current(), "a test".into(), ProblemLog::default())).await, in_turn);
         let (drawn, again, other) = (order(&gate(3)).await, order(&gate(3)).await, order(&gate(7)).await);
         assert_eq!(drawn, again);
         assert!(drawn != in_turn && other != drawn, "{drawn:?} {other:?}");
@@ -320,7 +320,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn half_stopped_only_the_transport_runs() {
-        let gate = Gate::new(Handle::current(), "a test".into(), Troubles::default());
+        let gate = Gate::new(Handle::current(), "a test".into(), ProblemLog::default());
         let noted = ticking(&gate);
         let turns: Arc<AtomicUsize> = Arc::default();
         let turning = Arc::clone(&turns);
@@ -344,7 +344,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_dead_run_no_more_and_let_go_of_everything() {
-        let gate = Gate::new(Handle::current(), "a test".into(), Troubles::default());
+        let gate = Gate::new(Handle::current(), "a test".into(), ProblemLog::default());
         let noted = ticking(&gate);
         tokio::task::yield_now().await;
         pass(1).await;
@@ -360,7 +360,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_panic_in_a_task_is_told() {
-        let troubles = Troubles::default();
+        let troubles = ProblemLog::default();
         let gate = Gate::new(Handle::current(), "node 3".into(), troubles.clone());
         Spawner::spawn(&gate, Box::pin(async { panic!("nothing is {}", 7) }));
         tokio::task::yield_now().await;

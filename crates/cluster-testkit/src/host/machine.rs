@@ -21,7 +21,7 @@ use crate::Trace;
 use crate::later::LaterTransport;
 use crate::naming::Reported;
 use crate::net::SimNet;
-use crate::panics::Troubles;
+use crate::panics::ProblemLog;
 use crate::subscriber::Subscriber;
 
 /// One process, both before and after it has started its node. Cheap to clone; all clones are the same process.
@@ -83,7 +83,7 @@ pub(crate) struct Witness {
     pub(crate) reports: Reports,
     pub(crate) starts: Starts,
     pub(crate) trace: Trace,
-    pub(crate) troubles: Troubles,
+    pub(crate) troubles: ProblemLog,
     /// Called with the name of each event.
     pub(crate) counted: Arc<dyn Fn(&'static str) + Send + Sync>,
 }

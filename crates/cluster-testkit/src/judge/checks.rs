@@ -6,10 +6,10 @@ use std::time::Duration;
 use cluster_types::{Accusation, EventKind, Incarnation, Life, State};
 
 use super::finding::{Finding, Findings};
+use super::history::{ByPair, History, ms, short, subject};
 use super::links::Links;
 use super::locks::Locks;
 use super::reach::Reach;
-use super::story::{ByPair, Story, ms, short, subject};
 use super::truth::Truth;
 use super::verdicts::Verdicts;
 use super::{merges, views};
@@ -47,7 +47,7 @@ pub(crate) fn check_all(scenario: &Scenario, stage: &impl World, pause_budget: D
         quiet_payload_per_s_max,
     } = scenario.expect.clone();
     let mut findings = Findings::default();
-    let (reach, story) = (Reach::of(&truth), Story::of(&truth, stage, &reports));
+    let (reach, story) = (Reach::of(&truth), History::of(&truth, stage, &reports));
     let (links, by_pair) = (Links::of(&truth, &reports), ByPair::of(&reports));
     let pause_budget = u64::try_from(pause_budget.as_millis()).unwrap_or(u64::MAX);
     let verdicts = Verdicts::new(&truth, &reach, (&story, &links), pause_budget);
@@ -105,7 +105,7 @@ fn place(finding: Finding, reported: &Reported) -> Finding {
 
 impl Findings {
     /// No node is reported as left that was not told to leave, and no name conflict is reported.
-    fn only_who_leaves_has_left(&mut self, truth: &Truth, story: &Story, reports: &[Reported]) {
+    fn only_who_leaves_has_left(&mut self, truth: &Truth, story: &History, reports: &[Reported]) {
         for reported in reports {
             let Some(about) = subject(reported) else { continue };
             let what = format!("at {:?} node {}: {}", reported.at.since_origin(), reported.by, short(&reported.kind));
@@ -196,8 +196,8 @@ impl Findings {
                 let (EventKind::Suspected(_, evidence), Some(accused)) = (&reported.kind, subject(reported)) else {
                     continue;
                 };
-                let well = truth.is_well_between(accused, step.at_ms.saturating_sub(10_000), ms(reported));
-                if well && evidence.accusation != Accusation::Gossip {
+                let healthy = truth.is_healthy_between(accused, step.at_ms.saturating_sub(10_000), ms(reported));
+                if healthy && evidence.accusation != Accusation::Gossip {
                     let what = format!("{woken} woke at {soon:?} and suspects {accused}");
                     self.add(place(Finding::new("a waking node suspects nobody", what), reported));
                 }
@@ -236,12 +236,12 @@ impl Findings {
                 let within = within + truth.allowance(end, end.saturating_add(within));
                 let by = end.saturating_add(within);
                 let restarted = truth.processes(gone).iter().any(|p| p.ran.from >= end && p.ran.from < by);
-                let settled = truth.is_well_between(gone, end.saturating_sub(5_000).max(process.ran.from), end);
+                let settled = truth.is_healthy_between(gone, end.saturating_sub(5_000).max(process.ran.from), end);
                 if restarted || !settled || by > truth.until || end < process.ran.from + 5_000 {
                     continue;
                 }
-                for i in
-                    (0..truth.nodes()).filter(|&i| i != gone && truth.is_well_between(i, end.saturating_sub(5_000), by))
+                for i in (0..truth.nodes())
+                    .filter(|&i| i != gone && truth.is_healthy_between(i, end.saturating_sub(5_000), by))
                 {
                     let knows = |r: &Reported| {
                         let end_known =
@@ -265,9 +265,10 @@ impl Findings {
             truth.cuts.iter().filter(|cut| cut.locked.is_some()).map(|cut| cut.span.to).filter(|at| *at < truth.until);
         let last = starts.chain(unlocked).max().unwrap_or(0);
         let within = within + truth.allowance(last, last + within);
-        let well: Vec<usize> = (0..truth.nodes()).filter(|&i| truth.is_well_between(i, last, last + within)).collect();
-        for &i in &well {
-            for &j in well.iter().filter(|&&j| j != i) {
+        let healthy: Vec<usize> =
+            (0..truth.nodes()).filter(|&i| truth.is_healthy_between(i, last, last + within)).collect();
+        for &i in &healthy {
+            for &j in healthy.iter().filter(|&&j| j != i) {
                 // Reports by or about an earlier process do not count.
                 let began = [i, j].map(|k| truth.processes(k).last().map_or(0, |p| p.ran.from));
                 let since = began[0].max(began[1]);

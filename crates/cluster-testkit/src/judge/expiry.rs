@@ -3,8 +3,8 @@
 use cluster_types::EventKind;
 
 use super::finding::{Finding, Findings};
+use super::history::{ms, short, subject};
 use super::locks::{Lock, Locks};
-use super::story::{ms, short, subject};
 use super::truth::Truth;
 use crate::world::Reported;
 

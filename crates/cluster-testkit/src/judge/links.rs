@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use cluster_types::EventKind;
 
+use super::history::{ms, subject};
 use super::reach::Reach;
-use super::story::{ms, subject};
 use super::truth::Truth;
 use crate::world::Reported;
 

@@ -3,8 +3,8 @@
 use cluster_types::{EventKind, State};
 
 use super::finding::{Finding, Findings};
+use super::history::{Belief, History, ms};
 use super::reach::Reach;
-use super::story::{Held, Story, ms};
 use super::truth::Truth;
 use crate::world::Reported;
 
@@ -17,7 +17,7 @@ const FAR_MS: u64 = 30_000;
 /// How soon `merged` is reported, once for all members that came back together.
 const MERGED_MS: u64 = 6_000;
 
-pub(super) fn check(truth: &Truth, reach: &Reach<'_>, story: &Story, reports: &[Reported], findings: &mut Findings) {
+pub(super) fn check(truth: &Truth, reach: &Reach<'_>, story: &History, reports: &[Reported], findings: &mut Findings) {
     for a in 0..truth.nodes() {
         for b in (0..truth.nodes()).filter(|b| *b != a) {
             let spans = reach.paths(a, b);
@@ -30,7 +30,7 @@ pub(super) fn check(truth: &Truth, reach: &Reach<'_>, story: &Story, reports: &[
 
 fn check_pair(
     truth: &Truth,
-    story: &Story,
+    story: &History,
     reports: &[Reported],
     (a, b): (usize, usize),
     parted: u64,
@@ -53,7 +53,7 @@ fn check_pair(
     let failed = story.last(a, b, since).filter(|held| held.state == Some(State::Failed));
     let back = story.changes(a, b, since, by).iter().find(|held| held.state == Some(State::Alive));
     // A new life is a restart, not a merge.
-    let same_life = |back: &&Held| failed.is_some_and(|failed| failed.life == back.life);
+    let same_life = |back: &&Belief| failed.is_some_and(|failed| failed.life == back.life);
     if let Some(back) = back.filter(same_life).filter(|back| back.at + MERGED_MS < truth.until.min(until)) {
         let told = reports.iter().any(|r| {
             r.by == a && matches!(r.kind, EventKind::Merged { .. }) && (since..=back.at + MERGED_MS).contains(&ms(r))

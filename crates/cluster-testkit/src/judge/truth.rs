@@ -190,7 +190,7 @@ impl Truth {
     }
 
     /// Whether any process was stopped at some point within this time.
-    pub(super) fn anybody_stands_still(&self, from: u64, to: u64) -> bool {
+    pub(super) fn any_paused(&self, from: u64, to: u64) -> bool {
         self.pauses.iter().flatten().any(|pause| pause.overlaps(from, to))
     }
 
@@ -251,7 +251,7 @@ impl Truth {
     }
 
     /// Whether a node ran all the time, was not stopped, and had no path cut.
-    pub(super) fn is_well_between(&self, node: usize, from: u64, to: u64) -> bool {
+    pub(super) fn is_healthy_between(&self, node: usize, from: u64, to: u64) -> bool {
         let runs = self.processes[node].iter().any(|p| p.ran.from <= from && to <= p.ran.to);
         runs && self.troubles(node).iter().all(|span| !span.overlaps(from, to))
     }
@@ -313,14 +313,14 @@ mod tests {
             .then_quiet(s(10));
         let truth = Truth::of(&scenario);
         assert!(truth.runs(1, 9_999) && !truth.runs(1, 11_000) && truth.runs(1, 12_000));
-        assert!(truth.is_well_between(1, 0, 10_000) && !truth.is_well_between(1, 9_000, 13_000));
+        assert!(truth.is_healthy_between(1, 0, 10_000) && !truth.is_healthy_between(1, 9_000, 13_000));
         assert_eq!(truth.troubles(2), [Span { from: 20_000, to: 25_000 }]);
         assert_eq!(truth.cuts.len(), 1);
         assert_eq!(truth.cuts[0].span, Span { from: 30_000, to: 40_000 });
         assert!(truth.cuts[0].stops(3, 0) && !truth.cuts[0].stops(0, 3) && !truth.cuts[0].stops(3, 1));
         assert_eq!(truth.changes(), [0, 10_000, 12_000, 20_000, 25_000, 30_000, 40_000, 50_000]);
-        assert!(!truth.is_well_between(0, 35_000, 36_000), "deaf to one is not well");
-        assert!(truth.is_well_between(0, 40_000, 60_000));
+        assert!(!truth.is_healthy_between(0, 35_000, 36_000), "deaf to one is not well");
+        assert!(truth.is_healthy_between(0, 40_000, 60_000));
         assert!(truth.processes(3)[0].left && !truth.processes(1)[0].left);
     }
 

@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, HashMap};
 use cluster_types::EventKind;
 
 use super::finding::{Finding, Findings};
+use super::history::{History, ms, short, subject};
 use super::links::Links;
 use super::reach::Reach;
 use super::span::Span;
-use super::story::{Story, ms, short, subject};
 use super::truth::{Process, Truth};
 use super::votes::{self, Known};
 use crate::world::Reported;
@@ -39,7 +39,7 @@ pub(super) struct Verdicts<'a> {
     pub(super) reach: &'a Reach<'a>,
     /// Who could hear whom over existing links. `None` if every node could always make new ones.
     linked: Option<Reach<'a>>,
-    pub(super) story: &'a Story,
+    pub(super) story: &'a History,
     pub(super) links: &'a Links,
     /// The pause budget P in milliseconds.
     pub(super) pause_budget: u64,
@@ -73,7 +73,7 @@ impl<'a> Verdicts<'a> {
     pub(super) fn new(
         truth: &'a Truth,
         reach: &'a Reach<'a>,
-        (story, links): (&'a Story, &'a Links),
+        (story, links): (&'a History, &'a Links),
         pause_budget: u64,
     ) -> Self {
         let linked = truth.cuts.iter().any(|cut| cut.locked.is_some()).then(|| Reach::of_links(truth));
@@ -209,7 +209,7 @@ impl<'a> Verdicts<'a> {
         let begins = std::iter::once(process.ran.from).chain(met.iter().map(|contact| contact.to));
         let ends = met.iter().map(|contact| Some(contact.from)).chain([None]);
         begins.zip(ends).filter(|(from, to)| *from < to.unwrap_or(at)).find_map(|(from, to)| {
-            let since = self.asks_in_vain(voter, from, to.unwrap_or(at))?;
+            let since = self.unanswered_from(voter, from, to.unwrap_or(at))?;
             let told = self.linked().arrival(voter, since + ACCUSES_AFTER_MS, judge)?;
             // The voter hears its subject again at its next probe.
             let taken_back = to.and_then(|heard| self.reach.arrival(voter, heard + self.turn_ms(), judge));
@@ -223,7 +223,7 @@ impl<'a> Verdicts<'a> {
     }
 
     /// When a voter began to probe in vain within a silence, if it was up for long enough.
-    fn asks_in_vain(&self, voter: usize, from: u64, to: u64) -> Option<u64> {
+    fn unanswered_from(&self, voter: usize, from: u64, to: u64) -> Option<u64> {
         let spans = self.up_spans(voter);
         let mut awake = spans.iter().map(|span| Span { from: span.from.max(from), to: span.to.min(to) });
         awake.find(|span| span.length_until(u64::MAX) >= ACCUSES_AFTER_MS).map(|span| span.from)
@@ -275,7 +275,7 @@ impl<'a> Verdicts<'a> {
         for (times, after) in [(1, KNOWN_AFTER_MS), (1, MANY_KNOWN_AFTER_MS), (2, KNOWN_AFTER_MS), (6, KNOWN_AFTER_MS)]
         {
             let within = times * self.pause_budget + after;
-            let stood_still = self.truth.anybody_stands_still(died, died + within);
+            let stood_still = self.truth.any_paused(died, died + within);
             let within = within + if stood_still { STOOD_STILL_MS } else { 0 };
             let by = died + within + self.truth.allowance(died, died + within);
             if by > self.truth.until {
@@ -283,7 +283,7 @@ impl<'a> Verdicts<'a> {
             }
             let settled = |node: usize| {
                 node != gone
-                    && self.truth.is_well_between(node, met, by)
+                    && self.truth.is_healthy_between(node, met, by)
                     && self.reach.are_together_between(judge, node, met, by)
                     && self.reach.are_together_between(node, gone, met, died.saturating_sub(1))
             };
@@ -301,7 +301,7 @@ impl<'a> Verdicts<'a> {
             let all_others = nodes.clone().all(|node| node == gone || settled(node) || died_with_it(node));
             let by_all = after == MANY_KNOWN_AFTER_MS && all_others;
             if by_all || votes::multiple(members, others.len()) <= times {
-                let knows = |held: &super::story::Held| {
+                let knows = |held: &super::history::Belief| {
                     let life = held.life.and_then(|life| self.story.process(self.truth, gone, life, held.at));
                     let over = held.state.is_some_and(|state| !state.is_live());
                     over && life.is_some_and(|p| p.ran.from == process.ran.from)

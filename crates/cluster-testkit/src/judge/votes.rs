@@ -14,7 +14,7 @@ const TURN_MS: u64 = 1_000;
 
 /// A node that hears no other probes all its peers only after this time. So it may have last heard them this much
 /// before its paths were cut.
-const ASKS_AROUND_MS: u64 = 2_000;
+const SWEEP_MS: u64 = 2_000;
 
 /// What the node that judges could know.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub(super) fn allow(known: &Known, pause_budget: u64) -> bool {
         // A suspected member may be silent for the same reason as the subject, so it counts only beside two votes.
         let silent = if explicit >= 2 { known.suspected } else { 0 };
         // A node that has heard no other for as long as a verdict takes has no other votes to wait for (WORST-2).
-        let alone = times == 1 && known.alone_for + ASKS_AROUND_MS + EARLIER_MS >= pause_budget;
+        let alone = times == 1 && known.alone_for + SWEEP_MS + EARLIER_MS >= pause_budget;
         explicit > 0 && (alone || explicit + silent >= needed)
     })
 }

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster_failure::{Knock, LifelineEnd};
+use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_lifeline::Keys;
 use cluster_manager::{LifelineEnded, Lifelines};
 use tokio::sync::watch;
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::{Net, SimNet};
 
 /// How long a knock waits for an answer.
-const KNOCK_TIMEOUT: Duration = Duration::from_millis(500);
+const PORT_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How often a kernel retransmits while a path is cut.
 const SENT_AGAIN_AFTER: Duration = Duration::from_millis(200);
@@ -136,7 +136,7 @@ impl Lifelines for SimLifelines {
         Ok(Box::pin(self.clone().ended(addr, process, ends)))
     }
 
-    async fn knock(&self, addr: SocketAddr) -> Knock {
+    async fn port_probe(&self, addr: SocketAddr) -> PortProbe {
         let (refused, way) = {
             let net = self.net.lock();
             let there = net.hosts.get(&addr).copied();
@@ -144,14 +144,14 @@ impl Lifelines for SimLifelines {
             (there.is_some_and(|there| net.forged.refused.contains(&(self.host, there))), way)
         };
         match way {
-            _ if refused => Knock::Refused,
+            _ if refused => PortProbe::Refused,
             None => {
-                tokio::time::sleep(KNOCK_TIMEOUT).await;
-                Knock::Unanswered
+                tokio::time::sleep(PORT_PROBE_TIMEOUT).await;
+                PortProbe::Unanswered
             }
             Some(way) => {
                 tokio::time::sleep(way).await;
-                if self.net.lock().process_at(addr).is_some() { Knock::Taken } else { Knock::Refused }
+                if self.net.lock().process_at(addr).is_some() { PortProbe::Taken } else { PortProbe::Refused }
             }
         }
     }

@@ -51,7 +51,7 @@ pub struct Bandwidth {
 /// let link = LinkModel { duplicate: 0.01, ..LinkModel::wan() };
 /// let mut world = StackWorld::new(StackConfig { link, ..StackConfig::default() }, 7);
 /// world.start_cluster(3);
-/// let took = world.run_until(Duration::from_secs(30), StackWorld::everybody_knows_everybody);
+/// let took = world.run_until(Duration::from_secs(30), StackWorld::is_converged);
 /// assert!(took.is_some_and(|took| took > Duration::from_millis(10)), "no path is shorter");
 /// ```
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -81,7 +81,7 @@ impl SimNode {
         let mut seeds = self.seeds.clone();
         seeds.extend(cluster.remembered());
         if !seeds.is_empty() {
-            cluster.join_patiently(seeds).await?;
+            cluster.join_retrying(seeds).await?;
         }
         Ok(cluster)
     }

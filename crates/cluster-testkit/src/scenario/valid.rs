@@ -100,7 +100,7 @@ impl Act {
     }
 
     /// Whether the act loses a disk or breaks its guarantees.
-    pub(crate) const fn betrays_a_disk(&self) -> bool {
+    pub(crate) const fn breaks_a_disk(&self) -> bool {
         use super::DiskFault::{LostSync, TornWrite};
         matches!(self, Self::Wipe(_) | Self::DiskFault { fault: Some(LostSync | TornWrite), .. })
     }

@@ -71,7 +71,7 @@ impl Simulation {
             // These acts need handlers that only the testkit's own nodes have.
             scenario.steps.retain(|step| !step.act.needs_our_handlers());
             if !self.lying_disks {
-                scenario.steps.retain(|step| !step.act.betrays_a_disk());
+                scenario.steps.retain(|step| !step.act.breaks_a_disk());
             }
         }
         scenario

@@ -181,14 +181,14 @@ pub(super) fn start_again(node: usize, size: usize) -> Act {
 }
 
 /// A running nemesis.
-pub(super) struct AtWork {
+pub(super) struct NemesisRun {
     hands: Nemesis,
     /// `None` once the program has ended.
     run: Option<Ending>,
     error: Option<String>,
 }
 
-impl AtWork {
+impl NemesisRun {
     pub(super) const fn new(hands: Nemesis, run: Ending) -> Self {
         Self { hands, run: Some(run), error: None }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_manager::ClusterConfig;
 use cluster_types::Seed;
 
-use super::nemesis::{AtWork, Nemesis, Request, start_again};
+use super::nemesis::{Nemesis, NemesisRun, Request, start_again};
 use super::{BROKEN_AT, Checks, End, Simulation};
 use crate::assertions::take_broken_here;
 use crate::judge::{Finding, check_all, excuse_closing_links};
@@ -41,10 +41,10 @@ pub(super) struct Ran {
 struct Run<'a> {
     checks: &'a Checks,
     world: StackWorld,
-    nemesis: Option<AtWork>,
+    nemesis: Option<NemesisRun>,
     played: Scenario,
     /// Nodes that the nemesis has paused or crashed and that the schedule has not touched since.
-    in_its_hands: BTreeSet<usize>,
+    nemesis_nodes: BTreeSet<usize>,
     findings: Vec<Finding>,
 }
 
@@ -66,7 +66,7 @@ impl Simulation {
             world,
             nemesis: None,
             played,
-            in_its_hands: BTreeSet::new(),
+            nemesis_nodes: BTreeSet::new(),
             findings: Vec::new(),
         };
         let nemesis = self.nemesis.as_ref().filter(|_| with_nemesis);
@@ -75,7 +75,7 @@ impl Simulation {
             if let Some((during, program)) = nemesis.take_if(|(during, _)| millis(during.start) <= step.at_ms) {
                 run.pass_until(millis(during.start));
                 let hands = Nemesis::new(&run.world, Seed::new(seed).derive("nemesis", 0), schedule.nodes());
-                run.nemesis = Some(AtWork::new(hands.clone(), program(hands)));
+                run.nemesis = Some(NemesisRun::new(hands.clone(), program(hands)));
             }
             run.pass_until(step.at_ms);
             run.do_as_scheduled(&step.act);
@@ -104,7 +104,7 @@ impl Run<'_> {
     /// the node.
     fn do_as_scheduled(&mut self, act: &Act) {
         if self.can(act).is_ok() {
-            self.in_its_hands.retain(|node| !touches(act, *node));
+            self.nemesis_nodes.retain(|node| !touches(act, *node));
             self.act(act);
         }
     }
@@ -113,7 +113,7 @@ impl Run<'_> {
     fn grant(&mut self, Request { act, answer }: Request) {
         let granted = self.can(&act);
         if granted.is_ok() {
-            self.in_its_hands.extend((0..self.played.nodes()).filter(|node| touches(&act, *node)));
+            self.nemesis_nodes.extend((0..self.played.nodes()).filter(|node| touches(&act, *node)));
             self.act(&act);
         }
         // A nemesis that dropped the receiver does not need the result.
@@ -143,7 +143,7 @@ impl Run<'_> {
             self.findings.push(Finding::new("the nemesis", error));
         }
         drop(nemesis);
-        for node in std::mem::take(&mut self.in_its_hands) {
+        for node in std::mem::take(&mut self.nemesis_nodes) {
             let last = self.played.steps.iter().rev().find(|step| touches(&step.act, node));
             match last.map(|step| &step.act) {
                 Some(Act::Crash(_)) => self.act(&start_again(node, nodes)),

@@ -5,9 +5,9 @@
 //! does is tested with the real stack.
 
 mod acts;
-mod agenda;
 mod as_world;
 mod carry;
+mod event_queue;
 mod exchange;
 mod kernel;
 mod liar;
@@ -26,7 +26,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_failure::{Knock, LifelineEnd};
+use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_gossip::{PeerInfo, SwimConfig};
 use cluster_manager::Engine;
 use cluster_types::{Claim, Incarnation, Instant, Life, Member, NodeId, Seed, State};
@@ -34,8 +34,8 @@ use cluster_types::{Claim, Incarnation, Instant, Life, Member, NodeId, Seed, Sta
 use crate::net::LinkModel;
 use crate::world::hashing::OwnKeys;
 use crate::world::{Reported, Subscriber, addr_of};
-use agenda::Agenda;
 use carry::Alarm;
+use event_queue::EventQueue;
 use exchange::Exchange;
 use kernel::Kernels;
 use liar::Liar;
@@ -72,7 +72,7 @@ impl Default for WorldConfig {
 
 /// A future event.
 #[derive(Debug, Clone)]
-enum Happening {
+enum SimEvent {
     /// A node's loop turns, unless the wake-up was rescheduled in the meantime.
     Wake { node: usize },
     /// A datagram arrives.
@@ -90,16 +90,16 @@ enum Happening {
     /// A lifeline ends at a node.
     LifelineEnd { at: usize, about: Box<(NodeId, Life)>, end: LifelineEnd },
     /// A connection attempt from another node reaches a machine's kernel.
-    Knock { at: usize, from: usize, about: Box<(NodeId, Life)> },
+    PortProbe { at: usize, from: usize, about: Box<(NodeId, Life)> },
     /// The outcome of a connection attempt.
-    Knocked { at: usize, about: Box<(NodeId, Life)>, knock: Knock },
+    PortProbed { at: usize, about: Box<(NodeId, Life)>, port_probe: PortProbe },
     /// A link is checked for its idle timeout.
     Idle { node: usize, peer: Box<PeerInfo> },
     /// The sender's operating system refused to send to another node.
     Refused { node: usize, to: usize },
 }
 
-impl Happening {
+impl SimEvent {
     /// The node whose loop handles the event.
     const fn at(&self) -> usize {
         match self {
@@ -107,8 +107,8 @@ impl Happening {
             | Self::Lie { node }
             | Self::Reset { at: node, .. }
             | Self::LifelineEnd { at: node, .. }
-            | Self::Knock { at: node, .. }
-            | Self::Knocked { at: node, .. }
+            | Self::PortProbe { at: node, .. }
+            | Self::PortProbed { at: node, .. }
             | Self::Datagram { to: node, .. }
             | Self::Again { node, .. }
             | Self::Through { node, .. }
@@ -156,11 +156,11 @@ pub struct EngineWorld {
     lives: Vec<Vec<Life>>,
     by_addr: OwnKeys<SocketAddr, usize>,
     numbers: Numbers,
-    agenda: Agenda<Happening>,
+    agenda: EventQueue<SimEvent>,
     paths: Paths,
     kernels: Kernels,
     /// What waits on clogged paths: sender, receiver, length, and the event on arrival.
-    clogged: Vec<(usize, usize, usize, Happening)>,
+    clogged: Vec<(usize, usize, usize, SimEvent)>,
     exchanges: BTreeMap<u64, Exchange>,
     next_exchange: u64,
     traffic: Traffic,
@@ -185,7 +185,7 @@ impl EngineWorld {
             lives: Vec::new(),
             by_addr: OwnKeys::default(),
             numbers: Numbers::default(),
-            agenda: Agenda::default(),
+            agenda: EventQueue::default(),
             kernels: Kernels::default(),
             clogged: Vec::new(),
             exchanges: BTreeMap::new(),
@@ -212,10 +212,10 @@ impl EngineWorld {
     /// Advances virtual time by `span`.
     pub fn run_for(&mut self, span: Duration) {
         let until = self.now + span;
-        while let Some((at, happening)) = self.agenda.pop_until(until) {
+        while let Some((at, sim_event)) = self.agenda.pop_until(until) {
             self.now = self.now.max(at);
             let before = self.traffic.payload;
-            self.happen(happening);
+            self.apply_event(sim_event);
             self.note_payload(self.traffic.payload - before);
         }
         self.now = until;
@@ -293,7 +293,7 @@ impl EngineWorld {
 
     /// Whether every running node considers every other running node alive.
     #[must_use]
-    pub fn everybody_knows_everybody(&self) -> bool {
+    pub fn is_converged(&self) -> bool {
         let running: Vec<usize> = (0..self.nodes.len()).filter(|&i| self.nodes[i].running).collect();
         let alive = |i: usize, j: usize| {
             let held = self.nodes[i].engine.swim().member(&self.nodes[j].name);
@@ -334,7 +334,7 @@ impl EngineWorld {
 
     /// The number of events scheduled so far, whether handled yet or not.
     #[must_use]
-    pub const fn happenings(&self) -> u64 {
+    pub const fn event_count(&self) -> u64 {
         self.agenda.len_ever()
     }
 }

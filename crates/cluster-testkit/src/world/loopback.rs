@@ -18,7 +18,7 @@ use tokio::time::Instant as Moment;
 
 use crate::host::disk::{STATE_FILE, SimDisk};
 use crate::net::LinkModel;
-use crate::panics::Troubles;
+use crate::panics::ProblemLog;
 use crate::scenario::{Act, Scenario};
 use crate::world::World;
 use crate::world::{Reported, cluster_name, name_of};
@@ -71,7 +71,7 @@ pub struct LoopbackWorld {
     authority: Authority,
     machines: Vec<Machine>,
     reports: Arc<Mutex<Vec<Reported>>>,
-    troubles: Troubles,
+    troubles: ProblemLog,
     /// The world's own runtime: it receives the nodes' events and waits.
     runtime: Option<Runtime>,
 }
@@ -107,7 +107,7 @@ impl LoopbackWorld {
             authority: authority.unwrap_or_else(|e| panic!("the world needs an authority: {e}")),
             machines: Vec::new(),
             reports: Arc::default(),
-            troubles: Troubles::default(),
+            troubles: ProblemLog::default(),
             runtime: Some(runtime),
         }
     }
@@ -167,7 +167,7 @@ impl LoopbackWorld {
         drop(runtime.spawn(async move {
             if !through.is_empty() {
                 // Each failed round is reported as an event.
-                let _ = node.join_patiently(through).await;
+                let _ = node.join_retrying(through).await;
             }
         }));
         machine.process = Some(Running { cluster, runtime, stopped: None });

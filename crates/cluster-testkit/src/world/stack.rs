@@ -11,8 +11,8 @@ mod boot;
 mod clients;
 mod counts;
 mod game;
+mod inspect;
 mod ledger;
-mod look;
 mod names;
 pub(crate) mod numbers;
 mod paths;
@@ -36,7 +36,7 @@ use crate::host::gate::Gate;
 use crate::host::machine::{Reports, Starts};
 use crate::host::{SimHost, Values};
 use crate::net::{Guard, LinkModel, SimNet};
-use crate::panics::Troubles;
+use crate::panics::ProblemLog;
 use crate::program::{Live, System};
 use crate::trace::Trace;
 use crate::world::{ORIGIN_UNIX_MS, cluster_name};
@@ -143,10 +143,10 @@ pub struct StackWorld {
     /// The nodes that run and were not told to stop.
     live: Live,
     clients: Vec<(Gate, Arc<AtomicBool>)>,
-    workload_errors: Troubles,
-    troubles: Troubles,
+    workload_errors: ProblemLog,
+    troubles: ProblemLog,
     /// Reports of work on other threads.
-    escaped: Troubles,
+    escaped: ProblemLog,
     /// The last field: dropping it drops every task, and the tasks still use the other fields.
     runtime: Runtime,
 }
@@ -176,7 +176,7 @@ impl StackWorld {
         let storm = config.storm.then(|| cluster_sites::storm(seed));
         let seed = Seed::new(seed);
         // There is no I/O driver: a real socket fails at once, and idle steps cost no system call.
-        let (troubles, escaped) = (Troubles::default(), Troubles::default());
+        let (troubles, escaped) = (ProblemLog::default(), ProblemLog::default());
         let noted = escaped.clone();
         let mut builder = tokio::runtime::Builder::new_current_thread();
         // A task woken from outside the runtime waits until no other task is ready. By default it runs after a certain
@@ -218,7 +218,7 @@ impl StackWorld {
             shared: Values::default(),
             live: Live::default(),
             clients: Vec::new(),
-            workload_errors: Troubles::default(),
+            workload_errors: ProblemLog::default(),
             troubles,
             escaped,
             runtime,

@@ -28,7 +28,7 @@ fn start_at(world: &mut StackWorld, i: usize, hour: i64, seeds: &[usize]) {
 fn with_a_clock_off_by(hours: i64, seed: u64) -> StackWorld {
     let mut world = StackWorld::new(StackConfig::default(), seed);
     (0..3).for_each(|i| start_at(&mut world, i, NOON, if i == 0 { &[] } else { &[0] }));
-    assert!(world.run_until(secs(30), StackWorld::everybody_knows_everybody).is_some());
+    assert!(world.run_until(secs(30), StackWorld::is_converged).is_some());
     start_at(&mut world, 3, NOON + hours, &[0, 1]);
     world.run_for(secs(5));
     world

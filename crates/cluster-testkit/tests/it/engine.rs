@@ -21,7 +21,7 @@ pub(crate) fn secs(s: u64) -> Duration {
 pub(crate) fn met(n: usize, seed: u64, config: WorldConfig) -> EngineWorld {
     let mut world = EngineWorld::new(config, seed);
     world.start_cluster(n);
-    let took = world.run_until(secs(30), EngineWorld::everybody_knows_everybody);
+    let took = world.run_until(secs(30), EngineWorld::is_converged);
     assert!(took.is_some(), "{n} nodes did not meet (seed {seed})");
     world.run_for(secs(5));
     world
@@ -83,7 +83,7 @@ fn a_pause_of_five_seconds_is_forgiven_and_the_paused_one_accuses_nobody() {
         assert_eq!(world.count("failed"), 0, "seed {seed}");
         let accused_by_it = reports(&world, "suspected").filter(|r| r.by == 6 && r.at >= resumed).count();
         assert_eq!(accused_by_it, 0, "seed {seed}");
-        assert!(world.everybody_knows_everybody(), "seed {seed}");
+        assert!(world.is_converged(), "seed {seed}");
         assert!(world.count("suspected") >= 15, "the pause was noticed");
     }
 }
@@ -129,7 +129,7 @@ fn a_lost_host_is_declared_like_a_crash_and_convinces_nobody_when_it_is_back() {
         let healed = world.now();
         world.heal();
         world.run_for(secs(15));
-        assert!(world.everybody_knows_everybody(), "n = {n}");
+        assert!(world.is_converged(), "n = {n}");
         let after: Vec<u64> = others.iter().map(|&i| world.engine(i).swim().own().incarnation.get()).collect();
         assert_eq!(before, after, "nobody had to refute anything");
         let suspected = reports(&world, "suspected").filter(|r| r.at > healed && r.by != 1);
@@ -160,7 +160,7 @@ fn a_restart_is_seen_as_a_new_life_and_never_as_a_failure() {
         world.run_for(secs(5));
         assert_eq!(first_reports(&world, "alive", at).len(), 7, "restarted {restarted}");
         assert_eq!(world.count("failed"), 0);
-        assert!(world.everybody_knows_everybody());
+        assert!(world.is_converged());
     }
 }
 
@@ -171,7 +171,7 @@ fn fifteen_percent_loss_for_ten_minutes_fails_nobody() {
         let mut world = met(16, seed, config);
         world.run_for(secs(600));
         assert_eq!(world.count("failed"), 0, "seed {seed}");
-        assert!(world.everybody_knows_everybody() || world.count("suspected") > 0);
+        assert!(world.is_converged() || world.count("suspected") > 0);
     }
 }
 
@@ -185,7 +185,7 @@ fn halves_find_each_other_again_after_the_heal() {
         assert_eq!(world.count("failed"), n * n / 2, "each of {n} declared the other half");
         world.heal();
         let healed = world.now();
-        let took = world.run_until(secs(30), EngineWorld::everybody_knows_everybody);
+        let took = world.run_until(secs(30), EngineWorld::is_converged);
         assert!(took.is_some(), "{n} nodes not healed within 30 s");
         world.run_for(secs(2));
         let wronged = wrongly_failed(&world, healed, |by, about| (by < n / 2) == (about < n / 2));
@@ -214,10 +214,10 @@ fn a_node_returning_with_wrong_verdicts_convinces_no_other_member() {
         assert!(reports(&world, "failed").any(|reported| reported.by == 0), "it took somebody for dead");
         let healed = world.now();
         world.heal();
-        assert!(world.run_until(secs(30), EngineWorld::everybody_knows_everybody).is_some(), "{n} nodes");
+        assert!(world.run_until(secs(30), EngineWorld::is_converged).is_some(), "{n} nodes");
         world.run_for(secs(30));
         assert_eq!(wrongly_failed(&world, healed, |by, about| by != 0 && about != 0), [], "{n} nodes");
-        assert!(world.everybody_knows_everybody());
+        assert!(world.is_converged());
     }
 }
 

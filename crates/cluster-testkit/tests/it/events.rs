@@ -7,13 +7,13 @@ use std::time::Duration;
 use cluster_testkit::{EngineWorld, WorldConfig};
 
 /// A world and its events so far, step by step.
-struct Story {
+struct History {
     world: EngineWorld,
     told: usize,
     text: String,
 }
 
-impl Story {
+impl History {
     /// Lets `span` pass after an act, then adds one line for each node that reported events about its members. Times
     /// are left out: the tests of the engine check them.
     fn after(&mut self, what: &str, span: Duration) {
@@ -37,7 +37,7 @@ impl Story {
 fn the_life_of_a_small_cluster_is_told_in_order() {
     let s = Duration::from_secs;
     let world = EngineWorld::new(WorldConfig::default(), 1);
-    let mut story = Story { world, told: 0, text: String::new() };
+    let mut story = History { world, told: 0, text: String::new() };
     story.world.start_cluster(3);
     story.after("three meet", s(10));
     story.world.pause(2);

@@ -2,14 +2,14 @@
 //! clusters.
 
 use cluster_gossip::SwimConfig;
-use cluster_testkit::liars::live_through;
+use cluster_testkit::liars::run_world;
 
 #[test]
 fn no_lie_fails_an_honest_member_nor_takes_its_name() {
     let mut lies = 0;
     // In 30,831 a newcomer withdraws what the liar had told it about a dead member. That is no sign of life.
     for seed in (1..=40).chain([30_831]) {
-        let outcome = live_through(&SwimConfig::lan(), seed);
+        let outcome = run_world(&SwimConfig::lan(), seed);
         assert_eq!(outcome.findings, Vec::<String>::new(), "seed {seed}");
         lies += outcome.lies;
     }
@@ -31,8 +31,8 @@ fn each_mistake_that_believes_a_liar_is_found() {
         assert!(FOR_LIARS.contains(&format!("{bug:?}").as_str()));
         let mut config = SwimConfig::lan();
         config.bug = Some(bug);
-        let found = (first..first + 60)
-            .find(|seed| live_through(&config, *seed).findings.iter().any(|what| what.contains(shows)));
+        let found =
+            (first..first + 60).find(|seed| run_world(&config, *seed).findings.iter().any(|what| what.contains(shows)));
         assert!(found.is_some(), "{bug:?} is not found");
     }
 }

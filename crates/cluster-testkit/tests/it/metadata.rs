@@ -40,8 +40,8 @@ fn a_joined_event_carries_the_metadata_of_the_new_member() {
     for seed in 0..5 {
         let nodes = 20;
         let mut world = EngineWorld::new(WorldConfig::default(), seed);
-        (0..nodes).for_each(|i| world.start_saying(i, body(i, 8), if i == 0 { &[] } else { &[0] }));
-        world.run_until(Duration::from_secs(30), EngineWorld::everybody_knows_everybody).expect("they meet");
+        (0..nodes).for_each(|i| world.start_with_meta(i, body(i, 8), if i == 0 { &[] } else { &[0] }));
+        world.run_until(Duration::from_secs(30), EngineWorld::is_converged).expect("they meet");
         world.run_for(Duration::from_secs(1));
         let mut joined = 0;
         for reported in world.trace() {

@@ -111,7 +111,7 @@ fn turns_go_between_the_plan_and_the_wire() {
     let told = |_: &Instant, subject: &NodeId, turn_in: &Duration| {
         subject.as_str() == "x" && *turn_in == Duration::from_millis(250)
     };
-    plan.expect_note_told_turn().withf(told).times(1).return_const(());
+    plan.expect_note_given_turn().withf(told).times(1).return_const(());
     let mut swim = core(plan);
     swim.handle_datagram(at(10), &node("a"), &DatagramWriter::new(Ping, 7, None).finish());
     let Some(Output::Datagram { to, bytes }) = swim.poll_output() else { panic!("an answer") };

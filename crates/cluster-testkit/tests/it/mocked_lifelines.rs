@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_failure::{Knock, LifelineEnd};
+use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_lifeline::Keys;
 use cluster_manager::{Cluster, Host, Profile, State};
 use cluster_testkit::MemoryNet;
@@ -38,14 +38,14 @@ fn kept_only() -> (MockLifelines, Arc<Mutex<Vec<Keys>>>) {
     lifelines.expect_admit().returning(move |keys| let_in.lock().unwrap().push(keys.clone()));
     lifelines.expect_dismiss().returning(move |keys| let_go.lock().unwrap().retain(|known| known != keys));
     lifelines.expect_hold().returning(|_, _| Err("not here".to_owned()));
-    lifelines.expect_knock().returning(|_| Knock::Taken);
+    lifelines.expect_port_probe().returning(|_| PortProbe::Taken);
     (lifelines, admitted)
 }
 
 /// A process that answers is alive, whatever its kernel is reported to say.
 #[tokio::test(start_paused = true)]
 async fn a_lifeline_that_ends_is_a_question_and_the_process_may_answer_it() {
-    let (mut lifelines, held, knocked) = (MockLifelines::new(), Asked::default(), Arc::new(Mutex::new(Vec::new())));
+    let (mut lifelines, held, port_probed) = (MockLifelines::new(), Asked::default(), Arc::new(Mutex::new(Vec::new())));
     lifelines.expect_admit().return_const(());
     lifelines.expect_dismiss().return_const(());
     let holds = Arc::clone(&held);
@@ -56,10 +56,10 @@ async fn a_lifeline_that_ends_is_a_question_and_the_process_may_answer_it() {
             LifelineEnd::Closed
         }))
     });
-    let knocks = Arc::clone(&knocked);
-    lifelines.expect_knock().returning(move |addr| {
-        knocks.lock().unwrap().push(addr);
-        Knock::Refused
+    let port_probes = Arc::clone(&port_probed);
+    lifelines.expect_port_probe().returning(move |addr| {
+        port_probes.lock().unwrap().push(addr);
+        PortProbe::Refused
     });
     let (others, admitted) = kept_only();
     let nodes = two(lifelines, others).await;
@@ -68,10 +68,10 @@ async fn a_lifeline_that_ends_is_a_question_and_the_process_may_answer_it() {
     assert_eq!((nodes[0].health().await.lifelines, nodes[0].health().await.lifelines_missing), (1, 0));
     tokio::time::sleep(Duration::from_secs(26)).await;
 
-    let (held, knocked) = (held.lock().unwrap().clone(), knocked.lock().unwrap().clone());
+    let (held, port_probed) = (held.lock().unwrap().clone(), port_probed.lock().unwrap().clone());
     assert!(held.len() >= 4, "it is held again after each end: {held:?}");
     assert!(held.iter().all(|(_, addr, keys)| *addr == there && admitted.lock().unwrap().contains(keys)));
-    assert!(knocked.len() >= 3 && knocked.iter().all(|addr| *addr == there), "{knocked:?}");
+    assert!(port_probed.len() >= 3 && port_probed.iter().all(|addr| *addr == there), "{port_probed:?}");
     assert_eq!(nodes[0].member("b").unwrap().state, State::Alive);
     assert_eq!(nodes[0].metrics().await.value("cluster_events_total", "suspected").unwrap_or_default(), 0.0);
     for node in nodes {

@@ -28,7 +28,7 @@ fn gauntlet(bug: Option<Bug>, seed: u64) -> Result<(), String> {
     config.swim.bug = bug;
     let mut world = EngineWorld::new(config, seed);
     world.start_cluster(NODES);
-    if world.run_until(secs(30), EngineWorld::everybody_knows_everybody).is_none() {
+    if world.run_until(secs(30), EngineWorld::is_converged).is_none() {
         return Err("they did not meet".into());
     }
     world.run_for(secs(60));
@@ -57,7 +57,7 @@ fn pause(world: &mut EngineWorld, paused: usize) -> Result<(), String> {
     world.resume(paused);
     let resumed = world.now();
     world.run_for(secs(20));
-    if !world.everybody_knows_everybody() {
+    if !world.is_converged() {
         return Err("not all are held alive 20 s after a pause of 5 s".into());
     }
     let failed = world.trace().iter().filter(|r| r.at >= since && r.kind.as_str() == "failed").count();
@@ -76,7 +76,7 @@ fn split(world: &mut EngineWorld) -> Result<(), String> {
     run_watching(world, secs(40))?;
     world.heal();
     run_watching(world, secs(30))?;
-    if world.everybody_knows_everybody() { Ok(()) } else { Err("not healed within 30 s".into()) }
+    if world.is_converged() { Ok(()) } else { Err("not healed within 30 s".into()) }
 }
 
 fn leave(world: &mut EngineWorld, leaving: usize) -> Result<(), String> {

@@ -11,7 +11,7 @@ use crate::clocks::health;
 fn joined(nodes: usize) -> StackWorld {
     let mut world = StackWorld::new(StackConfig::default(), 1);
     (0..nodes).for_each(|i| world.start(i, if i == 0 { &[] } else { &[0] }));
-    assert!(world.run_until(Duration::from_secs(30), StackWorld::everybody_knows_everybody).is_some());
+    assert!(world.run_until(Duration::from_secs(30), StackWorld::is_converged).is_some());
     world.run_for(Duration::from_secs(15));
     world
 }

@@ -12,7 +12,7 @@ fn secs(s: u64) -> Duration {
 fn met(n: usize, seed: u64) -> StackWorld {
     let mut world = StackWorld::new(StackConfig::default(), seed);
     world.start_cluster(n);
-    let took = world.run_until(secs(30), StackWorld::everybody_knows_everybody);
+    let took = world.run_until(secs(30), StackWorld::is_converged);
     assert!(took.is_some(), "{n} nodes did not meet (seed {seed})");
     world.run_for(secs(5));
     world
@@ -83,9 +83,9 @@ fn a_name_is_resolved_again_each_round_until_a_node_answers() {
     // At first the name stands for a node that does not exist, then for an existing one as well.
     world.set_name("db:7000", &[900]);
     world.run_for(secs(6));
-    assert!(!world.everybody_knows_everybody());
+    assert!(!world.is_converged());
     world.set_name("db:7000", &[900, 0]);
-    let took = world.run_until(secs(12), StackWorld::everybody_knows_everybody);
+    let took = world.run_until(secs(12), StackWorld::is_converged);
     assert!(took.is_some(), "it looks up the name again");
 }
 
@@ -97,7 +97,7 @@ fn a_node_that_lost_all_peers_rejoins_by_resolving_its_seed_name_again() {
     world.start(0, &[]);
     world.start_through(1, "db:7000");
     world.run_for(secs(5));
-    assert!(world.everybody_knows_everybody());
+    assert!(world.is_converged());
     world.crash(0);
     world.run_for(secs(60));
     assert_eq!(world.count("failed"), 1);
@@ -105,7 +105,7 @@ fn a_node_that_lost_all_peers_rejoins_by_resolving_its_seed_name_again() {
     assert!((3..=6).contains(&failed_rounds), "it looks every ten seconds, not more: {failed_rounds}");
     world.start(2, &[]);
     world.set_name("db:7000", &[2]);
-    let took = world.run_until(secs(25), StackWorld::everybody_knows_everybody);
+    let took = world.run_until(secs(25), StackWorld::is_converged);
     assert!(took.is_some(), "it looks where it once joined");
     let rounds = world.count("join_failed");
     world.run_for(secs(60));
@@ -121,9 +121,9 @@ fn a_deaf_node_recovers_promptly_when_its_paths_heal() {
         world.run_for(secs(5));
         world.cut_one_way(&[0, 1, 2, 4], &[3]);
         world.run_for(deaf_for);
-        assert!(!world.everybody_knows_everybody(), "it suspects all");
+        assert!(!world.is_converged(), "it suspects all");
         world.heal();
-        let took = world.run_until(secs(30), StackWorld::everybody_knows_everybody).expect("all are alive");
+        let took = world.run_until(secs(30), StackWorld::is_converged).expect("all are alive");
         assert!(took <= secs(2), "deaf for {deaf_for:?}, alive for all {took:?} after it");
     }
 }

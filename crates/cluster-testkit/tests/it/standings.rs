@@ -2,13 +2,13 @@
 //! thousand such clusters.
 
 use cluster_gossip::SwimConfig;
-use cluster_testkit::standings::{Partitions, live_through};
+use cluster_testkit::standings::{Partitions, run_world};
 
 #[test]
 fn members_in_good_standing_never_declare_each_other_failed() {
     let mut declared = 0;
     for seed in 1..=40 {
-        let outcome = live_through(&SwimConfig::lan(), Partitions::Follow, seed);
+        let outcome = run_world(&SwimConfig::lan(), Partitions::Follow, seed);
         assert_eq!(outcome.findings, Vec::<String>::new(), "seed {seed}");
         declared += outcome.declared;
     }
@@ -21,7 +21,7 @@ fn members_in_good_standing_never_declare_each_other_failed() {
 #[test]
 fn a_formerly_isolated_node_causes_no_wrong_verdict_later() {
     for seed in [10_581, 16_178, 17_594] {
-        assert_eq!(live_through(&SwimConfig::lan(), Partitions::Follow, seed).findings, Vec::<String>::new(), "{seed}");
+        assert_eq!(run_world(&SwimConfig::lan(), Partitions::Follow, seed).findings, Vec::<String>::new(), "{seed}");
     }
 }
 
@@ -31,7 +31,7 @@ fn a_smaller_side_that_takes_itself_for_everybody_is_found() {
     let mut config = SwimConfig::lan();
     config.bug = Some(cluster_gossip::planted::Bug::ForgetsTheMissing);
     let found = (1..=40).find(|seed| {
-        let findings = live_through(&config, Partitions::Follow, *seed).findings;
+        let findings = run_world(&config, Partitions::Follow, *seed).findings;
         findings.iter().any(|what| what.contains("both in good standing"))
     });
     assert!(found.is_some());

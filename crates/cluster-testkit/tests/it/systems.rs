@@ -302,7 +302,7 @@ fn an_error_of_a_system_that_was_told_to_stop_is_no_finding() {
             node.sleep(S).await;
             let cluster = node.start(node.builder()).await.map_err(|e| e.to_string())?;
             let Some(seed) = node.seeds().first().cloned() else { return Ok(()) };
-            cluster.join_patiently([seed]).await.map(drop).map_err(|e| e.to_string())
+            cluster.join_retrying([seed]).await.map(drop).map_err(|e| e.to_string())
         })
         .at(Duration::from_millis(1_001), Act::Leave(2))
         .at(2 * S, Act::Leave(1))

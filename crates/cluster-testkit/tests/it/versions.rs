@@ -27,7 +27,7 @@ fn mixed(seed: u64) -> EngineWorld {
     let mut world = EngineWorld::new(WorldConfig::default(), seed);
     (0..NODES).for_each(|i| set_version(&mut world, i));
     world.start_cluster(NODES);
-    let took = world.run_until(secs(30), EngineWorld::everybody_knows_everybody);
+    let took = world.run_until(secs(30), EngineWorld::is_converged);
     assert!(took.is_some(), "seed {seed}");
     world
 }
@@ -107,7 +107,7 @@ fn nodes_of_three_versions_are_one_cluster() {
             world.start(i, &[3, 4, 5]);
         }
         world.run_for(secs(30));
-        assert!(world.everybody_knows_everybody(), "seed {seed}");
+        assert!(world.is_converged(), "seed {seed}");
         facts_have_arrived(&world, seed);
         nothing_is_malformed(&world, seed);
     }
@@ -153,7 +153,7 @@ fn switched(world: &EngineWorld, event: &str, since: Instant) -> BTreeSet<usize>
 fn a_feature_is_turned_on_when_the_last_member_knows_it() {
     let mut world = EngineWorld::new(WorldConfig::default(), 7);
     world.start_cluster(5);
-    assert!(world.run_until(secs(30), EngineWorld::everybody_knows_everybody).is_some());
+    assert!(world.run_until(secs(30), EngineWorld::is_converged).is_some());
     for i in 0..4 {
         world.leave(i);
         world.run_for(secs(1));
@@ -207,7 +207,7 @@ fn a_newcomer_turns_nothing_on_before_it_knows_the_others() {
     assert_eq!(world.count("feature_on"), 0, "it looks for the others still");
     world.heal();
     world.run_for(secs(60));
-    assert!(world.everybody_knows_everybody());
+    assert!(world.is_converged());
     assert_eq!((world.count("feature_on"), world.count("feature_off")), (0, 0));
 }
 
@@ -224,7 +224,7 @@ fn whole_nodes_of_three_versions_talk() {
     };
     let mut world = StackWorld::new(config, 3);
     world.start_cluster(6);
-    assert!(world.run_until(secs(30), StackWorld::everybody_knows_everybody).is_some());
+    assert!(world.run_until(secs(30), StackWorld::is_converged).is_some());
     world.run_for(secs(40));
     assert_eq!((world.count("suspected"), world.count("failed")), (0, 0));
     for (i, j) in (0..6).flat_map(|i| (0..6).map(move |j| (i, j))) {
@@ -236,7 +236,7 @@ fn whole_nodes_of_three_versions_talk() {
     assert_eq!(world.count("failed"), 5);
     world.start(5, &[0]);
     world.run_for(secs(20));
-    assert!(world.everybody_knows_everybody());
+    assert!(world.is_converged());
     for i in 0..6 {
         let cluster = world.cluster(i).clone();
         let metrics = world.block_on(async move { cluster.metrics().await });
@@ -260,7 +260,7 @@ fn the_handle_says_which_features_are_on() {
     let config = StackConfig { configure_one: Some(Arc::new(configure_one)), ..StackConfig::default() };
     let mut world = StackWorld::new(config, 4);
     world.start_cluster(4);
-    assert!(world.run_until(secs(30), StackWorld::everybody_knows_everybody).is_some());
+    assert!(world.run_until(secs(30), StackWorld::is_converged).is_some());
     world.run_for(secs(20));
     let on = |world: &StackWorld| [0, 1, 2].map(|i| world.cluster(i).features_on());
     assert_eq!(on(&world), [Features::NONE; 3]);

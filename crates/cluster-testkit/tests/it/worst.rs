@@ -159,7 +159,7 @@ fn cut_off_and_back(nodes: usize, away: usize, span: Duration, path: (u64, u64),
     let fresh = |by: usize, about: usize, took: Duration| (by < away) != (about < away) && took < ms(100);
     let wrong = verdicts(&world, nodes, back).into_iter().filter(|((by, about), took)| !fresh(*by, *about, *took));
     assert_eq!(wrong.collect::<Vec<_>>(), [], "{what}");
-    assert!(world.everybody_knows_everybody(), "{what}");
+    assert!(world.is_converged(), "{what}");
     world
 }
 
@@ -261,6 +261,6 @@ fn ten_crashes_among_a_thousand_are_one_change_of_the_view_everywhere() {
 #[test]
 fn returning_nodes_convict_nobody_even_if_one_of_them_lies() {
     for seed in 380..390 {
-        assert_eq!(cluster_testkit::returns::live_through(seed), [""; 0], "seed {seed}");
+        assert_eq!(cluster_testkit::returns::run_world(seed), [""; 0], "seed {seed}");
     }
 }

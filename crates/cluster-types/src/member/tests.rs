@@ -100,7 +100,7 @@ proptest! {
 fn the_living_are_the_alive_and_the_suspect() {
     assert_eq!(State::ALL.map(State::is_live), [true, true, false, false, false]);
     assert_eq!(State::ALL.map(State::keeps_its_place), [true, true, true, false, false]);
-    assert_eq!(State::ALL.map(State::is_own_word), [true, false, true, false, true]);
+    assert_eq!(State::ALL.map(State::is_self_declared), [true, false, true, false, true]);
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub(super) async fn run(settings: Serve) -> Result<(), Failure> {
     let seeds: Vec<_> = join.into_iter().chain(cluster.remembered()).collect();
     let serve = async {
         if !seeds.is_empty() {
-            cluster.join_patiently(seeds).await?;
+            cluster.join_retrying(seeds).await?;
         }
         if !voters.is_empty() {
             node.found(&voters).await?;

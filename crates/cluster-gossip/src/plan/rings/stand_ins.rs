@@ -22,10 +22,10 @@ impl RingPlan {
         let seeks = (subject, self.hash_of(subject));
         let mut chosen = observers.to_vec();
         // An isolated node suspects all others: it must not search whole rings for stand-ins that do not exist.
-        let is_well = |node| self.members.get(node).is_some_and(|place| !place.impaired);
-        let well = self.members.len() - self.impaired;
-        let free = well - (observers.len() - impaired.len()) - usize::from(is_well(subject));
-        if well == 1 && is_well(&self.own) {
+        let is_healthy = |node| self.members.get(node).is_some_and(|place| !place.impaired);
+        let healthy = self.members.len() - self.impaired;
+        let free = healthy - (observers.len() - impaired.len()) - usize::from(is_healthy(subject));
+        if healthy == 1 && is_healthy(&self.own) {
             return self.members.find(&self.own).into_iter().take(free).collect();
         }
         for r in impaired.into_iter().take(free) {

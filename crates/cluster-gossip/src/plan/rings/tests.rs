@@ -106,8 +106,8 @@ fn with_zones_four_observers_are_inside_and_most_others_outside() {
     assert!(outside.iter().all(|outside| (2..=6).contains(outside)), "{outside:?}");
     assert!(outside.iter().sum::<usize>() > 300 * 9 / 2, "of six more than four and a half");
     // A zone with fewer than four other members: all of them observe, and the remaining observers are outside.
-    let lonely = |i: usize| if i < 3 { "small" } else { "large" };
-    let plan = zoned_plan_of(0, 0..40, lonely);
+    let unconfirmed = |i: usize| if i < 3 { "small" } else { "large" };
+    let plan = zoned_plan_of(0, 0..40, unconfirmed);
     let observers = plan.observers_of(&node(1));
     assert_eq!(observers.len(), K);
     assert!(observers.contains(&node(0)) && observers.contains(&node(2)));
@@ -277,8 +277,8 @@ fn those_who_are_left_stand_in_for_all() {
     for subject in (0..n).map(node) {
         let observers = plans[0].observers_of(&subject);
         let left = (0..10).map(node).filter(|node| *node != subject).count();
-        let well = observers.iter().filter(|node| !suspects.contains(node)).count();
-        assert!(well == left || well >= 7, "{subject}: {well}");
+        let healthy = observers.iter().filter(|node| !suspects.contains(node)).count();
+        assert!(healthy == left || healthy >= 7, "{subject}: {healthy}");
         for i in (0..10).filter(|i| node(*i) != subject) {
             assert_eq!(plans[i].spacing(&subject).is_some(), observers.contains(&node(i)), "{i} of {subject}");
         }
@@ -297,7 +297,7 @@ fn where_observers_are_scarce_nobody_waits_for_the_turns_of_ten() {
     let last: usize = observers[9].as_str()[1..].parse().unwrap();
     let plan = &mut plans[last];
     while plan.take_turn(NOW + PERIOD).is_some() {}
-    plan.note_told_turn(NOW + PERIOD, &subject, PERIOD * 10);
+    plan.note_given_turn(NOW + PERIOD, &subject, PERIOD * 10);
     let next = |plan: &RingPlan| {
         let mut plan = plan.clone();
         (0..200)

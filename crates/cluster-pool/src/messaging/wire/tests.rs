@@ -124,7 +124,7 @@ fn words_are_cut_between_characters() {
     let body = |words: &str| refusal(CloseCode::FAILED, words).slice(7..);
     assert_eq!(read_refusal(body("no")).unwrap(), (CloseCode::FAILED, "no".into()));
     let (_, words) = read_refusal(body(&"ü".repeat(2_000))).unwrap();
-    assert_eq!(words, "ü".repeat(WORDS_MAX / 2));
+    assert_eq!(words, "ü".repeat(REASON_MAX / 2));
     assert_eq!(read_refusal(body("")).unwrap().1, "");
 }
 

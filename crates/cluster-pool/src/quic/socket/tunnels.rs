@@ -17,7 +17,7 @@ use futures_util::task::AtomicWaker;
 use quinn::udp::{RecvMeta, Transmit};
 use tokio::sync::mpsc;
 
-pub use carrying::WORD;
+pub use carrying::MAGIC;
 pub(in super::super) use carrying::{Tunnel, connect, greet};
 
 /// Packets that may wait for one TCP connection. Further ones are dropped, as in any full queue on a path, and QUIC
@@ -55,7 +55,7 @@ struct Shared {
     /// The number of tunnels. It is nearly always 0, and then packets cost nothing extra.
     open: AtomicUsize,
     /// By the address that QUIC has for the peer. Locked for one read or write, never across an await.
-    ways: Mutex<BTreeMap<SocketAddr, Way>>,
+    routes: Mutex<BTreeMap<SocketAddr, Way>>,
     /// The real address behind each reserved one, the latest last.
     came_from: Mutex<BTreeMap<SocketAddr, SocketAddr>>,
     next: AtomicUsize,
@@ -82,34 +82,34 @@ fn canonical(addr: SocketAddr) -> SocketAddr {
 }
 
 /// Whether this is a reserved address, which stands for a peer that connected over TCP.
-fn is_nobodys(addr: SocketAddr) -> bool {
+fn is_reserved(addr: SocketAddr) -> bool {
     matches!(addr.ip().to_canonical(), IpAddr::V4(ip) if ip.octets()[0] == NOBODY)
 }
 
 impl Tunnels {
     /// Whether packets for an address go over TCP.
     pub(in super::super) fn carry(&self, addr: SocketAddr) -> bool {
-        self.0.open.load(Ordering::Relaxed) > 0 && lock(&self.0.ways).contains_key(&canonical(addr))
+        self.0.open.load(Ordering::Relaxed) > 0 && lock(&self.0.routes).contains_key(&canonical(addr))
     }
 
     /// The real address of a peer.
     pub(in super::super) fn real(&self, addr: SocketAddr) -> SocketAddr {
         let came_from = || lock(&self.0.came_from).get(&canonical(addr)).copied();
-        is_nobodys(addr).then(came_from).flatten().unwrap_or(addr)
+        is_reserved(addr).then(came_from).flatten().unwrap_or(addr)
     }
 
     /// Sends packets for an address over TCP from now on. `own` is the socket's address. `None` if a tunnel to the
     /// address exists.
     pub(in super::super) fn open(&self, own: SocketAddr, addr: SocketAddr) -> Option<Tunnel> {
-        let mut ways = lock(&self.0.ways);
+        let mut routes = lock(&self.0.routes);
         let known = canonical(addr);
-        (!ways.contains_key(&known)).then(|| self.add(&mut ways, as_known_by(own, addr), None))
+        (!routes.contains_key(&known)).then(|| self.add(&mut routes, as_known_by(own, addr), None))
     }
 
     /// The same for a peer that connected from `from`; `None` at the limit.
     pub(in super::super) fn open_for(&self, own: SocketAddr, from: SocketAddr) -> Option<Tunnel> {
-        let (mut ways, ip) = (lock(&self.0.ways), from.ip().to_canonical());
-        let inbound = ways.values().filter_map(|way| way.from);
+        let (mut routes, ip) = (lock(&self.0.routes), from.ip().to_canonical());
+        let inbound = routes.values().filter_map(|way| way.from);
         let (all, of_one) = inbound.fold((0, 0), |(all, of_one), from| (all + 1, of_one + usize::from(from == ip)));
         if all >= INBOUND_MAX || of_one >= INBOUND_OF_ONE_MAX {
             return None;
@@ -119,24 +119,24 @@ impl Tunnels {
         let mut came_from = lock(&self.0.came_from);
         came_from.insert(known, canonical(from));
         if came_from.len() > REMEMBERED
-            && let Some(ended) = came_from.keys().copied().find(|old| *old != known && !ways.contains_key(old))
+            && let Some(ended) = came_from.keys().copied().find(|old| *old != known && !routes.contains_key(old))
         {
             came_from.remove(&ended);
         }
         drop(came_from);
-        Some(self.add(&mut ways, as_known_by(own, known), Some(ip)))
+        Some(self.add(&mut routes, as_known_by(own, known), Some(ip)))
     }
 
-    fn add(&self, ways: &mut BTreeMap<SocketAddr, Way>, addr: SocketAddr, from: Option<IpAddr>) -> Tunnel {
+    fn add(&self, routes: &mut BTreeMap<SocketAddr, Way>, addr: SocketAddr, from: Option<IpAddr>) -> Tunnel {
         let (packets, waiting) = mpsc::channel(WAITING_MAX);
-        ways.insert(canonical(addr), Way { packets, from });
+        routes.insert(canonical(addr), Way { packets, from });
         self.0.open.fetch_add(1, Ordering::Relaxed);
         Tunnel::new(self.clone(), addr, waiting)
     }
 
     /// Sends packets for an address over UDP from now on.
     fn leave(&self, addr: SocketAddr) {
-        if lock(&self.0.ways).remove(&canonical(addr)).is_some() {
+        if lock(&self.0.routes).remove(&canonical(addr)).is_some() {
             self.0.open.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -144,10 +144,10 @@ impl Tunnels {
     /// Sends packets that go over TCP. Returns `false` if they have to go over UDP.
     pub(super) fn send(&self, transmit: &Transmit<'_>) -> bool {
         if self.0.open.load(Ordering::Relaxed) == 0 {
-            return is_nobodys(transmit.destination);
+            return is_reserved(transmit.destination);
         }
-        let ways = lock(&self.0.ways);
-        let Some(way) = ways.get(&canonical(transmit.destination)) else { return is_nobodys(transmit.destination) };
+        let routes = lock(&self.0.routes);
+        let Some(way) = routes.get(&canonical(transmit.destination)) else { return is_reserved(transmit.destination) };
         let each = transmit.segment_size.unwrap_or(transmit.contents.len()).max(1);
         for packet in transmit.contents.chunks(each) {
             // The queue is full or has just closed: the packet is lost, and QUIC repeats its data.
@@ -192,7 +192,7 @@ impl Tunnels {
 
     /// Reserved addresses do not occur over UDP: a peer that claims one is trying to take over another's connection.
     pub(super) fn is_impostor(&self, from: SocketAddr) -> bool {
-        is_nobodys(from)
+        is_reserved(from)
     }
 }
 

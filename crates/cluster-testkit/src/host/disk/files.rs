@@ -253,7 +253,7 @@ impl Files {
     }
 
     /// Makes everything safe that a lying disk has acknowledged.
-    pub(super) fn keep_promises(&mut self) {
+    pub(super) fn persist_acked(&mut self) {
         self.files.values_mut().for_each(|file| file.save(file.said));
         self.save_names(self.said_names, None);
     }

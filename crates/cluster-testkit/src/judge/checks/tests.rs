@@ -273,8 +273,8 @@ fn loose_ends_are_findings() {
 #[test]
 fn only_loose_ends_that_close_by_themselves_are_excused() {
     let mut world = ScriptedWorld { loose: vec!["lasting".into()], ..ScriptedWorld::three() };
-    let kept = [Finding::new(ONE_LINK, "lasting"), Finding::new("another check", "closing")];
-    let mut findings = [&kept[..], &[Finding::new(ONE_LINK, "closing")]].concat();
+    let kept = [Finding::new(ONE_LINK, "lasting".into()), Finding::new("another check", "closing".into())];
+    let mut findings = [&kept[..], &[Finding::new(ONE_LINK, "closing".into())]].concat();
     excuse_closing_links(&mut findings, &mut world);
     assert_eq!(findings, kept);
 }

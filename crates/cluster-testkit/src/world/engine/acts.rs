@@ -30,8 +30,8 @@ impl EngineWorld {
 
     /// Resumes a stopped process. It first reads what has arrived, then its overdue timers fire.
     pub fn resume(&mut self, i: usize) {
-        for happening in self.nodes[i].resume(self.now) {
-            self.push(self.now, happening);
+        for sim_event in self.nodes[i].resume(self.now) {
+            self.push(self.now, sim_event);
         }
         self.wake(i, self.now);
     }
@@ -49,8 +49,8 @@ impl EngineWorld {
         for output in std::mem::take(&mut self.nodes[i].unsent) {
             self.carry_out(i, output);
         }
-        for happening in std::mem::take(&mut self.nodes[i].waiting) {
-            self.push(self.now, happening);
+        for sim_event in std::mem::take(&mut self.nodes[i].waiting) {
+            self.push(self.now, sim_event);
         }
     }
 
@@ -113,11 +113,6 @@ impl EngineWorld {
         self.paths.heal();
         self.stop_forging();
         self.unclog();
-    }
-
-    /// Changes the share of packets that the paths lose, from 0 to 1.
-    pub const fn set_loss(&mut self, loss: f64) {
-        self.paths.model_mut().loss = loss;
     }
 
     /// Applies `model` to all paths except those with a fault of their own.

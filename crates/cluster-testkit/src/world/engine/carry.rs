@@ -9,7 +9,7 @@ use cluster_types::{EventKind, Instant, NodeId, State};
 
 use super::links::LinkEnd;
 use super::path::Fate;
-use super::{EngineWorld, Happening, IDLE_TIMEOUT, LinkKey};
+use super::{EngineWorld, IDLE_TIMEOUT, LinkKey, SimEvent};
 use crate::world::Reported;
 
 /// When a node's loop turns next. Stored apart from the node, so that a postponed turn need not touch the node.
@@ -22,8 +22,8 @@ pub(super) struct Alarm {
 }
 
 impl EngineWorld {
-    pub(super) fn push(&mut self, at: Instant, happening: Happening) {
-        self.agenda.push(at, happening);
+    pub(super) fn push(&mut self, at: Instant, sim_event: SimEvent) {
+        self.agenda.push(at, sim_event);
     }
 
     /// A node's link to another node.
@@ -39,24 +39,24 @@ impl EngineWorld {
     }
 
     /// Sends something over a path. It arrives once, twice, late or never, or the sender's system refuses it.
-    pub(super) fn put_on(&mut self, from: usize, to: usize, len: usize, happening: Happening) {
+    pub(super) fn transmit(&mut self, from: usize, to: usize, len: usize, sim_event: SimEvent) {
         match self.paths.deliver(self.now.since_origin(), from, to, len) {
             Fate::Arrives(at, again) => {
                 if let Some(again) = again {
-                    self.push(Instant::after_origin(again), happening.clone());
+                    self.push(Instant::after_origin(again), sim_event.clone());
                 }
-                self.push(Instant::after_origin(at), happening);
+                self.push(Instant::after_origin(at), sim_event);
             }
-            Fate::Waits => self.clogged.push((from, to, len, happening)),
+            Fate::Waits => self.clogged.push((from, to, len, sim_event)),
             Fate::Lost => {}
-            Fate::Refused => self.push(self.now, Happening::Refused { node: from, to }),
+            Fate::Refused => self.push(self.now, SimEvent::Refused { node: from, to }),
         }
     }
 
     /// Sends everything that waited on clogged paths again. What is still blocked keeps waiting.
     pub(super) fn unclog(&mut self) {
-        for (from, to, len, happening) in std::mem::take(&mut self.clogged) {
-            self.put_on(from, to, len, happening);
+        for (from, to, len, sim_event) in std::mem::take(&mut self.clogged) {
+            self.transmit(from, to, len, sim_event);
         }
     }
 
@@ -64,49 +64,51 @@ impl EngineWorld {
         self.by_addr.get(&addr).copied().filter(|&i| self.nodes[i].running)
     }
 
-    pub(super) fn happen(&mut self, happening: Happening) {
-        let node = happening.at();
-        let wake = matches!(happening, Happening::Wake { .. });
+    pub(super) fn apply_event(&mut self, sim_event: SimEvent) {
+        let node = sim_event.at();
+        let wake = matches!(sim_event, SimEvent::Wake { .. });
         if wake && !self.is_woken(node) {
             return;
         }
-        if let Happening::Knock { at, from, about } = happening {
-            return self.answer_knock(at, from, about);
+        if let SimEvent::PortProbe { at, from, about } = sim_event {
+            return self.answer_port_probe(at, from, about);
         }
         if self.nodes[node].paused || (self.nodes[node].held && !wake) {
             if !wake {
-                self.nodes[node].waiting.push(happening);
+                self.nodes[node].waiting.push(sim_event);
             }
             return;
         }
         if self.nodes[node].running {
-            self.turn(node, happening);
+            self.turn(node, sim_event);
             self.dispatch(node);
         }
     }
 
     /// One turn of a node's loop, as the driver does it.
-    fn turn(&mut self, i: usize, happening: Happening) {
+    fn turn(&mut self, i: usize, sim_event: SimEvent) {
         let now = self.now;
         self.nodes[i].begin_turn(now);
-        match happening {
-            Happening::Wake { .. } => {}
-            Happening::Lie { node } => self.lie(node),
-            Happening::Datagram { from, link, bytes, .. } => self.arrive(from, i, link, &bytes),
-            Happening::Again { exchange, leg, repeats, .. } => self.try_leg(exchange, leg, repeats),
-            Happening::Through { exchange, leg, .. } => self.take_leg(exchange, leg),
-            Happening::Expire { exchange, .. } => self.expire(exchange),
-            Happening::Reset { peer, .. } => self.drop_link(i, &peer),
-            Happening::LifelineEnd { about, end, .. } => {
+        match sim_event {
+            SimEvent::Wake { .. } => {}
+            SimEvent::Lie { node } => self.lie(node),
+            SimEvent::Datagram { from, link, bytes, .. } => self.arrive(from, i, link, &bytes),
+            SimEvent::Again { exchange, leg, repeats, .. } => self.try_leg(exchange, leg, repeats),
+            SimEvent::Through { exchange, leg, .. } => self.take_leg(exchange, leg),
+            SimEvent::Expire { exchange, .. } => self.expire(exchange),
+            SimEvent::Reset { peer, .. } => self.drop_link(i, &peer),
+            SimEvent::LifelineEnd { about, end, .. } => {
                 let at = self.link(i, &about.0).map(|link| link.at);
                 let rtt = at.map_or(Duration::ZERO, |at| self.paths.round_trip(i, at));
                 self.nodes[i].engine.handle_lifeline_end(now, &about.0, about.1, end, rtt);
             }
-            Happening::Knocked { about, knock, .. } => self.nodes[i].engine.handle_knock(now, &about.0, about.1, knock),
+            SimEvent::PortProbed { about, port_probe, .. } => {
+                self.nodes[i].engine.handle_port_probe(now, &about.0, about.1, port_probe)
+            }
             // The kernel has answered already.
-            Happening::Knock { .. } => {}
-            Happening::Idle { peer, .. } => self.end_if_idle(i, peer),
-            Happening::Refused { to, .. } => {
+            SimEvent::PortProbe { .. } => {}
+            SimEvent::Idle { peer, .. } => self.end_if_idle(i, peer),
+            SimEvent::Refused { to, .. } => {
                 let to = self.nodes[to].name.clone();
                 self.nodes[i].engine.handle_send_refused(now, &to);
             }
@@ -133,7 +135,7 @@ impl EngineWorld {
     /// Answers a packet of a link that this node does not know with a stateless reset.
     pub(super) fn refuse_link(&mut self, by: usize, to: usize) {
         if let Some(LinkEnd { peer, .. }) = self.nodes[to].links.get(self.nodes[by].number).cloned() {
-            self.put_on(by, to, 0, Happening::Reset { at: to, peer: peer.into() });
+            self.transmit(by, to, 0, SimEvent::Reset { at: to, peer: peer.into() });
         }
     }
 
@@ -150,7 +152,7 @@ impl EngineWorld {
             let PeerInfo { node, incarnation, addr, .. } = peer.clone();
             self.report(i, [EventKind::LinkUp { node, incarnation, addr }]);
         }
-        self.push(now + IDLE_TIMEOUT, Happening::Idle { node: i, peer: peer.into() });
+        self.push(now + IDLE_TIMEOUT, SimEvent::Idle { node: i, peer: peer.into() });
     }
 
     fn drop_link(&mut self, i: usize, peer: &PeerInfo) {
@@ -181,7 +183,7 @@ impl EngineWorld {
         if due <= self.now {
             self.drop_link(i, &peer);
         } else if self.nodes[i].idle_checked(self.numbers.give(&peer.node), due) {
-            self.push(due, Happening::Idle { node: i, peer });
+            self.push(due, SimEvent::Idle { node: i, peer });
         }
     }
 
@@ -200,7 +202,7 @@ impl EngineWorld {
     /// Schedules the next turn of a node's loop.
     pub(super) fn wake(&mut self, i: usize, at: Instant) {
         self.alarms[i] = Alarm { due: at, set_to: Some(at) };
-        self.push(at, Happening::Wake { node: i });
+        self.push(at, SimEvent::Wake { node: i });
     }
 
     /// Whether the loop turns at this wake-up. If the turn was postponed, schedules a new wake-up.
@@ -239,7 +241,7 @@ impl EngineWorld {
             Output::Event(kind) => self.report(i, [kind]),
             Output::NameLost { .. } => self.nodes[i].name_lost = true,
             Output::FindRival { addr } => self.begin_visit(i, addr),
-            Output::Knock { node, life, addr } => self.knock(i, node, life, addr),
+            Output::PortProbe { node, life, addr } => self.port_probe(i, node, life, addr),
             Output::OwnChanged { .. } | Output::JoinDone(_) | Output::RoundFailed(_) => {}
         }
     }
@@ -275,9 +277,9 @@ impl EngineWorld {
         let Some(LinkEnd { peer, .. }) = self.link(i, node).cloned() else { return };
         let here = self.nodes[i].peer_info();
         let other = self.linked(i, node);
-        self.push(self.now, Happening::Reset { at: i, peer: peer.into() });
+        self.push(self.now, SimEvent::Reset { at: i, peer: peer.into() });
         if let Some(to) = other {
-            self.put_on(i, to, 0, Happening::Reset { at: to, peer: here.into() });
+            self.transmit(i, to, 0, SimEvent::Reset { at: to, peer: here.into() });
         }
     }
 
@@ -289,7 +291,7 @@ impl EngineWorld {
             self.traffic.count_datagram(&bytes);
             if let Some(to) = to {
                 let len = bytes.len();
-                self.put_on(from, to, len, Happening::Datagram { from, to, link, bytes });
+                self.transmit(from, to, len, SimEvent::Datagram { from, to, link, bytes });
             }
         }
     }

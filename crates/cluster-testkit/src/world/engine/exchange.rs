@@ -13,7 +13,7 @@ use cluster_manager::engine::DialFailure;
 use cluster_pool::DialTarget;
 use cluster_types::{Instant, NodeId};
 
-use super::{EngineWorld, Happening};
+use super::{EngineWorld, SimEvent};
 use crate::later;
 
 /// A request that is not answered fails after this time, as in the driver.
@@ -117,7 +117,7 @@ impl EngineWorld {
         if to.is_some() {
             self.try_leg(id, 0, 0);
         }
-        self.push(deadline, Happening::Expire { node: from, exchange: id });
+        self.push(deadline, SimEvent::Expire { node: from, exchange: id });
     }
 
     /// Sends a leg, for the first time or again.
@@ -125,11 +125,11 @@ impl EngineWorld {
         let Some(exchange) = self.exchanges.get(&id).filter(|exchange| exchange.leg == leg) else { return };
         let ((sender, taker), len, deadline) =
             (exchange.ends(leg), exchange.len().min(HANDSHAKE_LEN), exchange.deadline);
-        let through = Happening::Through { node: taker, exchange: id, leg };
-        self.put_on(sender, taker, len, through);
+        let through = SimEvent::Through { node: taker, exchange: id, leg };
+        self.transmit(sender, taker, len, through);
         let pause = (self.paths.round_trip(sender, taker) * 3).max(RETRY_MIN) * 2_u32.saturating_pow(repeats.min(10));
         if self.now + pause < deadline {
-            self.push(self.now + pause, Happening::Again { node: sender, exchange: id, leg, repeats: repeats + 1 });
+            self.push(self.now + pause, SimEvent::Again { node: sender, exchange: id, leg, repeats: repeats + 1 });
         }
     }
 
@@ -234,7 +234,7 @@ impl EngineWorld {
         if dialled.is_some() && leg > LINKED_THERE {
             // The dialled side has a link that the dialling side never got. It is told so, if the path is open.
             let peer = self.nodes[from].peer_info().into();
-            self.put_on(from, to, 0, Happening::Reset { at: to, peer });
+            self.transmit(from, to, 0, SimEvent::Reset { at: to, peer });
         }
         let what = dialled.map_or_else(|| "no answer in time".to_owned(), |addr| format!("no answer from {addr}"));
         self.fail(id, &what);

@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster_failure::{Knock, LifelineEnd};
+use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_types::{Life, NodeId};
 
-use super::{EngineWorld, Happening};
+use super::{EngineWorld, SimEvent};
 
 /// A connection attempt times out after this time, as in the driver.
-const KNOCK_TIMEOUT: Duration = Duration::from_millis(500);
+const PORT_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The length of a TCP segment without data.
 const SEGMENT_LEN: usize = 52;
@@ -46,8 +46,8 @@ impl EngineWorld {
         let held = self.nodes[observer].links.get(number).is_some_and(|link| link.peer.life.get() == life);
         if self.kernels.lifelines && held && self.nodes[observer].running {
             let node = self.nodes[about].name.clone();
-            let ended = Happening::LifelineEnd { at: observer, about: Box::new((node, Life::from_raw(life))), end };
-            self.put_on(about, observer, SEGMENT_LEN, ended);
+            let ended = SimEvent::LifelineEnd { at: observer, about: Box::new((node, Life::from_raw(life))), end };
+            self.transmit(about, observer, SEGMENT_LEN, ended);
         }
     }
 
@@ -67,22 +67,22 @@ impl EngineWorld {
     }
 
     /// A node tries to connect to the address of another node's life.
-    pub(super) fn knock(&mut self, from: usize, node: NodeId, life: Life, addr: std::net::SocketAddr) {
+    pub(super) fn port_probe(&mut self, from: usize, node: NodeId, life: Life, addr: std::net::SocketAddr) {
         let there = self.by_addr.get(&addr).copied().filter(|_| self.kernels.lifelines);
         let Some(there) = there else { return };
         let about = Box::new((node, life));
         if self.kernels.refused.contains(&(from, there)) {
-            self.push(self.now, Happening::Knocked { at: from, about, knock: Knock::Refused });
+            self.push(self.now, SimEvent::PortProbed { at: from, about, port_probe: PortProbe::Refused });
             return;
         }
-        let unanswered = Happening::Knocked { at: from, about: about.clone(), knock: Knock::Unanswered };
-        self.push(self.now + KNOCK_TIMEOUT, unanswered);
-        self.put_on(from, there, SEGMENT_LEN, Happening::Knock { at: there, from, about });
+        let unanswered = SimEvent::PortProbed { at: from, about: about.clone(), port_probe: PortProbe::Unanswered };
+        self.push(self.now + PORT_PROBE_TIMEOUT, unanswered);
+        self.transmit(from, there, SEGMENT_LEN, SimEvent::PortProbe { at: there, from, about });
     }
 
     /// The kernel answers a connection attempt, even if the process is stopped.
-    pub(super) fn answer_knock(&mut self, at: usize, from: usize, about: Box<(NodeId, Life)>) {
-        let knock = if self.nodes[at].running { Knock::Taken } else { Knock::Refused };
-        self.put_on(at, from, SEGMENT_LEN, Happening::Knocked { at: from, about, knock });
+    pub(super) fn answer_port_probe(&mut self, at: usize, from: usize, about: Box<(NodeId, Life)>) {
+        let port_probe = if self.nodes[at].running { PortProbe::Taken } else { PortProbe::Refused };
+        self.transmit(at, from, SEGMENT_LEN, SimEvent::PortProbed { at: from, about, port_probe });
     }
 }

@@ -13,7 +13,7 @@ use cluster_gossip::wire::{Answer, Datagram, DatagramKind, DatagramWriter, Entry
 use cluster_types::seed::Draws;
 use cluster_types::{Claim, Incarnation, Life, NodeId, State};
 
-use super::{EngineWorld, Happening};
+use super::{EngineWorld, SimEvent};
 
 /// How many datagrams, proofs and claims it remembers, at most, of each.
 const HEARD_MAX: usize = 256;
@@ -82,7 +82,7 @@ impl EngineWorld {
         let (datagrams, proofs, claims) = Default::default();
         let covers_up = self.liar_covers_up();
         self.liar = Some(Liar { node, draws, datagrams, proofs, claims, covers_up, lies: 0 });
-        self.push(self.now, Happening::Lie { node });
+        self.push(self.now, SimEvent::Lie { node });
     }
 
     /// Whether a liar in this world vouches for every member that it is asked to probe. Half of them do.
@@ -109,8 +109,8 @@ impl EngineWorld {
             liar.lies += 1;
             // To one peer or to all of them: a lie that all hear has other effects.
             let packet = self.invent(&mut liar);
-            let choir = matches!(&packet, Packet::Datagrams(several) if several.len() > 1);
-            let to = if choir || liar.draw(3) == 0 { peers.clone() } else { vec![liar.pick(&peers)] };
+            let forge_votes = matches!(&packet, Packet::Datagrams(several) if several.len() > 1);
+            let to = if forge_votes || liar.draw(3) == 0 { peers.clone() } else { vec![liar.pick(&peers)] };
             for to in to {
                 match packet.clone() {
                     Packet::Datagrams(several) => several.into_iter().for_each(|bytes| self.send(node, &to, bytes)),
@@ -120,7 +120,7 @@ impl EngineWorld {
         }
         let pause = PAUSE_MAX.mul_f64(liar.draws.fraction());
         self.liar = Some(liar);
-        self.push(self.now + pause, Happening::Lie { node });
+        self.push(self.now + pause, SimEvent::Lie { node });
     }
 
     /// A false answer to a request, in about half of the cases.
@@ -157,14 +157,14 @@ impl EngineWorld {
                 let (kind, body) = request.encode();
                 Packet::Request(kind, body)
             }
-            2 => Packet::Datagrams(self.choir(liar)),
+            2 => Packet::Datagrams(self.forge_votes(liar)),
             _ => Packet::Datagrams(vec![self.datagram(liar)]),
         }
     }
 
     /// Accuses a member of a long silence, in the names of all its observers. Prefers a member that has been silent for
     /// a while.
-    fn choir(&self, liar: &mut Liar) -> Vec<Vec<u8>> {
+    fn forge_votes(&self, liar: &mut Liar) -> Vec<Vec<u8>> {
         let swim = self.nodes[liar.node].engine.swim();
         let held = |at: usize| swim.member(&self.nodes[at].name).map(|member| member.claim.clone());
         let known: Vec<Claim> = (0..self.nodes.len()).filter_map(held).filter(|claim| claim.state.is_live()).collect();
@@ -200,7 +200,7 @@ impl EngineWorld {
     fn datagram(&self, liar: &mut Liar) -> Vec<u8> {
         use DatagramKind::{Ack, Gossip, Leave, LeaveAck, Nack, Ping, PingReq, Relayed};
         let kind = liar.pick(&[Gossip, Gossip, Gossip, Ping, Ack, PingReq, Relayed, Nack, Leave, LeaveAck]);
-        let target = (kind == PingReq).then(|| self.somebody(liar));
+        let target = (kind == PingReq).then(|| self.pick_node(liar));
         let seq = liar.draws.below(200);
         let mut writer = DatagramWriter::new(kind, seq, target.as_ref());
         // Either the same subject repeatedly, each time with an incarnation above the refutation of the lie before, or
@@ -236,7 +236,7 @@ impl EngineWorld {
     }
 
     fn update(&self, liar: &mut Liar) -> Update {
-        let base = self.somebodys_claim(liar);
+        let base = self.pick_claim(liar);
         let incarnation = match liar.draw(8) {
             0 => base.incarnation.get().saturating_sub(1),
             1..4 => base.incarnation.get(),
@@ -248,7 +248,7 @@ impl EngineWorld {
             1 => base.life.get().saturating_add(1 << 20),
             _ => base.life.get(),
         };
-        let elsewhere = self.somebodys_claim(liar).addr;
+        let elsewhere = self.pick_claim(liar).addr;
         let claim = Claim {
             incarnation: Incarnation::from_raw(incarnation),
             life: Life::from_raw(life),
@@ -296,13 +296,13 @@ impl EngineWorld {
         }
     }
 
-    fn somebody(&self, liar: &mut Liar) -> NodeId {
+    fn pick_node(&self, liar: &mut Liar) -> NodeId {
         let at = liar.draw(self.nodes.len());
         self.nodes[at].name.clone()
     }
 
     /// What a member said about itself, or what was said about it recently.
-    fn somebodys_claim(&self, liar: &mut Liar) -> Claim {
+    fn pick_claim(&self, liar: &mut Liar) -> Claim {
         if liar.draw(3) == 0 && !liar.claims.is_empty() {
             let at = liar.draw(liar.claims.len());
             return liar.claims[at].clone();

@@ -8,7 +8,7 @@ use cluster_manager::Engine;
 use cluster_manager::engine::{HEARTBEAT, Output};
 use cluster_types::{Incarnation, Instant, NodeId};
 
-use super::Happening;
+use super::SimEvent;
 use super::links::{LinkEnd, Links, Number};
 use super::seal::WorldSeal;
 
@@ -29,7 +29,7 @@ pub(super) struct Node {
     /// What it wanted to send while they did.
     pub(super) unsent: Vec<Output>,
     /// What arrived while it was stopped or its network calls blocked.
-    pub(super) waiting: Vec<Happening>,
+    pub(super) waiting: Vec<SimEvent>,
     pub(super) name_lost: bool,
     /// The position in the trace at which its process started.
     pub(super) began: usize,
@@ -79,13 +79,13 @@ impl Node {
     }
 
     /// Resumes the process. Its next turn notices the gap.
-    pub(super) fn resume(&mut self, now: Instant) -> Vec<Happening> {
+    pub(super) fn resume(&mut self, now: Instant) -> Vec<SimEvent> {
         if std::mem::take(&mut self.paused) {
             self.turn_begins(now);
         }
         // First the node reads what has arrived, then its overdue timers fire.
         let (timers, arrived): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.waiting).into_iter().partition(Happening::is_timer);
+            std::mem::take(&mut self.waiting).into_iter().partition(SimEvent::is_timer);
         arrived.into_iter().chain(timers).collect()
     }
 

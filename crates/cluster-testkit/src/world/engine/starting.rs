@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use cluster_gossip::swim::Acquainted;
+use cluster_gossip::swim::Prejoined;
 use cluster_gossip::{SharedNodeRegistry, Swim};
 use cluster_manager::{Engine, JoinSeed};
 use cluster_types::{Claim, Metadata, NodeId, Seed};
@@ -36,7 +36,7 @@ impl EngineWorld {
     }
 
     /// Like [`start`](Self::start), with metadata.
-    pub fn start_saying(&mut self, i: usize, metadata: Metadata, seeds: &[usize]) {
+    pub fn start_with_meta(&mut self, i: usize, metadata: Metadata, seeds: &[usize]) {
         self.start_at(i, name_of(i), addr_of(i), seeds, metadata);
     }
 
@@ -89,7 +89,7 @@ impl EngineWorld {
         assert!(self.nodes.is_empty(), "a joined cluster needs an empty world");
         let boot_ms = self.boot_ms();
         let claims: Vec<Claim> = (0..count).map(|i| claim_of(i, name_of(i), boot_ms, self.seed_of(i))).collect();
-        let all = Acquainted::new(self.config.swim.clone(), &cluster_name(), &claims, self.seed, self.now);
+        let all = Prejoined::new(self.config.swim.clone(), &cluster_name(), &claims, self.seed, self.now);
         let mut by_name = HashMap::new();
         for (i, claim) in claims.into_iter().enumerate() {
             let seed = self.seed_of(i);

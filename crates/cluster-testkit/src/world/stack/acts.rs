@@ -14,7 +14,7 @@ use super::{SHUTDOWN_TIMEOUT, StackWorld};
 use crate::host::Process;
 use crate::host::gate::Gate;
 use crate::net::LinkModel;
-use crate::panics::Troubles;
+use crate::panics::ProblemLog;
 use crate::scenario::DiskFault;
 use crate::sometimes;
 use crate::world::ORIGIN_UNIX_MS;
@@ -102,7 +102,7 @@ impl StackWorld {
         self.leave_in_words(i, None);
     }
 
-    fn leave_in_words(&mut self, i: usize, troubles: Option<Troubles>) {
+    fn leave_in_words(&mut self, i: usize, troubles: Option<ProblemLog>) {
         self.note(&format!("leave {i}"));
         self.hosts[i].stopping = true;
         self.hosts[i].ended = Some(self.origin_elapsed());

@@ -98,7 +98,7 @@ impl StackWorld {
         process.application.spawn_here(async move {
             if !seeds.is_empty() {
                 // Each failed round is reported as an event. An error means that the node has stopped.
-                let _ = cluster.join_patiently(seeds).await;
+                let _ = cluster.join_retrying(seeds).await;
             }
             if let Some(talker) = talker {
                 workload.spawn_here(talker.talk());

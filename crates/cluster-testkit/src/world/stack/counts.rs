@@ -40,7 +40,7 @@ fn words((name, label): Number) -> String {
     if label.is_empty() { name.to_owned() } else { format!("{name} of {label}") }
 }
 
-const fn word_of(outcome: &Outcome) -> &'static str {
+const fn label_of(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Delivered { .. } => "delivered",
         Outcome::MaybeDelivered(_) => "maybe_delivered",
@@ -99,7 +99,7 @@ impl Counts {
 
     /// The sender of a message has learnt its outcome.
     pub(super) fn ended(&self, run: Run, outcome: &Outcome) {
-        self.add(run, (MESSAGES, word_of(outcome)));
+        self.add(run, (MESSAGES, label_of(outcome)));
         self.change(run, |count| count.unheard = count.unheard.saturating_sub(1));
     }
 
@@ -147,7 +147,7 @@ impl Counts {
 
     /// Compares a node's metrics with the counts of its run, when the run ends or on demand. `all` says whether the
     /// world itself sent all messages of the run.
-    pub(super) fn compare(&self, run: Run, told: &Told, all: bool) {
+    pub(super) fn compare(&self, run: Run, told: &Scrape, all: bool) {
         let mut book = self.lock();
         let count = book.runs.get(&run).cloned().unwrap_or_default();
         let asking = book.runs.values().map(|count| count.unanswered).sum();
@@ -174,13 +174,13 @@ impl Counts {
 
 /// The metrics of a node.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Told {
+pub(super) struct Scrape {
     numbers: BTreeMap<(&'static str, String), u64>,
     /// The number of its last event, if known.
     published: Option<u64>,
 }
 
-impl Told {
+impl Scrape {
     pub(super) fn of(metrics: &Metrics, published: Option<u64>) -> Self {
         let numbers = metrics.samples().iter().map(|sample| {
             let label = sample.label.clone().unwrap_or_default();
@@ -204,7 +204,7 @@ impl Count {
     }
 
     /// Checks that a metric equals the world's count, or exceeds it by at most `unheard`.
-    fn exactly(&self, told: &Told, number: Number, unheard: u64) -> Option<String> {
+    fn exactly(&self, told: &Scrape, number: Number, unheard: u64) -> Option<String> {
         let (told, counted) = (told.number(number), self.of(number));
         let name = words(number);
         let more = if unheard == 0 { String::new() } else { format!(" to {}", counted + unheard) };
@@ -214,7 +214,7 @@ impl Count {
 
     /// Checks the queued messages and their outcomes. A message whose outcome the user has not heard yet may have any
     /// outcome, or still be waiting.
-    fn messages(&self, told: &Told) -> Vec<String> {
+    fn messages(&self, told: &Scrape) -> Vec<String> {
         let ends = ENDS.map(|word| (MESSAGES, word));
         let each = ends.iter().filter_map(|end| self.exactly(told, *end, self.unheard));
         let mut differences: Vec<String> = each.collect();
@@ -230,7 +230,7 @@ impl Count {
 
     /// Checks that the counts per event kind add up to all events, and that a subscriber received no more events of a
     /// kind than there were.
-    fn events(&self, told: &Told) -> Vec<String> {
+    fn events(&self, told: &Scrape) -> Vec<String> {
         let Some(published) = told.published else { return Vec::new() };
         let heard = self.numbers.iter().filter(|((name, _), _)| *name == EVENTS);
         let unheard = published.saturating_sub(heard.clone().map(|(_, n)| n).sum());
@@ -251,12 +251,12 @@ mod tests {
     const RUN: Run = (3, 1);
     const EXPIRED: Outcome = Outcome::NotSent(NotSent::Expired);
 
-    fn told(numbers: &[(Number, u64)]) -> Told {
+    fn told(numbers: &[(Number, u64)]) -> Scrape {
         let numbers = numbers.iter().map(|((name, label), n)| ((*name, (*label).to_owned()), *n));
-        Told { numbers: numbers.collect(), published: None }
+        Scrape { numbers: numbers.collect(), published: None }
     }
 
-    fn wrong(counts: &Counts, told: &Told) -> Vec<String> {
+    fn wrong(counts: &Counts, told: &Scrape) -> Vec<String> {
         let looked_at = Counts(Arc::new(Mutex::new(Book { runs: counts.lock().runs.clone(), ..Book::default() })));
         looked_at.compare(RUN, told, true);
         looked_at.wrong()
@@ -308,7 +308,7 @@ mod tests {
         counts.told(RUN, "joined");
         let events = |joined, published| {
             let numbers = told(&[((EVENTS, "joined"), joined)]);
-            wrong(&counts, &Told { published: Some(published), ..numbers }).len()
+            wrong(&counts, &Scrape { published: Some(published), ..numbers }).len()
         };
         assert_eq!(events(2, 2), 0, "one was in the snapshot");
         assert_eq!([events(1, 2), events(0, 1), events(3, 2)], [1, 2, 2]);

@@ -85,7 +85,7 @@ impl Ledger {
     }
 
     /// Records a violation.
-    pub(super) fn complain(&self, what: String) {
+    pub(super) fn violation(&self, what: String) {
         self.lock().wrong.push(what);
     }
 

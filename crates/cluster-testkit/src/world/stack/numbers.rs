@@ -4,7 +4,7 @@ use cluster_manager::{Cluster, Delivery};
 use cluster_pool::LinkClass;
 
 use super::StackWorld;
-use super::counts::Told;
+use super::counts::Scrape;
 use crate::host::SimHost;
 use crate::host::machine::Started;
 use crate::host::stops::Stops;
@@ -22,7 +22,7 @@ impl StackWorld {
     pub(super) fn compare_numbers(&self, i: usize) {
         let SimHost { process: Some(process), boots, .. } = &self.hosts[i] else { return };
         let Some(cluster) = process.cluster() else { return };
-        let told = Told::of(&cluster.metrics_now(), last_number(cluster));
+        let told = Scrape::of(&cluster.metrics_now(), last_number(cluster));
         // The world does not count what user code sends.
         let all = self.system.is_none() && self.config.serve.is_none();
         self.ledger.counts.compare((i, *boots), &told, all);

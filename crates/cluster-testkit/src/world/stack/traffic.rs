@@ -112,7 +112,7 @@ impl Talker {
     pub(super) async fn talk(mut self) {
         while Instant::now() < self.until {
             tokio::time::sleep(Duration::from_millis(PAUSE_MS.0 + self.draws.below(PAUSE_MS.1))).await;
-            let Some(to) = self.somebody() else { continue };
+            let Some(to) = self.pick_node() else { continue };
             match self.draws.below(10) {
                 0..=4 => self.send(to).await,
                 5 | 6 => self.ask(to),
@@ -123,7 +123,7 @@ impl Talker {
     }
 
     /// One of three other nodes. Connections to all nodes would be more than any database has.
-    fn somebody(&mut self) -> Option<NodeId> {
+    fn pick_node(&mut self) -> Option<NodeId> {
         let own = self.cluster.node().clone();
         let members = self.cluster.members().into_iter().filter(|member| member.state.is_live());
         let names: Vec<NodeId> = members.map(|member| member.node).collect();
@@ -212,7 +212,7 @@ impl Talker {
                 matches!(&link, Err(PoolError::Dial { source, .. }) if matches!(**source, DialError::Closing));
             // While a node shuts down, all its dials are cancelled.
             if cancelled && cluster.member(cluster.node().as_str()).is_some_and(|own| own.state.is_live()) {
-                ledger.complain(format!("a caller on {run:?} dialling {to} got another caller's cancellation"));
+                ledger.violation(format!("a caller on {run:?} dialling {to} got another caller's cancellation"));
             }
             ledger.end(number, End::Maybe);
         });

@@ -19,7 +19,7 @@ const WORDS_EACH: u8 = 3;
 type Heard = Arc<Mutex<Vec<(u8, u8)>>>;
 
 /// A message and its outcome.
-type Told = ((u8, u8), Outcome);
+type Scrape = ((u8, u8), Outcome);
 
 fn listener() -> (Router, Heard) {
     let heard = Heard::default();
@@ -37,7 +37,7 @@ fn listener() -> (Router, Heard) {
 }
 
 /// Sends its messages without waiting for their outcomes, and then collects these.
-async fn speak(peer: Peer, who: u8) -> Vec<Told> {
+async fn speak(peer: Peer, who: u8) -> Vec<Scrape> {
     let mut tickets = Vec::new();
     for number in 0..WORDS_EACH {
         match peer.send(Message::new(WORDS, vec![who, number])).await {
@@ -79,7 +79,7 @@ async fn follow(mut events: PeerEvents) {
 
 /// Checks that no message arrived twice, that the messages of each sender arrived in order, and that each outcome of
 /// "delivered" or "not sent" is true.
-fn judge(heard: &[(u8, u8)], told: &[Told]) {
+fn judge(heard: &[(u8, u8)], told: &[Scrape]) {
     for who in [1, 2] {
         let numbers: Vec<u8> = heard.iter().filter(|word| word.0 == who).map(|word| word.1).collect();
         assert!(numbers.is_sorted_by(|a, b| a < b), "of sender {who} came {numbers:?}");

@@ -153,7 +153,7 @@ async fn the_last_one_of_a_cluster_that_was_ended_is_its_first_one_again() {
             assert_eq!(last.health().await.is_ready(), !is_missed, "{}", last.health().await);
         };
         tokio::select! {
-            joined = last.join_patiently(seeds) => panic!("nobody is there: {joined:?}"),
+            joined = last.join_retrying(seeds) => panic!("nobody is there: {joined:?}"),
             () = looking_on => {}
         }
         last.shutdown(TIMEOUT).await;

@@ -35,7 +35,7 @@ async fn a_join_takes_the_seeds_of_the_one_before_along() {
     let (a, b) = (start("a", &authority, None).await, start("b", &authority, None).await);
     let nowhere = free_port();
     let place = free_port();
-    let (first, second) = (a.join_patiently([JoinSeed::Addr(place)]), a.join([JoinSeed::Addr(nowhere)]));
+    let (first, second) = (a.join_retrying([JoinSeed::Addr(place)]), a.join([JoinSeed::Addr(nowhere)]));
     let later = async {
         let second = second.await;
         assert!(matches!(second, Err(JoinError::AllFailed { .. })), "its own round is over: {second:?}");

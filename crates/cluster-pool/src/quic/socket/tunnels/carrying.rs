@@ -1,4 +1,4 @@
-//! One TCP connection and the packets on it. The connecting side sends a [`WORD`] and gets it back. Then each packet is
+//! One TCP connection and the packets on it. The connecting side sends a [`MAGIC`] and gets it back. Then each packet is
 //! preceded by its length, in two bytes.
 
 use std::io;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::{Tunnels, canonical};
 
 /// The first bytes, in both directions, of a connection that carries packets.
-pub const WORD: [u8; 8] = *b"over-tcp";
+pub const MAGIC: [u8; 8] = *b"over-tcp";
 
 /// No QUIC packet is shorter (RFC 9000, 10.3).
 const PACKET_LEN_MIN: u16 = 21;
@@ -31,7 +31,7 @@ const SILENT: Duration = Duration::from_secs(1);
 const ANEW: Duration = Duration::from_millis(500);
 const TRIES: usize = 10;
 
-/// How long connecting may take, including the exchange of the [`WORD`].
+/// How long connecting may take, including the exchange of the [`MAGIC`].
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Bytes that are read or written at once, at most.
@@ -39,15 +39,15 @@ const CHUNK: usize = 64 * 1024;
 
 /// Tracks packets that were sent and not answered.
 #[derive(Debug)]
-struct Pulse {
+struct Liveness {
     began: Instant,
     /// The first packet sent since one was last received, and the latest one sent; 0 for none.
     first_ms: AtomicU64,
     last_ms: AtomicU64,
 }
 
-impl Pulse {
-    fn note_said(&self) {
+impl Liveness {
+    fn note_sent(&self) {
         let now = self.began.elapsed().as_millis() as u64 + 1;
         self.last_ms.store(now, Ordering::Relaxed);
         // If a packet is received at this very moment, this may be wrong until the next one.
@@ -73,7 +73,7 @@ pub(in super::super::super) struct Tunnel {
     /// In the socket's form.
     addr: SocketAddr,
     packets: mpsc::Receiver<Vec<u8>>,
-    pulse: Arc<Pulse>,
+    liveness: Arc<Liveness>,
 }
 
 impl Drop for Tunnel {
@@ -84,8 +84,8 @@ impl Drop for Tunnel {
 
 impl Tunnel {
     pub(super) fn new(all: Tunnels, addr: SocketAddr, packets: mpsc::Receiver<Vec<u8>>) -> Self {
-        let pulse = Pulse { began: Instant::now(), first_ms: AtomicU64::new(0), last_ms: AtomicU64::new(0) };
-        Self { all, addr, packets, pulse: Arc::new(pulse) }
+        let liveness = Liveness { began: Instant::now(), first_ms: AtomicU64::new(0), last_ms: AtomicU64::new(0) };
+        Self { all, addr, packets, liveness: Arc::new(liveness) }
     }
 
     /// The address that QUIC has for the peer.
@@ -112,11 +112,11 @@ impl Tunnel {
         let mut streams = Some(stream);
         let mut passes = std::pin::pin!(passes);
         while let Some(stream) = streams.take() {
-            let (pulse, addr) = (Arc::clone(&self.pulse), canonical(self.addr));
+            let (liveness, addr) = (Arc::clone(&self.liveness), canonical(self.addr));
             let anew = async {
                 loop {
                     tokio::time::sleep(ANEW).await;
-                    if pulse.is_silent()
+                    if liveness.is_silent()
                         && let Ok(Ok(stream)) = tokio::time::timeout(ANEW, connect(addr)).await
                     {
                         return stream;
@@ -124,10 +124,10 @@ impl Tunnel {
                 }
             };
             let (read, write) = split(stream)?;
-            let mut read = std::pin::pin!(receive(&self.all, self.addr, read, &self.pulse));
+            let mut read = std::pin::pin!(receive(&self.all, self.addr, read, &self.liveness));
             tokio::select! {
                 ended = &mut read => tracing::debug!(%addr, ?ended, "a connection that carried packets has ended"),
-                ended = send(&mut self.packets, write, &self.pulse) => tracing::debug!(%addr, ?ended, "a connection that carried packets has ended"),
+                ended = send(&mut self.packets, write, &self.liveness) => tracing::debug!(%addr, ?ended, "a connection that carried packets has ended"),
                 another = anew => {
                     streams = Some(another);
                     continue;
@@ -149,8 +149,8 @@ impl Tunnel {
     pub(in super::super::super) async fn run(&mut self, stream: TcpStream) -> io::Result<()> {
         let (read, write) = split(stream)?;
         tokio::select! {
-            ended = receive(&self.all, self.addr, read, &self.pulse) => ended,
-            ended = send(&mut self.packets, write, &self.pulse) => ended,
+            ended = receive(&self.all, self.addr, read, &self.liveness) => ended,
+            ended = send(&mut self.packets, write, &self.liveness) => ended,
         }
     }
 }
@@ -171,7 +171,7 @@ async fn reconnected(addr: SocketAddr) -> Option<TcpStream> {
     None
 }
 
-async fn receive(all: &Tunnels, from: SocketAddr, stream: OwnedReadHalf, pulse: &Pulse) -> io::Result<()> {
+async fn receive(all: &Tunnels, from: SocketAddr, stream: OwnedReadHalf, liveness: &Liveness) -> io::Result<()> {
     let mut stream = BufReader::with_capacity(CHUNK, stream);
     loop {
         let packet = async {
@@ -184,21 +184,25 @@ async fn receive(all: &Tunnels, from: SocketAddr, stream: OwnedReadHalf, pulse: 
             Ok(packet)
         };
         let packet = tokio::time::timeout(IDLE, packet).await??;
-        pulse.note_heard();
+        liveness.note_heard();
         all.note_arrived(from, packet);
         // Yields now and then, so that a busy peer does not keep this thread from other tasks.
         tokio::task::coop::consume_budget().await;
     }
 }
 
-async fn send(packets: &mut mpsc::Receiver<Vec<u8>>, mut stream: OwnedWriteHalf, pulse: &Pulse) -> io::Result<()> {
+async fn send(
+    packets: &mut mpsc::Receiver<Vec<u8>>,
+    mut stream: OwnedWriteHalf,
+    liveness: &Liveness,
+) -> io::Result<()> {
     let mut written = Vec::with_capacity(CHUNK);
     loop {
         let Some(first) = packets.recv().await else {
             // The tunnel sends nothing more, but still receives.
             return std::future::pending().await;
         };
-        pulse.note_said();
+        liveness.note_sent();
         let mut next = Some(first);
         while let Some(packet) = next {
             // UDP packets are never longer than this.
@@ -215,8 +219,8 @@ async fn send(packets: &mut mpsc::Receiver<Vec<u8>>, mut stream: OwnedWriteHalf,
 pub(in super::super::super) async fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
     let connected = async {
         let mut stream = TcpStream::connect(addr).await?;
-        stream.write_all(&WORD).await?;
-        hear_word(&mut stream).await?;
+        stream.write_all(&MAGIC).await?;
+        read_magic(&mut stream).await?;
         Ok(stream)
     };
     tokio::time::timeout(TIMEOUT, connected).await?
@@ -227,15 +231,15 @@ pub(in super::super::super) async fn greet(stream: std::net::TcpStream) -> io::R
     stream.set_nonblocking(true)?;
     let mut stream = TcpStream::from_std(stream)?;
     let addr = stream.peer_addr()?;
-    tokio::time::timeout(TIMEOUT, hear_word(&mut stream)).await??;
-    stream.write_all(&WORD).await?;
+    tokio::time::timeout(TIMEOUT, read_magic(&mut stream)).await??;
+    stream.write_all(&MAGIC).await?;
     Ok((stream, addr))
 }
 
-async fn hear_word(stream: &mut TcpStream) -> io::Result<()> {
-    let mut word = [0; WORD.len()];
+async fn read_magic(stream: &mut TcpStream) -> io::Result<()> {
+    let mut word = [0; MAGIC.len()];
     stream.read_exact(&mut word).await?;
-    if word == WORD { Ok(()) } else { Err(io::Error::other("the peer does not tunnel packets over TCP")) }
+    if word == MAGIC { Ok(()) } else { Err(io::Error::other("the peer does not tunnel packets over TCP")) }
 }
 
 #[cfg(test)]
@@ -244,19 +248,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_last_word_is_no_silence_and_one_that_is_repeated_is() {
-        let pulse = Pulse { began: Instant::now(), first_ms: AtomicU64::new(0), last_ms: AtomicU64::new(0) };
+        let liveness = Liveness { began: Instant::now(), first_ms: AtomicU64::new(0), last_ms: AtomicU64::new(0) };
         let later = |ms| tokio::time::advance(Duration::from_millis(ms));
-        assert!(!pulse.is_silent());
-        pulse.note_said();
+        assert!(!liveness.is_silent());
+        liveness.note_sent();
         later(5_000).await;
-        assert!(!pulse.is_silent(), "it may have been an acknowledgement");
-        pulse.note_said();
-        assert!(pulse.is_silent());
-        pulse.note_heard();
-        assert!(!pulse.is_silent());
-        pulse.note_said();
+        assert!(!liveness.is_silent(), "it may have been an acknowledgement");
+        liveness.note_sent();
+        assert!(liveness.is_silent());
+        liveness.note_heard();
+        assert!(!liveness.is_silent());
+        liveness.note_sent();
         later(900).await;
-        pulse.note_said();
-        assert!(!pulse.is_silent(), "not yet");
+        liveness.note_sent();
+        assert!(!liveness.is_silent(), "not yet");
     }
 }

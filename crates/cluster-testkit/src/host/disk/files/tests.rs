@@ -107,7 +107,7 @@ fn a_name_that_a_lying_disk_has_promised_is_kept_when_it_is_mended() {
         let log = files.open("log");
         files.write(log, None, b"acknowledged").unwrap();
         files.sync(log, Some(DiskFault::LostSync)).unwrap();
-        files.keep_promises();
+        files.persist_acked();
     };
     assert_eq!(after_cuts(mended, None), told(&[b"acknowledged"]));
 }
@@ -121,7 +121,7 @@ fn a_disk_that_lies_about_syncing_loses_what_it_said_it_had_until_it_is_mended()
         files.write(log, None, b"acknowledged").unwrap();
         files.sync(log, Some(DiskFault::LostSync)).unwrap();
         if mended.get() {
-            files.keep_promises();
+            files.persist_acked();
         }
     };
     assert_eq!(after_cuts(synced, Some(DiskFault::LostSync)), told(&[b""]));

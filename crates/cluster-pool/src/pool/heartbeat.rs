@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::link::Link;
-use crate::link::parting::StreamCounts;
+use crate::link::drain::StreamCounts;
 use crate::transport::{CloseCode, ConnectionError};
 
 /// How often a question is sent.
@@ -29,11 +29,11 @@ const BUSY: u64 = 64 * 1024;
 const QUESTION: u8 = 1;
 const ANSWER: u8 = 2;
 /// A message about the end of the link.
-pub(super) const PARTING: u8 = 3;
+pub(super) const DRAIN: u8 = 3;
 
 /// The answers received on one link.
 #[derive(Debug, Default)]
-pub(super) struct Pulse {
+pub(super) struct Heartbeat {
     /// The highest number answered.
     answered: AtomicU64,
 }
@@ -44,10 +44,10 @@ fn datagram(kind: u8, number: u64) -> Bytes {
     Bytes::copy_from_slice(&bytes)
 }
 
-impl Pulse {
+impl Heartbeat {
     /// Handles a datagram from the peer: answers a question, notes an answer and ignores anything else.
     pub(super) fn handle(&self, link: &Link, bytes: &[u8]) {
-        if let Some((&PARTING, told)) = bytes.split_first() {
+        if let Some((&DRAIN, told)) = bytes.split_first() {
             // One that is too short is ignored.
             return StreamCounts::decode(told).into_iter().for_each(|told| link.note_drain(told));
         }

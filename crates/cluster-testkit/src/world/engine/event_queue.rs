@@ -43,7 +43,7 @@ impl<T> Ord for Item<T> {
 
 /// Future events, in order of time. Events of the same moment come out in the order in which they were pushed.
 #[derive(Debug)]
-pub(super) struct Agenda<T> {
+pub(super) struct EventQueue<T> {
     /// The events that were in the current bin when it was opened, the earliest last.
     sorted: Vec<Item<T>>,
     /// Events pushed since then for the current bin or an earlier one.
@@ -53,7 +53,7 @@ pub(super) struct Agenda<T> {
     next_number: u64,
 }
 
-impl<T> Default for Agenda<T> {
+impl<T> Default for EventQueue<T> {
     fn default() -> Self {
         Self { sorted: Vec::new(), late: BinaryHeap::new(), bin: 0, far: BTreeMap::new(), next_number: 0 }
     }
@@ -63,7 +63,7 @@ fn bin_of(at: Instant) -> u64 {
     at.since(Instant::ORIGIN).as_nanos() as u64 >> BIN_BITS
 }
 
-impl<T> Agenda<T> {
+impl<T> EventQueue<T> {
     /// The number of events pushed so far.
     pub(super) const fn len_ever(&self) -> u64 {
         self.next_number
@@ -106,7 +106,7 @@ mod tests {
         /// Pushes and pops in any order give the same result as a plain ordered map.
         #[test]
         fn things_come_out_in_order(steps in prop::collection::vec((0_u64..200, any::<bool>()), 0..300)) {
-            let mut agenda = Agenda::default();
+            let mut agenda = EventQueue::default();
             let mut map = BTreeMap::new();
             let mut now = Instant::ORIGIN;
             for (n, (ms, put_in)) in steps.into_iter().enumerate() {
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn nothing_comes_before_its_time_and_the_past_comes_at_once() {
         let at = |ms| Instant::after_origin(Duration::from_millis(ms));
-        let mut agenda = Agenda::default();
+        let mut agenda = EventQueue::default();
         agenda.push(at(1_000), "a");
         assert_eq!(agenda.pop_until(at(999)), None);
         agenda.push(at(500), "b");

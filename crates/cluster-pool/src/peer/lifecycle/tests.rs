@@ -7,15 +7,15 @@ fn at(ms: u64) -> Instant {
     Instant::after_origin(Duration::from_millis(ms))
 }
 
-fn course() -> Course {
-    Course::new(&PeerConfig::default())
+fn course() -> Lifecycle {
+    Lifecycle::new(&PeerConfig::default())
 }
 
 const FIRST: Life = Life::from_raw(1 << 20);
 const SECOND: Life = Life::from_raw(2 << 20);
 
 /// Fails this many attempts, each at the earliest time allowed.
-fn fail(course: &mut Course, mut now: Instant, times: usize) -> Instant {
+fn fail(course: &mut Lifecycle, mut now: Instant, times: usize) -> Instant {
     for _ in 0..times {
         while let Next::Wait(until) = course.next(now, true) {
             now = until;
@@ -188,7 +188,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 /// Asks for the next step and checks the answer.
-fn next_is_right(course: &mut Course, now: Instant, wanted: bool) -> Result<(), TestCaseError> {
+fn next_is_right(course: &mut Lifecycle, now: Instant, wanted: bool) -> Result<(), TestCaseError> {
     let (before, ready_at, life) = (course.state(), course.retry_at(), course.life());
     let busy = matches!(before, PeerState::Connecting | PeerState::Connected);
     match course.next(now, wanted) {

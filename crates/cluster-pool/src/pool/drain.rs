@@ -16,7 +16,7 @@ const AGAIN_MAX: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Returns when the link has ended. For most of a link's life this only waits for it to wind down.
-pub(super) async fn see_off(link: &Link, kind: u8) -> ConnectionError {
+pub(super) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
     link.winding_down().await;
     let mut again = AGAIN_MIN.max(2 * link.rtt());
     let (mut heard_at, mut said) = (Instant::now(), None);

@@ -65,7 +65,7 @@ impl Swim {
         self.own_proof.clone().filter(|_| self.own.state == State::Alive)
     }
 
-    pub(super) fn hear_about_self(&mut self, now: Instant, heard: &Claim, from: &NodeId) {
+    pub(super) fn handle_own_claim(&mut self, now: Instant, heard: &Claim, from: &NodeId) {
         if self.leaving.is_some() || self.rivals.lost {
             return;
         }
@@ -73,7 +73,7 @@ impl Swim {
             // This was refuted, but its sender has not heard the refutation, which may have been lost on a path that
             // was cut.
             if heard.state != State::Alive && !self.config.has(Bug::RefutesOnce) {
-                self.corrections.insert((from.clone(), self.own.node.clone()));
+                self.corrections.due.insert((from.clone(), self.own.node.clone()));
             }
             return;
         }
@@ -88,7 +88,7 @@ impl Swim {
             // No higher incarnation can refute this. Its sender may believe it all the same, so it is sent this node's
             // own claim.
             self.stats.implausible += 1;
-            self.corrections.insert((from.clone(), self.own.node.clone()));
+            self.corrections.due.insert((from.clone(), self.own.node.clone()));
             return;
         }
         match heard.state {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cluster_failure::{Inquest, Knock, LifelineEnd};
+use cluster_failure::{ExitCheck, LifelineEnd, PortProbe};
 use cluster_types::{Claim, Finding, Instant, Life, NodeId, State};
 
 use super::dissemination::Urgency;
@@ -33,12 +33,12 @@ const FIRST_TICK: Duration = Duration::from_millis(5);
 /// Open inquiries to kernels, and the votes that led to verdicts.
 #[derive(Debug, Default)]
 pub(super) struct Deaths {
-    inquests: BTreeMap<NodeId, Inquest>,
+    exit_checks: BTreeMap<NodeId, ExitCheck>,
     /// For each member that failed because of what kernels said: the votes behind the verdict, while they are being
     /// gossiped.
     witnesses: BTreeMap<NodeId, Vec<(Vote, Option<Proof>)>>,
     /// Votes that are needed for a verdict wait until this time, so that several can be sent together.
-    pub(super) told_after: Instant,
+    pub(super) batch_until: Instant,
     /// The pause before the next tick; `None` for the usual one.
     pace: Option<Duration>,
 }
@@ -46,7 +46,7 @@ pub(super) struct Deaths {
 impl Deaths {
     /// When the next conclusion can be drawn, if nothing more is heard.
     pub(super) fn next_deadline(&self) -> Instant {
-        self.inquests.values().filter_map(Inquest::next_deadline).min().unwrap_or(Instant::END)
+        self.exit_checks.values().filter_map(ExitCheck::next_deadline).min().unwrap_or(Instant::END)
     }
 
     /// The pause between this tick and the next.
@@ -58,7 +58,7 @@ impl Deaths {
 
     /// Ends the inquiry about a process that was heard itself. Returns whether there was one.
     pub(super) fn void(&mut self, node: &NodeId) -> bool {
-        self.inquests.remove(node).is_some()
+        self.exit_checks.remove(node).is_some()
     }
 
     /// The vote of one of the accusers behind a verdict.
@@ -74,31 +74,30 @@ impl Swim {
         let is_its = self.view.claim(node).is_some_and(|claim| claim.life == life && claim.state.is_live());
         if is_its && self.leaving.is_none() {
             self.stats.lifelines_ended += 1;
-            let seq = self.next_seq;
-            self.next_seq += 1;
+            let seq = self.rounds.next_seq();
             self.send(now, node, DatagramKind::Ping, seq, None);
-            self.inquire(now, node, self.timeout_for(node, rtt));
-            if let Some(inquest) = self.deaths.inquests.get_mut(node) {
-                inquest.handle_end(now, end);
+            self.check_exit(now, node, self.timeout_for(node, rtt));
+            if let Some(check) = self.deaths.exit_checks.get_mut(node) {
+                check.handle_end(now, end);
                 if self.config.has(Bug::EndConvicts) {
-                    inquest.handle_knock(now, Knock::Refused);
+                    check.handle_port_probe(now, PortProbe::Refused);
                 }
             }
             // If its kernel says nothing, its silence counts from now.
             self.start_round(now, node);
-            self.settle_inquests(now);
+            self.settle_exit_checks(now);
         }
         self.flush(now);
     }
 
-    /// Handles the result of the new connection that [`Output::Knock`] asked for.
-    pub fn handle_knock(&mut self, now: Instant, node: &NodeId, life: Life, knock: Knock) {
+    /// Handles the result of the new connection that [`Output::PortProbe`] asked for.
+    pub fn handle_port_probe(&mut self, now: Instant, node: &NodeId, life: Life, port_probe: PortProbe) {
         let is_its = self.view.claim(node).is_some_and(|claim| claim.life == life);
-        if let Some(inquest) = self.deaths.inquests.get_mut(node).filter(|_| is_its) {
-            inquest.handle_knock(now, knock);
-            self.settle_inquests(now);
+        if let Some(check) = self.deaths.exit_checks.get_mut(node).filter(|_| is_its) {
+            check.handle_port_probe(now, port_probe);
+            self.settle_exit_checks(now);
         }
-        if is_its && knock == Knock::Answered {
+        if is_its && port_probe == PortProbe::Answered {
             // The process answers after all, so it does not hang.
             let contact = self.view.get_mut(node).and_then(MemberRecord::contact_mut);
             contact
@@ -109,23 +108,23 @@ impl Swim {
     }
 
     /// Asks the kernel of a member's machine whether the process is still there.
-    pub(super) fn inquire(&mut self, now: Instant, node: &NodeId, timeout: Duration) {
-        if self.config.lifelines && !self.deaths.inquests.contains_key(node) {
-            self.deaths.inquests.insert(node.clone(), Inquest::new(now, timeout));
-            self.knock(node);
+    pub(super) fn check_exit(&mut self, now: Instant, node: &NodeId, timeout: Duration) {
+        if self.config.lifelines && !self.deaths.exit_checks.contains_key(node) {
+            self.deaths.exit_checks.insert(node.clone(), ExitCheck::new(now, timeout));
+            self.port_probe(node);
         }
     }
 
-    fn knock(&mut self, node: &NodeId) {
+    fn port_probe(&mut self, node: &NodeId) {
         if let Some(claim) = self.view.claim(node) {
-            let knock = Output::Knock { node: node.clone(), life: claim.life, addr: claim.addr };
-            self.emit(knock);
+            let port_probe = Output::PortProbe { node: node.clone(), life: claim.life, addr: claim.addr };
+            self.emit(port_probe);
         }
     }
 
     /// Whether the kernel of a member's machine is being asked.
-    pub(super) fn is_inquired(&self, node: &NodeId) -> bool {
-        self.deaths.inquests.contains_key(node)
+    pub(super) fn in_exit_check(&self, node: &NodeId) -> bool {
+        self.deaths.exit_checks.contains_key(node)
     }
 
     /// How long to wait for the answer to a ping that is sent together with a question to the kernel.
@@ -135,51 +134,51 @@ impl Swim {
     }
 
     /// Draws the conclusions that are due at `now`.
-    pub(super) fn settle_inquests(&mut self, now: Instant) {
-        let again = self.deaths.inquests.iter_mut().filter_map(|(node, i)| i.asks_again(now).then(|| node.clone()));
+    pub(super) fn settle_exit_checks(&mut self, now: Instant) {
+        let again = self.deaths.exit_checks.iter_mut().filter_map(|(node, i)| i.asks_again(now).then(|| node.clone()));
         for node in again.collect::<Vec<_>>() {
-            self.knock(&node);
+            self.port_probe(&node);
         }
         let over: Vec<NodeId> = self
             .deaths
-            .inquests
+            .exit_checks
             .iter()
             .filter(|(_, i)| i.over_at().is_some_and(|at| at <= now))
             .map(|(node, _)| node.clone())
             .collect();
         for node in over {
-            let Some(inquest) = self.deaths.inquests.remove(&node) else { continue };
-            let finding = inquest.finding();
+            let Some(check) = self.deaths.exit_checks.remove(&node) else { continue };
+            let finding = check.finding();
             if let Some(known) = self.view.get_mut(&node) {
                 known.ensure_contact().finding = finding;
             }
             if finding == Some(Finding::ProcessEnded) {
                 // The vote's `unanswered` tells others how long the path is.
-                self.accuse_because(now, &node, now - inquest.timeout(), Helpers::default(), true);
+                self.accuse_because(now, &node, now - check.timeout(), Helpers::default(), true);
             }
         }
     }
 
     /// Gossips a vote that cites a kernel. This node's own vote goes to all linked members, if this node is one of
     /// those that do this. The votes of others go to a few members, as far as they are needed.
-    pub(super) fn tell_end(&mut self, now: Instant, subject: &NodeId, accuser: &NodeId) {
+    pub(super) fn gossip_exit(&mut self, now: Instant, subject: &NodeId, accuser: &NodeId) {
         let news = News::Vote { subject: subject.clone(), accuser: accuser.clone() };
         let known =
             self.view.get(subject).and_then(MemberRecord::contact).map_or(0, |contact| contact.suspicion.ended.len());
         self.queue.push(Rank::Membership, news);
         let urgency = match *accuser == self.own.node {
-            true if self.tells_everybody_of(subject) => Urgency::Everybody,
+            true if self.announces_exit_of(subject) => Urgency::Everybody,
             // A single vote is sent with the next tick, and so are votes beyond those that a verdict needs.
             _ if known == WITNESSES => Urgency::Soon,
             _ => Urgency::None,
         };
         self.urgency = self.urgency.max(urgency);
-        self.hurry(now);
+        self.speed_up_gossip(now);
     }
 
     /// Makes the next gossip ticks come soon. If members die one after the other, the ticks are not sped up again
     /// before they are back at their usual pace.
-    fn hurry(&mut self, now: Instant) {
+    fn speed_up_gossip(&mut self, now: Instant) {
         // There are no ticks without news, however fast the last ones were.
         let at_rest = self.deaths.pace.is_none() || self.timers.next_gossip <= now;
         if at_rest {
@@ -192,7 +191,7 @@ impl Swim {
     /// within the same millisecond, and two votes are enough. So only the first three observers do it, and the first
     /// observer on another machine. The other votes travel from member to member, and are only needed if those few
     /// cannot speak.
-    fn tells_everybody_of(&self, subject: &NodeId) -> bool {
+    fn announces_exit_of(&self, subject: &NodeId) -> bool {
         let observers = self.plan.observers_of(subject);
         let first = observers.first().and_then(|node| self.host_of(node));
         let elsewhere = observers.iter().find(|node| self.host_of(node) != first);
@@ -249,17 +248,17 @@ impl Swim {
     }
 
     /// The votes behind a verdict, so that nodes that have not heard them can reach it as well.
-    pub(super) fn words_of_witnesses(&self, now: Instant, subject: &NodeId) -> Vec<(Vote, Option<Proof>)> {
+    pub(super) fn witness_votes(&self, now: Instant, subject: &NodeId) -> Vec<(Vote, Option<Proof>)> {
         let Some(contact) = self.view.get(subject).and_then(MemberRecord::contact) else { return Vec::new() };
         let witnesses = self.witnesses(subject, &contact.suspicion).unwrap_or_default();
         let words = witnesses.into_iter().filter_map(|accuser| contact.suspicion.vote_of(accuser, now));
-        words.filter(|(vote, proof)| vote.accuser == self.own.node || self.can_tell(proof.as_ref())).collect()
+        words.filter(|(vote, proof)| vote.accuser == self.own.node || self.can_relay(proof.as_ref())).collect()
     }
 
     /// How often each of the votes behind a verdict was gossiped, at least.
-    pub(super) fn times_told(&self, subject: &NodeId, witnesses: &[(Vote, Option<Proof>)]) -> u32 {
+    pub(super) fn times_sent(&self, subject: &NodeId, witnesses: &[(Vote, Option<Proof>)]) -> u32 {
         let news = |vote: &Vote| News::Vote { subject: subject.clone(), accuser: vote.accuser.clone() };
-        witnesses.iter().map(|(vote, _)| self.queue.times_told(&news(vote))).min().unwrap_or(0)
+        witnesses.iter().map(|(vote, _)| self.queue.times_sent(&news(vote))).min().unwrap_or(0)
     }
 
     /// Gossips a verdict in the form of the votes behind it, which were sent `told` times before.
@@ -270,7 +269,7 @@ impl Swim {
         self.queue.remove(&News::Claim(subject.clone()));
         for (vote, _) in &witnesses {
             let news = News::Vote { subject: subject.clone(), accuser: vote.accuser.clone() };
-            self.queue.push_told(Rank::Membership, news, told);
+            self.queue.push_sent(Rank::Membership, news, told);
         }
         self.deaths.witnesses.insert(subject.clone(), witnesses);
         self.urgency = self.urgency.max(Urgency::Soon);

@@ -90,7 +90,7 @@ pub(crate) trait Sender: Sync {
 
 /// The memory of one router or client.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct ReadBudget {
     pub(crate) limits: ReadLimits,
     all: Arc<Semaphore>,
     /// By certificate identity. Entries of senders that have gone are removed when there are many.
@@ -107,13 +107,13 @@ pub(crate) struct Reservation {
     _of_sender: OwnedSemaphorePermit,
 }
 
-impl Default for Room {
+impl Default for ReadBudget {
     fn default() -> Self {
         Self::new(ReadLimits::default())
     }
 }
 
-impl Room {
+impl ReadBudget {
     pub(crate) fn new(limits: ReadLimits) -> Self {
         let all = Arc::new(Semaphore::new(units(limits.bytes_max) as usize));
         Self { limits, all, senders: DashMap::default() }

@@ -26,7 +26,7 @@ const LIFELINES_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lines of all agents that may wait to be read: 64 agents with a burst of 64 events.
 const LINES_MAX: usize = 4_096;
 
-pub(super) struct Story {
+pub(super) struct DemoRun {
     args: DemoArgs,
     pki: PathBuf,
     started: Instant,
@@ -67,7 +67,7 @@ impl Ledger {
 
     /// The earliest and the latest first report of `event` about `node` among `reporters`; `None` until all have
     /// reported it.
-    fn all_said(&self, reporters: &BTreeSet<usize>, event: &str, node: &str) -> Option<(Instant, Instant)> {
+    fn report_span(&self, reporters: &BTreeSet<usize>, event: &str, node: &str) -> Option<(Instant, Instant)> {
         let first = |reporter: &usize| {
             let said = |r: &&(usize, String, String, Instant)| r.0 == *reporter && r.1 == event && r.2 == node;
             self.reports.iter().find(said).map(|report| report.3)
@@ -90,7 +90,7 @@ fn why(finding: Option<&str>) -> &'static str {
     }
 }
 
-impl Story {
+impl DemoRun {
     pub(super) fn new(args: DemoArgs, pki: PathBuf) -> Self {
         let (sender, heard) = mpsc::channel(LINES_MAX);
         let started = Instant::now();
@@ -115,9 +115,9 @@ impl Story {
         let nodes = self.args.nodes;
         let mut figures = Figures { demo: "ok", nodes, ..Figures::default() };
         figures.joined_ms = self.meet(nodes).await?;
-        (figures.failed_first_ms, figures.failed_all_ms) = self.lose_one().await?;
+        (figures.failed_first_ms, figures.failed_all_ms) = self.fail_one().await?;
         figures.finding = self.ledger.finding.clone();
-        figures.left_all_ms = self.part_from_one().await?;
+        figures.left_all_ms = self.leave_one().await?;
         if !self.args.keep {
             self.close_down().await?;
         }
@@ -142,7 +142,7 @@ impl Story {
         for place in 0..self.agents.len() {
             let others: BTreeSet<usize> = everybody.iter().copied().filter(|other| *other != place).collect();
             let name = self.agents[place].name.clone();
-            let met = self.until_all_say(&others, "joined", &name, MEET_TIMEOUT).await?;
+            let met = self.await_reports(&others, "joined", &name, MEET_TIMEOUT).await?;
             last = last.max(met.1);
         }
         let took = millis(last - self.started);
@@ -191,7 +191,7 @@ impl Story {
         Ok(())
     }
 
-    async fn lose_one(&mut self) -> Result<(u64, u64), Failure> {
+    async fn fail_one(&mut self) -> Result<(u64, u64), Failure> {
         let place = self.agents.len() - 1;
         let name = self.agents[place].name.clone();
         self.await_lifelines().await?;
@@ -205,7 +205,7 @@ impl Story {
         let killed = Instant::now();
         self.agents[place].signal(signal);
         let survivors: BTreeSet<usize> = (0..place).collect();
-        let (first, last) = self.until_all_say(&survivors, "failed", &name, NOTICE_TIMEOUT).await?;
+        let (first, last) = self.await_reports(&survivors, "failed", &name, NOTICE_TIMEOUT).await?;
         let (first, last) = (millis(first - killed), millis(last - killed));
         self.say(&format!("{name} is reported failed by the first after {first} ms, by all after {last} ms"));
         self.say(why(self.ledger.finding.as_deref()));
@@ -216,7 +216,7 @@ impl Story {
         Ok((first, last))
     }
 
-    async fn part_from_one(&mut self) -> Result<u64, Failure> {
+    async fn leave_one(&mut self) -> Result<u64, Failure> {
         let place = self.agents.len() - 2;
         let name = self.agents[place].name.clone();
         self.say(&format!("telling {name} to leave (SIGTERM)"));
@@ -224,7 +224,7 @@ impl Story {
         let told = Instant::now();
         self.agents[place].signal(Signal::TERM);
         let others: BTreeSet<usize> = (0..place).collect();
-        let (_, last) = self.until_all_say(&others, "left", &name, LEAVE_TIMEOUT).await?;
+        let (_, last) = self.await_reports(&others, "left", &name, LEAVE_TIMEOUT).await?;
         let took = millis(last - told);
         self.agents[place].wait(LEAVE_TIMEOUT).await.map_err(Failure::new)?;
         self.say(&format!("{name} left and ended; everybody saw it after {took} ms"));
@@ -245,7 +245,7 @@ impl Story {
         Ok(())
     }
 
-    async fn until_all_say(
+    async fn await_reports(
         &mut self,
         reporters: &BTreeSet<usize>,
         event: &str,
@@ -254,7 +254,7 @@ impl Story {
     ) -> Result<(Instant, Instant), Failure> {
         let deadline = Instant::now() + timeout;
         loop {
-            if let Some(times) = self.ledger.all_said(reporters, event, node) {
+            if let Some(times) = self.ledger.report_span(reporters, event, node) {
                 return Ok(times);
             }
             self.next_line(deadline, &format!("everybody to report {node} {event}")).await?;
@@ -278,7 +278,7 @@ impl Story {
     }
 
     /// Kills every agent that is still running.
-    pub(super) async fn end_everybody(&mut self) {
+    pub(super) async fn kill_all(&mut self) {
         for agent in &mut self.agents {
             agent.signal(Signal::KILL);
             // Killed on purpose, so the exit code does not matter.
@@ -307,8 +307,8 @@ mod tests {
             let line = serde_json::json!({ "event": event, "node": node, "evidence": { "finding": event } });
             ledger.note(&Heard { agent, line, at: at(second) }, "r");
         }
-        assert_eq!(ledger.all_said(&[0, 1].into(), "failed", "x"), Some((at(2), at(3))));
-        assert_eq!(ledger.all_said(&[0, 2].into(), "failed", "x"), None);
+        assert_eq!(ledger.report_span(&[0, 1].into(), "failed", "x"), Some((at(2), at(3))));
+        assert_eq!(ledger.report_span(&[0, 2].into(), "failed", "x"), None);
         assert_eq!(ledger.false_failures, ["r declared y failed, which was alive"]);
         assert_eq!(ledger.finding.as_deref(), Some("failed"));
     }

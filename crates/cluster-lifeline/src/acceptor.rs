@@ -15,7 +15,7 @@ use mio::{Events, Interest, Poll, Token};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::descriptors::leave_table;
-use crate::visitors::{Usher, Visitors, Way, Word};
+use crate::visitors::{Forwarder, Magic, Visitors, Way};
 use crate::wire::{Ends, Keys, QUESTION_LEN};
 
 /// Maximum number of connections: some hundred observers, plus unidentified peers.
@@ -28,7 +28,7 @@ const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 const LISTENER: Token = Token(usize::MAX);
-const BELL: Token = Token(usize::MAX - 1);
+const WAKER: Token = Token(usize::MAX - 1);
 
 /// The peers that may hold lifelines.
 #[derive(Debug, Default)]
@@ -46,16 +46,16 @@ impl Known {
 
 /// Keeps the lifelines that other processes hold to this one open, until it is dropped or the process ends.
 #[derive(Debug)]
-pub struct Keeper {
+pub struct Acceptor {
     addr: SocketAddr,
     known: Arc<Known>,
     threads: Vec<JoinHandle<()>>,
     /// A datagram to this address wakes the thread. Other ways to wake it use a file descriptor, whose number means
     /// something else in the thread's own table.
-    bell: SocketAddr,
+    waker: SocketAddr,
 }
 
-impl Keeper {
+impl Acceptor {
     /// Listens on this address.
     ///
     /// # Errors
@@ -68,17 +68,17 @@ impl Keeper {
     /// Must be called within a tokio runtime.
     ///
     /// ```
-    /// use cluster_lifeline::{Keeper, Visitors, Word};
+    /// use cluster_lifeline::{Acceptor, Visitors, Magic};
     /// use tokio::io::{AsyncReadExt, AsyncWriteExt};
     /// use tokio::net::TcpStream;
     ///
-    /// const BACKUPS: Word = *b"backups?";
+    /// const BACKUPS: Magic = *b"backups?";
     ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> std::io::Result<()> {
     /// let any_port = ([127, 0, 0, 1], 0).into();
-    /// let (keeper, visitors): (Keeper, Visitors) = Keeper::listen_with_visitors(any_port, BACKUPS)?;
-    /// let mut client = TcpStream::connect(keeper.addr()).await?;
+    /// let (acceptor, visitors): (Acceptor, Visitors) = Acceptor::listen_with_visitors(any_port, BACKUPS)?;
+    /// let mut client = TcpStream::connect(acceptor.addr()).await?;
     /// client.write_all(b"backups?newest").await?;
     ///
     /// let visitor = visitors.next().await?;
@@ -92,7 +92,7 @@ impl Keeper {
     ///
     /// # Errors
     /// As for [`listen`](Self::listen), or if no file descriptor is free.
-    pub fn listen_with_visitors(addr: SocketAddr, word: Word) -> io::Result<(Self, Visitors)> {
+    pub fn listen_with_visitors(addr: SocketAddr, word: Magic) -> io::Result<(Self, Visitors)> {
         let (visitors, way) = Visitors::new(word)?;
         Ok((Self::begin(addr, Some(way))?, visitors))
     }
@@ -104,8 +104,8 @@ impl Keeper {
             leave_table(its_way.as_ref().and_then(Way::number));
             // Drop this thread's reference to the shared socket before the starting thread drops its own. The last one
             // closes the descriptor, which must happen in the table of all other threads.
-            let usher = its_way.map(Way::enter).transpose();
-            match usher.and_then(|usher| Kept::listen(addr, usher)) {
+            let forwarder = its_way.map(Way::enter).transpose();
+            match forwarder.and_then(|forwarder| Worker::listen(addr, forwarder)) {
                 Ok((kept, addrs)) => {
                     // The starting thread waits for this.
                     let _ = bound.send(Ok(addrs));
@@ -117,15 +117,15 @@ impl Keeper {
         })?;
         let outcome = is_bound.recv().unwrap_or_else(|_gone| Err(io::Error::other("the thread has ended")));
         drop(way);
-        let (addr, bell) = outcome?;
-        let mut keeper = Self { addr, known, threads: vec![keeps], bell };
+        let (addr, waker) = outcome?;
+        let mut acceptor = Self { addr, known, threads: vec![keeps], waker };
         // This thread exits after the other one. It shares the files and signals of the process.
-        keeper.threads.push(spawn("lifelines-last", &keeper.known, |known| {
+        acceptor.threads.push(spawn("lifelines-last", &acceptor.known, |known| {
             while !known.over.load(Ordering::Relaxed) {
                 std::thread::park();
             }
         })?);
-        Ok(keeper)
+        Ok(acceptor)
     }
 
     /// Where it listens.
@@ -145,13 +145,13 @@ impl Keeper {
     }
 }
 
-impl Drop for Keeper {
+impl Drop for Acceptor {
     /// Closes all lifelines. To their holders this looks like the end of the process, unless they hear from it
     /// otherwise.
     fn drop(&mut self) {
         self.known.over.store(true, Ordering::Relaxed);
         // If this fails, the thread notices by itself within a second.
-        drop(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|from| from.send_to(&[0], self.bell)));
+        drop(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|from| from.send_to(&[0], self.waker)));
         for thread in self.threads.drain(..) {
             thread.thread().unpark();
             // A thread that panicked has already closed its connections.
@@ -189,25 +189,25 @@ struct Line {
 }
 
 /// The state of the lifeline thread.
-struct Kept {
+struct Worker {
     poll: Poll,
     listener: mio::net::TcpListener,
-    bell: mio::net::UdpSocket,
+    waker: mio::net::UdpSocket,
     lines: BTreeMap<usize, Line>,
     next: usize,
     /// Passes on connections for another part of the process.
-    usher: Option<Usher>,
+    forwarder: Option<Forwarder>,
 }
 
-impl Kept {
+impl Worker {
     /// Returns the address it listens on, and the one that wakes it.
-    fn listen(addr: SocketAddr, usher: Option<Usher>) -> io::Result<(Self, (SocketAddr, SocketAddr))> {
+    fn listen(addr: SocketAddr, forwarder: Option<Forwarder>) -> io::Result<(Self, (SocketAddr, SocketAddr))> {
         let mut listener = mio::net::TcpListener::from_std(listener(addr)?);
-        let mut bell = mio::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into())?;
-        let (poll, addrs) = (Poll::new()?, (listener.local_addr()?, bell.local_addr()?));
+        let mut waker = mio::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into())?;
+        let (poll, addrs) = (Poll::new()?, (listener.local_addr()?, waker.local_addr()?));
         poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
-        poll.registry().register(&mut bell, BELL, Interest::READABLE)?;
-        Ok((Self { poll, listener, bell, lines: BTreeMap::new(), next: 0, usher }, addrs))
+        poll.registry().register(&mut waker, WAKER, Interest::READABLE)?;
+        Ok((Self { poll, listener, waker, lines: BTreeMap::new(), next: 0, forwarder }, addrs))
     }
 
     fn run(mut self, known: &Known) {
@@ -220,10 +220,10 @@ impl Kept {
             for token in ready {
                 if token == LISTENER {
                     self.accept();
-                } else if token == BELL {
+                } else if token == WAKER {
                     // This only wakes the thread; the loop condition checks why.
-                    while self.bell.recv(&mut [0]).is_ok() {}
-                } else if let Some(is_known) = self.hand_on(token.0) {
+                    while self.waker.recv(&mut [0]).is_ok() {}
+                } else if let Some(is_known) = self.forward(token.0) {
                     if is_known {
                         self.lines.remove(&token.0);
                     }
@@ -238,19 +238,19 @@ impl Kept {
 
     /// Passes on a connection for another part of the process. Returns `true` if it was passed on, `false` if its word
     /// is still incomplete, and `None` if it is not such a connection.
-    fn hand_on(&mut self, line: usize) -> Option<bool> {
-        let (usher, line) = (self.usher.as_ref()?, self.lines.get_mut(&line)?);
+    fn forward(&mut self, line: usize) -> Option<bool> {
+        let (forwarder, line) = (self.forwarder.as_ref()?, self.lines.get_mut(&line)?);
         if line.asks_until.is_none() || !line.question.is_empty() {
             return None;
         }
-        let mut word = Word::default();
+        let mut word = Magic::default();
         let come = line.stream.peek(&mut word).ok().filter(|come| *come > 0)?;
-        if word[..come] != usher.word[..come] {
+        if word[..come] != forwarder.word[..come] {
             return None;
         }
         let is_complete = come == word.len();
         if is_complete && self.poll.registry().deregister(&mut line.stream).is_ok() {
-            usher.hand_on(&line.stream);
+            forwarder.forward(&line.stream);
         }
         Some(is_complete)
     }

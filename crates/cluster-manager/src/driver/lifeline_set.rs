@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cluster_failure::{Knock, LifelineEnd};
+use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_lifeline::Keys;
 use cluster_pool::Link;
 use cluster_pool::link::LinkId;
@@ -31,20 +31,20 @@ const MISSING_AFTER: Duration = Duration::from_secs(1);
 
 /// What a kernel reports about a life of a member.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Word {
+pub(super) enum Report {
     Ended(LifelineEnd),
-    Knocked(Knock),
+    PortProbed(PortProbe),
 }
 
 /// A report, with the member and life that it is about.
-type News = (NodeId, Life, Word);
+type News = (NodeId, Life, Report);
 
 /// The number of lifelines that are held, and of those that have failed for too long.
 type Counts = Arc<[AtomicUsize; 2]>;
 
 /// The kernels' reports, and the lifelines that deliver them.
 #[derive(Debug)]
-pub(super) struct Kernels {
+pub(super) struct LifelineSet {
     lifelines: OwnLifelines,
     /// The keys that both ends of each link share: they admit a lifeline to this process.
     admitted: BTreeMap<NodeId, (LinkId, Keys)>,
@@ -65,7 +65,7 @@ struct Lifeline {
     _guard: DropGuard,
 }
 
-impl Kernels {
+impl LifelineSet {
     pub(super) fn new(lifelines: OwnLifelines) -> Self {
         let (sender, news) = mpsc::channel(NEWS_MAX);
         Self {
@@ -80,7 +80,7 @@ impl Kernels {
     }
 }
 
-impl Kernels {
+impl LifelineSet {
     /// The number of lifelines that are held, and of those that cannot be.
     pub(super) fn count(&self) -> (usize, usize) {
         let [held, missing] = &*self.counts;
@@ -162,17 +162,17 @@ impl Driver {
         }
     }
 
-    pub(super) fn spawn_knock(&self, node: NodeId, life: Life, addr: SocketAddr) {
+    pub(super) fn spawn_port_probe(&self, node: NodeId, life: Life, addr: SocketAddr) {
         let Some(lifelines) = self.kernels.lifelines.clone() else { return };
         let news = self.kernels.sender.clone();
         let also_at = self.engine.swim().member(&node).and_then(|member| member.claim.facts.also_at());
         self.spawner.spawn(Box::pin(self.tasks.track_future(async move {
-            let knock = match (lifelines.knock(addr).await, also_at) {
-                (Knock::Unanswered, Some(second)) => lifelines.knock(second).await,
-                (knock, _) => knock,
+            let port_probe = match (lifelines.port_probe(addr).await, also_at) {
+                (PortProbe::Unanswered, Some(second)) => lifelines.port_probe(second).await,
+                (port_probe, _) => port_probe,
             };
             // If the loop is gone, no one needs the result.
-            let _ = news.send((node, life, Word::Knocked(knock))).await;
+            let _ = news.send((node, life, Report::PortProbed(port_probe))).await;
         })));
     }
 }
@@ -198,7 +198,7 @@ async fn hold(
                 drop(held);
                 // A device between the two may cut it again and again.
                 pause = pause.max(Duration::from_secs(1));
-                if news.send((node.clone(), life, Word::Ended(end))).await.is_err() {
+                if news.send((node.clone(), life, Report::Ended(end))).await.is_err() {
                     return;
                 }
             }

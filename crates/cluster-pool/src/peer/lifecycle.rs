@@ -121,7 +121,7 @@ enum Phase {
 }
 
 #[derive(Debug)]
-pub(super) struct Course {
+pub(super) struct Lifecycle {
     phase: Phase,
     backoff: Backoff,
     breaker: CircuitBreaker,
@@ -133,7 +133,7 @@ pub(super) struct Course {
     events: Vec<PeerEvent>,
 }
 
-impl Course {
+impl Lifecycle {
     pub(super) fn new(config: &PeerConfig) -> Self {
         Self {
             phase: Phase::Idle,

@@ -10,18 +10,18 @@ use tokio::io::{AsyncRead, ReadBuf};
 use crate::transport::{CloseCode, RecvHalf};
 
 /// Yields the bytes that were read ahead, then the rest of the stream.
-pub(super) struct Ahead {
+pub(super) struct ReadAhead {
     read: Bytes,
     rest: Box<dyn RecvHalf>,
 }
 
-impl Ahead {
+impl ReadAhead {
     pub(super) const fn new(read: Bytes, rest: Box<dyn RecvHalf>) -> Self {
         Self { read, rest }
     }
 }
 
-impl AsyncRead for Ahead {
+impl AsyncRead for ReadAhead {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.read.is_empty() {
             return Pin::new(&mut *self.rest).poll_read(cx, buf);
@@ -33,7 +33,7 @@ impl AsyncRead for Ahead {
     }
 }
 
-impl RecvHalf for Ahead {
+impl RecvHalf for ReadAhead {
     fn stop(&mut self, code: CloseCode) {
         self.rest.stop(code);
     }

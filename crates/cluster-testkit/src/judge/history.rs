@@ -50,7 +50,7 @@ impl<'a> ByPair<'a> {
 
 /// What a node believes about another from some moment on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Held {
+pub(super) struct Belief {
     pub(super) at: u64,
     /// `None` when a new process has started and knows nothing yet, or after the member was forgotten.
     pub(super) state: Option<State>,
@@ -59,12 +59,12 @@ pub(super) struct Held {
 
 /// What each node believed about each other over time.
 #[derive(Debug)]
-pub(super) struct Story {
-    held: BTreeMap<(usize, usize), Vec<Held>>,
+pub(super) struct History {
+    held: BTreeMap<(usize, usize), Vec<Belief>>,
     lives: Vec<Vec<Life>>,
 }
 
-impl Story {
+impl History {
     pub(super) fn of(truth: &Truth, world: &impl World, reports: &[Reported]) -> Self {
         let lives = (0..truth.nodes()).map(|node| world.lives(node)).collect();
         let mut story = Self { held: BTreeMap::new(), lives };
@@ -75,7 +75,7 @@ impl Story {
                 EventKind::Joined(_) | EventKind::Alive(_) => Some(State::Alive),
                 _ => Some(member.state()),
             };
-            let held = Held { at: ms(reported), state, life: Some(member.claim.life) };
+            let held = Belief { at: ms(reported), state, life: Some(member.claim.life) };
             story.held.entry((reported.by, about)).or_default().push(held);
         }
         for node in 0..truth.nodes() {
@@ -90,7 +90,7 @@ impl Story {
     fn forget(&mut self, by: usize, at: u64) {
         for (_, held) in self.held.range_mut((by, 0)..(by + 1, 0)) {
             let place = held.partition_point(|held| held.at < at);
-            held.insert(place, Held { at, state: None, life: None });
+            held.insert(place, Belief { at, state: None, life: None });
         }
     }
 
@@ -100,13 +100,13 @@ impl Story {
     }
 
     /// The same, with the time of the change and the life.
-    pub(super) fn last(&self, by: usize, about: usize, at: u64) -> Option<Held> {
+    pub(super) fn last(&self, by: usize, about: usize, at: u64) -> Option<Belief> {
         let held = self.held.get(&(by, about))?;
         held[..held.partition_point(|held| held.at <= at)].last().copied()
     }
 
     /// The changes in what a node believed about another within a span, in order.
-    pub(super) fn changes(&self, by: usize, about: usize, from: u64, to: u64) -> &[Held] {
+    pub(super) fn changes(&self, by: usize, about: usize, from: u64, to: u64) -> &[Belief] {
         let Some(held) = self.held.get(&(by, about)) else { return &[] };
         let (first, last) = (held.partition_point(|h| h.at < from), held.partition_point(|h| h.at <= to));
         &held[first..last.max(first)]

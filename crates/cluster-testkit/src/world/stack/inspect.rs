@@ -118,7 +118,7 @@ impl StackWorld {
 
     /// Whether every running node considers every other running node alive.
     #[must_use]
-    pub fn everybody_knows_everybody(&self) -> bool {
+    pub fn is_converged(&self) -> bool {
         let running = self.running();
         running.iter().all(|&i| running.iter().all(|&j| self.state(i, j) == Some(State::Alive)))
     }

@@ -226,10 +226,10 @@ fn an_observer_probes_a_suspected_subject_at_once() {
     let mut hand = Hand::with(&["a", "b", "x"]);
     hand.pass(ms(10_000), &["a", "b", "x"]);
     hand.read();
-    hand.hear_vote("a", alive("x"), "a", ms(1_000));
+    hand.handle_vote("a", alive("x"), "a", ms(1_000));
     let pinged = |hand: &mut Hand| hand.sent().iter().filter(|(to, d)| to == "x" && d.kind == Ping).count();
     assert_eq!(pinged(&mut hand), 1);
-    hand.hear_vote("b", alive("x"), "b", ms(1_000));
+    hand.handle_vote("b", alive("x"), "b", ms(1_000));
     assert_eq!(pinged(&mut hand), 0, "once for each suspicion");
 }
 

@@ -34,7 +34,7 @@ pub enum LifelineEnd {
 
 /// The result of a new connection to the port on which the process listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Knock {
+pub enum PortProbe {
     /// Refused at once: no process listens there.
     Refused,
     /// Accepted by the kernel. That says nothing about the process.
@@ -55,21 +55,21 @@ const AGAIN_AFTER: Duration = Duration::from_millis(1);
 /// process.
 ///
 /// ```
-/// use cluster_failure::{Inquest, Knock, LifelineEnd};
+/// use cluster_failure::{ExitCheck, PortProbe, LifelineEnd};
 /// use cluster_types::{Finding, Instant};
 /// use std::time::Duration;
 ///
 /// let (now, timeout) = (Instant::ORIGIN, Duration::from_millis(300));
-/// let mut inquest = Inquest::new(now, timeout);
+/// let mut inquest = ExitCheck::new(now, timeout);
 /// inquest.handle_end(now, LifelineEnd::Closed);
-/// inquest.handle_knock(now, Knock::Refused);
+/// inquest.handle_port_probe(now, PortProbe::Refused);
 /// assert_eq!(inquest.finding(), Some(Finding::ProcessEnded));
 /// assert_eq!(inquest.over_at(), Some(now + timeout), "until then it may still answer");
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Inquest {
+pub struct ExitCheck {
     end: Option<LifelineEnd>,
-    knock: Option<Knock>,
+    port_probe: Option<PortProbe>,
     began: Instant,
     timeout: Duration,
     /// When to try the next connection, and how many retries there were.
@@ -77,29 +77,29 @@ pub struct Inquest {
     asked_again: u32,
 }
 
-impl Inquest {
+impl ExitCheck {
     /// Starts at `now`, when a ping has just been sent. `timeout` is the time allowed for its answer.
     #[must_use]
     pub const fn new(now: Instant, timeout: Duration) -> Self {
-        Self { end: None, knock: None, began: now, timeout, again_at: None, asked_again: 0 }
+        Self { end: None, port_probe: None, began: now, timeout, again_at: None, asked_again: 0 }
     }
 
     /// A lifeline ended. If there were several, the one with the strongest evidence counts.
     pub fn handle_end(&mut self, now: Instant, end: LifelineEnd) {
         self.end = self.end.max(Some(end));
-        if let Some(knock) = self.knock.take() {
-            self.handle_knock(now, knock);
+        if let Some(port_probe) = self.port_probe.take() {
+            self.handle_port_probe(now, port_probe);
         }
     }
 
     /// The result of a connection attempt.
-    pub fn handle_knock(&mut self, now: Instant, knock: Knock) {
+    pub fn handle_port_probe(&mut self, now: Instant, port_probe: PortProbe) {
         let may_be_closing = self.end == Some(LifelineEnd::Closed) && now < self.began + CLOSES_WITHIN;
-        if knock == Knock::Taken && may_be_closing {
+        if port_probe == PortProbe::Taken && may_be_closing {
             self.again_at = Some(now + AGAIN_AFTER * 2_u32.pow(self.asked_again.min(6)));
             self.asked_again += 1;
         } else {
-            self.knock = Some(knock);
+            self.port_probe = Some(port_probe);
         }
     }
 
@@ -123,18 +123,18 @@ impl Inquest {
     /// When the inquest is complete: the ping has had its time. `None` until there is a conclusive connection attempt.
     #[must_use]
     pub fn over_at(&self) -> Option<Instant> {
-        self.knock.map(|_| self.began + self.timeout)
+        self.port_probe.map(|_| self.began + self.timeout)
     }
 
     /// The conclusion, valid once the inquest [is over](Self::over_at). `None` if the signs contradict each other, as
     /// when a device in between answers for the machine.
     #[must_use]
     pub fn finding(&self) -> Option<Finding> {
-        match (self.knock?, self.end) {
-            (Knock::Refused, Some(LifelineEnd::Closed)) => Some(Finding::ProcessEnded),
-            (Knock::Refused | Knock::Answered, _) => None,
-            (Knock::Taken, _) => Some(Finding::ProcessHangs),
-            (Knock::Unanswered, _) => Some(Finding::MachineSilent),
+        match (self.port_probe?, self.end) {
+            (PortProbe::Refused, Some(LifelineEnd::Closed)) => Some(Finding::ProcessEnded),
+            (PortProbe::Refused | PortProbe::Answered, _) => None,
+            (PortProbe::Taken, _) => Some(Finding::ProcessHangs),
+            (PortProbe::Unanswered, _) => Some(Finding::MachineSilent),
         }
     }
 }
@@ -147,13 +147,13 @@ mod tests {
         Instant::after_origin(Duration::from_millis(ms))
     }
 
-    fn finding(ends: &[LifelineEnd], knock: Knock) -> Option<Finding> {
-        let mut inquest = Inquest::new(at(0), Duration::from_millis(5));
+    fn finding(ends: &[LifelineEnd], port_probe: PortProbe) -> Option<Finding> {
+        let mut inquest = ExitCheck::new(at(0), Duration::from_millis(5));
         ends.iter().for_each(|end| inquest.handle_end(at(0), *end));
         while inquest.over_at().is_none() {
             let now = inquest.next_deadline().unwrap_or(at(1));
             inquest.asks_again(now);
-            inquest.handle_knock(now, knock);
+            inquest.handle_port_probe(now, port_probe);
         }
         inquest.finding()
     }
@@ -163,42 +163,44 @@ mod tests {
     fn only_an_orderly_end_and_a_refusal_together_are_a_death() {
         use Finding::{MachineSilent, ProcessEnded, ProcessHangs};
         use LifelineEnd::{Broken, Closed};
-        let by_end = |ends: &[LifelineEnd]| [Knock::Refused, Knock::Taken, Knock::Unanswered].map(|k| finding(ends, k));
+        let by_end = |ends: &[LifelineEnd]| {
+            [PortProbe::Refused, PortProbe::Taken, PortProbe::Unanswered].map(|k| finding(ends, k))
+        };
         assert_eq!(by_end(&[Closed]), [Some(ProcessEnded), Some(ProcessHangs), Some(MachineSilent)]);
-        assert_eq!(finding(&[Closed], Knock::Answered), None, "it runs");
+        assert_eq!(finding(&[Closed], PortProbe::Answered), None, "it runs");
         for ends in [&[][..], &[Broken]] {
             assert_eq!(by_end(ends), [None, Some(ProcessHangs), Some(MachineSilent)], "{ends:?}");
         }
-        assert_eq!(finding(&[Closed, Broken], Knock::Refused), Some(ProcessEnded), "in whatever order they come");
-        assert_eq!(finding(&[Broken, Closed], Knock::Refused), Some(ProcessEnded));
+        assert_eq!(finding(&[Closed, Broken], PortProbe::Refused), Some(ProcessEnded), "in whatever order they come");
+        assert_eq!(finding(&[Broken, Closed], PortProbe::Refused), Some(ProcessEnded));
     }
 
     #[test]
     fn it_lasts_until_the_ping_had_its_time_and_the_kernel_was_asked() {
-        let mut inquest = Inquest::new(at(100), Duration::from_millis(5));
+        let mut inquest = ExitCheck::new(at(100), Duration::from_millis(5));
         inquest.handle_end(at(100), LifelineEnd::Closed);
         assert_eq!((inquest.over_at(), inquest.finding()), (None, None), "nobody has knocked");
-        inquest.handle_knock(at(101), Knock::Refused);
+        inquest.handle_port_probe(at(101), PortProbe::Refused);
         assert_eq!((inquest.over_at(), inquest.finding()), (Some(at(105)), Some(Finding::ProcessEnded)));
     }
 
     /// The kernel has closed the lifeline but not yet the port. The two signs can arrive in either order.
     #[test]
     fn a_kernel_that_is_still_closing_is_asked_again() {
-        for knock_first in [false, true] {
-            let mut inquest = Inquest::new(at(0), Duration::from_millis(5));
-            if knock_first {
-                inquest.handle_knock(at(0), Knock::Taken);
+        for probe_first in [false, true] {
+            let mut inquest = ExitCheck::new(at(0), Duration::from_millis(5));
+            if probe_first {
+                inquest.handle_port_probe(at(0), PortProbe::Taken);
                 inquest.handle_end(at(0), LifelineEnd::Closed);
             } else {
                 inquest.handle_end(at(0), LifelineEnd::Closed);
-                inquest.handle_knock(at(0), Knock::Taken);
+                inquest.handle_port_probe(at(0), PortProbe::Taken);
             }
             let mut asked = Vec::new();
             while let Some(next) = inquest.next_deadline().filter(|_| inquest.over_at().is_none()) {
                 assert!(!inquest.asks_again(next - Duration::from_millis(1)) && inquest.asks_again(next));
                 asked.push(next.since(at(0)).as_millis());
-                inquest.handle_knock(next, if asked.len() < 5 { Knock::Taken } else { Knock::Refused });
+                inquest.handle_port_probe(next, if asked.len() < 5 { PortProbe::Taken } else { PortProbe::Refused });
             }
             assert_eq!(asked, [1, 3, 7, 15, 31]);
             assert_eq!(inquest.finding(), Some(Finding::ProcessEnded));

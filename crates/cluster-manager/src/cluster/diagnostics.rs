@@ -102,7 +102,7 @@ impl Cluster {
     /// ready, and what the loop counts. Returns without waiting.
     #[must_use]
     pub fn metrics_now(&self) -> Metrics {
-        self.metrics_with(self.beside_the_loop(Health::default())).without_health()
+        self.metrics_with(self.complete_health(Health::default())).without_health()
     }
 
     fn metrics_with(&self, health: Health) -> Metrics {
@@ -145,7 +145,7 @@ impl Cluster {
             Ok(None) => Health { leaving: true, ..Health::default() },
             Err(_elapsed) => Health::default(),
         };
-        let health = self.beside_the_loop(health);
+        let health = self.complete_health(health);
         if !health.loop_answers {
             return health;
         }
@@ -159,7 +159,7 @@ impl Cluster {
     }
 
     /// Adds what is known without the membership loop.
-    fn beside_the_loop(&self, health: Health) -> Health {
+    fn complete_health(&self, health: Health) -> Health {
         let certificate = &self.0.certificate;
         Health {
             discoveries: self.0.searches.statuses(),

@@ -13,14 +13,14 @@ use crate::plan::{ProbePlan, RingPlan, RoundRobinPlan};
 
 /// What every member of a cluster knows about all members. The cores created from it share this data.
 #[derive(Debug)]
-pub struct Acquainted {
+pub struct Prejoined {
     config: SwimConfig,
     view: View,
     rings: RingPlan,
     everybody: Vec<NodeId>,
 }
 
-impl Acquainted {
+impl Prejoined {
     /// Creates a view of these members. Each is considered to be in its claimed state since `now`.
     #[must_use]
     pub fn new(config: SwimConfig, cluster: &ClusterName, claims: &[Claim], seed: Seed, now: Instant) -> Self {

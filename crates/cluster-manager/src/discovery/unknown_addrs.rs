@@ -28,10 +28,10 @@ impl UnknownAddresses {
     }
 
     /// Picks the addresses to try now from the unknown ones. Addresses that are no longer in the list are forgotten.
-    pub(super) fn pick(&mut self, now: Instant, strange: &BTreeSet<SocketAddr>) -> Vec<SocketAddr> {
-        self.tried.retain(|addr, _| strange.contains(addr));
+    pub(super) fn pick(&mut self, now: Instant, unknown: &BTreeSet<SocketAddr>) -> Vec<SocketAddr> {
+        self.tried.retain(|addr, _| unknown.contains(addr));
         let due = |addr: &&SocketAddr| self.tried.get(*addr).is_none_or(|(_, next)| now >= *next);
-        let mut due: Vec<SocketAddr> = strange.iter().filter(due).copied().collect();
+        let mut due: Vec<SocketAddr> = unknown.iter().filter(due).copied().collect();
         // The least tried ones first, in random order.
         let mut keyed: Vec<(u32, u64, SocketAddr)> = Vec::with_capacity(due.len());
         for addr in due.drain(..) {
