@@ -219,8 +219,9 @@ impl Swim {
         }
     }
 
-    /// Whether one of `asked` helpers is believed. It is if another has said the same before it, or if there are too few
-    /// to contradict it. Otherwise it is believed for a while, but not about a suspect.
+    /// Whether one of `asked` helpers is believed. It is if another has said the same before it. If there are too few to
+    /// contradict it, it is believed unless the target has failed to refute a suspicion. Otherwise it is believed for a
+    /// while, but not about a suspect.
     fn believes_helper(
         &mut self,
         now: Instant,
@@ -229,10 +230,12 @@ impl Swim {
         asked: usize,
     ) -> bool {
         let Some(known) = self.view.get_mut(target) else { return false };
+        let is_suspect = self.suspects.contains(target);
+        let is_unrefuted = is_suspect && known.member.since + self.config.budget.total() / 2 <= now;
         let vouched = &mut known.ensure_contact().vouched;
         let is_second = vouched.take_if(|(former, _)| former != helper).is_some();
         let (_, until) = vouched.get_or_insert((helper.clone(), began + self.config.budget.period() * VOUCHED_PERIODS));
-        is_second || asked < HELPERS_MIN || (now < *until && !self.suspects.contains(target))
+        is_second || if asked < HELPERS_MIN { !is_unrefuted } else { now < *until && !is_suspect }
     }
 
     /// Others hear a member that this node is linked to but does not hear. If that happens a few times in a row, the

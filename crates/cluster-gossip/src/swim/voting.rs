@@ -168,9 +168,10 @@ impl Swim {
     }
 
     /// `teller` says that a member has failed, but this node has no reason to think so. It believes this unless the
-    /// member refutes it in time. If there is only one teller, that time is much longer.
+    /// member refutes it in time. If nothing confirms the verdict, that time is much longer.
     pub(super) fn doubt_verdict(&mut self, now: Instant, subject: &NodeId, said: &Claim, teller: &NodeId) {
         let (time, alone) = (self.time_to_refute(), self.config.budget.total() * 6);
+        let is_backed = self.backs_verdict(now, subject, teller);
         let Some(known) = self.view.get_mut(subject) else { return };
         let held = known.claim();
         if (held.state, held.life, held.incarnation) == (State::Suspect, said.life, said.incarnation) {
@@ -187,7 +188,7 @@ impl Swim {
                 let record = VoteRecord::own(now, sign, silent_since, silent_since);
                 suspicion.enter(now, teller.clone(), record);
             }
-            let is_confirmed = suspicion.verdict_by.len() >= 2;
+            let is_confirmed = is_backed || suspicion.verdict_by.len() >= 2;
             let at = *suspicion.began.get_or_insert(now) + if is_confirmed { time } else { alone };
             suspicion.believed_at = Some(suspicion.believed_at.map_or(at, |known| known.min(at)));
             self.timers.next_judgement = self.timers.next_judgement.min(at);
@@ -197,6 +198,16 @@ impl Swim {
                 self.sync_soon(now);
             }
         }
+    }
+
+    /// Whether a suspect has had time to refute, and an accuser other than `teller` has not heard it for the pause
+    /// budget. The teller's verdict then only waits until the later signs of life are that old too.
+    fn backs_verdict(&self, now: Instant, subject: &NodeId, teller: &NodeId) -> bool {
+        let known = self.view.get(subject).filter(|known| known.member.since + self.time_to_refute() <= now);
+        let Some(contact) = known.and_then(MemberRecord::contact) else { return false };
+        let others = contact.suspicion.votes.iter().filter(|(accuser, _)| *accuser != teller);
+        let mut signs = others.map(|(accuser, vote)| self.counted_sign(&contact.suspicion, accuser, vote));
+        signs.any(|sign| sign + self.config.budget.total() <= now)
     }
 
     /// Whether a node's accusation of another is known here.

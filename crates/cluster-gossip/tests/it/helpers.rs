@@ -58,3 +58,16 @@ fn the_only_way_to_a_member_that_has_refuted_is_trusted_for_a_minute() {
     assert_eq!(suspected_after(&mut hand, &["a"], ms(58_000)), None);
     assert!(suspected_after(&mut hand, &["a"], ms(8_000)).is_some());
 }
+
+#[test]
+fn one_helper_of_two_cannot_keep_a_suspect_alive_that_does_not_refute() {
+    let mut hand = Hand::settled(&PEERS[1..]);
+    let began = hand.now;
+    hand.handle_vote("c", alive("x"), "c", ms(1_000));
+    while hand.now.since(began) < ms(15_000) {
+        assert_eq!(hand.state_of("x"), State::Suspect);
+        suspected_after(&mut hand, &["b"], ms(1));
+    }
+    let believed_for = hand.now.since(began) - hand.grounds("x").last_sign.unwrap();
+    assert!(ms(0) < believed_for && believed_for < ms(3_150), "{believed_for:?}");
+}

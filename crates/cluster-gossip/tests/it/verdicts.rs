@@ -96,6 +96,17 @@ fn one_old_vote_does_not_confirm_a_verdict_against_a_later_sign_in_another() {
 }
 
 #[test]
+fn a_verdict_that_came_a_little_early_is_believed_when_the_latest_sign_is_old_enough() {
+    let mut hand = long_silent();
+    // None of them is an observer, so their votes alone would take 6P.
+    hand.handle_vote("v", alive("x"), "v", ms(6_000));
+    hand.handle_vote("w", alive("x"), "w", ms(3_000));
+    wait(&mut hand, 3_150);
+    hand.hear("y", &[state(alive("x"), State::Failed)]);
+    assert_eq!(hand.record(1_000, &OTHERS).became("x", State::Failed), Some(6_300 - 3_000 - 3_150));
+}
+
+#[test]
 fn a_sign_of_life_counts_against_the_verdicts_of_others_after_the_link_has_ended() {
     let mut hand = long_silent();
     hand.handle_vote("b", alive("x"), "b", ms(6_000));
