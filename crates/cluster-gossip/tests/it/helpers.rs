@@ -64,10 +64,11 @@ fn one_helper_of_two_cannot_keep_a_suspect_alive_that_does_not_refute() {
     let mut hand = Hand::settled(&PEERS[1..]);
     let began = hand.now;
     hand.handle_vote("c", alive("x"), "c", ms(1_000));
-    while hand.now.since(began) < ms(15_000) {
-        assert_eq!(hand.state_of("x"), State::Suspect);
+    while hand.state_of("x") != State::Failed {
+        hand.assert_within_a_minute(began);
         suspected_after(&mut hand, &["b"], ms(1));
     }
-    let believed_for = hand.now.since(began) - hand.grounds("x").last_sign.unwrap();
-    assert!(ms(0) < believed_for && believed_for < ms(3_150), "{believed_for:?}");
+    // The helper counts for half of P. Then it takes P, and at most a round of turns to the next probe.
+    let took = hand.now.since(began);
+    assert!(ms(6_300) < took && took <= ms(3_150 + 6_300 + 3_000), "{took:?}");
 }
