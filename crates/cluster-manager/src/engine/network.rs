@@ -49,7 +49,7 @@ impl Engine {
                 }
                 let life = self.swim.member(node).map(|member| member.claim.life);
                 if let Some(life) = life.filter(|_| self.links.is_answered(node)) {
-                    // An earlier knock may have had another result.
+                    // An earlier probe may have had another result.
                     self.swim.handle_port_probe(now, node, life, PortProbe::Answered);
                 }
             }

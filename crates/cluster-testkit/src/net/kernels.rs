@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::{Net, SimNet};
 
-/// How long a knock waits for an answer.
+/// How long a port probe waits for an answer.
 const PORT_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How often a kernel retransmits while a path is cut.
