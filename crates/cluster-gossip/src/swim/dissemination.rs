@@ -173,6 +173,14 @@ impl Swim {
         }
     }
 
+    /// Tells `to` what `subject` is accused of, if anything.
+    pub(super) fn send_accusation(&mut self, now: Instant, to: &NodeId, subject: &NodeId) {
+        let Some(accusation) = self.accusation_of(now, subject) else { return };
+        let mut writer = self.writer(now, to, DatagramKind::Gossip, 0, None);
+        writer.push(&accusation);
+        self.emit(Output::Datagram { to: to.clone(), bytes: writer.finish() });
+    }
+
     fn accusation_of(&self, now: Instant, node: &NodeId) -> Option<Update> {
         let claim = self.view.claim(node)?;
         if self.isolation.has_concluded(node) {
@@ -285,10 +293,10 @@ impl Swim {
             }
         }
         for (to, updates) in corrections {
-            let mut writer = DatagramWriter::new(DatagramKind::Gossip, 0, None);
+            let mut writer = self.writer(now, &to, DatagramKind::Gossip, 0, None);
             for update in &updates {
                 if !writer.push(update) {
-                    let full = std::mem::replace(&mut writer, DatagramWriter::new(DatagramKind::Gossip, 0, None));
+                    let full = std::mem::replace(&mut writer, self.writer(now, &to, DatagramKind::Gossip, 0, None));
                     self.emit(Output::Datagram { to: to.clone(), bytes: full.finish() });
                     writer.push(update);
                 }

@@ -73,6 +73,12 @@ impl Swim {
         }
     }
 
+    /// The mean time between two regular comparisons. Usually a node also takes part in those of several peers; if it
+    /// knows only one, nobody else can fill a gap that this peer has left in its view.
+    pub(super) fn sync_interval(&self) -> Duration {
+        if self.view.live() == 1 { self.config.sync_interval / 2 } else { self.config.sync_interval }
+    }
+
     /// Compares views soon rather than at the next regular time, because a link came up or a difference was found.
     pub(super) fn sync_soon(&mut self, now: Instant) {
         const SOON: Duration = Duration::from_millis(250);

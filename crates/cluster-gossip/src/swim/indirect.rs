@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_sites::{reachable, sometimes};
-use cluster_types::{Instant, NodeId};
+use cluster_types::{Instant, NodeId, State};
 
 use super::round::{Cause, Indirect, Round, Stage};
 use super::suspicion::Helpers;
@@ -30,6 +30,9 @@ const EXTENSION_MAX: Duration = Duration::from_millis(500);
 
 /// How long a node may need to read what arrived while it was stopped.
 const BACKLOG_MAX: Duration = Duration::from_millis(1_500);
+
+/// How long the first links of a new member may take, if many members start together.
+const LINKING_MAX: Duration = Duration::from_secs(3);
 
 /// With this many suspects, more than one node is in trouble.
 const SEVERAL: usize = 2;
@@ -137,7 +140,7 @@ impl Swim {
         let many = indirect.most_are_silent() || self.suspects.len() >= SEVERAL;
         // If no node was asked in time, none has failed to answer.
         let counts = round.sent
-            || indirect.nacks + indirect.overdue().count() > 0
+            || (indirect.nacks + indirect.overdue().count() > 0 && !self.is_newcomer(now, &round.target))
             || self.unreachable.contains(&round.target)
             || self.observers_are_scarce(&round.target);
         if counts {
@@ -151,6 +154,14 @@ impl Swim {
                 known.ensure_contact().waiting_since.get_or_insert(round.started);
             }
         }
+    }
+
+    /// Whether a member has joined so recently that its helpers may have no link to it either.
+    fn is_newcomer(&self, now: Instant, node: &NodeId) -> bool {
+        self.view.get(node).is_some_and(|known| {
+            let is_new = known.state() == State::Alive && now.since(known.member.since) < LINKING_MAX;
+            is_new && known.contact().is_none_or(|contact| !contact.was_heard)
+        })
     }
 
     /// Probes all linked members, at most once per period. When many members die at once, waiting for their turns would
@@ -194,9 +205,19 @@ impl Swim {
             // itself.
             return self.send(now, asker, DatagramKind::Nack, seq, None);
         }
+        if self.has_refuted_lately(now, target) {
+            // The asker may have missed the refutation, and be about to declare the target failed.
+            self.corrections.due.insert((asker.clone(), target.clone()));
+        }
         let timeout = self.probe_timeout(target).min(self.config.probe_timeout.mul_f64(0.8));
         let stage = Stage::Helping { deadline: now + timeout, asker: asker.clone(), seq };
         self.open_round(now, target, stage, Cause::Helping);
+    }
+
+    fn has_refuted_lately(&self, now: Instant, node: &NodeId) -> bool {
+        let alive = self.view.get(node).filter(|known| known.state() == State::Alive);
+        let refuted_at = alive.and_then(MemberRecord::contact).and_then(|contact| contact.refuted_at);
+        refuted_at.is_some_and(|at| now.since(at) < self.config.budget.total())
     }
 
     /// A helper says that the target has answered it.
@@ -211,11 +232,19 @@ impl Swim {
         }
         // This node evidently hears its helpers, so it need not wait longer for the others than a healthy node would.
         indirect.deadline = indirect.deadline.min(healthy_deadline);
+        // If the target is a suspect, this helper may be the only way for it to hear of that.
+        self.send_accusation(now, helper, &target);
         if self.believes_helper(now, helper, (&target, began), asked) {
             reachable!(sites::ANSWERED_THROUGH_ANOTHER);
             self.rounds.remove(seq);
             self.note_indirect_sign(now, &target);
             self.note_bad_path(now, &target, began);
+        } else if let Some(Round { stage: Stage::Indirect(indirect), .. }) = self.rounds.get(seq) {
+            // Either the helper lies or the other answers were lost, so they get a second chance.
+            for other in indirect.silent.clone() {
+                self.send(now, &other, DatagramKind::PingReq, seq, Some(&target));
+            }
+            self.send(now, &target, DatagramKind::Ping, seq, None);
         }
     }
 

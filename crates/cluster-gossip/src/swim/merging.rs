@@ -106,6 +106,7 @@ impl Swim {
             self.confirm_claim(&node, proof.clone(), first_hand);
         } else if known.as_ref().is_some_and(|known| is_old_news(&said, &known.claim)) {
             self.corrections.due.insert((from.clone(), node.clone()));
+            self.check_disputed_life(now, &said);
         }
         if doubtful {
             self.doubt_verdict(now, &node, &said, from);
@@ -273,6 +274,7 @@ impl Swim {
             if before.is_some_and(|before| before.claim.incarnation < incarnation) && state == State::Alive {
                 // Only the node itself raises its incarnation, so it was alive a moment ago.
                 contact.last_sign = now;
+                contact.refuted_at = Some(now);
                 contact.missed_since = None;
                 if let Some((_, until)) = &mut contact.vouched {
                     *until = now + self.config.budget.period() * VOUCHED_PERIODS_PROVEN;

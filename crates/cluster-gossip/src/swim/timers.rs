@@ -96,7 +96,7 @@ impl Swim {
             self.report_merge(now);
             self.look_for_bodies(now);
             if now >= self.timers.next_sync {
-                self.timers.next_sync = now + self.config.sync_interval.mul_f64(0.75 + self.draws.fraction() / 2.0);
+                self.timers.next_sync = now + self.sync_interval().mul_f64(0.75 + self.draws.fraction() / 2.0);
                 self.sync_with_any();
             } else if buggify!(sites::SYNC_EARLY) {
                 self.sync_with_any();

@@ -19,9 +19,9 @@ use std::time::Duration;
 use cluster_sites::{reachable, sometimes};
 use cluster_types::{Claim, Instant, NodeId, State};
 
-use super::Swim;
 use super::certificates::{ASKED_AGAIN, Parked};
 use super::view::MemberRecord;
+use super::{Output, Swim};
 use crate::planted::Bug;
 use crate::seal::{Checked, Proof, statement_of, statement_of_vote};
 use crate::sites;
@@ -57,6 +57,15 @@ pub(super) struct Trust {
     contested: BTreeMap<NodeId, (NodeId, Instant)>,
     pub(super) violations: BTreeMap<NodeId, Violations>,
     muted: BTreeMap<NodeId, Instant>,
+}
+
+impl Trust {
+    /// Whether `peer` has not been asked for the claim of `member` lately. If so, it counts as asked now.
+    fn may_ask(&mut self, now: Instant, peer: &NodeId, member: &NodeId) -> bool {
+        self.asked_claims.retain(|_, asked| now.since(*asked) < ASKED_AGAIN);
+        let key = (peer.clone(), member.clone());
+        !self.asked_claims.contains_key(&key) && self.asked_claims.insert(key, now).is_none()
+    }
 }
 
 impl Swim {
@@ -109,15 +118,30 @@ impl Swim {
         let beyond = accuses && held.is_some_and(|held| claim.supersedes(held) && is_beyond(held));
         if beyond {
             reachable!(sites::BEYOND_ITS_WORD);
+            let other_life = held.is_some_and(|held| held.state == State::Alive && held.life != claim.life);
+            if other_life && claim.state == State::Failed {
+                // Even without a signature, this makes the sender ask the member itself.
+                self.corrections.due.insert((from.clone(), claim.node.clone()));
+            }
             self.send_proven_claim(&claim.node, from);
-            self.trust.asked_claims.retain(|_, asked| now.since(*asked) < ASKED_AGAIN);
-            let key = (from.clone(), claim.node.clone());
-            if self.links.contains_key(from) && !self.trust.asked_claims.contains_key(&key) {
-                self.trust.asked_claims.insert(key, now);
+            if self.links.contains_key(from) && self.trust.may_ask(now, from, &claim.node) {
                 self.request(from, &Request::Metadata(vec![claim.node.clone()]));
             }
         }
         beyond
+    }
+
+    /// A peer says that a process is alive, but here another process of that member has failed since. Verdicts are not
+    /// signed, so that one may be invented, and the peers do not pass such a verdict on. Only the member itself can
+    /// settle this: once it is linked, it hears the verdict and refutes it.
+    pub(super) fn check_disputed_life(&mut self, now: Instant, said: &Claim) {
+        let is_disputed = |held: &Claim| held.state == State::Failed && held.life != said.life;
+        if said.state == State::Alive
+            && self.view.claim(&said.node).is_some_and(is_disputed)
+            && self.trust.may_ask(now, &said.node, &said.node)
+        {
+            self.emit(Output::Dial { node: said.node.clone(), addr: said.addr });
+        }
     }
 
     /// Whether a member's own claim, signed or over its own link, replaces a record that came from others and that the

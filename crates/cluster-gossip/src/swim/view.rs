@@ -45,6 +45,8 @@ pub(super) struct Contact {
     pub(super) bad_path_since: Option<Instant>,
     /// The helper that has reported answers since the last packet from the member, and until when it is believed alone.
     pub(super) vouched: Option<(NodeId, Instant)>,
+    /// When this node last learnt that it had raised its incarnation.
+    pub(super) refuted_at: Option<Instant>,
     /// How often the operating system has refused to send to it since the last sign of life.
     pub(super) refusals: u8,
     /// What the kernel of its machine reported, if it was asked since the last sign of life.
@@ -108,6 +110,7 @@ impl MemberRecord {
                 waiting_since: None,
                 bad_path_since: None,
                 vouched: None,
+                refuted_at: None,
                 refusals: 0,
                 finding: None,
                 beats: None,

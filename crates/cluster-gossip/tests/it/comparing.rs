@@ -184,3 +184,11 @@ proptest! {
         prop_assert_eq!(compare(&mut one, &mut other, 100).len(), 2);
     }
 }
+
+#[test]
+fn a_node_with_one_peer_compares_twice_as_often() {
+    for (peers, expected) in [(&["a"][..], 11_250..=18_750), (&["a", "b"], 22_500..=37_500)] {
+        let syncs = crate::hand::Hand::settled(peers).record(200_000, peers).syncs();
+        assert!(syncs.len() > 3 && syncs.windows(2).all(|at| expected.contains(&(at[1] - at[0]))), "{syncs:?}");
+    }
+}

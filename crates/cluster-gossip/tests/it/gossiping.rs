@@ -80,9 +80,9 @@ fn news_about_the_only_listener_does_not_keep_the_tick_running() {
 
 #[test]
 fn views_are_compared_soon_after_a_link_comes_up_and_then_about_every_half_minute() {
-    let mut hand = Hand::settled(&["x"]);
+    let mut hand = Hand::settled(&["a", "x"]);
     hand.link("x");
-    let syncs = hand.record(400_000, &["x"]).syncs();
+    let syncs = hand.record(400_000, &["a", "x"]).syncs();
     assert!((250..500).contains(&syncs[0]), "{syncs:?}");
     assert!(syncs.windows(2).all(|two| (22_500..=37_500).contains(&(two[1] - two[0]))), "{syncs:?}");
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use cluster_gossip::wire::DatagramKind::{Ack, Nack, Ping, PingReq, Relayed};
+use cluster_gossip::wire::DatagramKind::{Ack, Gossip, Nack, Ping, PingReq, Relayed};
 use cluster_types::State;
 
-use crate::hand::{Hand, alive, ms, node, raised};
+use crate::hand::{Hand, alive, ms, node, raised, state};
 
 const PEERS: [&str; 4] = ["a", "b", "c", "x"];
 
@@ -71,4 +71,47 @@ fn one_helper_of_two_cannot_keep_a_suspect_alive_that_does_not_refute() {
     // The helper counts for half of P. Then it takes P, and at most a round of turns to the next probe.
     let took = hand.now.since(began);
     assert!(ms(6_300) < took && took <= ms(3_150 + 6_300 + 3_000), "{took:?}");
+}
+
+#[test]
+fn a_helper_passes_a_recent_refutation_on_to_the_asker() {
+    let refutation = raised(alive("x"), 1);
+    for (after_ms, expected) in [(6_000, true), (6_400, false)] {
+        let mut hand = Hand::settled(&PEERS);
+        hand.hear("b", std::slice::from_ref(&refutation));
+        hand.pass(ms(after_ms), &PEERS);
+        hand.read();
+        hand.receive("a", PingReq, 7, Some("x"), &[]);
+        let mut to_asker = hand.sent().into_iter().filter(|(to, _)| to == "a").flat_map(|(_, sent)| sent.updates);
+        assert_eq!(to_asker.any(|update| update.claim == refutation), expected, "after {after_ms} ms");
+    }
+}
+
+#[test]
+fn a_helper_that_hears_a_suspect_is_told_of_the_suspicion_and_the_others_are_asked_again() {
+    let mut hand = Hand::settled(&PEERS);
+    assert!(suspected_after(&mut hand, &[], ms(30_000)).is_some());
+    let began = hand.now;
+    let seq = loop {
+        hand.assert_within_a_minute(began);
+        hand.pass(ms(10), &PEERS[..3]);
+        if let Some((_, asked)) = hand.sent().into_iter().find(|(_, sent)| sent.kind == PingReq) {
+            break asked.seq;
+        }
+    };
+    hand.receive("b", Nack, seq, None, &[]);
+    hand.receive("a", Relayed, seq, None, &[]);
+    let sent = hand.sent();
+    assert_eq!(sent[0].1.updates[0].claim, state(alive("x"), State::Suspect));
+    let again: Vec<_> = sent.into_iter().map(|(to, sent)| (to, sent.kind)).collect();
+    assert_eq!(again, [("a".into(), Gossip), ("c".into(), PingReq), ("x".into(), Ping)]);
+}
+
+#[test]
+fn nacks_about_a_newcomer_without_a_link_count_only_after_three_seconds() {
+    let mut hand = Hand::settled(&PEERS[..2]);
+    hand.hear("a", &[alive("x")]);
+    let joined = hand.now;
+    assert!(suspected_after(&mut hand, &[], ms(30_000)).is_some());
+    assert!(hand.now.since(joined) >= ms(3_000), "{:?}", hand.now.since(joined));
 }

@@ -8,7 +8,8 @@ use cluster_testkit::liars::run_world;
 fn no_lie_fails_an_honest_member_nor_takes_its_name() {
     let mut lies = 0;
     // In 30,831 a newcomer withdraws what the liar had told it about a dead member. That is no sign of life.
-    for seed in (1..=40).chain([30_831]) {
+    // In 44,025 the liar is the only member that a newcomer knows.
+    for seed in (1..=40).chain([30_831, 44_025]) {
         let outcome = run_world(&SwimConfig::lan(), seed);
         assert_eq!(outcome.findings, Vec::<String>::new(), "seed {seed}");
         lies += outcome.lies;

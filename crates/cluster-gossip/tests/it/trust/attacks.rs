@@ -131,3 +131,30 @@ fn a_vote_on_a_refuted_suspicion_costs_no_certificate_and_is_corrected() {
     tell(&mut hand, "b", vote_of("z", alive("x"), ms(1_000)));
     assert!(asked(&mut hand).is_empty());
 }
+
+#[test]
+fn a_verdict_on_a_disputed_process_is_taken_to_the_member_itself() {
+    let dials = |hand: &mut Hand| {
+        hand.read().iter().filter(|output| matches!(output, cluster_gossip::Output::Dial { .. })).count()
+    };
+    let mut hand = sealed();
+    let failed = state(alive("y"), State::Failed);
+    for teller in ["a", "b"] {
+        tell(&mut hand, teller, Update::unproven(failed.clone()));
+    }
+    tell(&mut hand, "b", Update::unproven(alive("y")));
+    assert_eq!(dials(&mut hand), 0, "a verdict on the same process reaches it as a suspicion");
+    tell(&mut hand, "a", Update::unproven(Claim { life: Life::new(1, 77), ..raised(failed, 1) }));
+    for teller in ["b", "c"] {
+        tell(&mut hand, teller, Update::unproven(alive("y")));
+    }
+    assert_eq!(dials(&mut hand), 1);
+}
+
+#[test]
+fn a_verdict_on_an_unknown_process_is_answered_with_the_known_one() {
+    let mut hand = sealed();
+    let invented = Claim { life: Life::new(1, 77), ..state(alive("x"), State::Failed) };
+    tell(&mut hand, "a", Update::unproven(invented));
+    assert!(hand.sent().iter().any(|(to, sent)| to == "a" && sent.updates.iter().any(|it| it.claim == alive("x"))));
+}
