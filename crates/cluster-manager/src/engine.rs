@@ -361,6 +361,7 @@ impl Engine {
                     Output::NameLost { addr }
                 }
                 SwimOutput::Joined { via } => {
+                    self.links.note_joined(now);
                     self.note_asked(&via, &Ok(()));
                     continue;
                 }
@@ -377,6 +378,9 @@ impl Engine {
         self.step_join(now);
         let settled = !self.is_joining() && self.swim.leave_progress().is_none();
         self.outputs.extend(self.features.step(now, settled).into_iter().map(Output::Event));
+        if self.swim.live_others() > self.swim.config().observers {
+            self.links.wait_until_settled();
+        }
         if now >= self.links.next_look() && self.swim.leave_progress().is_none() {
             let dials = self.links.reconcile(now, &self.swim.wanted_links(), &self.swim.lost_members());
             self.outputs.extend(dials.into_iter().map(Output::Dial));

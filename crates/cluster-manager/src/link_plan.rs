@@ -23,6 +23,13 @@ const DIALS_MAX: usize = 32;
 /// one waits this long.
 const HEAD_START: Duration = Duration::from_millis(300);
 
+/// How long a newcomer to a large cluster dials nobody. If it is the only newcomer, its neighbours dial it meanwhile. If
+/// many start together, each arrival changes who its neighbours are, and many handshakes would be in vain.
+const SETTLING: Duration = Duration::from_secs(1);
+
+/// How much longer [`HEAD_START`] is right after that.
+const CROWDED_FACTOR: u32 = 5;
+
 /// How often wanted and actual links are compared while one is missing.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -38,6 +45,10 @@ pub(crate) struct LinkPlan {
     dialling: BTreeSet<NodeId>,
     backoff: BTreeMap<NodeId, Wait>,
     next_look: Instant,
+    /// The end of [`SETTLING`], once this node has joined.
+    settled_at: Option<Instant>,
+    /// Until when other newcomers may be making their first links too.
+    crowded_until: Instant,
 }
 
 #[derive(Debug)]
@@ -57,6 +68,8 @@ impl LinkPlan {
             dialling: BTreeSet::new(),
             backoff: BTreeMap::new(),
             next_look: Instant::ORIGIN,
+            settled_at: None,
+            crowded_until: Instant::ORIGIN,
         }
     }
 
@@ -72,6 +85,19 @@ impl LinkPlan {
     /// Requests a comparison soon: a member is lost that may be worth a dial, and others may be lost at the same time.
     pub(crate) fn look_soon(&mut self, now: Instant) {
         self.next_look = self.next_look.min(now + Duration::from_millis(20));
+    }
+
+    /// A member has let this node in.
+    pub(crate) fn note_joined(&mut self, now: Instant) {
+        self.settled_at.get_or_insert(now + SETTLING);
+    }
+
+    /// Postpones the next comparison if this node has only just joined.
+    pub(crate) fn wait_until_settled(&mut self) {
+        if let Some(settled_at) = self.settled_at {
+            self.next_look = self.next_look.max(settled_at);
+            self.crowded_until = settled_at + SETTLING;
+        }
     }
 
     pub(crate) fn note_up(&mut self, node: &NodeId) {
@@ -158,6 +184,8 @@ impl LinkPlan {
 
     fn not_before(&mut self, now: Instant, node: &NodeId) -> Instant {
         let head_start = if self.own < *node { Duration::ZERO } else { HEAD_START };
+        // The handshakes of many newcomers slow each other down. Dialling from both sides would double them.
+        let head_start = if now < self.crowded_until { head_start * CROWDED_FACTOR } else { head_start };
         let fresh = || Wait {
             backoff: Backoff::new(BackoffConfig::heal(), self.seed.derive(node.as_str(), 0)),
             not_before: now + head_start,
@@ -271,5 +299,22 @@ mod tests {
             16
         );
         assert_eq!(plan.next_look(), at(1_120));
+    }
+
+    #[test]
+    fn only_the_first_join_postpones_dials() {
+        let mut plan = plan();
+        plan.wait_until_settled();
+        assert_eq!(plan.next_look(), Instant::ORIGIN);
+        for joined in [200, 5_000] {
+            plan.note_joined(at(joined));
+            plan.look_now();
+            plan.wait_until_settled();
+            assert_eq!(plan.next_look(), at(1_200));
+        }
+        assert_eq!(dialled(&mut plan, 1_200, &["a", "z"], &[]), "z");
+        assert_eq!(dialled(&mut plan, 2_200, &["a", "b"], &[]), "");
+        assert_eq!(dialled(&mut plan, 2_699, &["a", "b"], &[]), "b");
+        assert_eq!(dialled(&mut plan, 2_700, &["a", "b"], &[]), "a");
     }
 }
