@@ -41,7 +41,7 @@ pub const SHOWN: &[Shown] = &[
     at("StarvedLeave", "rolling-restart", Level::L1, LEAVE),
     at("VerdictBeforeP", "halves", Level::L1, VOTES),
     at("WakingAccuses", "pauses", Level::L1, "a waking node suspects nobody"),
-    at("RootsNeverMatch", "quiet", Level::L0, "an idle cluster is cheap"),
+    at("RootsNeverMatch", "idle", Level::L0, "an idle cluster is cheap"),
     at("OneVoteConvicts", "two-mute", Level::L1, VOTES),
     at("MetadataNotTold", "metadata", Level::L1, "metadata agrees at the end"),
     at("WrongAddress", "cold-start-3", Level::L1, "addresses agree at the end"),

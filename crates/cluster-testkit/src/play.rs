@@ -156,15 +156,19 @@ pub fn play(scenario: &Scenario, mut stage: impl World) -> Outcome {
             left_out: 0,
         };
     }
-    let mut left_out = 0;
+    // The judge sees only the acts that this world can perform.
+    let mut played = Scenario { steps: Vec::new(), ..scenario.clone() };
     for step in &scenario.steps {
         let at = Duration::from_millis(step.at_ms);
         stage.run_for(at.saturating_sub(stage.now().since_origin()));
-        left_out += usize::from(!stage.act(&step.act));
+        if stage.act(&step.act) {
+            played.steps.push(step.clone());
+        }
     }
+    let left_out = scenario.steps.len() - played.steps.len();
     let until = Duration::from_millis(scenario.until_ms);
     stage.run_for(until.saturating_sub(stage.now().since_origin()));
-    let mut findings = check_all(scenario, &stage, SwimConfig::lan().budget.total());
+    let mut findings = check_all(&played, &stage, SwimConfig::lan().budget.total());
     let reports = stage.reports();
     note_sites(&reports);
     let peers = stage.peer_reports();

@@ -182,7 +182,7 @@ pub const CATALOGUE: &[Entry] = &[
     small("pair", "one of two dies, and is back", ends::pair),
     small("failing-seeds", "seeds die, leave or stop during a join", starts::failing_seeds),
     stack_only("torn-disks", "machines crash, and their disks lose or tear the last writes", ends::torn_disks),
-    small("quiet", "five idle minutes, and what they cost", processes::quiet),
+    small("idle", "five idle minutes, and what they cost", processes::idle),
     Entry {
         runs_max: 3,
         // Takes four minutes of one core at L1: select it by name, with `--level L1`.

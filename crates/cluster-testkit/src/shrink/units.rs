@@ -152,7 +152,7 @@ impl Renumber {
                 Act::PingPong { from: self.one(*from)?, to: self.one(*to)?, rounds: *rounds }
             }
             Act::Names(Some(NameFault::Wrong(nodes))) => Act::Names(Some(NameFault::Wrong(self.all(nodes)))),
-            other => other.clone(),
+            Act::Names(_) | Act::Mend(_) | Act::Heal | Act::Links(_) => act.clone(),
         })
     }
 

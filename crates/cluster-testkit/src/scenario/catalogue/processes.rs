@@ -114,7 +114,7 @@ pub(super) fn everything(draws: &mut Draws) -> Scenario {
     scenario.at(end, Act::Links(LinkModel::lan())).then_quiet(secs(60))
 }
 
-pub(super) fn quiet(draws: &mut Draws) -> Scenario {
+pub(super) fn idle(draws: &mut Draws) -> Scenario {
     let nodes = few(draws);
     Scenario::new("").cluster(nodes).then_quiet(secs(300)).expecting(|e| {
         e.calm = true;
