@@ -30,7 +30,7 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(3);
 const PORT_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The TCP keep-alive interval. Firewalls and NAT devices forget idle connections, the strictest after two minutes.
-const KEEPALIVE: Duration = Duration::from_secs(60);
+const KEEPALIVE: Duration = Duration::from_secs(100);
 
 /// Why there is no lifeline to a process.
 #[derive(Debug, thiserror::Error)]

@@ -60,9 +60,10 @@ fn run(nodes: usize) {
     rest(Duration::from_secs(20));
 
     let (before, busy) = (loopback_bytes(), cpu_each(&agents));
-    rest(Duration::from_secs(60));
-    let per_node = (loopback_bytes() - before) as f64 / (60.0 * nodes as f64);
-    let percent = cpu_each(&agents).saturating_sub(busy).as_secs_f64() / 0.6;
+    // Long enough to include one keep-alive of each lifeline.
+    rest(Duration::from_secs(100));
+    let per_node = (loopback_bytes() - before) as f64 / (100.0 * nodes as f64);
+    let percent = cpu_each(&agents).saturating_sub(busy).as_secs_f64();
     checked(nodes, &format!("at rest {per_node:.0} B/s sent by each, and {percent:.3} % of a core"));
 
     for pause in [1, 2, 4, 5] {
@@ -156,8 +157,9 @@ fn sixty_four_agents_start_at_once_measured() {
         let onset = Instant::now();
         let mut agents = site.cluster(64, &[]);
         took.push(onset.elapsed());
+        // Most links come up only after all members are known.
+        rest(Duration::from_secs(4));
         busy += cpu_each(&agents) / 20;
-        rest(Duration::from_secs(2));
         suspected += agents.iter_mut().map(|agent| since(agent, 0, "suspected").len()).sum::<usize>();
         assert!(!agents.iter_mut().any(|agent| agent.has_said("failed")));
     }
