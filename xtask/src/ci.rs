@@ -1,11 +1,12 @@
 //! The gate: exactly what CI runs. Steps that fail soonest come first.
 
 use std::path::Path;
+use std::process::{Child, Command};
 use std::time::Instant;
 
 use crate::cli::{ClusterTask, IntegrationArgs};
 use crate::shell::{self, has_cargo_command};
-use crate::{Outcome, crates, integration, interrupt, play, release, tests, tidy};
+use crate::{Outcome, integration, interrupt, play, release, tests, tidy};
 
 /// A named step.
 type Step = (&'static str, fn(&Path) -> Outcome);
@@ -14,7 +15,7 @@ type Step = (&'static str, fn(&Path) -> Outcome);
 /// run by hand.
 const SCENARIO_SEEDS: &str = "10";
 
-const STEPS: [Step; 16] = [
+const STEPS: [Step; 15] = [
     ("format", |root| shell::run(root, "cargo", &["fmt", "--all", "--check"])),
     ("tidy", |root| tidy::run(root, false)),
     ("lints", |root| {
@@ -36,7 +37,6 @@ const STEPS: [Step; 16] = [
         let share = IntegrationArgs { quick: true, debug: true, ..IntegrationArgs::default() };
         integration::run(root, &share)
     }),
-    ("crates", |root| crates::run_all(root, false)),
     ("examples", tests::examples),
     // Built once for the following steps: building each package separately would compile most crates again.
     ("release", |root| shell::run(root, "cargo", &RELEASE)),
@@ -79,9 +79,30 @@ fn released(root: &Path, program: &str, args: &[&str]) -> Outcome {
 /// Apart from the ports that people use, and below the range of ephemeral ports.
 const PORTS: u16 = 27_001;
 
+/// The release build, at the lowest priority: it uses the CPU that tests in real time leave idle. The step `release`
+/// completes it and reports its errors.
+struct EarlyBuild(Child);
+
+impl EarlyBuild {
+    fn start(root: &Path) -> Option<Self> {
+        Command::new("nice").args(["-n", "19", "cargo"]).args(RELEASE).current_dir(root).spawn().ok().map(Self)
+    }
+}
+
+impl Drop for EarlyBuild {
+    fn drop(&mut self) {
+        // Unless a step has failed, it ended long ago.
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
 pub(crate) fn run(root: &Path) -> Outcome {
+    let mut early_build = None;
     let mut table = String::new();
     for (name, step) in STEPS {
+        if name == "tests" {
+            early_build = EarlyBuild::start(root);
+        }
         let started = now();
         let outcome = step(root).and_then(|()| interrupt::check());
         let took = started.elapsed().as_secs();
@@ -91,6 +112,7 @@ pub(crate) fn run(root: &Path) -> Outcome {
             return Err(reason);
         }
     }
+    drop(early_build);
     println!("\n{table}");
     Ok(())
 }

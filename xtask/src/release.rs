@@ -12,6 +12,8 @@ use crate::shell::{has_cargo_command, output, run, text_of};
 pub(crate) enum Check {
     /// No dependency has a security advisory (needs cargo-deny and the network)
     Advisories,
+    /// Each crate compiles alone, with its default features and with more
+    Crates,
     /// The crates compile with the oldest supported Rust: rustup's, or the compiler in MSRV_RUSTC
     Msrv,
     /// Each crate can be packaged, and builds from its package
@@ -27,6 +29,7 @@ pub(crate) fn run_all(root: &Path, checks: &[Check]) -> Outcome {
     let checks = if checks.is_empty() { Check::value_variants() } else { checks };
     let outcomes = checks.iter().map(|check| match check {
         Check::Advisories => run(root, "cargo", &["deny", "check", "advisories"]),
+        Check::Crates => crate::crates::run_all(root, false),
         Check::Msrv => msrv(root),
         Check::Package => run(root, "cargo", &["package", "--package", "cluster-*"]),
         Check::Semver => semver(root),
