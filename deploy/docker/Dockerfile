@@ -5,7 +5,7 @@ SHELL ["/bin/bash", "-o", "pipefail", "-c"]
 COPY . .
 # The image holds the agent and the libraries it links to, and nothing else.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=true cargo build --release --locked \
+    CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=true cargo build --release --locked --features full \
     && install -D target/release/cluster /image/usr/bin/cluster \
     && ldd target/release/cluster | grep -o '/[^ ]*' | xargs cp -L --parents -t /image
 

@@ -9,7 +9,7 @@ use crate::shell::{output, run};
 
 /// The crates and arguments to build with. Crates that support another cryptography library are built with all features
 /// except that one: the validated library needs CMake and Go, and `cargo xtask crypto` tests it.
-const ALONE: [(&str, &[&str]); 15] = [
+const ALONE: [(&str, &[&str]); 16] = [
     ("cluster-sites", &["--all-features"]),
     ("cluster-types", &[]),
     ("cluster-failure", &[]),
@@ -21,6 +21,7 @@ const ALONE: [(&str, &[&str]); 15] = [
     ("cluster-manager", &[]),
     ("cluster-manager", &["--features", "mock,planted,qlog,dns"]),
     ("cluster-agent", &[]),
+    ("cluster-agent", &["--features", "full"]),
     ("cluster-grpc", &[]),
     ("cluster-raft", &[]),
     ("cluster-testkit", &[]),

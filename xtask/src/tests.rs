@@ -8,7 +8,7 @@ use crate::shell::{has_cargo_command, run};
 /// The features that are tested in addition to the defaults.
 pub(crate) const FEATURES: [&str; 2] = [
     "--features",
-    "cluster-testkit/mocks,cluster-testkit/planted,cluster-sim/planted,cluster-pool/lz4,cluster-pool/zstd",
+    "cluster-agent/full,cluster-testkit/mocks,cluster-testkit/planted,cluster-sim/planted,cluster-pool/lz4,cluster-pool/zstd",
 ];
 
 /// Everything that needs no privileges: unit tests, integration tests on loopback, and doctests.

@@ -4,7 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use cluster_manager::{ClusterBuilder, DnsDiscovery, FileDiscovery};
+use async_trait::async_trait;
+use cluster_manager::{ClusterBuilder, Discovery, DiscoveryError, FileDiscovery, JoinSeed};
 use serde::Deserialize;
 
 /// A discovery source, as the user writes it.
@@ -14,6 +15,7 @@ pub(crate) enum Discover {
     /// `dns:NAME:PORT`
     Addresses(String, u16),
     /// `srv:NAME`
+    #[cfg(feature = "srv")]
     Services(String),
     /// `file:PATH`
     File(PathBuf),
@@ -25,6 +27,9 @@ pub(crate) struct UnknownDiscovery(String);
 
 impl fmt::Display for UnknownDiscovery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !cfg!(feature = "srv") && self.0.starts_with("srv:") {
+            return write!(f, "this agent cannot look up {:?}: build it with `--features srv`", self.0);
+        }
         write!(
             f,
             "{:?} is not a discovery source: use dns:NAME:PORT (addresses of a name), srv:NAME (services of a name) or file:PATH (a list that \
@@ -48,6 +53,7 @@ impl FromStr for Discover {
                 let port = port.parse().ok().filter(|port| *port > 0).ok_or_else(wrong)?;
                 if name.is_empty() { Err(wrong()) } else { Ok(Self::Addresses(name.to_owned(), port)) }
             }
+            #[cfg(feature = "srv")]
             "srv" if !rest.is_empty() => Ok(Self::Services(rest.to_owned())),
             "file" if !rest.is_empty() => Ok(Self::File(rest.into())),
             _ => Err(wrong()),
@@ -67,9 +73,31 @@ impl Discover {
     /// Adds this source to the node.
     pub(crate) fn add_to(&self, builder: ClusterBuilder) -> ClusterBuilder {
         match self {
-            Self::Addresses(name, port) => builder.discover(DnsDiscovery::addresses(name, *port)),
-            Self::Services(name) => builder.discover(DnsDiscovery::services(name)),
+            Self::Addresses(name, port) => builder.discover(SystemDns { name: name.clone(), port: *port }),
+            #[cfg(feature = "srv")]
+            Self::Services(name) => builder.discover(cluster_manager::DnsDiscovery::services(name)),
             Self::File(path) => builder.discover(FileDiscovery::new(path)),
+        }
+    }
+}
+
+/// The addresses of a name, from the resolver of the operating system, as for `--join`.
+#[derive(Debug)]
+struct SystemDns {
+    name: String,
+    port: u16,
+}
+
+#[async_trait]
+impl Discovery for SystemDns {
+    fn describe(&self) -> String {
+        format!("dns {}:{}", self.name, self.port)
+    }
+
+    async fn find(&self) -> Result<Vec<JoinSeed>, DiscoveryError> {
+        match tokio::net::lookup_host((self.name.as_str(), self.port)).await {
+            Ok(found) => Ok(found.map(JoinSeed::from).collect()),
+            Err(error) => Err(DiscoveryError::Unavailable { what: self.describe(), reason: error.to_string() }),
         }
     }
 }
@@ -81,13 +109,27 @@ mod tests {
     #[test]
     fn each_kind_is_understood_and_the_rest_is_refused_with_what_there_is() {
         assert_eq!("dns:db.internal:7946".parse(), Ok(Discover::Addresses("db.internal".into(), 7946)));
-        assert_eq!("srv:_cluster._udp.db".parse(), Ok(Discover::Services("_cluster._udp.db".into())));
         assert_eq!("file:/etc/seeds".parse(), Ok(Discover::File("/etc/seeds".into())));
-        for wrong in
-            ["", "dns", "dns:", "dns:db", "dns::7", "dns:db:0", "dns:db:70000", "srv:", "file:", "consul:x", "db:7946"]
+        for wrong in ["", "dns", "dns:", "dns:db", "dns::7", "dns:db:0", "dns:db:70000", "file:", "consul:x", "db:7946"]
         {
             let error = wrong.parse::<Discover>().unwrap_err().to_string();
             assert!(error.starts_with(&format!("{wrong:?} is not a discovery source: use dns:NAME:PORT")), "{error}");
         }
+    }
+
+    #[test]
+    fn services_need_their_feature() {
+        let parsed = "srv:_cluster._udp.db".parse::<Discover>();
+        #[cfg(feature = "srv")]
+        assert_eq!(parsed, Ok(Discover::Services("_cluster._udp.db".into())));
+        #[cfg(not(feature = "srv"))]
+        assert!(parsed.unwrap_err().to_string().ends_with("build it with `--features srv`"));
+        assert!("srv:".parse::<Discover>().is_err());
+    }
+
+    #[tokio::test]
+    async fn the_addresses_of_a_name_get_the_port() {
+        let found = SystemDns { name: "localhost".into(), port: 9 }.find().await.unwrap();
+        assert!(found.iter().any(|seed| seed.to_string() == "127.0.0.1:9"), "{found:?}");
     }
 }

@@ -8,9 +8,10 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{Registry, reload};
 
 use crate::Failure;
 
@@ -57,9 +58,7 @@ enum Job {
 }
 
 /// Changes the log levels.
-type Change = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
-
-static CHANGE: OnceLock<Change> = OnceLock::new();
+static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
 /// Starts logging. `CLUSTER_LOG` sets the levels, as in `CLUSTER_LOG=debug`, and `CLUSTER_LOG_FORMAT=json` writes each
 /// line as an object. If the thread cannot be started, nothing is logged.
@@ -84,20 +83,12 @@ pub(crate) fn start() -> Result<(), Failure> {
     if thread.is_ok() {
         // Set only here, once.
         let _ = WRITER.set(jobs.clone());
-        let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(Lines(jobs)).with_ansi(false);
-        let change: Change = if as_json {
-            let log = log.json().flatten_event(true).with_filter_reloading();
-            let filter = log.reload_handle();
-            log.init();
-            Box::new(move |to| filter.reload(to).map_err(|e| e.to_string()))
-        } else {
-            let log = log.with_filter_reloading();
-            let filter = log.reload_handle();
-            log.init();
-            Box::new(move |to| filter.reload(to).map_err(|e| e.to_string()))
-        };
+        let lines = tracing_subscriber::fmt::layer().with_writer(Lines(jobs)).with_ansi(false);
+        let lines = if as_json { lines.json().flatten_event(true).boxed() } else { lines.boxed() };
+        let (filter, handle) = reload::Layer::new(filter);
+        tracing_subscriber::registry().with(filter).with(lines).init();
         // As above.
-        let _ = CHANGE.set(change);
+        let _ = FILTER.set(handle);
     }
     Ok(())
 }
@@ -105,7 +96,7 @@ pub(crate) fn start() -> Result<(), Failure> {
 /// Changes the log levels from now on; accepts what `CLUSTER_LOG` accepts.
 pub(crate) fn change(levels: &str) -> Result<(), String> {
     let filter = understood(levels).map_err(|error| format!("{levels}: {error}; expected {LEVELS}"))?;
-    CHANGE.get().map_or_else(|| Err("this process does not log".into()), |change| change(filter))
+    FILTER.get().ok_or("this process does not log")?.reload(filter).map_err(|error| error.to_string())
 }
 
 /// Describes the accepted levels, for error messages.
@@ -114,17 +105,17 @@ const LEVELS: &str = "a level (error, warn, info, debug, trace), or levels by ta
 /// Warnings, and the result of reloading keys, because an operator has just asked for it.
 const DEFAULT: &str = "warn,cluster::reload=info";
 
-fn filter(told: &str) -> Result<EnvFilter, Failure> {
+fn filter(told: &str) -> Result<Targets, Failure> {
     let told = if told.is_empty() { DEFAULT } else { told };
     understood(told).map_err(|error| Failure::usage(format!("CLUSTER_LOG={told}: {error}; expected {LEVELS}")))
 }
 
 /// A mistyped level would be taken for the name of a target, and silence all others.
-fn understood(levels: &str) -> Result<EnvFilter, String> {
-    let is_known = |part: &&str| part.contains(['=', '[']) || part.parse::<LevelFilter>().is_ok();
-    match levels.split(',').map(str::trim).find(|part| !is_known(part)) {
+fn understood(levels: &str) -> Result<Targets, String> {
+    let parts: Vec<&str> = levels.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
+    match parts.iter().find(|part| !part.contains('=') && part.parse::<LevelFilter>().is_err()) {
         Some(unknown) => Err(format!("{unknown:?} is not a log level")),
-        None => EnvFilter::try_new(levels).map_err(|error| error.to_string()),
+        None => parts.join(",").parse::<Targets>().map_err(|error| error.to_string()),
     }
 }
 
@@ -188,5 +179,13 @@ mod tests {
         writer.write_all(b"lost").unwrap();
         assert_eq!(lines_lost(), 1);
         assert_eq!(waiting.try_iter().count(), LINES_MAX, "the others are there");
+    }
+
+    #[test]
+    fn levels_apply_by_target_whatever_the_spacing() {
+        let filter = understood("info, cluster_pool=debug,").unwrap();
+        assert!(filter.would_enable("cluster_pool::peer", &tracing::Level::DEBUG));
+        assert!(filter.would_enable("quinn", &tracing::Level::INFO));
+        assert!(!filter.would_enable("quinn", &tracing::Level::DEBUG));
     }
 }

@@ -14,7 +14,8 @@ use super::weave::{Expressions, Woven};
 use crate::shell::{output, text_of};
 use crate::{Outcome, interrupt};
 
-const FEATURES: &str = "cluster-testkit/mocks,cluster-testkit/planted,cluster-pool/lz4,cluster-pool/zstd";
+const FEATURES: &str =
+    "cluster-agent/full,cluster-testkit/mocks,cluster-testkit/planted,cluster-pool/lz4,cluster-pool/zstd";
 
 /// A Rust file of the crates.
 struct Source {

@@ -320,7 +320,7 @@ fn names_are_looked_up_where_the_system_says_now() {
     let (mended, from) = (Instant::now(), second.catch_up().len());
     second.until_within(2 * TIMEOUT, from, "joined n1", |line| line["event"] == "joined" && line["node"] == "n1");
     let found = mended.elapsed();
-    until_said(3, "there is no name db.tset");
+    until_said(3, "dns db.tset:7000: failed to lookup address information: Name");
     checked(
         3,
         &format!(

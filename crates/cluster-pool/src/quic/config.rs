@@ -131,7 +131,7 @@ pub struct QuicConfig {
     pub threads: usize,
     /// A directory in which each connection writes its events (packets, losses, the congestion window) to its own file,
     /// as qlog. This costs time, and the files grow without limit: use it to examine one path. Only in builds with
-    /// feature `qlog`, which the agent has. Default none.
+    /// feature `qlog`. Default none.
     pub qlog: Option<PathBuf>,
     /// Seeds quinn's random numbers; `None` in production. Set in simulations, where packet sizes must be reproducible.
     pub rng_seed: Option<[u8; 32]>,
@@ -225,7 +225,7 @@ impl QuicConfig {
         if let Some(dir) = &self.qlog
             && !cfg!(feature = "qlog")
         {
-            let rule = "this build cannot write qlog traces: build it with feature `qlog` of `cluster-pool`";
+            let rule = "this build cannot write qlog traces: build it with feature `qlog`";
             return Err(ConfigError { field: "qlog", given: dir.display().to_string(), rule });
         }
         if self.threads > 256 {
