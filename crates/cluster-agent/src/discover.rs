@@ -81,6 +81,10 @@ impl Discover {
     }
 }
 
+/// How glibc and musl say that a name exists but has no address, which is a valid answer. The standard library passes on
+/// only the text of `EAI_NODATA`.
+const NO_ADDRESS: [&str; 2] = ["No address associated with hostname", "Name has no usable address"];
+
 /// The addresses of a name, from the resolver of the operating system, as for `--join`.
 #[derive(Debug)]
 struct SystemDns {
@@ -97,6 +101,7 @@ impl Discovery for SystemDns {
     async fn find(&self) -> Result<Vec<JoinSeed>, DiscoveryError> {
         match tokio::net::lookup_host((self.name.as_str(), self.port)).await {
             Ok(found) => Ok(found.map(JoinSeed::from).collect()),
+            Err(error) if NO_ADDRESS.iter().any(|text| error.to_string().ends_with(text)) => Ok(Vec::new()),
             Err(error) => Err(DiscoveryError::Unavailable { what: self.describe(), reason: error.to_string() }),
         }
     }

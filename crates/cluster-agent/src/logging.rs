@@ -110,10 +110,11 @@ fn filter(told: &str) -> Result<Targets, Failure> {
     understood(told).map_err(|error| Failure::usage(format!("CLUSTER_LOG={told}: {error}; expected {LEVELS}")))
 }
 
-/// A mistyped level would be taken for the name of a target, and silence all others.
+/// A mistyped level, or a filter by span, would be taken for the name of a target, and silence all others.
 fn understood(levels: &str) -> Result<Targets, String> {
     let parts: Vec<&str> = levels.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
-    match parts.iter().find(|part| !part.contains('=') && part.parse::<LevelFilter>().is_err()) {
+    let is_known = |part: &str| !part.contains('[') && (part.contains('=') || part.parse::<LevelFilter>().is_ok());
+    match parts.iter().find(|part| !is_known(part)) {
         Some(unknown) => Err(format!("{unknown:?} is not a log level")),
         None => parts.join(",").parse::<Targets>().map_err(|error| error.to_string()),
     }
@@ -187,5 +188,6 @@ mod tests {
         assert!(filter.would_enable("cluster_pool::peer", &tracing::Level::DEBUG));
         assert!(filter.would_enable("quinn", &tracing::Level::INFO));
         assert!(!filter.would_enable("quinn", &tracing::Level::DEBUG));
+        assert!(understood("[node]=debug").is_err());
     }
 }

@@ -45,7 +45,7 @@ pub(crate) struct LinkPlan {
     dialling: BTreeSet<NodeId>,
     backoff: BTreeMap<NodeId, Wait>,
     next_look: Instant,
-    /// The end of [`SETTLING`], once this node has joined.
+    /// The end of [`SETTLING`], once this node has joined; the origin if it was cut short.
     settled_at: Option<Instant>,
     /// Until when other newcomers may be making their first links too.
     crowded_until: Instant,
@@ -94,7 +94,7 @@ impl LinkPlan {
 
     /// Postpones the next comparison if this node has only just joined.
     pub(crate) fn wait_until_settled(&mut self) {
-        if let Some(settled_at) = self.settled_at {
+        if let Some(settled_at) = self.settled_at.filter(|at| *at > Instant::ORIGIN) {
             self.next_look = self.next_look.max(settled_at);
             self.crowded_until = settled_at + SETTLING;
         }
@@ -108,6 +108,10 @@ impl LinkPlan {
 
     pub(crate) fn note_down(&mut self, node: &NodeId) {
         self.up.remove(node);
+        if self.up.is_empty() && self.settled_at.is_some() {
+            // A node without any link has no time to lose.
+            (self.settled_at, self.crowded_until) = (Some(Instant::ORIGIN), Instant::ORIGIN);
+        }
         self.look_now();
     }
 
@@ -316,5 +320,18 @@ mod tests {
         assert_eq!(dialled(&mut plan, 2_200, &["a", "b"], &[]), "");
         assert_eq!(dialled(&mut plan, 2_699, &["a", "b"], &[]), "b");
         assert_eq!(dialled(&mut plan, 2_700, &["a", "b"], &[]), "a");
+    }
+
+    #[test]
+    fn a_newcomer_that_loses_its_seed_dials_at_once() {
+        let (mut plan, seed) = (plan(), "s".parse().unwrap());
+        plan.note_up(&seed);
+        plan.note_joined(at(100));
+        plan.wait_until_settled();
+        plan.note_down(&seed);
+        plan.wait_until_settled();
+        assert_eq!(plan.next_look(), Instant::ORIGIN);
+        assert_eq!(dialled(&mut plan, 200, &["a", "z"], &[]), "z");
+        assert_eq!(dialled(&mut plan, 500, &["a"], &[]), "a");
     }
 }

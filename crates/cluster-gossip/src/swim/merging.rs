@@ -106,7 +106,7 @@ impl Swim {
             self.confirm_claim(&node, proof.clone(), first_hand);
         } else if known.as_ref().is_some_and(|known| is_old_news(&said, &known.claim)) {
             self.corrections.due.insert((from.clone(), node.clone()));
-            self.check_disputed_life(now, &said);
+            self.check_disputed_life(now, &said, from);
         }
         if doubtful {
             self.doubt_verdict(now, &node, &said, from);

@@ -49,7 +49,8 @@ pub(super) struct Violations {
 #[derive(Debug, Default)]
 pub(super) struct Trust {
     pub(super) parked: Parked,
-    /// (peer, member): when the peer was asked for the member's own claim.
+    /// (peer, member): when the peer was asked for the member's own claim. With this node as the member: when the
+    /// peer last made it dial a disputed process.
     asked_claims: BTreeMap<(NodeId, NodeId), Instant>,
     /// Unknown nodes that have failed according to one member, and since when it says so.
     hearsay: BTreeMap<NodeId, (NodeId, Instant)>,
@@ -119,12 +120,12 @@ impl Swim {
         if beyond {
             reachable!(sites::BEYOND_ITS_WORD);
             let other_life = held.is_some_and(|held| held.state == State::Alive && held.life != claim.life);
-            if other_life && claim.state == State::Failed {
-                // Even without a signature, this makes the sender ask the member itself.
-                self.corrections.due.insert((from.clone(), claim.node.clone()));
-            }
             self.send_proven_claim(&claim.node, from);
             if self.links.contains_key(from) && self.trust.may_ask(now, from, &claim.node) {
+                if other_life && claim.state == State::Failed {
+                    // Even without a signature, this makes the sender ask the member itself.
+                    self.corrections.due.insert((from.clone(), claim.node.clone()));
+                }
                 self.request(from, &Request::Metadata(vec![claim.node.clone()]));
             }
         }
@@ -133,12 +134,14 @@ impl Swim {
 
     /// A peer says that a process is alive, but here another process of that member has failed since. Verdicts are not
     /// signed, so that one may be invented, and the peers do not pass such a verdict on. Only the member itself can
-    /// settle this: once it is linked, it hears the verdict and refutes it.
-    pub(super) fn check_disputed_life(&mut self, now: Instant, said: &Claim) {
+    /// settle this: once it is linked, it hears the verdict and refutes it. The address is not proven either, so each
+    /// peer can cause only one such dial a second.
+    pub(super) fn check_disputed_life(&mut self, now: Instant, said: &Claim, from: &NodeId) {
         let is_disputed = |held: &Claim| held.state == State::Failed && held.life != said.life;
         if said.state == State::Alive
             && self.view.claim(&said.node).is_some_and(is_disputed)
-            && self.trust.may_ask(now, &said.node, &said.node)
+            && self.leaving.is_none()
+            && self.trust.may_ask(now, from, &self.own.node)
         {
             self.emit(Output::Dial { node: said.node.clone(), addr: said.addr });
         }

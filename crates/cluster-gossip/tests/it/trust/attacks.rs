@@ -145,10 +145,15 @@ fn a_verdict_on_a_disputed_process_is_taken_to_the_member_itself() {
     tell(&mut hand, "b", Update::unproven(alive("y")));
     assert_eq!(dials(&mut hand), 0, "a verdict on the same process reaches it as a suspicion");
     tell(&mut hand, "a", Update::unproven(Claim { life: Life::new(1, 77), ..raised(failed, 1) }));
-    for teller in ["b", "c"] {
-        tell(&mut hand, teller, Update::unproven(alive("y")));
+    for teller in ["a", "b"] {
+        let invented = Claim { life: Life::new(1, 77), ..state(raised(alive("z"), 1), State::Failed) };
+        tell(&mut hand, teller, Update::unproven(invented));
     }
-    assert_eq!(dials(&mut hand), 1);
+    // One dial for each peer, however many members it names. So no peer can use up the dial of another.
+    for (teller, about, expected) in [("a", "y", 1), ("a", "y", 0), ("a", "z", 0), ("b", "y", 1), ("c", "z", 1)] {
+        tell(&mut hand, teller, Update::unproven(alive(about)));
+        assert_eq!(dials(&mut hand), expected, "{teller} about {about}");
+    }
 }
 
 #[test]
