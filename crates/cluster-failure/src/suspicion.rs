@@ -205,6 +205,12 @@ impl PauseBudget {
         multiple(self.votes, case) <= 2
     }
 
+    /// Whether there are enough votes for a verdict after P, so that further ones would not make it earlier.
+    #[must_use]
+    pub fn has_quorum(&self, case: &Case) -> bool {
+        multiple(self.votes, &Case { alone: false, ..*case }) == 1
+    }
+
     /// The time from which [`judge`](Self::judge) returns `Failed`, if the evidence stays as it is.
     #[must_use]
     pub fn deadline(&self, case: &Case) -> Instant {

@@ -5,6 +5,10 @@
 //! update is never sent. Every member sends each piece of news 4 ceil(log10(n + 1)) times: with 16 members 8 times,
 //! after which a given member has missed it with a probability of about e^-8 (Das, Gupta, Motivala: "SWIM", 2002,
 //! section 4.1). Comparing views finds the rest.
+//!
+//! Votes are most of the traffic of a failure, and no member needs all of them. So they spread like the rumours with
+//! feedback of Demers et al. ("Epidemic Algorithms for Replicated Database Maintenance", 1987): each peer that turns out
+//! to have a vote already counts as one transmission, and is not sent that vote.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +34,10 @@ pub enum News {
 pub enum Rank {
     /// A member is leaving.
     Leave,
-    /// Everything else about members.
+    /// Everything else about members, including the first vote against each.
     Membership,
+    /// A further vote against a suspect.
+    Confirmation,
 }
 
 /// Rank, times sent, newest first.
@@ -45,11 +51,17 @@ pub struct BroadcastQueue {
     by_news: BTreeMap<News, Place>,
     /// The accusers whose votes are queued, by subject.
     votes: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    /// The peers that are known to have a piece of news: fewer than its limit of transmissions.
+    holders: BTreeMap<News, Vec<NodeId>>,
     next_age: u64,
     told: u64,
 }
 
-/// How often each member sends a piece of news in a cluster of `members`.
+/// How often each member sends or receives a vote, in a cluster of any size. About half of these are transmissions, so a
+/// given member misses a given vote with a probability of about e^-4. A verdict needs seven votes of ten.
+pub const VOTE_TRANSMISSIONS: u32 = 8;
+
+/// How often each member sends other news in a cluster of `members`.
 #[must_use]
 pub fn transmissions(members: usize) -> u32 {
     // The number of decimal digits of n is the logarithm of n + 1, rounded up.
@@ -84,6 +96,7 @@ impl BroadcastQueue {
     pub fn remove(&mut self, news: &News) {
         if let Some(place) = self.by_news.remove(news) {
             self.places.remove(&place);
+            self.holders.remove(news);
         }
         if let News::Vote { subject, accuser } = news
             && let Some(accusers) = self.votes.get_mut(subject)
@@ -101,6 +114,12 @@ impl BroadcastQueue {
         self.votes.contains_key(subject)
     }
 
+    /// How many votes are queued.
+    #[must_use]
+    pub fn votes(&self) -> usize {
+        self.votes.values().map(BTreeSet::len).sum()
+    }
+
     /// Removes every vote against a subject.
     pub fn remove_votes(&mut self, subject: &NodeId) {
         let votes = self.votes.remove(subject).unwrap_or_default();
@@ -114,6 +133,11 @@ impl BroadcastQueue {
         self.places.values()
     }
 
+    /// As [`iter`](Self::iter), without the news of a later rank than `last`.
+    pub fn up_to(&self, last: Rank) -> impl Iterator<Item = &News> {
+        self.places.iter().take_while(move |((rank, ..), _)| *rank <= last).map(|(_, news)| news)
+    }
+
     /// Counts news as sent once more, and removes it after `limit` times.
     pub fn note_sent(&mut self, news: &News, limit: u32) {
         let Some(place) = self.by_news.get_mut(news) else { return };
@@ -125,6 +149,20 @@ impl BroadcastQueue {
             *place = (rank, told + 1, age);
             self.places.insert(*place, news);
         }
+    }
+
+    /// Notes that `peer` has queued news. The first time for each peer, this counts as [sent](Self::note_sent).
+    pub fn note_held(&mut self, news: &News, peer: &NodeId, limit: u32) {
+        if self.by_news.contains_key(news) && !self.is_held_by(news, peer) {
+            self.holders.entry(news.clone()).or_default().push(peer.clone());
+            self.note_sent(news, limit);
+        }
+    }
+
+    /// Whether `peer` is known to have queued news.
+    #[must_use]
+    pub fn is_held_by(&self, news: &News, peer: &NodeId) -> bool {
+        self.holders.get(news).is_some_and(|holders| holders.contains(peer))
     }
 
     /// How often news was sent so far, in total.

@@ -17,6 +17,7 @@ cluster_sites::sites! {
     ACCUSER_HEARD_AGAIN: Reachable "a voter has heard the subject since, and votes anew";
     LATE_VOTE: Sometimes "a vote that is known comes again";
     ACCUSED_AGAIN: Reachable "a node that accuses alone says so again";
+    VOTE_WITHHELD: Reachable "a vote is not passed on because others are enough";
     SECONDED: Reachable "a node joins the suspicion of another";
     VERDICTS_WAIT: Reachable "a verdict waits because this node was stopped";
     VERDICT_DELAYED: Sometimes "a node that doubts itself waits longer for its verdict";

@@ -16,6 +16,7 @@
 //! | `indirect` | probing through helpers, and helping |
 //! | `clocks` | wall clocks that disagree |
 //! | `voting` | suspicions and votes |
+//! | `relaying` | which votes are passed on |
 //! | `judging` | verdicts |
 //! | `exits` | what kernels report about processes |
 //! | `dissemination` | what each datagram carries, the gossip tick, urgent news |
@@ -50,6 +51,7 @@ mod prejoined;
 mod probing;
 mod reaping;
 mod refutation;
+mod relaying;
 mod round;
 mod signs;
 mod standing;

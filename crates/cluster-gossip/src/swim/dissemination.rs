@@ -9,7 +9,7 @@ use cluster_types::{Instant, NodeId, State};
 
 use super::view::MemberRecord;
 use super::{Output, Swim};
-use crate::broadcast::{News, transmissions};
+use crate::broadcast::{News, Rank, VOTE_TRANSMISSIONS, transmissions};
 use crate::sites;
 use crate::user_broadcasts::{Broadcast, BroadcastError, BroadcastId};
 use crate::wire::exchange::WHOLE_MAX;
@@ -36,6 +36,13 @@ const BROADCASTS_MORE: u32 = 8;
 /// How long votes for a verdict on evidence wait for each other, so that the votes on several crashes are sent
 /// together.
 const SOON: Duration = Duration::from_millis(2);
+
+/// A tick gossips once for each so many queued votes: three datagrams hold two dozen, so each vote is sent about once a
+/// second.
+const VOTES_A_BATCH: usize = 100;
+
+/// With this many batches in a tick, gossip takes about 200 kB/s.
+const BATCHES_MAX: usize = 10;
 
 /// The shortest time between two corrections of the same member about the same subject.
 const CORRECTED_EVERY: Duration = Duration::from_millis(100);
@@ -71,7 +78,8 @@ impl Swim {
         }
     }
 
-    /// Sends a message and fills the datagram with news. Returns the news that it sent, without counting it.
+    /// Sends a message and fills the datagram with news. Counts the votes that rest on silence, and returns the other
+    /// news that it sent, without counting it.
     fn send_filled(
         &mut self,
         now: Instant,
@@ -80,7 +88,7 @@ impl Swim {
         seq: u64,
         target: Option<&NodeId>,
     ) -> (Vec<News>, Vec<BroadcastId>) {
-        let mut told = Vec::new();
+        let (mut told, mut votes) = (Vec::new(), Vec::new());
         if !self.links.contains_key(to) {
             return (told, Vec::new());
         }
@@ -92,7 +100,9 @@ impl Swim {
         // A suspect may well be dead, so the datagram carries no other news to it.
         let answers_for_others = matches!(kind, DatagramKind::PingReq | DatagramKind::Nack | DatagramKind::Relayed);
         let listens = !self.suspects.contains(to) && !answers_for_others;
-        for news in self.queue.iter().filter(|_| listens) {
+        // When many members fail, there are many probes and many votes. The gossip ticks keep their product in bounds.
+        let last = if kind == DatagramKind::Gossip { Rank::Confirmation } else { Rank::Membership };
+        for news in self.queue.up_to(last).take_while(|_| listens) {
             let Some(update) = self.update_for(now, news, to) else {
                 continue;
             };
@@ -100,11 +110,13 @@ impl Swim {
                 reachable!(sites::DATAGRAM_FULL);
                 break;
             }
-            told.push(news.clone());
+            let by_silence = update.vote.is_some_and(|vote| !vote.ended);
+            if by_silence { &mut votes } else { &mut told }.push(news.clone());
             if buggify!(sites::SMALL_DATAGRAM) {
                 break;
             }
         }
+        votes.iter().for_each(|vote| self.queue.note_sent(vote, VOTE_TRANSMISSIONS));
         let broadcasts = if listens { self.push_broadcasts(&mut writer, to) } else { Vec::new() };
         // Gossip without news would say nothing.
         if kind != DatagramKind::Gossip || writer.has_news() {
@@ -204,7 +216,7 @@ impl Swim {
                 let same_life = self.links.get(to).is_some_and(|peer| peer.life == word.claim.life);
                 (node != to || !same_life).then_some(word)
             }
-            News::Vote { subject, accuser } if subject != to && accuser != to => {
+            News::Vote { subject, accuser } if subject != to && accuser != to && !self.queue.is_held_by(news, to) => {
                 let told = self.vote_of(subject, accuser, now);
                 let (vote, proof) = told.filter(|(vote, proof)| {
                     // This node may send its own vote unsigned, over its own link.
@@ -254,10 +266,16 @@ impl Swim {
         }
     }
 
+    /// How many times over a tick gossips. If a vote waited for more than a second or two at each member, it would not
+    /// reach the others before the verdict is due.
+    fn batches(&self) -> usize {
+        (self.queue.votes() / VOTES_A_BATCH).clamp(1, BATCHES_MAX)
+    }
+
     /// The gossip tick: sends the news to a few members.
     pub(super) fn gossip(&mut self, now: Instant) {
         let mut told = false;
-        for to in self.some() {
+        for to in (0..self.batches()).flat_map(|_| self.some()).collect::<Vec<_>>() {
             let waiting = self.queue.told();
             self.tell(now, &to);
             told |= self.queue.told() > waiting;

@@ -53,6 +53,12 @@ impl Swim {
         let target = round.target.clone();
         let mut helpers = self.plan.helpers_for(&target);
         helpers.retain(|helper| self.links.contains_key(helper));
+        if self.suspects.contains(&target) && self.observers_are_scarce(&target) {
+            // In a mass failure, the few survivors stand in for most observers and would each ask all the others.
+            self.draws.shuffle(&mut helpers);
+            helpers.sort_by_key(|helper| self.suspects.contains(helper));
+            helpers.truncate(HELPERS_MIN);
+        }
         sometimes!(sites::OTHERS_ASKED, !helpers.is_empty());
         let deadline = (now + self.health.stretch(self.config.probe_timeout)).max(self.backlog_read_at());
         let silent = helpers.iter().cloned().collect();

@@ -42,7 +42,8 @@ impl Swim {
         (was_heard || self.links.contains_key(node)).then(|| known.last_sign())
     }
 
-    fn case(&self, now: Instant, subject: &NodeId, known: &MemberRecord) -> Option<Case> {
+    /// What the rule for verdicts needs to know about a suspect; `None` if no vote is known.
+    pub(super) fn case(&self, now: Instant, subject: &NodeId, known: &MemberRecord) -> Option<Case> {
         let suspicion = &known.contact()?.suspicion;
         let votes = &suspicion.votes;
         let last_voter = votes.iter().map(|(accuser, record)| self.counted_sign(suspicion, accuser, record)).max()?;
@@ -203,6 +204,7 @@ impl Swim {
             };
             let (health_delay, refutable_until) = (self.health_delay(&case, known), self.refutable_until(known));
             self.judge_suspect(now, &suspect, &case, health_delay, refutable_until);
+            self.release_withheld_votes(now, &suspect);
         }
     }
 

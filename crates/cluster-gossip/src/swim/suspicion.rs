@@ -1,6 +1,6 @@
 //! The evidence against one member: which nodes accuse it, and how long each of them has heard nothing from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster_types::{Instant, Life, NodeId};
@@ -102,6 +102,11 @@ impl VoteRecord {
         self.signed_at - self.silence
     }
 
+    /// The same, if the teller is believed that says the vote is oldest.
+    fn said_silent_since(&self) -> Instant {
+        self.earliest.as_ref().map_or(self.signed_at, |(_, at)| self.signed_at.min(*at)) - self.silence
+    }
+
     /// Since when its first unanswered probe has been in flight.
     pub(super) fn unanswered_since(&self) -> Instant {
         self.signed_at - self.unanswered
@@ -155,6 +160,8 @@ pub(super) struct Suspicion {
     pub(super) believed_at: Option<Instant>,
     /// The accusers that say that the process has ended, and when this node learnt of each.
     pub(super) ended: BTreeMap<NodeId, Instant>,
+    /// The accusers whose votes this node has not passed on, because others were enough.
+    pub(super) withheld: BTreeSet<NodeId>,
 }
 
 /// How an incoming accusation compares with what is known.
@@ -203,6 +210,12 @@ impl Suspicion {
 
     pub(super) fn accuses(&self, accuser: &NodeId) -> bool {
         self.votes.contains_key(accuser)
+    }
+
+    /// Whether another accuser has heard the subject at least as recently as `accuser` has.
+    pub(super) fn has_later_sign_than(&self, accuser: &NodeId) -> bool {
+        let sign = self.votes.get(accuser).map(VoteRecord::said_silent_since);
+        self.votes.iter().any(|(other, record)| other != accuser && Some(record.said_silent_since()) >= sign)
     }
 
     /// Every accuser's vote, as if it were signed now.

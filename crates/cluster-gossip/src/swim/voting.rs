@@ -84,7 +84,8 @@ impl Swim {
             return;
         }
         let record = VoteRecord::sent_by(teller, now, &vote, proof);
-        self.enter(now, subject, vote.accuser, record);
+        self.enter(now, subject, vote.accuser.clone(), record);
+        self.note_vote_held(subject, &vote, teller);
     }
 
     /// Signs this node's own accusation, if it is not signed yet.
@@ -151,6 +152,7 @@ impl Swim {
             self.stats.votes_over_limit += 1;
             return;
         }
+        let is_first = suspicion.votes.is_empty();
         let heard = suspicion.enter(now, accuser.clone(), record);
         sometimes!(sites::LATE_VOTE, heard == Heard::Known && accuser != self.own.node);
         if heard == Heard::Renewed {
@@ -161,8 +163,12 @@ impl Swim {
             if ended {
                 self.timers.next_judgement = self.timers.next_judgement.min(now);
                 self.gossip_exit(now, subject, &accuser);
-            } else if accuser != self.own.node || !self.isolation.is_since(unanswered_since) {
+            } else if accuser == self.own.node && self.isolation.is_since(unanswered_since) {
+                // This node may be deaf, so it keeps its vote to itself.
+            } else if is_first || heard == Heard::Renewed {
                 self.gossip_vote(subject, &accuser);
+            } else {
+                self.relay_new_vote(now, subject, &accuser);
             }
         }
     }
@@ -217,8 +223,16 @@ impl Swim {
 
     /// Gossips a vote, both at once and with the ticks.
     pub(super) fn gossip_vote(&mut self, subject: &NodeId, accuser: &NodeId) {
+        self.gossip_vote_as(Rank::Membership, subject, accuser);
+    }
+
+    /// As [`gossip_vote`](Self::gossip_vote), with another priority.
+    pub(super) fn gossip_vote_as(&mut self, rank: Rank, subject: &NodeId, accuser: &NodeId) {
+        if let Some(contact) = self.view.get_mut(subject).and_then(MemberRecord::contact_mut) {
+            contact.suspicion.withheld.remove(accuser);
+        }
         let news = News::Vote { subject: subject.clone(), accuser: accuser.clone() };
-        self.queue.push(Rank::Membership, news);
+        self.queue.push(rank, news);
         self.urgency = self.urgency.max(Urgency::Some);
     }
 

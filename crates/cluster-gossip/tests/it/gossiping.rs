@@ -104,7 +104,7 @@ fn an_accusation_that_no_one_joins_is_repeated_every_half_of_p() {
             let told = hand.record(100, others).datagrams(|to, sent| to != "x" && !sent.updates.is_empty());
             rounds += if tenth >= 20 { told.len() } else { 0 };
         }
-        assert!((repeats * 4..=repeats * 7).contains(&rounds), "four times each, and up to three at once: {rounds}");
+        assert_eq!(rounds, repeats * 8, "a vote is sent eight times");
     }
 }
 

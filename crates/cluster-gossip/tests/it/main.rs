@@ -19,6 +19,7 @@ mod own;
 mod pages;
 mod probing;
 mod records;
+mod relaying;
 mod rules;
 mod signs;
 mod solitude;
