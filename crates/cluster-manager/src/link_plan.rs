@@ -30,6 +30,10 @@ const SETTLING: Duration = Duration::from_secs(1);
 /// How much longer [`HEAD_START`] is right after that.
 const CROWDED_FACTOR: u32 = 5;
 
+/// The pace of dials to failed members, after a first two. Members that failed together would otherwise be dialled in
+/// bursts; after a partition, the first dial that succeeds brings news of all of them.
+const LOST_DIALS_APART: Duration = Duration::from_millis(250);
+
 /// How often wanted and actual links are compared while one is missing.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -49,6 +53,8 @@ pub(crate) struct LinkPlan {
     settled_at: Option<Instant>,
     /// Until when other newcomers may be making their first links too.
     crowded_until: Instant,
+    /// When the dials of failed members so far would have been made at their pace.
+    lost_paced_until: Instant,
 }
 
 #[derive(Debug)]
@@ -70,6 +76,7 @@ impl LinkPlan {
             next_look: Instant::ORIGIN,
             settled_at: None,
             crowded_until: Instant::ORIGIN,
+            lost_paced_until: Instant::ORIGIN,
         }
     }
 
@@ -164,13 +171,13 @@ impl LinkPlan {
         let mut lost: Vec<(Instant, &(NodeId, SocketAddr))> =
             lost.iter().map(|target| (self.not_before(now, &target.0), target)).collect();
         lost.sort_by_key(|(not_before, _)| *not_before);
-        let wanted = wanted.iter().map(|target| (DIALS_MAX, target));
-        let lost = lost.into_iter().map(|(_, target)| (DIALS_MAX / 2, target));
-        for (places, (node, addr)) in wanted.chain(lost) {
+        let wanted = wanted.iter().map(|target| (false, target));
+        let lost = lost.into_iter().map(|(_, target)| (true, target));
+        for (is_lost, (node, addr)) in wanted.chain(lost) {
             if self.up.contains(node) || self.dialling.contains(node) {
                 continue;
             }
-            if self.dialling.len() >= places {
+            if self.dialling.len() >= if is_lost { DIALS_MAX / 2 } else { DIALS_MAX } {
                 reachable!(sites::DIALS_BOUNDED);
                 continue;
             }
@@ -178,12 +185,26 @@ impl LinkPlan {
                 reachable!(sites::DIAL_PUT_OFF);
                 continue;
             }
+            if is_lost && !self.take_lost_turn(now) {
+                break;
+            }
             self.dialling.insert(node.clone());
             dials.push(DialTarget { addr: *addr, node: Some(node.clone()) });
         }
         let ready = self.backoff.iter().filter(|(node, _)| !self.dialling.contains(*node)).map(|(_, w)| w.not_before);
         self.next_look = ready.filter(|at| *at > now).chain([self.next_look]).min().unwrap_or(self.next_look);
         dials
+    }
+
+    /// Whether a failed member may be dialled now. If not, the next comparison is when one may.
+    fn take_lost_turn(&mut self, now: Instant) -> bool {
+        let turn = self.lost_paced_until - LOST_DIALS_APART;
+        if now < turn {
+            self.next_look = self.next_look.min(turn);
+            return false;
+        }
+        self.lost_paced_until = self.lost_paced_until.max(now) + LOST_DIALS_APART;
+        true
     }
 
     fn not_before(&mut self, now: Instant, node: &NodeId) -> Instant {
@@ -291,18 +312,22 @@ mod tests {
     }
 
     #[test]
-    fn lost_members_are_collected_for_a_moment_and_take_half_of_the_dials() {
+    fn lost_members_are_dialled_four_a_second_and_take_half_of_the_dials() {
         let mut plan = plan();
         dialled(&mut plan, 0, &[], &[]);
         assert_eq!(plan.next_look(), at(10_000));
         plan.look_soon(at(100));
         assert_eq!(plan.next_look(), at(120));
-        let lost = Vec::from_iter((0..40).map(|i| format!("z{i}")));
-        assert_eq!(
-            dialled(&mut plan, 120, &[], &Vec::from_iter(lost.iter().map(String::as_str))).split(' ').count(),
-            16
-        );
-        assert_eq!(plan.next_look(), at(1_120));
+        let names = Vec::from_iter((0..40).map(|i| format!("z{i}")));
+        let lost = peers(&Vec::from_iter(names.iter().map(String::as_str)));
+        let mut dialled_at = Vec::new();
+        while plan.next_look() < at(9_000) {
+            let now = plan.next_look();
+            dialled_at.extend(plan.reconcile(now, &[], &lost).iter().map(|_| now));
+        }
+        let paced = (0..15).map(|turn| at(120 + turn * 250));
+        assert_eq!(dialled_at, Vec::from_iter([at(120)].into_iter().chain(paced)));
+        assert_eq!(dialled(&mut plan, 9_000, &["y"], &["z39"]), "y", "live members have the other half");
     }
 
     #[test]
