@@ -158,17 +158,17 @@ mod tests {
     #[test]
     fn what_failed_is_read_from_what_the_runner_says() {
         let told = "\
-        FAIL [   0.014s] (1/105) cluster-pool::it strangers::somebody\n\
+        FAIL [   0.014s] (1/105) cluster-pool::it strangers::rejected\n\
      TIMEOUT [ 120.0s] cluster-agent::it life::meet\n\
  FAIL + LEAK [   1.0s] cluster-pool::it a\n\
     SIGSEGV [   1.0s] (  9/105) cluster-pool b\n\
      Summary [  19.521s] 105 tests run: 103 passed, 1 failed, 1 timed out, 0 skipped\n\
-        FAIL [   0.014s] (1/105) cluster-pool::it strangers::somebody\n";
+        FAIL [   0.014s] (1/105) cluster-pool::it strangers::rejected\n";
         let failed = [
             "cluster-agent::it life::meet",
             "cluster-pool b",
             "cluster-pool::it a",
-            "cluster-pool::it strangers::somebody",
+            "cluster-pool::it strangers::rejected",
         ];
         let failed = failed.map(str::to_owned);
         assert_eq!(read(told), (105, failed.to_vec()));

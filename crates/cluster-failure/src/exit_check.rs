@@ -179,7 +179,7 @@ mod tests {
     fn it_lasts_until_the_ping_had_its_time_and_the_kernel_was_asked() {
         let mut inquest = ExitCheck::new(at(100), Duration::from_millis(5));
         inquest.handle_end(at(100), LifelineEnd::Closed);
-        assert_eq!((inquest.over_at(), inquest.finding()), (None, None), "nobody has knocked");
+        assert_eq!((inquest.over_at(), inquest.finding()), (None, None), "no port probe was made");
         inquest.handle_port_probe(at(101), PortProbe::Refused);
         assert_eq!((inquest.over_at(), inquest.finding()), (Some(at(105)), Some(Finding::ProcessEnded)));
     }

@@ -293,7 +293,7 @@ mod tests {
     fn one_seed_of_several_is_enough_and_nobody_waits_for_the_dead_ones() {
         let (mut join, [dead, alive]) = join(true);
         assert_eq!(sorted(join.begin_round(at(0)).0), [dead, alive]);
-        assert!(join.begin_round(at(0)).0.is_empty(), "a round is under way");
+        assert!(join.begin_round(at(0)).0.is_empty(), "a round is in progress");
         let node: NodeId = "a".parse().unwrap();
         assert_eq!(join.handle_dialled(alive, &Ok(node.clone())), Some(node.clone()));
         assert_eq!(join.step(at(4)), JoinStep::Wait);

@@ -268,7 +268,7 @@ mod tests {
         dialled(&mut plan, 0, &["y"], &[]);
         assert_eq!(plan.next_look(), at(10_000));
         dialled(&mut plan, 0, &["y"], &["z"]);
-        assert_eq!(plan.next_look(), at(1_000), "somebody is lost");
+        assert_eq!(plan.next_look(), at(1_000), "a member is unreachable");
         plan.note_down(&"y".parse().unwrap());
         assert_eq!(plan.next_look(), Instant::ORIGIN, "a change is looked at at once");
     }

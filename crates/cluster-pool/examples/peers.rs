@@ -9,7 +9,7 @@
 //! b has taken: good morning
 //! the message was delivered
 //! the answer is 42
-//! nobody is left: no reply, and certainly nothing was done
+//! no peer is left: no reply, and the request was certainly not handled
 //! ```
 #![expect(clippy::print_stdout, reason = "an example")]
 
@@ -71,7 +71,7 @@ async fn main() -> Result<(), Failure> {
     if let Err(error) = peer.request(QUESTIONS, "anybody?", Duration::from_millis(200)).await
         && error.fate() == Fate::NotSent
     {
-        println!("nobody is left: no reply, and certainly nothing was done");
+        println!("no peer is left: no reply, and the request was certainly not handled");
     }
     peer.close();
     a.close(Duration::from_secs(1)).await;

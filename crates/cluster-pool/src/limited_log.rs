@@ -16,9 +16,9 @@ pub(crate) struct RateLimitedLog {
 }
 
 impl RateLimitedLog {
-    /// Calls `complain` unless a warning was logged less than a second ago. It receives the number suppressed before
+    /// Calls `emit` unless a warning was logged less than a second ago. It receives the number suppressed before
     /// it, if any.
-    pub(crate) fn say(&self, complain: impl FnOnce(Option<u64>)) {
+    pub(crate) fn say(&self, emit: impl FnOnce(Option<u64>)) {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let (at, held_back) = &mut *last;
         if at.is_some_and(|at| at.elapsed() < INTERVAL) {
@@ -28,7 +28,7 @@ impl RateLimitedLog {
         *at = Some(Instant::now());
         let held_back = std::mem::take(held_back);
         drop(last);
-        complain((held_back > 0).then_some(held_back));
+        emit((held_back > 0).then_some(held_back));
     }
 }
 

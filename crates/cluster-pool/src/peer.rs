@@ -108,7 +108,7 @@ impl Peer {
     ///
     /// # Errors
     /// No node can be at the address, or a setting is invalid.
-    #[expect(clippy::new_ret_no_self, reason = "it is within: whoever makes one may close it")]
+    #[expect(clippy::new_ret_no_self, reason = "the returned value contains the peer; its creator may close it")]
     pub fn new(
         pool: &ConnectionPool,
         router: &Router,

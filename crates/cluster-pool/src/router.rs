@@ -286,8 +286,10 @@ impl Router {
 
     fn note_violation(&self, link: &Link, what: &dyn fmt::Display) {
         add(&self.0.counters.violations);
-        let complain = |held_back| tracing::warn!(peer = %link.node(), %what, held_back, "a peer sent something that is not understood");
-        self.0.violation_log.say(complain);
+        let emit = |held_back| {
+            tracing::warn!(peer = %link.node(), %what, held_back, "a peer sent something that is not understood");
+        };
+        self.0.violation_log.say(emit);
     }
 }
 

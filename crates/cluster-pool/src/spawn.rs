@@ -41,7 +41,7 @@ pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// let spawner = SpannedSpawner::new(counting.clone(), tracing::info_span!("node", name = "a"));
 ///
 /// let (told, heard) = tokio::sync::oneshot::channel();
-/// spawner.spawn(Box::pin(async move { told.send("done").expect("somebody listens") }));
+/// spawner.spawn(Box::pin(async move { told.send("done").expect("the receiver is alive") }));
 /// assert_eq!((heard.await?, counting.begun.load(Ordering::Relaxed)), ("done", 1));
 /// # Ok(())
 /// # }

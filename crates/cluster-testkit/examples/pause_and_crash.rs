@@ -17,7 +17,11 @@ fn main() {
     world.run_for(Duration::from_secs(5));
     world.resume(7);
     world.run_for(Duration::from_secs(10));
-    println!("one was stopped for 5 s: {} suspicions, {} failures", world.count("suspected"), world.count("failed"));
+    println!(
+        "one node was stopped for 5 s: {} suspicions, {} failures",
+        world.count("suspected"),
+        world.count("failed")
+    );
 
     let killed = world.now();
     world.crash(8);
@@ -25,5 +29,8 @@ fn main() {
     let verdicts = world.trace().iter().filter(|reported| matches!(reported.kind, EventKind::Failed(..)));
     let times: Vec<Duration> = verdicts.map(|reported| reported.at.since(killed)).collect();
     let (first, last) = (times.iter().min().expect("a verdict"), times.iter().max().expect("a verdict"));
-    println!("one was killed: {} declared it, the first after {first:.2?}, the last after {last:.2?}", times.len());
+    println!(
+        "one node was killed: {} declared it failed, the first after {first:.2?}, the last after {last:.2?}",
+        times.len()
+    );
 }

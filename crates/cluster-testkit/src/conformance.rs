@@ -114,7 +114,7 @@ async fn identities(pair: Pair) {
 async fn nobody(pair: Pair) {
     // The dial may fail at once or wait for an answer forever.
     let dialled = tokio::time::timeout(QUIET, pair.near.connect(pair.nobody, LinkClass::Data)).await;
-    assert!(!matches!(dialled, Ok(Ok(_))), "somebody answered");
+    assert!(!matches!(dialled, Ok(Ok(_))), "the dial was answered");
 }
 
 async fn refused(pair: Pair) {

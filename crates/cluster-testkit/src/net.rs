@@ -226,7 +226,7 @@ impl SimNet {
     pub(crate) fn echo(&self, host: usize) {
         let mut net = self.lock();
         for packet in net.recent.get(&host).cloned().unwrap_or_default() {
-            reachable!("an old packet arrives once more");
+            reachable!("an old packet is replayed");
             net.carry(host, packet);
         }
         drop(net);

@@ -118,7 +118,7 @@ pub(crate) fn note_sites(reports: &[Reported]) {
                     evidence.accusation == Accusation::ProbeUnanswered,
                     "a node suspects another after a probe of its own"
                 );
-                sometimes!(evidence.accusation == Accusation::Gossip, "a suspicion is heard from another");
+                sometimes!(evidence.accusation == Accusation::Gossip, "a suspicion is learnt through gossip");
                 suspected.insert(about);
             }
             EventKind::Failed(..) => {
@@ -131,10 +131,10 @@ pub(crate) fn note_sites(reports: &[Reported]) {
                 sometimes!(!refuted, "a member that had failed or left is back");
             }
             EventKind::Left(_) => reachable!("a member leaves"),
-            EventKind::Merged { members } => sometimes!(*members > 1, "several members are back together"),
+            EventKind::Merged { members } => sometimes!(*members > 1, "several members return in one merge"),
             EventKind::HealthCheckFailed { .. } => reachable!("a member is overdue"),
             EventKind::LinkDown { .. } => reachable!("a control link goes down"),
-            EventKind::JoinFailed { .. } => reachable!("a seed cannot be joined through"),
+            EventKind::JoinFailed { .. } => reachable!("a join through a seed fails"),
             _ => {}
         }
     }

@@ -1,6 +1,6 @@
 //! The `raft_kv` program: a node of the store, and its clients.
 
-#![expect(clippy::print_stderr, reason = "a program speaks so")]
+#![expect(clippy::print_stderr, reason = "the program reports errors on stderr")]
 
 mod cli;
 

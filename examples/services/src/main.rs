@@ -1,7 +1,7 @@
 //! A member that serves all three: `services DIRECTORY NAME [SEED]`, with a directory created by `cluster pki`. Prints
 //! its address, and runs until stopped.
 
-#![expect(clippy::print_stdout, reason = "it is read there")]
+#![expect(clippy::print_stdout, reason = "the output is read from stdout")]
 
 use std::time::{Duration, UNIX_EPOCH};
 

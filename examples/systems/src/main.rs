@@ -34,7 +34,7 @@ async fn main() -> Result<(), Failure> {
     for key in ["ada", "grace", "barbara", "frances", "jean"] {
         println!("the cache has {} for {key}", caches[0].get(key).await);
     }
-    println!("of which the members keep {:?}", caches.iter().map(Cache::kept).collect::<Vec<_>>());
+    println!("entries kept by each member: {:?}", caches.iter().map(Cache::kept).collect::<Vec<_>>());
 
     let speakers = nodes.iter().map(|node| PubSub::start(node.clone())).collect::<Result<Vec<_>, _>>()?;
     let mut heard = speakers[1].subscribe("weather").await?;
@@ -42,7 +42,7 @@ async fn main() -> Result<(), Failure> {
     speakers[0].publish("weather", "rain until noon").await?;
     println!("heard: {:?}", heard.recv().await);
 
-    println!("who leads? in a few seconds one does");
+    println!("waiting a few seconds for a leader");
     let (mut running, (led, mut leads)) = (JoinSet::new(), tokio::sync::mpsc::channel(1));
     for node in &nodes {
         let (scheduler, led, name) = (Scheduler::start(node.clone(), NODES)?, led.clone(), node.node().clone());

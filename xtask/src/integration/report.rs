@@ -103,8 +103,8 @@ mod tests {
 
     #[test]
     fn what_was_checked_is_found_wherever_it_stands_in_a_line() {
-        let log = "test a ... checked: 16 | nobody was declared\nother\nchecked: 4 | and a farewell\nok";
-        assert_eq!(checked(log), (Some(16), "nobody was declared; and a farewell".into()));
+        let log = "test a ... checked: 16 | nobody was declared\nother\nchecked: 4 | and a leave\nok";
+        assert_eq!(checked(log), (Some(16), "nobody was declared; and a leave".into()));
         assert_eq!(checked("nothing"), (None, String::new()));
     }
 

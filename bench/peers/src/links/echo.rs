@@ -178,7 +178,7 @@ pub(crate) async fn bare_sink() -> (quinn::Connection, Box<dyn Send>) {
         let mut buffer = vec![0; 256 * 1024];
         while let Ok((mut send, mut recv)) = connection.accept_bi().await {
             while let Ok(Some(_)) = recv.read(&mut buffer).await {}
-            send.write_all(b"done").await.expect("somebody waits");
+            send.write_all(b"done").await.expect("the peer is waiting");
             send.finish().expect("it is open");
         }
     });

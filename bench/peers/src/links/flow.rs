@@ -34,7 +34,7 @@ impl StreamHandler for Sink {
     async fn handle_stream(&self, _context: &Context, mut stream: LinkStream) {
         let mut buffer = vec![0; READ];
         while let Ok(1..) = stream.recv.read(&mut buffer).await {}
-        stream.send.write_all(b"done").await.expect("somebody waits");
+        stream.send.write_all(b"done").await.expect("the peer is waiting");
         stream.send.finish();
     }
 }

@@ -20,7 +20,7 @@ const SPAN: Duration = Duration::from_secs(3);
 /// The current leader; a successful write proves that there is one.
 async fn leader(client: &Client, size: usize) -> usize {
     loop {
-        client.change(Change::Delete("nothing".to_owned())).await.expect("somebody leads");
+        client.change(Change::Delete("nothing".to_owned())).await.expect("a leader is elected");
         let leader = client.status().await.expect("a node answers").leader.and_then(|leader| leader.node());
         if let Some(place) = (0..size).find(|place| leader.as_ref() == Some(&name(*place))) {
             return place;

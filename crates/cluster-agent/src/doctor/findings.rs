@@ -277,7 +277,7 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    /// The findings of an agent that sees all patients as alive.
+    /// The findings of an agent that sees all examinees as alive.
     fn of(examinees: &[Examinee]) -> Vec<Finding> {
         let states = examinees.iter().map(|examinee| (examinee.node.clone(), "alive".into())).collect();
         let mut examinees = examinees.to_vec();

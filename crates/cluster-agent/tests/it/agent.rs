@@ -51,7 +51,7 @@ pub(crate) fn rest(span: Duration) {
 }
 
 /// Prints a line for the table of `cargo xtask integration`.
-#[expect(clippy::print_stdout, reason = "it is read there")]
+#[expect(clippy::print_stdout, reason = "the output is read from stdout")]
 pub(crate) fn checked(nodes: usize, what: &str) {
     println!("checked: {nodes} | {what}");
 }

@@ -80,12 +80,12 @@ fn a_second_process_with_a_taken_name_is_rejected() {
 fn a_shutdown_that_nobody_answers_ends_all_the_same_and_a_second_signal_ends_at_once() {
     let site = Site::new("prod");
     let mut agents = site.cluster(3, &["--admin", "127.0.0.1:0"]);
-    let (patient, hurried) = (agents.remove(1), agents.remove(1));
+    let (graceful, hurried) = (agents.remove(1), agents.remove(1));
     agents[0].signal(Signal::STOP);
     hurried.signal(Signal::STOP);
     // Both of its peers are stopped, so its leave cannot be acknowledged.
-    patient.signal(Signal::TERM);
-    let (code, said, errors) = patient.wait();
+    graceful.signal(Signal::TERM);
+    let (code, said, errors) = graceful.wait();
     assert_eq!(code, Some(0), "{errors}");
     let last = said.last().expect("a last line");
     assert_eq!((&last["event"], &last["phases"][0]["ok"]), (&"shutdown".into(), &false.into()), "{last}");

@@ -95,7 +95,7 @@ impl Soak {
         let said = self.agents.iter_mut().flat_map(Agent::take_said).chain(gone.iter().cloned());
         for line in said {
             let declared = line["event"] == "failed";
-            assert!(!declared || line["node"].as_str() == killed, "somebody was declared who was alive: {line}");
+            assert!(!declared || line["node"].as_str() == killed, "a live member was declared failed: {line}");
         }
     }
 
@@ -162,7 +162,8 @@ fn soak() {
     assert!(late.1 <= early.1 + MORE_DESCRIPTORS, "the first grew from {} to {} descriptors", early.1, late.1);
     assert!(soak.delivered > 5 * soak.unknown, "{} delivered, {} unknown", soak.delivered, soak.unknown);
     let figures = format!(
-        "{turns} kills, stops, farewells and returns in {:.0} s, {} texts delivered, of {} it is not known; the first held {} KiB, then {} KiB, {} descriptors, then {}",
+        "{turns} kills, stops, leaves and returns in {:.0} s, {} texts delivered, {} with unknown outcome; \
+         the first agent held {} KiB, then {} KiB, {} descriptors, then {}",
         started.elapsed().as_secs_f64(),
         soak.delivered,
         soak.unknown,

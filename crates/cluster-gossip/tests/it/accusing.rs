@@ -39,7 +39,7 @@ fn a_copy_fills_a_gap_and_never_makes_a_vote_younger() {
     assert_eq!(held(&hand), Some((70_000, ms(2_000))));
     let first = told(&mut hand, "b");
     assert!(!first.is_empty() && first.iter().all(|silence| *silence == ms(2_000)), "{first:?}");
-    // Younger copies of the same vote, and earlier votes, change nothing and are not passed on, whoever sends them.
+    // Younger copies of the same vote, and earlier votes, change nothing and are not passed on, from any sender.
     hand.pass(ms(3_000), &OTHERS);
     hand.read();
     for (from, sign, age) in [("d", 70_000, 1_000), ("b", 70_000, 2_900), ("c", 69_000, 200), ("a", 60_000, 9_000)] {

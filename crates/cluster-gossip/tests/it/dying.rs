@@ -121,7 +121,7 @@ fn a_stopped_process_and_a_lost_machine_are_told_apart() {
             hand.pass(ms(100), &["a", "b"]);
             asked = port_probes(&hand.read());
         }
-        assert_eq!(asked, [(node("x"), life())], "whoever is suspected of silence has a kernel that may be asked");
+        assert_eq!(asked, [(node("x"), life())], "the port of a silent suspect is probed");
         port_probed(&mut hand, port_probe);
         let explained = hand.swim.explain(hand.now, &node("x")).unwrap().evidence.unwrap();
         assert_eq!(explained.finding, Some(finding));

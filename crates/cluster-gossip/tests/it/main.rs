@@ -6,7 +6,7 @@ mod bodies;
 mod comparing;
 mod cores;
 mod corpus;
-mod departed;
+mod dead_members;
 mod dying;
 mod explaining;
 mod first_release;

@@ -91,7 +91,7 @@ fn a_leave_message_alone_says_how_its_sender_goes() {
 }
 
 #[test]
-fn a_hello_is_a_claim_and_one_of_a_new_or_departed_process_starts_a_comparison() {
+fn a_hello_is_a_claim_and_one_of_a_new_or_dead_process_starts_a_comparison() {
     let (same, new) = (alive("x").life, Life::new(9, 9));
     for (before, life, syncs) in [(State::Alive, same, 0), (State::Alive, new, 1), (State::Left, same, 1)] {
         let mut hand = Hand::settled(&PEERS);

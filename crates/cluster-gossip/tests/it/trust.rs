@@ -124,7 +124,7 @@ fn a_members_word_is_its_own_and_nobody_elses() {
         tell(&mut hand, "b", Update::unproven(claim.clone()));
         assert_eq!(hand.swim.member(&node("x")).cloned(), before, "{claim:?}");
     }
-    assert_eq!(hand.swim.violations(&node("b")), 0, "whoever joined through others has no signatures");
+    assert_eq!(hand.swim.violations(&node("b")), 0, "a member that joined through others has no signatures");
     tell(&mut hand, "b", word(reborn.clone()));
     assert_eq!(hand.swim.member(&node("x")).unwrap().claim, reborn);
     // It is passed on with its signature.

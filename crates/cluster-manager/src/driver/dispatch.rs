@@ -58,7 +58,7 @@ impl Driver {
                 Output::PortProbe { node, life, addr } => self.spawn_port_probe(node, life, addr),
                 // The caller may have gone away.
                 Output::RoundFailed(report) => {
-                    for (_, joining) in self.joining.extract_if(.., |(patient, _)| !*patient) {
+                    for (_, joining) in self.joining.extract_if(.., |(retries, _)| !*retries) {
                         let _ = joining.send(report.clone());
                     }
                 }

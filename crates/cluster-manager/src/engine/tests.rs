@@ -142,10 +142,10 @@ fn places_beyond_those_that_may_wait_are_counted() {
     engine.handle_resolved(at(4), "db:7", Ok((1..=258).map(addr).collect()));
     assert_eq!(engine.health().places_left_out, 6, "256 of a name are dialled");
     // A join that retries takes in discovered addresses, up to a limit.
-    let mut patient = self::engine();
-    patient.join(at(0), vec![place(0)], true);
-    patient.discovered(at(1), (0..4_100).map(place).collect());
-    assert_eq!(patient.health().places_left_out, 4);
+    let mut retrying = self::engine();
+    retrying.join(at(0), vec![place(0)], true);
+    retrying.discovered(at(1), (0..4_100).map(place).collect());
+    assert_eq!(retrying.health().places_left_out, 4);
 }
 
 #[test]

@@ -239,7 +239,7 @@ fn cleanup_removes_only_abandoned_temporary_files() {
     fs::write(&in_flight.0, "x").unwrap();
     assert_eq!(remove_unfinished(&SystemFiles, &path).unwrap(), 2);
     assert!(names[2..].iter().all(|name| directory.path().join(name).exists()), "what is not its own stays");
-    assert!(in_flight.0.exists(), "somebody in this process is at it");
+    assert!(in_flight.0.exists(), "this process is still writing it");
     let left = in_flight.0.clone();
     drop(in_flight);
     assert_eq!(remove_unfinished(&SystemFiles, &path).unwrap(), 1);

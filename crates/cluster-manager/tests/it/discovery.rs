@@ -119,7 +119,7 @@ async fn a_new_node_at_the_address_of_a_left_member_is_discovered() {
     until_alive(&a, "gone").await;
     let mut events = a.subscribe();
     assert!(gone.shutdown(TIMEOUT).await.is_clean());
-    until(&mut events, "the farewell", about("left", "gone")).await;
+    until(&mut events, "the leave", about("left", "gone")).await;
     let heir = Cluster::local("heir", &authority).bind(place).start().await.expect("it starts");
     until(&mut events, "the heir", about("joined", "heir")).await;
     for node in [a, heir] {

@@ -328,7 +328,7 @@ async fn a_restarted_member_keeps_its_placement_and_its_queued_messages() {
     let mut events = a.subscribe();
     let leaving = b.shutdown_to_restart(Duration::from_secs(60), TIMEOUT).await;
     assert!(leaving.is_clean(), "{leaving}");
-    until(&mut events, "the farewell", about("away", "b")).await;
+    until(&mut events, "the leave", about("away", "b")).await;
     assert_eq!(owners(), before);
     let ticket = a.send(&to_b, Message::new(WORDS, "welcome back")).await.expect("taken");
 

@@ -348,7 +348,7 @@ mod tests {
             let checked = judge.check(&"a".parse().unwrap(), statement, signature.certificate, &signature.bytes);
             assert_eq!(checked, SignatureCheck::Good);
         }
-        assert!(signer.reload(&credentials(&authority, "b")).is_err(), "somebody else's");
+        assert!(signer.reload(&credentials(&authority, "b")).is_err(), "another node's credentials");
     }
 
     #[test]

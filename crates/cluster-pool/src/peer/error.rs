@@ -32,7 +32,7 @@ pub enum Fate {
 /// let (node, _handling) = Own::new(&router, "a".parse()?, Life::new(0, 1));
 /// let error = node.call(Request::new(Channel(1), "hello", Duration::from_secs(1))).await.unwrap_err();
 /// assert!(matches!(error, PeerError::Refused { code: CloseCode::UNSUPPORTED, .. }));
-/// assert_eq!(error.fate(), Fate::NotSent, "somebody else may be asked");
+/// assert_eq!(error.fate(), Fate::NotSent, "another node may be asked");
 /// # Ok(())
 /// # }
 /// ```

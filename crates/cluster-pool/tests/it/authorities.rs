@@ -111,7 +111,7 @@ async fn certificates_in_the_forms_of_well_known_authorities_are_accepted() {
         for name in ["a", "b"] {
             files.key(name, "ec:P-256");
             let names = format!("subjectAltName={before}{name}{after}");
-            let subject = if authority == "cert-manager" { "/" } else { "/O=somebody" };
+            let subject = if authority == "cert-manager" { "/" } else { "/O=example" };
             files.certificate_for(subject, name, "between", &format!("{names}\n{BOTH_USAGES}\n{more}"), 1);
         }
         let [a, b] = ["a", "b"].map(|name| credentials(&files, name, &["between.crt"], "root.crt", naming.clone()));

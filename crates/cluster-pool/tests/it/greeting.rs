@@ -65,7 +65,7 @@ async fn nothing_was_said_before(node: &mut Node, connection: &dyn Connection) {
     let PoolEvent::LinkUp(link) = first else { panic!("before the link: {first:?}") };
     link.send_datagram("in time").unwrap();
     let heard = in_time("a datagram", connection.read_datagram()).await.unwrap();
-    assert_eq!(heard, "in time", "somebody was earlier");
+    assert_eq!(heard, "in time", "another datagram arrived first");
 }
 
 #[tokio::test]
@@ -84,7 +84,7 @@ async fn the_accepting_side_exchanges_no_datagrams_before_the_welcome() {
     hear(&mut stream, HELLO).await;
     too_early(&*connection);
     say(&mut stream, HELLO, &golden()).await;
-    in_time("somebody is to decide", door.asked.acquire()).await.unwrap().forget();
+    in_time("the admission check", door.asked.acquire()).await.unwrap().forget();
     too_early(&*connection);
     assert!(member.pool.is_empty(LinkClass::Control), "nobody was let in yet");
     door.decided.add_permits(1);

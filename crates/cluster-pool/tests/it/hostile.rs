@@ -224,7 +224,7 @@ async fn a_flood_of_handshakes_is_bounded() {
     scene.friend_is_healthy().await;
     let outcomes = tokio::time::timeout(Duration::from_secs(30), dials.join_all()).await.unwrap();
     assert!(outcomes.iter().all(|connected| !connected), "another cluster's certificate");
-    assert!(scene.victim.pool.refused_handshakes() > 0, "some came while too many were under way, and that is counted");
+    assert!(scene.victim.pool.refused_handshakes() > 0, "handshakes over the limit are refused and counted");
     scene.friend_is_healthy().await;
 }
 
@@ -267,10 +267,10 @@ async fn an_answer_that_is_none_is_told_as_such() {
 #[tokio::test]
 async fn a_dead_peer_with_a_hundred_waiters_delays_nobody() {
     let prod = authority("prod");
-    let mut patient = PoolConfig::default();
+    let mut long_dials = PoolConfig::default();
     // Ten times as long as the other dial may take.
-    patient.dial_timeout = Duration::from_secs(2);
-    let (a, b) = (Node::with(&credentials(&prod, "a"), patient), Node::fresh(&credentials(&prod, "b")));
+    long_dials.dial_timeout = Duration::from_secs(2);
+    let (a, b) = (Node::with(&credentials(&prod, "a"), long_dials), Node::fresh(&credentials(&prod, "b")));
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let nowhere = silent.local_addr().unwrap();
     let mut waiters = JoinSet::new();
@@ -278,9 +278,9 @@ async fn a_dead_peer_with_a_hundred_waiters_delays_nobody() {
         let pool = a.pool.clone();
         waiters.spawn(async move { pool.get_or_create(&"dead".parse().unwrap(), nowhere).await.is_err() });
     }
-    until("the dial is under way", || a.pool.stats().places == 1).await;
+    until("the dial is in flight", || a.pool.stats().places == 1).await;
     let lease = a.data(&b).await;
-    assert!(!waiters.is_empty() && waiters.try_join_next().is_none(), "the dial of the dead one is still under way");
+    assert!(!waiters.is_empty() && waiters.try_join_next().is_none(), "the dial of the dead peer is still in flight");
     drop(lease);
     assert!(waiters.join_all().await.iter().all(|failed| *failed));
     assert_eq!(a.pool.stats().places, 1, "and keeps no place");

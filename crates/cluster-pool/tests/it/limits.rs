@@ -141,7 +141,7 @@ async fn test_idle_cleanup_loop_integration() {
     drop(a.data(&others[1]).await);
     until("the idle one is closed", || a.data_links() == 1).await;
     assert_eq!(a.pool.stats().total.evictions, 1);
-    assert_eq!(echo(&held, b"well?").await, b"well?", "whoever holds it keeps it");
+    assert_eq!(echo(&held, b"well?").await, b"well?", "a leased link stays open");
     until("the peer has let go of it, too", || others[1].data_links() == 0).await;
     drop(held);
     until("given back, it is closed as well", || a.data_links() == 0).await;
@@ -168,7 +168,7 @@ async fn a_stream_that_was_taken_apart_keeps_its_link() {
 
 #[tokio::test]
 async fn everything_is_counted_by_peer_and_in_all() {
-    let (a, others) = nodes(impatient(), 2);
+    let (a, others) = nodes(short_dials(), 2);
     for _ in 0..10 {
         drop(a.data(&others[0]).await);
     }
@@ -212,7 +212,7 @@ async fn a_full_peer_is_told_as_such_by_its_address() {
 /// What a pool reports about itself.
 #[tokio::test]
 async fn a_pool_says_what_it_holds_and_whether_it_takes_more() {
-    let (a, others) = nodes(impatient(), 1);
+    let (a, others) = nodes(short_dials(), 1);
     let b = &others[0];
     assert!(a.pool.is_empty(LinkClass::Data) && b.pool.is_empty(LinkClass::Data));
     let lease = a.data(b).await;
@@ -222,7 +222,7 @@ async fn a_pool_says_what_it_holds_and_whether_it_takes_more() {
     assert_eq!((a.pool.dropped_datagrams(), a.pool.refused_handshakes()), (0, 0));
 
     // Finds out which node is at an address, without keeping a link.
-    let who = a.pool.who_is_at(b.addr, Duration::from_secs(5)).await.expect("somebody answers");
+    let who = a.pool.who_is_at(b.addr, Duration::from_secs(5)).await.expect("a node answers");
     assert_eq!((who.node, who.addr, who.draining), (b.name.clone(), b.addr, false));
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     assert!(a.pool.who_is_at(silent.local_addr().unwrap(), Duration::from_millis(50)).await.is_none());
@@ -278,7 +278,7 @@ async fn datagrams_that_cannot_be_sent_are_counted() {
 }
 
 /// Failing dials end soon, because their duration is not what is tested.
-fn impatient() -> PoolConfig {
+fn short_dials() -> PoolConfig {
     let mut config = PoolConfig::new();
     config.dial_timeout = Duration::from_millis(500);
     config

@@ -213,16 +213,16 @@ async fn a_dead_link_is_out_of_the_pool_before_its_error_arrives() {
     };
     let (closed, opener, reader) = (link.clone(), link.clone(), told.clone());
     let (waits, opens) = (told.clone(), told);
-    waiting.spawn(async move { waits("whoever waits for its end", closed.closed().await.to_string()) });
+    waiting.spawn(async move { waits("the task waiting for the close", closed.closed().await.to_string()) });
     waiting.spawn(async move {
         let error = stream.recv.read_to_end(&mut Vec::new()).await.unwrap_err();
-        reader("whoever reads", error.to_string())
+        reader("the reader", error.to_string())
     });
     waiting.spawn(async move {
         loop {
             match opener.open_bi().await {
                 Ok(stream) => drop(stream),
-                Err(error) => return opens("whoever opens", error.to_string()),
+                Err(error) => return opens("the stream opener", error.to_string()),
             }
             tokio::task::yield_now().await;
         }
@@ -231,7 +231,7 @@ async fn a_dead_link_is_out_of_the_pool_before_its_error_arrives() {
     let told = tokio::time::timeout(TIMEOUT, waiting.join_all()).await.unwrap();
     assert_eq!(told.len(), 3);
     let by_peer = format!("closed by the peer: {}", CloseCode::DONE);
-    assert!(told.iter().filter(|(who, _)| *who != "whoever reads").all(|(_, error)| *error == by_peer), "{told:?}");
+    assert!(told.iter().filter(|(who, _)| *who != "the reader").all(|(_, error)| *error == by_peer), "{told:?}");
     assert_ne!(a.data(&b).await.id(), link.id(), "and nobody is given it any more");
 }
 

@@ -125,7 +125,7 @@ async fn a_request_that_waits_in_vain_for_its_turn_is_counted() {
     let peer = a.peer_with(&b, config);
     let first = peer.request(ECHO, "x", TIMEOUT);
     let second = async {
-        until("the first is under way", || b.router.stats().requests == 1).await;
+        until("the first request is in flight", || b.router.stats().requests == 1).await;
         peer.request(ECHO, "y", Duration::from_millis(20)).await
     };
     tokio::select! {

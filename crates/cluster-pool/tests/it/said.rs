@@ -36,7 +36,7 @@ impl Said {
                 .cloned();
             said.is_some()
         };
-        until("whoever was dialled says why", &mut find).await;
+        until("the dialled node logs the reason", &mut find).await;
         said.unwrap()
     }
 }

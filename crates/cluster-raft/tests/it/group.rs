@@ -44,10 +44,10 @@ async fn entries_of_every_size_reach_all() {
 /// left.
 #[tokio::test]
 async fn a_leader_that_is_gone_is_followed_at_once() {
-    let patient = |builder: RaftBuilder| {
+    let slow_elections = |builder: RaftBuilder| {
         builder.config(Config { election_timeout_min: 60_000, election_timeout_max: 61_000, ..config() })
     };
-    let mut nodes = group(&["a", "b", "c"], patient).await;
+    let mut nodes = group(&["a", "b", "c"], slow_elections).await;
     let leader = nodes[0].1.raft();
     for name in ["b", "c"] {
         leader.add_learner(id(name), Nothing::new(), true).await.expect("it learns");

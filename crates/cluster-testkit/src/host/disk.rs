@@ -106,7 +106,7 @@ impl SimDisk {
                     files.damaged.insert(path);
                 }
                 (_, Some(bytes)) => {
-                    reachable!("a writing is lost when a machine goes down");
+                    reachable!("a write is lost when a machine goes down");
                     files.now.insert(path, bytes);
                 }
                 (_, None) => {

@@ -90,7 +90,7 @@ impl Gate {
         let Some(order) = self.0.order else { return false };
         let put_off = order.below(self.0.turns.fetch_add(1, Ordering::Relaxed), PUT_OFF) == 0;
         if put_off {
-            reachable!("a task lets others go first");
+            reachable!("a task yields to other tasks");
         }
         put_off
     }
@@ -117,7 +117,7 @@ impl Gate {
         if halted {
             self.0.mode.store(RUNNING, Ordering::Release);
             let parked = std::mem::take(&mut *self.0.parked.lock().unwrap_or_else(PoisonError::into_inner));
-            sometimes!(!parked.is_empty(), "a stopped process has been woken meanwhile");
+            sometimes!(!parked.is_empty(), "a process receives a wake-up while it is stopped");
             parked.into_iter().for_each(Waker::wake);
         }
     }

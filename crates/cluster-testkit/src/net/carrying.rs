@@ -24,7 +24,7 @@ impl Net {
     /// Sends a packet.
     pub(super) fn send(&mut self, from: usize, packet: Packet) {
         let seen = self.nat.inner(packet.to).map_or(packet.from, |to| self.nat.source(packet.from, to));
-        sometimes!(seen != packet.from, "a packet comes from another address than it was sent from");
+        sometimes!(seen != packet.from, "a packet's source address is rewritten");
         let packet = Packet { from: seen, ..packet };
         self.stats.sent += 1;
         self.stats.sent_bytes += packet.bytes.len() as u64 + HEADERS;
@@ -46,7 +46,7 @@ impl Net {
         };
         if self.rules.is_cut(from, to) {
             self.stats.cut += 1;
-            reachable!("a cut stops a packet");
+            reachable!("a packet is dropped on a cut path");
             return self.trace.note_packet(now, from, to, len, None);
         }
         if self.rules.is_held(from, to) {
@@ -69,7 +69,7 @@ impl Net {
         }
         for delivery in deliveries {
             always!(delivery.at >= now, "no packet arrives before it was sent");
-            sometimes!(delivery.damaged_bit.is_some(), "a packet is damaged on its way");
+            sometimes!(delivery.damaged_bit.is_some(), "a packet is corrupted in transit");
             self.trace.note_packet(now, from, to, len, Some(delivery.at));
             let mut packet = packet.clone();
             if let Some(bit) = delivery.damaged_bit

@@ -1,5 +1,5 @@
 //! The kernels of the simulated network: they keep a process's lifelines open while it is running or stopped, close
-//! them when it ends, and answer connection attempts (knocks). A device in the network may impersonate them.
+//! them when it ends, and answer connection attempts (port probes). A device in the network may impersonate them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -273,7 +273,7 @@ impl PathState {
         let rate = bytes_per_s.max(1) as f64;
         let begin = self.free_at.max(now);
         if (begin - now).as_secs_f64() * rate + len as f64 > queue_bytes as f64 {
-            reachable!("the queue of a thin link is full");
+            reachable!("the queue of a low-bandwidth link is full");
             return None;
         }
         self.free_at = begin + Duration::from_secs_f64(len as f64 / rate);

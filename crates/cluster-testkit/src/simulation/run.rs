@@ -221,7 +221,7 @@ fn missed() -> Vec<Finding> {
     missed.map(|Seen { name, place, .. }| Finding::new("missed by all seeds", format!("{name} ({place})"))).collect()
 }
 
-#[expect(clippy::print_stderr, reason = "it is for whoever waits")]
+#[expect(clippy::print_stderr, reason = "progress output for the user")]
 fn say(text: &str) {
     eprintln!("{text}");
 }

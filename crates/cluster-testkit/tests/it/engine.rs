@@ -211,7 +211,7 @@ fn a_node_returning_with_wrong_verdicts_convinces_no_other_member() {
         let others: Vec<usize> = (1..n).collect();
         world.partition(&[0], &others);
         world.run_for(secs(60));
-        assert!(reports(&world, "failed").any(|reported| reported.by == 0), "it took somebody for dead");
+        assert!(reports(&world, "failed").any(|reported| reported.by == 0), "it declared a member failed");
         let healed = world.now();
         world.heal();
         assert!(world.run_until(secs(30), EngineWorld::is_converged).is_some(), "{n} nodes");

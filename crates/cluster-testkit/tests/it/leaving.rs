@@ -50,7 +50,7 @@ fn a_whole_cluster_can_leave_at_the_same_moment() {
     (0..16).for_each(|i| world.leave(i));
     let all_heard =
         |w: &EngineWorld| (0..16).all(|i| w.engine(i).swim().leave_progress().is_some_and(|f| f.waiting == 0));
-    let took = world.run_until(secs(5), all_heard).expect("all farewells are heard");
+    let took = world.run_until(secs(5), all_heard).expect("all leaves are heard");
     assert!(took <= Duration::from_millis(500), "{took:?}");
     assert_eq!(world.count("failed") + world.count("suspected"), 0);
 }

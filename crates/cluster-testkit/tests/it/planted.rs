@@ -65,8 +65,8 @@ fn pause(world: &mut EngineWorld, paused: usize) -> Result<(), String> {
     let accused = world.trace().iter().filter(|r| r.at >= resumed).filter(accused).count();
     match (failed, accused) {
         (0, 0) => Ok(()),
-        (0, _) => Err("whoever was paused accuses others when it wakes".into()),
-        _ => Err("somebody was declared failed for a pause of 5 s".into()),
+        (0, _) => Err("the paused node accuses others when it wakes".into()),
+        _ => Err("a member was declared failed for a pause of 5 s".into()),
     }
 }
 
@@ -86,7 +86,7 @@ fn leave(world: &mut EngineWorld, leaving: usize) -> Result<(), String> {
     let told = reports(world, "left", leaving, since).len();
     world.crash(leaving);
     world.run_for(secs(20));
-    if told == NODES - 1 { Ok(()) } else { Err(format!("a farewell reached {told} within 100 ms")) }
+    if told == NODES - 1 { Ok(()) } else { Err(format!("a leave reached {told} nodes within 100 ms")) }
 }
 
 fn crash(world: &mut EngineWorld, crashed: usize) -> Result<(), String> {

@@ -109,7 +109,7 @@ fn a_node_that_lost_all_peers_rejoins_by_resolving_its_seed_name_again() {
     assert!(took.is_some(), "it looks where it once joined");
     let rounds = world.count("join_failed");
     world.run_for(secs(60));
-    assert_eq!(world.count("join_failed"), rounds, "it has found somebody, and looks no more");
+    assert_eq!(world.count("join_failed"), rounds, "it has found a peer and stops looking");
 }
 
 /// Losses while a node heard nothing do not delay what is sent once it hears again, even if its links have had such

@@ -299,7 +299,7 @@ fn whatever_happens_to_links_everything_ends_once_and_nothing_is_left() {
         (storms, messages, transfers) = (storms + 1, messages + delivered, transfers + large);
     }
     assert!(found.is_empty(), "{found:#?}");
-    #[expect(clippy::print_stdout, reason = "it is read there")]
+    #[expect(clippy::print_stdout, reason = "the output is read from stdout")]
     let () = println!("{storms} storms delivered {messages} messages and {transfers} large transfers");
     assert!(messages > 150 * storms && transfers > storms / 2, "storms in which little gets through find nothing");
 }
@@ -307,7 +307,7 @@ fn whatever_happens_to_links_everything_ends_once_and_nothing_is_left() {
 #[test]
 fn every_mistake_with_links_is_found_by_the_check_it_is_for() {
     let mistakes = [
-        (Bug::CallerCancelsDial, "a caller is told of somebody else's cancellation"),
+        (Bug::CallerCancelsDial, "a caller sees another caller's cancellation"),
         (Bug::PermitLeak, "a place is taken by nobody"),
         (Bug::ReorderAfterReconnect, "order of priority"),
         (Bug::CancelLooksComplete, "a stream that was given up looked complete"),

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prints a line for the table of `cargo xtask integration`.
-#[expect(clippy::print_stdout, reason = "it is read there")]
+#[expect(clippy::print_stdout, reason = "the output is read from stdout")]
 fn checked(nodes: usize, what: &str) {
     println!("checked: {nodes} | {what}");
 }

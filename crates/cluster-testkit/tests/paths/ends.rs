@@ -19,7 +19,7 @@ async fn eviction_leaves_no_request_in_doubt() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "takes minutes"]
-#[expect(clippy::print_stdout, reason = "it is read there")]
+#[expect(clippy::print_stdout, reason = "the output is read from stdout")]
 async fn a_million_requests_cross_evictions_and_none_is_in_doubt() {
     let (mut answered, mut evicted) = (0, 0);
     for seed in 0..25 {

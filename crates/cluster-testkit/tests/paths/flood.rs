@@ -113,7 +113,7 @@ async fn a_flooding_client_fills_only_its_own_share_of_memory() {
     assert!(sent() - held < MIB, "it goes on: {held} bytes, then {}", sent());
     // The client's share of messages that wait for their handlers, and the credit of one stream for each connection,
     // with the overhead of their packets.
-    #[expect(clippy::print_stdout, reason = "it is read there")]
+    #[expect(clippy::print_stdout, reason = "the output is read from stdout")]
     let () = println!("held of a client that sends as much as it can: {:.1} MiB", held as f64 / MIB as f64);
     assert!(held <= 64 * MIB * 11 / 10, "{held} bytes are held of one client");
     let began = Instant::now();
@@ -166,7 +166,7 @@ async fn a_member_that_trickles_resets_and_floods_slows_no_other() {
         () = attack => unreachable!("it goes on"),
         slowest = slowest_of_twelve_seconds() => slowest,
     };
-    #[expect(clippy::print_stdout, reason = "it is read there")]
+    #[expect(clippy::print_stdout, reason = "the output is read from stdout")]
     let () = println!("the slowest request of another member: {calm:?} before, {attacked:?} meanwhile");
     assert!(attacked <= calm + Duration::from_millis(2), "{attacked:?} instead of {calm:?}");
 }

@@ -83,7 +83,7 @@ pub(super) async fn watch(client: &Client, prefix: String) -> Result<bool, Failu
                 Err(error) => break error.to_string(),
             }
         };
-        eprintln!("the node that was watched has gone, changes may be missing here: {ended}");
+        eprintln!("the watched node has gone, so changes may be missing: {ended}");
         tokio::time::sleep(PAUSE).await;
     }
 }

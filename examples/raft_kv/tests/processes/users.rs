@@ -49,7 +49,7 @@ impl Users {
         let connections = ConnectionManager::start(&credentials, ConnectionConfig::new(hosts)).await.expect("a client");
         let tickets = AtomicU64::new(1);
         let client = Client::new(connections, Duration::from_secs(10), move || tickets.fetch_add(1, Ordering::Relaxed));
-        client.change(Change::Delete("nothing".to_owned())).await.expect("somebody leads");
+        client.change(Change::Delete("nothing".to_owned())).await.expect("a leader is elected");
         let inner = Arc::new(Inner {
             store: client,
             history: History::default(),
@@ -88,7 +88,7 @@ impl Users {
     pub(crate) async fn leader(&self) -> usize {
         loop {
             // A status may be outdated, but a write succeeds only with the current leader.
-            self.inner.store.change(Change::Delete("nothing".to_owned())).await.expect("somebody leads");
+            self.inner.store.change(Change::Delete("nothing".to_owned())).await.expect("a leader is elected");
             let leader = self.inner.store.status().await.expect("a node answers").leader;
             if let Some(number) = leader.and_then(|leader| leader.as_str().trim_start_matches('n').parse().ok()) {
                 return number;

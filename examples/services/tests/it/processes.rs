@@ -91,7 +91,7 @@ async fn a_server_that_is_killed_is_called_again_when_it_is_back() {
             noted.into_iter().chain([point()]).map(|at| RouteNote { location: Some(at), message: "was here".into() });
         let told = guide.route_chat(stream::iter(notes.collect::<Vec<_>>())).await.expect("it is there").into_inner();
         let told: Vec<RouteNote> = told.try_collect().await.expect("whole");
-        assert_eq!(told.len(), 1, "somebody was at the last place before");
+        assert_eq!(told.len(), 1, "an earlier note exists at the last location");
 
         let (say, said) = tokio::sync::mpsc::channel(1);
         let said = tokio_stream::wrappers::ReceiverStream::new(said);

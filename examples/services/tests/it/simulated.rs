@@ -83,7 +83,7 @@ async fn call_any(node: SimNode) -> Result<(), Box<dyn std::error::Error + Send 
     if node.index() == 0 {
         node.sleep(12 * S).await;
         if cluster.live_members().len() != 3 {
-            return Err("whoever stands still for two seconds takes part".into());
+            return Err("a node paused for two seconds must still be a live member".into());
         }
         let mut request = Request::new(EchoRequest { message: "anybody?".into() });
         request.set_timeout(3 * S);

@@ -286,7 +286,10 @@ impl StackWorld {
         for what in self.ledger.balance(|(node, boots)| running[node] != boots) {
             self.troubles.add(format!("the ledger does not balance: {what}"));
         }
-        sometimes!(self.ledger.sent_and_arrived().1 > 100, "a hundred things of the traffic are known to have arrived");
+        sometimes!(
+            self.ledger.sent_and_arrived().1 > 100,
+            "over a hundred items of test traffic are known to have arrived"
+        );
         self.end_workloads();
         for Game { from, to, rounds } in self.games.unfinished() {
             self.troubles.add(format!("the game of {rounds} rounds between {from} and {to} did not finish"));

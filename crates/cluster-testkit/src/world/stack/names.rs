@@ -35,16 +35,16 @@ impl Names {
         match &service.fault {
             None => Some((Duration::ZERO, found())),
             Some(NameFault::Late(by_ms)) => {
-                reachable!("a name is looked up that is answered late");
+                reachable!("a name lookup is answered late");
                 Some((Duration::from_millis(*by_ms), found()))
             }
             Some(NameFault::Unknown) => Some((Duration::ZERO, Err("no such name".to_owned()))),
             Some(NameFault::Wrong(nodes)) => {
-                reachable!("a name is looked up that is said to stand for somebody else");
+                reachable!("a name lookup returns the addresses of other nodes");
                 Some((Duration::ZERO, Ok(nodes.iter().map(|&node| addr_of(node)).collect())))
             }
             Some(NameFault::Hang) => {
-                reachable!("a name is looked up that is never answered");
+                reachable!("a name lookup is never answered");
                 None
             }
         }

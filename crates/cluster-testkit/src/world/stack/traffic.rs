@@ -145,7 +145,7 @@ impl Talker {
                     let outcome = ticket.await;
                     ledger.counts.ended(run, &outcome);
                     let end = End::from(&outcome);
-                    sometimes!(end == End::Maybe, "nobody knows whether a message of the traffic was delivered");
+                    sometimes!(end == End::Maybe, "it is unknown whether a test message was delivered");
                     ledger.end(number, end);
                 });
             }
@@ -190,7 +190,7 @@ impl Talker {
                 Ok(None) | Err(_) => End::Maybe,
             };
             if end == End::Done {
-                reachable!("a stream of the traffic is acknowledged");
+                reachable!("a test stream is acknowledged");
             }
             ledger.end(number, end);
         });
@@ -199,10 +199,10 @@ impl Talker {
     /// Two callers request the same link, and one of them gives up.
     fn want_link(&mut self, to: NodeId) {
         let given_up = Duration::from_micros(self.draws.below(3_000));
-        let (impatient, wanted) = (self.cluster.clone(), to.clone());
+        let (canceller, wanted) = (self.cluster.clone(), to.clone());
         self.tasks.spawn_here(async move {
             // It does not matter whether the link is up by then.
-            let _ = tokio::time::timeout(given_up, impatient.link(&wanted)).await;
+            let _ = tokio::time::timeout(given_up, canceller.link(&wanted)).await;
         });
         let (cluster, ledger, run) = (self.cluster.clone(), self.ledger.clone(), self.run);
         let number = ledger.begin(Kind::Link, run);

@@ -91,7 +91,7 @@ fn test_ack_timeout_triggers_indirect_ping() {
     world.partition(&[1], &[2]);
     world.run_for(secs(120));
     assert_eq!(world.count("suspected") + world.count("failed"), 0);
-    assert!(world.engine(1).swim().stats().unanswered == 0, "each round was answered through somebody");
+    assert!(world.engine(1).swim().stats().unanswered == 0, "each round was answered through a helper");
 }
 
 #[test]

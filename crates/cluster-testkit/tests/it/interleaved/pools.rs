@@ -25,7 +25,7 @@ async fn call(node: Arc<Node>, peer: NodeId, addr: std::net::SocketAddr) {
         }
         Err(PoolError::PoolFull { current, max }) => assert!(current >= max, "{current} of {max} is not full"),
         Err(PoolError::Dial { source, .. }) => {
-            assert!(!matches!(*source, DialError::Closing), "a caller is told of somebody else's cancellation");
+            assert!(!matches!(*source, DialError::Closing), "a caller sees another caller's cancellation");
         }
         Err(other) => panic!("{other}"),
     }
@@ -140,38 +140,38 @@ async fn a_link_dies(stage: Stage, by_the_peer: bool) {
         move || is_out(&a, &b, who)
     };
     let mut tasks = Vec::new();
-    let (waiting, check) = (link.clone(), told("whoever waits for its end"));
+    let (waiting, check) = (link.clone(), told("the task waiting for the close"));
     tasks.push(spawn(async move {
         waiting.closed().await;
         check();
     }));
-    let check = told("whoever reads");
+    let check = told("the reader");
     tasks.push(spawn(async move {
         read.recv.read_to_end(&mut Vec::new()).await.unwrap_err();
         check();
     }));
-    let check = told("whoever writes");
+    let check = told("the writer");
     tasks.push(spawn(async move {
         while written.send.write_all(b"on and on").await.is_ok() {
             dawdle(1).await;
         }
         check();
     }));
-    let (opening, check) = (link.clone(), told("whoever opens streams"));
+    let (opening, check) = (link.clone(), told("the stream opener"));
     tasks.push(spawn(async move {
         while opening.open_uni().await.is_ok() {
             dawdle(1).await;
         }
         check();
     }));
-    let (sending, check) = (link.clone(), told("whoever sends datagrams"));
+    let (sending, check) = (link.clone(), told("the datagram sender"));
     tasks.push(spawn(async move {
         while sending.send_datagram("x").is_ok() {
             dawdle(1).await;
         }
         check();
     }));
-    let (asking, check) = (link.clone(), told("whoever asks"));
+    let (asking, check) = (link.clone(), told("the requester"));
     tasks.push(spawn(async move {
         asking.request(7, b"x", 10, LONG).await.unwrap_err();
         check();
@@ -181,7 +181,7 @@ async fn a_link_dies(stage: Stage, by_the_peer: bool) {
         b.cut(&a.name);
     } else {
         link.close(CloseCode::DONE);
-        is_out(&a, &b, "whoever closed it");
+        is_out(&a, &b, "the task that closed it");
     }
     for task in tasks {
         task.await.unwrap();

@@ -135,10 +135,10 @@ impl Storm {
         let ledger = Arc::clone(&self.ledger);
         let given_up = Duration::from_micros(self.draws.below(2_000));
         let (pool, name, addr) = (node.pool.clone(), other.name().clone(), other.addr);
-        let (impatient, impatient_name) = (pool.clone(), name.clone());
+        let (canceller, cancelled_name) = (pool.clone(), name.clone());
         // Spawned on the node itself, so that the calls end with its process.
         node.spawn(async move {
-            let _ = tokio::time::timeout(given_up, impatient.get_or_create(&impatient_name, addr)).await;
+            let _ = tokio::time::timeout(given_up, canceller.get_or_create(&cancelled_name, addr)).await;
         });
         node.spawn(async move {
             // Enough for a dial of 5 s and a stop of the process of 9 s.
@@ -147,7 +147,7 @@ impl Storm {
                 Ok(Err(error)) => {
                     let cause = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
                     if cause == "this node is shutting down" && !pool.is_draining() {
-                        find(&ledger, "a caller is told of somebody else's cancellation");
+                        find(&ledger, "a caller sees another caller's cancellation");
                     }
                 }
                 Err(_elapsed) => find(&ledger, "a caller waits for a dial that nobody makes"),

@@ -52,7 +52,7 @@ fn dead_members_are_reaped_on_time_and_old_news_does_not_bring_them_back() {
         leap(&mut hand, ms(200));
         hand.read();
         hand.hear("b", &[alive("x")]);
-        assert_eq!(told(&mut hand, "b", "x"), [end], "whoever tells the old story hears how it ended");
+        assert_eq!(told(&mut hand, "b", "x"), [end], "the sender of a stale claim is sent the final one");
         hand.hear("b", &[raised(alive("x"), 1)]);
         assert_eq!(
             hand.swim.member(&node("x")).map(|member| member.state()),
