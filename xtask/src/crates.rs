@@ -28,21 +28,19 @@ const ALONE: [(&str, &[&str]); 16] = [
     ("cluster-testkit", &["--features", "mocks,planted"]),
 ];
 
-/// How many crates a user should have to build at most, and how long that may take.
-const AIM: &str = "aim: at most 150 crates, built from scratch in at most 90 s";
+/// How many crates the agent may need with its default features. `tidy` checks it.
+pub(crate) const AGENT_CRATES_MAX: usize = 160;
 
 pub(crate) fn run_all(root: &Path, cold: bool) -> Outcome {
     let mut table = format!("{:<16} {:<15} {:>6}\n", "CRATE", "FEATURES", "CRATES");
     for (package, features) in ALONE {
         let of = ["--quiet", "--package", package];
         run(root, "cargo", &[&["check"], &of[..], features].concat())?;
-        let tree = ["tree", "--package", package, "--edges", "normal,build", "--prefix", "none", "--format", "{p}"];
-        let tree = output(root, "cargo", &[&tree[..], features].concat())?;
-        let all: BTreeSet<&str> = tree.lines().filter_map(|line| line.split(" (").next()).collect();
+        let count = count(root, package, features)?;
         let features = if features.is_empty() { "default" } else { "more" };
-        table += &format!("{package:<16} {features:<15} {:>6}\n", all.len());
+        table += &format!("{package:<16} {features:<15} {count:>6}\n");
     }
-    println!("\n{table}{AIM}");
+    println!("\n{table}the agent may need {AGENT_CRATES_MAX} by default");
     if cold {
         for package in ["cluster-manager", "cluster-agent"] {
             let dir = crate::target(root).join("cold");
@@ -55,4 +53,11 @@ pub(crate) fn run_all(root: &Path, cold: bool) -> Outcome {
         }
     }
     Ok(())
+}
+
+/// How many crates a package needs to be built, including itself.
+pub(crate) fn count(root: &Path, package: &str, features: &[&str]) -> Result<usize, String> {
+    let tree = ["tree", "--package", package, "--edges", "normal,build", "--prefix", "none", "--format", "{p}"];
+    let tree = output(root, "cargo", &[&tree[..], features].concat())?;
+    Ok(tree.lines().filter_map(|line| line.split(" (").next()).collect::<BTreeSet<_>>().len())
 }

@@ -27,7 +27,8 @@ pub(crate) fn run(root: &Path, table: bool) -> Outcome {
     if table {
         print!("{}", files::table(&sources));
     }
-    let findings = check(root)?;
+    let mut findings = check(root)?;
+    findings.extend(deps::check_agent_size(crate::crates::count(root, "cluster-agent", &[])?));
     if findings.is_empty() {
         println!("tidy: {} source files, dependency rule, promises, snapshots: ok", sources.len());
         return Ok(());
