@@ -29,19 +29,39 @@ pub enum News {
     },
 }
 
-/// The priority of a piece of news. Variants are sent in the order given here.
+/// The priority of a piece of news.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
-    /// A member is leaving.
+    /// A member is leaving. This goes before everything else.
     Leave,
     /// Everything else about members, including the first vote against each.
     Membership,
-    /// A further vote against a suspect.
+    /// A further vote against a suspect. It queues as if it had been sent three times: fresh news goes first, but a
+    /// backlog of it cannot hold up a verdict.
     Confirmation,
 }
 
-/// Rank, times sent, newest first.
-type Place = (Rank, u32, Reverse<u64>);
+impl Rank {
+    const fn handicap(self) -> u32 {
+        if matches!(self, Self::Confirmation) { 3 } else { 0 }
+    }
+}
+
+/// The order of sending is that of the fields.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    after_leaves: bool,
+    /// How often the news was sent, plus the handicap of its rank.
+    turn: u32,
+    age: Reverse<u64>,
+    rank: Rank,
+}
+
+impl Place {
+    const fn times_sent(self) -> u32 {
+        self.turn - self.rank.handicap()
+    }
+}
 
 /// The news that is still to be sent.
 #[derive(Debug, Default)]
@@ -57,9 +77,14 @@ pub struct BroadcastQueue {
     told: u64,
 }
 
-/// How often each member sends or receives a vote, in a cluster of any size. About half of these are transmissions, so a
-/// given member misses a given vote with a probability of about e^-4. A verdict needs seven votes of ten.
-pub const VOTE_TRANSMISSIONS: u32 = 8;
+/// How often a member sends or receives a vote, if there are so many `others`: twice for each, but four to eight times.
+///
+/// About half of these are transmissions, so a vote that all members pass on misses one in e^4 of them. That is enough in
+/// a cluster of any size, because a verdict needs seven votes of ten.
+#[must_use]
+pub fn vote_transmissions(others: usize) -> u32 {
+    2 * others.clamp(2, 4) as u32
+}
 
 /// How often each member sends other news in a cluster of `members`.
 #[must_use]
@@ -77,7 +102,12 @@ impl BroadcastQueue {
     /// Adds news that was sent `told` times already.
     pub fn push_sent(&mut self, rank: Rank, news: News, told: u32) {
         self.remove(&news);
-        let place = (rank, told, Reverse(self.next_age));
+        let place = Place {
+            after_leaves: rank != Rank::Leave,
+            turn: told + rank.handicap(),
+            age: Reverse(self.next_age),
+            rank,
+        };
         self.next_age += 1;
         if let News::Vote { subject, accuser } = &news {
             self.votes.entry(subject.clone()).or_default().insert(accuser.clone());
@@ -89,7 +119,7 @@ impl BroadcastQueue {
     /// How often queued news was sent; 0 if it is not in the queue.
     #[must_use]
     pub fn times_sent(&self, news: &News) -> u32 {
-        self.by_news.get(news).map_or(0, |(_, told, _)| *told)
+        self.by_news.get(news).map_or(0, |place| place.times_sent())
     }
 
     /// Removes news from the queue.
@@ -135,18 +165,17 @@ impl BroadcastQueue {
 
     /// As [`iter`](Self::iter), without the news of a later rank than `last`.
     pub fn up_to(&self, last: Rank) -> impl Iterator<Item = &News> {
-        self.places.iter().take_while(move |((rank, ..), _)| *rank <= last).map(|(_, news)| news)
+        self.places.iter().filter(move |(place, _)| place.rank <= last).map(|(_, news)| news)
     }
 
     /// Counts news as sent once more, and removes it after `limit` times.
     pub fn note_sent(&mut self, news: &News, limit: u32) {
         let Some(place) = self.by_news.get_mut(news) else { return };
-        let (rank, told, age) = *place;
         self.told += 1;
-        if told + 1 >= limit {
+        if place.times_sent() + 1 >= limit {
             self.remove(news);
         } else if let Some(news) = self.places.remove(place) {
-            *place = (rank, told + 1, age);
+            place.turn += 1;
             self.places.insert(*place, news);
         }
     }
@@ -214,6 +243,19 @@ mod tests {
     }
 
     #[test]
+    fn a_confirmation_waits_only_for_news_that_was_sent_less_than_three_times() {
+        let mut queue = BroadcastQueue::default();
+        queue.push(Rank::Membership, claim("a"));
+        queue.push(Rank::Confirmation, claim("b"));
+        for expected in ["a b", "a b", "a b", "b a"] {
+            assert_eq!(order(&queue), expected);
+            queue.note_sent(&claim("a"), 9);
+        }
+        assert_eq!(queue.times_sent(&claim("b")), 0);
+        assert_eq!(Vec::from_iter(queue.up_to(Rank::Membership)), [&claim("a")]);
+    }
+
+    #[test]
     fn news_is_done_after_its_limit_and_starts_over_when_it_changes() {
         let mut queue = BroadcastQueue::default();
         queue.push(Rank::Membership, claim("a"));
@@ -242,6 +284,11 @@ mod tests {
         assert_eq!(order(&queue), "x b!x a!x");
         queue.remove_votes(&"x".parse().unwrap());
         assert_eq!(order(&queue), "x");
+    }
+
+    #[test]
+    fn votes_are_told_twice_for_each_other_member_but_four_to_eight_times() {
+        assert_eq!([0, 2, 3, 4, 9_999].map(vote_transmissions), [4, 4, 6, 8, 8]);
     }
 
     #[test]

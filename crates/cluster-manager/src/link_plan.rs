@@ -55,6 +55,8 @@ pub(crate) struct LinkPlan {
     crowded_until: Instant,
     /// When the dials of failed members so far would have been made at their pace.
     lost_paced_until: Instant,
+    /// Whether the next of these dials goes to the member that was lost last, or to the one that has waited longest.
+    prefers_recent: bool,
 }
 
 #[derive(Debug)]
@@ -77,6 +79,7 @@ impl LinkPlan {
             settled_at: None,
             crowded_until: Instant::ORIGIN,
             lost_paced_until: Instant::ORIGIN,
+            prefers_recent: false,
         }
     }
 
@@ -170,7 +173,10 @@ impl LinkPlan {
         // Live members first. Lost ones take at most half of the dials, in the order of their back-off.
         let mut lost: Vec<(Instant, &(NodeId, SocketAddr))> =
             lost.iter().map(|target| (self.not_before(now, &target.0), target)).collect();
-        lost.sort_by_key(|(not_before, _)| *not_before);
+        // Every other turn goes to the member with the fewest failed dials: hundreds that are gone for good must not
+        // keep a fresh partition from healing.
+        let failures = |node| self.backoff.get(node).filter(|_| self.prefers_recent).map(|w| w.backoff.failures());
+        lost.sort_by_key(|(not_before, (node, _))| (failures(node), *not_before));
         let wanted = wanted.iter().map(|target| (false, target));
         let lost = lost.into_iter().map(|(_, target)| (true, target));
         for (is_lost, (node, addr)) in wanted.chain(lost) {
@@ -204,6 +210,7 @@ impl LinkPlan {
             return false;
         }
         self.lost_paced_until = self.lost_paced_until.max(now) + LOST_DIALS_APART;
+        self.prefers_recent = !self.prefers_recent;
         true
     }
 
@@ -345,6 +352,22 @@ mod tests {
         assert_eq!(dialled(&mut plan, 2_200, &["a", "b"], &[]), "");
         assert_eq!(dialled(&mut plan, 2_699, &["a", "b"], &[]), "b");
         assert_eq!(dialled(&mut plan, 2_700, &["a", "b"], &[]), "a");
+    }
+
+    #[test]
+    fn a_member_that_was_just_lost_does_not_queue_behind_those_long_gone() {
+        let mut plan = plan();
+        let mut names = Vec::from_iter((0..100).map(|i| format!("y{i}")));
+        let mut dialled_at = Vec::new();
+        for ms in (0..61_000).step_by(250) {
+            names.extend((ms == 60_000).then(|| "z".to_owned()));
+            let lost = peers(&Vec::from_iter(names.iter().map(String::as_str)));
+            for node in plan.reconcile(at(ms), &[], &lost).into_iter().flat_map(|dial| dial.node) {
+                plan.note_dialled(at(ms), &node, false);
+                dialled_at.extend((node.as_str() == "z").then_some(ms));
+            }
+        }
+        assert!(dialled_at.first().is_some_and(|ms| *ms <= 60_250), "{dialled_at:?}");
     }
 
     #[test]

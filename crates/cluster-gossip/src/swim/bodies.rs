@@ -25,6 +25,9 @@ const SOON: Duration = Duration::from_millis(10);
 const AGAIN: u32 = 5;
 const AGAIN_MAX: Duration = Duration::from_secs(4);
 
+/// The interval while a newcomer waits to be introduced: several peers are to be asked in that time.
+const AGAIN_AWAITED: Duration = Duration::from_millis(50);
+
 /// How long a newcomer waits for its metadata before it is introduced without it.
 const INTRODUCED_WITHIN: Duration = Duration::from_millis(500);
 
@@ -61,8 +64,7 @@ impl Swim {
         if !self.view.lacking().contains(node) {
             return;
         }
-        // A node that has just joined should find all members that it was told of, so members from a list do not wait.
-        if is_new && !self.in_list {
+        if is_new {
             self.bodies.unintroduced.insert(node.clone(), now + INTRODUCED_WITHIN);
         }
         self.bodies.sources.insert(node.clone(), from.clone());
@@ -87,6 +89,13 @@ impl Swim {
         waits
     }
 
+    /// Introduces all newcomers at once: a node that has just joined should find every member that it was told of.
+    pub(super) fn introduce_all(&mut self, now: Instant) {
+        for node in std::mem::take(&mut self.bodies.unintroduced).into_keys() {
+            self.publish(now, &node);
+        }
+    }
+
     /// Introduces newcomers whose metadata takes too long, and requests what is missing.
     pub(super) fn look_for_bodies(&mut self, now: Instant) {
         let late: Vec<NodeId> =
@@ -97,7 +106,8 @@ impl Swim {
         if now >= self.bodies.again {
             let lacking = self.view.lacking().iter().cloned().collect();
             self.ask_for_bodies(lacking);
-            self.bodies.pause = (self.bodies.pause * 2).min(AGAIN_MAX);
+            let is_awaited = !self.bodies.unintroduced.is_empty();
+            self.bodies.pause = if is_awaited { AGAIN_AWAITED } else { (self.bodies.pause * 2).min(AGAIN_MAX) };
             self.bodies.again = if self.view.lacking().is_empty() { Instant::END } else { now + self.bodies.pause };
             self.bodies.soon = Instant::END;
         } else if now >= self.bodies.soon {

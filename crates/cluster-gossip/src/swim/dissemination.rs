@@ -9,7 +9,7 @@ use cluster_types::{Instant, NodeId, State};
 
 use super::view::MemberRecord;
 use super::{Output, Swim};
-use crate::broadcast::{News, Rank, VOTE_TRANSMISSIONS, transmissions};
+use crate::broadcast::{News, Rank, transmissions, vote_transmissions};
 use crate::sites;
 use crate::user_broadcasts::{Broadcast, BroadcastError, BroadcastId};
 use crate::wire::exchange::WHOLE_MAX;
@@ -116,7 +116,10 @@ impl Swim {
                 break;
             }
         }
-        votes.iter().for_each(|vote| self.queue.note_sent(vote, VOTE_TRANSMISSIONS));
+        // After a failure, pings go to members that may be dead as well.
+        if kind != DatagramKind::Ping {
+            votes.iter().for_each(|vote| self.queue.note_sent(vote, vote_transmissions(self.view.live())));
+        }
         let broadcasts = if listens { self.push_broadcasts(&mut writer, to) } else { Vec::new() };
         // Gossip without news would say nothing.
         if kind != DatagramKind::Gossip || writer.has_news() {
@@ -323,8 +326,8 @@ impl Swim {
         }
     }
 
-    /// Ends the handling of an input: news that it made urgent is sent now. This does not count as sent, because few
-    /// links may be up yet, for example on a node that has just joined, and the ticks have to reach further.
+    /// Ends the handling of an input: news that it made urgent is sent now. Except for votes, this does not count as
+    /// sent: few links may be up yet, for example on a node that has just joined, and the ticks have to reach further.
     pub(super) fn flush(&mut self, now: Instant) {
         self.settle_plan(now);
         self.correct(now);

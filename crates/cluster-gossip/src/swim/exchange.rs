@@ -185,6 +185,7 @@ impl Swim {
             let what = Purpose::Compare(Comparison { asked: buckets.clone(), later, joins });
             self.request_as(to, &Request::Compare { buckets, entries }, what);
         } else if joins {
+            self.introduce_all(now);
             self.emit(Output::Joined { via: to.clone() });
         }
     }

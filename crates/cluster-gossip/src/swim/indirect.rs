@@ -162,10 +162,11 @@ impl Swim {
         }
     }
 
-    /// Whether a member has joined so recently that its helpers may have no link to it either.
+    /// Whether this node has learnt of a member so recently that its helpers may have no link to it either.
     fn is_newcomer(&self, now: Instant, node: &NodeId) -> bool {
+        let linking = LINKING_MAX.min(self.config.budget.total() / 2);
         self.view.get(node).is_some_and(|known| {
-            let is_new = known.state() == State::Alive && now.since(known.member.since) < LINKING_MAX;
+            let is_new = known.state() == State::Alive && now.since(known.member.since) < linking;
             is_new && known.contact().is_none_or(|contact| !contact.was_heard)
         })
     }

@@ -101,6 +101,18 @@ impl Swim {
         }
     }
 
+    /// While there are suspects, a node that has not heard any member for a moment probes one that is not suspected. The
+    /// turns of the suspects are lost, and it must not take the pauses between the others for its own isolation.
+    pub(super) fn keep_in_touch(&mut self, now: Instant) {
+        if !self.suspects.is_empty() && self.isolation.lasts(now) >= self.config.budget.period() / 2 {
+            let mut healthy = self.live_linked();
+            healthy.retain(|node| !self.suspects.contains(node));
+            if let Some(node) = self.any_of(&healthy) {
+                self.start_round_because(now, &node, Cause::Sweep);
+            }
+        }
+    }
+
     /// A node that hears no member also suspects the members that others observe, because no observer tells it that
     /// they are alive.
     pub(super) fn suspect_all_if_alone(&mut self, now: Instant) {

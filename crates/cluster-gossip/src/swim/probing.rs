@@ -39,7 +39,9 @@ impl Swim {
         }
         let timeout = self.probe_timeout(target);
         let timeout = if buggify!(sites::SHORT_TIMEOUT) { timeout / 4 } else { timeout };
-        let stage = Stage::Direct { deadline: now + timeout, again: Some(now + timeout / 2) };
+        let contact = self.view.get(target).and_then(MemberRecord::contact);
+        let rtt = contact.and_then(|contact| contact.rtt.smoothed()).unwrap_or_default().min(timeout);
+        let stage = Stage::Direct { deadline: now + timeout, again: Some(now + (rtt + timeout) / 2) };
         self.open_round(now, target, stage, why);
     }
 

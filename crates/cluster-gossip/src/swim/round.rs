@@ -40,8 +40,8 @@ pub(super) enum Cause {
 /// The stage of a probe round.
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// This node probes the target directly. It repeats the ping after half the timeout, because most losses are single
-    /// packets.
+    /// This node probes the target directly. It repeats the ping halfway between the usual round trip and the timeout,
+    /// because most losses are single packets.
     Direct { deadline: Instant, again: Option<Instant> },
     /// Helpers probe the target.
     Indirect(Indirect),

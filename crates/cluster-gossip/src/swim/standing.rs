@@ -48,6 +48,8 @@ pub(super) struct Reputation {
     missing: BTreeMap<NodeId, bool>,
     /// How many members were in doubt at the last check, and when that number last grew.
     doubted: (usize, Instant),
+    /// Since when no member has been in doubt and none has accused this node; not before it joined.
+    calm_since: Option<Instant>,
     /// Answers to pings sent before this do not count. A node that declares another one failed asks everyone again,
     /// because one of them may know better.
     counts_since: Instant,
@@ -97,9 +99,17 @@ impl Reputation {
         }
     }
 
+    /// Whether this node is back after an absence. Unless it keeps its standing, it also loses its majority whenever the
+    /// turns of its subjects are far apart, which is no absence.
+    fn is_catching_up(&self, now: Instant, returns_after: Duration) -> bool {
+        let had_trouble = self.calm_since.is_none_or(|since| now.since(since) < returns_after * 2);
+        self.returns_at.is_some_and(|at| now < at) && (self.next_look.is_some() || had_trouble)
+    }
+
     /// This node has just joined. An isolated member may still be acting in place of this node's former process.
     pub(super) fn note_joined(&mut self) {
         (self.majority_until, self.good_until, self.returns_at) = (Instant::ORIGIN, Instant::ORIGIN, None);
+        self.calm_since = None;
     }
 
     /// Records a ping. The same ping may be sent twice.
@@ -181,13 +191,15 @@ impl Swim {
             reputation.doubted.1 = now;
         }
         reputation.doubted.0 = doubted;
+        let is_calm = doubted == 0 && reputation.accusers.is_empty();
+        reputation.calm_since = is_calm.then(|| reputation.calm_since.unwrap_or(now));
         let all = self.circle(now, observers, Instant::ORIGIN);
         let asked_anew = self.circle(now, observers, self.reputation.counts_since);
         let (until, confirmed) = (budget.good_until(&all, now), budget.good_until(&asked_anew, now));
         // A node that was always alone has no absence to recover from.
         let returns_after = if all.needed() == 0 { Duration::ZERO } else { budget.total() + budget.period() };
         self.reputation.settle(now, until, confirmed, returns_after);
-        if self.reputation.returns_at.is_some_and(|at| now < at) {
+        if self.reputation.is_catching_up(now, returns_after) {
             // The news missed meanwhile is fetched from one member after another.
             self.timers.next_sync = self.timers.next_sync.min(now + budget.period());
         }

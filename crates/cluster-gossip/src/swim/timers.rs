@@ -113,6 +113,7 @@ impl Swim {
     fn run_upkeep(&mut self, now: Instant) {
         self.timers.next_upkeep = now + self.config.budget.period();
         self.check_heartbeats(now);
+        self.keep_in_touch(now);
         self.sweep_if_alone(now);
         self.suspect_all_if_alone(now);
         self.announce_if_due(now);

@@ -85,7 +85,7 @@ impl Swim {
         }
         let record = VoteRecord::sent_by(teller, now, &vote, proof);
         self.enter(now, subject, vote.accuser.clone(), record);
-        self.note_vote_held(subject, &vote, teller);
+        self.relay_vote(now, subject, &vote, teller);
     }
 
     /// Signs this node's own accusation, if it is not signed yet.
@@ -154,6 +154,10 @@ impl Swim {
         }
         let is_first = suspicion.votes.is_empty();
         let heard = suspicion.enter(now, accuser.clone(), record);
+        if heard == Heard::New && !is_first && !ended && accuser != self.own.node {
+            // Until `relay_vote` finds that the others need it.
+            suspicion.withheld.insert(accuser.clone());
+        }
         sometimes!(sites::LATE_VOTE, heard == Heard::Known && accuser != self.own.node);
         if heard == Heard::Renewed {
             reachable!(sites::ACCUSER_HEARD_AGAIN);
@@ -167,8 +171,8 @@ impl Swim {
                 // This node may be deaf, so it keeps its vote to itself.
             } else if is_first || heard == Heard::Renewed {
                 self.gossip_vote(subject, &accuser);
-            } else {
-                self.relay_new_vote(now, subject, &accuser);
+            } else if accuser == self.own.node {
+                self.gossip_vote_as(Rank::Confirmation, subject, &accuser);
             }
         }
     }

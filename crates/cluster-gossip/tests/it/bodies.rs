@@ -107,3 +107,18 @@ fn unanswered_metadata_requests_are_retried_with_backoff() {
     // After 10 ms, and then another 100, 200, 400, 800, 1,600 and 3,200 ms later.
     assert_eq!(times, [50, 150, 350, 750, 1_550, 3_150, 6_350]);
 }
+
+#[test]
+fn a_member_from_a_comparison_waits_for_its_metadata_but_one_from_a_join_does_not() {
+    let listed = || vec![Entry { update: Update::unproven(saying("x", 1)), metadata: None, gone_for: ms(0) }];
+    let mut hand = Hand::with(&["a"]);
+    let (kind, body) = Request::Push(listed()).encode();
+    hand.swim.handle_request(hand.now, &(&alive("a")).into(), kind, &body);
+    assert_eq!(introduced(&mut hand), []);
+
+    let mut hand = Hand::with(&["a"]);
+    hand.swim.join(&node("a"));
+    let Some(Output::Request { token, .. }) = hand.read().pop() else { panic!("no request to join") };
+    hand.swim.handle_answer(hand.now, token, Ok(Answer::Entries(listed()).encode()));
+    assert_eq!(introduced(&mut hand), [("x".to_owned(), None)]);
+}

@@ -88,6 +88,18 @@ fn views_are_compared_soon_after_a_link_comes_up_and_then_about_every_half_minut
 }
 
 #[test]
+fn an_idle_node_compares_views_about_every_half_minute_in_a_cluster_of_any_size() {
+    let names = Vec::from_iter((0..14).map(|i| format!("p{i}")));
+    for others in 2..=names.len() {
+        let peers = Vec::from_iter(names[..others].iter().map(String::as_str));
+        let mut hand = Hand::settled(&peers);
+        hand.record(30_000, &peers);
+        let syncs = hand.record(90_000, &peers).syncs();
+        assert!((2..=4).contains(&syncs.len()), "{others} others: {syncs:?}");
+    }
+}
+
+#[test]
 fn an_accusation_that_no_one_joins_is_repeated_every_half_of_p() {
     for (voters, repeats) in [(0, 4), (1, 0)] {
         let (mut hand, others) = (Hand::settled(&PEERS), &PEERS[..5]);

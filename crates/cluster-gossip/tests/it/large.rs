@@ -87,7 +87,9 @@ fn with_two_suspects_a_third_silence_has_all_neighbours_probed_once_a_period() {
             hand.swim.handle_send_refused(hand.now, &node(x));
             hand.hear(others[0], &[]);
             let log = hand.record(800, others);
-            assert_eq!((log.datagrams(|to, sent| sent.kind == Ping && to != x).len(), dials(&log)), (probed, vec![]));
+            let pings = log.datagrams(|to, sent| sent.kind == Ping && to != x).len();
+            assert!((probed..=probed + 1).contains(&pings), "{pings} pings; one may be to keep in touch");
+            assert_eq!(dials(&log), []);
         }
     });
 }

@@ -276,3 +276,15 @@ fn the_end_of_a_link_that_nobody_needs_accuses_nobody() {
     hand.pass(ms(5_000), &names);
     assert_eq!(suspicions(&hand.published()), Vec::<String>::new());
 }
+
+#[test]
+fn a_ping_is_not_repeated_before_its_answer_can_arrive() {
+    let mut hand = Hand::with(&["a"]);
+    for _ in 0..30 {
+        let (to, seq) = next_ping(&mut hand);
+        assert_eq!(hand.record(120, &[]).pings_to("a"), []);
+        hand.receive(&to, Ack, seq, None, &[]);
+    }
+    next_ping(&mut hand);
+    assert_eq!(hand.record(199, &[]).pings_to("a"), [160], "halfway between 120 ms and the timeout of 200 ms");
+}

@@ -12,12 +12,13 @@ use crate::hand::{Hand, Log, alive, ms, raised, state};
 /// With the node itself, each of them has ten observers, and seven votes make a verdict.
 const PEERS: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "x"];
 
-/// The votes against `x` that were sent to others: (recipient, accuser).
+/// The votes against `x` that were sent to others, except in pings: (recipient, accuser).
 fn votes(log: &Log) -> Vec<(String, String)> {
     let mut votes = Vec::new();
     for (_, output) in &log.0 {
         let Output::Datagram { to, bytes } = output else { continue };
-        let updates = Datagram::decode(bytes).unwrap().updates.into_iter();
+        let Datagram { kind, updates, .. } = Datagram::decode(bytes).unwrap();
+        let updates = updates.into_iter().filter(|_| kind != Ping);
         let against_x = updates.filter(|update| update.claim.node.as_str() == "x" && to.as_str() != "x");
         votes.extend(against_x.filter_map(|update| Some((to.to_string(), update.vote?.accuser.to_string()))));
     }
@@ -70,6 +71,27 @@ fn one_vote_more_than_a_verdict_needs_is_passed_on_and_any_with_a_later_sign_of_
         accuse(&mut hand, "i", last_silent_ms);
         assert_eq!(relayed(&mut hand), expected);
     }
+}
+
+#[test]
+fn a_liar_cannot_suppress_a_later_sign_of_life_by_making_its_vote_look_old() {
+    for (tellers, expected) in [(&[("a", 9_000)][..], "abcdefgh"), (&[("a", 9_000), ("b", 0)], "abcdefghi")] {
+        let mut hand = Hand::settled(&PEERS);
+        accuse(&mut hand, "abcdefgh", 1_000);
+        for (teller, age_ms) in tellers {
+            hand.hear_aged(teller, alive("x"), ("i", 7), (ms(500), ms(*age_ms)));
+        }
+        assert_eq!(relayed(&mut hand), expected);
+    }
+}
+
+#[test]
+fn a_node_never_withholds_its_own_vote() {
+    let mut hand = Hand::settled(&PEERS);
+    hand.pass(ms(10), &PEERS);
+    accuse(&mut hand, "abcdefghi", 0);
+    let own = votes(&hand.record(1_500, &PEERS[..9])).into_iter().filter(|(_, accuser)| accuser == "m");
+    assert_eq!(own.count(), 8);
 }
 
 #[test]

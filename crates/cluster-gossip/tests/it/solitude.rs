@@ -147,3 +147,13 @@ fn a_node_isolated_for_two_periods_pings_the_other_members() {
         hand.sent().into_iter().filter(|(_, datagram)| datagram.kind == Ping).map(|(to, _)| to).collect();
     assert_eq!(asked.len(), 5, "{asked:?}");
 }
+
+/// No peer probes the node here, and its own turns come in a batch every nine seconds.
+#[test]
+fn a_node_with_suspects_does_not_take_the_pauses_between_turns_for_isolation() {
+    let peers = ["a", "b", "c", "d", "e", "f", "g", "h", "x"];
+    let mut hand = Hand::settled(&peers);
+    hand.handle_vote("a", alive("x"), "a", ms(1_000));
+    assert_eq!(hand.record(20_000, &peers[..8]).datagrams(|_, sent| sent.deaf), []);
+    assert_eq!(hand.state_of("x"), State::Suspect);
+}
