@@ -104,8 +104,9 @@ fn unanswered_metadata_requests_are_retried_with_backoff() {
         hand.pass(ms(50), &["a"]);
         times.extend(asked(&mut hand).iter().map(|_| step * 50 + 50));
     }
-    // After 10 ms, and then another 100, 200, 400, 800, 1,600 and 3,200 ms later.
-    assert_eq!(times, [50, 150, 350, 750, 1_550, 3_150, 6_350]);
+    // After 10 and 110 ms; every 50 ms until it is introduced; then another 100, 200, 400, 800, 1,600 and 3,200 ms later.
+    let awaited = (150..=550).step_by(50);
+    assert_eq!(times, Vec::from_iter([50].into_iter().chain(awaited).chain([650, 850, 1_250, 2_050, 3_650, 6_850])));
 }
 
 #[test]
