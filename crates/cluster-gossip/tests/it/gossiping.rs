@@ -100,6 +100,17 @@ fn an_idle_node_compares_views_about_every_half_minute_in_a_cluster_of_any_size(
 }
 
 #[test]
+fn a_node_that_was_isolated_compares_views_once_a_period_until_p_and_a_period_have_passed() {
+    let peers = ["a", "b", "c"];
+    let mut hand = Hand::settled(&peers);
+    hand.record(30_000, &peers);
+    hand.record(5_500, &[]);
+    peers.iter().for_each(|peer| hand.hear(peer, &[raised(alive(peer), 1)]));
+    let syncs = hand.record(15_000, &peers).syncs();
+    assert!((4..=8).contains(&syncs.len()) && syncs.iter().all(|at| *at < 12_000), "{syncs:?}");
+}
+
+#[test]
 fn an_accusation_that_no_one_joins_is_repeated_every_half_of_p() {
     for (voters, repeats) in [(0, 4), (1, 0)] {
         let (mut hand, others) = (Hand::settled(&PEERS), &PEERS[..5]);
