@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_sites::{buggify, reachable};
-use cluster_types::{Instant, NodeId, State};
+use cluster_types::{Instant, Member, NodeId, State};
 
 use super::view::MemberRecord;
 use super::{Output, Swim};
@@ -22,7 +22,7 @@ pub(super) enum Urgency {
     None,
     /// As many as a tick reaches.
     Some,
-    /// As many, and soon again if there is more: a verdict is waiting for two votes.
+    /// As many, and soon again if there is more: a verdict is waiting for two votes, or must be overtaken.
     Soon,
     /// All linked members.
     Everybody,
@@ -239,6 +239,16 @@ impl Swim {
     /// The record of a member as an update, with its signature if it made the claim itself.
     pub(super) fn update_of(&self, node: &NodeId) -> Option<Update> {
         self.view.get(node).map(MemberRecord::word)
+    }
+
+    /// A member is alive. If it had been suspected for long, verdicts on it may be moments away, and the refutation has to
+    /// overtake them at every member.
+    pub(super) fn hasten_late_refutation(&mut self, now: Instant, before: Option<&Member>) {
+        let suspected_since = before.filter(|before| before.state() == State::Suspect).map(|before| before.since);
+        if !self.in_bulk && suspected_since.is_some_and(|since| now.since(since) >= self.config.budget.total() / 4) {
+            self.urgency = self.urgency.max(Urgency::Soon);
+            self.speed_up_gossip(now);
+        }
     }
 
     /// Sends one member the news that there is.

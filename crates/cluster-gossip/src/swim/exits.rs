@@ -178,7 +178,7 @@ impl Swim {
 
     /// Makes the next gossip ticks come soon. If members die one after the other, the ticks are not sped up again
     /// before they are back at their usual pace.
-    fn speed_up_gossip(&mut self, now: Instant) {
+    pub(super) fn speed_up_gossip(&mut self, now: Instant) {
         // There are no ticks without news, however fast the last ones were.
         let at_rest = self.deaths.pace.is_none() || self.timers.next_gossip <= now;
         if at_rest {

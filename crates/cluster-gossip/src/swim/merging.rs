@@ -320,6 +320,9 @@ impl Swim {
             self.note_merge(now);
         }
         self.spread(&node, before.map(Member::state), state);
+        if state == State::Alive {
+            self.hasten_late_refutation(now, before);
+        }
     }
 
     /// Queues the news of a change, and decides whether it can wait for the tick.

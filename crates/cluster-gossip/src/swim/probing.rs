@@ -41,7 +41,9 @@ impl Swim {
         let timeout = if buggify!(sites::SHORT_TIMEOUT) { timeout / 4 } else { timeout };
         let contact = self.view.get(target).and_then(MemberRecord::contact);
         let rtt = contact.and_then(|contact| contact.rtt.smoothed()).unwrap_or_default().min(timeout);
-        let stage = Stage::Direct { deadline: now + timeout, again: Some(now + (rtt + timeout) / 2) };
+        // The answer to the repeated ping needs a round trip, too.
+        let deadline = now + (timeout + rtt).min(self.health.stretch(self.config.probe_timeout));
+        let stage = Stage::Direct { deadline, again: Some(now + (timeout + rtt) / 2) };
         self.open_round(now, target, stage, why);
     }
 

@@ -111,6 +111,22 @@ fn a_node_that_was_isolated_compares_views_once_a_period_until_p_and_a_period_ha
 }
 
 #[test]
+fn a_refutation_that_comes_late_is_gossiped_without_waiting_for_the_usual_ticks() {
+    for (suspected_ms, is_fast) in [(1_500, false), (1_600, true)] {
+        let mut hand = Hand::settled(&PEERS);
+        hand.handle_vote("a", alive("x"), "a", ms(1_000));
+        hand.record(suspected_ms, &PEERS);
+        // This news starts the usual pauses.
+        hand.hear("a", &[alive("y")]);
+        hand.record(1, &PEERS);
+        hand.hear("a", &[raised(alive("x"), 1)]);
+        let refutes = |update: &Update| update.claim == raised(alive("x"), 1);
+        let told = hand.record(50, &PEERS).datagrams(|_, sent| sent.kind == Gossip && sent.updates.iter().any(refutes));
+        assert_eq!(told.len() >= 4, is_fast, "suspected for {suspected_ms} ms: {told:?}");
+    }
+}
+
+#[test]
 fn an_accusation_that_no_one_joins_is_repeated_every_half_of_p() {
     for (voters, repeats) in [(0, 4), (1, 0)] {
         let (mut hand, others) = (Hand::settled(&PEERS), &PEERS[..5]);

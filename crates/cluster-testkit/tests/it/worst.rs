@@ -83,6 +83,20 @@ fn half_of_a_hundred_or_nine_in_ten_may_die_at_once() {
     killed_at_once(100, 90, 2);
 }
 
+/// After a pause of five seconds, the first verdicts are due in 300 ms.
+#[test]
+fn nodes_that_wake_together_have_refuted_everywhere_within_a_tenth_of_a_second() {
+    let (nodes, paused) = (100, 0..4);
+    let mut world = joined(nodes, SwimConfig::lan(), (1, 2), 1);
+    let began = world.now();
+    paused.clone().for_each(|i| world.pause(i));
+    world.run_for(secs(5));
+    assert_eq!(suspicions(&world, nodes, began).len(), paused.len() * (nodes - paused.len()));
+    paused.for_each(|i| world.resume(i));
+    world.run_for(ms(100));
+    assert!(world.is_converged());
+}
+
 /// One node is killed. Each copy of a vote allows for the time it travelled, and none counts as a new sign of life.
 fn killed_far_away(nodes: usize, swim: SwimConfig, path: (u64, u64), seed: u64) {
     let p = swim.budget.total();
