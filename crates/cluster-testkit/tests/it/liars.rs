@@ -25,7 +25,7 @@ fn each_mistake_that_believes_a_liar_is_found() {
     use cluster_testkit::planted::FOR_LIARS;
     // The effect of believed votes shows in one cluster in some hundreds, so the seeds begin shortly before one of these.
     for (bug, shows, first) in [
-        (Bug::BelievesVotes, "declared", 285),
+        (Bug::BelievesVotes, "declared", 560),
         (Bug::BelievesLeaves, "to have left", 1),
         (Bug::NameLostUnseen, "gave up its name", 1),
     ] {
