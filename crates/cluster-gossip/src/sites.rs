@@ -34,6 +34,7 @@ cluster_sites::sites! {
     // swim/merging.rs
     VERDICT_DOUBTED: Reachable "another node's verdict is treated as a suspicion";
     OLD_NEWS: Sometimes "an update is ignored because it is not newer";
+    // swim/adopting.rs
     REFUTATION_BELIEVED: Sometimes "a suspicion ends because its subject refutes it";
     MERGED: Reachable "a failed member is alive again in the same life";
     // swim/probing.rs

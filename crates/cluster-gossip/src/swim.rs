@@ -11,6 +11,7 @@
 //! | `view` | the record of each member |
 //! | `links` | control links: wanted, up, down |
 //! | `merging` | merging incoming updates into the view |
+//! | `adopting` | changing the record of a member, and publishing the change |
 //! | `signs` | what counts as a sign of life |
 //! | `probing` | probe rounds, and their direct stage |
 //! | `indirect` | probing through helpers, and helping |
@@ -18,6 +19,7 @@
 //! | `voting` | suspicions and votes |
 //! | `relaying` | which votes are passed on |
 //! | `judging` | verdicts |
+//! | `doubting` | the verdicts of other members |
 //! | `exits` | what kernels report about processes |
 //! | `dissemination` | what each datagram carries, the gossip tick, urgent news |
 //! | `exchange` | joining, comparing views, fetching metadata |
@@ -31,10 +33,12 @@
 //! | `standing` | whether the other members still hear this node |
 //! | `reaping` | members that are gone: reaping, tombstones, merges after a partition |
 
+mod adopting;
 mod bodies;
 mod certificates;
 mod clocks;
 mod dissemination;
+mod doubting;
 mod exchange;
 mod exits;
 mod explaining;
@@ -76,10 +80,10 @@ use crate::planted::Bug;
 use crate::seal::{NoSeal, Proof, Seal};
 use crate::user_broadcasts::UserBroadcasts;
 
+pub use adopting::ZONE_KEY;
 pub use clocks::ClockOffset;
 pub use explaining::{Grounds, Probing};
 pub use leaving::LeaveProgress;
-pub use merging::ZONE_KEY;
 pub use output::{Output, PeerInfo, RequestToken, SwimStats};
 pub use prejoined::Prejoined;
 pub use reaping::ForgetError;
@@ -130,10 +134,6 @@ pub struct Swim {
     /// Signs for this node and checks the signatures of others.
     seal: Arc<dyn Seal>,
     trust: Trust,
-    /// Set while a long list is merged: its changes are not gossiped one by one.
-    in_bulk: bool,
-    /// Set while a list is merged: its verdicts come without votes.
-    in_list: bool,
 
     // Failure detection.
     plan: Box<dyn ProbePlan>,
@@ -210,8 +210,6 @@ impl Swim {
             merge: None,
             corrections: Corrections::default(),
             app_healthy: true,
-            in_bulk: false,
-            in_list: false,
             seal: Arc::new(NoSeal),
             own_proof: None,
             trust: Trust::default(),

@@ -6,7 +6,7 @@
 //! differ, a few edges differ as well.
 //!
 //! If members name zones, four of ten observers are chosen inside the subject's own zone, on rings of that zone's
-//! members, and the others outside it. So a member stays observed if its zone is cut off, and also if its whole zone
+//! members, and the others outside it. So a member stays observed if its zone is isolated, and also if its whole zone
 //! falls silent. The search for outside observers is short: otherwise, if nearly all members were in one zone, the few
 //! others would have to observe all of them.
 

@@ -8,6 +8,7 @@ use cluster_types::{Instant, NodeId};
 
 use super::Swim;
 use super::dissemination::Urgency;
+use super::merging::Arrival;
 use crate::broadcast::{News, Rank};
 use crate::seal::CertificateTag;
 use crate::sites;
@@ -84,7 +85,7 @@ impl Swim {
             // A member's own claim was believed before, but gossiped without its signature. Now that the signature is
             // verified, the claim is gossiped again.
             let node = Some(entry.update.claim.node.clone()).filter(|node| *node == from);
-            self.learn_entry(now, entry, &from);
+            self.learn_entry(now, entry, &from, Arrival::Single);
             let proven = |node: &NodeId| self.view.get(node).is_some_and(|known| known.proof.is_some());
             if let Some(node) = node.filter(proven) {
                 self.queue.push(Rank::Membership, News::Claim(node));

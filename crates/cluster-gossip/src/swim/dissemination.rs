@@ -245,7 +245,7 @@ impl Swim {
     /// overtake them at every member.
     pub(super) fn hasten_late_refutation(&mut self, now: Instant, before: Option<&Member>) {
         let suspected_since = before.filter(|before| before.state() == State::Suspect).map(|before| before.since);
-        if !self.in_bulk && suspected_since.is_some_and(|since| now.since(since) >= self.config.budget.total() / 4) {
+        if suspected_since.is_some_and(|since| now.since(since) >= self.config.budget.total() / 4) {
             self.urgency = self.urgency.max(Urgency::Soon);
             self.speed_up_gossip(now);
         }

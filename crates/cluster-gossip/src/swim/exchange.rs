@@ -8,6 +8,7 @@ use cluster_types::{Instant, NodeId};
 
 use super::dissemination::Urgency;
 use super::lists::{ALL_BUCKETS, Claims, Page, claims_of};
+use super::merging::Arrival;
 use super::{Output, PeerInfo, RequestToken, Swim};
 use crate::digest::Digest;
 use crate::planted::Bug;
@@ -98,7 +99,7 @@ impl Swim {
                     self.stats.malformed += 1;
                     return None;
                 }
-                self.learn_entry(now, entry, &peer.node);
+                self.learn_entry(now, entry, &peer.node, Arrival::Single);
                 Some(self.page_for_newcomer(now).into_answer())
             }
             Request::Sync { root } if root == self.digest().root() => Some(Answer::Same),
@@ -215,15 +216,10 @@ impl Swim {
     }
 
     fn learn_all(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId) {
-        // Members learnt in bulk are not gossiped one by one; comparing views passes them on. Otherwise a thousand
-        // members that have just met would gossip about each other for a minute.
-        self.in_bulk = entries.len() > WHOLE_MAX;
-        self.in_list = true;
+        let arrival = if entries.len() > WHOLE_MAX { Arrival::Bulk } else { Arrival::List };
         for entry in entries {
-            self.learn_entry(now, entry, from);
+            self.learn_entry(now, entry, from, arrival);
         }
-        self.in_bulk = false;
-        self.in_list = false;
         // Most of a list is news to this node only. The tick gossips the rest.
         if self.urgency == Urgency::Some {
             self.urgency = Urgency::None;

@@ -193,7 +193,7 @@ impl Swim {
     /// Restores the previous records of these members. The changes were never announced, so this need not be announced
     /// either.
     fn roll_back(&mut self, now: Instant, nodes: &[NodeId]) {
-        let (bulk, urgency) = (std::mem::replace(&mut self.in_bulk, true), self.urgency);
+        let urgency = self.urgency;
         for node in nodes {
             let Some(before) = self.isolation.concluded.remove(node) else { continue };
             let Some(member) = self.view.get(node).map(|known| Arc::clone(&known.member)) else { continue };
@@ -201,7 +201,7 @@ impl Swim {
             if same && member.state() > before.state && !member.state().is_leave() {
                 reachable!(sites::TAKEN_BACK);
                 let claim = Claim { state: before.state, ..member.claim.clone() };
-                self.adopt(now, claim, Some(&member));
+                self.adopt_quietly(now, claim, Some(&member));
                 if member.state() == State::Failed && before.state != State::Alive {
                     // Others suspected it as well, and it is back all the same.
                     self.note_merge(now);
@@ -209,7 +209,7 @@ impl Swim {
                 self.publish_rollback(node);
             }
         }
-        (self.in_bulk, self.urgency) = (bulk, urgency);
+        self.urgency = urgency;
     }
 
     fn publish_rollback(&mut self, node: &NodeId) {

@@ -257,9 +257,7 @@ impl Swim {
         let claim = Claim { state: State::Failed, ..before.claim.clone() };
         if quietly {
             self.isolation.save_prior(&before.claim);
-            let bulk = std::mem::replace(&mut self.in_bulk, true);
-            self.adopt(now, claim, Some(&before));
-            self.in_bulk = bulk;
+            self.adopt_quietly(now, claim, Some(&before));
         } else {
             self.adopt(now, claim, Some(&before));
             // The other members judge for themselves.

@@ -1,24 +1,40 @@
-//! Merging incoming updates into the view, and publishing what has changed.
+//! Merging incoming updates into the view.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_sites::{reachable, sometimes};
 use cluster_types::limits::MEMBERS_MAX;
-use cluster_types::{Claim, Evidence, Instant, Member, Metadata, NodeId, State};
+use cluster_types::{Claim, Instant, Member, NodeId, State};
 
 use super::dissemination::Urgency;
-use super::indirect::VOUCHED_PERIODS_PROVEN;
-use super::{Output, PeerInfo, Swim};
+use super::doubting::Teller;
+use super::{PeerInfo, Swim};
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
-use crate::registry::Statement;
 use crate::seal::{Proof, same_statement};
 use crate::sites;
 use crate::wire::{Entry, Update, Vote};
 
-/// The metadata key that names a failure domain.
-pub const ZONE_KEY: &str = "zone";
+/// How an update arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Arrival {
+    /// In a datagram, a hello or a request.
+    Single,
+    /// In a list of members.
+    List,
+    /// In a long list. Its changes are not gossiped one by one; comparing views passes them on. Otherwise a thousand
+    /// members that have just met would gossip about each other for a minute.
+    Bulk,
+}
+
+impl Arrival {
+    /// In a list, a verdict comes without its votes, and only as often as views are compared. So its subject has longer
+    /// to refute it.
+    fn time_to_refute(self, budget: Duration) -> Duration {
+        if self == Self::Single { budget / 2 } else { budget }
+    }
+}
 
 /// Whether an outdated update shows that its sender still acts on a mistake: it believes that a member is alive which
 /// is gone, or repeats an accusation that was refuted.
@@ -44,10 +60,10 @@ fn is_equally_recent(said: &Claim, held: Option<&Member>) -> bool {
 impl Swim {
     /// Merges one update from `from`.
     pub(super) fn learn(&mut self, now: Instant, update: Update, from: &NodeId) {
-        self.learn_entry(now, Entry { update, metadata: None, gone_for: Duration::ZERO }, from);
+        self.learn_entry(now, Entry { update, metadata: None, gone_for: Duration::ZERO }, from, Arrival::Single);
     }
 
-    pub(super) fn learn_entry(&mut self, now: Instant, entry: Entry, from: &NodeId) {
+    pub(super) fn learn_entry(&mut self, now: Instant, entry: Entry, from: &NodeId, arrival: Arrival) {
         if entry.update.claim.node == self.own.node {
             self.note_accused(now, &entry.update, from);
             return self.handle_own_claim(now, &entry.update.claim, from);
@@ -58,12 +74,12 @@ impl Swim {
             return self.blame(now, from);
         }
         if let Some(entry) = self.vet(now, entry, from) {
-            self.take_over(now, entry, from);
+            self.merge_entry(now, entry, from, arrival);
         }
     }
 
     /// Merges an entry that is believed.
-    fn take_over(&mut self, now: Instant, entry: Entry, from: &NodeId) {
+    fn merge_entry(&mut self, now: Instant, entry: Entry, from: &NodeId, arrival: Arrival) {
         let Entry { update: Update { claim, vote, proof }, metadata, gone_for } = entry;
         let first_hand = self.is_from_subject(from, &claim);
         let known = self.view.get(&claim.node).map(|known| Arc::clone(&known.member));
@@ -80,7 +96,9 @@ impl Swim {
         if known.is_none() && !self.may_enter(now, &claim, from) {
             return;
         }
-        let doubtful = known.as_deref().is_some_and(|known| self.is_doubtful(now, &claim, vote.as_ref(), known, from));
+        let teller = Teller { node: from, time_to_refute: arrival.time_to_refute(self.config.budget.total()) };
+        let doubtful =
+            known.as_deref().is_some_and(|known| self.is_doubtful(now, &claim, vote.as_ref(), known, teller));
         if doubtful {
             reachable!(sites::VERDICT_DOUBTED);
         }
@@ -97,7 +115,10 @@ impl Swim {
         let evidence = held.map(|known| self.evidence(now, &node, known));
         if wins {
             let is_self_declared = claim.state.is_self_declared();
-            self.adopt(now, claim, known.as_deref());
+            match arrival {
+                Arrival::Single | Arrival::List => self.adopt(now, claim, known.as_deref()),
+                Arrival::Bulk => self.adopt_quietly(now, claim, known.as_deref()),
+            }
             if let Some(known) = self.view.get_mut(&node).filter(|_| is_self_declared) {
                 (known.proof, known.first_hand) = (proof.clone(), first_hand);
             }
@@ -109,7 +130,7 @@ impl Swim {
             self.check_disputed_life(now, &said, from);
         }
         if doubtful {
-            self.doubt_verdict(now, &node, &said, from);
+            self.doubt_verdict(now, &said, teller);
             // A leaving node does not wait for members that may be dead.
             self.waive_leave_ack(&node);
         }
@@ -123,8 +144,8 @@ impl Swim {
         let Some(current) = self.view.claim(&node) else { return };
         let (life, incarnation, version, state) =
             (current.life, current.incarnation, current.meta_version, current.state);
-        let of_this_word = (said.life, said.incarnation) == (life, incarnation);
-        if said.state == State::Suspect && state == State::Suspect && of_this_word {
+        let of_this_incarnation = (said.life, said.incarnation) == (life, incarnation);
+        if said.state == State::Suspect && state == State::Suspect && of_this_incarnation {
             if let Some(vote) = vote {
                 if known.is_none() && !self.config.has(Bug::NewcomerPutsOff) {
                     self.take_sign_of(now, &node, &vote);
@@ -179,41 +200,6 @@ impl Swim {
         }
     }
 
-    /// Whether to treat a verdict of others as a mere suspicion, because it may be the mistake of an isolated member.
-    /// This is so if this node has heard the subject within the pause budget, or had no reason to suspect it: a correct
-    /// verdict comes seconds after its votes. The suspicion is gossiped, so that its subject can refute it. A correct
-    /// verdict will come again, because nodes that know better correct a mere suspicion.
-    ///
-    /// Nor is a single sender enough: other members must have voted, all with a long enough silence, or a second sender
-    /// must say the same.
-    fn is_doubtful(&self, now: Instant, claim: &Claim, vote: Option<&Vote>, known: &Member, from: &NodeId) -> bool {
-        let same_process = known.state().is_live() && known.claim.life == claim.life;
-        if claim.state != State::Failed || !same_process {
-            return false;
-        }
-        if vote.is_some() {
-            // It comes with the reason, so this node judges for itself.
-            return true;
-        }
-        let Some(record) = self.view.get(&claim.node) else { return true };
-        let is_recent = |sign: Instant| sign + self.config.budget.total() > now;
-        let heard_lately = self.first_hand_sign(&claim.node, record).is_some_and(is_recent);
-        let long_suspect = known.state() == State::Suspect && known.since + self.time_to_refute() <= now;
-        let confirmed = record.contact().map(|contact| &contact.suspicion).is_some_and(|suspicion| {
-            let others = suspicion.votes.iter().filter(|(accuser, _)| *accuser != from);
-            let latest = others.map(|(accuser, vote)| self.counted_sign(suspicion, accuser, vote)).max();
-            suspicion.verdict_by.iter().any(|teller| teller != from) || latest.is_some_and(|sign| !is_recent(sign))
-        });
-        heard_lately || !long_suspect || !confirmed
-    }
-
-    /// How long an accused member has to refute, before nodes without evidence of their own believe the accusation.
-    pub(super) fn time_to_refute(&self) -> Duration {
-        let total = self.config.budget.total();
-        // In a list, a verdict comes without its votes, and only as often as views are compared.
-        if self.in_list { total } else { total / 2 }
-    }
-
     /// Whether an unknown node is added. It is not if it was reaped and this is outdated news of it, nor if the view is
     /// full. Dead members make room for live ones.
     fn may_enter(&mut self, now: Instant, claim: &Claim, from: &NodeId) -> bool {
@@ -243,138 +229,6 @@ impl Swim {
         let accusation = accusation && !self.seal.is_demanded();
         claim.incarnation.is_plausible(self.wall_clock.latest_unix_ms(now))
             && !(accusation && announced.is_some_and(|own| !claim.incarnation.is_plausible_accusation(own)))
-    }
-
-    /// Replaces the record `before` with a claim that supersedes it.
-    pub(super) fn adopt(&mut self, now: Instant, claim: Claim, before: Option<&Member>) {
-        let node = claim.node.clone();
-        let (state, life, incarnation, version) = (claim.state, claim.life, claim.incarnation, claim.meta_version);
-        let same_life = before.filter(|before| before.claim.life == life);
-        let since = same_life.filter(|before| before.state() == state).map_or(now, |before| before.since);
-        let mut member = Member::new(claim, since);
-        if let Some(before) = same_life {
-            member.metadata = before.metadata.clone();
-            member.metadata_arrived = before.metadata_arrived && before.claim.meta_version == version;
-        }
-        let zone = member.metadata.value(ZONE_KEY).unwrap_or_default().to_owned();
-        if let Some(known) = self.view.get_mut(&node).filter(|_| state == State::Suspect) {
-            // Its silence matters from now on. It counts from the last known sign of life, not from the suspicion.
-            known.ensure_contact();
-        }
-        if state == State::Failed {
-            self.note_missing(now, &node);
-        }
-        self.view.set(Arc::new(member), now + self.config.reap_after);
-        let new_incarnation = before.is_some_and(|before| before.claim.incarnation != incarnation);
-        sometimes!(
-            sites::REFUTATION_BELIEVED,
-            new_incarnation && state == State::Alive && same_life.is_some_and(|b| b.state() == State::Suspect)
-        );
-        if let Some(contact) = self.view.get_mut(&node).and_then(|known| known.contact_mut()) {
-            if before.is_some_and(|before| before.claim.incarnation < incarnation) && state == State::Alive {
-                // Only the node itself raises its incarnation, so it was alive a moment ago.
-                contact.last_sign = now;
-                contact.refuted_at = Some(now);
-                contact.missed_since = None;
-                if let Some((_, until)) = &mut contact.vouched {
-                    *until = now + self.config.budget.period() * VOUCHED_PERIODS_PROVEN;
-                }
-            }
-            if new_incarnation || state != State::Suspect {
-                contact.suspicion.clear();
-            }
-            if same_life.is_none() {
-                contact.beats = None;
-                contact.unhealthy = false;
-            }
-        }
-        if new_incarnation || state != State::Suspect {
-            self.queue.remove_votes(&node);
-        }
-        if state == State::Suspect {
-            self.suspects.insert(node.clone());
-            self.judge_soon(now);
-        } else {
-            self.suspects.remove(&node);
-        }
-        self.plan.set_impaired(now, &node, state == State::Suspect);
-        if state.is_live() {
-            if !(self.config.has(Bug::RingMissesMember) && node.as_str().ends_with(['0', '2', '4', '6', '8'])) {
-                self.plan.insert(now, &node, &zone);
-            }
-        } else {
-            self.plan.remove(now, &node);
-            self.unreachable.remove(&node);
-            self.silent_helpers.remove(&node);
-            self.forget_rounds(now, &node);
-            self.deaths.void(&node);
-            // Members that have left or died will not acknowledge anything.
-            if state.is_leave() { self.note_leave_acked(&node) } else { self.waive_leave_ack(&node) }
-        }
-        self.note_away(now, &node);
-        if state == State::Failed && self.links.contains_key(&node) {
-            self.emit(Output::Disconnect { node: node.clone() });
-        }
-        if state == State::Alive && same_life.is_some_and(|before| before.state() == State::Failed) {
-            reachable!(sites::MERGED);
-            self.note_merge(now);
-        }
-        self.spread(&node, before.map(Member::state), state);
-        if state == State::Alive {
-            self.hasten_late_refutation(now, before);
-        }
-    }
-
-    /// Queues the news of a change, and decides whether it can wait for the tick.
-    fn spread(&mut self, node: &NodeId, before: Option<State>, after: State) {
-        let rank = if after.is_leave() { Rank::Leave } else { Rank::Membership };
-        match after {
-            // A suspicion is gossiped as its votes.
-            State::Suspect => self.queue.remove(&News::Claim(node.clone())),
-            _ if self.in_bulk => {}
-            _ => self.queue.push(rank, News::Claim(node.clone())),
-        }
-        let urgency = match (before, after) {
-            (_, State::Away | State::Left) if self.config.has(Bug::StarvedLeave) => Urgency::None,
-            (_, State::Away | State::Left) => Urgency::Everybody,
-            (_, State::Failed)
-            | (None | Some(State::Suspect | State::Away | State::Failed | State::Left), State::Alive) => Urgency::Some,
-            _ => Urgency::None,
-        };
-        self.urgency = self.urgency.max(urgency);
-    }
-
-    /// Stores a member's metadata; returns whether it was missing.
-    fn hold_metadata(&mut self, now: Instant, node: &NodeId, metadata: Metadata) -> bool {
-        let Some(known) = self.view.get(node).filter(|known| known.lacks_metadata()) else { return false };
-        let zone = metadata.value(ZONE_KEY).unwrap_or_default().to_owned();
-        let member = Member::clone(&known.member).with_metadata(metadata);
-        self.view.set(Arc::new(member), now + self.config.reap_after);
-        self.plan.insert(now, node, &zone);
-        self.ask_for_bodies_soon(now);
-        true
-    }
-
-    /// Publishes the record of a member to the registry.
-    pub(super) fn publish(&mut self, now: Instant, node: &NodeId) {
-        self.publish_with(now, node, None);
-    }
-
-    pub(super) fn publish_with(&mut self, now: Instant, node: &NodeId, evidence: Option<Evidence>) {
-        self.state_publicly(now, node, evidence, false);
-    }
-
-    fn state_publicly(&mut self, now: Instant, node: &NodeId, evidence: Option<Evidence>, withdraws: bool) {
-        if self.is_unintroduced(now, node) {
-            return;
-        }
-        let Some(known) = self.view.get(node) else { return };
-        let evidence = match known.state() {
-            State::Suspect | State::Failed => evidence.or_else(|| Some(self.evidence(now, node, known))),
-            State::Alive | State::Away | State::Left => None,
-        };
-        let statement = Statement { member: Arc::clone(&known.member), evidence, withdraws };
-        self.emit(Output::Publish(statement));
     }
 
     /// A link to a known member came up. What its hello says counts as the member's own claim.

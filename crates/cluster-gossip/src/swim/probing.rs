@@ -169,8 +169,9 @@ impl Swim {
     /// votes of its observers within one round, although most of them are not linked to each other. An answer refutes
     /// the accusation at once.
     pub(super) fn probe_accused(&mut self, now: Instant, subject: &NodeId) {
-        let charged = self.view.get(subject).and_then(|known| known.contact());
-        let settled = charged.is_some_and(|w| w.suspicion.accuses(&self.own.node) || w.missed_since.is_some());
+        let contact = self.view.get(subject).and_then(|known| known.contact());
+        let settled =
+            contact.is_some_and(|contact| contact.suspicion.accuses(&self.own.node) || contact.missed_since.is_some());
         if !settled && self.plan.spacing(subject).is_some() && self.leaving.is_none() {
             self.start_round(now, subject);
         }

@@ -177,49 +177,6 @@ impl Swim {
         }
     }
 
-    /// `teller` says that a member has failed, but this node has no reason to think so. It believes this unless the
-    /// member refutes it in time. If nothing confirms the verdict, that time is much longer.
-    pub(super) fn doubt_verdict(&mut self, now: Instant, subject: &NodeId, said: &Claim, teller: &NodeId) {
-        let (time, alone) = (self.time_to_refute(), self.config.budget.total() * 6);
-        let is_backed = self.backs_verdict(now, subject, teller);
-        let Some(known) = self.view.get_mut(subject) else { return };
-        let held = known.claim();
-        if (held.state, held.life, held.incarnation) == (State::Suspect, said.life, said.incarnation) {
-            let suspicion = &mut known.ensure_contact().suspicion;
-            if suspicion.verdict_by.len() < 2 && !suspicion.verdict_by.contains(teller) {
-                suspicion.verdict_by.push(teller.clone());
-            }
-            let room = suspicion.votes.len() < self.config.observers * 2;
-            if let Some(peer) = self.links.get(teller).filter(|_| room) {
-                // The member must have been silent for the teller too, and for long enough. This counts as the teller's
-                // vote, but only on this node, which heard it over the teller's own link.
-                let sign = Sign { life: peer.life, ms: 0 };
-                let silent_since = suspicion.began.unwrap_or(now) - self.config.budget.total();
-                let record = VoteRecord::own(now, sign, silent_since, silent_since);
-                suspicion.enter(now, teller.clone(), record);
-            }
-            let is_confirmed = is_backed || suspicion.verdict_by.len() >= 2;
-            let at = *suspicion.began.get_or_insert(now) + if is_confirmed { time } else { alone };
-            suspicion.believed_at = Some(suspicion.believed_at.map_or(at, |known| known.min(at)));
-            self.timers.next_judgement = self.timers.next_judgement.min(at);
-            self.judge_soon(now);
-            if !is_confirmed {
-                // Another member may know more.
-                self.sync_soon(now);
-            }
-        }
-    }
-
-    /// Whether a suspect has had time to refute, and an accuser other than `teller` has not heard it for the pause
-    /// budget. The teller's verdict then only waits until the later signs of life are that old too.
-    fn backs_verdict(&self, now: Instant, subject: &NodeId, teller: &NodeId) -> bool {
-        let known = self.view.get(subject).filter(|known| known.member.since + self.time_to_refute() <= now);
-        let Some(contact) = known.and_then(MemberRecord::contact) else { return false };
-        let others = contact.suspicion.votes.iter().filter(|(accuser, _)| *accuser != teller);
-        let mut signs = others.map(|(accuser, vote)| self.counted_sign(&contact.suspicion, accuser, vote));
-        signs.any(|sign| sign + self.config.budget.total() <= now)
-    }
-
     /// Whether a node's accusation of another is known here.
     pub(super) fn any_vote_of(&self, subject: &NodeId, accuser: &NodeId) -> bool {
         self.view.get(subject).and_then(MemberRecord::contact).is_some_and(|contact| contact.suspicion.accuses(accuser))

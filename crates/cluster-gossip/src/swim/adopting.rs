@@ -1,0 +1,170 @@
+//! Changing the record of a member: what follows from the change, how it is gossiped, and how it is published.
+
+use std::sync::Arc;
+
+use cluster_sites::{reachable, sometimes};
+use cluster_types::{Claim, Evidence, Instant, Member, Metadata, NodeId, State};
+
+use super::dissemination::Urgency;
+use super::indirect::VOUCHED_PERIODS_PROVEN;
+use super::{Output, Swim};
+use crate::broadcast::{News, Rank};
+use crate::planted::Bug;
+use crate::registry::Statement;
+use crate::sites;
+
+/// The metadata key that names a failure domain.
+pub const ZONE_KEY: &str = "zone";
+
+impl Swim {
+    /// Replaces the record `before` with a claim that supersedes it, and gossips the change.
+    pub(super) fn adopt(&mut self, now: Instant, claim: Claim, before: Option<&Member>) {
+        let (node, state) = (claim.node.clone(), claim.state);
+        self.adopt_quietly(now, claim, before);
+        // A suspicion is gossiped as its votes.
+        if state != State::Suspect {
+            self.queue.push(if state.is_leave() { Rank::Leave } else { Rank::Membership }, News::Claim(node));
+        }
+        if state == State::Alive {
+            self.hasten_late_refutation(now, before);
+        }
+    }
+
+    /// As [`adopt`](Self::adopt), but the change is not queued for gossip.
+    pub(super) fn adopt_quietly(&mut self, now: Instant, claim: Claim, before: Option<&Member>) {
+        let node = claim.node.clone();
+        let (state, life, version) = (claim.state, claim.life, claim.meta_version);
+        let same_life = before.filter(|before| before.claim.life == life);
+        let since = same_life.filter(|before| before.state() == state).map_or(now, |before| before.since);
+        let mut member = Member::new(claim, since);
+        if let Some(before) = same_life {
+            member.metadata = before.metadata.clone();
+            member.metadata_arrived = before.metadata_arrived && before.claim.meta_version == version;
+        }
+        let zone = member.metadata.value(ZONE_KEY).unwrap_or_default().to_owned();
+        if let Some(known) = self.view.get_mut(&node).filter(|_| state == State::Suspect) {
+            // Its silence matters from now on. It counts from the last known sign of life, not from the suspicion.
+            known.ensure_contact();
+        }
+        if state == State::Failed {
+            self.note_missing(now, &node);
+        }
+        let member = Arc::new(member);
+        self.view.set(Arc::clone(&member), now + self.config.reap_after);
+        self.update_evidence(now, &member.claim, before);
+        if state == State::Suspect {
+            self.queue.remove(&News::Claim(node.clone()));
+            self.suspects.insert(node.clone());
+            self.judge_soon(now);
+        } else {
+            self.suspects.remove(&node);
+        }
+        self.replan(now, &node, state, &zone);
+        self.note_away(now, &node);
+        if state == State::Failed && self.links.contains_key(&node) {
+            self.emit(Output::Disconnect { node: node.clone() });
+        }
+        if state == State::Alive && same_life.is_some_and(|before| before.state() == State::Failed) {
+            reachable!(sites::MERGED);
+            self.note_merge(now);
+        }
+        self.urgency = self.urgency.max(self.urgency_of(before.map(Member::state), state));
+    }
+
+    /// Drops the evidence that the new claim makes obsolete. A refutation also counts as a sign of life.
+    fn update_evidence(&mut self, now: Instant, after: &Claim, before: Option<&Member>) {
+        let (node, state, incarnation) = (&after.node, after.state, after.incarnation);
+        let same_life = before.filter(|before| before.claim.life == after.life);
+        let new_incarnation = before.is_some_and(|before| before.claim.incarnation != incarnation);
+        sometimes!(
+            sites::REFUTATION_BELIEVED,
+            new_incarnation
+                && state == State::Alive
+                && same_life.is_some_and(|before| before.state() == State::Suspect)
+        );
+        if let Some(contact) = self.view.get_mut(node).and_then(|known| known.contact_mut()) {
+            if before.is_some_and(|before| before.claim.incarnation < incarnation) && state == State::Alive {
+                // Only the node itself raises its incarnation, so it was alive a moment ago.
+                contact.last_sign = now;
+                contact.refuted_at = Some(now);
+                contact.missed_since = None;
+                if let Some((_, until)) = &mut contact.vouched {
+                    *until = now + self.config.budget.period() * VOUCHED_PERIODS_PROVEN;
+                }
+            }
+            if new_incarnation || state != State::Suspect {
+                contact.suspicion.clear();
+            }
+            if same_life.is_none() {
+                contact.beats = None;
+                contact.unhealthy = false;
+            }
+        }
+        if new_incarnation || state != State::Suspect {
+            self.queue.remove_votes(node);
+        }
+    }
+
+    /// Probes a member while it is live, and stops waiting for it when it is not.
+    fn replan(&mut self, now: Instant, node: &NodeId, state: State, zone: &str) {
+        self.plan.set_impaired(now, node, state == State::Suspect);
+        if state.is_live() {
+            if !(self.config.has(Bug::RingMissesMember) && node.as_str().ends_with(['0', '2', '4', '6', '8'])) {
+                self.plan.insert(now, node, zone);
+            }
+        } else {
+            self.plan.remove(now, node);
+            self.unreachable.remove(node);
+            self.silent_helpers.remove(node);
+            self.forget_rounds(now, node);
+            self.deaths.void(node);
+            // Members that have left or died will not acknowledge anything.
+            if state.is_leave() { self.note_leave_acked(node) } else { self.waive_leave_ack(node) }
+        }
+    }
+
+    /// Whether the news of a change can wait for the tick.
+    fn urgency_of(&self, before: Option<State>, after: State) -> Urgency {
+        match (before, after) {
+            (_, State::Away | State::Left) if self.config.has(Bug::StarvedLeave) => Urgency::None,
+            (_, State::Away | State::Left) => Urgency::Everybody,
+            (_, State::Failed)
+            | (None | Some(State::Suspect | State::Away | State::Failed | State::Left), State::Alive) => Urgency::Some,
+            _ => Urgency::None,
+        }
+    }
+
+    /// Stores a member's metadata; returns whether it was missing.
+    pub(super) fn hold_metadata(&mut self, now: Instant, node: &NodeId, metadata: Metadata) -> bool {
+        let Some(known) = self.view.get(node).filter(|known| known.lacks_metadata()) else { return false };
+        let zone = metadata.value(ZONE_KEY).unwrap_or_default().to_owned();
+        let member = Member::clone(&known.member).with_metadata(metadata);
+        self.view.set(Arc::new(member), now + self.config.reap_after);
+        self.plan.insert(now, node, &zone);
+        self.ask_for_bodies_soon(now);
+        true
+    }
+
+    /// Publishes the record of a member to the registry.
+    pub(super) fn publish(&mut self, now: Instant, node: &NodeId) {
+        self.publish_with(now, node, None);
+    }
+
+    pub(super) fn publish_with(&mut self, now: Instant, node: &NodeId, evidence: Option<Evidence>) {
+        self.state_publicly(now, node, evidence, false);
+    }
+
+    /// `withdraws` if the record takes back something that this node has published before.
+    pub(super) fn state_publicly(&mut self, now: Instant, node: &NodeId, evidence: Option<Evidence>, withdraws: bool) {
+        if self.is_unintroduced(now, node) {
+            return;
+        }
+        let Some(known) = self.view.get(node) else { return };
+        let evidence = match known.state() {
+            State::Suspect | State::Failed => evidence.or_else(|| Some(self.evidence(now, node, known))),
+            State::Alive | State::Away | State::Left => None,
+        };
+        let statement = Statement { member: Arc::clone(&known.member), evidence, withdraws };
+        self.emit(Output::Publish(statement));
+    }
+}
