@@ -1,6 +1,6 @@
 # The rules compare the nodes of a scrape job, so each cluster needs its own job.
 groups:
-  # Wake somebody up.
+  # Page the operator on call.
   - name: cluster-page
     rules:
       - alert: ClusterWithoutMajority
@@ -74,7 +74,7 @@ groups:
           action: "`cluster health` on the node says why."
 
       - alert: ClusterCertificateNotRenewed
-        # A certificate that never had a week left is short-lived, and somebody renews it.
+        # A certificate that never had a week left is short-lived, and is renewed automatically.
         expr: |
           min by (job, node) (cluster_certificate_seconds) < 7 * 86400
             and max by (job, node) (max_over_time(cluster_certificate_seconds[2w:1h])) > 7 * 86400

@@ -49,35 +49,35 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Failure> {
     };
     tokio::pin!(interrupted);
     let dir = tempfile::tempdir().map_err(|e| Failure::new(format!("no temporary directory: {e}")))?;
-    let mut story = DemoRun::new(args, dir.path().join("pki"));
+    let mut demo = DemoRun::new(args, dir.path().join("pki"));
     let played = tokio::select! {
         biased;
         () = &mut interrupted => Err(Failure::new("interrupted; all agents were stopped")),
-        played = play(args, &mut story) => played,
+        played = play(args, &mut demo) => played,
     };
     let kept = match args.keep && played.is_ok() {
         true => tokio::select! {
             biased;
-            () = interrupted => story.close_down().await,
-            () = story.keep() => Ok(()),
+            () = interrupted => demo.close_down().await,
+            () = demo.keep() => Ok(()),
         },
         false => Ok(()),
     };
     // Cleans up in any case: first the processes, then the directory.
-    story.kill_all().await;
+    demo.kill_all().await;
     played.and(kept)
 }
 
-async fn play(args: DemoArgs, story: &mut DemoRun) -> Result<(), Failure> {
+async fn play(args: DemoArgs, demo: &mut DemoRun) -> Result<(), Failure> {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let name = "demo".parse().map_err(|e| Failure::from_error(&e))?;
-    Pki::new(story.pki()).init(name, now).map_err(|e| Failure::from_error(&e))?;
-    let figures = story.play().await?;
+    Pki::new(demo.pki()).init(name, now).map_err(|e| Failure::from_error(&e))?;
+    let figures = demo.play().await?;
     if args.json {
         let line = serde_json::to_string(&figures).map_err(|e| Failure::new(e.to_string()))?;
         writeln!(std::io::stdout(), "{line}").map_err(|e| Failure::new(format!("standard output: {e}")))?;
     } else {
-        story.say(&summary(args, &figures));
+        demo.say(&summary(args, &figures));
     }
     Ok(())
 }

@@ -37,7 +37,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             match output {
                 Output::Datagram { bytes, .. } if b_runs => b.handle_datagram(now, &"a".parse()?, &bytes),
                 Output::Publish(statement) => {
-                    println!("{now:?} a holds {} {}", statement.claim().node, statement.member.state())
+                    println!("{now:?} a sees {} as {}", statement.claim().node, statement.member.state())
                 }
                 _ => {}
             }

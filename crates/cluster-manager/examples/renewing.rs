@@ -2,7 +2,7 @@
 //! the program that replaces the files. `cargo run --package cluster-manager --example renewing`
 //!
 //! ```text
-//! b has another certificate: true
+//! b has renewed its certificate: true
 //! a still sees 2 members
 //! ```
 #![expect(clippy::print_stdout, reason = "an example shows something")]
@@ -27,7 +27,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     nodes[1].join([nodes[0].local_addr()]).await?;
 
     pki.issue(&"b".parse()?, now)?;
-    println!("b has another certificate: {}", nodes[1].renew_now().await?);
+    println!("b has renewed its certificate: {}", nodes[1].renew_now().await?);
     println!("a still sees {} members", nodes[0].members().len());
 
     for node in &nodes {

@@ -20,7 +20,7 @@ async fn watch(mut events: Subscription<MemberTable, Event>, last: &str) {
         match delivery {
             Delivery::Snapshot { seq, state } => {
                 let names: Vec<&str> = state.iter().map(|member| member.node().as_str()).collect();
-                println!("{seq}: only {}", names.join(", "));
+                println!("{seq}: the members are {}", names.join(", "));
             }
             Delivery::Event { seq, event } => {
                 let node = event.kind.node().map(ToString::to_string).unwrap_or_default();

@@ -291,7 +291,7 @@ impl Cluster {
     }
 
     /// Closes this node's links to a member; returns whether there were any. They are dialled again when needed. For
-    /// tests, and for a fresh start when a path has changed. Streams and requests on them are cut off.
+    /// tests, and for a fresh start when a path has changed. Streams and requests on them are aborted.
     pub fn close_links(&self, node: &NodeId) -> bool {
         let classes = [LinkClass::Control, LinkClass::Data, LinkClass::Private, LinkClass::Bulk];
         let links = classes.into_iter().flat_map(|class| self.links(class));

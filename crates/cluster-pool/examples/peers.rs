@@ -48,7 +48,7 @@ async fn main() -> Result<(), Failure> {
     let authority = Authority::generate("demo".parse()?, now)?;
     let greet = message_fn(|from, message: Received| async move {
         println!(
-            "{} has taken: {}",
+            "{} received: {}",
             if from.link().is_some_and(|link| link.is_outbound()) { "a" } else { "b" },
             String::from_utf8_lossy(&message.body)
         );

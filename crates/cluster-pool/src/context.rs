@@ -127,7 +127,7 @@ impl Context {
     }
 
     /// Waits until the link is about to end, as in a shutdown. A handler with an endless stream should send its last
-    /// item then. Streams that are still open when the shutdown's time is up are cut off.
+    /// item then. Streams that are still open when the shutdown's time is up are aborted.
     ///
     /// # Cancel safety
     /// Safe.

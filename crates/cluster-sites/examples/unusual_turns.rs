@@ -7,7 +7,7 @@ mod sites {
         /// The sites of this program.
         pub static ALL;
         QUEUE_FULL: Sometimes "the queue is full";
-        SMALL_BATCH: Buggify "a batch holds one entry only";
+        SMALL_BATCH: Buggify "a batch holds only one entry";
     }
 }
 
@@ -22,7 +22,7 @@ fn main() {
         let _storm = cluster_sites::storm(seed);
         let batches: Vec<usize> = (0..200).map(batch).collect();
         println!(
-            "seed {seed}: {} of 200 batches held one entry only",
+            "seed {seed}: {} of 200 batches held only one entry",
             batches.iter().filter(|size| **size == 1).count()
         );
     }

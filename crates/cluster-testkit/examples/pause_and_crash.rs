@@ -11,7 +11,7 @@ fn main() {
     let mut world = EngineWorld::new(WorldConfig::default().with_loss(0.05), 42);
     world.start_cluster(100);
     let met = world.run_until(Duration::from_secs(30), EngineWorld::is_converged);
-    println!("100 nodes met within {:?} at 5 % loss", met.expect("they meet"));
+    println!("100 nodes formed a cluster within {:?} at 5 % loss", met.expect("they meet"));
 
     world.pause(7);
     world.run_for(Duration::from_secs(5));

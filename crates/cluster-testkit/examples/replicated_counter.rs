@@ -103,8 +103,10 @@ fn main() {
         .system(counter)
         .swarm(3 * S..40 * S)
         .then_quiet(60 * S)
-        .invariant("nobody counts what nobody has", move |nodes| nodes.iter().all(|node| total(node) <= all))
-        .finally("everybody has counted everything", move |node| total(node) == all)
+        .invariant("no total exceeds the sum of all increments", move |nodes| {
+            nodes.iter().all(|node| total(node) <= all)
+        })
+        .finally("every node has counted every increment", move |node| total(node) == all)
         .seeds(0..50)
         .run();
 }

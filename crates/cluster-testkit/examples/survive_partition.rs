@@ -58,7 +58,7 @@ async fn dethrone(nemesis: Nemesis, story: Arc<Mutex<Vec<String>>>) -> Result<()
             }
         };
         let took = (nemesis.now() - cut).as_secs_f64();
-        let line = format!("{:>6.1} s  {old} was cut off, {new} leads after {took:.1} s", cut.as_secs_f64());
+        let line = format!("{:>6.1} s  {old} was isolated, {new} leads after {took:.1} s", cut.as_secs_f64());
         story.lock().map_err(|e| e.to_string())?.push(line);
         nemesis.heal().await?;
     }
@@ -72,7 +72,7 @@ fn main() {
         .named("survive_partition")
         .workload(candidate)
         .nemesis(2 * S..100 * S, move |nemesis| dethrone(nemesis, Arc::clone(&told)))
-        .finally("everybody sees the same leader", |node| leads(node) == (node.index() == 0))
+        .finally("all nodes see the same leader", |node| leads(node) == (node.index() == 0))
         .run();
     story.lock().iter().for_each(|lines| lines.iter().for_each(|line| println!("{line}")));
 }

@@ -272,9 +272,9 @@ impl TestCluster {
             addr,
         );
         let counted = Arc::new(Counted { router: router.clone(), ..Counted::default() });
-        let door =
+        let admission =
             Arc::new(CountedAdmission { counted: Arc::clone(&counted), admission: Arc::clone(&parts.admission) });
-        let serving = Serving { streams: Arc::clone(&counted) as _, admission: door, links: None };
+        let serving = Serving { streams: Arc::clone(&counted) as _, admission, links: None };
         // Without membership there are no control links, so no events need to be read.
         let (pool, _events) = ConnectionPool::start_on(
             Arc::new(gate.clone()),

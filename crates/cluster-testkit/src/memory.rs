@@ -203,13 +203,13 @@ impl Transport for MemoryTransport {
         listener.keep(&far);
         let (accepted, outcome) = oneshot::channel();
         let inbound = PendingDial { from: self.listener.addr, connection: far, accepted };
-        let turned_away =
+        let rejected =
             || failed(ConnectionError::Transport { detail: "the server refused to accept a new connection".into() });
-        listener.inbound.try_send(inbound).map_err(|_full| turned_away())?;
+        listener.inbound.try_send(inbound).map_err(|_full| rejected())?;
         match outcome.await {
             Ok(Ok(())) => Ok(near),
             Ok(Err(error)) => Err(failed(error)),
-            Err(_dropped) => Err(turned_away()),
+            Err(_dropped) => Err(rejected()),
         }
     }
 

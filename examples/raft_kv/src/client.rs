@@ -32,7 +32,7 @@ const STATUS: Asked = Asked { operation: Operation::Status, forwarded: false };
 
 /// The operation did not succeed in time.
 #[derive(Debug, thiserror::Error)]
-#[error("not within {timeout:?}: {last}")]
+#[error("timed out after {timeout:?}: {last}")]
 pub struct GivenUp {
     /// How long the client has tried.
     pub timeout: Duration,
@@ -175,7 +175,7 @@ impl Client {
     }
 
     fn nonsense(&self, answer: &Answer) -> GivenUp {
-        GivenUp { timeout: self.timeout, last: format!("{answer:?} is no answer to that"), maybe_done: true }
+        GivenUp { timeout: self.timeout, last: format!("unexpected answer: {answer:?}"), maybe_done: true }
     }
 
     /// Sends one request. An error includes whether the operation may have been carried out.
@@ -243,7 +243,7 @@ impl Client {
                     biased;
                     answer = answer => answer,
                     () = self.replaced(connection.node()), if leader.as_ref() == Some(connection.node()) => {
-                        Err((format!("{} does not lead any more", connection.node()), true))
+                        Err((format!("{} is no longer the leader", connection.node()), true))
                     }
                 }
             };

@@ -43,7 +43,7 @@ async fn watched(
     mut seen: ItemSender<Seen>,
 ) -> Result<(), HandlerError> {
     let Ok(Some(prefix)) = asked.next().await else {
-        return Err(HandlerError::rejected("say first how the keys begin"));
+        return Err(HandlerError::rejected("the first message must be a key prefix"));
     };
     loop {
         let change = tokio::select! {
@@ -56,7 +56,7 @@ async fn watched(
             }
             Ok(_other) => {}
             Err(RecvError::Lagged(missed)) => {
-                return Err(HandlerError::failed(format!("it was too slow: {missed} changes are missing")));
+                return Err(HandlerError::failed(format!("the watcher was too slow and missed {missed} changes")));
             }
             Err(RecvError::Closed) => return Err(HandlerError::failed("this node is stopping")),
         }

@@ -80,7 +80,7 @@ pub enum Answer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// More than half of the group cannot be reached, or an election is in progress. Try again.
-    #[error("nobody leads the group: more than half of it cannot be reached, or an election is going on")]
+    #[error("the group has no leader: a majority is unreachable, or an election is in progress")]
     NoLeader,
     /// The node has failed permanently.
     #[error("{node} has failed: {reason}")]

@@ -51,7 +51,7 @@ impl Scheduler {
             }
             match self.claim().await {
                 Ok(Some(run)) => job(run),
-                Ok(None) => tracing::debug!("another node has this run"),
+                Ok(None) => tracing::debug!("another node has claimed this run"),
                 Err(refusal) => tracing::debug!(%refusal, "no run can be claimed"),
             }
         }

@@ -16,7 +16,7 @@ impl Greeter for MyGreeter {
         let member = request.extensions().get::<Context>().map(|context| context.node().to_string());
         let HelloRequest { name } = request.into_inner();
         if name.is_empty() {
-            return Err(Status::invalid_argument("nobody to greet"));
+            return Err(Status::invalid_argument("the name is empty"));
         }
         let from = member.map(|member| format!(", over there at {member}")).unwrap_or_default();
         Ok(Response::new(HelloReply { message: format!("Hello {name}{from}!") }))

@@ -11,7 +11,7 @@ use cluster_manager::{Cluster, NodeId, Pki, Profile};
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut args = std::env::args().skip(1);
     let (Some(directory), Some(name)) = (args.next(), args.next()) else {
-        return Err("services DIRECTORY NAME [SEED]: the directory is one of `cluster pki init`".into());
+        return Err("usage: services DIRECTORY NAME [SEED]; create the directory with `cluster pki init`".into());
     };
     let name: NodeId = name.parse()?;
     let credentials = Pki::new(directory).load_or_issue(&name, UNIX_EPOCH.elapsed()?.as_secs())?;

@@ -49,7 +49,7 @@ async fn main() -> Result<(), Failure> {
         // Fails if the receiver is gone or has not read the last name, and needs no more.
         running.spawn(async move { scheduler.run(|| drop(led.try_send(name.clone()))).await });
     }
-    println!("{:?} does the job", leads.recv().await);
+    println!("{:?} runs the job", leads.recv().await);
     for node in nodes {
         node.shutdown(Duration::from_secs(5)).await;
     }

@@ -60,7 +60,7 @@ impl PubSub {
         cluster.router().on(move |from: Context, Published { topic, text }| {
             let subscriber = lock(&subscribed).get(&topic).cloned();
             async move {
-                let subscriber = subscriber.ok_or_else(|| HandlerError::rejected("nobody here has subscribed"))?;
+                let subscriber = subscriber.ok_or_else(|| HandlerError::rejected("this node has no subscriber"))?;
                 let told = subscriber.send((from.node().clone(), text)).await;
                 told.map_err(|_gone| HandlerError::rejected("its subscriber has gone"))
             }

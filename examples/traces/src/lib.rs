@@ -25,7 +25,7 @@ pub fn follow_spans(provider: &SdkTracerProvider) {
         // A node's own span lasts as long as the node, and would put everything into one trace.
         .with_target("cluster_manager::start", LevelFilter::OFF);
     let spans = tracing_opentelemetry::layer().with_tracer(provider.tracer("books")).with_filter(wanted);
-    tracing::subscriber::set_global_default(registry().with(spans)).expect("nothing follows spans yet");
+    tracing::subscriber::set_global_default(registry().with(spans)).expect("no subscriber is set yet");
 }
 
 /// Asks which member has a book.
@@ -47,7 +47,7 @@ impl TypedRequest for Find {
 /// # Errors
 /// The next member cannot be asked.
 pub async fn find(context: Context, mut find: Find, own: &[&str]) -> Result<Option<NodeId>, HandlerError> {
-    let cluster = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this node is about to end"))?;
+    let cluster = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this node is shutting down"))?;
     tracing::info!(title = find.title, "looking");
     if own.contains(&find.title.as_str()) {
         return Ok(Some(cluster.node().clone()));

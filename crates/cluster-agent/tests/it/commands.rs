@@ -22,7 +22,7 @@ fn the_demo_plays_to_its_end_and_leaves_nothing_behind() {
     for figure in ["joined_ms", "failed_first_ms", "failed_all_ms", "left_all_ms"] {
         assert!(result[figure].is_u64(), "{result}");
     }
-    let (story, [met, first, all, left]) =
+    let (output, [met, first, all, left]) =
         (text(&demo.stderr), ["joined_ms", "failed_first_ms", "failed_all_ms", "left_all_ms"].map(|key| &result[key]));
     for told in [
         format!("everybody knows everybody, after {met} ms"),
@@ -30,7 +30,7 @@ fn the_demo_plays_to_its_end_and_leaves_nothing_behind() {
         format!("n2 left and ended; everybody saw it after {left} ms"),
         "stopping the other 1".to_owned(),
     ] {
-        assert!(story.contains(&told), "{told}: {story}");
+        assert!(output.contains(&told), "{told}: {output}");
     }
     assert_eq!(std::fs::read_dir(scratch.path()).expect("readable").count(), 0, "a file was left behind");
 }

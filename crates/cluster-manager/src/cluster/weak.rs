@@ -57,7 +57,7 @@ impl Cluster {
     /// use cluster_manager::{Channel, Cluster, Context, HandlerError, Router, request_fn};
     ///
     /// let count = request_fn(|context: Context, _| async move {
-    ///     let cluster = Cluster::of(&context).ok_or(HandlerError::rejected("this node is about to end"))?;
+    ///     let cluster = Cluster::of(&context).ok_or(HandlerError::rejected("this node is shutting down"))?;
     ///     Ok(cluster.members().len().to_string().into())
     /// });
     /// let router = Router::builder().on_request(Channel(1), count).build()?;

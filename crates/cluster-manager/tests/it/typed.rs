@@ -94,7 +94,7 @@ async fn values_go_as_they_are_and_come_as_they_were() {
     assert_eq!(a.ask(b.node(), &asked, TIMEOUT).await.expect("answered"), [("ann".to_owned(), 12)]);
     assert!(a.ask(b.node(), &Balance::OfEverybody, TIMEOUT).await.expect("answered").is_empty());
     let ticket = a.tell(b.node(), &Deposit { account: "ann".into(), cents: 0 }).await.expect("taken");
-    let Outcome::NotSent(why) = ticket.await else { panic!("it was turned away") };
+    let Outcome::NotSent(why) = ticket.await else { panic!("it was rejected") };
     assert!(format!("{why:?}").contains("Refused"), "{why:?}");
     a.shutdown(TIMEOUT).await;
     b.shutdown(TIMEOUT).await;

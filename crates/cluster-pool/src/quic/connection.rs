@@ -105,8 +105,8 @@ impl QuicConnection {
     pub(super) fn accepted(connected: Connected, addr: SocketAddr, common: Arc<Common>) -> Result<Self, ConnectError> {
         let accepted = Self::new(connected, addr, common)?;
         let data = accepted.connection.handshake_data();
-        let door = data.and_then(|any| any.downcast::<HandshakeData>().ok()).and_then(|data| data.protocol);
-        if door.as_deref() == Some(alpn_of(&accepted.shown.identity().role)) {
+        let protocol = data.and_then(|any| any.downcast::<HandshakeData>().ok()).and_then(|data| data.protocol);
+        if protocol.as_deref() == Some(alpn_of(&accepted.shown.identity().role)) {
             if accepted.common.tunnels.is_some() {
                 let connection = accepted.connection.clone();
                 accepted.common.served().insert(connection.stable_id(), connection);

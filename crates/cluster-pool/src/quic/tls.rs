@@ -53,9 +53,9 @@ impl Tls {
             None => Arc::new(DefaultTimeProvider),
         };
 
-        let door = alpn_of(&credentials.identity().role);
+        let alpn = alpn_of(&credentials.identity().role);
         let mut client =
-            client((Arc::clone(&provider), Arc::clone(&time)), Arc::clone(&verifier), Arc::clone(&certificate), door)?;
+            client((Arc::clone(&provider), Arc::clone(&time)), Arc::clone(&verifier), Arc::clone(&certificate), alpn)?;
         let mut server = server((provider, Arc::clone(&time)), verifier, certificate)?;
         if key_log {
             let log = Arc::new(KeyLogFile::new());
@@ -83,7 +83,7 @@ fn client(
     (provider, time): Details,
     verifier: Arc<MemberVerifier>,
     certificate: Arc<OwnCertificate>,
-    door: &[u8],
+    alpn: &[u8],
 ) -> Result<ClientConfig, String> {
     let mut client = ClientConfig::builder_with_details(provider, time)
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -91,7 +91,7 @@ fn client(
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_client_cert_resolver(certificate);
-    client.alpn_protocols = vec![door.to_vec()];
+    client.alpn_protocols = vec![alpn.to_vec()];
     client.resumption = Resumption::disabled();
     client.enable_sni = false;
     Ok(client)

@@ -154,7 +154,7 @@ async fn refuses(said: &Said, member: &Node, stranger: &mut Node, fault: Certifi
     stranger.pool.dial_control(DialTarget { addr: member.addr, node: None });
     let dialler = stranger.dialled().await.expect_err("a stranger must not get in");
     assert!(dialler.contains(&format!("the peer refused this node's certificate: it {fault}")), "{dialler}");
-    let dialled = said.why_turned_away(stranger.addr).await;
+    let dialled = said.why_rejected(stranger.addr).await;
     assert!(dialled.contains(&format!("the peer's certificate {fault}")), "{dialled}");
     assert!(member.pool.is_empty(LinkClass::Control));
 }

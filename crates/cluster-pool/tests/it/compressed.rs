@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use crate::node::TIMEOUT;
 use crate::speakers::{ECHO, Speaker, WORDS, in_time, outcome, pair, words};
 
-const WAYS: [Compression; 2] = [Compression::Lz4, Compression::Zstd];
+const ALGORITHMS: [Compression; 2] = [Compression::Lz4, Compression::Zstd];
 
 fn rows(count: usize) -> Bytes {
     (0..count).map(|n| format!("{n};eu-west-1;ready;no remarks\n")).collect::<String>().into()
@@ -43,7 +43,7 @@ async fn long_bodies_are_short_on_their_way_in_both_directions() {
     let link = a.node.pool.current(LinkClass::Data, &b.node.name).expect("it was used just now");
     let moved = || link.bytes().0 + link.bytes().1;
     let rows = rows(30_000);
-    for way in WAYS {
+    for way in ALGORITHMS {
         let before = moved();
         let sent = peer.send(Message::new(WORDS, rows.clone()).with_compression(way)).await.unwrap();
         assert!(matches!(outcome(sent).await, Outcome::Delivered { .. }));
@@ -65,7 +65,7 @@ async fn bodies_that_fill_the_per_sender_read_budget_get_through() {
     let peer = a.peer(&b);
     let mut noise = cluster_types::Seed::new(1).stream();
     let noise: Bytes = (0..25_000).flat_map(|_| noise.next_u64().to_le_bytes()).collect::<Vec<u8>>().into();
-    for way in WAYS {
+    for way in ALGORITHMS {
         // One body does not shrink, the other shrinks but is longer than the whole room; many are sent at once.
         for body in [&noise, &rows(20_000)] {
             let ask = || async { peer.call(Request::new(ECHO, body.clone(), TIMEOUT).with_compression(way)).await };
@@ -81,7 +81,7 @@ async fn a_body_that_would_exceed_the_length_limit_is_not_decompressed() {
     let (_a, _b, peer, mut heard) = acquainted(ReadLimits::default().with_message_len_max(100_000)).await;
     // A thousandth of this is sent.
     let bomb = Bytes::from(vec![0; 10_000_000]);
-    for way in WAYS {
+    for way in ALGORITHMS {
         let refused = outcome(peer.send(Message::new(WORDS, bomb.clone()).with_compression(way)).await.unwrap()).await;
         assert_eq!(refused.to_string(), "not sent: the receiver refused it: too large");
         let refused = peer.call(Request::new(ECHO, bomb.clone(), TIMEOUT).with_compression(way)).await.unwrap_err();

@@ -71,8 +71,8 @@ async fn nothing_was_said_before(node: &mut Node, connection: &dyn Connection) {
 #[tokio::test]
 async fn the_accepting_side_exchanges_no_datagrams_before_the_welcome() {
     let prod = authority("prod");
-    let door = Arc::new(Hesitating { asked: Semaphore::new(0), decided: Semaphore::new(0) });
-    let serving = Serving { admission: Arc::clone(&door) as _, ..Serving::default() };
+    let admission = Arc::new(Hesitating { asked: Semaphore::new(0), decided: Semaphore::new(0) });
+    let serving = Serving { admission: Arc::clone(&admission) as _, ..Serving::default() };
     let any = "127.0.0.1:0".parse().unwrap();
     let of_member = credentials(&prod, "member");
     let mut member = Node::serving(&of_member, 1, any, PoolConfig::default(), serving, QuicConfig::default());
@@ -84,10 +84,10 @@ async fn the_accepting_side_exchanges_no_datagrams_before_the_welcome() {
     hear(&mut stream, HELLO).await;
     too_early(&*connection);
     say(&mut stream, HELLO, &golden()).await;
-    in_time("the admission check", door.asked.acquire()).await.unwrap().forget();
+    in_time("the admission check", admission.asked.acquire()).await.unwrap().forget();
     too_early(&*connection);
     assert!(member.pool.is_empty(LinkClass::Control), "nobody was let in yet");
-    door.decided.add_permits(1);
+    admission.decided.add_permits(1);
     hear(&mut stream, WELCOME).await;
     nothing_was_said_before(&mut member, &*connection).await;
 }

@@ -34,13 +34,13 @@ async fn both_sides_say(prod: &Authority, stranger: &Credentials, inward: [&str;
 
     stranger.pool.dial_control(DialTarget { addr: member.addr, node: None });
     let dialler = stranger.dialled().await.expect_err("a stranger must not get in");
-    let dialled = said.why_turned_away(stranger.addr).await;
+    let dialled = said.why_rejected(stranger.addr).await;
     assert!(dialled.contains(inward[0]), "the member, dialled: {dialled}");
     assert!(dialler.contains(inward[1]), "the stranger, dialling: {dialler}");
 
     member.pool.dial_control(DialTarget { addr: stranger.addr, node: None });
     let dialler = member.dialled().await.expect_err("nor be dialled");
-    let dialled = said.why_turned_away(member.addr).await;
+    let dialled = said.why_rejected(member.addr).await;
     assert!(dialler.contains(outward[0]), "the member, dialling: {dialler}");
     assert!(dialled.contains(outward[1]), "the stranger, dialled: {dialled}");
 
@@ -228,7 +228,7 @@ async fn nobody_gets_in_without_a_certificate() {
         if u64::from(close.error_code) == 0x100 + 116),
         "{refused:?}"
     );
-    let dialled = said.why_turned_away(stranger.local_addr().unwrap()).await;
+    let dialled = said.why_rejected(stranger.local_addr().unwrap()).await;
     assert!(dialled.contains(&refuses(CertificateFault::Missing)), "{dialled}");
     assert!(member.pool.is_empty(LinkClass::Control) && member.pool.is_empty(LinkClass::Data));
 }

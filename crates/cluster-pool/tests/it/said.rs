@@ -26,7 +26,7 @@ impl Said {
     }
 
     /// Why a peer from this address was refused, as reported by the side that was dialled.
-    pub(crate) async fn why_turned_away(&self, from: SocketAddr) -> String {
+    pub(crate) async fn why_rejected(&self, from: SocketAddr) -> String {
         let (who, mut said) = (format!("from={from} "), None);
         let mut find = || {
             let lines = self.lines.lock().unwrap();

@@ -235,7 +235,7 @@ impl std::fmt::Display for Trouble {
             Self::KilledAmongBusy => f.write_str("one is killed, the others are stopped 300 ms in every 800"),
             Self::Away(count, span, how) => {
                 let how = match how {
-                    Absence::Cut => "cut off",
+                    Absence::Cut => "isolated",
                     Absence::Deaf => "deaf",
                     Absence::Stopped => "stopped",
                     Absence::Blocked => "blocked",

@@ -39,6 +39,6 @@ pub(super) async fn run(client: Client, clients: u32, time: Duration, size: usiz
     let quantile = |part: usize| took.get(all * part / 100).copied().unwrap_or_default();
     say!("{clients} clients, values of {size} bytes, {:.1} s", spent.as_secs_f64())?;
     say!("{:.0} writes a second", all as f64 / spent.as_secs_f64())?;
-    say!("half of them within {:.2?}, 99 of 100 within {:.2?}", quantile(50), quantile(99))?;
+    say!("latency: median {:.2?}, p99 {:.2?}", quantile(50), quantile(99))?;
     Ok(())
 }

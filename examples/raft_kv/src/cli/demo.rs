@@ -41,7 +41,7 @@ async fn start(dir: &Path, name: &str, join: Option<&str>) -> Result<Node, Failu
     command.arg("--pki").arg(dir.join("pki")).arg("--data").arg(dir.join(name));
     command.args(join.map(|addr| ["--join", addr]).into_iter().flatten());
     let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
-    let output = process.stdout.take().ok_or("a node without an output")?;
+    let output = process.stdout.take().ok_or("the node has no standard output")?;
     let line = BufReader::new(output).lines().next_line().await?.ok_or_else(|| format!("{name} did not start"))?;
     let addr = line.rsplit(' ').next().unwrap_or_default().to_owned();
     Ok(Node { process, addr })
@@ -67,7 +67,7 @@ pub(super) async fn run() -> Result<(), Failure> {
     let connect = Connect { hosts, pki: dir.path().join("pki"), timeout: START };
     let client = Arc::new(connect.open().await?);
     let leader = leader(&client).await?;
-    say!("five processes, and {leader} leads them")?;
+    say!("five processes are running; the leader is {leader}")?;
 
     let written = Arc::new(Mutex::new(Written { kept: Vec::new(), last: Instant::now(), longest: Duration::ZERO }));
     let (stop, mut writers) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
@@ -78,7 +78,7 @@ pub(super) async fn run() -> Result<(), Failure> {
     let before = count(&written);
     say!("{before} writes in three seconds")?;
 
-    let place = NAMES.iter().position(|name| *name == leader).ok_or("a leader that nobody knows")?;
+    let place = NAMES.iter().position(|name| *name == leader).ok_or("the leader is not one of the nodes")?;
     nodes[place].process.kill().await?;
     say!("{leader} is killed, as by kill -9")?;
     sleep(Duration::from_secs(6)).await;
@@ -91,7 +91,7 @@ pub(super) async fn run() -> Result<(), Failure> {
         let mut written = written.lock().unwrap_or_else(PoisonError::into_inner);
         (written.longest, std::mem::take(&mut written.kept))
     };
-    say!("{next} leads; nobody could write for {:.2} s", longest.as_secs_f64())?;
+    say!("the new leader is {next}; no client could write for {:.2} s", longest.as_secs_f64())?;
 
     let first = nodes[(place + 1) % NAMES.len()].addr.clone();
     nodes[place] = start(dir.path(), &leader, Some(&first)).await?;
@@ -121,7 +121,7 @@ async fn leader(client: &Client) -> Result<String, Failure> {
         }
         sleep(Duration::from_millis(100)).await;
     }
-    Err("no node leads".into())
+    Err("there is no leader".into())
 }
 
 async fn write(

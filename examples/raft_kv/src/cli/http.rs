@@ -16,7 +16,7 @@ use raft_kv::protocol::{Answer, Asked, Operation, Refusal};
 pub(super) async fn serve(addr: SocketAddr, node: Node) -> Result<(), Failure> {
     let listener = tokio::net::TcpListener::bind(addr).await.map_err(|error| format!("--http {addr}: {error}"))?;
     // The server also runs if no one reads this line.
-    let _ = say!("people at http://{}/keys/KEY", listener.local_addr()?);
+    let _ = say!("HTTP clients can use http://{}/keys/KEY", listener.local_addr()?);
     let keys = get(read).put(write).delete(delete);
     let router = Router::new().route("/keys/{*key}", keys).route("/status", get(status)).with_state(node);
     Ok(axum::serve(listener, router).await?)

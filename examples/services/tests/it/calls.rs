@@ -26,7 +26,7 @@ async fn a_member_is_greeted_by_its_name() {
     let greeted = client.say_hello(HelloRequest { name: "Ada".into() }).await.unwrap().into_inner();
     assert_eq!(greeted.message, "Hello Ada, over there at a!");
     let nobody = client.say_hello(HelloRequest::default()).await.unwrap_err();
-    assert_eq!((nobody.code(), nobody.message()), (Code::InvalidArgument, "nobody to greet"));
+    assert_eq!((nobody.code(), nobody.message()), (Code::InvalidArgument, "the name is empty"));
 }
 
 /// Calls to the node itself take the same path as calls to others.

@@ -8,7 +8,7 @@ use super::super::*;
 use super::{ANSWERED, VOTES, checks, cluster, told};
 use crate::scenario::{Act, PathFault};
 
-/// A node that is cut off excuses no verdicts but its own.
+/// A node that is isolated excuses no verdicts but its own.
 #[test]
 fn a_wrong_verdict_is_found_even_while_a_third_node_is_partitioned() {
     let told = ScriptedWorld::of(5).wrong(s(30), 1, 3);
@@ -20,7 +20,7 @@ fn a_wrong_verdict_is_found_even_while_a_third_node_is_partitioned() {
     assert_eq!(checks(&healed, &told), [ANSWERED], "who comes back convinces nobody");
 }
 
-/// A node that is cut off from all others has one vote against each and no others to wait for, so P is enough. If it
+/// A node that is isolated from all others has one vote against each and no others to wait for, so P is enough. If it
 /// still hears a node that has not accused anyone, P is not enough.
 #[test]
 fn a_verdict_of_one_who_is_alone_needs_p_and_of_one_who_is_not_long() {
@@ -91,7 +91,7 @@ fn a_node_paused_when_the_subject_fell_silent_excuses_no_early_verdict() {
     assert_eq!(early(&scenario, 0, 2, 23_500), 1, "three and a half seconds");
 }
 
-/// An observer that was cut off when the subject fell silent had a turn without hearing it, so the last sign of life
+/// An observer that was isolated when the subject fell silent had a turn without hearing it, so the last sign of life
 /// may be a second older.
 #[test]
 fn a_turn_of_an_observer_that_was_cut_off_makes_the_last_sign_older() {
