@@ -87,7 +87,8 @@ impl Swim {
         let accuses = matches!(said.state, State::Suspect | State::Failed);
         let same_word = |held: &&Claim| (held.life, held.incarnation) == (said.life, said.incarnation);
         if let Some(held) = self.view.claim(&said.node).filter(same_word).filter(|_| accuses) {
-            // Only the member itself can say where and what it is.
+            // Only the member itself can say where and what it is. Metadata of another version does not fit that claim.
+            entry.metadata = entry.metadata.filter(|_| said.meta_version == held.meta_version);
             entry.update.claim = Claim { state: said.state, ..held.clone() };
         }
         match entry.update.claim.state {

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_gossip::seal::{CertificateTag, Checked, Proof, statement_of, statement_of_vote};
-use cluster_gossip::wire::{Answer, DatagramKind, Request, Update, Vote};
+use cluster_gossip::wire::{Answer, DatagramKind, Entry, Request, Update, Vote};
 use cluster_gossip::{PeerInfo, Seal};
-use cluster_types::{Claim, Incarnation, Life, NodeId, State};
+use cluster_types::{Claim, Incarnation, Life, Metadata, NodeId, State};
 
 use crate::hand::{Hand, alive, ms, node, raised, state};
 use certificates::certificate_of;
@@ -363,4 +363,19 @@ fn hearsay_does_not_keep() {
     assert_eq!(held(&hand, "y"), None);
     tell(&mut hand, "c", failed);
     assert_eq!(held(&hand, "y").unwrap().0, State::Failed);
+}
+
+#[test]
+fn metadata_that_comes_with_an_accusation_counts_only_for_its_own_version() {
+    let versioned = |meta_version| Claim { meta_version, ..alive("x") };
+    for (version, arrives) in [(1, false), (2, true), (3, false)] {
+        let mut hand = sealed();
+        tell(&mut hand, "x", word(versioned(2)));
+        let update = Update::unproven(state(versioned(version), State::Suspect));
+        let metadata = Metadata::new([("version".to_owned(), version.to_string())]).ok();
+        let (kind, body) = Request::Push(vec![Entry { update, metadata, gone_for: ms(0) }]).encode();
+        hand.swim.handle_request(hand.now, &PeerInfo::from(&alive("a")), kind, &body);
+        let x = hand.swim.member(&node("x")).expect("a member");
+        assert_eq!((x.claim.meta_version, x.metadata_arrived), (2, arrives), "metadata of version {version}");
+    }
 }
