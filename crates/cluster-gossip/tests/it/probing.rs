@@ -288,3 +288,18 @@ fn a_ping_is_not_repeated_before_its_answer_can_arrive() {
     next_ping(&mut hand);
     assert_eq!(hand.record(199, &[]).pings_to("a"), [160], "halfway between 120 ms and the timeout of 200 ms");
 }
+
+#[test]
+fn helpers_are_asked_only_when_the_answer_to_a_repeated_ping_is_overdue_too() {
+    let mut hand = Hand::with(&["a"]);
+    for _ in 0..30 {
+        let (to, seq) = next_ping(&mut hand);
+        hand.record(120, &[]);
+        hand.receive(&to, Ack, seq, None, &[]);
+    }
+    hand.hear("a", &[crate::hand::alive("b")]);
+    hand.link("b");
+    while next_ping(&mut hand).0 != "a" {}
+    let asked = hand.record(400, &["b"]).datagrams(|to, sent| to == "b" && sent.kind == PingReq);
+    assert_eq!(asked, [320], "the timeout of 200 ms and a round trip of 120 ms");
+}
