@@ -127,8 +127,9 @@ impl<'a> Verdicts<'a> {
             let why = format!("it had been reachable for {} ms", at - since);
             return Err(("nobody is declared failed who could have answered", why));
         }
-        // The node may still act on what was true just before they came back into contact.
-        let moments = [Some(at), together, self.heard_nobody_until(by, at)];
+        // Members may have returned to the node's view after the verdict, within the same millisecond. And the node may
+        // still act on what was true just before it came back into contact.
+        let moments = [Some(at), at.checked_sub(1), together, self.heard_nobody_until(by, at)];
         let known = moments.into_iter().flatten().flat_map(|moment| {
             [true, false].map(|with_suspects| self.known(by, about, process, moment, with_suspects))
         });
