@@ -232,7 +232,7 @@ fn work_through(jobs: &[Job], workers: usize, twice: bool) -> Vec<WorkerReport> 
             scope.spawn(|| {
                 while let Some(&i) = order.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let told = if twice { verify::run_twice(&jobs[i]) } else { run_one(&jobs[i]) };
-                    progress.note(&told);
+                    progress.note(&jobs[i], &told);
                     results.lock().unwrap_or_else(std::sync::PoisonError::into_inner)[i] = told;
                 }
             });
@@ -261,7 +261,7 @@ impl Progress {
         Self { all, began: Instant::now(), so_far: Mutex::new((0, 0, 0)) }
     }
 
-    fn note(&self, told: &WorkerReport) {
+    fn note(&self, job: &Job, told: &WorkerReport) {
         let mut so_far = self.so_far.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         so_far.0 += 1;
         so_far.1 += usize::from(!told.findings.is_empty());
@@ -274,6 +274,11 @@ impl Progress {
             done as f64 / took,
             span as f64 / 1_000.0 / took
         );
+        if !told.findings.is_empty() {
+            // The report comes at the end, which may be an hour away. On a terminal, the progress line is still open.
+            let end_of_line = if std::io::stderr().is_terminal() { "\n" } else { "" };
+            eprintln!("{end_of_line}failed: {}", job.again());
+        }
         // If no one is watching, prints a line now and then.
         if std::io::stderr().is_terminal() {
             eprint!("\r{line}  ");

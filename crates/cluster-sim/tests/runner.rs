@@ -41,6 +41,7 @@ fn a_run_that_differs_is_caught_and_the_first_event_is_shown() {
     let output = run(&["scenarios", "crash-one", "--seed", "1", "--verify", "--disturb"], dir.path());
     assert!(!output.status.success());
     let said = text(&output);
+    assert!(said.contains("failed: cargo xtask sim crash-one --seed 1 --level L"), "it is named at once: {said}");
     let (_, shown) = said.split_once("two runs of one seed differ, first here:").expect(&said);
     let lines: Vec<&str> = shown.lines().skip(1).take(2).collect();
     // Both at the same position and time of the trace, with different contents.
