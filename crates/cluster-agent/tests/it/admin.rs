@@ -202,8 +202,14 @@ fn cross_site_requests_are_rejected_and_stalled_connections_time_out() {
     }
     // Nor does a client that is rejected and stays connected, or one whose announced body never arrives.
     for head in ["Host: evil.example\r\n", "Host: 127.0.0.1\r\nContent-Length: 100\r\n"] {
-        let staying: Vec<TcpStream> = (0..80).map(|_| TcpStream::connect(&admin).expect("it is taken")).collect();
-        staying.iter().for_each(|mut stream| write!(stream, "POST /send HTTP/1.1\r\n{head}\r\n").expect("written"));
+        // Each writes before the next connects, because the agent closes silent connections to make room.
+        let request = format!("POST /send HTTP/1.1\r\n{head}\r\n");
+        let send = |_| {
+            let mut stream = TcpStream::connect(&admin).expect("it is taken");
+            stream.write_all(request.as_bytes()).expect("written");
+            stream
+        };
+        let _staying: Vec<TcpStream> = (0..80).map(send).collect();
         let answered = (0..3).any(|_| cluster(&["members", "--admin", &admin]).status.success());
         assert!(answered, "{head}");
     }

@@ -43,6 +43,19 @@ async fn until_ready(node: &Cluster) {
     tokio::time::timeout(TIMEOUT, ready).await.expect("it is ready");
 }
 
+/// Waits for the error of a node's only discovery.
+async fn until_lookup_fails(node: &Cluster) -> String {
+    let failed = async {
+        loop {
+            if let Some(error) = node.health().await.discoveries.pop().expect("it has one").last_error {
+                return error;
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, failed).await.expect("a lookup fails")
+}
+
 #[tokio::test]
 async fn a_node_is_ready_once_a_stale_record_is_gone() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -91,8 +104,8 @@ async fn two_clusters_become_one_when_one_is_told_of_the_other() {
     let d = start("d", &authority, FixedDiscovery::new([c.local_addr()])).await;
     until_alive(&a, "b").await;
     until_alive(&c, "d").await;
-    let status = c.health().await.discoveries.pop().expect("it has one");
-    assert!(status.last_error.is_some_and(|error| error.contains("No such file")));
+    let error = until_lookup_fails(&c).await;
+    assert!(error.contains("No such file"), "{error}");
     assert!(c.health().await.is_ready(), "a list that cannot be read takes nothing from a cluster that is there");
     write(&path, &format!("# the other half\n{}\n{}\n", b.local_addr(), c.local_addr()));
     for seen_by in [&a, &b, &c, &d] {
