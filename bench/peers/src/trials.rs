@@ -7,6 +7,8 @@ mod views;
 
 use cluster_failure::{PauseBudget, VoteRule};
 use cluster_gossip::{PlanKind, SwimConfig};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::contender::{Contender, Setting};
@@ -44,6 +46,22 @@ impl Choice {
         let is_chosen = |name: &str| self.only.is_empty() || self.only.iter().any(|word| name.contains(word));
         all.into_iter().filter(|(name, _)| is_chosen(name)).collect()
     }
+}
+
+/// Runs one world for each item, as many at once as there are cores. The results are in the order of the items.
+fn on_all_cores<T: Sync, R: Send + Sync>(items: &[T], run: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let next = AtomicUsize::new(0);
+    let slots: Vec<(&T, OnceLock<R>)> = items.iter().map(|item| (item, OnceLock::new())).collect();
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
+                while let Some((item, result)) = slots.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    result.get_or_init(|| run(item));
+                }
+            });
+        }
+    });
+    slots.into_iter().filter_map(|(_, result)| result.into_inner()).collect()
 }
 
 fn plain() -> SwimConfig {

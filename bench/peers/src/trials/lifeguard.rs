@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{Choice, RIVALS, SEEDS};
+use super::{Choice, RIVALS, SEEDS, on_all_cores};
 use crate::contender::{Contender, Links, Setting};
 use crate::spread::Spread;
 
@@ -31,16 +31,17 @@ pub(crate) fn print(choice: &Choice) {
         println!("|---:|{}", "---:|".repeat(SPANS_MS.len()));
         let mut all = vec![Wrongs::default(); SEEDS as usize];
         for count in COUNTS {
-            let cells = SPANS_MS.map(|span| {
-                let one = |seed| {
-                    let setting = Setting { nodes: NODES, links: Links::lan(0.0), seed, joined: true };
-                    let of_pause = |pause| blocked(&mut *make(setting), count, (span, pause));
-                    sum(PAUSES_MS.into_iter().map(of_pause))
-                };
-                let wrongs: Vec<Wrongs> = (1..=SEEDS).map(one).collect();
-                all = all.iter().zip(&wrongs).map(|(a, b)| sum([*a, *b])).collect();
-                cell(&wrongs)
+            let worlds: Vec<(u64, u64)> =
+                SPANS_MS.into_iter().flat_map(|span| (1..=SEEDS).map(move |seed| (span, seed))).collect();
+            let row = on_all_cores(&worlds, |&(span, seed)| {
+                let setting = Setting { nodes: NODES, links: Links::lan(0.0), seed, joined: true };
+                sum(PAUSES_MS.map(|pause| blocked(&mut *make(setting), count, (span, pause))))
             });
+            let mut cells = Vec::new();
+            for wrongs in row.chunks(SEEDS as usize) {
+                all = all.iter().zip(wrongs).map(|(a, b)| sum([*a, *b])).collect();
+                cells.push(cell(wrongs));
+            }
             println!("| {count} | {} |", cells.join(" | "));
         }
         println!();
