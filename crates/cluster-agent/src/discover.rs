@@ -134,7 +134,9 @@ mod tests {
 
     #[tokio::test]
     async fn the_addresses_of_a_name_get_the_port() {
-        let found = SystemDns { name: "localhost".into(), port: 9 }.find().await.unwrap();
+        let dns = SystemDns { name: "localhost".into(), port: 9 };
+        assert_eq!(dns.describe(), "dns localhost:9");
+        let found = dns.find().await.unwrap();
         assert!(found.iter().any(|seed| seed.to_string() == "127.0.0.1:9"), "{found:?}");
     }
 }

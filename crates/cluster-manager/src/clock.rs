@@ -231,4 +231,15 @@ mod tests {
         let (first, then) = (SystemWallClock.suspended(), SystemWallClock.suspended());
         assert!(then.abs_diff(first) < Duration::from_secs(1), "{first:?} {then:?}");
     }
+
+    #[test]
+    fn a_clock_knows_the_addresses_of_its_machine() {
+        // The second one is reserved for documentation (RFC 5737).
+        let (own, foreign) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([203, 0, 113, 77]));
+        let system = Clock::start(Arc::new(SystemWallClock));
+        let binds_any_address = UdpSocket::bind((foreign, 0)).is_ok();
+        assert!(system.has_address(own));
+        assert_eq!(system.has_address(foreign), binds_any_address, "only with `ip_nonlocal_bind`");
+        assert!(Clock::start(Arc::<Laptop>::default()).has_address(foreign), "by default, every address");
+    }
 }

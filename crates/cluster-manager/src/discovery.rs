@@ -158,3 +158,17 @@ impl Discovery for FixedDiscovery {
         Ok(self.0.clone())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use super::*;
+
+    #[test]
+    fn a_long_list_is_described_by_its_first_three_seeds() {
+        let of = |seeds| FixedDiscovery::new((1..=seeds).map(|n| SocketAddr::from(([10, 0, 0, n], 7)))).describe();
+        assert_eq!(of(3), "seeds 10.0.0.1:7, 10.0.0.2:7, 10.0.0.3:7");
+        assert_eq!(of(5), "seeds 10.0.0.1:7, 10.0.0.2:7, 10.0.0.3:7 and 2 more");
+    }
+}

@@ -38,3 +38,29 @@ impl Seal for CertificateSeal {
         self.signatures.learn(certificate, self.wall_clock.unix_ms() / 1_000)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use cluster_pool::identity::{Authority, Validity};
+
+    use super::*;
+    use crate::clock::{SystemWallClock, unix_ms};
+
+    #[test]
+    fn a_statement_is_proven_once_the_certificate_of_its_signer_is_learnt() {
+        let now = unix_ms() / 1_000;
+        let authority = Authority::generate("test".parse().unwrap(), now).unwrap();
+        let [a, b]: [NodeId; 2] = ["a", "b"].map(|name| name.parse().unwrap());
+        let [signer, judge] = [&a, &b].map(|node| {
+            let credentials = authority.issue(node, Validity::days(now, 2)).unwrap();
+            let signatures = Arc::new(Signatures::new(&credentials).unwrap());
+            CertificateSeal { signatures, wall_clock: Arc::new(SystemWallClock) }
+        });
+        let proof = signer.sign(b"x is silent").unwrap();
+        assert_eq!(judge.check(&a, b"x is silent", &proof), Checked::Unknown);
+        assert!(!judge.learn(b"not a certificate"));
+        assert!(judge.learn(&signer.certificate(proof.certificate()).unwrap()));
+        assert_eq!(judge.check(&a, b"x is silent", &proof), Checked::Proven);
+        assert_eq!(judge.check(&a, b"y is silent", &proof), Checked::Forged);
+    }
+}

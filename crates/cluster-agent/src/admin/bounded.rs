@@ -298,44 +298,4 @@ fn is_loopback(host: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_this_machines_own_names_are_answered() {
-        for good in ["127.0.0.1:8001", "127.9.9.9", "localhost:1", "LOCALHOST", "[::1]:8001", "[::1]"] {
-            assert!(is_loopback(good), "{good}");
-        }
-        for bad in ["", "evil.example", "evil.example:8001", "127.0.0.1.evil.example", "10.0.0.1:1", "localhost.evil:1"]
-        {
-            assert!(!is_loopback(bad), "{bad}");
-        }
-    }
-
-    #[test]
-    fn cross_site_browser_requests_are_rejected() {
-        let headers = |pairs: &[(&'static str, &'static str)]| {
-            pairs
-                .iter()
-                .map(|(name, value)| (header::HeaderName::from_static(name), header::HeaderValue::from_static(value)))
-                .collect()
-        };
-        let host = ("host", "127.0.0.1:8001");
-        let get = |pairs: &[(&'static str, &'static str)]| judge(&Method::GET, &headers(pairs));
-        assert!(get(&[host]).is_ok());
-        assert!(get(&[host, ("sec-fetch-site", "none")]).is_ok(), "typed by a person");
-        let own = [host, ("sec-fetch-site", "same-origin")];
-        assert!(get(&own).is_ok(), "the agent's own page");
-        assert!(judge(&Method::POST, &headers(&own)).is_err(), "which changes nothing");
-        for bad in [
-            &[][..],
-            &[("host", "rebound.example:8001")],
-            &[host, ("origin", "https://evil.example")],
-            &[host, ("origin", "null")],
-            &[host, ("sec-fetch-site", "cross-site")],
-            &[host, ("sec-fetch-site", "same-site")],
-        ] {
-            assert!(get(bad).is_err(), "{bad:?}");
-        }
-    }
-}
+mod tests;

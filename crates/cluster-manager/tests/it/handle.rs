@@ -91,13 +91,14 @@ async fn the_first_event_is_not_missed_by_who_asks_from_the_start() {
     let found = cluster_manager::FixedDiscovery::new([a.local_addr()]);
     let mut starting = Box::pin(Cluster::local("b", &authority).discover(found).start_subscribed());
     let begun = std::future::poll_fn(|cx| std::task::Poll::Ready(starting.as_mut().poll(cx))).await;
-    assert!(begun.is_pending(), "its thread has only begun");
     let probes =
         async || a.metrics().await.samples().iter().find(|s| s.name == "cluster_probes_total").map(|s| s.value);
     while probes().await < Some(1.0) {
         tokio::task::yield_now().await;
     }
-    let (b, mut events) = starting.await.expect("it starts");
+    // The start may be complete after the first poll, if the node's thread was scheduled first.
+    let started = if let std::task::Poll::Ready(started) = begun { started } else { starting.await };
+    let (b, mut events) = started.expect("it starts");
     assert!(b.member("a").is_some(), "it has happened before anybody could ask");
     let mut first = true;
     let joined = |kind: &EventKind| about("joined", "a")(kind);
@@ -291,4 +292,38 @@ async fn a_start_that_fails_says_why_and_leaves_nothing() {
     );
     assert!(Cluster::local("not a name", &authority).start().await.is_err());
     assert!(!threads().iter().any(|name| name == "cluster c"));
+}
+
+#[tokio::test]
+async fn closing_links_says_whether_there_were_any() {
+    let (a, b) = pair(&authority()).await;
+    let _lease = a.link(b.node()).await.expect("a link");
+    assert!(!a.close_links(&"c".parse().expect("a name")));
+    assert!(a.close_links(b.node()));
+}
+
+#[tokio::test]
+async fn health_has_the_settings_and_the_certificate_of_the_node() {
+    const DAY: Duration = Duration::from_secs(86_400);
+    let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
+    let validity = cluster_manager::pool::identity::Validity::days(now, 30);
+    let credentials = authority().issue(&"a".parse().expect("a name"), validity).expect("issued");
+    let builder = Cluster::builder(credentials, cluster_manager::Profile::Local).configure(|config| {
+        config.bind = ([127, 0, 0, 1], 0).into();
+        (config.expect, config.readiness) = (Some(3), cluster_manager::Readiness::Majority);
+    });
+    let health = builder.start().await.expect("it starts").health().await;
+    assert_eq!((health.expected, health.readiness.to_string()), (Some(3), "majority".to_owned()));
+    assert!(health.joining, "two members are missing");
+    for span in [health.certificate_left, health.certificate_span] {
+        assert!(span.is_some_and(|span| span.abs_diff(DAY * 30) <= DAY), "{span:?}");
+    }
+    assert!(health.outdated_lists.is_empty() && health.state_set_aside.is_none(), "{health:?}");
+}
+
+#[tokio::test]
+async fn changes_of_the_view_begin_with_the_members_that_are_present() {
+    let (a, b) = pair(&authority()).await;
+    let change = tokio::time::timeout(TIMEOUT, a.view_changes().next()).await.expect("in time").expect("a change");
+    assert_eq!((change.joined, change.view), (vec![a.node().clone(), b.node().clone()], a.view().id));
 }

@@ -1,0 +1,120 @@
+//! Which requests and connections are admitted, and for how long.
+
+use futures_util::FutureExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::*;
+
+#[test]
+fn only_this_machines_own_names_are_answered() {
+    for good in ["127.0.0.1:8001", "127.9.9.9", "localhost:1", "LOCALHOST", "[::1]:8001", "[::1]"] {
+        assert!(is_loopback(good), "{good}");
+    }
+    for bad in ["", "evil.example", "evil.example:8001", "127.0.0.1.evil.example", "10.0.0.1:1", "localhost.evil:1"] {
+        assert!(!is_loopback(bad), "{bad}");
+    }
+}
+
+#[test]
+fn cross_site_browser_requests_are_rejected() {
+    let headers = |pairs: &[(&'static str, &'static str)]| {
+        pairs
+            .iter()
+            .map(|(name, value)| (header::HeaderName::from_static(name), header::HeaderValue::from_static(value)))
+            .collect()
+    };
+    let host = ("host", "127.0.0.1:8001");
+    let get = |pairs: &[(&'static str, &'static str)]| judge(&Method::GET, &headers(pairs));
+    assert!(get(&[host]).is_ok());
+    assert!(get(&[host, ("sec-fetch-site", "none")]).is_ok(), "typed by a person");
+    let own = [host, ("sec-fetch-site", "same-origin")];
+    assert!(get(&own).is_ok(), "the agent's own page");
+    assert!(judge(&Method::POST, &headers(&own)).is_err(), "which changes nothing");
+    for bad in [
+        &[][..],
+        &[("host", "rebound.example:8001")],
+        &[host, ("origin", "https://evil.example")],
+        &[host, ("origin", "null")],
+        &[host, ("sec-fetch-site", "cross-site")],
+        &[host, ("sec-fetch-site", "same-site")],
+    ] {
+        assert!(get(bad).is_err(), "{bad:?}");
+    }
+}
+
+async fn listening() -> Listening {
+    Listening::at("admin", ([127, 0, 0, 1], 0).into()).await.unwrap()
+}
+
+/// Both ends of a connection, after the server has read `sent`.
+async fn connect(listener: &mut BoundedListener, sent: &str) -> (TcpStream, BoundedStream) {
+    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    client.write_all(sent.as_bytes()).await.unwrap();
+    let (mut server, _) = listener.accept().await;
+    server.read_exact(&mut vec![0; sent.len()]).await.unwrap();
+    (client, server)
+}
+
+fn is_timed_out(server: &mut BoundedStream) -> bool {
+    let read = tokio::task::unconstrained(server.read_u8()).now_or_never();
+    read.is_some_and(|read| read.is_err_and(|error| error.kind() == io::ErrorKind::TimedOut))
+}
+
+/// Lets virtual time pass, a little more than `span`.
+async fn pass(span: Duration) {
+    tokio::time::pause();
+    tokio::time::sleep(span + Duration::from_millis(10)).await;
+    tokio::time::resume();
+}
+
+#[tokio::test]
+async fn only_a_complete_head_keeps_a_connection_open() {
+    let mut listener = BoundedListener::new(listening().await);
+    for (sent, is_complete) in [
+        ("", false),
+        ("\r\n\r\n", false),
+        ("GET / HTTP/1.1\r\nHost: localhost\r\n", false),
+        ("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", true),
+        ("\r\nGET / HTTP/1.1\r\r\n\r\n", true),
+    ] {
+        let (_client, mut server) = connect(&mut listener, sent).await;
+        assert!(!is_timed_out(&mut server), "{sent:?}");
+        pass(QUESTION).await;
+        assert_eq!(is_timed_out(&mut server), !is_complete, "{sent:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_connection_to_the_server_for_all_ends_even_after_its_request() {
+    let mut listener = BoundedListener::for_all(listening().await);
+    let (_client, mut server) = connect(&mut listener, "GET / HTTP/1.1\r\n\r\n").await;
+    pass(ANSWER).await;
+    assert!(is_timed_out(&mut server));
+}
+
+#[tokio::test]
+async fn when_all_places_are_taken_the_oldest_silent_connection_makes_room() {
+    let mut listener = BoundedListener::new(listening().await);
+    let mut open = vec![connect(&mut listener, "GET / HTTP/1.1\r\n\r\n").await];
+    while open.len() < PLACES {
+        open.push(connect(&mut listener, "").await);
+    }
+    let mut place = std::pin::pin!(tokio::task::unconstrained(listener.place()));
+    assert!(place.as_mut().now_or_never().is_none(), "the place is not free yet");
+    let ended: Vec<usize> = (0..PLACES).filter(|&at| is_timed_out(&mut open[at].1)).collect();
+    assert_eq!(ended, [1]);
+    open.remove(1);
+    assert!(place.now_or_never().flatten().is_some());
+}
+
+#[tokio::test]
+async fn a_body_that_is_too_long_is_rejected_with_the_limit() {
+    let request = |len| Request::new(Body::from(vec![0; len]));
+    assert!(whole(request(BODY_LEN_MAX)).await.is_ok());
+    let Err(refused) = whole(request(BODY_LEN_MAX + 1)).await else { panic!("it was accepted") };
+    let response = refused.into_response();
+    assert_eq!(response.status(), StatusCode::PAYLOAD_TOO_LARGE);
+    let text = String::from_utf8(to_bytes(response.into_body(), 1_000).await.unwrap().to_vec()).unwrap();
+    assert!(text.contains(&format!("longer than {} MiB", BODY_LEN_MAX >> 20)), "{text}");
+}
