@@ -1,7 +1,7 @@
 //! The gate: exactly what CI runs. Steps that fail soonest come first.
 
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Child;
 use std::time::Instant;
 
 use crate::cli::{ClusterTask, IntegrationArgs};
@@ -85,7 +85,7 @@ struct EarlyBuild(Child);
 
 impl EarlyBuild {
     fn start(root: &Path) -> Option<Self> {
-        Command::new("nice").args(["-n", "19", "cargo"]).args(RELEASE).current_dir(root).spawn().ok().map(Self)
+        shell::command("nice").args(["-n", "19", "cargo"]).args(RELEASE).current_dir(root).spawn().ok().map(Self)
     }
 }
 

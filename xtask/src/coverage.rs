@@ -24,7 +24,7 @@ pub(crate) fn run_all(root: &Path, only_links: bool) -> Outcome {
             .into());
     }
     // Removes the data of earlier runs.
-    run(root, "cargo", &["llvm-cov", "clean", "--workspace", "--profraw-only"])?;
+    run(root, "cargo", &["llvm-cov", "clean", "--profraw-only"])?;
     let tests: &[&str] = if only_links { &OF_LINKS } else { &["--workspace", FEATURES[0], FEATURES[1]] };
     run(root, "cargo", &[&["llvm-cov", "nextest", "--no-report"], tests].concat())?;
     let report = |args: &[&str]| run(root, "cargo", &[&["llvm-cov", "report", "--summary-only"], args].concat());

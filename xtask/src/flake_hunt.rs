@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::Outcome;
 use crate::cli::FlakeHuntArgs;
-use crate::shell::has_cargo_command;
+use crate::shell::{self, has_cargo_command};
 use crate::tests::FEATURES;
 
 /// Tests that run in real time: links, whole nodes, and processes on loopback.
@@ -57,7 +57,7 @@ impl Hunt {
         let load = loaded.then(Load::start);
         let base = ["nextest", "run", "--workspace", "--no-fail-fast", "--status-level", "fail"];
         let rest = ["--final-status-level", "fail", "--color", "never", "-E", filter];
-        let mut command = Command::new("cargo");
+        let mut command = shell::command("cargo");
         command.args([&base[..], &FEATURES, &rest].concat()).current_dir(root).stdin(Stdio::null());
         let output = command.output().map_err(|e| format!("cargo cannot be started: {e}"))?;
         drop(load);

@@ -5,11 +5,23 @@ use std::process::{Command, Stdio};
 
 use crate::Outcome;
 
+/// A command without the variables that `cargo run` has set for this package. The build script of ring watches them, so
+/// everything above ring would be rebuilt whenever `cargo xtask` and plain `cargo` take turns.
+pub(crate) fn command(program: &str) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
 /// Prints the command, runs it, and fails if it fails.
 pub(crate) fn run(root: &Path, program: &str, args: &[&str]) -> Outcome {
     let line = format!("{program} {}", args.join(" "));
     println!("\n=== {line}");
-    let status = Command::new(program).args(args).current_dir(root).status();
+    let status = command(program).args(args).current_dir(root).status();
     let status = status.map_err(|e| format!("`{line}` cannot be started: {e}"))?;
     if status.success() { Ok(()) } else { Err(format!("`{line}` failed ({status})")) }
 }
@@ -37,10 +49,23 @@ pub(crate) fn text_of(path: &Path) -> Result<&str, String> {
 
 /// The standard output of a program.
 pub(crate) fn output(root: &Path, program: &str, args: &[&str]) -> Result<String, String> {
-    let output = Command::new(program).args(args).current_dir(root).output();
+    let output = command(program).args(args).current_dir(root).output();
     let output = output.map_err(|e| format!("`{program}` cannot be started: {e}"))?;
     if !output.status.success() {
         return Err(format!("`{program} {}` failed: {}", args.join(" "), String::from_utf8_lossy(&output.stderr)));
     }
     String::from_utf8(output.stdout).map_err(|e| format!("`{program}` wrote invalid UTF-8: {e}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn programs_do_not_inherit_the_variables_of_this_package() {
+        assert!(std::env::var_os("CARGO_PKG_NAME").is_some(), "cargo sets it for tests, too");
+        let variables = output(Path::new("."), "env", &[]).unwrap();
+        let has = |name| variables.lines().any(|line| line.starts_with(name));
+        assert!(has("PATH=") && !has("CARGO_PKG_NAME=") && !has("CARGO_MANIFEST_DIR="));
+    }
 }

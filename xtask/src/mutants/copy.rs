@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use serde_json::Value;
 
@@ -11,7 +10,7 @@ use super::listed::{Mutant, packages};
 use super::process::Test;
 use super::record::{Fate, Record};
 use super::weave::{Expressions, Woven};
-use crate::shell::{output, text_of};
+use crate::shell::{command, output, text_of};
 use crate::{Outcome, interrupt};
 
 const FEATURES: &str =
@@ -97,7 +96,7 @@ fn write(path: &Path, bytes: &[u8]) -> Outcome {
 
 /// Builds the tests, and returns cargo's messages.
 fn compile(copy: &Path) -> Result<Vec<Value>, String> {
-    let mut cargo = Command::new("cargo");
+    let mut cargo = command("cargo");
     cargo.args(["build", "--tests", "--keep-going", "--message-format=json", "--target-dir=target"]);
     cargo.args(["--features", FEATURES, "--package", "cluster-testkit"]);
     cargo.args(packages().into_iter().flat_map(|package| ["--package", package]));
