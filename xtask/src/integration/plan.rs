@@ -154,7 +154,7 @@ fn program_of(root: &Path, place: &Place, debug: bool) -> Result<PathBuf, String
     let base = ["test", "--quiet", "--no-run", "--message-format=json-render-diagnostics"];
     let args = [&base[..], &what].concat();
     println!("=== cargo {}", args.join(" "));
-    let built = crate::shell::command("cargo").args(&args).current_dir(root).stderr(Stdio::inherit()).output();
+    let built = shell::command("cargo").args(&args).current_dir(root).stderr(Stdio::inherit()).output();
     let built = built.map_err(|e| format!("cargo cannot be started: {e}"))?;
     if !built.status.success() {
         return Err(format!("`cargo {}` failed ({})", args.join(" "), built.status));
