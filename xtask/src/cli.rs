@@ -132,7 +132,7 @@ pub(crate) struct FlakeHuntArgs {
     #[arg(long, value_name = "N", default_value_t = 3)]
     pub(crate) others: u32,
     /// Stop after this long, and report what was not run
-    #[arg(long, value_name = "TIME", default_value = "90m", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "2h", value_parser = humantime::parse_duration)]
     pub(crate) within: Duration,
 }
 
