@@ -2,6 +2,7 @@
 
 pub(crate) mod drain;
 mod error;
+pub(crate) mod gathering;
 mod opening;
 pub(crate) mod requests;
 mod stream;
@@ -26,10 +27,10 @@ use crate::read_budget::Sender;
 use crate::transport::{CloseCode, Connection, ConnectionError, LinkClass, PathStats, Way};
 use drain::Drain;
 pub use error::RequestError;
+use gathering::Gathering;
 use requests::Requests;
 pub(crate) use stream::{InUse, Kept, OneWay};
 pub use stream::{LinkRecv, LinkSend, LinkStream};
-use stripes::Gathering;
 
 /// Tells apart the links to one peer, so that the late end of one cannot affect its successor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -107,7 +108,7 @@ impl Link {
             place,
             winding_down,
             parting: Drain::default(),
-            stripes: Gathering::default(),
+            stripes: Gathering::new(),
             requests: Requests::default(),
             bug,
         }))
@@ -285,6 +286,7 @@ impl Link {
     fn end(&self) {
         self.0.dead.store(true, Ordering::Release);
         self.release_place();
+        self.abandon_transfer(CloseCode::CANCELLED);
     }
 
     /// Releases the link's place in the pool, though the link has not ended.

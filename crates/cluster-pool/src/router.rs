@@ -50,6 +50,7 @@ use crate::context::{Context, Origin, Owner};
 use crate::deadline::after;
 use crate::frame::{FrameBuffer, FrameError};
 use crate::limited_log::RateLimitedLog;
+use crate::link::gathering::Missing;
 use crate::link::{Link, LinkStream};
 use crate::messaging::{Channel, Headers, Inbox, Received, wire};
 use crate::pool::StreamServer;
@@ -260,7 +261,7 @@ impl Router {
     /// Refuses a stream whose purpose only later versions know.
     fn refuse_unknown(&self, stream: LinkStream) {
         add(&self.0.counters.unknown);
-        end(stream, CloseCode::UNSUPPORTED);
+        stream.end(CloseCode::UNSUPPORTED);
     }
 
     /// Runs a handler in isolation: if it panics, the result is `Err` with the panic's message.
@@ -297,14 +298,10 @@ fn after_ms(deadline_ms: u32) -> Instant {
     after(Instant::now(), Duration::from_millis(u64::from(deadline_ms)))
 }
 
-fn end(mut stream: LinkStream, code: CloseCode) {
-    stream.recv.stop(code);
-    stream.send.reset(code);
-}
-
 #[async_trait]
 impl StreamServer for Router {
     async fn serve(&self, link: &Link, mut stream: LinkStream) {
+        let missing = Missing::of(link.gathering());
         let mut reader = FrameBuffer::default();
         let first = reader.begin(&mut *stream.recv, self.frame_len_max(), (&self.0.room, link)).await;
         let (kind, body) = match first {
@@ -318,7 +315,7 @@ impl StreamServer for Router {
             }
             Err(error) => {
                 self.note_violation(link, &error);
-                return end(stream, CloseCode::PROTOCOL);
+                return stream.end(CloseCode::PROTOCOL);
             }
         };
         // Holds the memory until the request is handled.
@@ -354,11 +351,11 @@ impl StreamServer for Router {
             wire::KIND_STRIPE => match wire::read_stripe(body) {
                 Ok(place) => {
                     stream.recv = Box::new(ReadAhead::new(reader.rest(), stream.recv));
-                    match link.add_stripe(place, stream) {
+                    match missing.add(place, stream) {
                         Ok(()) => return,
                         Err(back) => {
                             self.note_violation(link, &"a part of an unknown large transfer");
-                            return end(back, CloseCode::PROTOCOL);
+                            return back.end(CloseCode::PROTOCOL);
                         }
                     }
                 }
@@ -368,6 +365,6 @@ impl StreamServer for Router {
             _ => return self.refuse_unknown(stream),
         };
         self.note_violation(link, &problem);
-        end(stream, CloseCode::PROTOCOL);
+        stream.end(CloseCode::PROTOCOL);
     }
 }

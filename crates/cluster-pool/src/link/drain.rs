@@ -13,6 +13,7 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 
 use super::Link;
+use super::stripes::STRIPES;
 use crate::transport::{CloseCode, ConnectionError, LinkClass};
 
 /// One side's report on a link that is about to end.
@@ -128,6 +129,10 @@ impl Link {
 
     /// Notes the other side's report.
     pub(crate) fn note_drain(&self, told: StreamCounts) {
+        // The other side opens no more streams, so a large transfer that lacks some will never be complete.
+        if told.opened < STRIPES as u64 {
+            self.abandon_transfer(CloseCode::CANCELLED);
+        }
         self.0.parting.hear(told);
         self.wind_down(CloseCode::DONE);
     }

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt;
 
+use super::Link;
 use super::drain::Opening;
 use super::error::RequestError;
-use super::stream::OpenStream;
-use super::stream::{Kept, OneWay};
-use super::stream::{LinkRecv, LinkSend, LinkStream};
-use super::{Link, stripes};
+use super::gathering::Gathering;
+use super::stream::{Kept, LinkRecv, LinkSend, LinkStream, OneWay, OpenStream};
 use crate::frame::{Frame, FrameError, read_frame, write_frame};
-use crate::transport::{ConnectionError, LinkClass};
+use crate::transport::{CloseCode, ConnectionError, LinkClass};
 
 impl Link {
     /// Opens a stream. The peer sees it once data arrives on it. Waits while the peer's limit on streams is reached:
@@ -110,14 +109,16 @@ impl Link {
         OpenStream::count(self, None)
     }
 
-    /// Adds a stream to the large transfer that the peer has begun. Returns it if it belongs to none.
-    pub(crate) fn add_stripe(&self, place: usize, stripe: LinkStream) -> Result<(), LinkStream> {
-        if self.class() == LinkClass::Bulk { self.0.stripes.add(place, stripe) } else { Err(stripe) }
+    /// The streams of the large transfer that the peer begins, if this is a link for one.
+    pub(crate) fn gathering(&self) -> Option<&Gathering> {
+        (self.class() == LinkClass::Bulk).then_some(&self.0.stripes)
     }
 
-    /// Waits for the remaining streams of a large transfer that the peer has begun.
-    pub(crate) async fn stripes(&self) -> Vec<LinkStream> {
-        self.0.stripes.all(stripes::STRIPES - 1).await
+    /// Ends the streams of a large transfer that has not reached its handler yet.
+    pub(crate) fn abandon_transfer(&self, code: CloseCode) {
+        if let Some(gathering) = self.gathering() {
+            gathering.abandon(code);
+        }
     }
 
     /// Counts a new stream.

@@ -99,6 +99,12 @@ impl LinkStream {
         Self { send: counted.watch_send(send), recv: counted.watch_recv(recv) }
     }
 
+    /// Ends both directions with this code.
+    pub(crate) fn end(mut self, code: CloseCode) {
+        self.recv.stop(code);
+        self.send.reset(code);
+    }
+
     /// Splits the stream, receiving half first as in tokio. Each half may move to a task of its own; the stream is in
     /// use until both are dropped.
     #[must_use]

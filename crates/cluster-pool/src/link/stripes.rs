@@ -7,11 +7,9 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::Notify;
 
 use super::LinkStream;
 use crate::transport::{CloseCode, RecvHalf, SendHalf, StreamPriority};
@@ -166,44 +164,5 @@ impl AsyncRead for StripedRecv {
 impl RecvHalf for StripedRecv {
     fn stop(&mut self, code: CloseCode) {
         self.stripes.iter_mut().for_each(|stripe| stripe.stop(code));
-    }
-}
-
-/// Streams of a transfer that have arrived, by their places. A task of its own serves each until it is known what the
-/// stream belongs to.
-#[derive(Debug, Default)]
-pub(super) struct Gathering {
-    /// Locked for one look or change.
-    there: Mutex<Vec<(usize, LinkStream)>>,
-    came: Notify,
-}
-
-impl Gathering {
-    /// Adds a stream. Returns it if its place is invalid or taken.
-    pub(super) fn add(&self, place: usize, stripe: LinkStream) -> Result<(), LinkStream> {
-        let mut there = self.there.lock().unwrap_or_else(PoisonError::into_inner);
-        if !(1..STRIPES).contains(&place) || there.iter().any(|(taken, _)| *taken == place) {
-            return Err(stripe);
-        }
-        there.push((place, stripe));
-        drop(there);
-        self.came.notify_one();
-        Ok(())
-    }
-
-    /// Waits for this many streams, and takes them out in order.
-    pub(super) async fn all(&self, count: usize) -> Vec<LinkStream> {
-        loop {
-            {
-                let mut there = self.there.lock().unwrap_or_else(PoisonError::into_inner);
-                if there.len() >= count {
-                    let mut all = std::mem::take(&mut *there);
-                    drop(there);
-                    all.sort_by_key(|(place, _)| *place);
-                    return all.into_iter().map(|(_, stripe)| stripe).collect();
-                }
-            }
-            self.came.notified().await;
-        }
     }
 }

@@ -6,7 +6,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use tokio::io::AsyncWriteExt;
 
-use super::{Router, add, after_ms, end};
+use super::{Router, add, after_ms};
 use crate::context::Context;
 use crate::frame::{SILENCE_MAX, note_end};
 use crate::link::{Link, LinkStream};
@@ -97,8 +97,8 @@ impl Router {
                 None => wire::reply_in_pieces(wire::KIND_REPLY, &reply),
             },
             Answer::Refusal(code, words) => [wire::refusal(code, &words), Bytes::new()],
-            Answer::Nobody => return end(stream, CloseCode::UNSUPPORTED),
-            Answer::Late => return end(stream, CloseCode::DEADLINE),
+            Answer::Nobody => return stream.end(CloseCode::UNSUPPORTED),
+            Answer::Late => return stream.end(CloseCode::DEADLINE),
         };
         if write_answer(&mut *stream.send, &pieces).await.is_err() {
             return stream.send.reset(CloseCode::DEADLINE);

@@ -9,7 +9,7 @@ use cluster_types::envelope::EnvelopeError;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
-use super::{Router, add, end, unpacking};
+use super::{Router, add, unpacking};
 use crate::frame::{FrameBuffer, FrameError};
 use crate::link::{Link, LinkStream};
 use crate::messaging::{Arrived, Priority, Received, Settling, wire};
@@ -30,7 +30,7 @@ pub(super) async fn serve(
     (priority, series): (Priority, u64),
 ) {
     if cluster_sites::buggify!(crate::sites::LANE_MEETS_DRAIN) {
-        return end(stream, CloseCode::DRAINING);
+        return stream.end(CloseCode::DRAINING);
     }
     let turn = tokio::select! {
         biased;
@@ -93,7 +93,7 @@ impl Serving<'_> {
                         Err(FrameError::Io(_)) => return,
                         Err(error) => {
                             self.router.note_violation(self.link, &error);
-                            return end(self.stream, CloseCode::PROTOCOL);
+                            return self.stream.end(CloseCode::PROTOCOL);
                         }
                     },
                     Ok(None) => ended = true,
@@ -108,7 +108,7 @@ impl Serving<'_> {
                     }
                     Err(error) => {
                         self.router.note_violation(self.link, &error);
-                        return end(self.stream, CloseCode::PROTOCOL);
+                        return self.stream.end(CloseCode::PROTOCOL);
                     }
                 },
             }

@@ -16,7 +16,7 @@ use futures_util::stream::{FuturesUnordered, Stream};
 use tokio::time::{Instant, Sleep};
 
 use super::answering::{Answer, write_answer};
-use super::{Router, add, after_ms, end};
+use super::{Router, add, after_ms};
 use crate::frame::{FrameBuffer, FrameError, SILENCE_MAX};
 use crate::link::requests::{ANSWER_LEN_MAX, ASKED_MAX};
 use crate::link::{InUse, Link, LinkStream};
@@ -33,7 +33,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
     // Short requests are read without reserving memory: the number of requests limits what a lane can hold.
     let Some(_only) = link.answer_requests() else {
         router.note_violation(link, &"a second lane of requests");
-        return end(stream, CloseCode::PROTOCOL);
+        return stream.end(CloseCode::PROTOCOL);
     };
     let mut lane = Lane {
         router,
@@ -69,13 +69,13 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
             lane.stream.send.finish();
             std::future::poll_fn(|cx| lane.stream.send.poll_stopped(cx)).await;
         }
-        Err(FrameError::Io(error)) if error.kind() == io::ErrorKind::TimedOut => end(lane.stream, CloseCode::DEADLINE),
+        Err(FrameError::Io(error)) if error.kind() == io::ErrorKind::TimedOut => lane.stream.end(CloseCode::DEADLINE),
         Err(FrameError::Io(error)) => {
             tracing::debug!(peer = %link.node(), code = ?stream_code(&error), %error, "a lane of requests ended");
         }
         Err(error) => {
             router.note_violation(link, &error);
-            end(lane.stream, CloseCode::PROTOCOL);
+            lane.stream.end(CloseCode::PROTOCOL);
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Passes raw streams to their handlers.
 
+use super::Router;
 use super::read_ahead::ReadAhead;
 use super::stats::add;
-use super::{Router, end};
 use crate::context::Context;
 use crate::frame::{FrameBuffer, SILENCE_MAX};
 use crate::link::stripes::join;
 use crate::link::{Link, LinkStream};
-use crate::transport::{CloseCode, LinkClass, StreamPriority};
+use crate::transport::{CloseCode, StreamPriority};
 
 impl Router {
     pub(super) async fn serve_stream(
@@ -17,16 +17,18 @@ impl Router {
         context: &Context,
         read: &FrameBuffer,
     ) {
-        if self.0.streams.has(context.channel()) {
-            // Bytes that were read along with the first frame belong to the handler.
-            stream.recv = Box::new(ReadAhead::new(read.rest(), stream.recv));
-            stream.send.set_priority(StreamPriority::Bulk);
-            if link.class() == LinkClass::Bulk {
-                let Ok(others) = tokio::time::timeout(SILENCE_MAX, link.stripes()).await else {
+        // Bytes that were read along with the first frame belong to the handler.
+        stream.recv = Box::new(ReadAhead::new(read.rest(), stream.recv));
+        stream.send.set_priority(StreamPriority::Bulk);
+        if let Some(gathering) = link.gathering() {
+            match tokio::time::timeout(SILENCE_MAX, gathering.all()).await {
+                Ok(Ok(others)) => stream = join([stream].into_iter().chain(others).collect()),
+                Ok(Err(code)) => return stream.end(code),
+                Err(_elapsed) => {
                     self.note_violation(link, &"a large transfer of which a part is missing");
-                    return end(stream, CloseCode::PROTOCOL);
-                };
-                stream = join([stream].into_iter().chain(others).collect());
+                    gathering.abandon(CloseCode::PROTOCOL);
+                    return stream.end(CloseCode::PROTOCOL);
+                }
             }
         }
         self.handle_stream(context, stream).await;
@@ -36,7 +38,7 @@ impl Router {
     pub(crate) async fn handle_stream(&self, context: &Context, stream: LinkStream) {
         let Some(handler) = self.0.streams.get(context.channel()) else {
             add(&self.0.counters.refused);
-            return end(stream, CloseCode::UNSUPPORTED);
+            return stream.end(CloseCode::UNSUPPORTED);
         };
         let handled = self.guarded(context, handler.handle_stream(context, stream));
         let ended = match context.deadline() {

@@ -25,5 +25,6 @@ mod seam;
 mod services;
 mod speakers;
 mod strangers;
+mod transfers;
 mod upkeep;
 mod word;

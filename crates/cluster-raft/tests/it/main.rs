@@ -62,6 +62,7 @@ async fn group(names: &[&str], settings: Settings) -> Vec<(Cluster, Node)> {
 
 async fn stop(nodes: Vec<(Cluster, Node)>) {
     for (cluster, _node) in nodes {
-        assert!(cluster.shutdown(TIMEOUT).await.is_clean());
+        let report = cluster.shutdown(TIMEOUT).await;
+        assert!(report.is_clean(), "{}:\n{report}", cluster.node());
     }
 }

@@ -75,7 +75,8 @@ async fn serve_stream(shared: Arc<Shared>, link: Link, stream: Inbound, _permit:
         && let Inbound::Bi(stream) = stream
     {
         // The stream was not read at all, and the code tells the peer so.
-        return end(stream, CloseCode::DRAINING);
+        link.abandon_transfer(CloseCode::DRAINING);
+        return stream.end(CloseCode::DRAINING);
     }
     let work = async {
         match (link.class(), stream) {
@@ -110,14 +111,14 @@ async fn serve_request(shared: &Shared, link: &Link, mut stream: LinkStream) {
         Ok(frame) => frame,
         Err(error) => {
             tracing::warn!(peer = %link.node(), %error, "a control stream could not be read");
-            return end(stream, CloseCode::PROTOCOL);
+            return stream.end(CloseCode::PROTOCOL);
         }
     };
     let (answer, answered) = oneshot::channel();
     let request = InboundRequest { link: link.clone(), frame, answer };
     if shared.events.try_send(PoolEvent::Request(request)).is_err() {
         shared.reached.note(Limit::ControlRequests);
-        return end(stream, CloseCode::OVERLOADED);
+        return stream.end(CloseCode::OVERLOADED);
     }
     match tokio::time::timeout(ANSWER_TIMEOUT, answered).await {
         Ok(Ok(answer)) => {
@@ -125,12 +126,7 @@ async fn serve_request(shared: &Shared, link: &Link, mut stream: LinkStream) {
                 stream.send.finish();
             }
         }
-        Ok(Err(_dropped)) => end(stream, CloseCode::UNSUPPORTED),
-        Err(_elapsed) => end(stream, CloseCode::OVERLOADED),
+        Ok(Err(_dropped)) => stream.end(CloseCode::UNSUPPORTED),
+        Err(_elapsed) => stream.end(CloseCode::OVERLOADED),
     }
-}
-
-fn end(mut stream: LinkStream, code: CloseCode) {
-    stream.recv.stop(code);
-    stream.send.reset(code);
 }
