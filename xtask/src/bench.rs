@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_told_with_what_is() {
+    fn an_unknown_name_is_reported_with_the_known_ones() {
         assert_eq!(found(&[]), Ok(("layer1", None)));
         assert_eq!(found(&["links", "lock"]), Ok(("links", Some("lock".into()))));
         let why = found(&["tea"]).unwrap_err();

@@ -49,7 +49,7 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
     let writer = Writer::start(settings.events, ready, events, heard)
         .map_err(|e| Failure::new(format!("the output thread cannot be started: {e}")))?;
 
-    notify::tell(&[NotifyState::Ready]);
+    notify::send(&[NotifyState::Ready]);
 
     let mut seeds = settings.join.clone();
     seeds.extend(cluster.remembered());
@@ -68,14 +68,14 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
             by_signal = true;
             Ok(())
         }
-        Ok(_told) = asked_to_leave.wait_for(Option::is_some) => Ok(()),
+        Ok(_asked) = asked_to_leave.wait_for(Option::is_some) => Ok(()),
         holder = cluster.name_lost() => Err(name_taken(cluster.node(), holder)),
         () = reload::on(hang_up, &cluster) => Ok(()),
         () = joining => Ok(()),
         () = notify::feed_watchdog(&cluster) => Ok(()),
         () = cluster.stopped() => Err(ended_by_itself()),
     };
-    notify::tell(&[NotifyState::Stopping]);
+    notify::send(&[NotifyState::Stopping]);
     let restart_within = asked_to_leave.borrow().and_then(|leave: Leave| leave.restart_within);
     // A second signal cuts the shutdown short. After `cluster leave`, the first signal is expected and changes nothing.
     let cut_short = async {

@@ -37,9 +37,9 @@ impl Cli {
     }
 
     /// Parses the command line. A variable that is set but empty, as Helm and Compose leave them, counts as not set.
-    pub(crate) fn told() -> Self {
-        let told = without_overruled_variables(without_empty_variables(Self::whole())).get_matches();
-        Self::from_arg_matches(&told).unwrap_or_else(|error| error.exit())
+    pub(crate) fn from_command_line() -> Self {
+        let matches = without_overruled_variables(without_empty_variables(Self::whole())).get_matches();
+        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 }
 

@@ -39,8 +39,8 @@ pub(crate) async fn members(agent: &Agent, args: MembersArgs) -> Result<(), Fail
 
 pub(crate) async fn leave(agent: &Agent, args: LeaveArgs) -> Result<(), Failure> {
     let within = args.restart_within.map(|span| *span);
-    let told = within.map(|span| json!({ "restart_within_ms": millis(span) }));
-    AdminRequest::post("/leave", told).of(agent).await?.success()?;
+    let payload = within.map(|span| json!({ "restart_within_ms": millis(span) }));
+    AdminRequest::post("/leave", payload).of(agent).await?.success()?;
     match within {
         None => print("the agent is leaving\n"),
         Some(span) => print(&format!("the agent is leaving, and expected back within {}\n", format_duration(span))),
@@ -74,18 +74,18 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
     }
     let path = if args.live { "/healthz" } else { "/readyz" };
     let Answer { status, body } = AdminRequest::get(path).of(agent).await?;
-    let told: Answered = parsed(&body)?;
+    let response: Answered = parsed(&body)?;
     if args.json {
         print(&(String::from_utf8_lossy(&body).into_owned() + "\n"))?;
     } else {
-        let state = match (told.live, told.ready) {
+        let state = match (response.live, response.ready) {
             (_, true) => "ready",
             (true, false) => "live, not ready",
             (false, false) => "not live",
         };
-        let others = if told.others == 1 { "other takes" } else { "others take" };
-        let mut text = format!("{state}: {} {others} part, {} lost\n", told.others, told.lost);
-        told.problems.iter().for_each(|problem| text += &format!("  {problem}\n"));
+        let others = if response.others == 1 { "other takes" } else { "others take" };
+        let mut text = format!("{state}: {} {others} part, {} lost\n", response.others, response.lost);
+        response.problems.iter().for_each(|problem| text += &format!("  {problem}\n"));
         print(&text)?;
     }
     if status.is_success() { Ok(()) } else { Err(Failure::new(if args.live { "not live" } else { "not ready" })) }
@@ -95,42 +95,43 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
 pub(crate) async fn doctor(agent: &Agent, args: DoctorArgs) -> Result<ExitCode, Failure> {
     let route = if args.pairs { "/doctor/pairs" } else { "/doctor" };
     let body = AdminRequest::get(route).with_timeout(DOCTOR_TIMEOUT).of(agent).await?.success()?;
-    let told: Examination = parsed(&body)?;
+    let response: Examination = parsed(&body)?;
     if args.json {
         print(&(String::from_utf8_lossy(&body).into_owned() + "\n"))?;
     } else {
-        let Examination { asked, answered, took_ms, findings, .. } = &told;
+        let Examination { asked, answered, took_ms, findings, .. } = &response;
         let all_are_healthy = if findings.is_empty() { ": nothing stands out" } else { "" };
         let mut text =
             format!("{answered} of {asked} agents reported their status within {took_ms} ms{all_are_healthy}\n");
         if args.pairs {
-            text += &format!("{} paths between them were tried\n", told.pairs.len());
+            text += &format!("{} paths between them were tried\n", response.pairs.len());
         }
         findings.iter().for_each(|finding| text += &(plain_lines(&finding.to_string()) + "\n"));
         print(&text)?;
     }
-    let is_wrong = told.findings.iter().any(|finding| finding.level == Level::Problem);
+    let is_wrong = response.findings.iter().any(|finding| finding.level == Level::Problem);
     Ok(if is_wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 pub(crate) async fn send(agent: &Agent, args: SendArgs) -> Result<(), Failure> {
-    let told = json!({
+    let payload = json!({
         "node": args.node.as_str(),
         "text": args.text,
         "priority": args.priority.as_str(),
         "timeout_ms": millis(args.timeout.into()),
     });
-    let body = AdminRequest::post("/send", Some(told)).with_timeout(args.timeout.into()).of(agent).await?.success()?;
-    let told: Value = parsed(&body)?;
-    print(&format!("{} to {}\n", told["outcome"].as_str().unwrap_or("sent"), args.node))
+    let body =
+        AdminRequest::post("/send", Some(payload)).with_timeout(args.timeout.into()).of(agent).await?.success()?;
+    let response: Value = parsed(&body)?;
+    print(&format!("{} to {}\n", response["outcome"].as_str().unwrap_or("sent"), args.node))
 }
 
 pub(crate) async fn request(agent: &Agent, args: RequestArgs) -> Result<(), Failure> {
-    let told = json!({ "node": args.node.as_str(), "text": args.text, "timeout_ms": millis(args.timeout.into()) });
+    let payload = json!({ "node": args.node.as_str(), "text": args.text, "timeout_ms": millis(args.timeout.into()) });
     let body =
-        AdminRequest::post("/request", Some(told)).with_timeout(args.timeout.into()).of(agent).await?.success()?;
-    let told: Value = parsed(&body)?;
-    print(&format!("{}\n", plain_lines(told["reply"].as_str().unwrap_or_default())))
+        AdminRequest::post("/request", Some(payload)).with_timeout(args.timeout.into()).of(agent).await?.success()?;
+    let response: Value = parsed(&body)?;
+    print(&format!("{}\n", plain_lines(response["reply"].as_str().unwrap_or_default())))
 }
 
 /// Prints events as they arrive, until the agent stops.

@@ -63,9 +63,9 @@ static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 /// Starts logging. `CLUSTER_LOG` sets the levels, as in `CLUSTER_LOG=debug`, and `CLUSTER_LOG_FORMAT=json` writes each
 /// line as an object. If the thread cannot be started, nothing is logged.
 pub(crate) fn start() -> Result<(), Failure> {
-    let told = |name| std::env::var(name).unwrap_or_default();
-    let filter = filter(&told("CLUSTER_LOG"))?;
-    let as_json = match told("CLUSTER_LOG_FORMAT").as_str() {
+    let variable = |name| std::env::var(name).unwrap_or_default();
+    let filter = filter(&variable("CLUSTER_LOG"))?;
+    let as_json = match variable("CLUSTER_LOG_FORMAT").as_str() {
         "" | "text" => false,
         "json" => true,
         other => return Err(Failure::usage(format!("CLUSTER_LOG_FORMAT={other}: expected text or json"))),
@@ -105,9 +105,9 @@ const LEVELS: &str = "a level (error, warn, info, debug, trace), or levels by ta
 /// Warnings, and the result of reloading keys, because an operator has just asked for it.
 const DEFAULT: &str = "warn,cluster::reload=info";
 
-fn filter(told: &str) -> Result<Targets, Failure> {
-    let told = if told.is_empty() { DEFAULT } else { told };
-    understood(told).map_err(|error| Failure::usage(format!("CLUSTER_LOG={told}: {error}; expected {LEVELS}")))
+fn filter(levels: &str) -> Result<Targets, Failure> {
+    let levels = if levels.is_empty() { DEFAULT } else { levels };
+    understood(levels).map_err(|error| Failure::usage(format!("CLUSTER_LOG={levels}: {error}; expected {LEVELS}")))
 }
 
 /// A mistyped level, or a filter by span, would be taken for the name of a target, and silence all others.

@@ -76,7 +76,7 @@ impl fmt::Display for Failure {
 
 #[expect(clippy::print_stderr, reason = "the one place that tells people why a command failed")]
 fn main() -> ExitCode {
-    let cli = Cli::told();
+    let cli = Cli::from_command_line();
     let outcome = logging::start().and_then(|()| run(cli.command));
     logging::finish();
     match outcome {

@@ -5,18 +5,18 @@ use cluster_manager::Cluster;
 use sd_notify::NotifyState;
 
 /// Reports a change of the agent's state.
-pub(crate) fn tell(states: &[NotifyState<'_>]) {
+pub(crate) fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
         tracing::warn!(%error, "cannot send the agent's status to NOTIFY_SOCKET");
     }
 }
 
 /// Reports that the agent is reloading, until it reports [`NotifyState::Ready`].
-pub(crate) fn tell_reloading() {
+pub(crate) fn send_reloading() {
     // Older versions of systemd accept the state without the time.
     let since = NotifyState::monotonic_usec_now().ok();
     let states: Vec<NotifyState<'_>> = [NotifyState::Reloading].into_iter().chain(since).collect();
-    tell(&states);
+    send(&states);
 }
 
 /// Feeds the watchdog twice per interval while the node works. The node's own loop must answer, not only this task.
@@ -27,7 +27,7 @@ pub(crate) async fn feed_watchdog(cluster: &Cluster) {
     loop {
         turns.tick().await;
         if cluster.health().await.is_live() {
-            tell(&[NotifyState::Watchdog]);
+            send(&[NotifyState::Watchdog]);
         }
     }
 }

@@ -19,13 +19,13 @@ pub(crate) async fn on(mut hang_up: Signal, cluster: &Cluster) {
 
 /// Reloads, and returns whether anything has changed.
 pub(crate) async fn now(cluster: &Cluster) -> Result<bool, RenewalError> {
-    notify::tell_reloading();
+    notify::send_reloading();
     let renewed = cluster.renew_now().await;
     match &renewed {
         Ok(true) => tracing::info!("key and certificate were reloaded: the changes are in effect"),
         Ok(false) => tracing::info!("key and certificate were reloaded: no changes"),
         Err(error) => tracing::error!("{error}"),
     }
-    notify::tell(&[NotifyState::Ready]);
+    notify::send(&[NotifyState::Ready]);
     renewed
 }

@@ -31,11 +31,11 @@ pub(crate) struct Heard {
 /// The handlers for these messages, and a channel that delivers the texts to any number of readers.
 pub(crate) fn router() -> Result<(Router, broadcast::Sender<Arc<Heard>>), Failure> {
     let (texts, _nobody_yet) = broadcast::channel(WAITING_MAX);
-    let told = texts.clone();
+    let sender = texts.clone();
     let take = move |from: Context, Text(text): Text| {
         tracing::info!(from = %from.node(), len = text.len(), "a text");
-        let told = told.send(Arc::new(Heard { from: from.node().clone(), text }));
-        async move { told.map(drop).map_err(|_nobody| HandlerError::rejected("nobody reads this agent's output")) }
+        let sent = sender.send(Arc::new(Heard { from: from.node().clone(), text }));
+        async move { sent.map(drop).map_err(|_nobody| HandlerError::rejected("nobody reads this agent's output")) }
     };
     let echo = |_from: Context, Echo(text): Echo| async move { Ok(text) };
     // These handlers never block, so they run on the links' own tasks.

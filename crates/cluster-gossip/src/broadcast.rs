@@ -74,7 +74,7 @@ pub struct BroadcastQueue {
     /// The peers that are known to have a piece of news: fewer than its limit of transmissions.
     holders: BTreeMap<News, Vec<NodeId>>,
     next_age: u64,
-    told: u64,
+    times_sent_total: u64,
 }
 
 /// How often a member sends or receives a vote, if there are so many `others`: twice for each, but four to eight times.
@@ -99,12 +99,12 @@ impl BroadcastQueue {
         self.push_sent(rank, news, 0);
     }
 
-    /// Adds news that was sent `told` times already.
-    pub fn push_sent(&mut self, rank: Rank, news: News, told: u32) {
+    /// Adds news that was sent `times_sent` times already.
+    pub fn push_sent(&mut self, rank: Rank, news: News, times_sent: u32) {
         self.remove(&news);
         let place = Place {
             after_leaves: rank != Rank::Leave,
-            turn: told + rank.handicap(),
+            turn: times_sent + rank.handicap(),
             age: Reverse(self.next_age),
             rank,
         };
@@ -171,7 +171,7 @@ impl BroadcastQueue {
     /// Counts news as sent once more, and removes it after `limit` times.
     pub fn note_sent(&mut self, news: &News, limit: u32) {
         let Some(place) = self.by_news.get_mut(news) else { return };
-        self.told += 1;
+        self.times_sent_total += 1;
         if place.times_sent() + 1 >= limit {
             self.remove(news);
         } else if let Some(news) = self.places.remove(place) {
@@ -196,8 +196,8 @@ impl BroadcastQueue {
 
     /// How often news was sent so far, in total.
     #[must_use]
-    pub const fn told(&self) -> u64 {
-        self.told
+    pub const fn times_sent_total(&self) -> u64 {
+        self.times_sent_total
     }
 
     /// Whether the queue is empty.
@@ -268,7 +268,7 @@ mod tests {
         assert!(queue.is_empty());
         queue.note_sent(&claim("a"), 2);
         assert!(queue.is_empty(), "telling what is not there changes nothing");
-        assert_eq!((queue.told(), queue.len()), (3, 0));
+        assert_eq!((queue.times_sent_total(), queue.len()), (3, 0));
     }
 
     #[test]
@@ -287,12 +287,12 @@ mod tests {
     }
 
     #[test]
-    fn votes_are_told_twice_for_each_other_member_but_four_to_eight_times() {
+    fn votes_are_sent_twice_for_each_other_member_but_four_to_eight_times() {
         assert_eq!([0, 2, 3, 4, 9_999].map(vote_transmissions), [4, 4, 6, 8, 8]);
     }
 
     #[test]
-    fn told_four_times_the_decimal_logarithm() {
+    fn news_is_sent_four_times_the_decimal_logarithm() {
         let by_hand = [(0, 4), (1, 4), (9, 4), (10, 8), (16, 8), (99, 8), (100, 12), (999, 12), (10_000, 20)];
         for (members, times) in by_hand {
             assert_eq!(transmissions(members), times, "{members} members");

@@ -224,22 +224,23 @@ impl SharedNodeRegistry {
 }
 
 fn merge(own: &NodeId, table: &mut MemberTable, now: Instant, statement: Statement) -> Vec<EventKind> {
-    let Statement { member: said, evidence, withdraws } = statement;
-    let known = table.0.members.get(said.node()).cloned();
-    let wins =
-        known.as_ref().is_none_or(|known| said.claim.supersedes(&known.claim) || (withdraws && is_of(known, &said)));
+    let Statement { member: incoming, evidence, withdraws } = statement;
+    let known = table.0.members.get(incoming.node()).cloned();
+    let wins = known
+        .as_ref()
+        .is_none_or(|known| incoming.claim.supersedes(&known.claim) || (withdraws && is_of(known, &incoming)));
     // Metadata of a claim that is older than the known one is not news.
     let is_current = |known: &Arc<Member>| {
-        wins || (said.claim.life == known.claim.life && said.claim.meta_version >= known.claim.meta_version)
+        wins || (incoming.claim.life == known.claim.life && incoming.claim.meta_version >= known.claim.meta_version)
     };
-    let arrives = said.metadata_arrived && known.as_ref().is_none_or(is_current);
-    let differs = |known: &Arc<Member>| !known.metadata_arrived || known.metadata != said.metadata;
+    let arrives = incoming.metadata_arrived && known.as_ref().is_none_or(is_current);
+    let differs = |known: &Arc<Member>| !known.metadata_arrived || known.metadata != incoming.metadata;
     let body_changed = arrives && known.as_ref().is_some_and(differs);
     if !wins && !body_changed {
         return Vec::new();
     }
-    let winner = if wins { &said } else { known.as_ref().unwrap_or(&said) };
-    let body = if arrives { &said } else { known.as_ref().unwrap_or(&said) };
+    let winner = if wins { &incoming } else { known.as_ref().unwrap_or(&incoming) };
+    let body = if arrives { &incoming } else { known.as_ref().unwrap_or(&incoming) };
     // Metadata that has not arrived yet is not shown: the version shown is always that of the metadata shown.
     let has_some = |known: &Arc<Member>| known.metadata_arrived && known.claim.life == winner.claim.life;
     let metadata_arrived = arrives || known.as_ref().is_some_and(has_some);
@@ -268,8 +269,8 @@ fn merge(own: &NodeId, table: &mut MemberTable, now: Instant, statement: Stateme
 
 /// Whether a withdrawal may replace the record that is held: it is about the same process, and its incarnation is no
 /// higher.
-fn is_of(held: &Member, said: &Member) -> bool {
-    held.claim.life == said.claim.life && held.claim.incarnation >= said.claim.incarnation
+fn is_of(held: &Member, incoming: &Member) -> bool {
+    held.claim.life == incoming.claim.life && held.claim.incarnation >= incoming.claim.incarnation
 }
 
 /// The events between two records of one member. `before` is `None` if the member was not introduced yet.

@@ -125,8 +125,8 @@ impl Seal for NoSeal {
 #[must_use]
 pub fn statement_of(claim: &Claim) -> Vec<u8> {
     let Claim { node, life, incarnation, state, meta_version, addr, facts } = claim;
-    let said = (node.as_str(), life.get(), incarnation.get(), leaving(*state), meta_version, addr, facts.encode());
-    bytes_of(&("cluster/1 of itself", said))
+    let fields = (node.as_str(), life.get(), incarnation.get(), leaving(*state), meta_version, addr, facts.encode());
+    bytes_of(&("cluster/1 of itself", fields))
 }
 
 /// Whether a node says that it is present (0), has left (1), or is away for a moment (2).
@@ -144,8 +144,8 @@ pub fn statement_of_vote(subject: &Claim, vote: &Vote) -> Vec<u8> {
     let Vote { accuser, life, sign_ms, silence, unanswered, age: _, ended } = vote;
     let accused = (subject.node.as_str(), subject.life.get(), subject.incarnation.get());
     let spans = (silence.as_millis() as u64, unanswered.as_millis() as u64);
-    let said = (accuser.as_str(), life.get(), sign_ms, spans, ended);
-    bytes_of(&("cluster/1 accuses", accused, said))
+    let fields = (accuser.as_str(), life.get(), sign_ms, spans, ended);
+    bytes_of(&("cluster/1 accuses", accused, fields))
 }
 
 /// Whether two claims contain the same statement by their subject, whatever others say about it.

@@ -110,7 +110,7 @@ pub enum BroadcastError {
 #[derive(Debug)]
 struct Piece {
     broadcast: Broadcast,
-    told: u32,
+    times_sent: u32,
 }
 
 /// Which broadcasts of an origin's life were received.
@@ -171,14 +171,14 @@ impl UserBroadcasts {
         }
         self.own_seq += 1;
         let id = BroadcastId { origin, life, seq: self.own_seq };
-        self.pieces.push(Piece { broadcast: Broadcast { id, payload: payload.into() }, told: 0 });
+        self.pieces.push(Piece { broadcast: Broadcast { id, payload: payload.into() }, times_sent: 0 });
         Ok(())
     }
 
     /// Records a received broadcast; returns whether it is new. `life` is the origin's life as this node knows it.
     pub(crate) fn hear(&mut self, broadcast: &Broadcast, life: Life) -> bool {
-        let BroadcastId { origin, life: said, seq } = &broadcast.id;
-        if *said != life || broadcast.payload.len() > BROADCAST_LEN_MAX {
+        let BroadcastId { origin, life: origin_life, seq } = &broadcast.id;
+        if *origin_life != life || broadcast.payload.len() > BROADCAST_LEN_MAX {
             return false;
         }
         let fresh = Heard { life, highest: 0, bits: 0 };
@@ -191,27 +191,27 @@ impl UserBroadcasts {
             return false;
         }
         if self.pieces.len() >= BROADCASTS_MAX {
-            let most_told = (0..self.pieces.len()).max_by_key(|&i| self.pieces[i].told);
-            most_told.map(|i| self.pieces.swap_remove(i));
+            let most_sent = (0..self.pieces.len()).max_by_key(|&i| self.pieces[i].times_sent);
+            most_sent.map(|i| self.pieces.swap_remove(i));
             self.over_limit += 1;
         }
-        self.pieces.push(Piece { broadcast: broadcast.clone(), told: 0 });
+        self.pieces.push(Piece { broadcast: broadcast.clone(), times_sent: 0 });
         true
     }
 
     /// The broadcasts to send next, least sent first.
     pub(crate) fn next(&self) -> Vec<&Broadcast> {
         let mut pieces: Vec<&Piece> = self.pieces.iter().collect();
-        pieces.sort_by(|a, b| a.told.cmp(&b.told).then_with(|| a.broadcast.id.cmp(&b.broadcast.id)));
+        pieces.sort_by(|a, b| a.times_sent.cmp(&b.times_sent).then_with(|| a.broadcast.id.cmp(&b.broadcast.id)));
         pieces.into_iter().map(|piece| &piece.broadcast).collect()
     }
 
     /// Counts these as sent once more. A broadcast is done after `limit` times.
-    pub(crate) fn note_sent(&mut self, told: &[BroadcastId], limit: u32) {
-        for piece in self.pieces.iter_mut().filter(|piece| told.contains(&piece.broadcast.id)) {
-            piece.told += 1;
+    pub(crate) fn note_sent(&mut self, sent: &[BroadcastId], limit: u32) {
+        for piece in self.pieces.iter_mut().filter(|piece| sent.contains(&piece.broadcast.id)) {
+            piece.times_sent += 1;
         }
-        self.pieces.retain(|piece| piece.told < limit);
+        self.pieces.retain(|piece| piece.times_sent < limit);
     }
 
     /// Forgets a member, and which of its broadcasts were received.
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_told_goes_first_and_each_is_done_after_its_rounds() {
+    fn the_least_sent_goes_first_and_each_is_done_after_its_rounds() {
         let mut news = UserBroadcasts::default();
         for i in 1..=3 {
             news.begin(origin(), Life::new(1, 1), &[i]).unwrap();

@@ -72,7 +72,7 @@ impl Drop for Watched {
 }
 
 #[tokio::test]
-async fn a_killed_process_is_told_of_and_a_stopped_one_is_not() {
+async fn a_killed_process_is_reported_and_a_stopped_one_is_not() {
     for (signal, ends) in [("-KILL", true), ("-ABRT", true), ("-STOP", false)] {
         let watched = Watched::start(1);
         let mut lifeline = Lifeline::hold(watched.addr, &KEYS).await.unwrap();
@@ -93,7 +93,7 @@ async fn a_killed_process_is_told_of_and_a_stopped_one_is_not() {
 /// Files in the shared table are closed only after the process's memory has been freed: 0.1 s per gigabyte. On Linux
 /// 5.9 and later, lifelines are not among them.
 #[tokio::test]
-async fn a_large_process_need_not_be_taken_down_before_it_is_told_of() {
+async fn a_large_process_is_reported_before_its_memory_is_freed() {
     let watched = Watched::start(256);
     assert_eq!(watched.sockets, 0, "they are in tables of their own");
     let mut lifelines = Vec::new();

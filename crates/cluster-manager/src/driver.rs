@@ -253,10 +253,10 @@ impl Driver {
             Command::Discovered { seeds } => self.engine.discovered(now, seeds),
             Command::Withdrawn { seeds } => self.engine.withdrawn(&seeds),
             Command::SetMetadata(metadata_change) => {
-                let told = metadata_change.begin(&mut self.engine, now);
+                let finished = metadata_change.begin(&mut self.engine, now);
                 self.dispatch();
                 // The caller may have gone away.
-                told.into_iter().for_each(|(done, outcome)| drop(done.send(outcome)));
+                finished.into_iter().for_each(|(done, outcome)| drop(done.send(outcome)));
             }
             Command::Broadcast { payload, done } => {
                 // The caller may have gone away.

@@ -234,7 +234,7 @@ impl Shared {
             driver.drive().await;
             drop(entered);
         })));
-        self.spawn(tell_breaker(Arc::clone(self), node.clone(), peer.events()));
+        self.spawn(publish_breaker(Arc::clone(self), node.clone(), peer.events()));
         peers.insert(node.clone(), peer.clone());
         Ok(Peer::clone(&peer))
     }
@@ -314,14 +314,14 @@ async fn follow(shared: Arc<Shared>) {
 }
 
 /// Publishes changes of a peer's breaker as cluster events.
-async fn tell_breaker(shared: Arc<Shared>, node: NodeId, mut events: PeerEvents) {
-    let mut told = PublishedBreaker::default();
+async fn publish_breaker(shared: Arc<Shared>, node: NodeId, mut events: PeerEvents) {
+    let mut published = PublishedBreaker::default();
     while let Some(event) = events.next().await {
         if let PeerEvent::Lagged(missed) = event {
             shared.events_missed.fetch_add(missed, Ordering::Relaxed);
         }
         let now = || shared.peer(&node).map(|peer| peer.metrics().breaker);
-        if let Some(breaker) = told.news(&event, now) {
+        if let Some(breaker) = published.news(&event, now) {
             let kind = match breaker {
                 BreakerState::Open => EventKind::BreakerOpen(node.clone()),
                 BreakerState::HalfOpen => EventKind::BreakerHalfOpen(node.clone()),

@@ -144,8 +144,8 @@ impl fmt::Display for ShutdownReport {
         for PhaseReport { phase, took, ok, acks } in &self.phases {
             let how = if *ok { "done" } else { "cut short" };
             write!(f, "{:<12} {how:<10} {:>6} ms", phase.as_str(), took.as_millis())?;
-            if let Some((heard, told)) = acks {
-                write!(f, "  {heard} of {told} members acknowledged")?;
+            if let Some((acknowledged, asked)) = acks {
+                write!(f, "  {acknowledged} of {asked} members acknowledged")?;
             }
             writeln!(f)?;
         }

@@ -333,8 +333,8 @@ where
 {
     stream_fn(move |context: Context, LinkStream { send, recv }| {
         let half = Half::new(send);
-        let said = ItemReceiver::new(recv, C::name(), None, false);
-        let handled = handle(context, said, ItemSender::new(half.clone(), C::name(), false));
+        let requests = ItemReceiver::new(recv, C::name(), None, false);
+        let handled = handle(context, requests, ItemSender::new(half.clone(), C::name(), false));
         async move {
             let outcome = tokio::select! {
                 biased;

@@ -14,7 +14,7 @@
 //! On the client, a TLS connect returns before the server has checked the client's certificate. So a link is up, and
 //! the back-off reset, only after the welcome.
 
-mod said;
+mod fields;
 mod wire;
 
 use std::net::SocketAddr;
@@ -26,7 +26,7 @@ use cluster_types::{Blame, Blamed, Facts, FactsError, Incarnation, Life, NodeId}
 use crate::frame::{Frame, FrameError, read_frame, write_frame};
 use crate::identity::Role;
 use crate::transport::{CloseCode, Connection, ConnectionError, LinkClass, RecvHalf, SendHalf};
-pub use said::Hello;
+pub use fields::Hello;
 
 /// The lowest protocol version supported.
 pub const PROTOCOL_MIN: u16 = 1;
@@ -109,10 +109,10 @@ pub enum HelloError {
         theirs_max: u16,
     },
     /// The name in the hello differs from that in the certificate.
-    #[error("the peer says it is {said}, its certificate says {certified}")]
+    #[error("the peer says it is {claimed}, its certificate says {certified}")]
     NotItself {
         /// The name in the hello.
-        said: String,
+        claimed: String,
         /// The identity in the certificate.
         certified: String,
     },
@@ -201,17 +201,17 @@ impl Blamed for HelloError {
 impl Hello {
     /// Decodes a hello and checks it against the certificate.
     fn decode(body: &[u8], connection: &dyn Connection) -> Result<(Self, LinkClass), HelloError> {
-        let (said, unpacks) = wire::read(body)?;
+        let (claimed, unpacks) = wire::read(body)?;
         let certified = connection.remote_identity();
         let (node, client) = match &certified.role {
             Role::Node(node) => (node, false),
             Role::Client(name) => (name, true),
         };
-        if said.client != client || said.cluster != certified.cluster.as_str() || said.node != node.as_str() {
-            let said = format!("{}/{}", said.cluster, said.node);
-            return Err(HelloError::NotItself { said, certified: certified.uri() });
+        if claimed.client != client || claimed.cluster != certified.cluster.as_str() || claimed.node != node.as_str() {
+            let claimed = format!("{}/{}", claimed.cluster, claimed.node);
+            return Err(HelloError::NotItself { claimed, certified: certified.uri() });
         }
-        let class = said.link_class();
+        let class = claimed.link_class();
         if client && class == LinkClass::Control {
             return Err(HelloError::NoMember { client: certified.uri() });
         }
@@ -219,14 +219,14 @@ impl Hello {
             node: node.clone(),
             client,
             cluster: certified.cluster.clone(),
-            life: Life::from_raw(said.life),
-            incarnation: Incarnation::from_raw(said.incarnation),
-            addr: said.addr,
-            draining: said.draining,
-            dial: said.dial,
-            facts: Facts::decode(&said.facts)?,
-            meta_version: said.meta_version,
-            proof: said.proof,
+            life: Life::from_raw(claimed.life),
+            incarnation: Incarnation::from_raw(claimed.incarnation),
+            addr: claimed.addr,
+            draining: claimed.draining,
+            dial: claimed.dial,
+            facts: Facts::decode(&claimed.facts)?,
+            meta_version: claimed.meta_version,
+            proof: claimed.proof,
             unpacks,
         };
         Ok((hello, class))
@@ -356,7 +356,7 @@ fn decode_hello(kind: u16, body: &[u8], connection: &dyn Connection) -> Result<(
 /// Tells the peer the reason, gives it a moment to read it (closing at once could overtake it), and closes.
 async fn refuse(connection: &dyn Connection, send: &mut dyn SendHalf, recv: &mut dyn RecvHalf, error: &HelloError) {
     let words = Refusal::from(error).encode();
-    let told = async {
+    let refusal_sent = async {
         write_frame(send, KIND_REFUSAL, &words).await?;
         send.finish();
         // The client closes when it has read the refusal.
@@ -365,7 +365,7 @@ async fn refuse(connection: &dyn Connection, send: &mut dyn SendHalf, recv: &mut
         Ok::<(), std::io::Error>(())
     };
     // The connection ends now whether or not the peer was told.
-    let _ = tokio::time::timeout(Duration::from_millis(500), told).await;
+    let _ = tokio::time::timeout(Duration::from_millis(500), refusal_sent).await;
     connection.close(code_for(error));
 }
 

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_before_the_wait_is_not_missed_and_the_end_is_told() {
+    async fn a_change_before_the_wait_is_not_missed_and_the_end_is_reported() {
         let latest = Latest::new(1);
         let mut reader = latest.reader();
         latest.change(|_| false);

@@ -75,7 +75,7 @@ impl Own {
                 };
                 let context = router.context_here((&node, &ending), channel, headers.clone(), None);
                 let received = Received { channel, headers, body, priority, life };
-                outcome.tell(Outcome::of(router.take(&context, received).await, life));
+                outcome.resolve(Outcome::of(router.take(&context, received).await, life));
             }
         };
         (own, async move { _ = tokio::join!(handle, serve) })

@@ -21,12 +21,12 @@ pub(crate) fn begin<T: Send + 'static>(
     spawner: &dyn Spawner,
     request: impl Future<Output = Result<T, Failed>> + Send + 'static,
 ) -> impl Future<Output = Result<T, Failed>> + Send + 'static {
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     spawner.spawn(Box::pin(async move {
         // The caller may have gone away.
-        let _ = tell.send(request.await);
+        let _ = sender.send(request.await);
     }));
-    async { told.await.unwrap_or(Err(Failed::Ended)) }
+    async { receiver.await.unwrap_or(Err(Failed::Ended)) }
 }
 
 /// Like [`begin`], but cancels the request if the returned future is dropped.
@@ -34,16 +34,16 @@ pub(crate) fn begin_for<T: Send + 'static>(
     spawner: &dyn Spawner,
     request: impl Future<Output = Result<T, Failed>> + Send + 'static,
 ) -> impl Future<Output = Result<T, Failed>> + Send + 'static {
-    let (mut tell, told) = oneshot::channel();
+    let (mut sender, receiver) = oneshot::channel();
     spawner.spawn(Box::pin(async move {
         let reply = tokio::select! {
             biased;
             reply = request => reply,
-            () = tell.closed() => return,
+            () = sender.closed() => return,
         };
-        let _ = tell.send(reply);
+        let _ = sender.send(reply);
     }));
-    async { told.await.unwrap_or(Err(Failed::Ended)) }
+    async { receiver.await.unwrap_or(Err(Failed::Ended)) }
 }
 
 #[cfg(test)]

@@ -46,12 +46,12 @@ pub(crate) fn replay(file: &Path, plant: Option<&str>) -> bool {
     for step in &scenario.steps {
         println!("  {:>9.3} s  {:?}", step.at_ms as f64 / 1_000.0, step.act);
     }
-    let told = play(&scenario, level, seed, plant, &Trace::default());
-    for (event, count) in &told.reported {
+    let report = play(&scenario, level, seed, plant, &Trace::default());
+    for (event, count) in &report.reported {
         println!("{event}: {count}");
     }
-    told.peers.iter().for_each(|peer| println!("{peer}"));
-    told.findings.iter().for_each(|finding| println!("broken: {finding}"));
-    println!("trace {} over {} events", told.hash, told.events);
-    told.findings.is_empty()
+    report.peers.iter().for_each(|peer| println!("{peer}"));
+    report.findings.iter().for_each(|finding| println!("broken: {finding}"));
+    println!("trace {} over {} events", report.hash, report.events);
+    report.findings.is_empty()
 }

@@ -151,13 +151,14 @@ fn run_from(options: &Options, base: u64, workers: usize) -> bool {
         return false;
     }
     let (began, watch) = (Instant::now(), Stopwatch::start_with_children());
-    let told = work_through(&jobs, workers, options.verify);
-    let results: Vec<(&Job, &WorkerReport)> = jobs.iter().zip(&told).collect();
+    let reports = work_through(&jobs, workers, options.verify);
+    let results: Vec<(&Job, &WorkerReport)> = jobs.iter().zip(&reports).collect();
     summary(&results, began.elapsed(), watch.seconds());
-    let failed: Vec<&(&Job, &WorkerReport)> = results.iter().filter(|(_, told)| !told.findings.is_empty()).collect();
-    for (n, (job, told)) in failed.iter().enumerate() {
+    let failed: Vec<&(&Job, &WorkerReport)> =
+        results.iter().filter(|(_, report)| !report.findings.is_empty()).collect();
+    for (n, (job, report)) in failed.iter().enumerate() {
         println!("\n{} seed {} at {} broke a promise:", job.scenario, job.seed, job.level);
-        told.findings.iter().for_each(|finding| println!("  {finding}"));
+        report.findings.iter().for_each(|finding| println!("  {finding}"));
         println!("  again: {}", job.again());
         match bundle::write(&options.bundles, job) {
             Ok(path) => {
@@ -180,8 +181,8 @@ fn run_from(options: &Options, base: u64, workers: usize) -> bool {
 /// Prints the coverage table; returns whether the coverage is sufficient.
 fn covered(results: &[(&Job, &WorkerReport)]) -> bool {
     let mut coverage = Coverage::default();
-    for (job, told) in results {
-        coverage.add(job, &told.sites);
+    for (job, report) in results {
+        coverage.add(job, &report.sites);
     }
     println!("\n{coverage}");
     println!("missed sites fail runs of {WORLDS_FROM}+ seeds (testkit) or {PRODUCT_FROM}+ seeds (product)");
@@ -231,9 +232,9 @@ fn work_through(jobs: &[Job], workers: usize, twice: bool) -> Vec<WorkerReport> 
         for _ in 0..workers.max(1) {
             scope.spawn(|| {
                 while let Some(&i) = order.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let told = if twice { verify::run_twice(&jobs[i]) } else { run_one(&jobs[i]) };
-                    progress.note(&jobs[i], &told);
-                    results.lock().unwrap_or_else(std::sync::PoisonError::into_inner)[i] = told;
+                    let report = if twice { verify::run_twice(&jobs[i]) } else { run_one(&jobs[i]) };
+                    progress.note(&jobs[i], &report);
+                    results.lock().unwrap_or_else(std::sync::PoisonError::into_inner)[i] = report;
                 }
             });
         }
@@ -261,11 +262,11 @@ impl Progress {
         Self { all, began: Instant::now(), so_far: Mutex::new((0, 0, 0)) }
     }
 
-    fn note(&self, job: &Job, told: &WorkerReport) {
+    fn note(&self, job: &Job, report: &WorkerReport) {
         let mut so_far = self.so_far.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         so_far.0 += 1;
-        so_far.1 += usize::from(!told.findings.is_empty());
-        so_far.2 += told.span_ms;
+        so_far.1 += usize::from(!report.findings.is_empty());
+        so_far.2 += report.span_ms;
         let (done, failed, span) = *so_far;
         let took = self.began.elapsed().as_secs_f64().max(0.001);
         let line = format!(
@@ -274,7 +275,7 @@ impl Progress {
             done as f64 / took,
             span as f64 / 1_000.0 / took
         );
-        if !told.findings.is_empty() {
+        if !report.findings.is_empty() {
             // The report comes at the end, which may be an hour away. On a terminal, the progress line is still open.
             let end_of_line = if std::io::stderr().is_terminal() { "\n" } else { "" };
             eprintln!("{end_of_line}failed: {}", job.again());
@@ -298,12 +299,12 @@ impl Progress {
 
 fn summary(results: &[(&Job, &WorkerReport)], took: Duration, on_cores: f64) {
     let mut rows: BTreeMap<(&str, Level), (usize, usize, u64, u64)> = BTreeMap::new();
-    for (job, told) in results {
+    for (job, report) in results {
         let row = rows.entry((&job.scenario, job.level)).or_default();
         row.0 += 1;
-        row.1 += usize::from(!told.findings.is_empty());
-        row.2 += told.span_ms;
-        row.3 += told.events;
+        row.1 += usize::from(!report.findings.is_empty());
+        row.2 += report.span_ms;
+        row.3 += report.events;
     }
     println!("| scenario | level | seeds | failed | virtual time | events |\n|---|---|---|---|---|---|");
     for ((name, level), (seeds, failed, span, events)) in &rows {

@@ -117,8 +117,8 @@ pub(crate) struct Crash {
 }
 
 impl Crash {
-    fn new(told: &[Instant], others: usize, since: Instant) -> Self {
-        let nth = |n: usize| n.checked_sub(1).and_then(|i| told.get(i)).map(|at| at.since(since));
+    fn new(reported_at: &[Instant], others: usize, since: Instant) -> Self {
+        let nth = |n: usize| n.checked_sub(1).and_then(|i| reported_at.get(i)).map(|at| at.since(since));
         Self { first: nth(1), half: nth(others.div_ceil(2)), all: nth(others) }
     }
 
@@ -172,8 +172,8 @@ pub(crate) fn measure(conditions: &Conditions, world: u64) -> Sample {
     let since = sim.now();
     sim.leave(crashes);
     let listeners = nodes - crashes - 1;
-    let told = reports_until(&mut sim, crashes, listeners, |kind| matches!(kind, EventKind::Left(_)));
-    let leave = told.last().filter(|_| told.len() == listeners).map(|at| at.since(since));
+    let reported_at = reports_until(&mut sim, crashes, listeners, |kind| matches!(kind, EventKind::Left(_)));
+    let leave = reported_at.last().filter(|_| reported_at.len() == listeners).map(|at| at.since(since));
     let (false_failed, false_suspected) = mistakes(&sim, crashes);
     let watched = sim.now().since(Instant::ORIGIN);
     let (bytes, datagrams) = (sent.wire as f64 / share, sent.datagrams as f64 / share);
@@ -230,18 +230,18 @@ fn reports_until(
     such: impl Fn(&EventKind) -> bool,
 ) -> Vec<Instant> {
     let name = name_of(subject);
-    let (mut seen, mut told) = (sim.trace().len(), BTreeMap::new());
+    let (mut seen, mut first_reports) = (sim.trace().len(), BTreeMap::new());
     let until = sim.now() + TIMEOUT;
-    while told.len() < wanted && sim.now() < until {
+    while first_reports.len() < wanted && sim.now() < until {
         sim.run_for(Duration::from_millis(10));
         for reported in &sim.trace()[seen..] {
             if such(&reported.kind) && reported.kind.node() == Some(&name) && reported.by != subject {
-                told.entry(reported.by).or_insert(reported.at);
+                first_reports.entry(reported.by).or_insert(reported.at);
             }
         }
         seen = sim.trace().len();
     }
-    let mut times: Vec<Instant> = told.into_values().collect();
+    let mut times: Vec<Instant> = first_reports.into_values().collect();
     times.sort_unstable();
     times
 }

@@ -83,12 +83,12 @@ impl<'a> Processes<'a> {
         let file = self.dir.join(format!("attempt-{number}.json"));
         Saved::new(self.saved.level, self.saved.seed, scenario.clone()).save(&file).map_err(|e| e.to_string())?;
         let began = Instant::now();
-        let told = run_one(&Job { schedule: Some(file.clone()), ..self.job.clone() });
+        let report = run_one(&Job { schedule: Some(file.clone()), ..self.job.clone() });
         let passed = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.spent_ms.fetch_add(told.cpu_ms.unwrap_or(passed).max(1), Ordering::Relaxed);
+        self.spent_ms.fetch_add(report.cpu_ms.unwrap_or(passed).max(1), Ordering::Relaxed);
         // A leftover file next to the result does no harm.
         let _ = std::fs::remove_file(&file);
-        Ok(told.findings)
+        Ok(report.findings)
     }
 }
 

@@ -22,7 +22,7 @@ pub(crate) fn run_one_with(job: &Job, log: &str) -> WorkerReport {
     };
     let text = String::from_utf8_lossy(&output.stdout);
     match text.lines().last().map(serde_json::from_str) {
-        Some(Ok(told)) => told,
+        Some(Ok(report)) => report,
         _ => failed(format!("the worker ended with {}: {}", output.status, tail(&output.stderr))),
     }
 }

@@ -13,10 +13,10 @@ pub(crate) fn run_twice(job: &Job) -> WorkerReport {
         return first;
     }
     let what = first_difference(job, &first, &second);
-    let mut told = first;
-    told.findings.extend(second.findings);
-    told.findings.push(what);
-    told
+    let mut report = first;
+    report.findings.extend(second.findings);
+    report.findings.push(what);
+    report
 }
 
 fn first_difference(job: &Job, first: &WorkerReport, second: &WorkerReport) -> String {

@@ -148,8 +148,8 @@ pub(crate) fn work(job: &Job) -> ExitCode {
             eprintln!("error: the picture cannot be written to {}: {error}", file.display());
         }
     }
-    let told = tell(outcome, &trace);
-    match serde_json::to_string(&told) {
+    let report = report_of(outcome, &trace);
+    match serde_json::to_string(&report) {
         Ok(line) => println!("{line}"),
         Err(error) => {
             eprintln!("error: the outcome cannot be written: {error}");
@@ -161,7 +161,7 @@ pub(crate) fn work(job: &Job) -> ExitCode {
 
 /// Runs a scenario with all checks.
 pub(crate) fn play(scenario: &Scenario, level: Level, seed: u64, planted: Option<&str>, trace: &Trace) -> WorkerReport {
-    tell(run_configured(scenario, level, seed, trace.clone(), planting(planted)), trace)
+    report_of(run_configured(scenario, level, seed, trace.clone(), planting(planted)), trace)
 }
 
 /// A function that plants a bug in the settings of every node.
@@ -179,7 +179,7 @@ fn plant(name: &str, config: &mut ClusterConfig) {
 #[cfg(not(feature = "planted"))]
 const fn plant(_name: &str, _config: &mut ClusterConfig) {}
 
-fn tell(outcome: Outcome, trace: &Trace) -> WorkerReport {
+fn report_of(outcome: Outcome, trace: &Trace) -> WorkerReport {
     let Outcome { findings, hash, events, reports, peers, span, left_out } = outcome;
     let mut findings: Vec<String> = findings.iter().map(ToString::to_string).collect();
     let sites = catalogue();
@@ -212,8 +212,8 @@ fn tell(outcome: Outcome, trace: &Trace) -> WorkerReport {
 
 /// The CPU time of this process so far, in its first thread, which does the work. Linux reports nanoseconds.
 fn cpu_ms() -> Option<u64> {
-    let told = std::fs::read_to_string("/proc/self/schedstat").ok()?;
-    Some(told.split_whitespace().next()?.parse::<u64>().ok()? / 1_000_000)
+    let schedstat = std::fs::read_to_string("/proc/self/schedstat").ok()?;
+    Some(schedstat.split_whitespace().next()?.parse::<u64>().ok()? / 1_000_000)
 }
 
 /// Formats every log line and drops it: if logging affects the run, the trace shows it.
@@ -259,8 +259,8 @@ fn watch(trace: Trace) {
             // A world of engines has no trace, so only the overall limit applies.
             if (now == last && now.0 > 0) || LIVELOCK * looks >= TIMEOUT {
                 let what = format!("livelock: the world does not end, and is at {} ms of virtual time", now.1);
-                let told = WorkerReport { findings: vec![what], events: now.0, ..WorkerReport::default() };
-                if let Ok(line) = serde_json::to_string(&told) {
+                let report = WorkerReport { findings: vec![what], events: now.0, ..WorkerReport::default() };
+                if let Ok(line) = serde_json::to_string(&report) {
                     println!("{line}");
                 }
                 std::process::exit(0);

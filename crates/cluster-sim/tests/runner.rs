@@ -104,7 +104,7 @@ fn the_runner_explains_why_it_cannot_run_its_input() {
 
 /// Every command that reads a file reports an error in it with the file's name, the position, and what to do.
 #[test]
-fn a_schedule_that_cannot_be_played_is_said_to_be_so() {
+fn a_schedule_that_cannot_be_played_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let scenario = cluster_testkit::scenario::entry("crash-one").unwrap().scenario(3);
     let good = serde_json::json!({ "version": 1, "level": "L1", "seed": 3, "scenario": scenario });

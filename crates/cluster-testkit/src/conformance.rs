@@ -183,9 +183,9 @@ async fn revoked(pair: Pair) {
             Err(other) => panic!("{other}"),
         }
     };
-    let (told, accepted) = tokio::join!(dial, accept);
+    let (dial_error, accepted) = tokio::join!(dial, accept);
     let by_peer = |side| move |e: &ConnectionError| matches!(e, ConnectionError::Certificate { side: s, fault: CertificateFault::Revoked, .. } if *s == side);
-    assert!(by_peer(Side::Peer)(&told), "{told}");
+    assert!(by_peer(Side::Peer)(&dial_error), "{dial_error}");
     assert!(accepted.is_err());
     // Revoked at the dialling side.
     pair.far.revoke(Arc::new(Revocations::none()));

@@ -90,7 +90,7 @@ pub(crate) struct Process {
     /// The values that its system has exposed.
     pub(crate) exposed: Values,
     /// Whether the process was told to stop. Errors of its system after that are not findings.
-    pub(crate) told_to_stop: Arc<AtomicBool>,
+    pub(crate) asked_to_stop: Arc<AtomicBool>,
     /// All tasks of the node: endpoint, loop and links.
     pub(crate) node: Gate,
     /// The tasks that the world runs as the node's owner: joining, stopping, sending transfers.

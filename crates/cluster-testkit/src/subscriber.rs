@@ -68,7 +68,7 @@ impl Subscriber {
         let known = |node: &NodeId| table.member(node.as_str());
         for (node, member) in self.members.iter().filter(|(node, _)| **node != self.own) {
             let held = known(node);
-            let same = held.is_some_and(|held| told(held) == told(member));
+            let same = held.is_some_and(|held| announced(held) == announced(member));
             if !same {
                 all.push(format!("a subscriber has {member:?}, the node holds {held:?}"));
             }
@@ -82,7 +82,7 @@ impl Subscriber {
 
 /// The part of a member that events report. A refutation may raise the incarnation of a member that this node never
 /// suspected, which is no transition. Neither is a new number for the same metadata.
-fn told(member: &Member) -> (State, Life, SocketAddr, &Metadata) {
+fn announced(member: &Member) -> (State, Life, SocketAddr, &Metadata) {
     let Claim { state, life, addr, .. } = member.claim;
     (state, life, addr, &member.metadata)
 }

@@ -158,12 +158,12 @@ impl Facts {
         let Some(stated) = &self.0 else { return bytes };
         let (fabric, application) = (stated.features.fabric_bits(), stated.features.application_bits());
         let fields = [fabric, application, stated.back_within_s];
-        let said = if stated.rest.is_empty() {
+        let field_count = if stated.rest.is_empty() {
             fields.iter().rposition(|field| *field != 0).map_or(0, |last| last + 1).max(1)
         } else {
             fields.len()
         };
-        fields[..said].iter().for_each(|field| put_varint(&mut bytes, *field));
+        fields[..field_count].iter().for_each(|field| put_varint(&mut bytes, *field));
         bytes.extend_from_slice(&stated.rest);
         bytes
     }

@@ -70,7 +70,7 @@ const LONG: [&str; 4] = [
     "measured",
     "a_full_disk_costs_one_node_until_there_is_room",
     "a_leader_that_stood_still_says_nothing_old",
-    "the_group_carries_on_without_a_node_cut_off_in_any_way",
+    "the_group_carries_on_without_a_node_that_is_isolated_deaf_or_mute",
 ];
 
 /// A stage with the tests to run.

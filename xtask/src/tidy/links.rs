@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_are_told_from_what_looks_like_them() {
+    fn links_are_distinguished_from_what_looks_like_them() {
         let text = "[a](a.md) and [b](sub/b.md#part), [c](https://example.org/c.md), [d](#here)\n```\n[e](e.md)\n```\n[f](f.md)";
         assert_eq!(links(text).collect::<Vec<_>>(), [(1, "a.md"), (1, "sub/b.md"), (5, "f.md")]);
     }

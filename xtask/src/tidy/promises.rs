@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_is_told_from_text_and_from_what_only_looks_like_one() {
+    fn a_row_is_distinguished_from_text_that_looks_like_one() {
         assert_eq!(read("| INC-1 | held | `a` `b` |"), Line::Row(["INC-1", "held", "`a` `b`"]));
         assert_eq!(read("| NAME-PING | open | |"), Line::Row(["NAME-PING", "open", ""]));
         for text in ["", "# Promises", "One row, `a | b`.", "| id | held or open | test |", "|---|:--|--:|"] {

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_word_about_a_node_counts() {
+    fn the_last_report_about_a_node_counts() {
         let mut queue = Queue::default();
         queue.push(suspect(1));
         queue.push(suspect(2));
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_waits_and_comes_before_what_was_told() {
+    fn what_does_not_fit_waits_and_comes_before_what_was_sent() {
         let mut queue = Queue::default();
         (1..=4).for_each(|node| queue.push(suspect(node)));
         let len = suspect(1).len() + 2;

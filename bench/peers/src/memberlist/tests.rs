@@ -111,7 +111,7 @@ fn a_crash_is_declared_by_all_after_the_suspicion_for_their_number() {
 /// Checks what the others say about the deaf node. It may itself declare one of them failed, because it missed the
 /// refutation.
 #[test]
-fn who_is_deaf_for_a_moment_refutes_what_was_said() {
+fn a_node_that_is_deaf_for_a_moment_refutes_the_suspicion() {
     let mut world = world(16, true);
     world.run_for(5 * SECOND);
     world.deafen(&[3]);

@@ -81,13 +81,13 @@ pub(super) struct LeaveBody {
     restart_within_ms: Option<u64>,
 }
 
-pub(super) async fn leave(State(shared): State<Shared>, told: Bytes) -> Answer<StatusCode> {
-    let told: LeaveBody = match &told[..] {
+pub(super) async fn leave(State(shared): State<Shared>, payload: Bytes) -> Answer<StatusCode> {
+    let payload: LeaveBody = match &payload[..] {
         [] => LeaveBody::default(),
-        told => serde_json::from_slice(told)
+        payload => serde_json::from_slice(payload)
             .map_err(|e| wrong(format!("{e}; send nothing, or {{\"restart_within_ms\": MS}}")))?,
     };
-    let restart_within = told.restart_within_ms.map(Duration::from_millis);
+    let restart_within = payload.restart_within_ms.map(Duration::from_millis);
     // Fails only if the agent is leaving already.
     let _ = shared.parts.leave.send(Some(Leave { restart_within }));
     Ok(StatusCode::ACCEPTED)
@@ -96,16 +96,16 @@ pub(super) async fn leave(State(shared): State<Shared>, told: Bytes) -> Answer<S
 /// 200 while the process works at all.
 pub(super) async fn healthz(State(cluster): State<Cluster>) -> Response {
     let health = cluster.health().await;
-    told(&cluster, health.is_live(), &health)
+    health_response(&cluster, health.is_live(), &health)
 }
 
 /// 200 while the node takes part in its cluster.
 pub(super) async fn readyz(State(cluster): State<Cluster>) -> Response {
     let health = cluster.health().await;
-    told(&cluster, health.is_ready(), &health)
+    health_response(&cluster, health.is_ready(), &health)
 }
 
-fn told(cluster: &Cluster, healthy: bool, health: &Health) -> Response {
+fn health_response(cluster: &Cluster, healthy: bool, health: &Health) -> Response {
     let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let answer = json!({
         "node": cluster.node().as_str(),
@@ -186,18 +186,19 @@ impl MessageBody {
     }
 }
 
-fn body(told: Result<Json<MessageBody>, JsonRejection>) -> Answer<MessageBody> {
-    let Json(told) = told.map_err(|e| wrong(format!("{}; send {{\"node\": NAME, \"text\": TEXT}}", e.body_text())))?;
-    Ok(told)
+fn body(payload: Result<Json<MessageBody>, JsonRejection>) -> Answer<MessageBody> {
+    let Json(payload) =
+        payload.map_err(|e| wrong(format!("{}; send {{\"node\": NAME, \"text\": TEXT}}", e.body_text())))?;
+    Ok(payload)
 }
 
 pub(super) async fn send(
     State(shared): State<Shared>,
-    told: Result<Json<MessageBody>, JsonRejection>,
+    payload: Result<Json<MessageBody>, JsonRejection>,
 ) -> Answer<Json<Value>> {
-    let told = body(told)?;
-    let (node, timeout, priority) = (parse(&told.node)?, told.timeout(), told.priority()?);
-    let message = Message::of(&Text(told.text)).map_err(wrong)?.with_priority(priority).with_time_to_live(timeout);
+    let payload = body(payload)?;
+    let (node, timeout, priority) = (parse(&payload.node)?, payload.timeout(), payload.priority()?);
+    let message = Message::of(&Text(payload.text)).map_err(wrong)?.with_priority(priority).with_time_to_live(timeout);
     let ticket = shared.cluster.send(&node, message).await.map_err(|e| failed(&e))?;
     let outcome = tokio::time::timeout(timeout, ticket).await;
     match outcome {
@@ -212,13 +213,13 @@ pub(super) async fn send(
 
 pub(super) async fn request(
     State(shared): State<Shared>,
-    told: Result<Json<MessageBody>, JsonRejection>,
+    payload: Result<Json<MessageBody>, JsonRejection>,
 ) -> Answer<Json<Value>> {
-    let told = body(told)?;
-    let (node, timeout) = (parse(&told.node)?, told.timeout());
-    told.priority()?;
+    let payload = body(payload)?;
+    let (node, timeout) = (parse(&payload.node)?, payload.timeout());
+    payload.priority()?;
     let started = tokio::time::Instant::now();
-    let reply = shared.cluster.ask(&node, &Echo(told.text), timeout).await.map_err(|e| failed(&e))?;
+    let reply = shared.cluster.ask(&node, &Echo(payload.text), timeout).await.map_err(|e| failed(&e))?;
     let took = micros(started.elapsed());
     Ok(Json(json!({ "reply": reply, "took_us": took })))
 }

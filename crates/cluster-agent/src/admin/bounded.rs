@@ -91,11 +91,11 @@ impl BoundedListener {
     /// The next connection. If the system refuses one, for example because the process has no descriptors left, this
     /// logs an error and retries until it succeeds.
     async fn next(&self) -> Box<dyn Stream> {
-        let mut told = false;
+        let mut has_warned = false;
         loop {
             match self.listener.accept().await {
                 Ok(accepted) => {
-                    if told {
+                    if has_warned {
                         tracing::warn!("accepting connections on the admin address again");
                     }
                     return accepted;
@@ -103,9 +103,9 @@ impl BoundedListener {
                 // The client has gone away.
                 Err(error) if is_of_the_caller(&error) => {}
                 Err(error) => {
-                    if !told {
+                    if !has_warned {
                         tracing::error!(%error, "cannot accept connections on the admin address; retrying every 100 ms");
-                        told = true;
+                        has_warned = true;
                     }
                     tokio::time::sleep(AGAIN).await;
                 }

@@ -15,9 +15,9 @@ use super::{Shared, answers};
 use crate::{logging, reload};
 
 /// The body of a request. If it is invalid, the error shows what to send.
-fn told<T>(told: Result<Json<T>, JsonRejection>, like: &str) -> Answer<T> {
-    let Json(told) = told.map_err(|e| wrong(format!("{}; send {like}", e.body_text())))?;
-    Ok(told)
+fn json_body<T>(extracted: Result<Json<T>, JsonRejection>, like: &str) -> Answer<T> {
+    let Json(body) = extracted.map_err(|e| wrong(format!("{}; send {like}", e.body_text())))?;
+    Ok(body)
 }
 
 #[derive(Debug, Deserialize)]
@@ -31,7 +31,7 @@ pub(super) async fn join(
     State(shared): State<Shared>,
     seeds: Result<Json<Seeds>, JsonRejection>,
 ) -> Answer<Json<Value>> {
-    let Seeds { seeds } = told(seeds, r#"{"seeds": ["HOST:PORT"]}"#)?;
+    let Seeds { seeds } = json_body(seeds, r#"{"seeds": ["HOST:PORT"]}"#)?;
     if seeds.is_empty() {
         return Err(wrong("no seed was given"));
     }
@@ -55,7 +55,7 @@ pub(super) async fn forget(
     State(shared): State<Shared>,
     whom: Result<Json<ForgetBody>, JsonRejection>,
 ) -> Answer<StatusCode> {
-    let ForgetBody { node } = told(whom, r#"{"node": NAME}"#)?;
+    let ForgetBody { node } = json_body(whom, r#"{"node": NAME}"#)?;
     let node = node.parse().map_err(wrong)?;
     shared.cluster.forget(&node).await.map_err(|e| match e {
         ForgetError::Unknown { .. } => Refused::new(StatusCode::NOT_FOUND, e),
@@ -76,7 +76,7 @@ pub(super) async fn change_metadata(
     State(shared): State<Shared>,
     changes: Result<Json<Changes>, JsonRejection>,
 ) -> Answer<Json<Value>> {
-    let Changes { meta } = told(changes, r#"{"meta": {"KEY": "VALUE", "OTHER": null}}"#)?;
+    let Changes { meta } = json_body(changes, r#"{"meta": {"KEY": "VALUE", "OTHER": null}}"#)?;
     if !meta.is_empty() {
         shared.cluster.change_metadata(meta).await.map_err(wrong)?;
     }
@@ -95,7 +95,7 @@ pub(super) async fn broadcast(
     State(shared): State<Shared>,
     words: Result<Json<TextBody>, JsonRejection>,
 ) -> Answer<StatusCode> {
-    let TextBody { text } = told(words, r#"{"text": TEXT}"#)?;
+    let TextBody { text } = json_body(words, r#"{"text": TEXT}"#)?;
     shared.cluster.broadcast(text).await.map_err(wrong)?;
     Ok(StatusCode::ACCEPTED)
 }
@@ -108,7 +108,7 @@ pub(super) struct Levels {
 
 /// Changes the log levels from now on.
 pub(super) async fn log(levels: Result<Json<Levels>, JsonRejection>) -> Answer<Json<Value>> {
-    let Levels { levels } = told(levels, r#"{"levels": "info,cluster_pool=debug"}"#)?;
+    let Levels { levels } = json_body(levels, r#"{"levels": "info,cluster_pool=debug"}"#)?;
     logging::change(&levels).map_err(wrong)?;
     Ok(Json(json!({ "levels": levels })))
 }

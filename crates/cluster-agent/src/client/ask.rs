@@ -51,8 +51,8 @@ impl Answer {
 }
 
 fn refused(status: StatusCode, body: &[u8]) -> Failure {
-    let told: Option<Value> = serde_json::from_slice(body).ok();
-    let reason = told.as_ref().and_then(|told| told["error"].as_str());
+    let response: Option<Value> = serde_json::from_slice(body).ok();
+    let reason = response.as_ref().and_then(|response| response["error"].as_str());
     Failure::new(reason.map_or_else(|| format!("the agent answers {status}"), str::to_owned))
 }
 

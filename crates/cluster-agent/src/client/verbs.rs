@@ -16,13 +16,13 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) async fn join(agent: &Agent, args: JoinArgs) -> Result<(), Failure> {
     let seeds: Vec<String> = args.seeds.iter().map(ToString::to_string).collect();
     let ask = AdminRequest::post("/join", Some(json!({ "seeds": seeds }))).with_timeout(JOIN_TIMEOUT);
-    let told: Value = parsed(&ask.of(agent).await?.success()?)?;
-    print(&format!("joined through {}\n", told["through"].as_str().unwrap_or("a member")))
+    let response: Value = parsed(&ask.of(agent).await?.success()?)?;
+    print(&format!("joined through {}\n", response["through"].as_str().unwrap_or("a member")))
 }
 
 pub(crate) async fn forget(agent: &Agent, args: ForgetArgs) -> Result<(), Failure> {
-    let told = json!({ "node": args.node.as_str() });
-    AdminRequest::post("/forget", Some(told)).of(agent).await?.success()?;
+    let payload = json!({ "node": args.node.as_str() });
+    AdminRequest::post("/forget", Some(payload)).of(agent).await?.success()?;
     print(&format!("{} is forgotten; the others hear of it within half a minute\n", args.node))
 }
 
@@ -38,20 +38,20 @@ pub(crate) async fn meta(agent: &Agent, args: MetaArgs) -> Result<(), Failure> {
 }
 
 pub(crate) async fn broadcast(agent: &Agent, args: BroadcastArgs) -> Result<(), Failure> {
-    let told = json!({ "text": args.text });
-    AdminRequest::post("/broadcast", Some(told)).of(agent).await?.success()?;
+    let payload = json!({ "text": args.text });
+    AdminRequest::post("/broadcast", Some(payload)).of(agent).await?.success()?;
     print("broadcast to all members (no acknowledgements expected)\n")
 }
 
 pub(crate) async fn log(agent: &Agent, args: LogArgs) -> Result<(), Failure> {
-    let told = json!({ "levels": args.levels });
-    AdminRequest::post("/log", Some(told)).of(agent).await?.success()?;
+    let payload = json!({ "levels": args.levels });
+    AdminRequest::post("/log", Some(payload)).of(agent).await?.success()?;
     print(&format!("the log level is {} until the agent exits\n", args.levels))
 }
 
 pub(crate) async fn reload(agent: &Agent) -> Result<(), Failure> {
-    let told: Value = parsed(&AdminRequest::post("/reload", None).of(agent).await?.success()?)?;
-    print(if told["new"] == true { "reloaded: the changes are in effect\n" } else { "reloaded: no changes\n" })
+    let response: Value = parsed(&AdminRequest::post("/reload", None).of(agent).await?.success()?)?;
+    print(if response["new"] == true { "reloaded: the changes are in effect\n" } else { "reloaded: no changes\n" })
 }
 
 /// The routes that a debug bundle saves, and their files. The doctor comes last, because it causes events itself.

@@ -71,8 +71,8 @@ impl Agent {
                     Ok(None) | Err(_) => Value::Null,
                 };
                 let end = line.is_null();
-                let told = heard.send(Heard { agent: place, at: Instant::now(), line }).await;
-                if end || told.is_err() {
+                let sent = heard.send(Heard { agent: place, at: Instant::now(), line }).await;
+                if end || sent.is_err() {
                     return;
                 }
             }

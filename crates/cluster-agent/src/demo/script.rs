@@ -69,8 +69,8 @@ impl Ledger {
     /// reported it.
     fn report_span(&self, reporters: &BTreeSet<usize>, event: &str, node: &str) -> Option<(Instant, Instant)> {
         let first = |reporter: &usize| {
-            let said = |r: &&(usize, String, String, Instant)| r.0 == *reporter && r.1 == event && r.2 == node;
-            self.reports.iter().find(said).map(|report| report.3)
+            let is_wanted = |r: &&(usize, String, String, Instant)| r.0 == *reporter && r.1 == event && r.2 == node;
+            self.reports.iter().find(is_wanted).map(|report| report.3)
         };
         let times: Vec<Instant> = reporters.iter().map(first).collect::<Option<_>>()?;
         Some((*times.iter().min()?, *times.iter().max()?))
@@ -221,11 +221,11 @@ impl DemoRun {
         let name = self.agents[place].name.clone();
         self.say(&format!("telling {name} to leave (SIGTERM)"));
         self.ledger.ending.insert(place);
-        let told = Instant::now();
+        let asked_at = Instant::now();
         self.agents[place].signal(Signal::TERM);
         let others: BTreeSet<usize> = (0..place).collect();
         let (_, last) = self.await_reports(&others, "left", &name, LEAVE_TIMEOUT).await?;
-        let took = millis(last - told);
+        let took = millis(last - asked_at);
         self.agents[place].wait(LEAVE_TIMEOUT).await.map_err(Failure::new)?;
         self.say(&format!("{name} left and ended; everybody saw it after {took} ms"));
         Ok(took)

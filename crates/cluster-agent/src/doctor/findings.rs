@@ -110,10 +110,10 @@ fn silent(examinees: &[Examinee]) -> Vec<Finding> {
 
 /// Problems that agents report about themselves, grouped, because several may have the same one.
 fn own_problems(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
-    let mut told: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut by_problem: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (node, answer) in answers {
         for problem in &answer.checkup.problems {
-            told.entry(problem).or_default().push((*node).to_owned());
+            by_problem.entry(problem).or_default().push((*node).to_owned());
         }
     }
     let finding = |(what, nodes): (&str, Vec<String>)| Finding {
@@ -122,7 +122,7 @@ fn own_problems(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
         what: what.to_owned(),
         remedy: String::new(),
     };
-    told.into_iter().map(finding).collect()
+    by_problem.into_iter().map(finding).collect()
 }
 
 /// Agents whose clocks are far from the median.
@@ -149,10 +149,10 @@ fn clocks(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
 
 /// Settings that must be the same on all agents, but differ.
 fn settings(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
-    let mut told: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
+    let mut by_setting: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     for (node, answer) in answers {
         for (name, value) in &answer.checkup.settings {
-            told.entry(name).or_default().entry(value).or_default().push(node);
+            by_setting.entry(name).or_default().entry(value).or_default().push(node);
         }
     }
     let differs = |(name, values): (&str, BTreeMap<&str, Vec<&str>>)| {
@@ -173,23 +173,23 @@ fn settings(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
             remedy: "give all agents the same --profile, and the same [membership] in their files".into(),
         })
     };
-    told.into_iter().filter_map(differs).collect()
+    by_setting.into_iter().filter_map(differs).collect()
 }
 
 /// Members that have answered, although others do not see them as alive.
 fn disputed(answers: &BTreeMap<&str, &Answer>, states: &States) -> Vec<Finding> {
     let mut found = Vec::new();
     for node in answers.keys() {
-        let mut told: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut by_state: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (by, answer) in answers {
             let state = answer.checkup.sees.iter().find(|sight| sight.node == **node);
             match state.map(|sight| &sight.state).or(states.get(*node)).map(String::as_str) {
                 Some("alive") => {}
-                Some(state) => told.entry(state).or_default().push(by),
-                None => told.entry("unknown").or_default().push(by),
+                Some(state) => by_state.entry(state).or_default().push(by),
+                None => by_state.entry("unknown").or_default().push(by),
             }
         }
-        found.extend(told.into_iter().map(|(state, by)| Finding {
+        found.extend(by_state.into_iter().map(|(state, by)| Finding {
             level: Level::Problem,
             nodes: vec![(*node).to_owned()],
             what: format!("{state} at {}, but it answers here", some(&by)),
@@ -258,12 +258,13 @@ fn drops(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
 }
 
 fn versions(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
-    let mut told: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    answers.iter().for_each(|(node, answer)| told.entry(&answer.checkup.version).or_default().push(node));
-    let words: Vec<String> = told.iter().map(|(version, nodes)| format!("{version} at {}", some(nodes))).collect();
-    (told.len() > 1).then(|| Finding {
+    let mut by_version: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    answers.iter().for_each(|(node, answer)| by_version.entry(&answer.checkup.version).or_default().push(node));
+    let words: Vec<String> =
+        by_version.iter().map(|(version, nodes)| format!("{version} at {}", some(nodes))).collect();
+    (by_version.len() > 1).then(|| Finding {
         level: Level::Note,
-        nodes: told.values().flatten().map(|node| (*node).to_owned()).collect(),
+        nodes: by_version.values().flatten().map(|node| (*node).to_owned()).collect(),
         what: format!("several versions: {}", words.join(", ")),
         remedy:
             "they are compatible; features that need every member's support stay off until the last one is upgraded"
@@ -319,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn each_trouble_alone_is_said_with_its_remedy() {
+    fn each_problem_alone_is_reported_with_its_remedy() {
         assert_eq!(of(&healthy()), []);
         assert_eq!(of(&[]), []);
         type Trouble = fn(&mut [Examinee]);

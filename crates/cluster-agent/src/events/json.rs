@@ -184,9 +184,9 @@ fn in_snapshot(member: &Member) -> Value {
 
 fn phase(report: &PhaseReport) -> Value {
     let mut phase = json!({ "phase": report.phase.as_str(), "ms": millis(report.took), "ok": report.ok });
-    if let Some((heard, told)) = report.acks {
-        phase["acks"] = json!(heard);
-        phase["told"] = json!(told);
+    if let Some((acknowledged, asked)) = report.acks {
+        phase["acks"] = json!(acknowledged);
+        phase["told"] = json!(asked);
     }
     phase
 }

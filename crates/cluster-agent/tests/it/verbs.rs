@@ -13,7 +13,7 @@ fn told(args: &[&str]) -> String {
 }
 
 #[test]
-fn agents_are_joined_renamed_told_and_looked_into_while_they_run() {
+fn running_agents_are_joined_relabelled_messaged_and_inspected() {
     let site = Site::new("prod");
     let admin = ["--admin", "127.0.0.1:0"];
     let mut agents: Vec<_> = ["a", "b"].map(|name| site.agent(name, &admin).ready()).into();

@@ -71,7 +71,7 @@ fn phi_eight_is_at_the_silence_that_the_page_says() {
 proptest! {
     /// For any heartbeat pattern: the node is not overdue at `quiet_until`, and is overdue soon after it.
     #[test]
-    fn nobody_is_overdue_before_it_is_said(
+    fn no_member_is_overdue_before_quiet_until(
         gaps in prop::collection::vec(0.01_f64..4.0, 0..40), period in 0.5_f64..20.0,
     ) {
         let mut detector = detector().with_period(Duration::from_secs_f64(period)).unwrap();

@@ -353,7 +353,7 @@ impl ProbePlan for RingPlan {
     }
 
     fn note_given_turn(&mut self, now: Instant, subject: &NodeId, turn_in: Duration) {
-        self.turns.tell(now, subject, turn_in, self.period);
+        self.turns.assign(now, subject, turn_in, self.period);
     }
 
     fn turn_of(&self, now: Instant, observer: &NodeId) -> Option<Duration> {

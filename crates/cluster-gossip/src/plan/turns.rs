@@ -77,7 +77,7 @@ impl Turns {
 
     /// Applies what a subject says about its next turn, within bounds: it can ask neither to be flooded with probes nor
     /// to be left alone.
-    pub(super) fn tell(&mut self, now: Instant, subject: &NodeId, turn_in: Duration, period: Duration) {
+    pub(super) fn assign(&mut self, now: Instant, subject: &NodeId, turn_in: Duration, period: Duration) {
         if let Some(at) = self.find(subject) {
             let bounded = turn_in.clamp(period / 2, (self.turns[at].spacing * 2).max(period));
             self.set(at, now + bounded);
@@ -152,12 +152,12 @@ mod tests {
     #[test]
     fn a_subject_moves_its_turn_within_bounds() {
         let mut turns = two();
-        turns.tell(at(1_000), &node("a"), Duration::from_millis(1_700), PERIOD);
-        turns.tell(at(1_000), &node("b"), Duration::ZERO, PERIOD);
-        turns.tell(at(1_000), &node("stranger"), Duration::ZERO, PERIOD);
+        turns.assign(at(1_000), &node("a"), Duration::from_millis(1_700), PERIOD);
+        turns.assign(at(1_000), &node("b"), Duration::ZERO, PERIOD);
+        turns.assign(at(1_000), &node("stranger"), Duration::ZERO, PERIOD);
         assert_eq!(turns.take(at(1_500)), Some(node("b")), "not before half a period");
         assert_eq!(turns.take(at(2_700)), Some(node("a")));
-        turns.tell(at(3_000), &node("a"), Duration::MAX, PERIOD);
+        turns.assign(at(3_000), &node("a"), Duration::MAX, PERIOD);
         turns.remove(&node("b"));
         assert_eq!(turns.next(), Some(at(7_000)), "no later than two spacings");
         assert_eq!(turns.spacing(&node("a")), Some(PERIOD * 2));

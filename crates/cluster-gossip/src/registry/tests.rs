@@ -74,7 +74,7 @@ fn a_change_of_address_or_metadata_is_an_update() {
 
 /// The claim that announces new metadata arrives before the metadata.
 #[test]
-fn metadata_have_the_version_they_were_said_with() {
+fn metadata_have_the_version_they_were_announced_with() {
     let registry = registry();
     let shown = || {
         let table = registry.snapshot();

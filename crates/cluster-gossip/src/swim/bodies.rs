@@ -111,8 +111,9 @@ impl Swim {
             self.bodies.again = if self.view.lacking().is_empty() { Instant::END } else { now + self.bodies.pause };
             self.bodies.soon = Instant::END;
         } else if now >= self.bodies.soon {
-            let told = self.bodies.sources.keys().filter(|node| self.view.lacking().contains(*node)).cloned().collect();
-            self.ask_for_bodies(told);
+            let announced =
+                self.bodies.sources.keys().filter(|node| self.view.lacking().contains(*node)).cloned().collect();
+            self.ask_for_bodies(announced);
             self.bodies.soon = Instant::END;
             self.ask_for_bodies_soon(now);
         }

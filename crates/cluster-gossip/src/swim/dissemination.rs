@@ -67,13 +67,13 @@ impl Swim {
             DatagramKind::Ping if self.links.contains_key(to) => self.reputation.note_asked(now, to, seq),
             _ => {}
         }
-        let (told, broadcasts) = self.send_filled(now, to, kind, seq, target);
-        if told.is_empty() && self.user_broadcasts.is_empty() {
+        let (sent, broadcasts) = self.send_filled(now, to, kind, seq, target);
+        if sent.is_empty() && self.user_broadcasts.is_empty() {
             return;
         }
         let limit = transmissions(self.view.live() + 1);
         self.user_broadcasts.note_sent(&broadcasts, limit + BROADCASTS_MORE);
-        for news in &told {
+        for news in &sent {
             self.queue.note_sent(news, limit);
         }
     }
@@ -88,9 +88,9 @@ impl Swim {
         seq: u64,
         target: Option<&NodeId>,
     ) -> (Vec<News>, Vec<BroadcastId>) {
-        let (mut told, mut votes) = (Vec::new(), Vec::new());
+        let (mut sent, mut votes) = (Vec::new(), Vec::new());
         if !self.links.contains_key(to) {
-            return (told, Vec::new());
+            return (sent, Vec::new());
         }
         let mut writer = self.writer(now, to, kind, seq, target);
         // A member that is suspected or considered gone is told so in every datagram, until it has refuted it.
@@ -111,7 +111,7 @@ impl Swim {
                 break;
             }
             let by_silence = update.vote.is_some_and(|vote| !vote.ended);
-            if by_silence { &mut votes } else { &mut told }.push(news.clone());
+            if by_silence { &mut votes } else { &mut sent }.push(news.clone());
             if buggify!(sites::SMALL_DATAGRAM) {
                 break;
             }
@@ -125,7 +125,7 @@ impl Swim {
         if kind != DatagramKind::Gossip || writer.has_news() {
             self.emit(Output::Datagram { to: to.clone(), bytes: writer.finish() });
         }
-        (told, broadcasts)
+        (sent, broadcasts)
     }
 
     /// A message with what this node says about itself, and without news.
@@ -149,18 +149,18 @@ impl Swim {
 
     /// Adds user broadcasts after the news of members. Returns those that count as sent.
     fn push_broadcasts(&self, writer: &mut DatagramWriter, to: &NodeId) -> Vec<BroadcastId> {
-        let mut told = Vec::new();
+        let mut sent = Vec::new();
         if self.user_broadcasts.is_empty() {
-            return told;
+            return sent;
         }
         for broadcast in self.user_broadcasts.next() {
             // The origin knows its own broadcast, so this counts as sent.
             if broadcast.id.origin != *to && !writer.push_broadcast(broadcast) {
                 break;
             }
-            told.push(broadcast.id.clone());
+            sent.push(broadcast.id.clone());
         }
-        told
+        sent
     }
 
     /// Sends a small message to all members by gossip. Delivery is best effort: each member receives it at most once,
@@ -220,8 +220,8 @@ impl Swim {
                 (node != to || !same_life).then_some(word)
             }
             News::Vote { subject, accuser } if subject != to && accuser != to && !self.queue.is_held_by(news, to) => {
-                let told = self.vote_of(subject, accuser, now);
-                let (vote, proof) = told.filter(|(vote, proof)| {
+                let held_vote = self.vote_of(subject, accuser, now);
+                let (vote, proof) = held_vote.filter(|(vote, proof)| {
                     // This node may send its own vote unsigned, over its own link.
                     vote.accuser == self.own.node || self.can_relay(proof.as_ref())
                 })?;
@@ -252,7 +252,7 @@ impl Swim {
     }
 
     /// Sends one member the news that there is.
-    pub(super) fn tell(&mut self, now: Instant, to: &NodeId) {
+    pub(super) fn gossip_to(&mut self, now: Instant, to: &NodeId) {
         self.send(now, to, DatagramKind::Gossip, 0, None);
     }
 
@@ -287,13 +287,13 @@ impl Swim {
 
     /// The gossip tick: sends the news to a few members.
     pub(super) fn gossip(&mut self, now: Instant) {
-        let mut told = false;
+        let mut has_sent = false;
         for to in (0..self.batches()).flat_map(|_| self.some()).collect::<Vec<_>>() {
-            let waiting = self.queue.told();
-            self.tell(now, &to);
-            told |= self.queue.told() > waiting;
+            let waiting = self.queue.times_sent_total();
+            self.gossip_to(now, &to);
+            has_sent |= self.queue.times_sent_total() > waiting;
         }
-        if !told {
+        if !has_sent {
             self.drop_stale_news(now);
         }
         // A datagram holds ten updates. If there are many more, comparing views is faster.

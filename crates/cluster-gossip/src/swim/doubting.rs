@@ -54,12 +54,12 @@ impl Swim {
 
     /// `teller` says that a member has failed, but this node has no reason to think so. It believes this unless the
     /// member refutes it in time. If nothing confirms the verdict, that time is much longer.
-    pub(super) fn doubt_verdict(&mut self, now: Instant, said: &Claim, teller: Teller<'_>) {
+    pub(super) fn doubt_verdict(&mut self, now: Instant, incoming: &Claim, teller: Teller<'_>) {
         let (time, alone) = (teller.time_to_refute, self.config.budget.total() * 6);
-        let is_backed = self.backs_verdict(now, &said.node, teller);
-        let Some(known) = self.view.get_mut(&said.node) else { return };
+        let is_backed = self.backs_verdict(now, &incoming.node, teller);
+        let Some(known) = self.view.get_mut(&incoming.node) else { return };
         let held = known.claim();
-        if (held.state, held.life, held.incarnation) == (State::Suspect, said.life, said.incarnation) {
+        if (held.state, held.life, held.incarnation) == (State::Suspect, incoming.life, incoming.incarnation) {
             let suspicion = &mut known.ensure_contact().suspicion;
             if suspicion.verdict_by.len() < 2 && !suspicion.verdict_by.contains(teller.node) {
                 suspicion.verdict_by.push(teller.node.clone());

@@ -226,16 +226,16 @@ impl Swim {
             return None;
         }
         let observers = self.plan.observers_of(subject);
-        let mut said: Vec<(Instant, &NodeId)> = suspicion.ended.iter().map(|(node, since)| (*since, node)).collect();
-        said.retain(|(_, node)| observers.contains(node));
-        said.sort_unstable();
-        let (_, first) = *said.first()?;
+        let mut reports: Vec<(Instant, &NodeId)> = suspicion.ended.iter().map(|(node, since)| (*since, node)).collect();
+        reports.retain(|(_, node)| observers.contains(node));
+        reports.sort_unstable();
+        let (_, first) = *reports.first()?;
         if observers.len() == 1 || self.config.has(Bug::OneKernelConvicts) {
             return Some(vec![first]);
         }
         let hosts: BTreeSet<IpAddr> = observers.iter().filter_map(|node| self.host_of(node)).collect();
         let is_another = |node: &NodeId| hosts.len() < WITNESSES || self.host_of(node) != self.host_of(first);
-        let (_, second) = said.into_iter().skip(1).find(|(_, node)| is_another(node))?;
+        let (_, second) = reports.into_iter().skip(1).find(|(_, node)| is_another(node))?;
         Some(vec![first, second])
     }
 
@@ -261,15 +261,15 @@ impl Swim {
         witnesses.iter().map(|(vote, _)| self.queue.times_sent(&news(vote))).min().unwrap_or(0)
     }
 
-    /// Gossips a verdict in the form of the votes behind it, which were sent `told` times before.
-    pub(super) fn tell_witnesses(&mut self, subject: &NodeId, witnesses: Vec<(Vote, Option<Proof>)>, told: u32) {
+    /// Gossips a verdict in the form of the votes behind it, which were sent `times_sent` times before.
+    pub(super) fn queue_witnesses(&mut self, subject: &NodeId, witnesses: Vec<(Vote, Option<Proof>)>, times_sent: u32) {
         if witnesses.len() < WITNESSES {
             return;
         }
         self.queue.remove(&News::Claim(subject.clone()));
         for (vote, _) in &witnesses {
             let news = News::Vote { subject: subject.clone(), accuser: vote.accuser.clone() };
-            self.queue.push_sent(Rank::Membership, news, told);
+            self.queue.push_sent(Rank::Membership, news, times_sent);
         }
         self.deaths.witnesses.insert(subject.clone(), witnesses);
         self.urgency = self.urgency.max(Urgency::Soon);

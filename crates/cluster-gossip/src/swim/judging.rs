@@ -89,16 +89,16 @@ impl Swim {
         }
     }
 
-    /// Caps `said` at the latest time at which an accuser can have heard the suspect. An accuser that was present all
-    /// along was asked about the suspect like everyone else; a later sign only means that the accuser was stopped
+    /// Caps `reported` at the latest time at which an accuser can have heard the suspect. An accuser that was present
+    /// all along was asked about the suspect like everyone else; a later sign only means that the accuser was stopped
     /// itself. An accuser that has returned since the first accusation may have heard the suspect until it accused it.
-    fn capped(&self, said: Instant, began: Instant, accuser: &NodeId, record: &VoteRecord) -> Instant {
-        if said <= began {
-            return said;
+    fn capped(&self, reported: Instant, began: Instant, accuser: &NodeId, record: &VoteRecord) -> Instant {
+        if reported <= began {
+            return reported;
         }
         let is_back = self.view.get(accuser).is_some_and(|known| known.member.since > began);
         let since = if is_back { record.accuses_since.max(began) } else { began };
-        said.min(since + self.config.budget.period() / 2)
+        reported.min(since + self.config.budget.period() / 2)
     }
 
     /// When a suspect is declared failed, if nothing more is heard.
@@ -242,9 +242,9 @@ impl Swim {
     /// The suspect's process has ended: its kernel has told enough observers.
     fn declare_ended(&mut self, now: Instant, suspect: &NodeId) {
         let witnesses = self.witness_votes(now, suspect);
-        let told = self.times_sent(suspect, &witnesses);
+        let sent_so_far = self.times_sent(suspect, &witnesses);
         self.declare_failed(now, suspect, false);
-        self.tell_witnesses(suspect, witnesses, told);
+        self.queue_witnesses(suspect, witnesses, sent_so_far);
     }
 
     /// `quietly` if this node hears no member that could know better.

@@ -38,10 +38,10 @@ impl Arrival {
 
 /// Whether an outdated update shows that its sender still acts on a mistake: it believes that a member is alive which
 /// is gone, or repeats an accusation that was refuted.
-fn is_old_news(said: &Claim, held: &Claim) -> bool {
-    let revives = said.state.is_live() && !held.state.is_live();
-    let accuses = !said.state.is_self_declared() && held.state.is_live();
-    held.supersedes(said) && (revives || (accuses && said.incarnation < held.incarnation))
+fn is_old_news(incoming: &Claim, held: &Claim) -> bool {
+    let revives = incoming.state.is_live() && !held.state.is_live();
+    let accuses = !incoming.state.is_self_declared() && held.state.is_live();
+    held.supersedes(incoming) && (revives || (accuses && incoming.incarnation < held.incarnation))
 }
 
 /// Only for the planted bug.
@@ -53,8 +53,8 @@ fn moved(mut claim: Claim) -> Claim {
 }
 
 /// Only for the planted bug.
-fn is_equally_recent(said: &Claim, held: Option<&Member>) -> bool {
-    held.is_some_and(|held| held.claim.incarnation == said.incarnation && held.state() != said.state)
+fn is_equally_recent(incoming: &Claim, held: Option<&Member>) -> bool {
+    held.is_some_and(|held| held.claim.incarnation == incoming.incarnation && held.state() != incoming.state)
 }
 
 impl Swim {
@@ -103,7 +103,7 @@ impl Swim {
             reachable!(sites::VERDICT_DOUBTED);
         }
         let claim = if doubtful { Claim { state: State::Suspect, ..claim } } else { claim };
-        let (node, said) = (claim.node.clone(), claim.clone());
+        let (node, incoming) = (claim.node.clone(), claim.clone());
         let wins = known.as_ref().is_none_or(|known| claim.supersedes(&known.claim));
         let withdraws = !wins && self.outweighs_hearsay(&claim, proof.is_some(), from);
         let wins = wins || withdraws;
@@ -111,7 +111,7 @@ impl Swim {
             wins || (self.config.has(Bug::AcceptEqualIncarnation) && is_equally_recent(&claim, known.as_deref()));
         sometimes!(sites::OLD_NEWS, !wins);
         // The evidence for a failure is cleared together with the suspicion, so collect it first.
-        let held = self.view.get(&node).filter(|_| wins && said.state == State::Failed);
+        let held = self.view.get(&node).filter(|_| wins && incoming.state == State::Failed);
         let evidence = held.map(|known| self.evidence(now, &node, known));
         if wins {
             let is_self_declared = claim.state.is_self_declared();
@@ -123,19 +123,19 @@ impl Swim {
                 (known.proof, known.first_hand) = (proof.clone(), first_hand);
             }
             self.view.forget_by(&node, now + self.config.reap_after - gone_for);
-        } else if self.is_recorded(&said) {
+        } else if self.is_recorded(&incoming) {
             self.confirm_claim(&node, proof.clone(), first_hand);
-        } else if known.as_ref().is_some_and(|known| is_old_news(&said, &known.claim)) {
+        } else if known.as_ref().is_some_and(|known| is_old_news(&incoming, &known.claim)) {
             self.corrections.due.insert((from.clone(), node.clone()));
-            self.check_disputed_life(now, &said, from);
+            self.check_disputed_life(now, &incoming, from);
         }
         if doubtful {
-            self.doubt_verdict(now, &said, teller);
+            self.doubt_verdict(now, &incoming, teller);
             // A leaving node does not wait for members that may be dead.
             self.waive_leave_ack(&node);
         }
-        let can_be_told = vote.is_some() && self.can_relay(proof.as_ref());
-        if wins && said.state == State::Suspect && !can_be_told {
+        let can_relay_vote = vote.is_some() && self.can_relay(proof.as_ref());
+        if wins && incoming.state == State::Suspect && !can_relay_vote {
             // There is no vote, or none that can be passed on. Gossip the suspicion itself, so that the member's
             // observers probe it and the member hears of it.
             self.queue.push(Rank::Membership, News::Claim(node.clone()));
@@ -144,8 +144,8 @@ impl Swim {
         let Some(current) = self.view.claim(&node) else { return };
         let (life, incarnation, version, state) =
             (current.life, current.incarnation, current.meta_version, current.state);
-        let of_this_incarnation = (said.life, said.incarnation) == (life, incarnation);
-        if said.state == State::Suspect && state == State::Suspect && of_this_incarnation {
+        let of_this_incarnation = (incoming.life, incoming.incarnation) == (life, incarnation);
+        if incoming.state == State::Suspect && state == State::Suspect && of_this_incarnation {
             if let Some(vote) = vote {
                 if known.is_none() && !self.config.has(Bug::NewcomerPutsOff) {
                     self.take_sign_of(now, &node, &vote);
@@ -158,7 +158,7 @@ impl Swim {
             }
         }
         // Metadata belongs to the version with which it was sent, and to no other.
-        let of_this_version = (said.life, said.meta_version) == (life, version);
+        let of_this_version = (incoming.life, incoming.meta_version) == (life, version);
         let held = metadata.is_some_and(|metadata| of_this_version && self.hold_metadata(now, &node, metadata));
         if wins {
             self.note_announced(now, &node, from, known.is_none());
@@ -169,9 +169,9 @@ impl Swim {
     }
 
     /// Whether a member's own claim is the one that is recorded.
-    fn is_recorded(&self, said: &Claim) -> bool {
-        let own_update = said.state.is_self_declared();
-        own_update && self.view.claim(&said.node).is_some_and(|held| same_statement(held, said))
+    fn is_recorded(&self, incoming: &Claim) -> bool {
+        let own_update = incoming.state.is_self_declared();
+        own_update && self.view.claim(&incoming.node).is_some_and(|held| same_statement(held, incoming))
     }
 
     /// A recorded claim arrived again: signed, or from the member itself.

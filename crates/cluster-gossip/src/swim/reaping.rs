@@ -198,10 +198,10 @@ impl Swim {
     }
 
     /// Other nodes have forgotten a member. This node follows, unless it knows something newer.
-    pub(super) fn forget_with_others(&mut self, now: Instant, said: &Claim) {
-        let is_gone = |held: &&Claim| !held.state.keeps_its_place() && !held.supersedes(said);
-        if self.view.claim(&said.node).is_some_and(|held| is_gone(&held)) {
-            self.reap_member(now, said.node.clone());
+    pub(super) fn forget_with_others(&mut self, now: Instant, incoming: &Claim) {
+        let is_gone = |held: &&Claim| !held.state.keeps_its_place() && !held.supersedes(incoming);
+        if self.view.claim(&incoming.node).is_some_and(|held| is_gone(&held)) {
+            self.reap_member(now, incoming.node.clone());
             self.sync_soon(now);
         }
     }
@@ -211,9 +211,9 @@ impl Swim {
     pub(super) fn forgotten_of<'a>(&self, theirs: impl Iterator<Item = &'a Claim>) -> Vec<Entry> {
         let old = theirs.filter(|claim| !claim.state.keeps_its_place());
         let buried = old.filter(|claim| self.tombstones.get(&claim.node).is_some_and(|last| !claim.supersedes(last)));
-        let told =
+        let to_entry =
             |claim: &Claim| Entry { update: Update::unproven(claim.clone()), metadata: None, gone_for: FORGOTTEN };
-        buried.map(told).collect()
+        buried.map(to_entry).collect()
     }
 
     /// A member that was declared failed is back in the same life, so the network was at fault.

@@ -250,8 +250,8 @@ impl Swim {
     /// Handles a statement about this node. If it is an accusation, its accuser does not hear this node. An accusation
     /// that was refuted may still be circulating and is ignored, unless it comes over the accuser's own link: then the
     /// accuser has not heard the refutation either.
-    pub(super) fn note_accused(&mut self, now: Instant, said: &Update, from: &NodeId) {
-        let Update { claim, vote, .. } = said;
+    pub(super) fn note_accused(&mut self, now: Instant, accusation: &Update, from: &NodeId) {
+        let Update { claim, vote, .. } = accusation;
         let by = vote.as_ref().map_or(from, |vote| &vote.accuser);
         let is_accusation = matches!(claim.state, State::Suspect | State::Failed) && claim.life == self.own.life;
         if !is_accusation || (claim.incarnation < self.own.incarnation && by != from) {

@@ -42,7 +42,7 @@ pub(super) struct VoteRecord {
     /// When this node first heard an accusation by this accuser.
     pub(super) accuses_since: Instant,
     /// The last sign that was gossiped to others.
-    pub(super) told: Sign,
+    pub(super) relayed_sign: Sign,
     /// For this node's own accusation: the helpers that it asked.
     pub(super) helpers: Helpers,
 }
@@ -71,7 +71,7 @@ impl VoteRecord {
             signed_at: now,
             earliest: None,
             accuses_since: now,
-            told: sign,
+            relayed_sign: sign,
             helpers: Helpers::default(),
         }
     }
@@ -92,7 +92,7 @@ impl VoteRecord {
             signed_at: if first_hand { claimed } else { now },
             earliest: (!first_hand).then(|| (teller.clone(), claimed)),
             accuses_since: now,
-            told: sign,
+            relayed_sign: sign,
             helpers: Helpers::default(),
         }
     }
@@ -103,7 +103,7 @@ impl VoteRecord {
     }
 
     /// The same, if the teller is believed that says the vote is oldest.
-    pub(super) fn said_silent_since(&self) -> Instant {
+    pub(super) fn reported_silent_since(&self) -> Instant {
         self.earliest.as_ref().map_or(self.signed_at, |(_, at)| self.signed_at.min(*at)) - self.silence
     }
 
@@ -135,10 +135,10 @@ impl VoteRecord {
     /// Whether its sign is so much later than the last one gossiped that others should know. If so, it counts as
     /// gossiped from now on.
     fn note_sent(&mut self) -> bool {
-        let later = Duration::from_millis(self.sign.ms.saturating_sub(self.told.ms));
-        let news = self.sign.life != self.told.life || later > RENEWED;
+        let later = Duration::from_millis(self.sign.ms.saturating_sub(self.relayed_sign.ms));
+        let news = self.sign.life != self.relayed_sign.life || later > RENEWED;
         if news {
-            self.told = self.sign;
+            self.relayed_sign = self.sign;
         }
         news
     }
@@ -197,8 +197,11 @@ impl Suspicion {
     pub(super) fn renew(&mut self, accuser: &NodeId, now: Instant) -> bool {
         let Some(record) = self.votes.get_mut(accuser) else { return false };
         let sign = Sign::own(record.sign.life, now);
-        let mut renewed =
-            VoteRecord { told: record.told, helpers: record.helpers, ..VoteRecord::own(now, sign, now, now) };
+        let mut renewed = VoteRecord {
+            relayed_sign: record.relayed_sign,
+            helpers: record.helpers,
+            ..VoteRecord::own(now, sign, now, now)
+        };
         let news = renewed.note_sent() || record.ended;
         if news {
             self.ended.remove(accuser);
@@ -215,13 +218,13 @@ impl Suspicion {
     /// Every accuser's vote, as if it were signed now.
     pub(super) fn votes(&self, now: Instant) -> Vec<Vote> {
         let votes = self.votes.keys().filter_map(|accuser| self.vote_of(accuser, now));
-        let said_now = |(vote, _): (Vote, _)| Vote {
+        let as_of_now = |(vote, _): (Vote, _)| Vote {
             silence: vote.silence + vote.age,
             unanswered: vote.unanswered + vote.age,
             age: Duration::ZERO,
             ..vote
         };
-        votes.map(said_now).collect()
+        votes.map(as_of_now).collect()
     }
 
     /// Records an accusation at `now`. Two that count from the same sign are copies of each other.
@@ -231,7 +234,8 @@ impl Suspicion {
             None => (Heard::New, record),
             Some(held) if held.word() < record.word() => {
                 let differs = held.ended != record.ended;
-                let mut record = VoteRecord { told: held.told, accuses_since: held.accuses_since, ..record };
+                let mut record =
+                    VoteRecord { relayed_sign: held.relayed_sign, accuses_since: held.accuses_since, ..record };
                 (if record.note_sent() || differs { Heard::Renewed } else { Heard::Known }, record)
             }
             Some(held) if held.word() == record.word() => {

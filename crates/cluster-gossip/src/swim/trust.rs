@@ -83,13 +83,13 @@ impl Swim {
         if self.exceeds_own_claim(now, &entry.update.claim, from) {
             return None;
         }
-        let said = &entry.update.claim;
-        let accuses = matches!(said.state, State::Suspect | State::Failed);
-        let same_word = |held: &&Claim| (held.life, held.incarnation) == (said.life, said.incarnation);
-        if let Some(held) = self.view.claim(&said.node).filter(same_word).filter(|_| accuses) {
+        let incoming = &entry.update.claim;
+        let accuses = matches!(incoming.state, State::Suspect | State::Failed);
+        let same_version = |held: &&Claim| (held.life, held.incarnation) == (incoming.life, incoming.incarnation);
+        if let Some(held) = self.view.claim(&incoming.node).filter(same_version).filter(|_| accuses) {
             // Only the member itself can say where and what it is. Metadata of another version does not fit that claim.
-            entry.metadata = entry.metadata.filter(|_| said.meta_version == held.meta_version);
-            entry.update.claim = Claim { state: said.state, ..held.clone() };
+            entry.metadata = entry.metadata.filter(|_| incoming.meta_version == held.meta_version);
+            entry.update.claim = Claim { state: incoming.state, ..held.clone() };
         }
         match entry.update.claim.state {
             State::Alive | State::Away | State::Left => self.vet_claim(now, entry, from, first_hand),
@@ -137,14 +137,14 @@ impl Swim {
     /// signed, so that one may be invented, and the peers do not pass such a verdict on. Only the member itself can
     /// settle this: once it is linked, it hears the verdict and refutes it. The address is not proven either, so each
     /// peer can cause only one such dial a second.
-    pub(super) fn check_disputed_life(&mut self, now: Instant, said: &Claim, from: &NodeId) {
-        let is_disputed = |held: &Claim| held.state == State::Failed && held.life != said.life;
-        if said.state == State::Alive
-            && self.view.claim(&said.node).is_some_and(is_disputed)
+    pub(super) fn check_disputed_life(&mut self, now: Instant, incoming: &Claim, from: &NodeId) {
+        let is_disputed = |held: &Claim| held.state == State::Failed && held.life != incoming.life;
+        if incoming.state == State::Alive
+            && self.view.claim(&incoming.node).is_some_and(is_disputed)
             && self.leaving.is_none()
             && self.trust.may_ask(now, from, &self.own.node)
         {
-            self.emit(Output::Dial { node: said.node.clone(), addr: said.addr });
+            self.emit(Output::Dial { node: incoming.node.clone(), addr: incoming.addr });
         }
     }
 
@@ -155,12 +155,12 @@ impl Swim {
         demanded && self.is_hearsay(claim) && (is_proven || self.is_from_subject(from, claim))
     }
 
-    /// Whether the record or tombstone of a member goes beyond its own claim `said`, and there is no proof that the
+    /// Whether the record or tombstone of a member goes beyond its own claim `incoming`, and there is no proof that the
     /// member ever said so.
-    fn is_hearsay(&self, said: &Claim) -> bool {
-        let held = self.view.get(&said.node).filter(|held| held.is_unconfirmed()).map(MemberRecord::claim);
-        let held = held.or_else(|| self.tombstones.unconfirmed(&said.node));
-        held.is_some_and(|held| held.life == said.life && held.incarnation > said.incarnation)
+    fn is_hearsay(&self, incoming: &Claim) -> bool {
+        let held = self.view.get(&incoming.node).filter(|held| held.is_unconfirmed()).map(MemberRecord::claim);
+        let held = held.or_else(|| self.tombstones.unconfirmed(&incoming.node));
+        held.is_some_and(|held| held.life == incoming.life && held.incarnation > incoming.incarnation)
     }
 
     /// `from` shows a signed claim that is older than the unconfirmed record of `node`. Either the record was made up,

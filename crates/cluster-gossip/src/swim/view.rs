@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_follow_what_is_said() {
+    fn counts_follow_the_statements() {
         let claim = |state, meta_version| Claim {
             state,
             meta_version,

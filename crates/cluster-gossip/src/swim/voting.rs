@@ -68,7 +68,7 @@ impl Swim {
         }
         if before.state() == State::Alive && !quiet {
             // The suspect is told first, because only it can refute the accusation.
-            self.tell(now, target);
+            self.gossip_to(now, target);
         }
     }
 
@@ -212,9 +212,9 @@ impl Swim {
             waited >= every && waited % every.max(1) < budget.period().as_nanos()
         };
         let unconfirmed = |suspect: &&NodeId| {
-            let is_told = !self.isolation.has_concluded(suspect);
+            let is_announced = !self.isolation.has_concluded(suspect);
             let contact = self.view.get(suspect).and_then(MemberRecord::contact);
-            is_told
+            is_announced
                 && contact.is_some_and(|contact| {
                     let Suspicion { votes, began, .. } = &contact.suspicion;
                     votes.len() == 1 && votes.contains_key(&own) && began.is_some_and(is_due)

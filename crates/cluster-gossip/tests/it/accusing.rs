@@ -58,7 +58,7 @@ fn a_copy_fills_a_gap_and_never_makes_a_vote_younger() {
 
 /// An accuser has heard the subject after all. That reaches every member, whichever node passes it on.
 #[test]
-fn a_later_sign_at_a_voter_is_believed_from_anybody_and_told_on() {
+fn a_later_sign_at_a_voter_is_accepted_from_any_member_and_relayed() {
     let mut hand = met();
     hand.handle_vote("b", alive("x"), "b", ms(3_000));
     hand.read();

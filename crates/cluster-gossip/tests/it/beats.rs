@@ -147,7 +147,7 @@ fn an_unhealthy_application_is_reported_once_until_it_recovers() {
 }
 
 #[test]
-fn a_node_that_is_not_well_says_so_when_it_answers() {
+fn an_unhealthy_node_says_so_when_it_answers() {
     let mut hand = Hand::with(&["a"]);
     for (well, unhealthy) in [(true, false), (false, true), (true, false)] {
         hand.swim.set_application_health(well);

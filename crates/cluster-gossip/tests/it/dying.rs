@@ -91,7 +91,7 @@ fn a_process_that_has_ended_is_declared_failed_within_milliseconds() {
 
 /// Signs that do not prove that a process has ended: each is investigated, and the pause budget decides.
 #[test]
-fn anything_less_is_a_reason_to_look_and_no_word_of_a_kernel() {
+fn anything_less_is_a_reason_to_probe_and_no_report_of_a_kernel() {
     use LifelineEnd::{Broken, Closed};
     for (how, port_probe) in [(Broken, PortProbe::Refused), (Closed, PortProbe::Taken), (Closed, PortProbe::Unanswered)]
     {
@@ -189,7 +189,7 @@ fn a_judge_needs_no_second_vote_once_the_only_other_voter_has_left() {
 
 /// Every death is gossiped as quickly as the first one, however long ago that was.
 #[test]
-fn the_next_death_is_told_of_as_quickly() {
+fn the_next_death_is_reported_as_quickly() {
     let others = ["a", "b", "c", "d", "e"];
     let mut hand = settled(&[&others[..], &["x", "y"]].concat());
     let mut ticks = |subject: &str| {

@@ -34,7 +34,7 @@ fn every_accusation_at_or_above_its_incarnation_is_refuted_by_going_above() {
 }
 
 #[test]
-fn a_refutation_is_told_to_every_linked_member_at_once() {
+fn a_refutation_is_sent_to_every_linked_member_at_once() {
     let mut hand = Hand::with(&["a", "b", "c", "d", "e", "f"]);
     hand.hear("a", &[state(alive("m"), State::Suspect)]);
     let own = hand.swim.own().clone();

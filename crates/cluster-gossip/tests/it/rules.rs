@@ -40,7 +40,7 @@ fn a_verdict_falls_p_after_the_last_sign_at_any_voter() {
 
 /// How much of what a single peer can say is passed on.
 #[test]
-fn a_thousand_claims_a_second_are_told_on_at_the_pace_of_the_tick() {
+fn a_thousand_claims_a_second_are_relayed_at_the_pace_of_the_tick() {
     let mut hand = Hand::with(&["a", "b", "c", "d"]);
     hand.pass(ms(5_000), &["a", "b", "c", "d"]);
     hand.read();
@@ -145,7 +145,7 @@ fn a_verdict_about_a_recently_heard_member_is_treated_as_a_suspicion() {
 }
 
 #[test]
-fn a_member_that_failed_hears_of_it_with_every_word() {
+fn a_member_that_failed_hears_of_it_whenever_it_speaks() {
     let mut hand = Hand::with(&["a", "b", "x"]);
     hand.pass(ms(45_000), &["a", "b"]);
     assert_eq!(published_state(&mut hand, "x"), Some(State::Failed));

@@ -115,7 +115,7 @@ fn a_leave_counts_only_when_sent_or_signed_by_the_leaving_member() {
 }
 
 #[test]
-fn a_members_word_is_its_own_and_nobody_elses() {
+fn a_statement_counts_only_for_its_author() {
     let mut hand = sealed();
     let elsewhere = Claim { addr: "10.9.9.9:9".parse().unwrap(), ..raised(alive("x"), 1) };
     let reborn = Claim { life: Life::new(1_895_000_000_000, 9), ..raised(alive("x"), 9) };
@@ -172,7 +172,7 @@ fn a_vote_counts_only_for_the_voter_that_signed_it() {
 /// A member could never refute an accusation that goes beyond its own claim. This node asks for that claim, once a
 /// second.
 #[test]
-fn nobody_is_accused_beyond_its_own_word() {
+fn no_member_is_accused_beyond_its_own_statement() {
     let mut hand = sealed();
     for beyond in [raised(alive("x"), 3), Claim { life: Life::new(1, 77), ..raised(alive("x"), 1) }] {
         hand.pass(ms(2_000), &PEERS);
@@ -200,7 +200,7 @@ fn nobody_is_accused_beyond_its_own_word() {
 
 /// One member's word that an unknown node is dead is hearsay; two are news.
 #[test]
-fn that_a_stranger_has_failed_two_must_say() {
+fn the_failure_of_an_unknown_node_needs_two_reports() {
     let mut hand = sealed();
     let failed = Update::unproven(state(alive("y"), State::Failed));
     for _ in 0..3 {
@@ -242,7 +242,7 @@ fn a_member_that_goes_on_lying_is_not_listened_to() {
 /// A node whose accusation goes beyond its own claim sends that claim to the accuser, and does not raise its
 /// incarnation.
 #[test]
-fn an_accusation_beyond_ones_own_word_is_answered_with_that_word() {
+fn an_accusation_beyond_the_own_statement_is_answered_with_that_statement() {
     let mut hand = sealed();
     let before = hand.swim.own().incarnation;
     tell(&mut hand, "a", vote_of("b", raised(alive("m"), 1 << 19), ms(2_000)));

@@ -104,7 +104,7 @@ fn an_update_of_an_unknown_state_is_left_out_and_the_others_are_heard() {
 
 /// In gossip, in a list and with an accusation: facts that are not understood are passed on unchanged.
 #[test]
-fn unknown_facts_are_told_on_however_they_are_told() {
+fn unknown_facts_are_relayed_however_they_arrive() {
     let mut hand = Hand::with(&["a", "b"]);
     hand.hear("a", &[later("x")]);
     hand.pass(ms(1_000), &["a", "b"]);

@@ -97,14 +97,14 @@ impl Seen {
 
 /// Lets clients and members observe this node's cluster.
 pub(crate) fn serve(router: &Router) {
-    let served = router.on_call::<Observe, _, _>(|context, _, told| tell(context, told));
+    let served = router.on_call::<Observe, _, _>(|context, _, updates| send_updates(context, updates));
     if let Err(error) = served {
         // Most likely by another node that uses the same router: the handler then finds the right node in its context.
         tracing::debug!(%error, "observers are already being served");
     }
 }
 
-async fn tell(context: Context, mut told: ItemSender<(u64, Update)>) -> Result<(), HandlerError> {
+async fn send_updates(context: Context, mut updates: ItemSender<(u64, Update)>) -> Result<(), HandlerError> {
     // The call must not keep the node alive.
     let mut watch = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this node is shutting down"))?.watch();
     let mut number = 0;
@@ -115,7 +115,7 @@ async fn tell(context: Context, mut told: ItemSender<(u64, Update)>) -> Result<(
             None if !is_complete => {
                 is_complete = true;
                 number += 1;
-                send(&mut told, number, Update::Complete).await?;
+                send(&mut updates, number, Update::Complete).await?;
                 continue;
             }
             None => tokio::select! {
@@ -131,12 +131,12 @@ async fn tell(context: Context, mut told: ItemSender<(u64, Update)>) -> Result<(
             None => return Ok(()),
         };
         number += 1;
-        send(&mut told, number, news).await?;
+        send(&mut updates, number, news).await?;
     }
 }
 
-async fn send(told: &mut ItemSender<(u64, Update)>, number: u64, news: Update) -> Result<(), HandlerError> {
-    Ok(told.send(&(number, news)).await?)
+async fn send(updates: &mut ItemSender<(u64, Update)>, number: u64, news: Update) -> Result<(), HandlerError> {
+    Ok(updates.send(&(number, news)).await?)
 }
 
 /// Follows the membership of a cluster without being a member.
@@ -228,7 +228,7 @@ impl Observer {
         };
         match next {
             None => self.known.lose_unnamed(),
-            Some(Ok(Some((_, told)))) => self.known.take(Instant::now(), told),
+            Some(Ok(Some((_, update)))) => self.known.take(Instant::now(), update),
             Some(ended) => {
                 tracing::debug!(?ended, "the observed node stopped, or its link closed");
                 self.heard = None;
@@ -279,8 +279,8 @@ impl Known {
         (self.named, self.named_by) = (Some(BTreeSet::new()), None);
     }
 
-    fn take(&mut self, now: Instant, told: Update) {
-        match told {
+    fn take(&mut self, now: Instant, update: Update) {
+        match update {
             Update::There(seen) => {
                 let Some(member) = seen.read() else { return };
                 self.named.iter_mut().for_each(|named| _ = named.insert(member.node.clone()));
@@ -310,11 +310,11 @@ impl Known {
 }
 
 /// Whether a report is older than what is known.
-fn is_before(said: &MemberInfo, known: &MemberInfo) -> bool {
-    if said.life == known.life {
-        (said.metadata_version, said.incarnation) < (known.metadata_version, known.incarnation)
+fn is_before(incoming: &MemberInfo, known: &MemberInfo) -> bool {
+    if incoming.life == known.life {
+        (incoming.metadata_version, incoming.incarnation) < (known.metadata_version, known.incarnation)
     } else {
-        said.incarnation < known.incarnation
+        incoming.incarnation < known.incarnation
     }
 }
 

@@ -179,17 +179,17 @@ impl Search {
         if !offered.is_empty() {
             tracing::debug!(?offered, "found by a discovery");
             self.offered.extend(&offered);
-            self.tell(Command::Discovered { seeds: offered.into_iter().map(Seed::Addr).collect() }).await;
+            self.send(Command::Discovered { seeds: offered.into_iter().map(Seed::Addr).collect() }).await;
         }
         let gone: Vec<Seed> = self.offered.difference(&places).copied().map(Seed::Addr).collect();
         // A name that could not be resolved may still stand for them.
         if !gone.is_empty() && (is_complete || gone.len() > ADDRESSES_MAX) {
             self.offered.retain(|addr| places.contains(addr));
-            self.tell(Command::Withdrawn { seeds: gone }).await;
+            self.send(Command::Withdrawn { seeds: gone }).await;
         }
     }
 
-    async fn tell(&self, command: Command) {
+    async fn send(&self, command: Command) {
         if let Some(commands) = self.context.commands.upgrade() {
             // The node may have stopped.
             let _ = commands.send(command).await;

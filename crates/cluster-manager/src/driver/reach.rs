@@ -128,16 +128,16 @@ impl Reach {
 
 async fn look_for(pool: ConnectionPool, link: Link, news: mpsc::Sender<Report>) {
     let (node, addr) = (link.node().clone(), link.remote().addr);
-    let mut was_told = false;
+    let mut was_reported = false;
     loop {
         let places = [Some(addr), link.remote().facts.also_at()].into_iter().flatten();
         let found = join_all(places.map(|addr| pool.who_is_at(addr, TIMEOUT))).await;
         let reached = found.into_iter().flatten().any(|hello| hello.node == node);
-        if reached == was_told {
+        if reached == was_reported {
             let body = [&[u8::from(reached)], addr.to_string().as_bytes()].concat();
             // An older node does not understand this; a member that is gone does not need it.
             let _ = link.request(KIND, &body, FRAME_LEN_MAX, TIMEOUT).await;
-            was_told = true;
+            was_reported = true;
         }
         // If the loop is gone, no one needs the result.
         if reached || news.send((node.clone(), Some(addr))).await.is_err() {
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_is_taken_back_by_another_one_or_with_its_link() {
+    fn a_report_is_withdrawn_by_another_one_or_with_its_link() {
         let (mut reach, b) = (Reach::new(Vec::new()), "b".parse::<NodeId>().unwrap());
         reach.note_report(&b, b"\x0010.0.0.9:7000");
         assert_eq!(reach.unreached_by(), [(b.clone(), "10.0.0.9:7000".parse().unwrap())]);

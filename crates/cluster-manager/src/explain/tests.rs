@@ -90,13 +90,13 @@ fn an_explanation_reads_as_a_story() {
 }
 
 #[test]
-fn spans_are_told_in_the_unit_that_fits() {
+fn spans_are_shown_in_the_unit_that_fits() {
     let told = [999, 1_000, 99_949, 100_000, 5_999_999, 6_000_000].map(|ms| span(Duration::from_millis(ms)));
     assert_eq!(told, ["999 ms", "1.0 s", "99.9 s", "2 min", "100 min", "2 h"]);
 }
 
 #[test]
-fn what_a_kernel_reported_is_said_once() {
+fn what_a_kernel_reported_is_announced_once() {
     let text = |accusation, finding| sentence(&Evidence { finding: Some(finding), ..Evidence::bare(accusation) });
     for (finding, words) in [
         (Finding::ProcessEnded, "its process has ended"),

@@ -83,7 +83,7 @@ mod tests {
             (timeout(Some(Silence::TcpOnly)), JoinFailure::UdpBlocked),
             (timeout(Some(Silence::Narrow { carries: 1_000 })), JoinFailure::PathTooNarrow),
             (ConnectError::NoCommonFamily { addr, own: addr }.into(), JoinFailure::NoCommonFamily),
-            (hello(HelloError::NotItself { said: "a".into(), certified: "b".into() }), JoinFailure::OtherCluster),
+            (hello(HelloError::NotItself { claimed: "a".into(), certified: "b".into() }), JoinFailure::OtherCluster),
             (hello(HelloError::Clock { reason: "two days ahead".into() }), JoinFailure::Clock),
             (ConnectError::NoAnswer { addr }.into(), JoinFailure::Silent),
             (DialError::Full { current: 9, max: 9 }, JoinFailure::Busy),

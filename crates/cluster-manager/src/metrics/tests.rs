@@ -126,7 +126,7 @@ fn every_number_of_the_table_is_there() {
 /// What Prometheus's own check (`promtool check metrics`) looks for: help texts, base units, and suffixes that match
 /// the kind.
 #[test]
-fn the_page_is_one_that_prometheus_has_no_word_against() {
+fn the_page_is_valid_for_prometheus() {
     let mut from = sources();
     from.health.discoveries[0].what = "a \"name\"\\".into();
     let page = Metrics::from_sources(from).page();

@@ -291,7 +291,7 @@ mod dns {
     const LOOPBACK: Ipv4Addr = Ipv4Addr::LOCALHOST;
 
     #[tokio::test]
-    async fn addresses_and_services_are_found_with_their_ports_and_errors_are_told() {
+    async fn addresses_and_services_are_found_with_their_ports_and_errors_are_reported() {
         let service = |port, target: &str| RData::SRV(SRV::new(0, 0, port, name(target)));
         let records = vec![
             (name("db.test."), RData::A(A(LOOPBACK))),

@@ -29,7 +29,7 @@ async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
 }
 
 #[tokio::test]
-async fn members_are_waited_for_followed_and_told_by_role() {
+async fn members_are_waited_for_followed_and_messaged_by_role() {
     let authority = Cluster::local_authority("test").expect("an authority");
     let (a, _) = start(&authority, "a", "front").await;
     let mut stores = a.watch_where(|member| member.metadata.value("role") == Some("store"));

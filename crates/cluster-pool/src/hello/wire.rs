@@ -51,8 +51,8 @@ pub(super) fn read(body: &[u8]) -> Result<(WireHello, u8), HelloError> {
     if protocol_min > PROTOCOL_MAX || protocol_max < PROTOCOL_MIN {
         return Err(HelloError::Incompatible { theirs_min: protocol_min, theirs_max: protocol_max });
     }
-    let (said, later) = decode_front("hello", body)?;
-    Ok((said, later.first().copied().unwrap_or_default()))
+    let (decoded, later) = decode_front("hello", body)?;
+    Ok((decoded, later.first().copied().unwrap_or_default()))
 }
 
 impl Hello {

@@ -48,7 +48,7 @@ struct PkiSource {
     pki: Pki,
     holder: Role,
     /// Why the last attempt to issue a certificate failed, so that the reason is logged only once.
-    said: Mutex<Option<String>>,
+    last_warning: Mutex<Option<String>>,
 }
 
 impl Pki {
@@ -56,7 +56,7 @@ impl Pki {
     /// [renewed](Self::load_or_issue) before they expire.
     #[must_use]
     pub fn source(self, holder: impl Into<Role>) -> Arc<dyn CredentialsSource> {
-        Arc::new(PkiSource { pki: self, holder: holder.into(), said: Mutex::default() })
+        Arc::new(PkiSource { pki: self, holder: holder.into(), last_warning: Mutex::default() })
     }
 }
 
@@ -66,11 +66,11 @@ impl CredentialsSource for PkiSource {
         let (pki, holder) = (self.pki.clone(), self.holder.clone());
         let (credentials, obstacle) = apart(move || pki.load_or_try_to_issue(&holder, unix_s)).await?;
         let obstacle = obstacle.map(|error| in_words(&error));
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(reason) = obstacle.as_ref().filter(|reason| said.as_ref() != Some(reason)) {
+        let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(reason) = obstacle.as_ref().filter(|reason| last_warning.as_ref() != Some(reason)) {
             tracing::warn!(%reason, "the authority's key is present, but issuing a new certificate failed: using the existing one");
         }
-        *said = obstacle;
+        *last_warning = obstacle;
         Ok(credentials)
     }
 

@@ -98,8 +98,8 @@ impl Drain {
         StreamCounts { opened, seen, idle }
     }
 
-    fn hear(&self, told: StreamCounts) {
-        *self.theirs.lock().unwrap_or_else(PoisonError::into_inner) = Some(told);
+    fn hear(&self, report: StreamCounts) {
+        *self.theirs.lock().unwrap_or_else(PoisonError::into_inner) = Some(report);
         self.heard.notify_one();
     }
 
@@ -128,12 +128,12 @@ impl Link {
     }
 
     /// Notes the other side's report.
-    pub(crate) fn note_drain(&self, told: StreamCounts) {
+    pub(crate) fn note_drain(&self, report: StreamCounts) {
         // The other side opens no more streams, so a large transfer that lacks some will never be complete.
-        if told.opened < STRIPES as u64 {
+        if report.opened < STRIPES as u64 {
             self.abandon_transfer(CloseCode::CANCELLED);
         }
-        self.0.parting.hear(told);
+        self.0.parting.hear(report);
         self.wind_down(CloseCode::DONE);
     }
 

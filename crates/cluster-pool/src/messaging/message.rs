@@ -221,9 +221,9 @@ impl Future for Ticket {
     type Output = Outcome;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Outcome> {
-        let told = std::task::ready!(Pin::new(&mut self.0).poll(cx));
+        let resolved = std::task::ready!(Pin::new(&mut self.0).poll(cx));
         // The sender always reports an outcome before it is dropped.
-        Poll::Ready(told.unwrap_or(Outcome::MaybeDelivered(Unknown::LinkLost)))
+        Poll::Ready(resolved.unwrap_or(Outcome::MaybeDelivered(Unknown::LinkLost)))
     }
 }
 
@@ -242,7 +242,7 @@ impl Drop for Sender {
 }
 
 impl Sender {
-    pub(crate) fn tell(mut self, outcome: Outcome) {
+    pub(crate) fn resolve(mut self, outcome: Outcome) {
         if let Some(sender) = self.0.take() {
             // The ticket may have been dropped.
             let _ = sender.send(outcome);

@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_presets_are_what_they_are_said_to_be() {
+    fn the_presets_are_as_documented() {
         let ordinary = PeerConfig::new();
         assert_eq!((ordinary.queue_len_max, ordinary.queue_bytes_max), (100, 4_194_304));
         assert_eq!((ordinary.message_len_max, ordinary.requests_max), (67_108_864, 64));
@@ -196,7 +196,7 @@ mod tests {
 
     /// Values at a limit are accepted, and those one beyond it are rejected with the setting's name.
     #[test]
-    fn limits_are_where_they_are_said_to_be() {
+    fn limits_are_as_documented() {
         let year = Duration::from_secs(31_536_000);
         let good = |change: fn(&mut PeerConfig, Duration)| {
             let mut config = PeerConfig::new();

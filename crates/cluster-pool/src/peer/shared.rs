@@ -100,7 +100,7 @@ impl Shared {
         events.iter().for_each(|event| state.metrics.note_event(event));
         let status = state.course.state();
         // Published under the lock, so that changes are seen in order. Neither call blocks.
-        self.status.change(|told| std::mem::replace(told, status) != status);
+        self.status.change(|published| std::mem::replace(published, status) != status);
         for event in events {
             tracing::debug!(peer = %self.node, ?event, "peer");
             // There may be no subscribers.
@@ -124,7 +124,7 @@ impl Shared {
         }
         for waiting in ended {
             let outcome = waiting.known(outcome);
-            waiting.outcome.tell(outcome);
+            waiting.outcome.resolve(outcome);
         }
         self.room.notify_waiters();
         self.ended.notify_waiters();

@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_what_they_are_said_to_be() {
+    fn the_defaults_are_as_documented() {
         let config = PoolConfig::new();
         assert_eq!((config.max_total, config.max_per_peer, config.max_per_client), (50, 1, 32));
         assert_eq!(config.max_bulk_per_peer, 4);
@@ -206,7 +206,7 @@ mod tests {
 
     /// A value at its limit is accepted, and the error names a setting that is one beyond it.
     #[test]
-    fn limits_are_where_they_are_said_to_be() {
+    fn limits_are_as_documented() {
         type Count = fn(&mut PoolConfig) -> &mut usize;
         let counts: [(&str, usize, Count); 8] = [
             ("dials_max", 1, |c| &mut c.dials_max),

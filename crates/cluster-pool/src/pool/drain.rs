@@ -19,7 +19,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 pub(super) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
     link.winding_down().await;
     let mut again = AGAIN_MIN.max(2 * link.rtt());
-    let (mut heard_at, mut said) = (Instant::now(), None);
+    let (mut heard_at, mut last_sent) = (Instant::now(), None);
     loop {
         if link.close_if_settled() {
             return ended(link);
@@ -31,12 +31,12 @@ pub(super) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
         }
         // Sent when it has changed, and again after the interval. Answering every answer would never end.
         let own = link.part();
-        if said != Some(own)
+        if last_sent != Some(own)
             && let Err(error) = link.send_datagram(own.encode(kind))
         {
             return error;
         }
-        said = Some(own);
+        last_sent = Some(own);
         tokio::select! {
             biased;
             () = link.drain_heard() => heard_at = Instant::now(),
@@ -44,7 +44,7 @@ pub(super) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
             () = link.wait_idle(), if link.active_streams() > 0 => {}
             () = tokio::time::sleep(again) => {
                 again = (again * 2).min(AGAIN_MAX);
-                said = None;
+                last_sent = None;
             }
         }
     }

@@ -47,9 +47,9 @@ fn datagram(kind: u8, number: u64) -> Bytes {
 impl Heartbeat {
     /// Handles a datagram from the peer: answers a question, notes an answer and ignores anything else.
     pub(super) fn handle(&self, link: &Link, bytes: &[u8]) {
-        if let Some((&DRAIN, told)) = bytes.split_first() {
+        if let Some((&DRAIN, report)) = bytes.split_first() {
             // One that is too short is ignored.
-            return StreamCounts::decode(told).into_iter().for_each(|told| link.note_drain(told));
+            return StreamCounts::decode(report).into_iter().for_each(|report| link.note_drain(report));
         }
         let Some((kind, Some(number))) = bytes.split_first().map(|(kind, rest)| (*kind, rest.first_chunk())) else {
             return;

@@ -64,13 +64,13 @@ fn readable(detail: &str) -> String {
     dated.collect::<Vec<_>>().join(" ")
 }
 
-fn transport_error(side: Side, said: quinn::TransportErrorCode, detail: String) -> ConnectionError {
-    let code = u64::from(said);
+fn transport_error(side: Side, transport_code: quinn::TransportErrorCode, detail: String) -> ConnectionError {
+    let code = u64::from(transport_code);
     let Some(alert) = code.checked_sub(CRYPTO).and_then(|a| u8::try_from(a).ok()) else {
         return match (side, code) {
             (Side::Peer, GIVEN_UP) => ConnectionError::GivenUp,
-            _ if detail.is_empty() => ConnectionError::Transport { detail: said.to_string() },
-            _ => ConnectionError::Transport { detail: format!("{said}: {detail}") },
+            _ if detail.is_empty() => ConnectionError::Transport { detail: transport_code.to_string() },
+            _ => ConnectionError::Transport { detail: format!("{transport_code}: {detail}") },
         };
     };
     let detail = readable(&detail);

@@ -62,7 +62,7 @@ struct Serving<'a> {
 
 impl Serving<'_> {
     async fn run(mut self) {
-        let (mut ended, mut told_to_go) = (false, false);
+        let (mut ended, mut sent_go_away) = (false, false);
         let settling = Arc::clone(&self.settling);
         let frame_len_max = self.router.frame_len_max();
         let room: Option<(&ReadBudget, &dyn Sender)> = Some((&self.router.0.room, self.link));
@@ -72,17 +72,17 @@ impl Serving<'_> {
             }
             tokio::select! {
                 biased;
-                told_here = settling.some(self.place) => {
-                    if !told_here {
+                settles_here = settling.some(self.place) => {
+                    if !settles_here {
                         // The sender has finished this lane and continues on another one.
                         return self.stream.send.finish();
                     }
-                    if self.tell().await.is_err() {
+                    if self.write_settled().await.is_err() {
                         return;
                     }
                 }
-                () = self.link.winding_down(), if !told_to_go => {
-                    told_to_go = true;
+                () = self.link.winding_down(), if !sent_go_away => {
+                    sent_go_away = true;
                     if self.stream.send.write_all(&wire::go_away()).await.is_err() {
                         return;
                     }
@@ -188,14 +188,14 @@ impl Serving<'_> {
             let context = router.context(self.link, channel, received.headers.clone(), None);
             let handling = settling.handle(number);
             let mut taken = pin!(router.take(&context, received));
-            let mut tells = true;
+            let mut can_write = true;
             let code = loop {
                 tokio::select! {
                     biased;
                     code = &mut taken => break code,
                     // The handler may be waiting for a caller that waits for the outcome of an earlier message.
-                    told_here = settling.some(self.place), if tells => {
-                        tells = told_here && self.tell().await.is_ok();
+                    settles_here = settling.some(self.place), if can_write => {
+                        can_write = settles_here && self.write_settled().await.is_ok();
                     }
                 }
             };
@@ -230,11 +230,11 @@ impl Serving<'_> {
                 done = &mut something => return Ok(done),
                 // The sender will send it again.
                 _over = self.link.closed() => return Err(gone()),
-                told_here = settling.some(self.place) => {
-                    if !told_here {
+                settles_here = settling.some(self.place) => {
+                    if !settles_here {
                         return Err(gone());
                     }
-                    self.tell().await?;
+                    self.write_settled().await?;
                 }
             }
         }
@@ -245,7 +245,7 @@ impl Serving<'_> {
         self.settling.settle(arrived.number, CloseCode::UNSUPPORTED);
     }
 
-    async fn tell(&mut self) -> std::io::Result<()> {
+    async fn write_settled(&mut self) -> std::io::Result<()> {
         let settled = self.settling.take(ACK_BATCH_MAX);
         // Some may belong to an earlier link.
         self.unreported = self.unreported.saturating_sub(settled.len() as u64);

@@ -33,7 +33,7 @@ fn a_typed_message_is_read_as_it_was_written_and_nothing_else_is() {
 
 /// The bytes would also decode as an order of 5 pieces.
 #[test]
-fn another_type_on_a_channel_is_told_by_its_name() {
+fn another_type_on_a_channel_is_reported_by_its_name() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Invoice(String, u32);
     impl TypedMessage for Invoice {

@@ -12,7 +12,7 @@ use rustls::{SignatureAlgorithm, SignatureScheme};
 
 use crate::node::{Node, echo, unix_s};
 use crate::openssl::{BOTH_USAGES, Openssl};
-use crate::said::Said;
+use crate::warnings::Warnings;
 
 fn spiffe() -> Naming {
     Naming::of("prod".parse().unwrap()).members("spiffe://example.org/db/*").unwrap()
@@ -119,7 +119,7 @@ async fn certificates_in_the_forms_of_well_known_authorities_are_accepted() {
         // Its revocation list applies, wherever the certificate says that the list is published.
         let (a, mut b) = (Node::fresh(&a), Node::fresh(&b));
         a.pool.revoke(Revocations::none().with_lists(&files.revocation_list("between", &["b"])).unwrap());
-        refuses(&Said::listen(), &a, &mut b, CertificateFault::Revoked).await;
+        refuses(&Warnings::listen(), &a, &mut b, CertificateFault::Revoked).await;
     }
 }
 
@@ -143,14 +143,14 @@ async fn an_intermediate_authority_can_be_the_one_that_is_trusted() {
 
 /// A stranger dials a member, which refuses it; both sides say why.
 async fn refused_by(member: &Credentials, stranger: &Credentials, fault: CertificateFault) {
-    let said = Said::listen();
+    let said = Warnings::listen();
     // The stranger trusts the member, so it is the member that refuses.
     let stranger = member.authorities().iter().fold(stranger.clone(), |all, more| all.trusting(more.clone()));
     let (member, mut stranger) = (Node::fresh(member), Node::fresh(&stranger));
     refuses(&said, &member, &mut stranger, fault).await;
 }
 
-async fn refuses(said: &Said, member: &Node, stranger: &mut Node, fault: CertificateFault) {
+async fn refuses(said: &Warnings, member: &Node, stranger: &mut Node, fault: CertificateFault) {
     stranger.pool.dial_control(DialTarget { addr: member.addr, node: None });
     let dialler = stranger.dialled().await.expect_err("a stranger must not get in");
     assert!(dialler.contains(&format!("the peer refused this node's certificate: it {fault}")), "{dialler}");
@@ -270,7 +270,7 @@ async fn the_lists_of_authorities_count() {
     let late = revoked.outdated(unix_s() + 8 * 86_400);
     assert!(late[0].starts_with("the next revocation list of CN=root was due on "), "{late:?}");
     a.pool.revoke(revoked);
-    let said = Said::listen();
+    let said = Warnings::listen();
     refuses(&said, &a, &mut stolen, CertificateFault::Revoked).await;
     assert_eq!(echo(good.data(&a).await.link(), b"well?").await, b"well?");
     let wrong = Revocations::none().with_lists(&files.read("a.crt")).unwrap_err();

@@ -68,7 +68,7 @@ async fn both_sides_say_one_thing_after_the_other() {
 }
 
 #[tokio::test]
-async fn how_it_ended_is_said_behind_all_that_was() {
+async fn how_it_ended_is_reported_after_everything_else() {
     let (mut a, b, peer) = adding();
     let ends = [
         (-1, "the call was rejected: nothing below zero", Fate::NotSent),

@@ -16,7 +16,7 @@ pub(crate) fn client(authority: &Authority, name: &str) -> Credentials {
 }
 
 #[tokio::test]
-async fn a_client_comes_in_by_its_own_door_and_is_nobodys_peer() {
+async fn a_client_is_admitted_as_a_client_and_is_no_peer() {
     let prod = authority("prod");
     let member = Node::fresh(&credentials(&prod, "member"));
     // The client has the name of the member itself, and two of its processes share a certificate.

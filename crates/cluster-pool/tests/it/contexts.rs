@@ -31,7 +31,7 @@ fn seen(context: &Context) -> String {
 }
 
 #[tokio::test]
-async fn a_handler_knows_from_whom_it_is_and_what_was_said_beside_it() {
+async fn a_handler_sees_the_sender_and_the_headers() {
     let (told, mut heard) = mpsc::channel(1);
     let note = message_fn(move |context, message| {
         let (told, same) = (told.clone(), *context.headers() == message.headers);

@@ -230,7 +230,7 @@ async fn a_flood_of_handshakes_is_bounded() {
 
 /// The answer to a request is untrusted input, too.
 #[tokio::test]
-async fn an_answer_that_is_none_is_told_as_such() {
+async fn a_malformed_answer_is_reported_as_such() {
     #[derive(Debug)]
     struct Says(Vec<u8>);
     #[async_trait::async_trait]

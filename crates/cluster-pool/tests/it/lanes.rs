@@ -156,7 +156,7 @@ async fn a_lane_full_of_requests_that_were_given_up_goes_on() {
 }
 
 #[tokio::test]
-async fn refusals_and_panics_on_a_lane_are_told_as_on_a_stream() {
+async fn refusals_and_panics_on_a_lane_are_reported_as_on_a_stream() {
     let build = || {
         Router::builder()
             .on_request(ECHO, request_fn(|_, body: Bytes| async move { Ok(body) }))

@@ -198,7 +198,7 @@ async fn everything_is_counted_by_peer_and_in_all() {
 
 /// The same by address: the node that answers has all the connections it may have, and the error says so.
 #[tokio::test]
-async fn a_full_peer_is_told_as_such_by_its_address() {
+async fn a_full_peer_is_reported_by_its_address() {
     let authority = authority("prod");
     // The other side would accept two.
     let [a, b] = [("a", 1), ("b", 2)]

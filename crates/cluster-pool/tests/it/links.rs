@@ -236,7 +236,7 @@ async fn a_dead_link_is_out_of_the_pool_before_its_error_arrives() {
 }
 
 #[tokio::test]
-async fn an_orderly_end_is_told_from_a_death() {
+async fn an_orderly_end_is_distinguished_from_a_death() {
     let (mut a, b) = pair();
     a.dial(&b);
     a.link_up().await;

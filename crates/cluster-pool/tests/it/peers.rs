@@ -124,7 +124,7 @@ async fn cancelling_a_request_reaches_the_other_side() {
 }
 
 #[tokio::test]
-async fn a_handler_that_panics_or_refuses_is_told_and_the_lane_goes_on() {
+async fn a_panic_or_refusal_of_a_handler_is_reported_and_the_lane_goes_on() {
     let (taken, mut seen) = mpsc::channel(10);
     let handler = message_fn(move |_, message: Received| {
         let taken = taken.clone();

@@ -193,7 +193,7 @@ async fn a_receiver_reads_no_more_than_it_says() {
 }
 
 #[test]
-fn why_something_was_not_sent_is_told_in_words() {
+fn why_something_was_not_sent_is_explained_in_words() {
     let words = [NotSent::Expired, NotSent::Dropped, NotSent::Closed, NotSent::Refused(CloseCode::UNSUPPORTED)];
     let words: Vec<String> = words.iter().map(ToString::to_string).collect();
     assert_eq!(

@@ -5,7 +5,7 @@ use cluster_pool::identity::Validity;
 use cluster_pool::{Authority, CertificateFault, Credentials, DialTarget, Identity, LinkClass, Revocations};
 
 use crate::node::{Node, authority, credentials, echo, unix_s};
-use crate::said::Said;
+use crate::warnings::Warnings;
 
 /// What the refusing side reports.
 fn refuses(fault: CertificateFault) -> String {
@@ -26,7 +26,7 @@ async fn both_sides_name(prod: &Authority, stranger: &Credentials, fault: Certif
 /// Like [`both_sides_name`], with what the member and the stranger report when the stranger dials, and when the member
 /// does.
 async fn both_sides_say(prod: &Authority, stranger: &Credentials, inward: [&str; 2], outward: [&str; 2]) {
-    let said = Said::listen();
+    let said = Warnings::listen();
     let [mut member, friend] = ["member", "friend"].map(|name| Node::fresh(&credentials(prod, name)));
     let mut stranger = Node::fresh(stranger);
     // For the test of revocation; no other stranger has this name.
@@ -215,7 +215,7 @@ mod without_any {
 
 #[tokio::test]
 async fn nobody_gets_in_without_a_certificate() {
-    let said = Said::listen();
+    let said = Warnings::listen();
     let member = Node::fresh(&credentials(&authority("prod"), "member"));
     let stranger = without_any::client();
     let refused = match stranger.connect(member.addr, "cluster.invalid").unwrap().await {

@@ -115,7 +115,7 @@ pub(crate) fn run_world(day: &Day, seed: u64) -> RunResult {
     });
     let survivors = (day.nodes - dead) as f64;
     let meanwhile = (sim.sent() - from).wire as f64 / survivors / WATCHED.max(timeout).as_secs_f64();
-    let all = (watch.told.len() == dead * (day.nodes - dead)).then_some(watch.last).flatten();
+    let all = (watch.verdicts.len() == dead * (day.nodes - dead)).then_some(watch.last).flatten();
     RunResult {
         wrong: watch.wrong,
         wrong_by_others: watch.wrong_by_others,
@@ -147,7 +147,7 @@ struct Watch {
     first: Option<Instant>,
     last: Option<Instant>,
     /// Which node has declared which.
-    told: BTreeSet<(usize, usize)>,
+    verdicts: BTreeSet<(usize, usize)>,
     /// Bytes on the wire in the busiest second.
     peak: u64,
 }
@@ -177,7 +177,7 @@ impl Watch {
                 EventKind::Suspected(..) => self.suspected += usize::from(healthy && reported.by >= self.away),
                 EventKind::Failed(..) if about < self.dead => {
                     self.first.get_or_insert(reported.at);
-                    if self.told.insert((reported.by, about)) {
+                    if self.verdicts.insert((reported.by, about)) {
                         self.last = Some(reported.at);
                     }
                 }

@@ -39,11 +39,11 @@ fn known_after((nodes, changed): (usize, usize), seed: u64) -> Option<(Duration,
     let mut world = EngineWorld::new(WorldConfig::default(), seed);
     world.start_joined(nodes);
     world.run_for(SETTLED);
-    let said = Metadata::new([("version".to_owned(), "2".repeat(LEN))]).unwrap_or_default();
+    let new_metadata = Metadata::new([("version".to_owned(), "2".repeat(LEN))]).unwrap_or_default();
     let (began, sent) = (world.now(), world.sent().wire);
-    (0..changed).for_each(|i| world.set_metadata(i, said.clone()));
+    (0..changed).for_each(|i| world.set_metadata(i, new_metadata.clone()));
     let all = |world: &EngineWorld| {
-        let knows = |i, j| world.member(i, j).is_some_and(|member| member.metadata == said);
+        let knows = |i, j| world.member(i, j).is_some_and(|member| member.metadata == new_metadata);
         (0..nodes).all(|i| (0..changed).all(|j| knows(i, j)))
     };
     // Checking all nodes costs more than simulating a step.

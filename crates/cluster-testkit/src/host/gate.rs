@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_panic_in_a_task_is_told() {
+    async fn a_panic_in_a_task_is_reported() {
         let troubles = ProblemLog::default();
         let gate = Gate::new(Handle::current(), "node 3".into(), troubles.clone());
         Spawner::spawn(&gate, Box::pin(async { panic!("nothing is {}", 7) }));

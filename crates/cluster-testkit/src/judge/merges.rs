@@ -55,10 +55,10 @@ fn check_pair(
     // A new life is a restart, not a merge.
     let same_life = |back: &&Belief| failed.is_some_and(|failed| failed.life == back.life);
     if let Some(back) = back.filter(same_life).filter(|back| back.at + MERGED_MS < truth.until.min(until)) {
-        let told = reports.iter().any(|r| {
+        let is_reported = reports.iter().any(|r| {
             r.by == a && matches!(r.kind, EventKind::Merged { .. }) && (since..=back.at + MERGED_MS).contains(&ms(r))
         });
-        if !told {
+        if !is_reported {
             let what = format!("node {a} saw {b} come back at {} ms but reported no merge", back.at);
             findings.add(Finding::new("a merge is reported", what).at(back.at).by(a).about(b));
         }

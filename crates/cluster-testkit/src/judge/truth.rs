@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn the_schedule_says_who_was_well_and_when() {
+    fn the_schedule_says_who_was_healthy_and_when() {
         let scenario = Scenario::new("x")
             .cluster(4)
             .at(s(10), Act::Crash(1))

@@ -159,7 +159,7 @@ impl<'a> Verdicts<'a> {
             }
         }
         let last = silences.iter().filter(|silence| !silence.booted).map(|silence| silence.lost).max().unwrap_or(at);
-        let since = |silence: &Silence| self.told_since(silence, &silences, at).unwrap_or(silence.since);
+        let since = |silence: &Silence| self.reported_since(silence, &silences, at).unwrap_or(silence.since);
         let mut silences: Vec<u64> = silences.iter().map(|silence| at - since(silence)).collect();
         silences.sort_unstable_by(|a, b| b.cmp(a));
         let silent = suspected.iter().filter(|node| !speak.contains(node)).count();
@@ -180,12 +180,12 @@ impl<'a> Verdicts<'a> {
     }
 
     /// A voter that has booted since takes over the silence that it was told of, and no more.
-    fn told_since(&self, own: &Silence, all: &[Silence], at: u64) -> Option<u64> {
-        let could_be_told = |other: &&Silence| {
-            let told = self.linked().arrival(other.voter, other.since + ACCUSES_AFTER_MS, own.voter);
-            !other.booted && told.is_some_and(|told| told <= at)
+    fn reported_since(&self, own: &Silence, all: &[Silence], at: u64) -> Option<u64> {
+        let could_have_arrived = |other: &&Silence| {
+            let arrives_at = self.linked().arrival(other.voter, other.since + ACCUSES_AFTER_MS, own.voter);
+            !other.booted && arrives_at.is_some_and(|arrives_at| arrives_at <= at)
         };
-        all.iter().filter(|_| own.booted).filter(could_be_told).map(|other| other.since).min()
+        all.iter().filter(|_| own.booted).filter(could_have_arrived).map(|other| other.since).min()
     }
 
     /// The number of observers that had already lost a process when the last of them lost it. The turns in which they
@@ -211,7 +211,7 @@ impl<'a> Verdicts<'a> {
         let ends = met.iter().map(|contact| Some(contact.from)).chain([None]);
         begins.zip(ends).filter(|(from, to)| *from < to.unwrap_or(at)).find_map(|(from, to)| {
             let since = self.unanswered_from(voter, from, to.unwrap_or(at))?;
-            let told = self.linked().arrival(voter, since + ACCUSES_AFTER_MS, judge)?;
+            let arrives_at = self.linked().arrival(voter, since + ACCUSES_AFTER_MS, judge)?;
             // The voter hears its subject again at its next probe.
             let taken_back = to.and_then(|heard| self.reach.arrival(voter, heard + self.turn_ms(), judge));
             let stands = taken_back.is_none_or(|taken_back| taken_back + FRESH_MS > at);
@@ -219,7 +219,7 @@ impl<'a> Verdicts<'a> {
             // knows of no sign of life that would delay the verdict.
             let since = if from == process.ran.from { from } else { since };
             let booted = from != process.ran.from && self.has_booted(voter, from, since);
-            (told <= at && stands).then_some(Silence { voter, since, lost: from, booted })
+            (arrives_at <= at && stands).then_some(Silence { voter, since, lost: from, booted })
         })
     }
 

@@ -45,14 +45,14 @@ impl Environment {
         Self::of(|name| std::env::var(name).ok()).unwrap_or_else(|what| panic!("{what}"))
     }
 
-    fn of(said: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
-        let said = |name: &str| said(name).filter(|text| !text.trim().is_empty());
+    fn of(variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+        let variable = |name: &str| variable(name).filter(|text| !text.trim().is_empty());
         let number = |name: &str, what: &str| {
-            let parsed =
-                said(name).map(|text| text.trim().parse::<u64>().map_err(|_no| format!("{name} is {text:?}: {what}")));
+            let parsed = variable(name)
+                .map(|text| text.trim().parse::<u64>().map_err(|_no| format!("{name} is {text:?}: {what}")));
             parsed.transpose()
         };
-        let verify = match said(VERIFY_VARIABLE).as_deref().map(str::trim) {
+        let verify = match variable(VERIFY_VARIABLE).as_deref().map(str::trim) {
             None | Some("0" | "false") => false,
             Some("1" | "true") => true,
             Some(text) => return Err(format!("{VERIFY_VARIABLE} is {text:?}: give 1 or 0")),
@@ -61,12 +61,12 @@ impl Environment {
         let jobs = number(JOBS_VARIABLE, "give how many seeds run at once")?.map_or(cores, |jobs| jobs.max(1) as usize);
         let shrink = number(SHRINK_VARIABLE, "give seconds, or 0")?.map_or(SHRINK, Duration::from_secs);
         Ok(Self {
-            seeds: said(SEED_VARIABLE).map(|text| seeds(&text)).transpose()?,
-            schedule: said(SCHEDULE_VARIABLE).map(PathBuf::from),
+            seeds: variable(SEED_VARIABLE).map(|text| seeds(&text)).transpose()?,
+            schedule: variable(SCHEDULE_VARIABLE).map(PathBuf::from),
             verify,
             jobs,
             shrink,
-            dir: said(DIR_VARIABLE).map_or_else(default_dir, PathBuf::from),
+            dir: variable(DIR_VARIABLE).map_or_else(default_dir, PathBuf::from),
         })
     }
 }
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_said_is_all_seeds_on_all_cores_and_half_a_minute_of_shrinking() {
+    fn the_default_is_all_seeds_on_all_cores_and_half_a_minute_of_shrinking() {
         let Environment { seeds, schedule, verify, jobs, shrink, dir } = read(&[]).unwrap();
         assert_eq!((seeds, schedule, verify, shrink), (None, None, false, Duration::from_secs(30)));
         assert!(jobs >= 1 && dir.ends_with("simulation"), "{jobs} {dir:?}");

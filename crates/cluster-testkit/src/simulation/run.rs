@@ -231,20 +231,20 @@ struct Progress<'a> {
     name: &'a str,
     seeds: usize,
     began: Instant,
-    said: Mutex<Duration>,
+    last_printed: Mutex<Duration>,
 }
 
 impl<'a> Progress<'a> {
     #[expect(clippy::disallowed_methods, reason = "how long people wait is told in their time")]
     fn new(name: &'a str, seeds: usize) -> Self {
-        Self { name, seeds, began: Instant::now(), said: Mutex::new(Duration::ZERO) }
+        Self { name, seeds, began: Instant::now(), last_printed: Mutex::new(Duration::ZERO) }
     }
 
     fn say(&self, done: usize) {
         let passed = self.began.elapsed();
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        if passed.saturating_sub(*said) >= PROGRESS {
-            *said = passed;
+        let mut last_printed = self.last_printed.lock().unwrap_or_else(PoisonError::into_inner);
+        if passed.saturating_sub(*last_printed) >= PROGRESS {
+            *last_printed = passed;
             say(&format!("simulation {}: {done} of {} seeds in {:.0} s", self.name, self.seeds, passed.as_secs_f64()));
         }
     }

@@ -34,7 +34,7 @@ impl History {
 
 /// Join, suspicion, refutation, failure, return, leave.
 #[test]
-fn the_life_of_a_small_cluster_is_told_in_order() {
+fn the_life_of_a_small_cluster_is_reported_in_order() {
     let s = Duration::from_secs;
     let world = EngineWorld::new(WorldConfig::default(), 1);
     let mut story = History { world, told: 0, text: String::new() };

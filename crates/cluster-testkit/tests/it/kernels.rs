@@ -43,7 +43,7 @@ fn all_know_of_a_killed_process_within_fifty_milliseconds() {
 
 /// The part of DEATH-5 that runs in CI. `cargo xtask sim forged-ends forged-of-stopped` runs any number of seeds.
 #[test]
-fn whatever_is_said_in_a_kernels_name_no_living_process_is_declared() {
+fn no_forged_report_of_a_kernel_gets_a_living_process_declared_failed() {
     for name in ["forged-ends", "forged-of-stopped"] {
         let entry = entry(name).expect("it is in the catalogue");
         for seed in 0..200 {

@@ -163,7 +163,7 @@ async fn admission_is_given_the_hello_and_its_refusal_reaches_the_dialler() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_asks_for_its_names_and_says_what_it_was_told() {
+async fn a_client_resolves_its_names_and_reports_the_answers() {
     let mut cluster = TestCluster::new(Wire::memory());
     let credentials = cluster.client_credentials("app");
     let (transport, _) = cluster.transport(&credentials);

@@ -82,7 +82,7 @@ async fn a_lifeline_that_ends_is_a_question_and_the_process_may_answer_it() {
 
 /// A firewall that blocks TCP only makes crash detection slower, and the node retries now and then.
 #[tokio::test(start_paused = true)]
-async fn where_no_lifeline_can_be_held_it_is_tried_more_and_more_rarely_and_said() {
+async fn a_lifeline_that_cannot_be_held_is_reported_and_retried_ever_more_rarely() {
     let (mut lifelines, held) = (MockLifelines::new(), Asked::default());
     lifelines.expect_admit().return_const(());
     lifelines.expect_dismiss().return_const(());

@@ -74,7 +74,7 @@ async fn a_node_takes_its_time_from_its_wall_clock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_join_asks_for_its_names_in_each_round_and_says_what_it_was_told() {
+async fn a_join_resolves_its_names_in_each_round_and_reports_the_answers() {
     let (net, authority) = (MemoryNet::new(), authority());
     let mut resolver = MockResolver::new();
     resolver.expect_resolve().withf(|name| name == "db:1").times(1).returning(|_| Err("no such host".into()));
@@ -250,7 +250,7 @@ async fn a_node_whose_loop_is_gone_has_stopped() {
 
 /// An address that others cannot dial is rejected before any task runs, and the transport is released.
 #[tokio::test(start_paused = true)]
-async fn an_address_that_cannot_be_told_starts_nothing() {
+async fn an_address_that_cannot_be_advertised_starts_nothing() {
     let authority = authority();
     let mut transport = silent(SocketAddr::from(([0, 0, 0, 0], 1)));
     transport.expect_release().times(1).return_const(());

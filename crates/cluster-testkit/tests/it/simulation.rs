@@ -34,7 +34,7 @@ fn a_workload_runs_on_each_node_once_it_has_joined_and_anew_after_a_restart() {
 }
 
 #[test]
-fn the_workloads_own_error_and_its_panic_are_told_first() {
+fn the_workloads_own_error_and_its_panic_are_reported_first() {
     let error = broken(
         &Simulation::new(2)
             .workload(|node| async move { if node.index() == 1 { Err("the disk is full") } else { Ok(()) } }),
@@ -228,7 +228,7 @@ fn a_system_that_does_not_repeat_is_found_by_running_it_twice() {
 }
 
 #[test]
-fn a_task_that_spins_is_told_and_not_waited_for() {
+fn a_task_that_spins_is_reported_and_not_waited_for() {
     let spinning = Simulation::new(1).watchdog(S / 4).workload(|_| async {
         loop {
             tokio::task::yield_now().await;

@@ -54,7 +54,7 @@ fn a_system_serves_what_it_likes_and_finds_its_files_when_it_boots_again() {
 }
 
 #[test]
-fn a_system_that_starts_no_node_or_two_is_told_so() {
+fn a_system_that_starts_no_node_or_two_is_an_error() {
     let none = broken(&Simulation::new(1).system(|_node| async {}));
     let what = "a system: of node 0: it returned without starting its node: call `node.start(node.builder())`";
     assert_eq!(none.findings[0].to_string(), what);
@@ -184,7 +184,7 @@ fn a_nemesis_sees_the_nodes_and_what_it_did_plays_again() {
 }
 
 #[test]
-fn a_nemesis_that_panics_is_told_so() {
+fn a_panic_of_the_nemesis_is_reported() {
     let failure = broken(&Simulation::new(2).nemesis(S..20 * S, |nemesis| async move {
         nemesis.sleep(S).await;
         assert!(nemesis.nodes().is_empty(), "too many nodes");

@@ -216,7 +216,7 @@ async fn a_translation_that_is_out_of_date_keeps_nobody_apart() {
 
 /// If a node advertises an address that cannot be dialled, both the node and the others report it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_address_that_nobody_can_dial_is_said_on_both_sides() {
+async fn an_address_that_cannot_be_dialled_is_reported_on_both_sides() {
     let authority = authority();
     let nowhere = free_port();
     let (a, b) = (start("a", &authority, None).await, start("b", &authority, Some(nowhere)).await);

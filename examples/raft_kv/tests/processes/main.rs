@@ -89,7 +89,7 @@ async fn the_smaller_side_of_a_partition_says_nothing() {
 /// One leader after the other is mute, deaf, or unplugged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs networks of its own: cargo xtask integration raft"]
-async fn the_group_carries_on_without_a_node_cut_off_in_any_way() {
+async fn the_group_carries_on_without_a_node_that_is_isolated_deaf_or_mute() {
     let (store, users) = five().await;
     let mut pauses = Vec::new();
     for way in 0..3 {

@@ -155,7 +155,7 @@ async fn metadata_goes_there_and_back() {
 
 /// A service may reply before it has read the whole request; the rest is then not sent.
 #[tokio::test]
-async fn an_early_answer_ends_what_is_being_said() {
+async fn an_early_answer_ends_the_requests_of_its_call() {
     let (a, b) = pair(acting().0).await;
     let noted = Arc::new(Notify::new());
     let endless = {

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_are_told_from_others() {
+    fn tests_are_distinguished_from_other_functions() {
         let is_test = ["#[test]", "#[tokio::test]", "#[tokio::test(start_paused = true)]", "#[should_panic] #[test]"];
         let is_none = ["", "#[cfg(test)]", "#[bench]", "#[doc = \"#[test]\"]", "#[expect(test)]", "// #[test]\n"];
         assert!(is_test.iter().all(|attributes| marks(attributes).is_test));

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_are_told_from_names() {
+    fn strings_are_distinguished_from_names() {
         assert_eq!(read(r#"a("fn b() {}", b"c", c"d")"#), "a ( <fn b() {}> , <c> , <d> )");
         assert_eq!(read(r##"r"a\" r#"b " c"# br#"d"# e"##), r#"<a\> <b " c> <d> e"#);
         assert_eq!(read(r#""a \" b" "c \\" d"#), r#"<a \" b> <c \\> d"#);

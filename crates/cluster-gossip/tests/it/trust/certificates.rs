@@ -58,7 +58,7 @@ pub(super) fn certificate_of(hand: &mut Hand, name: &str) -> cluster_gossip::Req
 /// A member has a new certificate, but its link is older. What it says counts here at once, and is passed on as proven
 /// once the certificate is known.
 #[test]
-fn a_word_under_a_new_certificate_is_told_on_when_that_has_come() {
+fn a_statement_under_a_new_certificate_is_relayed_when_that_has_come() {
     let mut hand = sealed();
     let renewed = raised(alive("x"), 1);
     let proof = Proof::new(CertificateTag(tag("x'")), b"as x signs now");
@@ -81,7 +81,7 @@ fn a_word_under_a_new_certificate_is_told_on_when_that_has_come() {
 
 /// Like the previous test, to the end: the certificate arrives, and the others receive the claim with its signature.
 #[test]
-fn a_word_that_was_told_unsigned_is_told_again_when_its_certificate_comes() {
+fn a_statement_relayed_unsigned_is_relayed_again_when_its_certificate_comes() {
     let known = Mutex::new(BTreeSet::from([tag("m")]));
     let mut hand = Hand::sealed(&PEERS, Arc::new(Names { own: node("m"), known }));
     hand.pass(ms(10_000), &PEERS);

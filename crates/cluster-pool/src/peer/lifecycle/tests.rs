@@ -92,7 +92,7 @@ fn one_that_accepts_and_closes_is_not_dialled_in_a_loop() {
 }
 
 #[test]
-fn another_life_is_told_once() {
+fn another_life_is_reported_once() {
     let mut course = course();
     for (life, told) in [(FIRST, None), (FIRST, None), (SECOND, Some((FIRST, SECOND))), (SECOND, None)] {
         course.next(at(0), true);
@@ -280,7 +280,7 @@ fn an_unneeded_peer_goes_idle_when_its_backoff_ends() {
 
 /// Releasing a link with nothing to send is no loss: no event is published, and the next dial is immediate.
 #[test]
-fn a_link_at_rest_is_neither_lost_nor_told() {
+fn an_idle_link_is_neither_lost_nor_reported() {
     let mut course = course();
     assert_eq!(course.next(at(0), true), Next::Dial);
     course.handle_connected(at(1), FIRST);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 
 #[tokio::test]
-async fn an_address_that_the_system_refuses_is_told_once_and_ends_nothing() {
+async fn an_address_that_the_system_refuses_is_reported_once_and_ends_nothing() {
     let socket = Arc::new(NodeSocket::bind(([127, 0, 0, 1], 0).into()).unwrap());
     // Broadcasting needs an option that this socket does not set, and loopback has no such route.
     let nowhere: SocketAddr = ([255, 255, 255, 255], 9).into();

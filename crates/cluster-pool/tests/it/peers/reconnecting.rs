@@ -51,7 +51,7 @@ async fn five_failures_open_the_breaker_and_a_link_from_the_peer_closes_it() {
 
 /// The process on the other side is killed, and another one starts with its name, port and secret.
 #[tokio::test]
-async fn a_restart_of_the_other_side_is_told_and_what_waited_goes_to_the_new_life() {
+async fn a_restart_of_the_other_side_is_reported_and_queued_messages_go_to_the_new_life() {
     let authority = authority("prod");
     let of_b = credentials(&authority, "b");
     let mut a = Speaker::new(&credentials(&authority, "a"), Router::new());

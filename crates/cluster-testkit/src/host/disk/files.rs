@@ -54,7 +54,7 @@ struct File {
     /// The changes since then, in order.
     unsafe_yet: Vec<Change>,
     /// How many of these changes a lying disk has acknowledged as synced.
-    said: usize,
+    confirmed: usize,
 }
 
 impl File {
@@ -67,16 +67,16 @@ impl File {
     fn save(&mut self, count: usize) {
         let saved: Vec<Change> = self.unsafe_yet.drain(..count).collect();
         saved.iter().for_each(|change| change.apply(&mut self.safe));
-        self.said = 0;
+        self.confirmed = 0;
     }
 
     fn sync(&mut self, fault: Option<DiskFault>) {
         let all = self.unsafe_yet.len();
         match fault {
-            Some(DiskFault::LostSync) => self.said = all,
+            Some(DiskFault::LostSync) => self.confirmed = all,
             Some(DiskFault::TornWrite) => {
                 self.save(all.saturating_sub(1));
-                self.said = self.unsafe_yet.len();
+                self.confirmed = self.unsafe_yet.len();
             }
             _ => self.save(all),
         }
@@ -85,9 +85,9 @@ impl File {
     /// The machine goes down: synced data stays, and the seed decides which of the other changes survive.
     fn go_down(&mut self, fault: Option<DiskFault>, draws: &mut Draws) {
         let mut changes = std::mem::take(&mut self.unsafe_yet);
-        let said = std::mem::take(&mut self.said);
-        if fault == Some(DiskFault::TornWrite) && said > 0 {
-            changes[..said].iter().for_each(|change| change.torn().apply(&mut self.safe));
+        let confirmed = std::mem::take(&mut self.confirmed);
+        if fault == Some(DiskFault::TornWrite) && confirmed > 0 {
+            changes[..confirmed].iter().for_each(|change| change.torn().apply(&mut self.safe));
             changes.clear();
         } else if fault == Some(DiskFault::LostSync) {
             changes.clear();
@@ -149,7 +149,7 @@ pub(super) struct Files {
     /// before it.
     unsafe_names: Vec<Naming>,
     /// How many of these changes a lying disk has acknowledged as synced.
-    said_names: usize,
+    confirmed_names: usize,
     next: FileId,
     cuts: u64,
 }
@@ -245,17 +245,17 @@ impl Files {
 
     fn save_names(&mut self, count: usize, fault: Option<DiskFault>) {
         if fault == Some(DiskFault::LostSync) {
-            self.said_names = self.said_names.max(count);
+            self.confirmed_names = self.confirmed_names.max(count);
             return;
         }
         self.unsafe_names.drain(..count).for_each(|naming| naming.apply(&mut self.safe_names));
-        self.said_names = self.said_names.saturating_sub(count);
+        self.confirmed_names = self.confirmed_names.saturating_sub(count);
     }
 
     /// Makes everything safe that a lying disk has acknowledged.
     pub(super) fn persist_acked(&mut self) {
-        self.files.values_mut().for_each(|file| file.save(file.said));
-        self.save_names(self.said_names, None);
+        self.files.values_mut().for_each(|file| file.save(file.confirmed));
+        self.save_names(self.confirmed_names, None);
     }
 
     /// Simulates a crash of the machine.
@@ -263,7 +263,7 @@ impl Files {
         self.cuts += 1;
         let seed = seed.derive("cut", self.cuts);
         let done = std::mem::take(&mut self.unsafe_names);
-        self.said_names = 0;
+        self.confirmed_names = 0;
         let kept = seed.below(0, done.len() as u64 + 1) as usize;
         done[..kept].iter().for_each(|naming| naming.apply(&mut self.safe_names));
         self.names.clone_from(&self.safe_names);

@@ -100,7 +100,7 @@ fn words_go_over_links_that_there_are() {
 }
 
 #[test]
-fn a_story_out_of_order_is_found() {
+fn events_out_of_order_are_found() {
     let mut twice = ScriptedWorld::three();
     twice.say(s(1), 0, EventKind::Joined(member(1, State::Alive, 1)));
     assert_eq!(checks(&three(), &twice), ["states follow in a legal order"]);
@@ -209,7 +209,7 @@ fn a_member_reported_as_left_without_being_told_to_leave_is_found() {
 }
 
 #[test]
-fn a_return_that_is_seen_late_or_not_told_as_a_merge_is_found() {
+fn a_return_that_is_seen_late_or_not_reported_as_a_merge_is_found() {
     let apart = cluster(5).at(s(20), Act::Split(vec![0], vec![1, 2, 3, 4])).at(s(30), Act::Heal);
     let back = |at: u64, merged: bool| {
         let mut told = ScriptedWorld::of(5);

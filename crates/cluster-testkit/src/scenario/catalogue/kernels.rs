@@ -40,8 +40,8 @@ pub(super) fn forged_ends(draws: &mut Draws) -> Scenario {
     let mut at = settled(draws);
     let mut scenario = with_lifelines().cluster(nodes);
     for _ in 0..3 {
-        let told = 1 + usize::try_from(draws.below(nodes as u64)).unwrap_or(0);
-        let (about, at_whom) = (one_of(draws, nodes), some_of(draws, nodes, told));
+        let deceived = 1 + usize::try_from(draws.below(nodes as u64)).unwrap_or(0);
+        let (about, at_whom) = (one_of(draws, nodes), some_of(draws, nodes, deceived));
         scenario = scenario.at(at, Act::Forge { at: at_whom, about, orderly: draws.below(3) > 0, refused: true });
         at += Duration::from_secs(5);
         scenario = scenario.at(at, Act::Heal);

@@ -10,13 +10,14 @@ impl EngineWorld {
         let node = &self.nodes[i];
         let (stats, now) = (node.engine.swim().stats(), node.engine.swim().own().incarnation);
         let raised = now.get() - node.first.get();
-        let told = |word: &str| {
+        let reported_count = |word: &str| {
             self.trace[node.began..].iter().filter(|r| r.by == i && r.kind.as_str() == word).count() as u64
         };
         let counted = node.registry.iter().flat_map(SharedNodeRegistry::event_counts);
-        let events = counted.filter(|(word, n)| told(word) != *n);
-        let mut wrong: Vec<String> =
-            events.map(|(word, n)| format!("it counts {n} {word} events but reported {}", told(word))).collect();
+        let events = counted.filter(|(word, n)| reported_count(word) != *n);
+        let mut wrong: Vec<String> = events
+            .map(|(word, n)| format!("it counts {n} {word} events but reported {}", reported_count(word)))
+            .collect();
         if stats.refuted > raised || (stats.refuted == 0) != (raised == 0) {
             wrong.push(format!("it counts {} refutations but raised its incarnation by {raised}", stats.refuted));
         }

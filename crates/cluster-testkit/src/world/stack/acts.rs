@@ -107,7 +107,7 @@ impl StackWorld {
         self.hosts[i].stopping = true;
         self.hosts[i].ended = Some(self.origin_elapsed());
         self.live.remove(i);
-        self.hosts[i].process.iter().for_each(|process| process.told_to_stop.store(true, Ordering::Relaxed));
+        self.hosts[i].process.iter().for_each(|process| process.asked_to_stop.store(true, Ordering::Relaxed));
         if self.started(i).is_none() {
             // The process has not started its node yet, and now never will.
             self.hosts[i].process.iter().for_each(Process::kill);

@@ -61,9 +61,9 @@ impl StackWorld {
         match self.system.clone() {
             Some(system) => {
                 let (node, errors) = (self.node_of(&process, seeds), self.workload_errors.clone());
-                let told_to_stop = Arc::clone(&process.told_to_stop);
+                let asked_to_stop = Arc::clone(&process.asked_to_stop);
                 process.workload.spawn_here(async move {
-                    if let Some(error) = system(node).await.filter(|_| !told_to_stop.load(Ordering::Relaxed)) {
+                    if let Some(error) = system(node).await.filter(|_| !asked_to_stop.load(Ordering::Relaxed)) {
                         errors.add(format!("of node {i}: {error}"));
                     }
                 });
@@ -215,13 +215,13 @@ impl StackWorld {
                 starts: Arc::clone(&self.starts),
                 trace: self.trace.clone(),
                 troubles: self.troubles.clone(),
-                counted: Arc::new(move |word| counts.told(run, word)),
+                counted: Arc::new(move |word| counts.note_event(run, word)),
             },
         };
         Process {
             machine,
             exposed: Values::default(),
-            told_to_stop: Arc::default(),
+            asked_to_stop: Arc::default(),
             node,
             application,
             workload,

@@ -141,26 +141,26 @@ impl Counts {
     }
 
     /// A subscriber received an event.
-    pub(super) fn told(&self, run: Run, word: &'static str) {
+    pub(super) fn note_event(&self, run: Run, word: &'static str) {
         self.add(run, (EVENTS, word));
     }
 
     /// Compares a node's metrics with the counts of its run, when the run ends or on demand. `all` says whether the
     /// world itself sent all messages of the run.
-    pub(super) fn compare(&self, run: Run, told: &Scrape, all: bool) {
+    pub(super) fn compare(&self, run: Run, scrape: &Scrape, all: bool) {
         let mut book = self.lock();
         let count = book.runs.get(&run).cloned().unwrap_or_default();
         let asking = book.runs.values().map(|count| count.unanswered).sum();
         let balls = book.balls.get(&run.0).copied().unwrap_or_default();
         let mut differences: Vec<String> =
-            NEVER.iter().filter_map(|number| Count::default().exactly(told, *number, 0)).collect();
-        differences.extend(count.events(told));
+            NEVER.iter().filter_map(|number| Count::default().exactly(scrape, *number, 0)).collect();
+        differences.extend(count.events(scrape));
         if all {
-            differences.extend(count.messages(told));
-            differences.extend(count.exactly(told, REQUESTS, 0));
-            differences.extend(count.exactly(told, REPLIES, 0));
-            differences.extend(count.exactly(told, TAKEN, balls));
-            differences.extend(count.exactly(told, ASKED, asking));
+            differences.extend(count.messages(scrape));
+            differences.extend(count.exactly(scrape, REQUESTS, 0));
+            differences.extend(count.exactly(scrape, REPLIES, 0));
+            differences.extend(count.exactly(scrape, TAKEN, balls));
+            differences.extend(count.exactly(scrape, ASKED, asking));
         }
         let (node, boot) = run;
         book.wrong.extend(differences.into_iter().map(|what| format!("run {boot} of node {node}: {what}")));
@@ -204,23 +204,23 @@ impl Count {
     }
 
     /// Checks that a metric equals the world's count, or exceeds it by at most `unheard`.
-    fn exactly(&self, told: &Scrape, number: Number, unheard: u64) -> Option<String> {
-        let (told, counted) = (told.number(number), self.of(number));
+    fn exactly(&self, scrape: &Scrape, number: Number, unheard: u64) -> Option<String> {
+        let (scraped, counted) = (scrape.number(number), self.of(number));
         let name = words(number);
         let more = if unheard == 0 { String::new() } else { format!(" to {}", counted + unheard) };
-        (!(counted..=counted + unheard).contains(&told))
-            .then(|| format!("{name} is {told}, but the world counted {counted}{more}"))
+        (!(counted..=counted + unheard).contains(&scraped))
+            .then(|| format!("{name} is {scraped}, but the world counted {counted}{more}"))
     }
 
     /// Checks the queued messages and their outcomes. A message whose outcome the user has not heard yet may have any
     /// outcome, or still be waiting.
-    fn messages(&self, told: &Scrape) -> Vec<String> {
+    fn messages(&self, scrape: &Scrape) -> Vec<String> {
         let ends = ENDS.map(|word| (MESSAGES, word));
-        let each = ends.iter().filter_map(|end| self.exactly(told, *end, self.unheard));
+        let each = ends.iter().filter_map(|end| self.exactly(scrape, *end, self.unheard));
         let mut differences: Vec<String> = each.collect();
-        differences.extend(self.exactly(told, QUEUED, 0));
-        differences.extend(self.exactly(told, REJECTED, 0));
-        let ended = ends.map(|end| told.number(end)).iter().sum::<u64>();
+        differences.extend(self.exactly(scrape, QUEUED, 0));
+        differences.extend(self.exactly(scrape, REJECTED, 0));
+        let ended = ends.map(|end| scrape.number(end)).iter().sum::<u64>();
         let most = ends.map(|end| self.of(end)).iter().sum::<u64>() + self.unheard;
         if differences.is_empty() && ended > most {
             differences.push(format!("{ended} messages ended, but at most {most} were sent"));
@@ -230,14 +230,14 @@ impl Count {
 
     /// Checks that the counts per event kind add up to all events, and that a subscriber received no more events of a
     /// kind than there were.
-    fn events(&self, told: &Scrape) -> Vec<String> {
-        let Some(published) = told.published else { return Vec::new() };
+    fn events(&self, scrape: &Scrape) -> Vec<String> {
+        let Some(published) = scrape.published else { return Vec::new() };
         let heard = self.numbers.iter().filter(|((name, _), _)| *name == EVENTS);
         let unheard = published.saturating_sub(heard.clone().map(|(_, n)| n).sum());
-        let each = heard.filter_map(|(number, _)| self.exactly(told, *number, unheard));
+        let each = heard.filter_map(|(number, _)| self.exactly(scrape, *number, unheard));
         let mut differences: Vec<String> = each.collect();
-        if told.events() != published {
-            differences.push(format!("{EVENTS} is {} in all, but {published} events were published", told.events()));
+        if scrape.events() != published {
+            differences.push(format!("{EVENTS} is {} in all, but {published} events were published", scrape.events()));
         }
         differences
     }
@@ -305,7 +305,7 @@ mod tests {
     #[test]
     fn events_that_nobody_counted_are_found() {
         let counts = Counts::default();
-        counts.told(RUN, "joined");
+        counts.note_event(RUN, "joined");
         let events = |joined, published| {
             let numbers = told(&[((EVENTS, "joined"), joined)]);
             wrong(&counts, &Scrape { published: Some(published), ..numbers }).len()

@@ -74,7 +74,7 @@ pub(super) async fn give_back(cluster: Cluster, (at, to): (usize, NodeId), count
                 Some(ball) => hits.push(player.hit(ball.body.to_vec())),
                 None => break,
             },
-            Some(_told) = hits.next(), if !hits.is_empty() => {}
+            Some(_hit) = hits.next(), if !hits.is_empty() => {}
         }
     }
     while hits.next().await.is_some() {}

@@ -22,10 +22,10 @@ impl StackWorld {
     pub(super) fn compare_numbers(&self, i: usize) {
         let SimHost { process: Some(process), boots, .. } = &self.hosts[i] else { return };
         let Some(cluster) = process.cluster() else { return };
-        let told = Scrape::of(&cluster.metrics_now(), last_number(cluster));
+        let scrape = Scrape::of(&cluster.metrics_now(), last_number(cluster));
         // The world does not count what user code sends.
         let all = self.system.is_none() && self.config.serve.is_none();
-        self.ledger.counts.compare((i, *boots), &told, all);
+        self.ledger.counts.compare((i, *boots), &scrape, all);
     }
 
     /// Compares the metrics that only the membership loop knows. A loop that does not answer is skipped.

@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_last_word_is_no_silence_and_one_that_is_repeated_is() {
+    async fn a_last_message_is_no_silence_and_one_that_is_repeated_is() {
         let liveness = Liveness { began: Instant::now(), first_ms: AtomicU64::new(0), last_ms: AtomicU64::new(0) };
         let later = |ms| tokio::time::advance(Duration::from_millis(ms));
         assert!(!liveness.is_silent());

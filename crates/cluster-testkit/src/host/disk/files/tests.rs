@@ -113,7 +113,7 @@ fn a_name_that_a_lying_disk_has_promised_is_kept_when_it_is_mended() {
 }
 
 #[test]
-fn a_disk_that_lies_about_syncing_loses_what_it_said_it_had_until_it_is_mended() {
+fn a_disk_that_lies_about_syncing_loses_confirmed_writes_until_it_is_repaired() {
     let mended = std::cell::Cell::new(false);
     let synced = |files: &mut Files| {
         let log = files.open("log");

@@ -94,7 +94,7 @@ fn a_node_paused_when_the_subject_fell_silent_excuses_no_early_verdict() {
 /// An observer that was isolated when the subject fell silent had a turn without hearing it, so the last sign of life
 /// may be a second older.
 #[test]
-fn a_turn_of_an_observer_that_was_cut_off_makes_the_last_sign_older() {
+fn a_turn_of_an_isolated_observer_makes_the_last_sign_older() {
     let scenario = cluster(3).at(s(16), Act::Split(vec![1], vec![0, 2])).at(s(20), Act::Crash(2)).at(s(21), Act::Heal);
     assert_eq!(early(&scenario, 0, 2, 24_100), 0);
     assert_eq!(early(&scenario, 0, 2, 23_900), 1);
@@ -124,7 +124,7 @@ fn a_verdict_on_one_that_is_stopped_again_and_again_counts_from_its_last_contact
 
 /// 1 cannot hear that 2 has heard 0 again, so the earlier vote of 2 still counts for 1.
 #[test]
-fn a_word_that_was_taken_back_stands_where_nobody_can_hear_of_it() {
+fn a_withdrawn_vote_stands_where_the_withdrawal_cannot_arrive() {
     let scenario = |deaf_until| {
         cluster(3)
             .at(s(20), Act::Fault { id: 1, from: vec![0], to: vec![1, 2], fault: PathFault::Cut })

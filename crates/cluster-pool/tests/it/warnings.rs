@@ -13,12 +13,12 @@ use crate::node::until;
 
 /// The warnings of this thread's nodes, one per line, captured until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct Warnings {
     lines: Arc<Mutex<Vec<String>>>,
     _listening: DefaultGuard,
 }
 
-impl Said {
+impl Warnings {
     /// Captures the warnings of everything that runs on this thread from now on.
     pub(crate) fn listen() -> Self {
         let lines = Lines::default();

@@ -11,7 +11,7 @@ use crate::speakers::{WORDS, outcome, pair, received, words};
 /// The sender learns the outcome of the first message while the second is still being handled. The second handler waits
 /// for just that.
 #[tokio::test]
-async fn word_of_one_message_does_not_wait_for_the_next() {
+async fn the_outcome_of_one_message_does_not_wait_for_the_next() {
     let known = Arc::new(Notify::new());
     let handler = {
         let known = Arc::clone(&known);
