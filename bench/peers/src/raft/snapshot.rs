@@ -85,6 +85,9 @@ async fn start(dir: &Path, another: &Path, rate: Option<u64>) -> Vec<(Cluster, N
         let store = Store::open(&dir.join(name.as_str())).expect("a store");
         // Builds a snapshot only when one is requested.
         let config = Config { snapshot_policy: SnapshotPolicy::Never, ..cluster_raft::config() };
+        // The leader sends nothing while it purges a gibibyte, which takes seconds. It must stay the leader, because
+        // only it has the snapshot.
+        let config = Config { election_timeout_min: 5_000, election_timeout_max: 6_000, ..config };
         let node = Node::start_as(&cluster, &store, |raft| match rate {
             None => raft.config(config),
             Some(rate) => raft.config(config).snapshot_rate(rate),
@@ -130,6 +133,8 @@ async fn fill(leader: &Node) {
     raft.trigger().purge_log(last).await.expect("asked for");
     let gone = raft.wait(Some(TIMEOUT));
     gone.metrics(|metrics| metrics.purged.is_some_and(|id| id.index >= last), "a short log").await.expect("purged");
+    // Returns when the store has finished the purge.
+    put(leader, 2_000, 1, ("purged".to_owned(), Bytes::new())).await;
 }
 
 const fn blend(number: u64) -> u64 {

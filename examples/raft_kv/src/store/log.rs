@@ -16,6 +16,9 @@ use crate::change::Types;
 /// Entries by index.
 const ENTRIES: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("log");
 
+/// Bytes of entries that fill one append.
+const APPEND_LEN: usize = 1024 * 1024;
+
 const VOTE: &str = "vote";
 /// The last entry removed from the start of the log.
 const PURGED: &str = "purged";
@@ -30,17 +33,26 @@ impl Log {
     }
 }
 
+/// Reads the entries of a range, and stops after the one that brings their size to `enough` bytes.
 fn entries(
     transaction: &ReadTransaction,
     range: impl RangeBounds<u64>,
-    most: usize,
+    enough: usize,
 ) -> Result<Vec<Entry<Types>>, Failure> {
     let table = match transaction.open_table(ENTRIES) {
         Err(redb::TableError::TableDoesNotExist(_)) => return Ok(Vec::new()),
         table => table?,
     };
-    let found = table.range((range.start_bound().cloned(), range.end_bound().cloned()))?;
-    found.take(most).map(|entry| Ok(postcard::from_bytes(entry?.1.value())?)).collect()
+    let (mut entries, mut len) = (Vec::new(), 0);
+    for found in table.range((range.start_bound().cloned(), range.end_bound().cloned()))? {
+        let (_index, bytes) = found?;
+        entries.push(postcard::from_bytes(bytes.value())?);
+        len += bytes.value().len();
+        if len >= enough {
+            break;
+        }
+    }
+    Ok(entries)
 }
 
 impl RaftLogReader<Types> for Log {
@@ -50,6 +62,16 @@ impl RaftLogReader<Types> for Log {
     ) -> Result<Vec<Entry<Types>>, StorageError<RaftId>> {
         let range = (range.start_bound().cloned(), range.end_bound().cloned());
         self.0.read(ErrorSubject::Logs, move |transaction| entries(transaction, range, usize::MAX)).await
+    }
+
+    /// Openraft asks for up to 300 entries for each append, however large they are. Reading them all can take longer
+    /// than an election timeout, in which the follower hears nothing, and most of them would not be sent.
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry<Types>>, StorageError<RaftId>> {
+        self.0.read(ErrorSubject::Logs, move |transaction| entries(transaction, start..end, APPEND_LEN)).await
     }
 }
 

@@ -1,9 +1,10 @@
 //! Runs openraft's own test suite on the log and the state machine.
 
 use cluster_raft::RaftId;
-use cluster_raft::openraft::testing::{StoreBuilder, Suite};
-use cluster_raft::openraft::{RaftSnapshotBuilder, StorageError};
-use raft_kv::change::Types;
+use cluster_raft::openraft::storage::RaftLogStorageExt;
+use cluster_raft::openraft::testing::{StoreBuilder, Suite, log_id};
+use cluster_raft::openraft::{Entry, EntryPayload, RaftLogReader, RaftSnapshotBuilder, StorageError};
+use raft_kv::change::{Batch, Change, Ticket, Types, Write};
 use raft_kv::store::{Log, Machine, Store};
 use tempfile::TempDir;
 
@@ -30,6 +31,22 @@ impl StoreBuilder<Types, Log, Machine> for InMemory {
 fn the_store_is_what_raft_needs() {
     Suite::test_all(OnDisk).expect("kept on the disk");
     Suite::test_all(InMemory).expect("kept in memory");
+}
+
+/// Without a limit, a new leader reads hundreds of megabytes for each append, and is replaced before it sends one.
+#[tokio::test]
+async fn entries_for_one_append_are_read_up_to_a_mebibyte() {
+    let (mut log, _machine) = Store::over(redb::backends::InMemoryBackend::new()).expect("a store").halves();
+    let entry = |(index, len): (u64, usize)| {
+        let write = Write { ticket: Ticket::default(), change: Change::Put("k".to_owned(), vec![7; len].into()) };
+        Entry { log_id: log_id(1, RaftId::from(1), index), payload: EntryPayload::Normal(Batch(vec![write])) }
+    };
+    log.blocking_append((0..).zip([2_000_000, 400_000, 400_000, 400_000, 10, 10]).map(entry)).await.expect("written");
+    for (start, wanted) in [(0, &[0][..]), (1, &[1, 2, 3]), (3, &[3, 4, 5])] {
+        let read = log.limited_get_log_entries(start, 6).await.expect("read");
+        assert_eq!(read.iter().map(|entry| entry.log_id.index).collect::<Vec<_>>(), wanted);
+    }
+    assert_eq!(log.try_get_log_entries(0..6).await.expect("read").len(), 6, "other reads are complete");
 }
 
 /// There may be room for snapshots only next to the store. Files of a process that was killed must not stay there
