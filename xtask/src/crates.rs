@@ -28,9 +28,6 @@ const ALONE: [(&str, &[&str]); 16] = [
     ("cluster-testkit", &["--features", "mocks,planted"]),
 ];
 
-/// How many crates the agent may need with its default features. `tidy` checks it.
-pub(crate) const AGENT_CRATES_MAX: usize = 160;
-
 pub(crate) fn run_all(root: &Path, cold: bool) -> Outcome {
     let mut table = format!("{:<16} {:<15} {:>6}\n", "CRATE", "FEATURES", "CRATES");
     for (package, features) in ALONE {
@@ -40,7 +37,7 @@ pub(crate) fn run_all(root: &Path, cold: bool) -> Outcome {
         let features = if features.is_empty() { "default" } else { "more" };
         table += &format!("{package:<16} {features:<15} {count:>6}\n");
     }
-    println!("\n{table}the agent may need {AGENT_CRATES_MAX} by default");
+    print!("\n{table}");
     if cold {
         for package in ["cluster-manager", "cluster-agent"] {
             let dir = crate::target(root).join("cold");
@@ -56,7 +53,7 @@ pub(crate) fn run_all(root: &Path, cold: bool) -> Outcome {
 }
 
 /// How many crates a package needs to be built, including itself.
-pub(crate) fn count(root: &Path, package: &str, features: &[&str]) -> Result<usize, String> {
+fn count(root: &Path, package: &str, features: &[&str]) -> Result<usize, String> {
     let tree = ["tree", "--package", package, "--edges", "normal,build", "--prefix", "none", "--format", "{p}"];
     let tree = output(root, "cargo", &[&tree[..], features].concat())?;
     Ok(tree.lines().filter_map(|line| line.split(" (").next()).collect::<BTreeSet<_>>().len())

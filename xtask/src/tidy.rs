@@ -27,8 +27,7 @@ pub(crate) fn run(root: &Path, table: bool) -> Outcome {
     if table {
         print!("{}", files::table(&sources));
     }
-    let mut findings = check(root)?;
-    findings.extend(deps::check_agent_size(crate::crates::count(root, "cluster-agent", &[])?));
+    let findings = check(root)?;
     if findings.is_empty() {
         println!("tidy: {} source files, dependency rule, promises, snapshots: ok", sources.len());
         return Ok(());

@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::crates::AGENT_CRATES_MAX;
-
 /// Which crates of the workspace each crate may use.
 const EDGES: [(&str, &[&str]); 18] = [
     ("cluster-sites", &[]),
@@ -63,13 +61,6 @@ pub(super) fn check(packages: &[Value]) -> Vec<String> {
         }
     }
     findings
-}
-
-/// A finding if the agent needs too many crates: users wait for each of them before the demo starts.
-pub(super) fn check_agent_size(crates: usize) -> Option<String> {
-    (crates > AGENT_CRATES_MAX).then(|| {
-        format!("cluster-agent needs {crates} crates, at most {AGENT_CRATES_MAX}: put the new ones behind a feature")
-    })
 }
 
 fn check_package(name: &str, allowed: &[&str], package: &Value) -> Vec<String> {

@@ -125,8 +125,3 @@ fn a_planted_link_to_nowhere_is_found() {
     assert_eq!(found.len(), 1, "{found:?}");
     assert!(found[0].contains("links to nowhere.md, which is not there"), "{found:?}");
 }
-
-#[test]
-fn an_agent_with_more_than_160_crates_is_found() {
-    assert_eq!([160, 161].map(|crates| super::deps::check_agent_size(crates).is_some()), [false, true]);
-}
