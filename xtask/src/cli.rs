@@ -1,5 +1,6 @@
 //! The command line.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
@@ -67,6 +68,12 @@ pub(crate) enum Task {
         /// Print the sizes of all files
         #[arg(long)]
         table: bool,
+    },
+    /// Check that the public API of every release still holds, and that rustdoc has no warning
+    Api {
+        /// Write the listings of this tree to DIR instead, for a release: compat/VERSION/api
+        #[arg(long, value_name = "DIR")]
+        freeze: Option<PathBuf>,
     },
     /// Run the checks before a release; all of them by default
     Release { checks: Vec<crate::release::Check> },

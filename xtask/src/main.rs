@@ -2,6 +2,7 @@
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for people at a terminal")]
 #![expect(clippy::disallowed_methods, reason = "a program for people may look at the clock")]
 
+mod api;
 mod bench;
 mod ci;
 mod cli;
@@ -42,6 +43,7 @@ fn main() -> ExitCode {
         Task::Coverage { links } => coverage::run_all(&root, links),
         Task::Mutants(args) => mutants::run(&root, &args),
         Task::Crates { cold } => crates::run_all(&root, cold),
+        Task::Api { freeze } => api::run(&root, freeze.as_deref()),
         Task::Tidy { table } => tidy::run(&root, table),
         Task::Release { checks } => release::run_all(&root, &checks),
         Task::Ci => ci::run(&root),

@@ -20,6 +20,7 @@ use std::path::Path;
 use crate::Outcome;
 use crate::tests::FEATURES;
 use test_list::TestList;
+pub(crate) use workspace::packages;
 
 /// Runs all checks and prints every finding, not only the first.
 pub(crate) fn run(root: &Path, table: bool) -> Outcome {
@@ -40,7 +41,7 @@ pub(crate) fn run(root: &Path, table: bool) -> Outcome {
 
 fn check(root: &Path) -> Result<Vec<String>, String> {
     let sources = files::sources(root)?;
-    let packages = workspace::packages(root)?;
+    let packages = packages(root)?;
     let [_, features] = FEATURES;
     let tests = TestList::of(&sources, &workspace::features(&packages, features));
     let mut findings = deps::check(&packages);

@@ -37,7 +37,7 @@ pub(super) fn check(root: &Path) -> Result<Vec<String>, String> {
 fn files_in(dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let (path, name) = entry.map(|entry| (entry.path(), entry.file_name()))?;
-        let is_apart = ["target", "book", "tests", "bench", "fuzz"].iter().any(|apart| name == *apart);
+        let is_apart = ["target", "book", "tests", "bench", "fuzz", "compat"].iter().any(|apart| name == *apart);
         if path.is_dir() && !is_apart && !name.to_string_lossy().starts_with('.') {
             files_in(&path, files)?;
         } else if path.extension().is_some_and(|ending| ending == "md" || ending == "rs") {

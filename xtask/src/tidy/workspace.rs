@@ -11,7 +11,7 @@ use crate::shell::output;
 pub(super) type Features = BTreeMap<String, BTreeSet<String>>;
 
 /// The packages of the workspace, as `cargo metadata` describes them.
-pub(super) fn packages(root: &Path) -> Result<Vec<Value>, String> {
+pub(crate) fn packages(root: &Path) -> Result<Vec<Value>, String> {
     let told = output(root, "cargo", &["metadata", "--format-version", "1", "--no-deps", "--offline"])?;
     let told: Value = serde_json::from_str(&told).map_err(|e| format!("cargo metadata: {e}"))?;
     Ok(told["packages"].as_array().cloned().unwrap_or_default())

@@ -1,0 +1,94 @@
+//! `cargo xtask api`: every line of the public API that a release listed in `compat/` is still true.
+
+mod docs;
+mod listing;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use crate::shell::{self, text_of};
+use crate::tests::FEATURES;
+use crate::{Outcome, tidy};
+use docs::Docs;
+use listing::Scope;
+
+/// Checks the listings of all releases; or, with `freeze`, writes those of this tree to that directory.
+pub(crate) fn run(root: &Path, freeze: Option<&Path>) -> Outcome {
+    let libraries: Vec<Value> = tidy::packages(root)?.into_iter().filter(is_published_library).collect();
+    let docs = document(root, &libraries)?;
+    let of = |package: &Value, scope| {
+        let mut lines = listing::of(&docs, &crate_name(package), scope)?;
+        let features = package["features"].as_object().into_iter().flat_map(|features| features.keys());
+        lines.extend(features.map(|feature| format!("{}: feature {feature}", crate_name(package))));
+        Ok::<_, String>(lines)
+    };
+    if let Some(dir) = freeze {
+        return libraries.iter().try_for_each(|package| write(dir, package, &of(package, Scope::Promised)?));
+    }
+    let mut now = BTreeSet::new();
+    for package in &libraries {
+        now.extend(of(package, Scope::Everything)?);
+    }
+    compare(&listings(root)?, &now)
+}
+
+fn is_published_library(package: &Value) -> bool {
+    package["publish"].is_null() && package["targets"][0]["kind"][0] == "lib"
+}
+
+fn crate_name(package: &Value) -> String {
+    package["name"].as_str().unwrap_or_default().replace('-', "_")
+}
+
+/// Runs rustdoc on the workspace, which also fails on any warning in the docs.
+fn document(root: &Path, libraries: &[Value]) -> Result<Docs, String> {
+    let rustdoc = format!("RUSTDOC={}", text_of(&root.join("xtask/rustdoc-json"))?);
+    // The features of the lints, so that their build of the dependencies is reused.
+    let doc = [&rustdoc, "RUSTDOCFLAGS=--deny warnings", "cargo", "doc", "--workspace", "--no-deps", "--quiet"];
+    shell::run(root, "env", &[&doc[..], &FEATURES[..]].concat())?;
+    Docs::read(&crate::target(root).join("doc"), libraries.iter().map(crate_name))
+}
+
+fn write(dir: &Path, package: &Value, lines: &BTreeSet<String>) -> Outcome {
+    let path = dir.join(format!("{}.txt", package["name"].as_str().unwrap_or_default()));
+    let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
+    fs::create_dir_all(dir).and_then(|()| fs::write(&path, text)).map_err(|e| format!("{}: {e}", path.display()))
+}
+
+/// The files `compat/RELEASE/api/*.txt`, each with its text.
+fn listings(root: &Path) -> Result<Vec<(PathBuf, String)>, String> {
+    let within = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let files: BTreeSet<PathBuf> = within(root.join("compat")).flat_map(|dir| within(dir.join("api"))).collect();
+    let read = |path: PathBuf| match fs::read_to_string(&path) {
+        Ok(text) => Ok((path.strip_prefix(root).unwrap_or(&path).to_owned(), text)),
+        Err(error) => Err(format!("{}: {error}", path.display())),
+    };
+    files.into_iter().map(read).collect()
+}
+
+fn compare(listings: &[(PathBuf, String)], now: &BTreeSet<String>) -> Outcome {
+    let (mut kept, mut broken) = (0, 0);
+    for (path, text) in listings {
+        for (number, line) in (1..).zip(text.lines()) {
+            if now.contains(line) {
+                kept += 1;
+            } else {
+                broken += 1;
+                println!("{}:{number}: gone or changed: {line}", path.display());
+            }
+        }
+    }
+    match (kept, broken) {
+        (0, 0) => Err("compat/ has no listing of a released API".into()),
+        (_, 0) => {
+            println!("api: all {kept} released lines hold");
+            Ok(())
+        }
+        _ => Err(format!("{broken} lines of a released API no longer hold: keep the old item, and add beside it")),
+    }
+}

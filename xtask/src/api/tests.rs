@@ -1,0 +1,92 @@
+//! Changes to a small crate: those that break a program lose a line, the others lose none.
+
+use std::process::Command;
+
+use super::*;
+
+const RELEASED: &str = "
+    pub use inner::Node;
+    mod inner {
+        #[derive(Clone)] pub struct Node { name: String }
+        impl Node { pub fn join(&self, port: u16) -> bool { true } }
+    }
+    pub enum Change { Came, Went { why: u8 } }
+    #[non_exhaustive] pub enum Event { Joined }
+    pub struct Config { pub port: u16 }
+    pub struct Port(pub u16);
+    pub trait Clock { fn now(&self) -> u64; fn step(&self) {} }
+";
+
+/// The listing of the crate `fabric`, which may use the crate `below`.
+fn listed(fabric: &str, below: Option<&str>, scope: Scope) -> BTreeSet<String> {
+    let dir = tempfile::tempdir().unwrap();
+    let rustdoc = crate::root().join("xtask/rustdoc-json");
+    let run = |program: &Path, name: &str, args: &[&str]| {
+        let mut command = Command::new(program);
+        command.args([&format!("{name}.rs"), "--crate-name", name, "--crate-type", "lib", "--edition", "2024"]);
+        let done = command.args(args).current_dir(dir.path()).output().unwrap();
+        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    };
+    fs::write(dir.path().join("fabric.rs"), fabric).unwrap();
+    let mut names = vec!["fabric".to_owned()];
+    if let Some(below) = below {
+        fs::write(dir.path().join("below.rs"), below).unwrap();
+        run(Path::new("rustc"), "below", &["--emit", "metadata"]);
+        run(&rustdoc, "below", &[]);
+        names.push("below".to_owned());
+    }
+    run(&rustdoc, "fabric", &["--extern", "below=libbelow.rmeta"]);
+    let docs = Docs::read(&dir.path().join("doc"), names.into_iter()).unwrap();
+    listing::of(&docs, "fabric", scope).unwrap()
+}
+
+fn lost(released: &BTreeSet<String>, from: &str, to: &str) -> Vec<String> {
+    assert!(RELEASED.contains(from), "{from}");
+    released.difference(&listed(&RELEASED.replace(from, to), None, Scope::Everything)).cloned().collect()
+}
+
+#[test]
+fn what_breaks_a_program_loses_a_line() {
+    let released = listed(RELEASED, None, Scope::Promised);
+    for (from, to, line) in [
+        ("fn join", "fn enter", "fabric::Node: fn join(&self, u16) -> bool"),
+        ("port: u16)", "port: u32)", "fabric::Node: fn join(&self, u16) -> bool"),
+        ("#[derive(Clone)]", "", "fabric::Node: impl Clone for Node"),
+        ("name: String", "name: std::sync::mpsc::Receiver<u8>", "fabric::Node: impl Sync for Node"),
+        ("Came,", "Came, Moved,", "fabric::Change: has exactly the variants {Came, Went}"),
+        ("why: u8", "why: u8, at: u8", "fabric::Change::Went: has exactly the fields {why}"),
+        ("pub port: u16", "pub port: u16, secret: u8", "fabric::Config: has exactly the fields {port}"),
+        ("pub struct Port", "#[non_exhaustive] pub struct Port", "fabric::Port: can be constructed"),
+        ("fn step(&self) {}", "fn step(&self);", "fabric::Clock: requires exactly {now}"),
+        ("fn step(&self) {}", "fn step(&self) {} fn any<T>(&self) {}", "fabric::Clock: can be `dyn`"),
+    ] {
+        let lost = lost(&released, from, to);
+        assert!(lost.iter().any(|lost| lost == line), "{from} -> {to}: {lost:?}");
+    }
+}
+
+#[test]
+fn additions_hiding_and_moves_lose_nothing() {
+    let released = listed(RELEASED, None, Scope::Promised);
+    for (from, to) in [
+        ("{ Joined }", "{ Joined, Left }"),
+        ("pub fn join(&self, port", "pub fn leave(&self) {} #[deprecated] pub const fn join(&self, at"),
+        ("pub use inner::Node;", "#[doc(hidden)] pub use inner::Node;"),
+        ("pub trait", "#[doc(hidden)] pub trait"),
+        ("inner", "elsewhere"),
+    ] {
+        assert_eq!(lost(&released, from, to), [""; 0], "{from} -> {to}");
+    }
+    for moved in ["pub use below::*;", "pub use below::{Change, Clock, Config, Event, Node, Port};"] {
+        assert_eq!(released.difference(&listed(moved, Some(RELEASED), Scope::Everything)).next(), None, "{moved}");
+    }
+}
+
+#[test]
+fn a_lost_line_fails_and_so_does_having_no_listing() {
+    let listing = [(PathBuf::from("a.txt"), "a: one\na: two\n".to_owned())];
+    let now = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect();
+    assert_eq!(compare(&listing, &now(&["a: one", "a: three", "a: two"])), Ok(()));
+    assert!(compare(&listing, &now(&["a: one"])).is_err_and(|why| why.starts_with("1 lines")));
+    assert!(compare(&[], &now(&["a: one"])).is_err());
+}
