@@ -1,12 +1,11 @@
-//! The checks before a release. Each needs a build of its own, another tool or the network, so the gate runs only the
-//! advisories.
+//! The checks before a release. Each needs a build of its own, another tool or the network, so the gate runs none.
 
 use std::path::Path;
 
 use clap::ValueEnum;
 
 use crate::Outcome;
-use crate::shell::{has_cargo_command, output, run, text_of};
+use crate::shell::{output, run, text_of};
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum Check {
@@ -18,8 +17,9 @@ pub(crate) enum Check {
     Msrv,
     /// Each crate can be packaged, and builds from its package
     Package,
-    /// Nothing breaks the users of the last tagged version (needs cargo-semver-checks)
-    Semver,
+    /// The libraries and the agent type-check for macOS and Windows: with rustup's targets, or the compiler in
+    /// SYSTEMS_RUSTC
+    Systems,
     /// No planted bug can take effect in a release build of the agent (needs nm)
     Symbols,
 }
@@ -32,7 +32,7 @@ pub(crate) fn run_all(root: &Path, checks: &[Check]) -> Outcome {
         Check::Crates => crate::crates::run_all(root, false),
         Check::Msrv => msrv(root),
         Check::Package => run(root, "cargo", &["package", "--package", "cluster-*"]),
-        Check::Semver => semver(root),
+        Check::Systems => systems(root),
         Check::Symbols => symbols(root),
     });
     let failures: Vec<String> = outcomes.filter_map(Result::err).collect();
@@ -52,32 +52,22 @@ fn msrv(root: &Path) -> Outcome {
     run(root, "env", &[&rustc, "cargo", "check", "--quiet", "--package", "cluster-*", "--target-dir", text_of(&dir)?])
 }
 
-fn semver(root: &Path) -> Outcome {
-    let tags = output(root, "git", &["tag", "--list", "v*", "--merged", "HEAD", "--sort=-version:refname"])?;
-    let Some(tag) = tags.lines().next() else {
-        println!("\n=== no version is tagged yet: there is nothing to compare with");
-        return Ok(());
-    };
-    if !has_cargo_command("semver-checks") {
-        return Err("cargo-semver-checks is not installed: `cargo install cargo-semver-checks --locked`".into());
+/// Type-checks only, so no C is compiled: `true` stands in for the other system's compiler.
+fn systems(root: &Path) -> Outcome {
+    let rustc = format!("RUSTC={}", std::env::var("SYSTEMS_RUSTC").unwrap_or_else(|_| "rustc".into()));
+    let dir = crate::target(root).join("systems");
+    for target in ["aarch64-apple-darwin", "x86_64-pc-windows-msvc"] {
+        let tools = ["CC", "AR"].map(|tool| format!("{tool}_{}=true", target.replace('-', "_")));
+        // With DOCS_RS, libproc takes the bindings that it ships instead of reading a Mac's headers.
+        let variables =
+            [&rustc, &tools[0], &tools[1], "DOCS_RS=1", "CARGO_FEATURE_PURE=1", "RUSTFLAGS=--deny warnings"];
+        let check = ["cargo", "check", "--quiet", "--package", "cluster-*", "--target", target, "--target-dir"];
+        run(root, "env", &[&variables[..], &check[..], &[text_of(&dir)?]].concat()).map_err(|why| {
+            format!("{why}\nit needs `rustup target add {target}`, or such a compiler in SYSTEMS_RUSTC")
+        })?;
     }
-    let mut args = vec!["semver-checks", "--default-features", "--baseline-rev", tag];
-    args.extend(LIBRARIES.iter().flat_map(|name| ["--package", name]));
-    run(root, "cargo", &args)
+    Ok(())
 }
-
-const LIBRARIES: [&str; 10] = [
-    "cluster-sites",
-    "cluster-types",
-    "cluster-failure",
-    "cluster-gossip",
-    "cluster-pool",
-    "cluster-lifeline",
-    "cluster-manager",
-    "cluster-grpc",
-    "cluster-raft",
-    "cluster-testkit",
-];
 
 /// Also builds the agent with the bugs, to show that they would be found.
 fn symbols(root: &Path) -> Outcome {

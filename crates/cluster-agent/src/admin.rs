@@ -8,6 +8,8 @@ mod explained;
 mod links;
 mod listening;
 mod process;
+#[cfg_attr(not(unix), path = "admin/socket/elsewhere.rs")]
+mod socket;
 mod stream;
 mod verbs;
 mod visitor;
@@ -32,6 +34,7 @@ use bounded::BoundedListener;
 pub(crate) use links::{ADMIN, serve as serve_clients};
 pub(crate) use listening::{Listening, Stream};
 pub(crate) use process::note_start;
+pub(crate) use socket::Socket;
 use visitor::Visitor;
 
 /// The longest request body: a text of 1 MiB, and the JSON around it.

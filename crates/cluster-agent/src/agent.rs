@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::{Cluster, Events, JoinSeed, NodeId, Profile, ShutdownReport, StartError};
-use sd_notify::NotifyState;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{broadcast, watch};
 
 use crate::admin::{self, Admin, Leave, Listening, Parts};
@@ -14,6 +12,7 @@ use crate::cli::AgentArgs;
 use crate::events::{Ready, Writer};
 use crate::keys::other_name;
 use crate::settings::Settings;
+use crate::signals::{HangUp, Stop};
 use crate::texts::{self, Heard};
 use crate::{Failure, notify, pki, reload};
 
@@ -24,9 +23,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(7);
 pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
     admin::note_start();
     let settings = Arc::new(Settings::load(*args)?);
-    let mut stop = Stop::new()?;
-    let hang_up =
-        signal(SignalKind::hangup()).map_err(|e| Failure::new(format!("cannot install signal handlers: {e}")))?;
+    let mut stop = Stop::listen()?;
+    let hang_up = HangUp::listen()?;
     let mut places = Vec::new();
     for at in &settings.admin {
         places.push(Listening::for_admin(at).await?);
@@ -49,7 +47,7 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
     let writer = Writer::start(settings.events, ready, events, heard)
         .map_err(|e| Failure::new(format!("the output thread cannot be started: {e}")))?;
 
-    notify::send(&[NotifyState::Ready]);
+    notify::ready();
 
     let mut seeds = settings.join.clone();
     seeds.extend(cluster.remembered());
@@ -75,7 +73,7 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
         () = notify::feed_watchdog(&cluster) => Ok(()),
         () = cluster.stopped() => Err(ended_by_itself()),
     };
-    notify::send(&[NotifyState::Stopping]);
+    notify::stopping();
     let restart_within = asked_to_leave.borrow().and_then(|leave: Leave| leave.restart_within);
     // A second signal cuts the shutdown short. After `cluster leave`, the first signal is expected and changes nothing.
     let cut_short = async {
@@ -157,25 +155,4 @@ async fn shut_down(
         server.stop().await;
     }
     report
-}
-
-/// SIGTERM and SIGINT.
-struct Stop {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl Stop {
-    fn new() -> Result<Self, Failure> {
-        let listen = |kind| signal(kind).map_err(|e| Failure::new(format!("cannot install signal handlers: {e}")));
-        Ok(Self { terminate: listen(SignalKind::terminate())?, interrupt: listen(SignalKind::interrupt())? })
-    }
-
-    async fn asked(&mut self) {
-        tokio::select! {
-            biased;
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
-    }
 }

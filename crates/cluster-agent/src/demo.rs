@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use cluster_manager::Pki;
 use serde::Serialize;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::Failure;
 use crate::cli::DemoArgs;
+use crate::signals::{HangUp, Stop};
 use script::DemoRun;
 
 /// What the demo measured, in milliseconds.
@@ -36,15 +36,12 @@ pub(crate) struct Figures {
 }
 
 pub(crate) async fn run(args: DemoArgs) -> Result<(), Failure> {
-    let listen = |kind| signal(kind).map_err(|e| Failure::new(format!("cannot install signal handlers: {e}")));
-    let [mut interrupt, mut terminate, mut hang_up] =
-        [listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?, listen(SignalKind::hangup())?];
+    let (mut stop, mut hang_up) = (Stop::listen()?, HangUp::listen()?);
     let interrupted = async {
         tokio::select! {
             biased;
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hang_up.recv() => {}
+            () = stop.asked() => {}
+            () = hang_up.next() => {}
         }
     };
     tokio::pin!(interrupted);

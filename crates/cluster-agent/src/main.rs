@@ -7,6 +7,7 @@ mod cli;
 mod client;
 mod completions;
 mod config_check;
+#[cfg(unix)]
 mod demo;
 mod discover;
 mod doctor;
@@ -14,11 +15,13 @@ mod echo;
 mod events;
 mod keys;
 mod logging;
+#[cfg_attr(not(unix), path = "notify/elsewhere.rs")]
 mod notify;
 mod pki;
 mod plain;
 mod reload;
 mod settings;
+mod signals;
 mod spans;
 mod texts;
 
@@ -112,7 +115,10 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Config(ConfigCommand::Check { file }) => done(config_check::run(&file)),
         Command::Completions { shell } => done(completions::print(shell)),
         Command::Man { dir } => done(completions::manual(&dir)),
+        #[cfg(unix)]
         Command::Demo(args) => done(block_on(demo::run(args))?),
+        #[cfg(not(unix))]
+        Command::Demo(_) => Err(Failure::new("the demo sends Unix signals to its agents: run it in WSL")),
     }
 }
 

@@ -5,14 +5,22 @@ use cluster_manager::Cluster;
 use sd_notify::NotifyState;
 
 /// Reports a change of the agent's state.
-pub(crate) fn send(states: &[NotifyState<'_>]) {
+fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
         tracing::warn!(%error, "cannot send the agent's status to NOTIFY_SOCKET");
     }
 }
 
-/// Reports that the agent is reloading, until it reports [`NotifyState::Ready`].
-pub(crate) fn send_reloading() {
+pub(crate) fn ready() {
+    send(&[NotifyState::Ready]);
+}
+
+pub(crate) fn stopping() {
+    send(&[NotifyState::Stopping]);
+}
+
+/// Reports that the agent is reloading, until it reports that it is [`ready`].
+pub(crate) fn reloading() {
     // Older versions of systemd accept the state without the time.
     let since = NotifyState::monotonic_usec_now().ok();
     let states: Vec<NotifyState<'_>> = [NotifyState::Reloading].into_iter().chain(since).collect();

@@ -3,29 +3,28 @@
 
 use cluster_manager::Cluster;
 use cluster_manager::pool::identity::RenewalError;
-use sd_notify::NotifyState;
-use tokio::signal::unix::Signal;
 
 use crate::notify;
+use crate::signals::HangUp;
 
 /// Reloads on every signal. Never returns.
-pub(crate) async fn on(mut hang_up: Signal, cluster: &Cluster) {
-    while hang_up.recv().await.is_some() {
+pub(crate) async fn on(mut hang_up: HangUp, cluster: &Cluster) {
+    loop {
+        hang_up.next().await;
         // The result is logged.
         let _ = now(cluster).await;
     }
-    std::future::pending().await
 }
 
 /// Reloads, and returns whether anything has changed.
 pub(crate) async fn now(cluster: &Cluster) -> Result<bool, RenewalError> {
-    notify::send_reloading();
+    notify::reloading();
     let renewed = cluster.renew_now().await;
     match &renewed {
         Ok(true) => tracing::info!("key and certificate were reloaded: the changes are in effect"),
         Ok(false) => tracing::info!("key and certificate were reloaded: no changes"),
         Err(error) => tracing::error!("{error}"),
     }
-    notify::send(&[NotifyState::Ready]);
+    notify::ready();
     renewed
 }

@@ -26,8 +26,9 @@ use wire::{ANSWER_LEN, Ends};
 /// Time limit for setting up a lifeline: connection, question and answer.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long to wait for the kernel's answer to a new connection.
-const PORT_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long to wait for the kernel's answer to a new connection. Windows repeats a refused attempt for about two
+/// seconds before it reports the refusal.
+const PORT_PROBE_TIMEOUT: Duration = Duration::from_millis(if cfg!(windows) { 3_000 } else { 500 });
 
 /// The TCP keep-alive interval. Firewalls and NAT devices forget idle connections, the strictest after two minutes.
 const KEEPALIVE: Duration = Duration::from_secs(100);
@@ -106,7 +107,7 @@ impl Lifeline {
     }
 }
 
-/// Connects to an address to find out whether a process listens there. Takes at most 500 ms.
+/// Connects to an address to find out whether a process listens there. Takes at most 500 ms; on Windows, 3 s.
 ///
 /// # Cancel safety
 /// Safe.

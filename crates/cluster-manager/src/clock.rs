@@ -170,6 +170,15 @@ impl WallClock for SystemWallClock {
         since(ClockId::Boottime).saturating_sub(running)
     }
 
+    #[cfg(target_vendor = "apple")]
+    fn suspended(&self) -> Duration {
+        use nix::libc::{CLOCK_MONOTONIC_RAW, CLOCK_UPTIME_RAW};
+        let since = |clock| nix::time::ClockId::from_raw(clock).now().map(Duration::from).unwrap_or_default();
+        // Only the second one runs during a suspension; `std::time::Instant` is the first.
+        let running = since(CLOCK_UPTIME_RAW);
+        since(CLOCK_MONOTONIC_RAW).saturating_sub(running)
+    }
+
     fn has_address(&self, ip: IpAddr) -> bool {
         // Other errors say nothing about the address.
         !UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)

@@ -1,5 +1,6 @@
 //! Nodes that are gone leave nothing behind. The test counts the descriptors of its whole process, so it has a process
 //! of its own.
+#![cfg(target_os = "linux")]
 
 use std::time::Duration;
 

@@ -1,19 +1,14 @@
 //! Where admin requests arrive: on an address, or on a Unix socket that only one user can open.
 
-use std::fs::{self, Permissions};
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
-use std::path::{Path, PathBuf};
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, UnixListener, UnixSocket};
+use tokio::net::TcpListener;
 
+use super::Socket;
 use crate::Failure;
 use crate::cli::AdminAt;
-
-/// Connections that may wait to be accepted.
-const BACKLOG: u32 = 128;
 
 /// A connection of either kind.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -24,35 +19,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 #[derive(Debug)]
 pub(crate) enum Listening {
     Address(TcpListener),
-    /// The file is dropped first: a client that finds it always finds a listener, too.
-    Socket(File, UnixListener),
-}
-
-/// The file of a socket, removed on drop.
-#[derive(Debug)]
-pub(crate) struct File {
-    path: PathBuf,
-    /// Identifies the file: another agent may have put its own in the same place since.
-    inode: Option<(u64, u64)>,
-}
-
-impl File {
-    fn at(path: &Path) -> Self {
-        Self { path: path.to_owned(), inode: inode(path) }
-    }
-}
-
-fn inode(path: &Path) -> Option<(u64, u64)> {
-    fs::symlink_metadata(path).ok().map(|file| (file.dev(), file.ino()))
-}
-
-impl Drop for File {
-    fn drop(&mut self) {
-        if self.inode.is_some() && inode(&self.path) == self.inode {
-            // Fails if another process has just removed it.
-            let _ = fs::remove_file(&self.path);
-        }
-    }
+    Socket(Socket),
 }
 
 impl Listening {
@@ -80,7 +47,7 @@ impl Listening {
                 };
                 let failed =
                     |e| Failure::new(format!("the admin socket {} cannot be made: {e}{}", path.display(), hint(&e)));
-                socket(path).map_err(failed)
+                Socket::bind(path).map(Self::Socket).map_err(failed)
             }
         }
     }
@@ -88,7 +55,7 @@ impl Listening {
     pub(super) async fn accept(&self) -> io::Result<Box<dyn Stream>> {
         Ok(match self {
             Self::Address(listener) => Box::new(listener.accept().await?.0),
-            Self::Socket(_, listener) => Box::new(listener.accept().await?.0),
+            Self::Socket(socket) => socket.accept().await?,
         })
     }
 
@@ -96,31 +63,17 @@ impl Listening {
     pub(super) fn place(&self) -> io::Result<String> {
         match self {
             Self::Address(listener) => Ok(listener.local_addr()?.to_string()),
-            Self::Socket(file, _) => Ok(file.path.display().to_string()),
+            Self::Socket(socket) => Ok(socket.path().display().to_string()),
         }
     }
 }
 
-fn socket(path: &Path) -> io::Result<Listening> {
-    // Removes the socket of an agent that was killed.
-    if fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket()) {
-        match std::os::unix::net::UnixStream::connect(path) {
-            Ok(_answered) => return Err(io::Error::new(io::ErrorKind::AddrInUse, "another agent answers there")),
-            Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path)?,
-            Err(e) => return Err(e),
-        }
-    }
-    let socket = UnixSocket::new_stream()?;
-    socket.bind(path)?;
-    let file = File::at(path);
-    // Set before anyone can connect.
-    fs::set_permissions(path, Permissions::from_mode(0o600))?;
-    let listener = socket.listen(BACKLOG)?;
-    Ok(Listening::Socket(file, listener))
-}
-
+#[cfg(unix)]
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     #[tokio::test]

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use cluster_manager::pool::{ConnectionConfig, ConnectionManager, Role};
 use cluster_manager::{Credentials, Headers};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 
 use crate::Failure;
-use crate::admin::{ADMIN, Stream};
+use crate::admin::{ADMIN, Socket, Stream};
 use crate::cli::{AdminArgs, AdminAt};
 use crate::keys::Keys;
 
@@ -88,7 +88,7 @@ impl Agent {
         };
         Ok(match &self.way {
             Way::Address(addr) => Box::new(TcpStream::connect(addr).await.map_err(unreachable)?),
-            Way::Socket(path) => Box::new(UnixStream::connect(path).await.map_err(unreachable)?),
+            Way::Socket(path) => Socket::connect(path).await.map_err(unreachable)?,
             Way::Links(connections) => {
                 let connection = connections.get_connection().await.map_err(|e| Failure::from_error(&e))?;
                 let stream = connection.open_stream(ADMIN, Headers::new(), None, CONNECT).await;

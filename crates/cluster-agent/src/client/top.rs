@@ -4,7 +4,6 @@ use std::io::{IsTerminal, stdout};
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Deserialize;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::ask::{AdminRequest, Answer};
 use super::table::{self, Row};
@@ -12,6 +11,7 @@ use super::{Agent, parsed, print};
 use crate::Failure;
 use crate::cli::TopArgs;
 use crate::plain::plain;
+use crate::signals::Stop;
 
 /// Switches to the alternate screen without a cursor, and back.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
@@ -54,8 +54,7 @@ pub(crate) async fn top(agent: &Agent, args: TopArgs) -> Result<(), Failure> {
         return print(&(seen.join("\n") + "\n"));
     }
     // Listens before it switches screens, so that the terminal is restored after any signal.
-    let listen = |kind| signal(kind).map_err(|e| Failure::new(format!("cannot install signal handlers: {e}")));
-    let (mut interrupted, mut terminated) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let mut stop = Stop::listen()?;
     print(ENTER)?;
     let _screen = Screen;
     loop {
@@ -65,8 +64,7 @@ pub(crate) async fn top(agent: &Agent, args: TopArgs) -> Result<(), Failure> {
             look().await
         };
         tokio::select! {
-            _ = interrupted.recv() => return Ok(()),
-            _ = terminated.recv() => return Ok(()),
+            () = stop.asked() => return Ok(()),
             looked = again => match looked {
                 Ok(lines) => seen = lines,
                 // The last state stays on the screen, marked as old.
@@ -78,8 +76,7 @@ pub(crate) async fn top(agent: &Agent, args: TopArgs) -> Result<(), Failure> {
 
 /// Rows and columns.
 fn size() -> (usize, usize) {
-    let found = rustix::termios::tcgetwinsize(stdout()).ok().filter(|size| size.ws_row > 0 && size.ws_col > 0);
-    found.map_or(USUAL, |size| (size.ws_row.into(), size.ws_col.into()))
+    terminal_size::terminal_size_of(stdout()).map_or(USUAL, |(columns, rows)| (rows.0.into(), columns.0.into()))
 }
 
 /// Sorts members that need attention first.

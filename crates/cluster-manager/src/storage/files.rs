@@ -44,7 +44,8 @@ impl Files for SystemFiles {
     }
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
-        File::open(directory)?.sync_all()
+        // On other systems a directory cannot be opened, and need not be synced.
+        if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {

@@ -173,6 +173,7 @@ async fn a_discovery_that_panics_has_failed_and_is_asked_again() {
 }
 
 /// Whether this process has a thread of that name.
+#[cfg(target_os = "linux")]
 fn has_thread(name: &str) -> bool {
     let tasks = std::fs::read_dir("/proc/self/task").expect("readable").flatten();
     let mut names = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("comm")).ok());
@@ -218,13 +219,16 @@ async fn a_disk_that_hangs_holds_up_no_shutdown() {
         let report = node.shutdown(timeout).await;
         assert!(timeout.is_zero() || report.is_clean(), "{report}");
         // The loop has been told to stop, although the handle still exists.
-        let thread = format!("cluster {name}");
-        let gone = async {
-            while has_thread(&thread) {
-                tokio::time::sleep(LOOK).await;
-            }
-        };
-        tokio::time::timeout(TIMEOUT, gone).await.unwrap_or_else(|_| panic!("{thread} is still there"));
+        #[cfg(target_os = "linux")]
+        {
+            let thread = format!("cluster {name}");
+            let gone = async {
+                while has_thread(&thread) {
+                    tokio::time::sleep(LOOK).await;
+                }
+            };
+            tokio::time::timeout(TIMEOUT, gone).await.unwrap_or_else(|_| panic!("{thread} is still there"));
+        }
     }
 }
 

@@ -225,12 +225,14 @@ async fn a_shutdown_without_any_time_still_closes_everything() {
 }
 
 /// The names of this process's threads.
+#[cfg(target_os = "linux")]
 fn threads() -> Vec<String> {
     let tasks = std::fs::read_dir("/proc/self/task").expect("readable");
     let name = |task: std::io::Result<std::fs::DirEntry>| std::fs::read_to_string(task.ok()?.path().join("comm")).ok();
     tasks.filter_map(name).map(|name| name.trim().to_owned()).collect()
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_dropped_handle_leaves_the_cluster_and_frees_its_thread_and_socket() {
     let authority = authority();
@@ -291,6 +293,7 @@ async fn a_start_that_fails_says_why_and_leaves_nothing() {
         "[membership] observers = 0: it must be 1 to 256: each member needs an observer"
     );
     assert!(Cluster::local("not a name", &authority).start().await.is_err());
+    #[cfg(target_os = "linux")]
     assert!(!threads().iter().any(|name| name == "cluster c"));
 }
 

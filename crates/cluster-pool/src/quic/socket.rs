@@ -184,9 +184,8 @@ impl NodeSocket {
     pub(super) fn is_neglected(&self, seen: &mut u64) -> bool {
         let looks = self.looks.load(Ordering::Relaxed);
         let looked = std::mem::replace(seen, looks) != looks;
-        let peek = |io: &Arc<tokio::net::UdpSocket>| {
-            socket2::SockRef::from(&**io).peek(&mut [std::mem::MaybeUninit::uninit()]).is_ok()
-        };
+        // Not `peek`: on Windows it fails if the packet is longer than the buffer.
+        let peek = |io: &Arc<tokio::net::UdpSocket>| socket2::SockRef::from(&**io).peek_sender().is_ok();
         !looked && (self.tunnels.has_arrived() || self.io().as_ref().is_some_and(peek))
     }
 
