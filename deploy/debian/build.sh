@@ -14,6 +14,7 @@ chmod 755 "$package"
 install -D -m 755 "$binary" "$package/usr/bin/cluster"
 install -D -m 644 systemd/cluster-agent.service "$package/usr/lib/systemd/system/cluster-agent.service"
 install -D -m 644 systemd/agent.env "$package/etc/cluster/agent.env"
+cat ../LICENSE-MIT ../LICENSE-APACHE | install -D -m 644 /dev/stdin "$package/usr/share/doc/cluster-agent/copyright"
 "$binary" man "$package/usr/share/man/man1"
 gzip -9 -n "$package"/usr/share/man/man1/*
 mkdir -p "$package/usr/share/bash-completion/completions" "$package/usr/share/zsh/vendor-completions" "$package/usr/share/fish/vendor_completions.d"

@@ -7,6 +7,7 @@ COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
     CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=true cargo build --release --locked --features full \
     && install -D target/release/cluster /image/usr/bin/cluster \
+    && install -D -m 644 -t /image/usr/share/doc/cluster LICENSE-MIT LICENSE-APACHE \
     && ldd target/release/cluster | grep -o '/[^ ]*' | xargs cp -L --parents -t /image
 
 FROM scratch
