@@ -101,7 +101,7 @@ pub enum HelloError {
     #[error("the facts in the hello cannot be read")]
     Facts(#[from] FactsError),
     /// The two sides have no common protocol version.
-    #[error("the peer speaks protocol {theirs_min} to {theirs_max}, this node {PROTOCOL_MIN} to {PROTOCOL_MAX}")]
+    #[error("{}", wire::incompatibility(*.theirs_min, *.theirs_max))]
     Incompatible {
         /// The peer's lowest version.
         theirs_min: u16,

@@ -65,3 +65,15 @@ fn a_hello_of_the_first_release_is_understood() {
         assert_eq!((said.meta_version, said.proof), (2, vec![7; 3]));
     }
 }
+
+/// The fields of 0.1: range, features, cluster, node, client, life, incarnation, address, draining, dial, class.
+#[test]
+fn a_hello_of_version_0_1_is_another_version() {
+    let addr: SocketAddr = "10.0.0.1:7946".parse().unwrap();
+    for node in ["a", "db-1"] {
+        let hello = (1u16, 1u16, 0u64, "prod", node, false, 7u64, 77u64, addr, false, 0u64, 0u8);
+        let error = wire::read(&crate::frame::encode_body(&hello)).unwrap_err();
+        assert!(matches!(error, HelloError::Incompatible { .. }), "{error}");
+        assert!(error.to_string().starts_with("the peer runs version 0.1"), "{error}");
+    }
+}

@@ -51,8 +51,20 @@ pub(super) fn read(body: &[u8]) -> Result<(WireHello, u8), HelloError> {
     if protocol_min > PROTOCOL_MAX || protocol_max < PROTOCOL_MIN {
         return Err(HelloError::Incompatible { theirs_min: protocol_min, theirs_max: protocol_max });
     }
+    // Version 0.1 has the same range but another format, with a zero where the length of the cluster's name is now.
+    if body.starts_with(&[1, 1, 0]) {
+        return Err(HelloError::Incompatible { theirs_min: 0, theirs_max: 0 });
+    }
     let (decoded, later) = decode_front("hello", body)?;
     Ok((decoded, later.first().copied().unwrap_or_default()))
+}
+
+/// Why two sides without a common protocol version cannot talk.
+pub(super) fn incompatibility(theirs_min: u16, theirs_max: u16) -> String {
+    if theirs_max == 0 {
+        return "the peer runs version 0.1, which cannot talk to later ones: upgrade all of its cluster at once".into();
+    }
+    format!("the peer speaks protocol {theirs_min} to {theirs_max}, this node {PROTOCOL_MIN} to {PROTOCOL_MAX}")
 }
 
 impl Hello {
