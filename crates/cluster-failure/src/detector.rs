@@ -8,6 +8,10 @@ use cluster_types::Instant;
 
 use crate::config::ConfigError;
 
+#[doc(hidden)]
+#[expect(deprecated, reason = "the path of version 0.1")]
+pub use crate::compat::DeathWatch;
+
 /// Monitors one node.
 ///
 /// ```

@@ -5,6 +5,7 @@ pub mod arrival;
 pub mod awareness;
 pub mod backoff;
 pub mod breaker;
+mod compat;
 pub mod config;
 pub mod detector;
 pub mod exit_check;
@@ -20,6 +21,9 @@ pub use arrival::ArrivalWindow;
 pub use awareness::LocalHealth;
 pub use backoff::{Backoff, BackoffConfig, Jitter};
 pub use breaker::{BreakerConfig, BreakerState, CircuitBreaker};
+#[doc(hidden)]
+#[expect(deprecated, reason = "the path of version 0.1")]
+pub use compat::DeathWatch;
 pub use config::ConfigError;
 pub use detector::{FailureDetector, FixedTimeout};
 pub use exit_check::{ExitCheck, LifelineEnd, PortProbe};

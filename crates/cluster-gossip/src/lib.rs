@@ -2,6 +2,7 @@
 #![doc = include_str!("../README.md")]
 
 pub mod broadcast;
+mod compat;
 pub mod config;
 mod digest;
 #[doc(hidden)]
@@ -27,3 +28,6 @@ pub use registry::{MemberTable, SharedNodeRegistry, Statement};
 pub use seal::{CertificateTag, Checked, NoSeal, Proof, Seal};
 pub use swim::{ForgetError, Grounds, Output, PeerInfo, Probing, RequestToken, Standing, Swim, SwimStats};
 pub use user_broadcasts::{Broadcast, BroadcastError};
+
+#[doc(hidden)]
+pub use user_broadcasts as user_news;

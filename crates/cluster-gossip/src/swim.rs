@@ -89,6 +89,10 @@ pub use prejoined::Prejoined;
 pub use reaping::ForgetError;
 pub use standing::Standing;
 
+#[doc(hidden)]
+#[expect(deprecated, reason = "the path of version 0.1")]
+pub use crate::compat::{Acquainted, FarewellProgress};
+
 use bodies::Bodies;
 use clocks::WallClock;
 use dissemination::{Corrections, Urgency};

@@ -5,6 +5,7 @@ mod apart;
 mod certificate;
 mod clock;
 pub mod cluster;
+mod compat;
 pub mod config;
 pub mod discovery;
 mod driver;
@@ -27,7 +28,8 @@ pub mod planted;
 mod quota;
 pub mod readiness;
 mod seal;
-mod shutdown;
+#[doc(hidden)]
+pub mod shutdown;
 #[doc(hidden)]
 pub mod sites;
 mod standing;
@@ -73,6 +75,10 @@ pub use cluster_types::{
     HealthFault, IdError, Incarnation, Instant, JoinFailure, Life, Member, Metadata, MetadataError, NodeId, State,
     Subscription,
 };
+
+#[doc(hidden)]
+#[expect(deprecated, reason = "the path of version 0.1")]
+pub use cluster_pool::{Ask, Turned, Typed};
 
 /// The imports most programs need: `use cluster_manager::prelude::*`.
 pub mod prelude {

@@ -28,6 +28,10 @@ use crate::identity::Role;
 use crate::transport::{CloseCode, Connection, ConnectionError, LinkClass, RecvHalf, SendHalf};
 pub use fields::Hello;
 
+#[doc(hidden)]
+#[expect(deprecated, reason = "the path of version 0.1")]
+pub use crate::compat::hear_hello;
+
 /// The lowest protocol version supported.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The highest protocol version supported.

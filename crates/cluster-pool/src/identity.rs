@@ -5,18 +5,22 @@
 //! authority's own certificate, so that a directory with an authority tells which cluster it is for. For certificates
 //! of other authorities there is [`Naming`].
 
-mod authority;
+#[doc(hidden)]
+pub mod authority;
 mod chains;
-mod credentials;
+#[doc(hidden)]
+pub mod credentials;
 mod encoded;
 mod error;
 mod facts;
 mod fault;
 mod files;
 mod naming;
-mod pki;
+#[doc(hidden)]
+pub mod pki;
 mod reload;
-mod revocation;
+#[doc(hidden)]
+pub mod revocation;
 mod secret;
 mod source;
 mod standing;

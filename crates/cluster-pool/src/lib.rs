@@ -3,6 +3,7 @@
 
 pub mod calls;
 pub mod client;
+mod compat;
 pub mod context;
 mod crypto;
 mod deadline;
@@ -64,3 +65,7 @@ pub use transport::{
     Silence, StreamPriority, Transport, Way,
 };
 pub use typed::{TypedError, TypedMessage, TypedRequest, typed_message_fn, typed_request_fn};
+
+#[doc(hidden)]
+#[expect(deprecated, reason = "the path of version 0.1")]
+pub use {compat::Turned, typed::Ask, typed::Typed};

@@ -60,6 +60,9 @@ use lifecycle::Lifecycle;
 use queue::SendQueue;
 use shared::{Shared, State};
 
+#[doc(hidden)]
+pub use crate::read_budget::MESSAGE_LEN_MAX;
+
 /// Events that a reader may lag behind. A flapping link causes three per cycle.
 const EVENTS_BEHIND_MAX: usize = 64;
 

@@ -61,6 +61,9 @@ use shared::{CLOSE_WAIT_LATE, Shared};
 use slots::Slots;
 use stats::Counters;
 
+#[doc(hidden)]
+pub use event::StreamServer as StreamHandler;
+
 /// Links to the members of a cluster. Cheap to clone; clones share everything.
 ///
 /// Dropping the last clone ends its links and frees its address at once. [`close`](Self::close) finishes work first.

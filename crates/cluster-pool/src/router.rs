@@ -61,6 +61,10 @@ use crate::transport::CloseCode;
 pub use stats::RouterStats;
 use stats::{Counters, add};
 
+#[doc(hidden)]
+#[expect(deprecated, reason = "the path of version 0.1")]
+pub use crate::compat::Turned;
+
 /// Default limit of requests handled at once, per channel.
 const CONCURRENCY: usize = 64;
 

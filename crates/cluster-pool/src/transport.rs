@@ -26,8 +26,11 @@ pub use error::{CertificateFault, ConnectError, ConnectionError, Side, StreamEnd
 pub use silence::Silence;
 pub use way::Way;
 
-use crate::identity::{Credentials, Fingerprint, Identity, ReloadError, Revocations, Standing};
+use crate::identity::{Credentials, Fingerprint, Identity, Revocations, Standing};
 use crate::spawn::Spawner;
+
+#[doc(hidden)]
+pub use crate::identity::ReloadError;
 
 /// The purpose of a connection. Probes must never share a congestion window with user data, and small requests must not
 /// share flow-control credit with large transfers.

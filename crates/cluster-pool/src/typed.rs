@@ -23,6 +23,9 @@ use crate::router::{
     ChannelTaken, HandlerError, MessageHandler, RequestHandler, Router, RouterBuilder, message_fn, request_fn,
 };
 
+#[doc(hidden)]
+pub use self::{TypedMessage as Typed, TypedRequest as Ask};
+
 /// A message with its own type.
 pub trait TypedMessage: Serialize + DeserializeOwned + Send + 'static {
     /// The channel it is sent to. No other type of message may use it.

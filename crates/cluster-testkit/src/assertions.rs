@@ -5,7 +5,8 @@
 //! expects to see, is known as soon as the program is linked, and is reported as missed if none of many seeds reached
 //! it.
 
-use cluster_sites::Site;
+#[doc(hidden)]
+pub use cluster_sites::Site;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use cluster_sites::take_broken_here;

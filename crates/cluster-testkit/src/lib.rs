@@ -2,6 +2,7 @@
 #![doc = include_str!("../README.md")]
 
 pub mod assertions;
+mod compat;
 pub mod conformance;
 mod host;
 pub mod judge;
@@ -52,3 +53,6 @@ pub use world::engine::{EngineWorld, WorldConfig};
 pub use world::loopback::LoopbackWorld;
 pub use world::stack::{StackConfig, StackWorld};
 pub use world::{Reported, World};
+
+#[doc(hidden)]
+pub use {compat::engine_world, world::loopback as loopback_world, world::stack as stack_world};

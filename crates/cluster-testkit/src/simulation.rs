@@ -22,7 +22,7 @@ use crate::host::Values;
 use crate::net::LinkModel;
 use crate::program::node;
 use crate::scenario::{Act, Scenario};
-use crate::world::stack::Configure;
+use crate::world::stack::{Configure, Serve};
 
 use crate::program::client::ClientProgram;
 pub use crate::program::client::SimClient;
@@ -112,6 +112,7 @@ pub struct Simulation {
     scenario: Scenario,
     seeds: Vec<u64>,
     configure: Option<Configure>,
+    pub(crate) serve: Option<Serve>,
     system: Option<System>,
     clients: Vec<ClientProgram>,
     nemesis: Option<(Range<Duration>, NemesisProgram)>,
@@ -147,6 +148,7 @@ impl Simulation {
             scenario,
             seeds: vec![0],
             configure: None,
+            serve: None,
             system: None,
             clients: Vec::new(),
             nemesis: None,

@@ -6,6 +6,7 @@
 
 pub mod blame;
 pub mod bus;
+mod compat;
 pub mod envelope;
 pub mod event;
 pub mod facts;

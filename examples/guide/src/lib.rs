@@ -1,4 +1,4 @@
-//! Compiles and runs the programs of the guide (`docs/guide`) exactly as printed there.
+//! Compiles and runs the programs of the guide (`docs/guide`) exactly as printed there, and those of earlier releases.
 
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/two-nodes.md")]
@@ -39,3 +39,11 @@ struct SimulatedWorld;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/raft-store.md")]
 struct RaftStore;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../compat/0.1/programs.md")]
+struct Released01;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../compat/0.2.0/programs.md")]
+struct Released020;

@@ -12,7 +12,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ParsedCertificate;
 use time::OffsetDateTime;
 
-use super::{Credentials, Identity, Naming, PkiError, Role, SCHEME, Validity};
+pub use super::Validity;
+use super::{Credentials, Identity, Naming, PkiError, Role, SCHEME};
 
 /// Ten years: renewing an authority affects every node.
 const AUTHORITY_DAYS: u32 = 3_650;

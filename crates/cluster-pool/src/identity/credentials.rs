@@ -9,11 +9,12 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 
+pub use super::NodeSecret;
 use super::chains::{Chains, TlsRole};
 use super::facts::{CertificateFacts, build_chain};
 use super::fault::{CredentialsError, fault_of_chain};
 use super::statements::CHAIN_MAX;
-use super::{Fingerprint, Identity, Naming, NodeSecret, Role, Validity, encoded};
+use super::{Fingerprint, Identity, Naming, Role, Validity, encoded};
 use crate::crypto::default_provider;
 
 /// The longest public key in its envelope, in bytes: a 4,096-bit RSA key takes 550.

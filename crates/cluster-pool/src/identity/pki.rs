@@ -20,13 +20,13 @@ use rustls::pki_types::CertificateDer;
 
 pub use report::CertificateReport;
 
+pub use super::PkiError;
 use super::authority::{Authority, NODE_LIFETIME};
 use super::error::RESERVED;
 use super::facts::CertificateFacts;
 use super::files::{Access, file_error, place, place_new, read, remove_abandoned};
 use super::{
-    Credentials, CredentialsError, Identity, Naming, NodeSecret, PkiError, Role, Validity, cluster_of_authority,
-    encoded,
+    Credentials, CredentialsError, Identity, Naming, NodeSecret, Role, Validity, cluster_of_authority, encoded,
 };
 
 /// The directory of the clients' files. Node names cannot contain a `/`, so it clashes with none of their files.

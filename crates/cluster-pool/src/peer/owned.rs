@@ -16,7 +16,7 @@ use super::Peer;
 /// }
 /// ```
 #[derive(Debug, Clone)]
-pub struct OwnedPeer(pub(super) Peer);
+pub struct OwnedPeer(pub(crate) Peer);
 
 impl OwnedPeer {
     /// Closes the peer for all its handles: queued messages are reported as not sent, those in flight as maybe

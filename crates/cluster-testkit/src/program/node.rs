@@ -27,6 +27,7 @@ pub struct SimNode {
     pub(crate) seed: Seed,
     pub(crate) tasks: Gate,
     pub(crate) exposed: Values,
+    pub(crate) streams: Option<Arc<dyn cluster_pool::StreamServer>>,
 }
 
 /// Why a simulated node did not start.
@@ -64,7 +65,7 @@ impl SimNode {
     /// settings, then pass it to [`start`](Self::start).
     #[must_use]
     pub fn builder(&self) -> ClusterBuilder {
-        self.machine.builder()
+        self.streams.iter().cloned().fold(self.machine.builder(), ClusterBuilder::streams)
     }
 
     /// Starts this process's node on the simulated machine, and joins through the schedule's seed nodes and the

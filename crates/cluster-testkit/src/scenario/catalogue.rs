@@ -194,6 +194,8 @@ pub const CATALOGUE: &[Entry] = &[
 /// The scenario with this name.
 #[must_use]
 pub fn entry(name: &str) -> Option<&'static Entry> {
+    // Its name in version 0.1.
+    let name = if name == "quiet" { "idle" } else { name };
     CATALOGUE.iter().find(|entry| entry.name == name)
 }
 

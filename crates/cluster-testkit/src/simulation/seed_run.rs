@@ -15,7 +15,7 @@ use crate::play::{Outcome, note_sites, stack_config};
 use crate::scenario::{Act, Scenario, Step};
 use crate::trace::Trace;
 use crate::world::World;
-use crate::world::stack::StackWorld;
+use crate::world::stack::{StackConfig, StackWorld};
 
 /// How often invariants are checked, in virtual time.
 const LOOK_EVERY_MS: u64 = 100;
@@ -53,7 +53,7 @@ impl Simulation {
     pub(super) fn run_schedule(&self, seed: u64, schedule: &Scenario, with_nemesis: bool, trace: Trace) -> Ran {
         // Failures recorded on this thread before the run do not belong to this seed.
         drop(take_broken_here());
-        let config = stack_config(schedule, self.configure.clone());
+        let config = StackConfig { serve: self.serve.clone(), ..stack_config(schedule, self.configure.clone()) };
         let mut settings = ClusterConfig::new(config.profile);
         self.configure.iter().for_each(|change| change(&mut settings));
         let mut world = StackWorld::with_trace(config, seed, trace);

@@ -60,7 +60,9 @@ impl StackWorld {
         self.live.insert(self.node_of(&process, Vec::new()));
         match self.system.clone() {
             Some(system) => {
-                let (node, errors) = (self.node_of(&process, seeds), self.workload_errors.clone());
+                let streams = self.config.serve.as_ref().map(|serve| serve(i));
+                let (node, errors) =
+                    (SimNode { streams, ..self.node_of(&process, seeds) }, self.workload_errors.clone());
                 let asked_to_stop = Arc::clone(&process.asked_to_stop);
                 process.workload.spawn_here(async move {
                     if let Some(error) = system(node).await.filter(|_| !asked_to_stop.load(Ordering::Relaxed)) {
@@ -132,7 +134,7 @@ impl StackWorld {
         let Process { machine, exposed, workload, .. } = process;
         let seed = self.seed.derive("workload", machine.index as u64).derive("boot", machine.boots);
         let (machine, tasks, exposed) = (machine.clone(), workload.clone(), exposed.clone());
-        SimNode { machine, seeds, seed, tasks, exposed }
+        SimNode { machine, seeds, seed, tasks, exposed, streams: None }
     }
 
     /// Creates a gate for the tasks of a process, which run in the order that the world is configured for.

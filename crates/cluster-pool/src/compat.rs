@@ -1,0 +1,81 @@
+//! What version 0.1 offered under other names. Programs written for it keep compiling; new ones use the new names.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cluster_types::Life;
+
+use crate::link::LinkId;
+use crate::planted::Bug;
+use crate::{
+    Connection, Context, Fingerprint, HandlerError, Hello, HelloError, Identity, Link, LinkClass, OwnedPeer, Peer,
+};
+
+/// The name in version 0.1.
+#[deprecated(since = "0.2.0", note = "use `HandlerError`")]
+pub type Turned = HandlerError;
+
+impl HandlerError {
+    /// The name in version 0.1.
+    #[deprecated(since = "0.2.0", note = "use `Rejected`")]
+    #[expect(non_snake_case, reason = "it stands for a variant")]
+    #[must_use]
+    pub const fn Away(words: String) -> Self {
+        Self::Rejected(words)
+    }
+
+    /// The name in version 0.1.
+    #[deprecated(since = "0.2.0", note = "use `rejected`")]
+    pub fn away(words: impl Into<String>) -> Self {
+        Self::rejected(words)
+    }
+}
+
+impl Bug {
+    /// The name in version 0.1.
+    #[deprecated(since = "0.2.0", note = "use `CallerCancelsDial`")]
+    #[expect(non_upper_case_globals, reason = "it stands for a variant")]
+    pub const CallerTakesDialWithHim: Self = Self::CallerCancelsDial;
+}
+
+impl Peer {
+    /// Closes the peer for all who hold a handle to it. A cluster makes a new one for its next message.
+    #[deprecated(since = "0.2.0", note = "keep the `OwnedPeer`, and close that")]
+    pub fn close(&self) {
+        OwnedPeer(self.clone()).close();
+    }
+}
+
+/// The name in version 0.1.
+#[deprecated(since = "0.2.0", note = "use `read_hello`")]
+pub async fn hear_hello(connection: &dyn Connection) -> Result<Hello, HelloError> {
+    crate::hello::read_hello(connection).await
+}
+
+/// The handlers of 0.1 were given a link.
+macro_rules! of_the_link {
+    ($($name:ident -> $kind:ty,)*) => {
+        impl Context {
+            $(
+                /// The same as on the [`Link`]. Panics if the node sent this to itself, which version 0.1 could not do.
+                #[deprecated(since = "0.2.0", note = "use `Context::link`")]
+                #[doc(hidden)]
+                #[must_use]
+                pub fn $name(&self) -> $kind {
+                    Link::$name(self.link().expect("a node has no link to itself: use `Context::link`"))
+                }
+            )*
+        }
+    };
+}
+
+of_the_link! {
+    remote -> &Hello,
+    remote_identity -> &Identity,
+    remote_fingerprint -> Fingerprint,
+    remote_addr -> SocketAddr,
+    life -> Life,
+    rtt -> Duration,
+    class -> LinkClass,
+    id -> LinkId,
+}

@@ -1,0 +1,61 @@
+//! What version 0.1 offered under other names. Programs written for it keep compiling; new ones use the new names.
+
+use std::sync::Arc;
+
+use cluster_pool::StreamServer;
+
+use crate::{EngineWorld, Scenario, Simulation, StackConfig, StackWorld};
+
+/// The name in version 0.1 of [`world::engine`](crate::world::engine).
+pub mod engine_world {
+    pub use crate::world::engine::{EngineWorld, Traffic, WorldConfig};
+    pub use crate::world::{Reported, index_of, name_of};
+}
+
+/// The name in version 0.1.
+#[deprecated(since = "0.2.0", note = "use `play::stack_config`")]
+#[must_use]
+pub fn stack_config(scenario: &Scenario) -> StackConfig {
+    crate::play::stack_config(scenario, None)
+}
+
+impl EngineWorld {
+    /// The name in version 0.1.
+    #[deprecated(since = "0.2.0", note = "use `event_count`")]
+    #[must_use]
+    pub const fn happenings(&self) -> u64 {
+        self.event_count()
+    }
+
+    /// The name in version 0.1.
+    #[deprecated(since = "0.2.0", note = "use `is_converged`")]
+    #[must_use]
+    pub fn everybody_knows_everybody(&self) -> bool {
+        self.is_converged()
+    }
+
+    /// Sets the share of packets that every path loses.
+    #[deprecated(since = "0.2.0", note = "use `set_links`")]
+    pub const fn set_loss(&mut self, loss: f64) {
+        self.links_mut().loss = loss;
+    }
+}
+
+impl StackWorld {
+    /// The name in version 0.1.
+    #[deprecated(since = "0.2.0", note = "use `is_converged`")]
+    #[must_use]
+    pub fn everybody_knows_everybody(&self) -> bool {
+        self.is_converged()
+    }
+}
+
+impl Simulation {
+    /// Sets what serves the streams of each process, given the index of its node.
+    #[deprecated(since = "0.2.0", note = "build the router inside `Simulation::system`")]
+    #[must_use]
+    pub fn serve(mut self, make: impl Fn(usize) -> Arc<dyn StreamServer> + Send + Sync + 'static) -> Self {
+        self.serve = Some(Arc::new(make));
+        self
+    }
+}
