@@ -20,6 +20,22 @@ pub(crate) enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
+    /// The short loop: format, tidy, clippy, and the tests of the packages that have changed
+    Check {
+        /// Take the changes since this commit [default: those not committed, or else the last commit]
+        #[arg(long, value_name = "COMMIT")]
+        since: Option<String>,
+    },
+    /// Test this agent beside the released ones, built from the history: a rolling upgrade and its rollback
+    Compat {
+        /// Run only tests whose name contains one of these
+        filter: Vec<String>,
+        /// Keep the output of every node, even if the test passes
+        #[arg(long)]
+        keep: bool,
+    },
+    /// Run the simulations and the tests with seeds that no run has tried; the gate uses fixed ones
+    Fresh,
     /// Run the tests of links, nodes and agents with another cryptography library than ring
     Crypto {
         /// The library; the FIPS build needs CMake, Go and a C compiler
@@ -110,6 +126,9 @@ pub(crate) struct IntegrationArgs {
     /// Only list what would be run
     #[arg(long)]
     pub(crate) list: bool,
+    /// Where the released agents are: runs the stage that needs them, and no other.
+    #[arg(skip)]
+    pub(crate) releases: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]

@@ -21,6 +21,7 @@ use child::Running;
 pub(crate) use plan::stage_of;
 use plan::{Stage, Test};
 use report::Finished;
+pub(crate) use sandbox::obstacle;
 
 /// How often running tests are checked.
 const LOOK: Duration = Duration::from_millis(20);

@@ -62,6 +62,7 @@ impl Running {
             .stderr(log.try_clone().map_err(told)?)
             .stdout(log)
             .process_group(0);
+        command.envs(args.releases.iter().map(|dir| ("INTEGRATION_RELEASES", dir)));
         if args.no_udp {
             command.env("INTEGRATION_NO_UDP", "1");
         }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::sandbox;
 use crate::cli::IntegrationArgs;
 use crate::shell::{self, output};
-use crate::tests::FEATURES;
+use crate::tests::{FEATURES, wrapper};
 
 /// Where the tests of a stage are, and how they are run.
 #[derive(Debug)]
@@ -26,7 +26,19 @@ struct Place {
     networks: bool,
 }
 
-const PLACES: [Place; 4] = [
+/// The stage of `cargo xtask compat`.
+const COMPAT: &str = "compat";
+
+const PLACES: [Place; 5] = [
+    Place {
+        stage: COMPAT,
+        package: "cluster-agent",
+        within: "crates",
+        target: "it",
+        modules: &["old_agents"],
+        at_once: 1,
+        networks: true,
+    },
     Place {
         stage: "links",
         package: "cluster-testkit",
@@ -111,7 +123,7 @@ pub(crate) fn stage_of(package: &str, target: &str, test: &str) -> Option<&'stat
 /// Builds the test binaries, and finds the requested tests.
 pub(super) fn build(root: &Path, args: &IntegrationArgs) -> Result<Vec<Stage>, String> {
     let mut stages = Vec::new();
-    for place in PLACES {
+    for place in PLACES.into_iter().filter(|place| (place.stage == COMPAT) == args.releases.is_some()) {
         let program = program_of(root, &place, args.debug)?;
         let all = names(&program, &[])?;
         let ignored = names(&program, &["--ignored"])?;
@@ -154,7 +166,9 @@ fn program_of(root: &Path, place: &Place, debug: bool) -> Result<PathBuf, String
     let base = ["test", "--quiet", "--no-run", "--message-format=json-render-diagnostics"];
     let args = [&base[..], &what].concat();
     println!("=== cargo {}", args.join(" "));
-    let built = shell::command("cargo").args(&args).current_dir(root).stderr(Stdio::inherit()).output();
+    let mut cargo = shell::command("cargo");
+    cargo.envs(wrapper(root).filter(|_| debug));
+    let built = cargo.args(&args).current_dir(root).stderr(Stdio::inherit()).output();
     let built = built.map_err(|e| format!("cargo cannot be started: {e}"))?;
     if !built.status.success() {
         return Err(format!("`cargo {}` failed ({})", args.join(" "), built.status));

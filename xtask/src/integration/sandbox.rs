@@ -17,7 +17,7 @@ const PROBE: &str = "mount -t tmpfs none /run && mkdir /run/netns && ip netns ad
     && ip netns exec probe true";
 
 /// Why networks cannot be created here, if so; checked only once.
-pub(super) fn obstacle() -> Option<String> {
+pub(crate) fn obstacle() -> Option<String> {
     static OBSTACLE: OnceLock<Option<String>> = OnceLock::new();
     OBSTACLE.get_or_init(look).clone()
 }

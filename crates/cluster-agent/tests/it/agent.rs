@@ -14,7 +14,12 @@ use serde_json::Value;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn cluster_command() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_cluster"));
+    command_of(Path::new(env!("CARGO_BIN_EXE_cluster")))
+}
+
+/// The same for an agent of any version.
+pub(crate) fn command_of(agent: &Path) -> Command {
+    let mut command = Command::new(agent);
     for (key, _) in std::env::vars().filter(|(key, _)| key.starts_with("CLUSTER_")) {
         command.env_remove(key);
     }
@@ -25,7 +30,11 @@ pub(crate) fn cluster_command() -> Command {
 
 /// The same command, started through another program.
 pub(crate) fn cluster_command_by(program: &str, args: &[&str]) -> Command {
-    let agent = cluster_command();
+    command_of_by(Path::new(env!("CARGO_BIN_EXE_cluster")), program, args)
+}
+
+pub(crate) fn command_of_by(agent: &Path, program: &str, args: &[&str]) -> Command {
+    let agent = command_of(agent);
     let mut command = Command::new(program);
     for (key, value) in agent.get_envs() {
         match value {
@@ -100,13 +109,20 @@ pub(crate) fn text(bytes: &[u8]) -> String {
 /// A directory with a certificate authority, and the agents started in it.
 pub(crate) struct Site {
     pub(crate) dir: tempfile::TempDir,
+    /// The agent that is started.
+    pub(crate) program: PathBuf,
 }
 
 impl Site {
     pub(crate) fn new(cluster_name: &str) -> Self {
+        Self::of(Path::new(env!("CARGO_BIN_EXE_cluster")), cluster_name)
+    }
+
+    pub(crate) fn of(program: &Path, cluster_name: &str) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let site = Self { dir };
-        let made = cluster(&["pki", "init", site.pki().to_str().expect("a path"), "--cluster", cluster_name]);
+        let site = Self { dir, program: program.to_owned() };
+        let init = ["pki", "init", "pki", "--cluster", cluster_name];
+        let made = command_of(program).args(init).current_dir(site.dir.path()).output().expect("the binary runs");
         assert!(made.status.success(), "{}", text(&made.stderr));
         site
     }
@@ -139,7 +155,7 @@ impl Site {
     }
 
     pub(crate) fn spawn(&self, name: &str, bind: &str, args: &[&str]) -> Agent {
-        self.spawn_with(cluster_command(), name, bind, args)
+        self.spawn_with(command_of(&self.program), name, bind, args)
     }
 
     /// Starts an agent with a command that may run it through other programs.

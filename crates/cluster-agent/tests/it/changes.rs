@@ -147,7 +147,7 @@ fn certificates_and_the_authority_itself_are_replaced_while_it_runs() {
         assert!(!agent.has_said("link_down"), "{}: {:#?}", agent.name, agent.said);
     }
     // A certificate of the old authority is rejected, even if its holder trusts both authorities.
-    let away = Site { dir: tempfile::tempdir().expect("a directory") };
+    let away = Site { dir: tempfile::tempdir().expect("a directory"), program: site.program.clone() };
     copy(&old, &away.pki());
     fs::write(away.pki().join("ca.crt"), [read(&old, "ca.crt"), read(&new, "ca.crt")].concat()).expect("written");
     let mut late = away.agent("n9", &["--join", &seed]);

@@ -1,5 +1,6 @@
 //! The `cluster` binary as a black box: real processes on loopback, observed through their standard output.
 
+#![cfg(unix)]
 #![expect(clippy::disallowed_methods, reason = "waits for other processes are bounded by the real clock")]
 
 mod admin;
@@ -11,14 +12,20 @@ mod doctor;
 mod exhaustion;
 mod identity;
 mod life;
+#[cfg(target_os = "linux")]
 mod measured;
 mod network;
+#[cfg(target_os = "linux")]
+mod old_agents;
 // Creates certificates in the same way as the tests of links.
 #[path = "../../../cluster-pool/tests/it/openssl.rs"]
 mod openssl;
 mod output;
 mod page;
+#[cfg(target_os = "linux")]
+mod released;
 mod sidecar;
+#[cfg(target_os = "linux")]
 mod soak;
 mod talking;
 mod verbs;

@@ -8,4 +8,5 @@ mod messages;
 mod observed;
 mod observers;
 mod refused;
+mod released;
 mod typed;

@@ -3,5 +3,6 @@
 mod disk;
 mod history;
 mod linearizable;
+mod released;
 mod scheduler;
 mod store;

@@ -1,0 +1,74 @@
+//! This agent beside the released ones, which `cargo xtask compat` builds from the history.
+
+mod rolling;
+mod traffic;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use cluster_testkit::lan::Lan;
+use rustix::process::Signal;
+
+use crate::agent::{Site, checked};
+use crate::released::settings::assert_in_effect;
+use crate::released::{RELEASES, current, frozen, lines_of, missing};
+
+/// The agent of a release.
+fn agent_of(release: &str) -> PathBuf {
+    let built = std::env::var_os("INTEGRATION_RELEASES").expect("run this through `cargo xtask compat`");
+    Path::new(&built).join(release).join("cluster")
+}
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn the_frozen_facts_are_true_of_the_released_agents() {
+    let _loopback = Lan::new(0);
+    for release in RELEASES {
+        let facts = lines_of(&frozen(release, "agent.txt"));
+        let count = facts.len();
+        assert_eq!(missing(&agent_of(release), facts), BTreeSet::new(), "{release}");
+        checked(3, &format!("{count} facts of {release} hold for its own agent"));
+    }
+}
+
+/// The old agent makes the directory of keys and the state file. The new one has only these to find its cluster.
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn what_a_released_agent_wrote_opens() {
+    let _loopback = Lan::new(0);
+    for release in RELEASES {
+        let mut site = Site::of(&agent_of(release), "prod");
+        assert_in_effect(&site, release);
+        let state = site.dir.path().join("n2.json");
+        let state = ["--state", state.to_str().expect("a path")];
+        let first = site.agent("n1", &[]);
+        let mut second = site.agent("n2", &[&state[..], &["--join", &first.bind]].concat());
+        second.until_event("joined", "n1");
+        second.signal(Signal::TERM);
+        assert_eq!(second.wait().0, Some(0));
+        let seed = first.bind.clone();
+        first.signal(Signal::TERM);
+        first.wait();
+        site.program = current();
+        let _first = site.spawn("n1", &seed, &[]).ready();
+        site.agent("n2", &state).until_event("joined", "n1");
+    }
+    checked(2, "settings, keys and state files of 0.1 and 0.2.0 start this agent, which finds its cluster by them");
+}
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn a_seed_of_0_1_is_reported_as_another_version() {
+    let _loopback = Lan::new(0);
+    let mut site = Site::of(&agent_of("0.1"), "prod");
+    let old = site.agent("old", &[]);
+    site.program = current();
+    let mut new = site.agent("new", &["--join", &old.bind]);
+    let failed = new.until("join_failed", |line| line["event"] == "join_failed");
+    assert_eq!(failed["failure"], "version", "{failed}");
+    assert!(failed["reason"].as_str().is_some_and(|reason| reason.contains("version 0.1")), "{failed}");
+    site.program = agent_of("0.1");
+    let _caller = site.agent("caller", &["--join", &new.bind]);
+    new.until_error("version 0.1");
+    checked(3, "a node names version 0.1 as the reason, whichever of the two dials");
+}

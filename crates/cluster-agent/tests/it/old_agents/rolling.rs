@@ -1,0 +1,164 @@
+//! Five agents of the last release become this version and go back, one at a time, while all talk to all.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use cluster_testkit::lan::Lan;
+use rustix::process::Signal;
+use serde_json::Value;
+
+use super::traffic::{Round, Traffic, post};
+use super::{RELEASES, agent_of, current};
+use crate::agent::{Agent, Site, checked, command_of_by};
+
+const NODES: usize = 5;
+
+/// The agents, and the output of their former processes.
+struct Fleet {
+    lan: Lan,
+    site: Site,
+    agents: BTreeMap<usize, Agent>,
+    ended: Vec<Value>,
+    /// The member and the incarnation of each process that was killed.
+    killed: Vec<(Value, u64)>,
+}
+
+fn name(i: usize) -> String {
+    format!("n{}", i + 1)
+}
+
+impl Fleet {
+    fn file(&self, i: usize, kind: &str) -> PathBuf {
+        self.site.dir.path().join(format!("{}.{kind}", name(i)))
+    }
+
+    /// Only the first start has a seed: later ones depend on the state file that the other version wrote.
+    fn start(&mut self, i: usize, program: &Path, seed: &[&str]) {
+        let (socket, state) = (self.file(i, "admin"), self.file(i, "json"));
+        let files = ["--admin", socket.to_str().expect("a path"), "--state", state.to_str().expect("a path")];
+        let command = command_of_by(program, "ip", &["netns", "exec", &name(i)]);
+        let agent =
+            self.site.spawn_with(command, &name(i), &format!("{}:7000", Lan::ip(i + 1)), &[&files, seed].concat());
+        self.agents.insert(i, agent.ready());
+    }
+
+    fn await_members(&mut self, i: usize) {
+        let agent = self.agents.get_mut(&i).expect("it runs");
+        (0..NODES).filter(|other| *other != i).for_each(|other| drop(agent.until_event("joined", &name(other))));
+    }
+
+    /// How many lines each agent has written.
+    fn marks(&mut self) -> BTreeMap<usize, usize> {
+        self.agents.iter_mut().map(|(i, agent)| (*i, agent.catch_up().len())).collect()
+    }
+
+    /// Waits until each running agent reports this about agent `i`, after its mark. Returns the lines.
+    fn await_event(&mut self, marks: &BTreeMap<usize, usize>, event: &str, i: usize) -> Vec<Value> {
+        let wanted = |line: &Value| line["event"] == event && line["node"] == name(i);
+        self.agents.iter_mut().map(|(by, agent)| agent.until_from(marks[by], event, wanted)).collect()
+    }
+
+    fn replace(&mut self, traffic: &Traffic, i: usize, program: &Path) {
+        traffic.restart_begins(i);
+        let marks = self.marks();
+        post(&self.file(i, "admin"), "/leave", r#"{"restart_within_ms": 60000}"#).expect("it leaves");
+        let (code, lines, log) = self.agents.remove(&i).expect("it runs").wait();
+        assert_eq!(code, Some(0), "{log}");
+        self.ended.extend(lines);
+        self.await_event(&marks, "away", i);
+        self.come_back(traffic, i, program);
+    }
+
+    fn kill(&mut self, traffic: &Traffic, i: usize, program: &Path) {
+        traffic.restart_begins(i);
+        let marks = self.marks();
+        let agent = self.agents.remove(&i).expect("it runs");
+        agent.signal(Signal::KILL);
+        self.ended.extend(agent.wait().1);
+        let verdicts = self.await_event(&marks, "failed", i);
+        let last = verdicts.iter().filter_map(|verdict| verdict["incarnation"].as_u64()).max();
+        self.killed.push((name(i).into(), last.expect("an incarnation")));
+        self.come_back(traffic, i, program);
+    }
+
+    fn come_back(&mut self, traffic: &Traffic, i: usize, program: &Path) {
+        self.start(i, program, &[]);
+        self.await_members(i);
+        traffic.restart_ends(i);
+    }
+
+    /// Cuts two agents off from the others until each side suspects the other, which is within the pause budget.
+    fn partition(&mut self, traffic: &Traffic, apart: [usize; 2]) {
+        let marks = self.marks();
+        apart.iter().for_each(|i| self.lan.switch(i + 1, 1));
+        for (i, agent) in &mut self.agents {
+            agent.until_from(marks[i], "suspected", |line| line["event"] == "suspected");
+        }
+        apart.iter().for_each(|i| self.lan.switch(i + 1, 0));
+        traffic.await_all_pairs();
+    }
+
+    /// Stops all agents; returns every line that any process wrote.
+    fn end(&mut self) -> Vec<Value> {
+        self.agents.values().for_each(|agent| agent.signal(Signal::TERM));
+        let last = std::mem::take(&mut self.agents).into_values().flat_map(|agent| agent.wait().1);
+        self.ended.drain(..).chain(last).collect()
+    }
+}
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn a_cluster_rolls_forward_and_back_under_load() {
+    let (old, new) = (agent_of(RELEASES[RELEASES.len() - 1]), current());
+    let site = Site::of(&old, "prod");
+    let mut fleet =
+        Fleet { lan: Lan::new(NODES), site, agents: BTreeMap::new(), ended: Vec::new(), killed: Vec::new() };
+    (0..NODES).for_each(|i| fleet.start(i, &old, &["--join", &format!("{}:7000", Lan::ip(1))]));
+    (0..NODES).for_each(|i| fleet.await_members(i));
+    let traffic = Traffic::begin((0..NODES).map(|i| fleet.file(i, "admin")).collect());
+    traffic.await_all_pairs();
+    // Forward, an old agent is killed; on the way back, a new one. Each side of the partition has both versions.
+    for (from, to) in [(&old, &new), (&new, &old)] {
+        for i in 0..NODES {
+            fleet.replace(&traffic, i, to);
+            if i == 1 {
+                fleet.kill(&traffic, NODES - 1, from);
+                fleet.partition(&traffic, [1, 2]);
+            }
+        }
+    }
+    let (rounds, lines) = (traffic.end(), fleet.end());
+    let was_killed = |line: &Value| {
+        let is_it = |(node, last): &(Value, u64)| line["node"] == *node && line["incarnation"] == *last;
+        fleet.killed.iter().any(is_it)
+    };
+    let wrong: Vec<&Value> = lines.iter().filter(|line| line["event"] == "failed" && !was_killed(line)).collect();
+    assert!(wrong.is_empty(), "running nodes were declared failed: {wrong:#?}");
+    checked(NODES, &judge(&rounds, &lines));
+}
+
+/// Between two agents that run, everything arrives. During a restart a sender may be told of a failure, but what it is
+/// told was delivered has arrived. Nothing arrives twice.
+fn judge(rounds: &[Round], lines: &[Value]) -> String {
+    let mut arrived: BTreeMap<&str, usize> = BTreeMap::new();
+    for text in lines.iter().filter(|line| line["event"] == "message").filter_map(|line| line["text"].as_str()) {
+        *arrived.entry(text).or_default() += 1;
+    }
+    for round in rounds {
+        let times = arrived.get(round.text.as_str()).copied().unwrap_or(0);
+        assert!(!round.undisturbed || (round.delivered.is_ok() && round.answered.is_ok()), "{round:?}");
+        // A process that is killed may not have printed what it had just received.
+        let may_be_unprinted = !round.undisturbed && round.to == NODES - 1;
+        assert!(
+            times == 1 || (times == 0 && (round.delivered.is_err() || may_be_unprinted)),
+            "{times} times: {round:?}"
+        );
+    }
+    let undisturbed = rounds.iter().filter(|round| round.undisturbed).count();
+    let refused = rounds.iter().filter(|round| round.delivered.is_err()).count();
+    let disturbed = rounds.len() - undisturbed;
+    format!(
+        "10 restarts, 2 kills, 2 partitions: {undisturbed} messages and as many requests between running nodes, none \
+         lost; of {disturbed} from or to a restarting one, {refused} reported as failed; no running node declared failed"
+    )
+}

@@ -1,0 +1,67 @@
+//! What the released agents offered is still there. `compat/` has it as data: see `docs/dev/compatibility.md`.
+
+mod help;
+pub(crate) mod settings;
+mod surface;
+
+use std::path::{Path, PathBuf};
+
+use surface::Facts;
+
+pub(crate) const RELEASES: [&str; 2] = ["0.1", "0.2.0"];
+
+/// Some fields have a value only after a probe or a second comparison, so a single visit may miss them.
+const VISITS: usize = 3;
+
+pub(crate) fn frozen(release: &str, file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat").join(release).join(file)
+}
+
+pub(crate) fn lines_of(path: &Path) -> Facts {
+    let text = std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+    assert!(!text.is_empty(), "{} is empty", path.display());
+    text.lines().map(str::to_owned).collect()
+}
+
+pub(crate) fn current() -> PathBuf {
+    env!("CARGO_BIN_EXE_cluster").into()
+}
+
+/// Those of the facts that the program does not show.
+pub(crate) fn missing(program: &Path, mut facts: Facts) -> Facts {
+    for _ in 0..VISITS {
+        if !facts.is_empty() {
+            facts = &facts - &surface::of(program);
+        }
+    }
+    facts
+}
+
+#[test]
+fn flags_variables_routes_fields_metrics_and_exit_codes_are_kept() {
+    let promised = RELEASES.iter().flat_map(|release| lines_of(&frozen(release, "agent.txt"))).collect();
+    let gone = missing(&current(), promised);
+    assert!(gone.is_empty(), "released, and now gone or changed: {gone:#?}");
+}
+
+/// No cluster shows every kind of event, so this reads the snapshots that the unit tests hold equal to the output.
+#[test]
+fn the_fields_of_every_event_are_kept() {
+    let snapshots = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/events/snapshots");
+    let files = snapshots.read_dir().expect("a directory").map(|file| file.expect("a file").path());
+    let now: Facts =
+        files.filter(|file| file.extension() == Some("snap".as_ref())).flat_map(|f| lines_of(&f)).collect();
+    let gone = &surface::of_events(&lines_of(&frozen("0.2.0", "events.jsonl"))) - &surface::of_events(&now);
+    assert!(gone.is_empty(), "released, and now gone or changed: {gone:#?}");
+}
+
+/// Writes what every one of several visits shows to the file in `FREEZE_TO`, of the agent in `FREEZE_AGENT` or this one.
+#[test]
+#[ignore = "a step of a release: docs/dev/compatibility.md"]
+fn freeze() {
+    let to = std::env::var_os("FREEZE_TO").expect("FREEZE_TO names the file to write");
+    let program = std::env::var_os("FREEZE_AGENT").map_or_else(current, PathBuf::from);
+    let always = (0..2 * VISITS).map(|_| surface::of(&program)).reduce(|a, b| &a & &b).expect("visits");
+    assert!(always.contains("GET /members 200"), "the agent did not answer: {always:#?}");
+    std::fs::write(to, always.into_iter().map(|fact| fact + "\n").collect::<String>()).expect("written");
+}

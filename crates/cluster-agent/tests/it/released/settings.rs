@@ -1,0 +1,50 @@
+//! The agent starts on the settings files of the released agents.
+
+use std::path::Path;
+use std::process::Stdio;
+
+use serde_json::{Value, json};
+
+use super::{RELEASES, frozen};
+use crate::admin::get;
+use crate::agent::{Agent, Site, cluster_command, command_of, text};
+
+/// An agent in the directory of the site, where the relative paths of a settings file lead.
+fn started_with(site: &Site, settings: &Path) -> Agent {
+    std::fs::write(site.dir.path().join("seeds"), "").expect("written");
+    let mut command = command_of(&site.program);
+    command.env_remove("CLUSTER_ADMIN_ROLE").args(["agent", "--config"]).arg(settings).current_dir(site.dir.path());
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    Agent::new("db-1", command).ready()
+}
+
+/// The settings that show from outside; the manager's tests check the values of the others.
+pub(crate) fn assert_in_effect(site: &Site, release: &str) {
+    let agent = started_with(site, &frozen(release, "stored/agent.toml"));
+    let (_, members) = get(agent.admin.as_deref().expect("an admin address"), "/members");
+    let own = &serde_json::from_str::<Value>(&members).expect("JSON")[0];
+    assert_eq!(
+        (&own["addr"], &own["meta"]),
+        (&json!("127.0.0.1:9"), &json!({"role": "db", "zone": "eu"})),
+        "{release}"
+    );
+}
+
+#[test]
+fn released_settings_files_start_an_agent() {
+    for release in RELEASES {
+        assert_in_effect(&Site::new("prod"), release);
+    }
+}
+
+#[test]
+fn released_settings_with_files_of_any_authority_pass_the_check() {
+    let site = Site::new("prod");
+    let run = |args: &[&str]| {
+        let done = cluster_command().args(args).current_dir(site.dir.path()).output().expect("it runs");
+        assert!(done.status.success(), "{args:?}: {}", text(&done.stderr));
+    };
+    run(&["pki", "issue", "pki", "--name", "db-1"]);
+    run(&["pki", "revoke", "pki", "--name", "db-9"]);
+    run(&["config", "check", frozen("0.2.0", "stored/agent-with-files.toml").to_str().expect("a path")]);
+}

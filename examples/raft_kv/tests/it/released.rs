@@ -1,0 +1,42 @@
+//! A data directory of 0.2.0, whose process was killed after its last write, opens whole.
+
+use std::path::Path;
+use std::time::Duration;
+
+use cluster_manager::Cluster;
+use cluster_raft::openraft::RaftLogReader;
+use raft_kv::node::Node;
+use raft_kv::protocol::{Answer, Asked, Operation};
+use raft_kv::store::Store;
+
+#[tokio::test]
+async fn the_data_of_0_2_0_opens() {
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat/0.2.0/stored/raft_kv/store.redb");
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::copy(stored, dir.path().join("store.redb")).expect("copied");
+    let store = Store::open(dir.path()).expect("it opens");
+    // The members, the leader's first entry, and seven changes.
+    assert_eq!(store.halves().0.try_get_log_entries(0..).await.expect("the log is read").len(), 9);
+
+    let authority = Cluster::local_authority("prod").expect("an authority");
+    let cluster = Cluster::local("a", &authority).start().await.expect("it starts");
+    let node = Node::start(&cluster, &store).await.expect("it starts");
+    let long = "x".repeat(5_000);
+    let values = [("colour", "blue"), ("size", "42"), ("grüße", &long), ("last", "written")];
+    for (key, value) in
+        values.map(|(key, value)| (key, Some(value.to_owned().into()))).into_iter().chain([("gone", None)])
+    {
+        let get = async {
+            loop {
+                // Refused until the node has elected itself, which it does only if it finds itself among the voters.
+                match node.answer(Asked { operation: Operation::Get(key.to_owned()), forwarded: false }).await {
+                    Ok(answer) => return answer,
+                    Err(_no_leader) => tokio::task::yield_now().await,
+                }
+            }
+        };
+        let answer = tokio::time::timeout(Duration::from_secs(30), get).await.expect("a leader");
+        assert_eq!(answer, Answer::Value(value), "{key}");
+    }
+    node.stop().await;
+}
