@@ -1,12 +1,14 @@
-//! The gate: exactly what CI runs. Steps that fail soonest come first.
+//! The gate: exactly what CI runs. Steps that fail soonest come first, and none draws a fresh seed or asks the network.
+
+mod background;
 
 use std::path::Path;
-use std::process::Child;
 use std::time::Instant;
 
-use crate::cli::{ClusterTask, IntegrationArgs};
+use crate::cli::{CiArgs, ClusterTask, IntegrationArgs};
 use crate::shell::{self, has_cargo_command};
-use crate::{Outcome, integration, interrupt, play, release, tests, tidy};
+use crate::{Outcome, api, integration, interrupt, play, tests, tidy};
+use background::Background;
 
 /// A named step.
 type Step = (&'static str, fn(&Path) -> Outcome);
@@ -15,131 +17,91 @@ type Step = (&'static str, fn(&Path) -> Outcome);
 /// run by hand.
 const SCENARIO_SEEDS: &str = "10";
 
-const STEPS: [Step; 15] = [
+const STEPS: [Step; 14] = [
     ("format", |root| shell::run(root, "cargo", &["fmt", "--all", "--check"])),
     ("tidy", |root| tidy::run(root, false)),
-    ("lints", |root| {
-        shell::run(
-            root,
-            "cargo",
-            &[
-                &["clippy", "--workspace", "--all-targets", "--quiet"],
-                &tests::FEATURES[..],
-                &["--", "--deny", "warnings"],
-            ]
-            .concat(),
-        )
-    }),
+    ("lints", lints),
+    ("api", |root| api::run(root, None)),
     ("licences", licences),
-    ("docs", docs),
+    ("guide", guide),
     ("tests", |root| tests::test(root, &[])),
     ("integration", |root| {
         let share = IntegrationArgs { quick: true, debug: true, ..IntegrationArgs::default() };
         integration::run(root, &share)
     }),
     ("examples", tests::examples),
-    // Built once for the following steps: building each package separately would compile most crates again.
-    ("release", |root| shell::run(root, "cargo", &RELEASE)),
-    ("scenarios", |root| released(root, "cluster-sim", &["scenarios", "--each", SCENARIO_SEEDS])),
-    // Seeds that no run has tried before. The runner prints the base, and saves a bundle for each failure.
-    // Only the first scenarios: the swarms still fail now and then (docs/limitations.md).
-    ("new seeds", |root| released(root, "cluster-sim", &["scenarios", "--seeds", "24", "--fresh"])),
-    ("planted", |root| released(root, "cluster-sim", &["planted"])),
-    ("demo", |root| released(root, "cluster", &["demo", "--nodes", "16", "--json"])),
+    ("demo", |root| shell::run(root, &released(root, "cluster")?, &["demo", "--nodes", "16", "--json"])),
     // Deployment files, as far as the tools on this machine can check them.
-    ("deploy", |root| {
-        let agent = crate::target(root).join("release").join("cluster");
-        shell::run(root, "bash", &["deploy/check.sh", shell::text_of(&agent)?])
-    }),
+    ("deploy", |root| shell::run(root, "bash", &["deploy/check.sh", &released(root, "cluster")?])),
     ("cluster", |root| {
+        released(root, "cluster")?;
         let started = play::run(root, &ClusterTask::Start { nodes: 3, ports: PORTS, as_built: true });
         // Stops the agents even if the start failed.
         started.and(play::run(root, &ClusterTask::Stop))
     }),
+    ("planted", |root| shell::run(root, &released(root, "cluster-sim")?, &["planted"])),
+    (IN_THE_BACKGROUND, |root| {
+        shell::run(root, &released(root, "cluster-sim")?, &["scenarios", "--each", SCENARIO_SEEDS])
+    }),
 ];
 
-/// The agent and the simulation runner.
-const RELEASE: [&str; 9] = [
-    "build",
-    "--release",
-    "--quiet",
-    "--package",
-    "cluster-agent",
-    "--package",
-    "cluster-sim",
-    "--features",
-    "cluster-sim/planted",
-];
-
-/// Runs a program built by the step `release`.
-fn released(root: &Path, program: &str, args: &[&str]) -> Outcome {
-    shell::run(root, shell::text_of(&crate::target(root).join("release").join(program))?, args)
-}
+/// Begins with the gate, beside the other steps, and so does the optimised build that it needs.
+const IN_THE_BACKGROUND: &str = "scenarios";
 
 /// Apart from the ports that people use, and below the range of ephemeral ports.
 const PORTS: u16 = 27_001;
 
-/// The release build, at the lowest priority: it uses the CPU that tests in real time leave idle. The step `release`
-/// completes it and reports its errors.
-struct EarlyBuild(Child);
-
-impl EarlyBuild {
-    fn start(root: &Path) -> Option<Self> {
-        shell::command("nice").args(["-n", "19", "cargo"]).args(RELEASE).current_dir(root).spawn().ok().map(Self)
-    }
+/// The names of the steps, in their order.
+pub(crate) fn names() -> Vec<&'static str> {
+    STEPS.iter().map(|(name, _)| *name).collect()
 }
 
-impl Drop for EarlyBuild {
-    fn drop(&mut self) {
-        // Unless a step has failed, it ended long ago.
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
+fn chosen(args: &CiArgs) -> Vec<Step> {
+    let from = STEPS.into_iter().skip_while(|(name, _)| args.from.as_ref().is_some_and(|from| from != name));
+    from.filter(|(name, _)| args.only.is_empty() || args.only.iter().any(|only| only == name)).collect()
 }
 
-pub(crate) fn run(root: &Path) -> Outcome {
-    let mut early_build = None;
-    let mut table = String::new();
-    for (name, step) in STEPS {
-        if name == "tests" {
-            early_build = EarlyBuild::start(root);
-        }
-        let started = now();
-        let outcome = step(root).and_then(|()| interrupt::check());
-        let took = started.elapsed().as_secs();
-        table += &format!("{name:<10} {:<6} {took:>5} s\n", if outcome.is_ok() { "ok" } else { "FAILED" });
-        if let Err(reason) = outcome {
-            println!("\n{table}");
-            return Err(reason);
-        }
+pub(crate) fn run(root: &Path, args: &CiArgs) -> Outcome {
+    let steps = chosen(args);
+    let mut background = None;
+    if steps.len() > 1 && steps.iter().any(|(name, _)| *name == IN_THE_BACKGROUND) {
+        interrupt::listen()?;
+        background = Background::start(root, &[IN_THE_BACKGROUND]);
     }
-    drop(early_build);
-    println!("\n{table}");
-    Ok(())
+    let (began, mut table) = (Instant::now(), String::new());
+    let outcome = steps.into_iter().try_for_each(|(name, step)| {
+        let started = Instant::now();
+        let outcome = background.take_if(|_| name == IN_THE_BACKGROUND).map_or_else(|| step(root), Background::finish);
+        let outcome = outcome.and_then(|()| interrupt::check());
+        let verdict = if outcome.is_ok() { "ok" } else { "FAILED" };
+        table += &format!("{name:<11} {verdict:<6} {:>5} s\n", started.elapsed().as_secs());
+        outcome.map_err(|why| format!("{why}\nrun this step again with `cargo xtask ci --only {name}`"))
+    });
+    println!("\n{table}{:<18} {:>5} s", "in all", began.elapsed().as_secs());
+    outcome
 }
 
-#[expect(clippy::disallowed_methods, reason = "a program for people may look at the clock")]
-fn now() -> Instant {
-    Instant::now()
+/// The path of an optimised program. Both are built together: separately, most crates would be compiled twice.
+fn released(root: &Path, program: &str) -> Result<String, String> {
+    let both = ["--package", "cluster-agent", "--package", "cluster-sim", "--features", "cluster-sim/planted"];
+    shell::run(root, "cargo", &[&["build", "--release", "--quiet"], &both[..]].concat())?;
+    shell::text_of(&crate::target(root).join("release").join(program)).map(str::to_owned)
+}
+
+fn lints(root: &Path) -> Outcome {
+    let clippy = ["clippy", "--workspace", "--all-targets", "--quiet"];
+    shell::run(root, "cargo", &[&clippy[..], &tests::FEATURES[..], &["--", "--deny", "warnings"]].concat())
 }
 
 fn licences(root: &Path) -> Outcome {
     if !has_cargo_command("deny") {
-        println!("\n=== cargo deny is not installed: licences, duplicates and advisories are not checked here");
+        println!("\n=== cargo deny is not installed: licences and duplicates are not checked here");
         return Ok(());
     }
-    shell::run(root, "cargo", &["deny", "check", "--hide-inclusion-graph", "licenses", "bans", "sources"])?;
-    if shell::output(root, "timeout", &["60", "cargo", "deny", "fetch", "db"]).is_err() {
-        println!("\n=== the advisory database cannot be fetched: advisories are not checked here");
-        return Ok(());
-    }
-    release::run_all(root, &[release::Check::Advisories])
+    shell::run(root, "cargo", &["deny", "check", "--hide-inclusion-graph", "licenses", "bans", "sources"])
 }
 
-fn docs(root: &Path) -> Outcome {
-    // Sets the variable through `env`, which every supported system has. Uses the features of the lint step, so that
-    // its build is reused.
-    let doc = ["RUSTDOCFLAGS=--deny warnings", "cargo", "doc", "--workspace", "--no-deps", "--quiet"];
-    shell::run(root, "env", &[&doc[..], &tests::FEATURES[..]].concat())?;
+fn guide(root: &Path) -> Outcome {
     if !shell::has_program("mdbook") {
         println!(
             "\n=== mdbook is not installed: the guide is not built here; its programs and links are checked all the same"
@@ -148,4 +110,28 @@ fn docs(root: &Path) -> Outcome {
     }
     let book = crate::target(root).join("guide");
     shell::run(root, "mdbook", &["build", "docs", "--dest-dir", shell::text_of(&book)?])
+}
+
+#[cfg(test)]
+mod choice {
+    use clap::Parser;
+
+    use super::*;
+    use crate::cli::{Cli, Task};
+
+    fn steps(words: &str) -> Result<Vec<&'static str>, clap::Error> {
+        let Task::Ci(args) = Cli::try_parse_from(format!("xtask ci {words}").split_whitespace())?.task else {
+            panic!("another task");
+        };
+        Ok(chosen(&args).into_iter().map(|(name, _)| name).collect())
+    }
+
+    #[test]
+    fn steps_are_chosen_by_name_and_keep_their_order() {
+        assert_eq!(steps("").unwrap().len(), STEPS.len());
+        assert_eq!(steps("--only tests,format --only api").unwrap(), ["format", "api", "tests"]);
+        assert_eq!(steps("--from cluster").unwrap(), ["cluster", "planted", "scenarios"]);
+        assert!(steps("--only test").unwrap_err().to_string().contains("possible values: format, tidy"));
+        assert!(steps("--from tests --only format").is_err());
+    }
 }

@@ -94,7 +94,17 @@ pub(crate) enum Task {
     /// Run the checks before a release; all of them by default
     Release { checks: Vec<crate::release::Check> },
     /// Run everything that CI runs, in the same order
-    Ci,
+    Ci(CiArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CiArgs {
+    /// Run only these steps
+    #[arg(long, value_name = "STEP", value_delimiter = ',', value_parser = crate::ci::names())]
+    pub(crate) only: Vec<String>,
+    /// Begin with this step
+    #[arg(long, value_name = "STEP", conflicts_with = "only", value_parser = crate::ci::names())]
+    pub(crate) from: Option<String>,
 }
 
 #[derive(Debug, Default, Args)]

@@ -4,8 +4,10 @@
 
 mod api;
 mod bench;
+mod check;
 mod ci;
 mod cli;
+mod compat;
 mod coverage;
 mod crates;
 mod flake_hunt;
@@ -46,7 +48,10 @@ fn main() -> ExitCode {
         Task::Api { freeze } => api::run(&root, freeze.as_deref()),
         Task::Tidy { table } => tidy::run(&root, table),
         Task::Release { checks } => release::run_all(&root, &checks),
-        Task::Ci => ci::run(&root),
+        Task::Check { since } => check::run(&root, since.as_deref()),
+        Task::Compat { filter, keep } => compat::run(&root, filter, keep),
+        Task::Fresh => tests::fresh(&root),
+        Task::Ci(args) => ci::run(&root, &args),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
