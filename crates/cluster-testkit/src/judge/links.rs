@@ -57,7 +57,7 @@ impl Links {
     }
 
     /// Since when one node could probe the other, directly or through one helper, if it can at this time. A probe does
-    /// the same (SWIM-2).
+    /// the same.
     pub(super) fn in_contact_since(&self, reach: &Reach<'_>, a: usize, b: usize, at: u64) -> Option<u64> {
         let direct = self.linked_since(reach, a, b, at);
         let over = (0..reach.nodes()).filter(|helper| ![a, b].contains(helper)).filter_map(|helper| {

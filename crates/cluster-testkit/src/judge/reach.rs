@@ -133,7 +133,7 @@ impl<'a> Reach<'a> {
         self.is_open(stretch, a, b) && self.is_open(stretch, b, a)
     }
 
-    /// Whether one node could probe the other in a stretch and get an answer, directly or through one helper (SWIM-2).
+    /// Whether one node could probe the other in a stretch and get an answer, directly or through one helper.
     /// News may travel over more nodes, but need not.
     fn are_together(&self, stretch: usize, a: usize, b: usize) -> bool {
         let helps =

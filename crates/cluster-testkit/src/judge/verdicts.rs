@@ -268,7 +268,7 @@ impl<'a> Verdicts<'a> {
         let died = process.ran.to;
         let (met, nodes) = (died.saturating_sub(SETTLED_MS), 0..self.truth.nodes());
         let mut others: Vec<usize> = Vec::new();
-        // If every other node is well or died at the same time, one P is enough, however many died (WORST-2).
+        // If every other node is well or died at the same time, one P is enough, however many died.
         let died_with_it = |node: usize| {
             let before = |p: &Process| p.ran.to <= died + AT_ONCE_MS || p.ran.from >= died + 6 * self.pause_budget;
             self.truth.processes(node).iter().all(before)

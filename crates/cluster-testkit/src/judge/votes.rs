@@ -1,4 +1,4 @@
-//! The voting rule (SWIM-7), restated from its row in the requirements and not taken from the implementation: how many
+//! The voting rule, restated from docs/membership.md and not taken from the implementation: how many
 //! nodes must have heard nothing of a member, and for how long, before silence alone allows declaring it failed.
 
 /// The most observers that a member has.
@@ -51,7 +51,7 @@ pub(super) fn allow(known: &Known, pause_budget: u64) -> bool {
         let explicit = known.silences.iter().filter(|silence| **silence >= least).count();
         // A suspected member may be silent for the same reason as the subject, so it counts only beside two votes.
         let silent = if explicit >= 2 { known.suspected } else { 0 };
-        // A node that has heard no other for as long as a verdict takes has no other votes to wait for (WORST-2).
+        // A node that has heard no other for as long as a verdict takes has no other votes to wait for.
         let alone = times == 1 && known.alone_for + SWEEP_MS + EARLIER_MS >= pause_budget;
         explicit > 0 && (alone || explicit + silent >= needed)
     })
@@ -72,7 +72,7 @@ mod tests {
         Known { silences: silences.to_vec(), suspected, members, turns_lost: 0, alone_for: 0 }
     }
 
-    /// The table of SWIM-7, worked out by hand: for each number of members without the subject, the votes needed after
+    /// The table of votes, worked out by hand: for each number of members without the subject, the votes needed after
     /// P, 2 P and 6 P.
     #[test]
     fn the_table_of_the_rule() {

@@ -24,7 +24,7 @@ fn told(reports: &[Reported], died: Duration) -> Vec<Duration> {
     reports.iter().filter(ended).map(|reported| reported.at.since_origin() - died).collect()
 }
 
-/// DEATH-6, without the time that a real kernel takes.
+/// The bound for a killed process in docs/guarantees.md, without the time that a real kernel takes.
 #[test]
 fn all_know_of_a_killed_process_within_fifty_milliseconds() {
     for (level, nodes) in [(Level::L0, 3), (Level::L0, 16), (Level::L0, 64), (Level::L1, 3), (Level::L1, 16)] {
@@ -41,7 +41,7 @@ fn all_know_of_a_killed_process_within_fifty_milliseconds() {
     }
 }
 
-/// The part of DEATH-5 that runs in CI. `cargo xtask sim forged-ends forged-of-stopped` runs any number of seeds.
+/// A few seeds, for CI. `cargo xtask sim forged-ends forged-of-stopped` runs any number of seeds.
 #[test]
 fn no_forged_report_of_a_kernel_gets_a_living_process_declared_failed() {
     for name in ["forged-ends", "forged-of-stopped"] {

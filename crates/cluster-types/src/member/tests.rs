@@ -27,7 +27,7 @@ fn test_state_transition_precedence() {
             let wins = |incarnation| claim(incarnation, heard, 0, A).supersedes(&claim(5, known, 0, A));
             let cell = [4, 5, 6].map(|i| if wins(i) { "wins" } else { "-" }).join("/");
             table += &format!("{known:>7} <- {heard:<7} lower/equal/higher: {cell}\n");
-            // An independent statement of INC-1, not derived from the implementation.
+            // An independent statement of the merge rule, not derived from the implementation.
             let rank = |s: State| "alive suspect away failed left".find(s.as_str()).unwrap();
             assert_eq!(cell, format!("-/{}/wins", if rank(heard) > rank(known) { "wins" } else { "-" }));
         }
