@@ -79,7 +79,7 @@ pub(crate) enum Task {
         #[arg(long)]
         cold: bool,
     },
-    /// Check the dependency rule, file headers and sizes, promises and snapshots
+    /// Check the dependency rule, file headers and sizes, guarantees and snapshots
     Tidy {
         /// Print the sizes of all files
         #[arg(long)]

@@ -1,13 +1,13 @@
-//! What the compiler does not check: the dependency rule, cycles among modules, file headers and sizes; that promises
-//! name tests that run and commands that exist; that every snapshot belongs to a test, that links lead to files, and
-//! that an example shows everything a crate exports.
+//! What the compiler does not check: the dependency rule, cycles among modules, file headers and sizes; that
+//! guarantees name tests that run and commands that exist; that every snapshot belongs to a test, that links lead to
+//! files, and that an example shows everything a crate exports.
 
 mod circles;
 mod code;
 mod deps;
 mod files;
+mod guarantees;
 mod links;
-mod promises;
 mod shown;
 mod snapshots;
 mod test_list;
@@ -30,7 +30,7 @@ pub(crate) fn run(root: &Path, table: bool) -> Outcome {
     }
     let findings = check(root)?;
     if findings.is_empty() {
-        println!("tidy: {} source files, dependency rule, promises, snapshots: ok", sources.len());
+        println!("tidy: {} source files, dependency rule, guarantees, snapshots: ok", sources.len());
         return Ok(());
     }
     for finding in &findings {
@@ -47,7 +47,7 @@ fn check(root: &Path) -> Result<Vec<String>, String> {
     let mut findings = deps::check(&packages);
     findings.extend(circles::check(&sources));
     findings.extend(files::check(&sources));
-    findings.extend(promises::check(root, &sources, &tests)?);
+    findings.extend(guarantees::check(root, &sources, &tests)?);
     findings.extend(snapshots::check(root, &sources)?);
     findings.extend(links::check(root)?);
     findings.extend(shown::check(root)?);

@@ -1,6 +1,6 @@
 //! Plants violations in a copy of the workspace, and checks that they are found.
 
-mod promises;
+mod guarantees;
 
 use std::fs;
 use std::path::{Path, PathBuf};

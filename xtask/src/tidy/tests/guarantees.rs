@@ -1,10 +1,11 @@
-//! Invalid evidence for promises: each kind is planted, and must be reported with the right reason.
-
-use std::fs;
+//! Invalid evidence for guarantees: each kind is planted, and must be reported with the right reason.
 
 use super::{append, findings};
 
-const PAGE: &str = "docs/promises.md";
+const PAGE: &str = "docs/guarantees.md";
+
+/// Begins a table for planted rows.
+const HEAD: &str = "\n| guarantee | exception | tests |\n|---|---|---|\n";
 
 /// Appended to a source file. To a mere text search, each of these looks like a test that runs.
 const CODE: &str = r##"
@@ -25,11 +26,10 @@ async fn planted_well() {}
 
 /// The findings for a page with one additional row for each piece of evidence.
 fn found_for(evidence: &[&str]) -> Vec<String> {
-    let rows = evidence.iter().enumerate().map(|(n, evidence)| format!("| ZZ-{n} | held | {evidence} |\n"));
-    let rows: String = rows.collect();
+    let rows: String = evidence.iter().map(|evidence| format!("| It holds. | | {evidence} |\n")).collect();
     findings(|at| {
         append(&at("crates/cluster-types/src/lib.rs"), CODE);
-        append(&at(PAGE), &rows);
+        append(&at(PAGE), &format!("{HEAD}{rows}"));
     })
 }
 
@@ -40,9 +40,9 @@ fn assert_found(planted: &[(&str, &str)]) {
     let evidence: Vec<&str> = evidence.iter().map(String::as_str).collect();
     let found = found_for(&evidence);
     assert_eq!(found.len(), planted.len(), "{found:#?}");
-    for (n, ((name, why), finding)) in planted.iter().zip(&found).enumerate() {
-        let begin = format!("{PAGE}: ZZ-{n} names `{name}`, which ");
-        assert!(finding.starts_with(&begin) && finding.contains(why), "{finding} should say {why:?}");
+    for ((name, why), finding) in planted.iter().zip(&found) {
+        let is_about_name = finding.starts_with(PAGE) && finding.contains(&format!(" names `{name}`, which "));
+        assert!(is_about_name && finding.contains(why), "{finding} should say {why:?}");
     }
 }
 
@@ -98,29 +98,17 @@ fn a_planted_path_of_no_file_is_found() {
 
 #[test]
 fn a_planted_row_that_is_none_is_found() {
-    for row in ["| zz-1 | held | `planted_well` |", "| ZZ-1 | held |", "ZZ-1 | held | `planted_well`"] {
-        let found = findings(|at| append(&at(PAGE), &format!("{row}\n")));
-        assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].contains("is not a row of the form"), "{found:?}");
-    }
+    let rows = "| | | `planted_well` |\n| It holds. | `planted_well` |\nIt holds. | | `planted_well`\n";
+    let found = findings(|at| append(&at(PAGE), &format!("{HEAD}{rows}")));
+    assert_eq!(found.len(), 3, "{found:?}");
+    assert!(found.iter().all(|finding| finding.contains("is not a whole row")), "{found:?}");
 }
 
 #[test]
-fn a_row_that_was_taken_out_is_missed() {
-    let found = findings(|at| {
-        let text = fs::read_to_string(at(PAGE)).unwrap();
-        let rest = text.lines().filter(|line| !line.starts_with("| INC-1 |")).map(|line| format!("{line}\n"));
-        fs::write(at(PAGE), rest.collect::<String>()).unwrap();
-    });
-    assert_eq!(found.len(), 1, "{found:?}");
-    assert!(found[0].contains("INC-1 is missing"), "{found:?}");
-}
-
-#[test]
-fn a_planted_promise_that_a_page_alone_holds_is_found() {
+fn a_planted_guarantee_that_a_page_alone_holds_is_found() {
     let found = found_for(&["`docs/wire.md`", "`docs/wire.md` `planted_well`"]);
     assert_eq!(found.len(), 1, "{found:?}");
-    assert!(found[0].contains("ZZ-0 is held by nothing that runs"), "{found:?}");
+    assert!(found[0].contains("is held by nothing that runs"), "{found:?}");
 }
 
 #[test]
@@ -132,15 +120,4 @@ fn what_runs_and_what_is_there_is_accepted() {
         "`cargo run --release --quiet -- demo --nodes 16 --json`",
     ]);
     assert_eq!(found, Vec::<String>::new());
-}
-
-#[test]
-fn a_planted_promise_without_its_test_is_found() {
-    let found = findings(|at| {
-        append(&at("docs/promises.md"), "| ZZ-1 | held | `no_such_test_anywhere` |\n| ZZ-1 | maybe | |\n");
-    });
-    assert_eq!(found.len(), 3, "{found:?}");
-    assert!(found[0].contains("ZZ-1 names `no_such_test_anywhere`, which does not exist"), "{found:?}");
-    assert!(found.iter().any(|f| f.contains("ZZ-1 is listed twice")), "{found:?}");
-    assert!(found.iter().any(|f| f.contains("ZZ-1 is \"maybe\"")), "{found:?}");
 }

@@ -1,5 +1,5 @@
-//! Commands as evidence for a promise. Each is parsed as the program itself would parse it, including the names that it
-//! is given.
+//! Commands as evidence for a guarantee. Each is parsed as the program itself would parse it, including the names that
+//! it is given.
 
 use std::iter::once;
 

@@ -1,0 +1,141 @@
+//! `docs/guarantees.md`: one row per guarantee. The last cell of a row names something that runs and would fail if the
+//! guarantee were broken.
+
+mod commands;
+mod evidence;
+
+use std::path::Path;
+
+use super::files::Source;
+use super::test_list::TestList;
+use evidence::Evidence;
+
+const PAGE: &str = "docs/guarantees.md";
+
+/// The title of the last column of each table.
+const TESTS: &str = "tests";
+
+/// Findings about the page.
+pub(super) fn check(root: &Path, sources: &[Source], tests: &TestList) -> Result<Vec<String>, String> {
+    let path = root.join(PAGE);
+    let page = std::fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
+    let evidence = Evidence { root, sources, tests };
+    Ok(findings(&page, |name| evidence.judge(name)))
+}
+
+/// Findings about the text of a page. `judge` returns why a name does not count as evidence, if so.
+fn findings(page: &str, judge: impl Fn(&str) -> Option<String>) -> Vec<String> {
+    let mut findings = Vec::new();
+    let mut columns = 0;
+    let mut has_rows = false;
+    for (number, line) in (1..).zip(page.lines()) {
+        let mut found = |finding: &str| findings.push(format!("{PAGE}:{number} {finding}"));
+        match read(line) {
+            Line::Text => {}
+            Line::Head { cells } => columns = cells,
+            Line::Hidden => found("can hide rows: leave out comments and code blocks"),
+            Line::Row { cells, evidence } if cells == columns => {
+                has_rows = true;
+                if names(evidence).all(evidence::is_page) {
+                    found("is held by nothing that runs: name its tests");
+                }
+                for (name, why) in names(evidence).filter_map(|name| Some((name, judge(name)?))) {
+                    found(&format!("names `{name}`, which {why}"));
+                }
+            }
+            Line::Row { .. } | Line::Broken => found(&format!("is not a whole row of a table that ends in {TESTS:?}")),
+        }
+    }
+    if !has_rows {
+        findings.push(format!("{PAGE} states no guarantee"));
+    }
+    findings
+}
+
+/// The kinds of lines on the page.
+#[derive(Debug, PartialEq, Eq)]
+enum Line<'a> {
+    /// Text for people, or the rule below the head of a table.
+    Text,
+    /// The head of a table.
+    Head { cells: usize },
+    /// A guarantee, with its last cell.
+    Row { cells: usize, evidence: &'a str },
+    /// Looks like a row, but is not a valid one.
+    Broken,
+    /// A comment or a code block: rows in it would not be rendered as rows.
+    Hidden,
+}
+
+fn read(line: &str) -> Line<'_> {
+    let line = line.trim();
+    if line.contains("<!--") || line.contains("```") {
+        return Line::Hidden;
+    }
+    if !line.starts_with('|') {
+        return if line.matches('|').count() < 2 { Line::Text } else { Line::Broken };
+    }
+    let within = line.strip_prefix('|').and_then(|line| line.strip_suffix('|')).unwrap_or_default();
+    let cells: Vec<&str> = within.split('|').map(str::trim).collect();
+    match cells[..] {
+        _ if cells.iter().all(|cell| is_rule(cell)) => Line::Text,
+        [_, .., TESTS] => Line::Head { cells: cells.len() },
+        [claim, .., evidence] if !claim.is_empty() => Line::Row { cells: cells.len(), evidence },
+        _ => Line::Broken,
+    }
+}
+
+/// The line between the head of a table and its rows.
+fn is_rule(cell: &str) -> bool {
+    cell.contains("--") && cell.chars().all(|c| c == '-' || c == ':')
+}
+
+/// Everything in backticks.
+fn names(evidence: &str) -> impl Iterator<Item = &str> {
+    evidence.split('`').skip(1).step_by(2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(rows: &str) -> Vec<String> {
+        let judge = |name: &str| (name == "bad").then(|| "is bad".to_owned());
+        findings(&format!("| guarantee | exception | tests |\n|---|---|---|\n{rows}"), judge)
+    }
+
+    #[test]
+    fn a_row_is_distinguished_from_text_that_looks_like_one() {
+        assert_eq!(read("| It holds. | | `a` `b` |"), Line::Row { cells: 3, evidence: "`a` `b`" });
+        assert_eq!(read("| subject | tests |"), Line::Head { cells: 2 });
+        for text in ["", "# Guarantees", "One row, `a | b`.", "|---|:--|--:|"] {
+            assert_eq!(read(text), Line::Text, "{text}");
+        }
+        for broken in ["| It holds. |", "| It holds. | | `a`", "It holds. | | `a`", "| | | `a` |", "||||", "|"] {
+            assert_eq!(read(broken), Line::Broken, "{broken}");
+        }
+        assert_eq!(read("<!-- | It holds. | | `a` | -->"), Line::Hidden);
+        assert_eq!(read("```md"), Line::Hidden);
+    }
+
+    #[test]
+    fn the_last_cell_names_something_that_runs() {
+        assert_eq!(found("| `bad` holds. | Not for `bad`. | `good`, see `docs/page.md` |"), [""; 0]);
+        let unheld = ["docs/guarantees.md:3 is held by nothing that runs: name its tests"];
+        assert_eq!(found("| It holds. | | good |"), unheld);
+        assert_eq!(found("| It holds. | | `docs/page.md` |"), unheld);
+        assert_eq!(found("| It holds. | | `good` `bad` |"), ["docs/guarantees.md:3 names `bad`, which is bad"]);
+    }
+
+    /// A cell too many is not rendered, and would keep the tests before it from being checked.
+    #[test]
+    fn a_row_has_as_many_cells_as_its_head() {
+        let found = found("| It holds. | | `good` |\n| It holds. | | `bad` | `good` |");
+        assert_eq!(found, ["docs/guarantees.md:4 is not a whole row of a table that ends in \"tests\""]);
+    }
+
+    #[test]
+    fn a_page_without_rows_does_not_pass() {
+        assert_eq!(found(""), ["docs/guarantees.md states no guarantee"]);
+    }
+}
