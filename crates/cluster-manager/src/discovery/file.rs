@@ -97,7 +97,7 @@ mod tests {
         assert!(wrong.contains("seeds line 2: \"10.0.0.2\" is not a valid seed"), "{wrong}");
         std::fs::write(&path, "#".repeat(1024 * 1024 + 1)).unwrap();
         assert!(discovery.find().await.unwrap_err().to_string().contains("longer than 1 MiB"));
-        std::fs::write(&path, [0xff, 0xfe]).unwrap();
+        std::fs::write(&path, [0xff, 0xfe, b'a']).unwrap();
         assert!(discovery.find().await.unwrap_err().to_string().contains("UTF-8"));
         std::fs::write(&path, "").unwrap();
         assert!(discovery.find().await.unwrap().is_empty(), "nobody is an answer");

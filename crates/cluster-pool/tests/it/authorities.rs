@@ -223,7 +223,7 @@ fn files_that_are_of_no_use_say_why() {
     says(&certificate[..certificate.len() / 2], &key, &root, "it is truncated");
     says(b"a certificate", &key, &root, "no line that begins with -----BEGIN");
     let wide: Vec<u8> = certificate.iter().flat_map(|byte| [*byte, 0]).collect();
-    says(&[b"\xff\xfe", &wide[..]].concat(), &key, &root, "UTF-16");
+    says(&[b"\xff\xfe", &wide[..wide.len() - 1]].concat(), &key, &root, "UTF-16");
     says(&root, &files.read("root.key"), &root, "the certificate carries no cluster:// URI");
 }
 
