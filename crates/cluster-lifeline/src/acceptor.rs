@@ -31,11 +31,18 @@ const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
 
 /// The peers that may hold lifelines.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Known {
     /// The answer to each question.
     keys: Mutex<BTreeMap<[u8; 32], [u8; 32]>>,
     over: AtomicBool,
+}
+
+impl std::fmt::Debug for Known {
+    /// The questions and answers are secrets.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Known(..)")
+    }
 }
 
 impl Known {
@@ -290,5 +297,17 @@ impl Line {
                 self.asks_until = None;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_keys_of_lifelines_cannot_be_printed() {
+        let known = Known::default();
+        known.keys().insert([171; 32], [171; 32]);
+        assert!(!format!("{known:?}").contains("171"));
     }
 }
