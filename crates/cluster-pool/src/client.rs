@@ -117,7 +117,7 @@ impl ConnectionManager {
     /// lives: renewed credentials are in use within a minute, and no connection ends because of it.
     ///
     /// # Errors
-    /// As for [`start`](Self::start), or the source has no credentials.
+    /// As for [`start`](Self::start), or the source has no credentials, or a revocation list that cannot be verified.
     pub async fn from_source(
         source: Arc<dyn CredentialsSource>,
         config: ConnectionConfig,
@@ -126,6 +126,7 @@ impl ConnectionManager {
         let none = |source| ClientError::Credentials { source };
         let (credentials, revoked) =
             (source.credentials(unix_s()).await.map_err(none)?, source.revocations().await.map_err(none)?);
+        revoked.check(&credentials).map_err(none)?;
         let manager = Self::start(&credentials, config).await?;
         manager.0.pool.revoke(revoked.clone());
         let user = Arc::new(manager.0.pool.downgrade());

@@ -6,6 +6,7 @@ use cluster_types::Facts;
 use cluster_types::envelope::HEADER_LEN;
 
 use crate::frame::FrameBuffer;
+pub use crate::identity::fuzzing::files;
 use crate::messaging::{packing, wire};
 use crate::read_budget::MESSAGE_LEN_MAX;
 

@@ -5,6 +5,7 @@
 //! authority's own certificate, so that a directory with an authority tells which cluster it is for. For certificates
 //! of other authorities there is [`Naming`].
 
+mod armour;
 #[doc(hidden)]
 pub mod authority;
 mod chains;
@@ -15,6 +16,7 @@ mod error;
 mod facts;
 mod fault;
 mod files;
+pub(crate) mod fuzzing;
 mod naming;
 #[doc(hidden)]
 pub mod pki;
@@ -22,6 +24,7 @@ mod reload;
 #[doc(hidden)]
 pub mod revocation;
 mod secret;
+mod signed;
 mod source;
 mod standing;
 mod statements;

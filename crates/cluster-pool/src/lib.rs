@@ -12,6 +12,8 @@ pub mod frame;
 pub mod fuzzing;
 pub mod hello;
 pub mod identity;
+#[doc(hidden)]
+pub mod input;
 mod latest;
 mod limited_log;
 pub mod link;

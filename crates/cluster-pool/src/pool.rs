@@ -242,7 +242,7 @@ impl ConnectionPool {
     }
 
     /// Replaces the list of revoked certificates, and closes every link that uses one. Returns how many links were
-    /// closed because of a name or fingerprint; those on an authority's list are closed a moment later.
+    /// closed because of a name or fingerprint; those revoked by key or by an authority's list follow a moment later.
     pub fn revoke(&self, revoked: Revocations) -> usize {
         let revoked = Arc::new(revoked);
         // New handshakes first: a closed peer may dial again at once.

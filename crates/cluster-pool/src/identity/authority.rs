@@ -13,7 +13,7 @@ use rustls::server::ParsedCertificate;
 use time::OffsetDateTime;
 
 pub use super::Validity;
-use super::{Credentials, Identity, Naming, PkiError, Role, SCHEME};
+use super::{Credentials, CredentialsError, Identity, Naming, PkiError, Role, SCHEME, encoded};
 
 /// Ten years: renewing an authority affects every node.
 const AUTHORITY_DAYS: u32 = 3_650;
@@ -99,7 +99,11 @@ impl Authority {
     /// # Errors
     /// The key cannot be read or belongs to none of the certificates, or the certificate names no cluster.
     pub fn from_parts(certificates: &[CertificateDer<'static>], key_pem: &str) -> Result<Self, PkiError> {
-        let key = KeyPair::from_pem(key_pem).map_err(PkiError::issue)?;
+        let key = encoded::private_key(key_pem.as_bytes()).map_err(|source| CredentialsError::Key { source })?;
+        Self::from_key(certificates, KeyPair::try_from(&key).map_err(PkiError::issue)?)
+    }
+
+    pub(super) fn from_key(certificates: &[CertificateDer<'static>], key: KeyPair) -> Result<Self, PkiError> {
         let public = key.subject_public_key_info();
         let is_its = |certificate: &&CertificateDer<'static>| {
             ParsedCertificate::try_from(*certificate)

@@ -1,9 +1,5 @@
-//! Checks whether a certificate chains up to a trusted authority, and whether an authority in the chain has revoked any
-//! of them. Uses webpki, for both sides of a handshake.
-//!
-//! Revocation lists are checked one by one, after the chain is known. Given all at once, webpki uses the first list
-//! with the authority's name, and refuses every certificate below if another key signed that list. This would happen
-//! after an authority has got a new key, with both lists in one directory.
+//! Checks whether a certificate chains up to a trusted authority, and whether any certificate in the chain is
+//! revoked. Uses webpki, for both sides of a handshake.
 
 use std::sync::Arc;
 
@@ -13,13 +9,10 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, Error, RootCertStore};
-use webpki::{
-    CertRevocationList, EndEntityCert, ExpirationPolicy, KeyUsage, RevocationCheckDepth, RevocationOptionsBuilder,
-    UnknownStatusPolicy, VerifiedPath,
-};
+use webpki::{Cert, EndEntityCert, KeyUsage, VerifiedPath};
 
-use super::Validity;
 use super::facts::CertificateFacts;
+use super::{Revocations, Validity, signed};
 
 /// The role in which a peer presents a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,19 +23,19 @@ pub(crate) enum TlsRole {
     Client,
 }
 
-/// The trusted authorities and their revocation lists.
+/// The trusted authorities and what is revoked below them.
 #[derive(Clone)]
 pub(super) struct Chains {
     roots: Arc<RootCertStore>,
     /// Verifies clients under the same authorities. Used only for its precise error messages.
     clients: Arc<dyn ClientCertVerifier>,
     algorithms: WebPkiSupportedAlgorithms,
-    lists: Vec<Arc<CertRevocationList<'static>>>,
+    revoked: Arc<Revocations>,
 }
 
 impl std::fmt::Debug for Chains {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Chains({} authorities, {} lists)", self.roots.len(), self.lists.len())
+        write!(f, "Chains({} authorities, {} revocations)", self.roots.len(), self.revoked.len())
     }
 }
 
@@ -60,12 +53,12 @@ impl Chains {
         let roots = Arc::new(roots);
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider)).build();
         let clients = clients.map_err(|e| format!("the authority's certificate cannot be used: {e}"))?;
-        Ok(Self { roots, clients, algorithms: provider.signature_verification_algorithms, lists: Vec::new() })
+        Ok(Self { roots, clients, algorithms: provider.signature_verification_algorithms, revoked: Arc::default() })
     }
 
-    /// Replaces the revocation lists.
-    pub(super) fn with_lists(&self, lists: Vec<Arc<CertRevocationList<'static>>>) -> Self {
-        Self { lists, ..self.clone() }
+    /// Replaces the revocations.
+    pub(super) fn with_revoked(&self, revoked: &Arc<Revocations>) -> Self {
+        Self { revoked: Arc::clone(revoked), ..self.clone() }
     }
 
     /// Checks a certificate at `now`, with the intermediate certificates between it and an authority.
@@ -114,49 +107,27 @@ impl Chains {
             parsed.verify_for_usage(self.algorithms.all, &self.roots.roots, between, now, usage, None, None)
         });
         match way {
-            Ok(way) => {
-                self.refuse_revoked(&way, usage, now)?;
-                then(&way)
-            }
+            Ok(way) if self.is_revoked(&way) => Err(Error::InvalidCertificate(CertificateError::Revoked)),
+            Ok(way) => then(&way),
             Err(error) => {
                 Err(self.in_words(shows, leaf, between, now).unwrap_or_else(|| Error::General(error.to_string())))
             }
         }
     }
 
-    fn refuse_revoked(&self, way: &VerifiedPath<'_>, usage: KeyUsage, now: UnixTime) -> Result<(), Error> {
-        if self.lists.is_empty() {
-            return Ok(());
+    /// Whether a certificate on the way is revoked, by its fingerprint or by its issuer's list.
+    fn is_revoked(&self, way: &VerifiedPath<'_>) -> bool {
+        if self.revoked.is_empty() {
+            return false;
         }
-        let between: Vec<CertificateDer<'_>> = way.intermediate_certificates().map(|next| next.der()).collect();
-        let anchor = [way.anchor().clone()];
-        let is_on_the_way = |name: &[u8]| {
-            way.end_entity().issuer() == name || way.intermediate_certificates().any(|next| next.issuer() == name)
-        };
-        for list in self.lists.iter().filter(|list| is_on_the_way(list.issuer())) {
-            let one = [&**list];
-            let Ok(asked) = RevocationOptionsBuilder::new(&one) else { continue };
-            // An expired list still names revoked certificates, and an authority need not have a list.
-            let asked = asked.with_depth(RevocationCheckDepth::Chain).with_status_policy(UnknownStatusPolicy::Allow);
-            let asked = asked.with_expiration_policy(ExpirationPolicy::Ignore).build();
-            let looked = way.end_entity().verify_for_usage(
-                self.algorithms.all,
-                &anchor,
-                &between,
-                now,
-                usage,
-                Some(asked),
-                None,
-            );
-            match looked {
-                Err(webpki::Error::CertRevoked) => return Err(Error::InvalidCertificate(CertificateError::Revoked)),
-                // The list belongs to another authority of that name, or to one that may not sign lists: it says
-                // nothing about this certificate.
-                Err(error) => tracing::debug!(%error, "a revocation list does not belong to an authority of its name"),
-                Ok(_) => {}
-            }
-        }
-        Ok(())
+        // A key that cannot be read is none that could clear a certificate.
+        let anchor = signed::sequence(&way.anchor().subject_public_key_info).unwrap_or_default();
+        let issuers = way.intermediate_certificates().map(Cert::subject_public_key_info).chain([anchor.into()]);
+        let certificates = std::iter::once(&**way.end_entity()).chain(way.intermediate_certificates());
+        certificates.zip(issuers).any(|(certificate, issuer)| {
+            self.revoked.fingerprints_name(&certificate.der())
+                || self.revoked.lists_name(certificate, &issuer, &self.algorithms)
+        })
     }
 
     /// rustls' error for the same fault: it determines the alert that the peer gets.

@@ -12,10 +12,11 @@ use rustls::sign::CertifiedKey;
 pub use super::NodeSecret;
 use super::chains::{Chains, TlsRole};
 use super::facts::{CertificateFacts, build_chain};
-use super::fault::{CredentialsError, fault_of_chain};
+use super::fault::{CredentialsError, fault_of_chain, unsupported_constraints, why_none_fits};
 use super::statements::CHAIN_MAX;
 use super::{Fingerprint, Identity, Naming, Role, Validity, encoded};
 use crate::crypto::default_provider;
+use crate::input::Secret;
 
 /// The longest public key in its envelope, in bytes: a 4,096-bit RSA key takes 550.
 const KEY_LEN_MAX: usize = 600;
@@ -37,7 +38,7 @@ const KEY_LEN_MAX: usize = 600;
 pub struct Credentials {
     identity: Identity,
     naming: Naming,
-    certified_key: Arc<CertifiedKey>,
+    certified_key: Secret<Arc<CertifiedKey>>,
     validity: Validity,
     authorities: Vec<CertificateDer<'static>>,
     provider: Arc<CryptoProvider>,
@@ -105,7 +106,7 @@ impl Credentials {
         let leaf = match chain.iter().position(fits) {
             Some(at) => chain.swap_remove(at),
             None if key.public_key().is_none() && !chain.is_empty() => chain.remove(0),
-            None => return Err(CredentialsError::OtherKey),
+            None => return Err(why_none_fits(&chain)),
         };
         let of_leaf = |source| CredentialsError::Identity { source };
         let identity = naming.identify(&leaf).map_err(of_leaf)?;
@@ -115,7 +116,7 @@ impl Credentials {
         if chain.len() > CHAIN_MAX {
             return Err(CredentialsError::TooMany { count: chain.len() });
         }
-        let certified_key = Arc::new(CertifiedKey { cert: chain, key, ocsp });
+        let certified_key = Secret(Arc::new(CertifiedKey { cert: chain, key, ocsp }));
         let secret = NodeSecret::generate().map_err(|e| CredentialsError::UnusableKey { reason: e.to_string() })?;
         Ok(Self { identity, naming, certified_key, validity, authorities, provider, secret })
     }
@@ -153,7 +154,7 @@ impl Credentials {
     }
 
     pub(crate) const fn certified_key(&self) -> &Arc<CertifiedKey> {
-        &self.certified_key
+        &self.certified_key.0
     }
 
     pub(crate) const fn provider(&self) -> &Arc<CryptoProvider> {
@@ -228,7 +229,8 @@ impl Credentials {
         let validity = as_server.and_then(|()| chains.validity(TlsRole::Client, self.certificate(), between, now));
         validity.map(|validity| validity.until_unix_s).map_err(|error| {
             let facts = CertificateFacts::of(self.certificate()).ok();
-            fault_of_chain(&error, facts.as_ref(), unix_s)
+            unsupported_constraints(&error, between.iter().chain(&self.authorities))
+                .unwrap_or_else(|| fault_of_chain(&error, facts.as_ref(), unix_s))
         })
     }
 

@@ -1,8 +1,12 @@
 //! Reads certificates, keys and revocation lists from the contents of files: PEM, with or without other text around it,
 //! or DER.
 
-use rustls::pki_types::pem::{Error as PemError, PemObject, SectionKind};
+use rustls::pki_types::pem::{PemObject, SectionKind};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, CertificateSigningRequestDer, PrivateKeyDer};
+
+use super::armour::{self, Block};
+use super::facts::CertificateFacts;
+use crate::input::{self, NotText, Secret};
 
 /// Why no certificate, key or list could be read from a file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -11,8 +15,8 @@ pub enum EncodingError {
     /// The file is empty.
     #[error("it is empty: it was not fully written, or the disk is full")]
     Empty,
-    /// The file is UTF-16 text.
-    #[error("it is UTF-16 text, as PowerShell's `>` writes it: save it as UTF-8 or ASCII")]
+    /// The file is UTF-16 text in part.
+    #[error("{}", NotText::BrokenUtf16)]
     Utf16,
     /// The key needs a password.
     #[error(
@@ -45,90 +49,134 @@ const KEY: &str = "private key";
 const LIST: &str = "revocation list";
 const REQUEST: &str = "certificate request";
 
+const NOT_DER: &str = "it is binary data that is cut short, or holds something else, or more than one object";
+
+/// Archives that other tools unpack, and how.
+const PKCS12: (&str, &str) =
+    ("a PKCS #12 archive (.p12, .pfx)", " in PEM or DER: unpack it with `openssl pkcs12 -in FILE -nodes -out NEW`");
+const PKCS7: (&str, &str) =
+    ("a PKCS #7 archive (.p7b)", " in PEM or DER: unpack it with `openssl pkcs7 -in FILE -print_certs -out NEW`");
+
+/// The object identifiers of a PKCS #7 archive, and of encryption with a password (RFC 8018).
+const SIGNED_DATA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x02";
+const PBES2: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x05\x0d";
+
 /// All certificates, in the order of the file.
 pub(super) fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, EncodingError> {
-    if let Some(der) = der_of(bytes)? {
-        return match webpki::EndEntityCert::try_from(&CertificateDer::from(der)) {
+    if let Some(der) = der_of(bytes, CERTIFICATE)? {
+        return match CertificateFacts::of(&CertificateDer::from(der)) {
             Ok(_readable) => Ok(vec![CertificateDer::from(der.to_vec())]),
-            Err(e) => Err(EncodingError::Damaged { wanted: CERTIFICATE, reason: e.to_string() }),
+            Err(_) => Err(damaged(CERTIFICATE, NOT_DER)),
         };
     }
-    all_of(bytes, CERTIFICATE, "")
+    some_of(bytes, CERTIFICATE, "")
 }
 
 /// The first private key.
 pub(super) fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, EncodingError> {
-    if let Some(der) = der_of(bytes)? {
-        let key = PrivateKeyDer::try_from(der.to_vec());
-        return key.map_err(|reason| EncodingError::Damaged { wanted: KEY, reason: reason.into() });
+    if let Some(der) = der_of(bytes, KEY)? {
+        return PrivateKeyDer::try_from(der.to_vec()).map_err(|_unknown| match begins_with(der, PBES2) {
+            true => EncodingError::Encrypted,
+            false => damaged(KEY, NOT_DER),
+        });
     }
     // The older format marks encryption inside the key's own section.
-    let text = String::from_utf8_lossy(bytes);
+    let text = text_of(bytes, KEY)?;
     if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(EncodingError::Encrypted);
     }
     let hint = ": are the key and certificate files the wrong way round?";
-    let mut keys: Vec<PrivateKeyDer<'static>> = all_of(bytes, KEY, hint)?;
-    Ok(keys.swap_remove(0))
+    Ok(some_of(bytes, KEY, hint)?.swap_remove(0))
 }
 
-/// All revocation lists.
-pub(super) fn revocation_lists(bytes: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, EncodingError> {
-    if let Some(der) = der_of(bytes)? {
-        return Ok(vec![CertificateRevocationListDer::from(der.to_vec())]);
+/// All revocation lists, and the certificates beside them.
+pub(super) fn revocation_lists(
+    bytes: &[u8],
+) -> Result<(Vec<CertificateRevocationListDer<'static>>, Vec<CertificateDer<'static>>), EncodingError> {
+    if let Some(der) = der_of(bytes, LIST)? {
+        return Ok((vec![CertificateRevocationListDer::from(der.to_vec())], Vec::new()));
     }
-    all_of(bytes, LIST, "")
+    let text = text_of(bytes, LIST)?;
+    let blocks = armour::blocks(&text).map_err(|reason| damaged(LIST, reason))?;
+    match (all_of(&blocks), blocks.iter().find(|block| block.kind.is_none())) {
+        (lists, _) if lists.is_empty() => Err(other(&text, &blocks, LIST, "")),
+        (_, Some(Block { line, .. })) => {
+            Err(damaged(LIST, format!("the block at line {line} has an unknown label: that of a list is X509 CRL")))
+        }
+        (lists, None) => Ok((lists, all_of(&blocks))),
+    }
 }
 
 /// The first certificate signing request.
 pub(super) fn request(bytes: &[u8]) -> Result<CertificateSigningRequestDer<'static>, EncodingError> {
-    if let Some(der) = der_of(bytes)? {
+    if let Some(der) = der_of(bytes, REQUEST)? {
         return Ok(CertificateSigningRequestDer::from(der.to_vec()));
     }
-    let mut requests: Vec<CertificateSigningRequestDer<'static>> = all_of(bytes, REQUEST, "")?;
-    Ok(requests.swap_remove(0))
+    Ok(some_of(bytes, REQUEST, "")?.swap_remove(0))
 }
 
 /// The bytes themselves if they are DER and not text: each of these objects is one sequence, which begins with its
 /// length.
-fn der_of(bytes: &[u8]) -> Result<Option<&[u8]>, EncodingError> {
+fn der_of<'a>(bytes: &'a [u8], wanted: &'static str) -> Result<Option<&'a [u8]>, EncodingError> {
+    let archive = |(found, hint): (&str, _)| Err(EncodingError::Other { found: found.into(), wanted, hint });
     match bytes {
         _ if bytes.trim_ascii().is_empty() => Err(EncodingError::Empty),
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'-', 0, ..] | [0, b'-', ..] => Err(EncodingError::Utf16),
+        // Version 3, after a length that is given or left open.
+        [0x30, 0x82, _, _, 2, 1, 3, ..] | [0x30, 0x80, 2, 1, 3, ..] => archive(PKCS12),
+        [0x30, ..] if begins_with(bytes, SIGNED_DATA) => archive(PKCS7),
         [0x30, 0x81..=0x84, ..] => Ok(Some(bytes)),
         [0x30, length, rest @ ..] if usize::from(*length) == rest.len() => Ok(Some(bytes)),
         _ => Ok(None),
     }
 }
 
-fn all_of<T: PemObject>(bytes: &[u8], wanted: &'static str, hint: &'static str) -> Result<Vec<T>, EncodingError> {
-    // Windows tools write a byte order mark before UTF-8, which would spoil the first line.
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    let all: Result<Vec<T>, _> = T::pem_slice_iter(bytes).collect();
-    let all = all.map_err(|e| EncodingError::Damaged { wanted, reason: message_of(e) })?;
-    if !all.is_empty() {
-        return Ok(all);
-    }
-    let kinds = <(SectionKind, Vec<u8>)>::pem_slice_iter(bytes).filter_map(Result::ok).map(|(kind, _)| kind);
-    let found = match kinds.last() {
-        Some(SectionKind::Certificate) => "a certificate",
-        Some(SectionKind::PrivateKey | SectionKind::RsaPrivateKey | SectionKind::EcPrivateKey) => "a private key",
-        Some(SectionKind::Csr) => "a certificate request",
-        Some(SectionKind::Crl) => "a revocation list",
-        Some(SectionKind::PublicKey) => "a public key",
-        _ if bytes.windows(10).any(|at| at == b"-----BEGIN") => "something else",
-        _ => "no line that begins with -----BEGIN",
-    };
-    Err(EncodingError::Other { found: found.into(), wanted, hint })
+/// Whether this object identifier follows the first one or two headers.
+fn begins_with(der: &[u8], identifier: &[u8]) -> bool {
+    der.windows(identifier.len()).take(12).any(|bytes| bytes == identifier)
 }
 
-fn message_of(error: PemError) -> String {
-    match error {
-        PemError::MissingSectionEnd { .. } => "it is truncated: the file was not fully written".into(),
-        PemError::IllegalSectionStart { line } => {
-            format!("{:?} is not a valid BEGIN line", String::from_utf8_lossy(&line).trim_end())
+fn text_of(bytes: &[u8], wanted: &'static str) -> Result<Secret<String>, EncodingError> {
+    input::text(bytes).map_err(|error| match error {
+        NotText::BrokenUtf16 => EncodingError::Utf16,
+        NotText::Binary(line) => damaged(
+            wanted,
+            format!(
+                "line {line} is binary data or in another encoding: a file is either one object in DER, or all PEM"
+            ),
+        ),
+    })
+}
+
+/// The objects of one kind in PEM: at least one.
+fn some_of<T: PemObject>(bytes: &[u8], wanted: &'static str, hint: &'static str) -> Result<Vec<T>, EncodingError> {
+    let text = text_of(bytes, wanted)?;
+    let blocks = armour::blocks(&text).map_err(|reason| damaged(wanted, reason))?;
+    Some(all_of(&blocks)).filter(|all| !all.is_empty()).ok_or_else(|| other(&text, &blocks, wanted, hint))
+}
+
+fn all_of<T: PemObject>(blocks: &[Block]) -> Vec<T> {
+    blocks.iter().filter_map(|block| T::from_pem(block.kind?, block.der.to_vec())).collect()
+}
+
+fn damaged(wanted: &'static str, reason: impl Into<String>) -> EncodingError {
+    EncodingError::Damaged { wanted, reason: reason.into() }
+}
+
+/// Says what a text holds in place of what is wanted.
+fn other(text: &str, blocks: &[Block], wanted: &'static str, hint: &'static str) -> EncodingError {
+    let (found, hint) = match blocks.iter().rev().find_map(|block| block.kind) {
+        Some(SectionKind::Certificate) => ("a certificate", hint),
+        Some(SectionKind::PrivateKey | SectionKind::RsaPrivateKey | SectionKind::EcPrivateKey) => {
+            ("a private key", hint)
         }
-        PemError::Base64Decode(_) => "there are characters in it that do not belong there, or some are missing".into(),
-        other => other.to_string(),
-    }
+        Some(SectionKind::Csr) => ("a certificate request", hint),
+        Some(SectionKind::Crl) => ("a revocation list", hint),
+        Some(SectionKind::PublicKey) => ("a public key", hint),
+        _ if text.contains("-----BEGIN PKCS7") => PKCS7,
+        _ if !blocks.is_empty() => ("something else", ""),
+        // "-----BEGIN" in base64.
+        _ if text.trim_start().starts_with("LS0tLS1CRUdJT") => ("PEM in base64", ": decode it with `base64 -d`"),
+        _ => ("no line that begins with -----BEGIN", ""),
+    };
+    EncodingError::Other { found: found.into(), wanted, hint }
 }

@@ -98,6 +98,12 @@ pub enum PkiError {
         /// Why.
         reason: String,
     },
+    /// A revocation list that was not loaded from a file cannot be verified.
+    #[error("{reason}")]
+    RevocationList {
+        /// Whose list it is, what is wrong, and what to do.
+        reason: String,
+    },
     /// A name is invalid.
     #[error(transparent)]
     Name(#[from] cluster_types::IdError),

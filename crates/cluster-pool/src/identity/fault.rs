@@ -1,12 +1,17 @@
 //! Explains what is wrong with credentials and what to do about it.
 
 use cluster_types::{Blame, Blamed};
+use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, Error};
-use x509_cert::der::DateTime;
+use x509_cert::Certificate;
+use x509_cert::der::{DateTime, Decode};
+use x509_cert::ext::pkix::NameConstraints;
+use x509_cert::ext::pkix::name::GeneralName;
 
 use super::IdentityError;
 use super::encoded::EncodingError;
 use super::facts::CertificateFacts;
+use super::signed::ALGORITHMS;
 
 /// Why credentials cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,7 +56,7 @@ pub enum CredentialsError {
     },
     /// No authority is trusted.
     #[error(
-        "none of the certificates that are to be trusted is an authority's (basicConstraints CA:TRUE): is it the node's own?"
+        "none of the certificates that are to be trusted is an authority's (version 3, with basicConstraints CA:TRUE): is it the node's own?"
     )]
     NoAuthority,
     /// The certificate names no member or client.
@@ -85,7 +90,10 @@ pub(crate) fn in_words(error: &dyn std::error::Error) -> String {
     let mut words = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        words = format!("{words}: {error}");
+        // Some errors say their cause themselves.
+        if !words.contains(&error.to_string()) {
+            words = format!("{words}: {error}");
+        }
         cause = error.source();
     }
     words
@@ -95,6 +103,44 @@ pub(crate) fn in_words(error: &dyn std::error::Error) -> String {
 pub(crate) fn date(unix_s: u64) -> String {
     let time = DateTime::from_unix_duration(std::time::Duration::from_secs(unix_s));
     time.map_or_else(|_| format!("{unix_s} s after 1970"), |time| time.to_string())
+}
+
+/// Explains why the key fits none of these certificates. One that cannot be parsed fits no key.
+pub(super) fn why_none_fits(certificates: &[CertificateDer<'_>]) -> CredentialsError {
+    let reason = match certificates.iter().find_map(|one| webpki::EndEntityCert::try_from(one).err()) {
+        None => return CredentialsError::OtherKey,
+        Some(webpki::Error::UnsupportedCertVersion) => {
+            "the certificate has version 1, which cannot hold a member's name: have it signed with extensions (`-extfile` in openssl)".into()
+        }
+        Some(webpki::Error::UnsupportedCriticalExtension) => {
+            "the certificate has a critical extension that is not known here: have it signed without".into()
+        }
+        Some(other) => format!("the certificate is damaged ({other}): copy it again, or have a new one issued"),
+    };
+    CredentialsError::Refused { reason }
+}
+
+/// Explains a refusal for name constraints of a kind that webpki does not implement: it refuses every name of that kind.
+pub(super) fn unsupported_constraints<'a>(
+    error: &Error,
+    mut authorities: impl Iterator<Item = &'a CertificateDer<'static>>,
+) -> Option<CredentialsError> {
+    let constrained = |authority: &CertificateDer<'_>| {
+        let body = Certificate::from_der(authority).ok()?.tbs_certificate;
+        let (_, constraints) = body.get::<NameConstraints>().ok()??;
+        let mut names = constraints.permitted_subtrees.into_iter().chain(constraints.excluded_subtrees).flatten();
+        let kind = names.find_map(|subtree| match subtree.base {
+            GeneralName::UniformResourceIdentifier(_) => Some("URIs"),
+            GeneralName::DirectoryName(_) => Some("directory names"),
+            _ => None,
+        })?;
+        Some(format!(
+            "{} has name constraints on {kind}, which are not supported: use an authority without them, or one that constrains only DNS names",
+            body.subject
+        ))
+    };
+    let reason = error.to_string().contains("NameConstraint").then(|| authorities.find_map(constrained))??;
+    Some(CredentialsError::Refused { reason })
 }
 
 /// Explains a chain that is refused at `unix_s`, and what to do about it.
@@ -140,6 +186,12 @@ fn remedy(fault: &CertificateError, facts: Option<&CertificateFacts>) -> String 
             };
             format!(
                 "the certificate is not for {lacks}: a member dials and is dialled, so ask for both extended key usages"
+            )
+        }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            format!(
+                "the signature algorithm of the certificate, or of one above it, is not supported: have it signed with {ALGORITHMS}"
             )
         }
         CertificateError::Other(inner) if inner.to_string().contains("NameConstraint") => {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::PkiError;
+use crate::input::{self, Secret};
 
 /// Who may read a file. On systems without file modes, the directory's permissions apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,12 +32,22 @@ const UNFINISHED: &str = "tmp-";
 /// An unfinished file of this age is abandoned.
 const ABANDONED: Duration = Duration::from_secs(60);
 
+/// The longest file, in MiB: 200,000 revoked fingerprints, or many times the certificates that a browser trusts.
+const FILE_MIB_MAX: u64 = 16;
+
 pub(crate) fn file_error(path: &Path, source: io::Error) -> PkiError {
+    if input::may_hold_key(&path.to_string_lossy()) && !path.exists() {
+        return PkiError::File { path: "(a file name that looks like a key, and is not shown)".into(), source };
+    }
     PkiError::File { path: path.to_owned(), source }
 }
 
-pub(crate) fn read(path: &Path) -> Result<Vec<u8>, PkiError> {
-    fs::read(path).map_err(|e| file_error(path, e))
+pub(crate) fn read(path: &Path) -> Result<Secret<Vec<u8>>, PkiError> {
+    input::read(path, FILE_MIB_MAX).map_err(|e| file_error(path, e))
+}
+
+pub(crate) fn read_text(path: &Path) -> Result<Secret<String>, PkiError> {
+    input::text(&read(path)?).map_err(|e| PkiError::unusable(path, &e))
 }
 
 /// Replaces a file, or creates it.

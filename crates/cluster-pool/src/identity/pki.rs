@@ -126,14 +126,14 @@ impl Pki {
     fn authority(&self, for_whom: &Role) -> Result<Authority, PkiError> {
         let certificates = self.authorities()?;
         let path = self.authority_path("key");
-        let key = match read(&path) {
+        let key = match key_in(&path) {
             Err(error) if error.is_not_found() => {
                 let (Role::Node(name) | Role::Client(name)) = for_whom;
                 return Err(PkiError::CannotIssue { dir: self.dir.clone(), name: name.clone() });
             }
             other => other?,
         };
-        Authority::from_parts(&certificates, &String::from_utf8_lossy(&key))
+        Authority::from_key(&certificates, key)
     }
 
     /// Loads credentials. If the authority's key is available, issues missing files, and renews a certificate that has
@@ -241,7 +241,10 @@ impl Pki {
         let key = encoded::private_key(&read(&key_path)?).map_err(unusable(&key_path))?;
         let credentials = Credentials::from_der(chain, key, self.authorities()?, self.naming.clone());
         let credentials = credentials.map_err(|e| match e {
-            CredentialsError::Identity { .. } => PkiError::unusable(&certificate_path, &e),
+            CredentialsError::Identity { .. } | CredentialsError::Refused { .. } => {
+                PkiError::unusable(&certificate_path, &e)
+            }
+            CredentialsError::NoAuthority => PkiError::unusable(&self.authority_path("crt"), &e),
             _ => PkiError::unusable(&key_path, &e),
         })?;
         if *credentials.identity() != wanted {
@@ -277,10 +280,13 @@ impl Pki {
             let fresh = KeyPair::generate_for(&PKCS_ED25519).map_err(PkiError::issue)?;
             place_new(path, fresh.serialize_pem().as_bytes(), Access::Owner)?;
         }
-        let unusable = |reason: String| PkiError::Unusable { path: path.to_owned(), reason };
-        let key = encoded::private_key(&read(path)?).map_err(|e| unusable(e.to_string()))?;
-        KeyPair::try_from(&key).map_err(|e| unusable(e.to_string()))
+        key_in(path)
     }
+}
+
+fn key_in(path: &Path) -> Result<KeyPair, PkiError> {
+    let key = encoded::private_key(&read(path)?).map_err(|e| PkiError::unusable(path, &e))?;
+    KeyPair::try_from(&key).map_err(|e| PkiError::unusable(path, &e))
 }
 
 /// Compares without case, as some file systems do.

@@ -1,21 +1,24 @@
 //! Revocation: certificates that are no longer accepted, although an authority signed them and they have not expired.
 
+mod lists;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
-use std::sync::Arc;
 
 use cluster_types::{ClusterName, NodeId};
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
-use webpki::{CertRevocationList, OwnedCertRevocationList};
-use x509_cert::crl::CertificateList;
-use x509_cert::der::Decode;
+use rustls::pki_types::CertificateDer;
 
-use super::fault::date;
-use super::files::read;
-use super::{Identity, PkiError, Role, encoded};
+pub(super) use lists::Known;
+use lists::List;
+
+use super::files::{file_error, read_text};
+use super::secret::parse_hex;
+use super::signed::Signed;
+use super::{Identity, PkiError, Role};
 use crate::crypto::digest;
+use crate::input;
 
 /// The SHA-256 of a certificate's bytes, which identifies one certificate and not its holder.
 ///
@@ -41,7 +44,18 @@ impl Fingerprint {
     /// The fingerprint of a certificate.
     #[must_use]
     pub fn of(certificate: &CertificateDer<'_>) -> Self {
-        let digest = digest::digest(&digest::SHA256, certificate);
+        Self::of_bytes(certificate)
+    }
+
+    /// The fingerprint of a certificate's public key: the SHA-256 of its `SubjectPublicKeyInfo`. In [`Revocations`], it
+    /// stands for every certificate with that key. `None` if the bytes are not a certificate.
+    #[must_use]
+    pub fn of_key(certificate: &CertificateDer<'_>) -> Option<Self> {
+        Some(Self::of_bytes(&webpki::EndEntityCert::try_from(certificate).ok()?.subject_public_key_info()))
+    }
+
+    fn of_bytes(bytes: &[u8]) -> Self {
+        let digest = digest::digest(&digest::SHA256, bytes);
         Self(digest.as_ref().try_into().expect("SHA-256 is 32 bytes"))
     }
 
@@ -74,10 +88,17 @@ impl fmt::Debug for Fingerprint {
 /// The prefix of a fingerprint in a list.
 const SHA256: &str = "sha256:";
 
+/// What may come before the digits of a fingerprint.
+const PREFIXES: [&str; 4] = [SHA256, "key-sha256:", "sha256 fingerprint=", "sha256 "];
+
+/// The longest file of revocation lists, in MiB: a million entries.
+const LISTS_MIB_MAX: u64 = 64;
+
 /// Members, clients and certificates that are no longer accepted.
 ///
 /// The text form has one entry per line: `NAME` revokes all certificates of a node, `client/NAME` those of a client,
-/// and `sha256:` with 64 hexadecimal digits revokes one certificate. Text after a `#` is a comment.
+/// `sha256:` with 64 hexadecimal digits revokes one certificate, and `key-sha256:` all certificates with [that
+/// key](Fingerprint::of_key). Text after a `#` is a comment.
 ///
 /// ```
 /// use cluster_pool::identity::Revocations;
@@ -87,40 +108,21 @@ const SHA256: &str = "sha256:";
 /// let error = "db 3".parse::<Revocations>().unwrap_err();
 /// assert!(error.to_string().starts_with("line 1: \"db 3\" is neither"));
 /// ```
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Revocations {
     nodes: BTreeSet<NodeId>,
     clients: BTreeSet<NodeId>,
+    /// Fingerprints of certificates and of keys.
     certificates: BTreeSet<Fingerprint>,
     /// Revocation lists signed by authorities.
     lists: Vec<List>,
+    /// Whether the names came from a text that looks like a key: the lines of one may pass for names.
+    may_be_key: bool,
 }
 
-/// An authority's revocation list.
-#[derive(Debug, Clone)]
-struct List {
-    der: CertificateRevocationListDer<'static>,
-    parsed: Arc<CertRevocationList<'static>>,
-    issuer: String,
-    /// When the next list is due, in seconds since 1970.
-    next_unix_s: Option<u64>,
-}
-
-impl PartialEq for List {
-    fn eq(&self, other: &Self) -> bool {
-        self.der == other.der
-    }
-}
-
-impl Eq for List {}
-
-impl List {
-    fn read(der: CertificateRevocationListDer<'static>) -> Result<Self, String> {
-        // All entries are parsed now, so that a malformed one is found here and not during a handshake.
-        let parsed = Arc::new(OwnedCertRevocationList::from_der(&der).map_err(|e| e.to_string())?.into());
-        let read = CertificateList::from_der(&der).map_err(|e| e.to_string())?.tbs_cert_list;
-        let next_unix_s = read.next_update.map(|next| next.to_unix_duration().as_secs());
-        Ok(Self { der, parsed, issuer: read.issuer.to_string(), next_unix_s })
+impl fmt::Debug for Revocations {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Revocations").field(&self.in_words()).finish()
     }
 }
 
@@ -141,7 +143,7 @@ impl Revocations {
         self
     }
 
-    /// Revokes one certificate. Its holder may use another.
+    /// Revokes one certificate, or all that have [one key](Fingerprint::of_key). Their holder may use another.
     #[must_use]
     pub fn with_certificate(mut self, certificate: Fingerprint) -> Self {
         self.certificates.insert(certificate);
@@ -149,14 +151,13 @@ impl Revocations {
     }
 
     /// Adds certificate revocation lists (RFC 5280) signed by authorities, PEM or DER, one or more. Each applies to
-    /// certificates issued by its own authority, which may be a trusted or an intermediate one.
+    /// certificates issued by its own authority, which may be a trusted or an intermediate one. Their signatures
+    /// are verified by [`check`](Self::check).
     ///
     /// # Errors
     /// The lists cannot be read; the text says why.
     pub fn with_lists(mut self, bytes: &[u8]) -> Result<Self, String> {
-        for list in encoded::revocation_lists(bytes).map_err(|e| e.to_string())? {
-            self.lists.push(List::read(list).map_err(|e| format!("its revocation list cannot be used: {e}"))?);
-        }
+        self.lists.extend(List::all_in(bytes, None)?);
         Ok(self)
     }
 
@@ -165,9 +166,7 @@ impl Revocations {
     /// # Errors
     /// The file cannot be read or has an invalid line.
     pub fn with_entries_in(self, path: &Path) -> Result<Self, PkiError> {
-        let text = read(path)?;
-        let more: Self =
-            String::from_utf8_lossy(&text).parse().map_err(|e: RevocationsError| PkiError::unusable(path, &e))?;
+        let more = read_text(path)?.parse().map_err(|e: RevocationsError| PkiError::unusable(path, &e))?;
         Ok(self.and(more))
     }
 
@@ -175,9 +174,11 @@ impl Revocations {
     ///
     /// # Errors
     /// The file cannot be read or contains no list.
-    pub fn with_lists_in(self, path: &Path) -> Result<Self, PkiError> {
-        let bytes = read(path)?;
-        self.with_lists(&bytes).map_err(|reason| PkiError::Unusable { path: path.to_owned(), reason })
+    pub fn with_lists_in(mut self, path: &Path) -> Result<Self, PkiError> {
+        let bytes = input::read(path, LISTS_MIB_MAX).map_err(|e| file_error(path, e))?;
+        let unusable = |reason| PkiError::Unusable { path: path.to_owned(), reason };
+        self.lists.extend(List::all_in(&bytes, Some(path)).map_err(unusable)?);
+        Ok(self)
     }
 
     /// Adds all revocations of `other`.
@@ -187,29 +188,44 @@ impl Revocations {
         self.clients.extend(other.clients);
         self.certificates.extend(other.certificates);
         self.lists.extend(other.lists);
+        self.may_be_key |= other.may_be_key;
         self
     }
 
-    pub(super) fn lists(&self) -> Vec<Arc<CertRevocationList<'static>>> {
-        self.lists.iter().map(|list| Arc::clone(&list.parsed)).collect()
+    /// Says whom it revokes: one phrase for each name, fingerprint and list.
+    #[must_use]
+    pub fn in_words(&self) -> Vec<String> {
+        let named = |what: &str, name: &NodeId| format!("{what} {}", input::excerpt(name.as_str(), self.may_be_key));
+        let bare: BTreeSet<_> = self.nodes.iter().filter_map(|node| parse_hex(node.as_str())).collect();
+        let kind = |node: &NodeId| if parse_hex(node.as_str()).is_some() { "fingerprint or node" } else { "node" };
+        let nodes = self.nodes.iter().map(|node| named(kind(node), node));
+        let clients = self.clients.iter().map(|client| named("client", client));
+        let certificates = self.certificates.iter().filter(|one| !bare.contains(&one.0)).map(|one| format!("{one:?}"));
+        nodes.chain(clients).chain(certificates).chain(self.lists.iter().map(List::in_words)).collect()
     }
 
     /// Names the authorities whose next revocation list was due before `unix_s`, each in a sentence. Entries of the old
     /// list stay revoked, but newer revocations are unknown here.
     #[must_use]
     pub fn outdated(&self, unix_s: u64) -> Vec<String> {
-        let words = |list: &List| {
-            let next = list.next_unix_s.filter(|next| *next < unix_s)?;
-            Some(format!("the next revocation list of {} was due on {}: fetch it", list.issuer, date(next)))
-        };
-        self.lists.iter().filter_map(words).collect()
+        self.lists.iter().filter_map(|list| list.outdated(unix_s)).collect()
     }
 
-    /// Whether a certificate is revoked by its holder's name or by its fingerprint. The authorities' lists are checked
-    /// later, with the certificate's chain.
+    /// Whether a certificate is revoked by its holder's name or by this fingerprint. Its key, its other form and the
+    /// authorities' lists are checked later, with the certificate's chain.
     #[must_use]
     pub fn covers(&self, identity: &Identity, certificate: Fingerprint) -> bool {
         self.holds(&identity.role) || self.certificates.contains(&certificate)
+    }
+
+    /// Whether a fingerprint names this certificate: in either form of its signature, or by its key.
+    pub(super) fn fingerprints_name(&self, certificate: &CertificateDer<'_>) -> bool {
+        if self.certificates.is_empty() {
+            return false;
+        }
+        let twins: Vec<_> = Signed::of(certificate).iter().flat_map(Signed::twins).collect();
+        let forms = twins.iter().map(|twin| Fingerprint::of_bytes(twin)).chain([Fingerprint::of(certificate)]);
+        forms.chain(Fingerprint::of_key(certificate)).any(|one| self.certificates.contains(&one))
     }
 
     /// Whether all certificates of a node or client are revoked.
@@ -233,9 +249,11 @@ impl Revocations {
         self.len() == 0
     }
 
-    fn add(self, entry: &str) -> Option<Self> {
-        if let Some(hex) = entry.strip_prefix(SHA256) {
-            return super::secret::parse_hex(hex).map(|bytes| self.with_certificate(Fingerprint(bytes)));
+    fn add(mut self, entry: &str) -> Option<Self> {
+        if let Some(fingerprint) = fingerprint_in(entry) {
+            // Without a prefix, the digits are a valid name as well.
+            self.nodes.extend(NodeId::new(entry));
+            return Some(self.with_certificate(fingerprint));
         }
         // Entries do not contain the cluster's name, because a file belongs to one cluster.
         let anywhere = ClusterName::new("any").ok()?;
@@ -246,12 +264,12 @@ impl Revocations {
 /// The text is not a valid list of revocations.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "line {line}: {entry:?} is neither a node's name, nor client/NAME, nor sha256: with 64 hexadecimal digits: correct it or take it out"
+    "line {line}: {entry:?} is neither a node's name, nor client/NAME, nor sha256: or key-sha256: with 64 hexadecimal digits: correct it or take it out"
 )]
 pub struct RevocationsError {
     /// The number of the line, from 1.
     pub line: usize,
-    /// The invalid entry.
+    /// The invalid entry, cut short if it is long or may be part of a key.
     pub entry: String,
 }
 
@@ -259,16 +277,18 @@ impl FromStr for Revocations {
     type Err = RevocationsError;
 
     fn from_str(text: &str) -> Result<Self, RevocationsError> {
-        let mut revoked = Self::default();
-        for (at, line) in text.lines().enumerate() {
-            let entry = line.split('#').next().unwrap_or_default().trim();
-            if !entry.is_empty() {
-                let wrong = || RevocationsError { line: at + 1, entry: entry.to_owned() };
-                revoked = revoked.add(entry).ok_or_else(wrong)?;
-            }
-        }
-        Ok(revoked)
+        let may_be_key = input::may_hold_key(text);
+        input::entries(text).try_fold(Self { may_be_key, ..Self::default() }, |revoked, (line, entry)| {
+            revoked.add(entry).ok_or_else(|| RevocationsError { line, entry: input::excerpt(entry, may_be_key) })
+        })
     }
+}
+
+/// A fingerprint as this project, openssl or a browser writes it.
+fn fingerprint_in(entry: &str) -> Option<Fingerprint> {
+    let entry = entry.to_ascii_lowercase();
+    let digits = PREFIXES.iter().find_map(|prefix| entry.strip_prefix(prefix)).unwrap_or(&entry);
+    parse_hex(&digits.replace([':', ' '], "")).map(Fingerprint)
 }
 
 #[cfg(test)]
@@ -285,6 +305,19 @@ mod tests {
         assert!(covers("cluster://prod/db-1", other) && covers("cluster://prod/client/loader", other));
         assert!(!covers("cluster://prod/loader", other) && !covers("cluster://prod/client/db-1", other));
         assert!(covers("cluster://prod/db-2", one) && !covers("cluster://prod/db-2", other));
+    }
+
+    #[test]
+    fn a_fingerprint_counts_however_it_was_pasted() {
+        let (digits, pairs) = ("ab".repeat(32), ["AB"; 32].join(":"));
+        let anyone = Identity::parse_uri("cluster://prod/a").unwrap();
+        let prefixed = [format!("SHA256:{digits}"), format!("sha256  {digits}"), format!("sha256 Fingerprint={pairs}")];
+        for pasted in prefixed.iter().chain([&digits, &pairs]) {
+            assert!(pasted.parse::<Revocations>().unwrap().covers(&anyone, Fingerprint([0xab; 32])), "{pasted}");
+        }
+        let bare: Revocations = digits.parse().unwrap();
+        assert!(bare.holds(&Role::Node(digits.parse().unwrap())), "a node may have such a name");
+        assert_eq!(bare.in_words(), ["fingerprint or node ababab…"]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 
 use super::PkiError;
-use super::files::{Access, place_new, read};
+use super::files::{Access, place_new, read_text};
 use crate::crypto::hmac;
 
 /// Random bytes that outlive restarts and certificate rotation. Connection ids and stateless-reset tokens are derived
@@ -56,8 +56,7 @@ impl NodeSecret {
         }
         let unusable =
             || PkiError::Unusable { path: path.to_owned(), reason: "it must hold 64 hexadecimal digits".into() };
-        let text = String::from_utf8(read(path)?).map_err(|_not_text| unusable())?;
-        parse_hex(text.trim()).map(Self).ok_or_else(unusable)
+        parse_hex(read_text(path)?.trim()).map(Self).ok_or_else(unusable)
     }
 
     /// Like [`kept_in`](Self::kept_in), but if the file cannot be created, as in a read-only directory, returns a

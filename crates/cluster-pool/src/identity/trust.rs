@@ -11,11 +11,12 @@ use rustls::sign::CertifiedKey;
 
 use super::chains::{Chains, TlsRole};
 use super::{Credentials, Identity, Naming, ReloadError, Revocations};
+use crate::input::Secret;
 
 /// The settings for one handshake.
 #[derive(Debug, Clone)]
 pub(crate) struct Snapshot {
-    pub(crate) certified_key: Arc<CertifiedKey>,
+    pub(crate) certified_key: Secret<Arc<CertifiedKey>>,
     pub(super) naming: Naming,
     authorities: Vec<CertificateDer<'static>>,
     /// The chain check under these authorities.
@@ -56,7 +57,7 @@ impl Trust {
     pub(crate) fn new(credentials: &Credentials) -> Result<Self, String> {
         let provider = Arc::clone(credentials.provider());
         let current = Snapshot {
-            certified_key: Arc::clone(credentials.certified_key()),
+            certified_key: Secret(Arc::clone(credentials.certified_key())),
             naming: credentials.naming().clone(),
             authorities: credentials.authorities().to_vec(),
             chains: Chains::under(credentials.authorities(), &provider)?,
@@ -90,10 +91,10 @@ impl Trust {
         let is_as_before = authorities == current.authorities && credentials.naming().is_same_as(&current.naming);
         let chains = match authorities == current.authorities {
             true => Ok(current.chains.clone()),
-            false => Chains::under(authorities, &self.provider).map(|new| new.with_lists(current.revoked.lists())),
+            false => Chains::under(authorities, &self.provider).map(|new| new.with_revoked(&current.revoked)),
         };
         *current = Arc::new(Snapshot {
-            certified_key: Arc::clone(credentials.certified_key()),
+            certified_key: Secret(Arc::clone(credentials.certified_key())),
             naming: credentials.naming().clone(),
             authorities: authorities.to_vec(),
             chains: chains.map_err(|reason| ReloadError::Unusable { reason })?,
@@ -106,7 +107,7 @@ impl Trust {
 
     pub(crate) fn revoke(&self, revoked: Arc<Revocations>) {
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
-        let chains = current.chains.with_lists(revoked.lists());
+        let chains = current.chains.with_revoked(&revoked);
         *current = Arc::new(Snapshot { revoked, chains, version: current.version + 1, ..Snapshot::clone(&current) });
     }
 }

@@ -21,7 +21,24 @@ fn the_committed_corpus_of_links_breaks_nothing() {
     }
 }
 
+#[test]
+fn the_committed_corpus_of_files_breaks_nothing() {
+    let inputs = corpus("files");
+    assert!(inputs.len() >= 5, "{} inputs", inputs.len());
+    inputs.iter().for_each(|bytes| cluster_pool::fuzzing::files(bytes));
+}
+
 proptest! {
+    #[test]
+    fn no_bytes_of_a_file_panic(bytes: Vec<u8>, at: usize, value: u8) {
+        for mut input in corpus("files") {
+            let at = at % input.len();
+            input[at] = value;
+            cluster_pool::fuzzing::files(&input);
+            cluster_pool::fuzzing::files(&[&input[..at], &bytes].concat());
+        }
+    }
+
     /// What the fuzzer would try first: arbitrary bytes, and well-formed input with one byte changed.
     #[test]
     fn no_bytes_of_a_link_panic(bytes: Vec<u8>, at: usize, value: u8) {

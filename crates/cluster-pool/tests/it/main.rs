@@ -21,6 +21,7 @@ mod outlived;
 mod peers;
 mod peers_at_limits;
 mod refusals;
+mod revoked;
 mod seam;
 mod services;
 mod speakers;

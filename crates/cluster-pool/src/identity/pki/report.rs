@@ -2,14 +2,19 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_types::NodeId;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::{CertificateError, Error};
 use serde::Serialize;
 
 use super::{CLIENTS, Pki};
+use crate::identity::chains::{Chains, TlsRole};
 use crate::identity::error::RESERVED;
 use crate::identity::files::{file_error, read};
-use crate::identity::{CertificateFacts, Fingerprint, PkiError, Role, date, encoded};
+use crate::identity::{CertificateFacts, Fingerprint, PkiError, Role, date, default_provider, encoded, in_words};
 
 /// One certificate and its state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -25,6 +30,8 @@ pub struct CertificateReport {
     pub serial: String,
     /// SHA-256, as it is written after `sha256:` in the file `revoked`.
     pub fingerprint: String,
+    /// SHA-256 of its public key, as it is written after `key-sha256:` there.
+    pub key_fingerprint: Option<String>,
     /// When it becomes valid, as `2026-12-18T09:30:00Z`.
     pub valid_from: String,
     /// When it expires.
@@ -36,7 +43,7 @@ pub struct CertificateReport {
 }
 
 impl CertificateReport {
-    fn new(file: &Path, certificate: &rustls::pki_types::CertificateDer<'_>, unix_s: u64) -> Result<Self, PkiError> {
+    fn new(file: &Path, certificate: &CertificateDer<'_>, unix_s: u64) -> Result<Self, PkiError> {
         let facts = CertificateFacts::of(certificate).map_err(|e| PkiError::unusable(file, &e))?;
         let mut names: Vec<String> = facts.uris.into_iter().chain(facts.dns_names).collect();
         if names.is_empty() {
@@ -53,6 +60,7 @@ impl CertificateReport {
             issuer: facts.issuer,
             serial: facts.serial,
             fingerprint: Fingerprint::of(certificate).to_string(),
+            key_fingerprint: Fingerprint::of_key(certificate).map(|key| key.to_string()),
             valid_from: date(facts.validity.from_unix_s),
             valid_until: date(facts.validity.until_unix_s),
             seconds_left: facts.validity.left_at(unix_s).as_secs(),
@@ -78,6 +86,7 @@ impl fmt::Display for CertificateReport {
         writeln!(f, "  issuer  {}", self.issuer)?;
         writeln!(f, "  serial  {}", self.serial)?;
         writeln!(f, "  sha256  {}", self.fingerprint)?;
+        self.key_fingerprint.iter().try_for_each(|key| writeln!(f, "  key     key-sha256:{key}"))?;
         let left = match self.seconds_left {
             0 => "nothing left".to_owned(),
             seconds @ 1..7_200 => format!("{} minutes left", seconds / 60),
@@ -97,37 +106,50 @@ impl Pki {
     /// nothing.
     ///
     /// # Errors
-    /// The directory, its revocations or the authorities' certificates cannot be read, or another `.crt` file contains
-    /// no certificate. Any other fault of a file is in its report.
+    /// The directory, its revocations or the authorities' certificates cannot be read, a revocation list cannot be
+    /// verified, or another `.crt` file contains no certificate. Any other fault of a file is in its report.
     pub fn report(&self, unix_s: u64) -> Result<Vec<CertificateReport>, PkiError> {
-        self.authorities()?;
+        let authorities = self.authorities()?;
         let mut reports = CertificateReport::of_file(&self.authority_path("crt"), unix_s)?;
-        let revoked = self.revocations()?;
-        let names = |dir: &Path| -> Result<Vec<NodeId>, PkiError> {
-            let entries = match std::fs::read_dir(dir) {
-                Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-                other => other.map_err(|e| file_error(dir, e))?,
-            };
-            let files = entries.flatten().map(|entry| entry.path());
-            let stem = |file: PathBuf| {
-                let is_certificate = file.extension().is_some_and(|extension| extension == "crt");
-                is_certificate.then(|| file.file_stem()?.to_str()?.parse().ok()).flatten()
-            };
-            let mut names: Vec<NodeId> = files.filter_map(stem).collect();
-            names.sort();
-            Ok(names)
-        };
-        let members = names(&self.dir)?.into_iter().filter(|name| name.as_str() != RESERVED).map(Role::Node);
-        for holder in members.chain(names(&self.dir.join(CLIENTS))?.into_iter().map(Role::Client)) {
+        let members = names_in(&self.dir)?.into_iter().filter(|name| name.as_str() != RESERVED).map(Role::Node);
+        let holders: Vec<Role> =
+            members.chain(names_in(&self.dir.join(CLIENTS))?.into_iter().map(Role::Client)).collect();
+        let revoked = Arc::new(self.checked_revocations(&holders)?);
+        let chains = Chains::under(&authorities, &default_provider()).map(|chains| chains.with_revoked(&revoked));
+        for holder in holders {
             let path = self.path(&holder, "crt");
-            let report = CertificateReport::of_file(&path, unix_s)?.swap_remove(0);
-            let problem = match revoked.holds(&holder) {
+            let chain = encoded::certificates(&read(&path)?).map_err(|e| PkiError::unusable(&path, &e))?;
+            let report = CertificateReport::new(&path, &chain[0], unix_s)?;
+            let problem = match revoked.holds(&holder) || chains.as_ref().is_ok_and(|by| is_revoked(by, &chain, unix_s))
+            {
                 true => Some("it is revoked".to_owned()),
-                false if self.path(&holder, "key").exists() => self.check(holder, unix_s).err().map(|e| e.to_string()),
+                false if self.path(&holder, "key").exists() => self.check(holder, unix_s).err().map(|e| in_words(&e)),
                 false => None,
             };
             reports.push(CertificateReport { problem: report.problem.or(problem), ..report });
         }
         Ok(reports)
     }
+}
+
+/// Asks what a handshake asks. The holder's own certificate may be anywhere in its file.
+fn is_revoked(chains: &Chains, file: &[CertificateDer<'static>], unix_s: u64) -> bool {
+    let now = UnixTime::since_unix_epoch(Duration::from_secs(unix_s));
+    let revoked = Err(Error::InvalidCertificate(CertificateError::Revoked));
+    file.iter().any(|own| chains.check(TlsRole::Client, own, file, now) == revoked)
+}
+
+/// The names that have a certificate in a directory, in order.
+fn names_in(dir: &Path) -> Result<Vec<NodeId>, PkiError> {
+    let entries = match std::fs::read_dir(dir) {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        other => other.map_err(|e| file_error(dir, e))?,
+    };
+    let stem = |file: PathBuf| {
+        let is_certificate = file.extension().is_some_and(|extension| extension == "crt");
+        is_certificate.then(|| file.file_stem()?.to_str()?.parse().ok()).flatten()
+    };
+    let mut names: Vec<NodeId> = entries.flatten().map(|entry| entry.path()).filter_map(stem).collect();
+    names.sort();
+    Ok(names)
 }

@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::Pki;
-use crate::identity::files::{Access, file_error, place, read};
-use crate::identity::{PkiError, Revocations, Role};
+use crate::identity::files::{Access, file_error, place, read, read_text};
+use crate::identity::revocation::Known;
+use crate::identity::{PkiError, Revocations, Role, default_provider, encoded};
 
 /// The file of revoked members, clients and certificates, and the file with the authorities' revocation lists.
 const REVOKED: &str = "revoked";
@@ -42,6 +43,19 @@ impl Pki {
         self.lists.iter().try_fold(revoked, |all, path| all.with_lists_in(path))
     }
 
+    /// The [revocations](Self::revocations), with their lists [verified](Revocations::check) as these holders would do
+    /// it. The holders need not have certificates yet.
+    ///
+    /// # Errors
+    /// A file cannot be read or has an invalid line, or a list cannot be verified.
+    pub fn checked_revocations(&self, holders: &[Role]) -> Result<Revocations, PkiError> {
+        let chain_of = |holder| encoded::certificates(&read(&self.path(holder, "crt")).ok()?).ok();
+        let others: Vec<_> = holders.iter().filter_map(chain_of).flatten().collect();
+        let (revoked, algorithms) = (self.revocations()?, &default_provider().signature_verification_algorithms);
+        revoked.check_with(&Known { trusted: &self.authorities()?, others: &others, algorithms })?;
+        Ok(revoked)
+    }
+
     /// The revocations from the file `revoked` alone.
     fn own_revocations(&self) -> Result<Revocations, PkiError> {
         let path = self.dir.join(REVOKED);
@@ -58,18 +72,16 @@ impl Pki {
         if self.own_revocations()?.holds(holder) {
             return Ok(false);
         }
-        let mut text = if path.exists() { read(&path)? } else { Vec::new() };
-        if !text.is_empty() && !text.ends_with(b"\n") {
-            text.push(b'\n');
+        // The file is written as UTF-8, whatever it was.
+        let mut text = if path.exists() { read_text(&path)?.0 } else { String::new() };
+        if !text.is_empty() && !text.ends_with('\n') {
+            text.push('\n');
         }
-        text.extend_from_slice(
-            match holder {
-                Role::Node(node) => format!("{node}\n"),
-                Role::Client(client) => format!("client/{client}\n"),
-            }
-            .as_bytes(),
-        );
-        place(&path, &text, Access::Everybody)?;
+        text += &match holder {
+            Role::Node(node) => format!("{node}\n"),
+            Role::Client(client) => format!("client/{client}\n"),
+        };
+        place(&path, text.as_bytes(), Access::Everybody)?;
         Ok(true)
     }
 }

@@ -64,7 +64,8 @@ impl CredentialFiles {
     pub fn check(&self, unix_s: u64) -> Result<Identity, PkiError> {
         let credentials = self.read(unix_s)?;
         credentials.check(unix_s).map_err(|e| PkiError::unusable(&self.certificate, &e))?;
-        self.read_revocations()?;
+        self.read_revocations()?.check(&credentials)?;
+        self.secret.iter().filter(|path| path.exists()).try_for_each(|path| NodeSecret::kept_in(path).map(drop))?;
         Ok(credentials.identity().clone())
     }
 
@@ -75,7 +76,11 @@ impl CredentialFiles {
         credentials.map_err(|e| PkiError::unusable(self.culprit(&e), &e))
     }
 
-    fn read_revocations(&self) -> Result<Revocations, PkiError> {
+    /// Reads the revocations now, on this thread.
+    ///
+    /// # Errors
+    /// A file cannot be read or does not contain what it should.
+    pub fn read_revocations(&self) -> Result<Revocations, PkiError> {
         let entries = self.revoked.iter().try_fold(Revocations::none(), |all, path| all.with_entries_in(path))?;
         self.lists.iter().try_fold(entries, |all, path| all.with_lists_in(path))
     }
