@@ -27,6 +27,8 @@ pub(crate) struct Certificate {
     /// Locked to read or to replace them, like `revoked`.
     held: Mutex<InUse>,
     revoked: Mutex<Revoked>,
+    /// The result of verifying the revocation lists, until they or the credentials change. Locked before the others.
+    verified: Mutex<Option<Result<(), String>>>,
 }
 
 #[derive(Debug)]
@@ -59,7 +61,7 @@ impl Certificate {
         users: Users,
     ) -> Self {
         let held = Mutex::new(InUse { credentials, until: None });
-        Self { wall_clock, users, held, revoked: Mutex::new(revoked) }
+        Self { wall_clock, users, held, revoked: Mutex::new(revoked), verified: Mutex::default() }
     }
 
     fn held(&self) -> MutexGuard<'_, InUse> {
@@ -70,19 +72,25 @@ impl Certificate {
         self.revoked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn verified(&self) -> MutexGuard<'_, Option<Result<(), String>>> {
+        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn now(&self) -> u64 {
         self.wall_clock.unix_ms() / 1_000
     }
 
     /// Replaces the identities that the owner has revoked. Returns the number of links closed.
     pub(crate) fn revoke_by_owner(&self, revoked: Revocations) -> usize {
-        let mut held = self.revoked();
-        held.by_owner = revoked;
-        self.apply(held.all())
+        self.change(|held| held.by_owner = revoked)
     }
 
-    /// Called with the lock held, so that the later of two changes wins.
-    fn apply(&self, revoked: Revocations) -> usize {
+    /// Holds the locks to the end, so that the later of two changes wins.
+    fn change(&self, change: impl FnOnce(&mut Revoked)) -> usize {
+        let (mut verified, mut held) = (self.verified(), self.revoked());
+        change(&mut held);
+        *verified = None;
+        let revoked = held.all();
         self.users.signatures.revoke(Arc::new(revoked.clone()));
         self.users.pool.upgrade().map_or(0, |pool| pool.revoke(revoked))
     }
@@ -104,6 +112,19 @@ impl Certificate {
         self.held().credentials.validity().span()
     }
 
+    pub(crate) fn revocations(&self) -> Revocations {
+        self.revoked().all()
+    }
+
+    /// Why a revocation list cannot be verified, if one cannot.
+    pub(crate) fn unverified_list(&self) -> Option<String> {
+        let verify = || {
+            let credentials = self.held().credentials.clone();
+            self.revocations().check(&credentials).map_err(|e| e.to_string())
+        };
+        self.verified().get_or_insert_with(verify).clone().err()
+    }
+
     /// The problems of the revocation lists, if there are any.
     pub(crate) fn outdated_lists(&self) -> Vec<String> {
         self.revoked().all().outdated(self.now())
@@ -123,6 +144,7 @@ impl CredentialsUser for Certificate {
         }
         self.users.signatures.reload(credentials)?;
         *self.held() = InUse { credentials: credentials.clone(), until: None };
+        *self.verified() = None;
         if let Some(commands) = self.users.commands.upgrade() {
             // If the loop is behind or has ended, its earlier signatures stay valid.
             let _ = commands.try_send(Command::Resign);
@@ -131,10 +153,7 @@ impl CredentialsUser for Certificate {
     }
 
     fn revoke(&self, revoked: Revocations) {
-        let mut held = self.revoked();
-        held.by_source = revoked;
-        let ended = self.apply(held.all());
-        drop(held);
+        let ended = self.change(|held| held.by_source = revoked);
         tracing::warn!(ended, "the revocation list has changed");
     }
 }

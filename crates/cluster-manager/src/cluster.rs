@@ -116,12 +116,13 @@ impl Cluster {
     /// of a certificate. New credentials and revocations take effect at once; a renewal closes no link.
     ///
     /// # Errors
-    /// The credentials cannot be read.
+    /// The credentials or revocations cannot be read, or a revocation list cannot be verified.
     ///
     /// # Cancel safety
     /// Safe.
     pub async fn from_source(source: Arc<dyn CredentialsSource>, profile: Profile) -> Result<ClusterBuilder, PkiError> {
         let (credentials, revoked) = (source.credentials(unix_ms() / 1_000).await?, source.revocations().await?);
+        revoked.check(&credentials)?;
         Ok(Self::builder(credentials, profile).renewed_by(source, revoked))
     }
 

@@ -276,7 +276,7 @@ fn event_text(kind: &EventKind) -> String {
             format!("silent for {}, accused by {}", span(evidence.silence), names(&evidence.accusers))
         }
         EventKind::LinkUp { addr, .. } => addr.to_string(),
-        EventKind::LinkDown { reason, .. } | EventKind::Conflict { reason, .. } => reason.clone(),
+        EventKind::LinkDown { reason, .. } | EventKind::Conflict { reason, .. } => reason.replace('\n', "\\n"),
         EventKind::HealthCheckFailed { fault: HealthFault::Overdue { phi_milli }, .. } => {
             format!("phi {:.1}", *phi_milli as f64 / 1e3)
         }

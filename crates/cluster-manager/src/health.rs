@@ -116,6 +116,8 @@ pub struct Health {
     pub renewal: Option<RenewalStatus>,
     /// Revocation lists that are past their next update, in words: this node does not know of later revocations.
     pub outdated_lists: Vec<String>,
+    /// Why a revocation list cannot be verified: the certificates on it may still be accepted.
+    pub unverified_list: Option<String>,
     /// The state of each discovery.
     pub discoveries: Vec<DiscoveryStatus>,
     /// Counters of the membership core.

@@ -7,6 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use cluster_pool::input;
 use cluster_types::{ClusterName, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -133,7 +134,11 @@ impl StateFile {
     }
 
     fn parse(&self, bytes: &[u8]) -> Result<Vec<Remembered>, String> {
-        let contents: Contents = serde_json::from_slice(bytes).map_err(|e| format!("it is not a state file: {e}"))?;
+        let text = input::text(bytes).map_err(|e| format!("it is not a state file: {e}"))?;
+        // serde's own words quote the file, which may be a key.
+        let wrong =
+            |e: serde_json::Error| format!("it is not a state file: see line {}, column {}", e.line(), e.column());
+        let contents: Contents = serde_json::from_str(&text).map_err(wrong)?;
         if contents.version != VERSION {
             return Err(format!("it has version {}, this program writes {VERSION}", contents.version));
         }

@@ -94,14 +94,17 @@ pub trait Storage: Send + Sync + fmt::Debug {
     }
 }
 
-/// The disk of this machine.
+/// The longest file that is read, in MiB: the state of 400,000 members.
+const FILE_MIB_MAX: u64 = 64;
+
+/// The disk of this machine. It reads files of up to 64 MiB.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemStorage;
 
 #[async_trait]
 impl Storage for SystemStorage {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        std::fs::read(path)
+        cluster_pool::input::read(path, FILE_MIB_MAX).map(|bytes| bytes.to_vec())
     }
 
     async fn replace(&self, path: &Path, bytes: Vec<u8>) -> io::Result<()> {

@@ -38,4 +38,10 @@ impl Cluster {
     pub fn revoke(&self, revoked: Revocations) -> usize {
         self.0.certificate.revoke_by_owner(revoked)
     }
+
+    /// All that is revoked on this node: by [`revoke`](Self::revoke), and by the source of its credentials.
+    #[must_use]
+    pub fn revocations(&self) -> Revocations {
+        self.0.certificate.revocations()
+    }
 }

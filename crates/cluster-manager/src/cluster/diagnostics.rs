@@ -167,6 +167,7 @@ impl Cluster {
             certificate_span: Some(certificate.span()),
             renewal: self.0.renewal.as_ref().map(Renewal::status),
             outdated_lists: certificate.outdated_lists(),
+            unverified_list: certificate.unverified_list(),
             state_set_aside: self.0.peer_cache.set_aside(),
             ..health
         }

@@ -1,16 +1,16 @@
 //! Discovery through a file that another program writes: one seed per line, and comments after `#`.
 
-use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use cluster_pool::input;
 
 use super::{Discovery, DiscoveryError};
 use crate::join::Seed;
 
-/// A longer file is not a list of seeds.
-const FILE_LEN_MAX: u64 = 1024 * 1024;
+/// A longer file is not a list of seeds, in MiB.
+const FILE_MIB_MAX: u64 = 1;
 
 /// Reads a file every two seconds. This notices every change, even a symbolic link with a new target, or a change on a
 /// network disk. Each line is an address or a name, with a port; `#` starts a comment. If any line is invalid, the
@@ -39,15 +39,15 @@ impl FileDiscovery {
         DiscoveryError::Unavailable { what: self.describe(), reason: reason.to_string() }
     }
 
-    fn parse(&self, text: &str) -> Result<Vec<Seed>, DiscoveryError> {
-        let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
-        let lines = lines.enumerate().filter(|(_, line)| !line.is_empty());
-        let seed = |(at, line): (usize, &str)| {
-            let malformed =
-                |source| DiscoveryError::Malformed { what: format!("{} line {}", self.describe(), at + 1), source };
-            line.parse().map_err(malformed)
+    fn parse(&self, bytes: &[u8]) -> Result<Vec<Seed>, DiscoveryError> {
+        let text = input::text(bytes).map_err(|e| self.unavailable(e))?;
+        let wrong = |line, source| match input::may_hold_key(&text) {
+            true => {
+                self.unavailable(format!("line {line} is no seed, and is not shown because the file may hold a key"))
+            }
+            false => DiscoveryError::Malformed { what: format!("{} line {line}", self.describe()), source },
         };
-        lines.map(seed).collect()
+        input::entries(&text).map(|(line, entry)| entry.parse().map_err(|source| wrong(line, source))).collect()
     }
 }
 
@@ -60,17 +60,8 @@ impl Discovery for FileDiscovery {
     async fn find(&self) -> Result<Vec<Seed>, DiscoveryError> {
         let path = self.path.clone();
         // Read on a separate thread, so that a disk that hangs cannot block the node.
-        let read = tokio::task::spawn_blocking(move || {
-            let mut text = String::new();
-            let file = std::fs::File::open(path)?;
-            io::Read::read_to_string(&mut io::Read::take(file, FILE_LEN_MAX + 1), &mut text)?;
-            Ok::<_, io::Error>(text)
-        });
-        let text = read.await.map_err(|e| self.unavailable(e))?.map_err(|e| self.unavailable(e))?;
-        if text.len() as u64 > FILE_LEN_MAX {
-            return Err(self.unavailable("it is longer than 1 MiB, the limit for a seed list"));
-        }
-        self.parse(&text)
+        let read = tokio::task::spawn_blocking(move || input::read(&path, FILE_MIB_MAX));
+        self.parse(&read.await.map_err(|e| self.unavailable(e))?.map_err(|e| self.unavailable(e))?)
     }
 
     fn period(&self) -> Duration {
@@ -101,5 +92,14 @@ mod tests {
         assert!(discovery.find().await.unwrap_err().to_string().contains("UTF-8"));
         std::fs::write(&path, "").unwrap();
         assert!(discovery.find().await.unwrap().is_empty(), "nobody is an answer");
+    }
+
+    #[test]
+    fn seeds_are_the_same_however_the_file_was_saved() {
+        let wide: Vec<u8> = "\u{feff}a:1\r\nb:2\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for saved in [&b"\xef\xbb\xbfa:1\nb:2\n"[..], b"# ours\ra:1\rb:2\r", b"a:1 # K\xf6ln\nb:2", &wide] {
+            let found = FileDiscovery::new("seeds").parse(saved).unwrap();
+            assert_eq!(found, ["a:1", "b:2"].map(|seed| Seed::Name(seed.into())), "{saved:?}");
+        }
     }
 }

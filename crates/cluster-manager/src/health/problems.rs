@@ -103,7 +103,12 @@ impl Health {
         let muted = self.muted.iter().map(|node| {
             format!("{node} keeps making impossible claims about others and is ignored: inspect it, or revoke it")
         });
-        self.certificate_problem().into_iter().chain(outdated).chain(muted).collect()
+        self.certificate_problem()
+            .into_iter()
+            .chain(self.unverified_list.clone())
+            .chain(outdated)
+            .chain(muted)
+            .collect()
     }
 
     /// Missing lifelines and control links.
@@ -146,6 +151,8 @@ impl Health {
         let share = if self.renewal.is_some() { 20 } else { 4 };
         let soon = self.certificate_span.map_or(CERTIFICATE_SOON, |span| CERTIFICATE_SOON.min(span / share));
         let failing = self.renewal.as_ref().and_then(|renewal| renewal.last_error.as_ref());
+        // That is a problem of its own, and renewal goes on.
+        let failing = failing.filter(|error| self.unverified_list.as_ref() != Some(error));
         let cause = match failing {
             Some(error) => format!("renewal is failing: {error}"),
             None if self.renewal.is_some() => "check the tool that renews it: its files are read every 30 s".to_owned(),

@@ -1,9 +1,10 @@
 //! Seeds: an address to join through, or a name that may resolve to other addresses later.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
+use cluster_pool::input::{excerpt, may_hold_key};
 use serde::{Deserialize, Serialize};
 
 /// A seed as the user writes it.
@@ -31,10 +32,22 @@ pub enum Seed {
 
 /// A text that is neither an address nor a name with a port.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{0:?} is not a valid seed: give an address with its port (10.0.0.1:7000) or a name with one (db.internal:7000)"
-)]
+#[error("{0:?} is not a valid seed: {remedy}", remedy = remedy(.0))]
 pub struct SeedError(String);
+
+fn remedy(text: &str) -> &'static str {
+    let is_ipv6 = |text: &str| text.parse::<Ipv6Addr>().is_ok();
+    match text.rsplit_once(':') {
+        _ if text.contains("://") => "leave the scheme out, and give only HOST:PORT",
+        Some((host, _)) if is_ipv6(host) || is_ipv6(text) => {
+            "write an IPv6 address in brackets, then its port: [fd00::1]:7000"
+        }
+        Some((host, _)) if host.contains(':') && host.contains([' ', '\t', ',', ';']) => {
+            "these are several: in a flag or variable put commas between them, and in a file of seeds one on each line"
+        }
+        _ => "give an address with its port (10.0.0.1:7000) or a name with one (db.internal:7000)",
+    }
+}
 
 impl FromStr for Seed {
     type Err = SeedError;
@@ -43,7 +56,7 @@ impl FromStr for Seed {
         if let Ok(addr) = text.parse() {
             return Ok(Self::Addr(addr));
         }
-        let wrong = || SeedError(text.to_owned());
+        let wrong = || SeedError(excerpt(text, may_hold_key(text)));
         let (name, port) = text.rsplit_once(':').ok_or_else(wrong)?;
         let is_label = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         // A name of only digits and dots is a mistyped address.
@@ -87,6 +100,20 @@ impl fmt::Display for Seed {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refusal_names_its_cause() {
+        for (wrong, cause) in [
+            ("udp://db:7000", "leave the scheme out"),
+            ("fd00::1:7000", "in brackets"),
+            ("1:2:3:4:5:6:7:8:7000", "in brackets"),
+            ("a:1 b:2", "these are several"),
+            (&"x".repeat(100_000), "x…\" is not a valid seed"),
+        ] {
+            let error = wrong.parse::<Seed>().unwrap_err().to_string();
+            assert!(error.contains(cause) && error.len() < 300, "{error}");
+        }
+    }
 
     #[test]
     fn addresses_and_names_are_told_apart_and_the_rest_is_refused() {
