@@ -184,6 +184,10 @@ impl FromRef<Shared> for Cluster {
     }
 }
 
+/// The routes of [`routes`] that every reader may `GET`.
+pub(crate) const FOR_READERS: [&str; 9] =
+    ["/", "/members", "/explain/{node}", "/events", "/debug/events", "/doctor", "/metrics", "/healthz", "/readyz"];
+
 /// All routes. The caller adds who is asking, as an [`Extension`].
 fn routes() -> Router<Shared> {
     let acts = Router::new()

@@ -2,20 +2,23 @@
 
 mod admin;
 mod pki;
+mod variables;
 mod verbs;
 
-use std::ffi::OsStr;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::str::FromStr;
 
+use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use cluster_manager::{JoinSeed, NodeId, Profile, Readiness};
 
 use crate::discover::Discover;
 use crate::keys::KeyArgs;
+use crate::list::{List, Pairs, word};
+use crate::plain::shown;
 pub(crate) use admin::{AdminArgs, AdminAt, Role};
 pub(crate) use pki::{PkiCommand, Subject};
+pub(crate) use variables::variable;
 pub(crate) use verbs::{BroadcastArgs, DebugArgs, ForgetArgs, JoinArgs, LogArgs, MetaArgs, PageArgs, TopArgs};
 
 /// Cluster membership: an agent, and its tools.
@@ -36,36 +39,21 @@ impl Cli {
             .mut_subcommands(|command| if command.get_name() == "agent" { command } else { command.mut_args(quiet) })
     }
 
-    /// Parses the command line. A variable that is set but empty, as Helm and Compose leave them, counts as not set.
+    /// Parses the command line and the variables.
     pub(crate) fn from_command_line() -> Self {
-        let matches = without_overruled_variables(without_empty_variables(Self::whole())).get_matches();
-        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+        let (command, args) = variables::applied(Self::whole());
+        let parsed = command.try_get_matches_from(args).and_then(|matches| Self::from_arg_matches(&matches));
+        parsed.unwrap_or_else(|error| {
+            let (said, shown) = (error.to_string(), shown(&error.to_string()));
+            match error.kind() {
+                ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => error.exit(),
+                kind if said != shown => {
+                    clap::Error::raw(kind, format!("{}\n", shown.trim_start_matches("error: "))).exit()
+                }
+                _ => error.exit(),
+            }
+        })
     }
-}
-
-fn without_empty_variables(command: clap::Command) -> clap::Command {
-    let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
-    let command = command.mut_args(|arg| if arg.get_env().is_some_and(is_empty) { arg.env(None) } else { arg });
-    command.mut_subcommands(without_empty_variables)
-}
-
-/// A flag also overrides variables that say the same in another way: which agent to ask, and with whose keys.
-fn without_overruled_variables(command: clap::Command) -> clap::Command {
-    let is_given = |flags: &[&str]| {
-        let mut given =
-            std::env::args_os().map(|arg| arg.to_string_lossy().split('=').next().unwrap_or_default().to_owned());
-        given.any(|arg| flags.contains(&arg.as_str()))
-    };
-    let command = command.mut_args(|arg| {
-        let is_overruled = match arg.get_id().as_str() {
-            "remote" => is_given(&["--admin"]),
-            "cert" | "key" | "ca" => is_given(&["--pki"]),
-            "pki" => is_given(&["--cert", "--key", "--ca"]),
-            _ => false,
-        };
-        if is_overruled { arg.env(None) } else { arg }
-    });
-    command.mut_subcommands(without_overruled_variables)
 }
 
 #[derive(Debug, Subcommand)]
@@ -143,11 +131,11 @@ pub(crate) struct AgentArgs {
     #[arg(long, env = "CLUSTER_ADVERTISE_ALSO", value_name = "IP:PORT")]
     pub(crate) advertise_also: Option<SocketAddr>,
     /// A member to join through; may be repeated, any one is enough. Names are resolved again on every attempt
-    #[arg(long, env = "CLUSTER_JOIN", value_name = "HOST:PORT", value_delimiter = ',')]
-    pub(crate) join: Vec<JoinSeed>,
+    #[arg(long, env = "CLUSTER_JOIN", value_name = "HOST:PORT")]
+    pub(crate) join: Vec<List<JoinSeed>>,
     /// Where to look for other members, for as long as the agent runs: dns:NAME:PORT, srv:NAME or file:PATH
-    #[arg(long, env = "CLUSTER_DISCOVER", value_name = "WHERE", value_delimiter = ',')]
-    pub(crate) discover: Vec<Discover>,
+    #[arg(long, env = "CLUSTER_DISCOVER", value_name = "WHERE")]
+    pub(crate) discover: Vec<List<Discover>>,
     /// Become ready only after N members have been present, this node included; 1 starts a cluster if no other member
     /// is found
     #[arg(long, env = "CLUSTER_EXPECT", value_name = "N")]
@@ -158,14 +146,14 @@ pub(crate) struct AgentArgs {
     pub(crate) readiness: Option<Readiness>,
     /// Answer admin commands and serve the status page here: on a loopback address, on a socket that only this user can
     /// open, or both
-    #[arg(long, env = "CLUSTER_ADMIN", value_name = "IP:PORT|PATH", value_delimiter = ',')]
-    pub(crate) admin: Vec<AdminAt>,
+    #[arg(long, env = "CLUSTER_ADMIN", value_name = "IP:PORT|PATH")]
+    pub(crate) admin: Vec<List<AdminAt>>,
     /// What every user of this machine may do through the loopback address [default: read]
     #[arg(long, env = "CLUSTER_ADMIN_ROLE", value_name = "ROLE")]
     pub(crate) admin_role: Option<Role>,
     /// A client that may change things from other machines; other clients with a certificate may only read
-    #[arg(long, env = "CLUSTER_OPERATOR", value_name = "CLIENT", value_delimiter = ',')]
-    pub(crate) operator: Vec<NodeId>,
+    #[arg(long, env = "CLUSTER_OPERATOR", value_name = "CLIENT")]
+    pub(crate) operator: Vec<List<NodeId>>,
     /// Answer /metrics, /healthz and /readyz here as well, and nothing else: on any address, for anyone
     #[arg(long, env = "CLUSTER_METRICS", value_name = "IP:PORT")]
     pub(crate) metrics: Option<SocketAddr>,
@@ -173,7 +161,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, env = "CLUSTER_PROFILE", value_name = "PROFILE")]
     pub(crate) profile: Option<Profile>,
     /// The failure domain of this node
-    #[arg(long, env = "CLUSTER_ZONE", value_name = "ZONE")]
+    #[arg(long, env = "CLUSTER_ZONE", value_name = "ZONE", value_parser = word)]
     pub(crate) zone: Option<String>,
     /// Metadata that this node publishes; may be repeated, or several with commas between them
     #[arg(long, env = "CLUSTER_META", value_name = "KEY=VALUE")]
@@ -330,33 +318,6 @@ pub(crate) struct DemoArgs {
     /// Write the timeline to standard error and the result as one JSON line to standard output
     #[arg(long)]
     pub(crate) json: bool,
-}
-
-/// `KEY=VALUE`, or several with commas between them. A comma that no `KEY=` follows belongs to the value.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Pairs(pub(crate) Vec<(String, String)>);
-
-impl FromStr for Pairs {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let mut pairs: Vec<(String, String)> = Vec::new();
-        for part in text.split(',') {
-            match pairs.last_mut().filter(|_| !part.contains('=')) {
-                Some((_, value)) => {
-                    value.push(',');
-                    value.push_str(part);
-                }
-                None => pairs.push(key_value(part)?),
-            }
-        }
-        Ok(Self(pairs))
-    }
-}
-
-fn key_value(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("it must be KEY=VALUE")?;
-    if key.is_empty() { Err("the key is empty".into()) } else { Ok((key.to_owned(), value.to_owned())) }
 }
 
 #[cfg(test)]

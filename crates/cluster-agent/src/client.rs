@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use crate::Failure;
 use crate::cli::{DoctorArgs, ExplainArgs, HealthArgs, LeaveArgs, MembersArgs, RequestArgs, SendArgs};
 use crate::doctor::{Examination, Level};
-use crate::plain::plain_lines;
+use crate::plain::{plain, plain_lines};
 use crate::spans::millis;
 pub(crate) use agent::Agent;
 use ask::{AdminRequest, Answer};
@@ -85,7 +85,7 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
         };
         let others = if response.others == 1 { "other takes" } else { "others take" };
         let mut text = format!("{state}: {} {others} part, {} lost\n", response.others, response.lost);
-        response.problems.iter().for_each(|problem| text += &format!("  {problem}\n"));
+        response.problems.iter().for_each(|problem| text += &format!("  {}\n", plain(problem)));
         print(&text)?;
     }
     if status.is_success() { Ok(()) } else { Err(Failure::new(if args.live { "not live" } else { "not ready" })) }
@@ -106,7 +106,7 @@ pub(crate) async fn doctor(agent: &Agent, args: DoctorArgs) -> Result<ExitCode, 
         if args.pairs {
             text += &format!("{} paths between them were tried\n", response.pairs.len());
         }
-        findings.iter().for_each(|finding| text += &(plain_lines(&finding.to_string()) + "\n"));
+        findings.iter().for_each(|finding| text += &format!("{finding}\n"));
         print(&text)?;
     }
     let is_wrong = response.findings.iter().any(|finding| finding.level == Level::Problem);

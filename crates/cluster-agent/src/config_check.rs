@@ -4,10 +4,11 @@ use std::io::Write;
 use std::path::Path;
 
 use crate::Failure;
+use crate::plain::plain;
 use crate::settings;
 
 pub(crate) fn run(path: &Path) -> Result<(), Failure> {
     let summary = settings::check(path)?;
-    let line = format!("{} can be used: {summary}\n", path.display());
+    let line = plain(&format!("{} can be used: {summary}", path.display())) + "\n";
     std::io::stdout().write_all(line.as_bytes()).map_err(|e| Failure::new(format!("standard output: {e}")))
 }

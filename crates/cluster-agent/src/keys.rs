@@ -5,9 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use cluster_manager::pool::identity::{CredentialFiles, CredentialsSource, Identity, Naming};
+use cluster_manager::pool::{Revocations, Role};
 use cluster_manager::{ClusterName, NodeId, Pki};
 
 use crate::Failure;
+use crate::list::{self, List};
 
 /// The options for keys, from the command line, the environment or the settings file.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -26,8 +28,8 @@ pub(crate) struct KeyArgs {
     #[arg(long, env = "CLUSTER_CA", value_name = "FILE", help_heading = "Identity")]
     pub(crate) ca: Option<PathBuf>,
     /// The authorities' certificate revocation lists (CRLs)
-    #[arg(long, env = "CLUSTER_CRL", value_name = "FILE", value_delimiter = ',', help_heading = "Identity")]
-    pub(crate) crl: Vec<PathBuf>,
+    #[arg(long, env = "CLUSTER_CRL", value_name = "FILE", help_heading = "Identity")]
+    pub(crate) crl: Vec<List<PathBuf>>,
     /// The revoked nodes and clients, one per line: NAME, client/NAME or sha256:FINGERPRINT
     #[arg(long, env = "CLUSTER_REVOKED", value_name = "FILE", help_heading = "Identity")]
     pub(crate) revoked: Option<PathBuf>,
@@ -36,17 +38,11 @@ pub(crate) struct KeyArgs {
     pub(crate) cluster: Option<String>,
     /// How certificates name members: a URI or DNS name with * for the node's name, such as spiffe://example.org/db/*
     /// or *.db.example.org [default: cluster://CLUSTER/*]
-    #[arg(long, env = "CLUSTER_IDENTITY", value_name = "PATTERN", value_delimiter = ',', help_heading = "Identity")]
-    pub(crate) identity: Vec<String>,
+    #[arg(long, env = "CLUSTER_IDENTITY", value_name = "PATTERN", help_heading = "Identity")]
+    pub(crate) identity: Vec<List<String>>,
     /// How certificates name clients, which may open links to members
-    #[arg(
-        long,
-        env = "CLUSTER_CLIENT_IDENTITY",
-        value_name = "PATTERN",
-        value_delimiter = ',',
-        help_heading = "Identity"
-    )]
-    pub(crate) client_identity: Vec<String>,
+    #[arg(long, env = "CLUSTER_CLIENT_IDENTITY", value_name = "PATTERN", help_heading = "Identity")]
+    pub(crate) client_identity: Vec<List<String>>,
 }
 
 /// The source of an agent's key and certificate.
@@ -61,8 +57,8 @@ pub(crate) enum Keys {
 impl KeyArgs {
     /// Options set here override those in the settings file, one by one.
     pub(crate) fn over(self, file: Self) -> Self {
-        let several = |ours: Vec<PathBuf>, theirs| if ours.is_empty() { theirs } else { ours };
-        let patterns = |ours: Vec<String>, theirs| if ours.is_empty() { theirs } else { ours };
+        let several = |ours: Vec<List<PathBuf>>, theirs| if ours.is_empty() { theirs } else { ours };
+        let patterns = |ours: Vec<List<String>>, theirs| if ours.is_empty() { theirs } else { ours };
         // A directory and single files exclude each other: setting one of them here removes the other from the file's
         // options.
         let has_files = self.cert.is_some() || self.key.is_some() || self.ca.is_some();
@@ -86,16 +82,14 @@ impl KeyArgs {
 
     /// `secret` is a file that belongs to the agent, next to its state file, if it has one.
     pub(crate) fn keys(self, secret: Option<PathBuf>) -> Result<Keys, Failure> {
-        let naming = self.naming()?;
+        let (naming, lists) = (self.naming()?, list::all(self.crl).into_iter());
         match (self.pki, self.cert, self.key, self.ca) {
             (Some(dir), None, None, None) => {
-                let pki = self.crl.into_iter().fold(Pki::new(dir).named_by(naming), Pki::with_revocation_list);
+                let pki = lists.fold(Pki::new(dir).named_by(naming), Pki::with_revocation_list);
                 Ok(Keys::Directory(self.revoked.into_iter().fold(pki, Pki::with_revoked)))
             }
             (None, Some(cert), Some(key), Some(ca)) => {
-                let files = self
-                    .crl
-                    .into_iter()
+                let files = lists
                     .fold(CredentialFiles::new(cert, key, ca, naming), |files, list| files.with_revocation_list(list));
                 let files = self.revoked.into_iter().fold(files, CredentialFiles::with_revoked);
                 Ok(Keys::Files(match secret {
@@ -116,8 +110,9 @@ impl KeyArgs {
             Some(cluster) => Some(cluster.parse().map_err(|e| Failure::usage(format!("--cluster: {e}")))?),
             None => None,
         };
+        let (members, clients) = (list::all(self.identity.clone()), list::all(self.client_identity.clone()));
         let Some(cluster) = cluster else {
-            return match self.identity.iter().chain(&self.client_identity).next() {
+            return match members.iter().chain(&clients).next() {
                 Some(pattern) => Err(Failure::usage(format!(
                     "--identity {pattern}: this pattern does not include the cluster name, so --cluster is required"
                 ))),
@@ -125,9 +120,9 @@ impl KeyArgs {
             };
         };
         let wrong = |e| Failure::usage(format!("--identity: {e}"));
-        let naming = self.identity.iter().try_fold(Naming::of(cluster), |naming, pattern| naming.members(pattern));
+        let naming = members.iter().try_fold(Naming::of(cluster), |naming, pattern| naming.members(pattern));
         let naming = naming.map_err(wrong)?;
-        self.client_identity.iter().try_fold(naming, |naming, pattern| naming.clients(pattern)).map_err(wrong)
+        clients.iter().try_fold(naming, |naming, pattern| naming.clients(pattern)).map_err(wrong)
     }
 }
 
@@ -141,8 +136,8 @@ impl Keys {
         }
     }
 
-    /// Whether an agent could start with these keys now. Writes nothing.
-    pub(crate) fn check(&self, name: Option<&NodeId>) -> Result<(), Failure> {
+    /// Whether an agent could start with these keys now, and whom it would refuse. Writes nothing.
+    pub(crate) fn check(&self, name: Option<&NodeId>) -> Result<Revocations, Failure> {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         match (self, name) {
             (Self::Directory(pki), name) => {
@@ -150,13 +145,14 @@ impl Keys {
                 if let Some(name) = name {
                     pki.check_or_issuable(name, now).map_err(|e| Failure::in_file("pki", &Failure::from_error(&e)))?;
                 }
-                pki.revocations().map(drop).map_err(|e| Failure::in_file("pki", &Failure::from_error(&e)))
+                pki.checked_revocations(name.map(Role::from).as_slice())
+                    .map_err(|e| Failure::in_file("pki", &Failure::from_error(&e)))
             }
             (Self::Files(files), name) => {
                 let holder = files.check(now).map_err(|e| Failure::in_file("cert", &Failure::from_error(&e)))?;
                 match name.filter(|name| holder.as_node() != Some(name)) {
                     Some(name) => Err(Failure::in_file("name", &other_name(name, &holder))),
-                    None => Ok(()),
+                    None => files.read_revocations().map_err(|e| Failure::in_file("revoked", &Failure::from_error(&e))),
                 }
             }
         }

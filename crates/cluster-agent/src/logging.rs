@@ -14,6 +14,8 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
 use crate::Failure;
+use crate::cli::variable;
+use crate::plain::plain;
 
 /// Lines that may wait for a slow reader; further ones are lost.
 const LINES_MAX: usize = 1_024;
@@ -63,7 +65,7 @@ static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 /// Starts logging. `CLUSTER_LOG` sets the levels, as in `CLUSTER_LOG=debug`, and `CLUSTER_LOG_FORMAT=json` writes each
 /// line as an object. If the thread cannot be started, nothing is logged.
 pub(crate) fn start() -> Result<(), Failure> {
-    let variable = |name| std::env::var(name).unwrap_or_default();
+    let variable = |name: &str| variable(name.as_ref()).unwrap_or_default().to_string_lossy().into_owned();
     let filter = filter(&variable("CLUSTER_LOG"))?;
     let as_json = match variable("CLUSTER_LOG_FORMAT").as_str() {
         "" | "text" => false,
@@ -83,8 +85,11 @@ pub(crate) fn start() -> Result<(), Failure> {
     if thread.is_ok() {
         // Set only here, once.
         let _ = WRITER.set(jobs.clone());
-        let lines = tracing_subscriber::fmt::layer().with_writer(Lines(jobs)).with_ansi(false);
-        let lines = if as_json { lines.json().flatten_event(true).boxed() } else { lines.boxed() };
+        let lines = tracing_subscriber::fmt::layer().with_ansi(false);
+        let lines = match as_json {
+            true => lines.with_writer(Lines(jobs)).json().flatten_event(true).boxed(),
+            false => lines.with_writer(move || OneLine(Lines(jobs.clone()))).boxed(),
+        };
         let (filter, handle) = reload::Layer::new(filter);
         tracing_subscriber::registry().with(filter).with(lines).init();
         // As above.
@@ -151,6 +156,20 @@ impl Write for Lines {
             LOST.fetch_add(1, Ordering::Relaxed);
         }
         Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Keeps an event on one line, whatever a path or another node's text in it holds.
+struct OneLine(Lines);
+
+impl Write for OneLine {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let line = plain(&String::from_utf8_lossy(event.strip_suffix(b"\n").unwrap_or(event))) + "\n";
+        self.0.write(line.as_bytes()).map(|_all| event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

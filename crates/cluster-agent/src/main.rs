@@ -14,6 +14,7 @@ mod doctor;
 mod echo;
 mod events;
 mod keys;
+mod list;
 mod logging;
 #[cfg_attr(not(unix), path = "notify/elsewhere.rs")]
 mod notify;
@@ -41,7 +42,7 @@ pub(crate) struct Failure {
 impl Failure {
     /// The command failed.
     pub(crate) fn new(message: impl fmt::Display) -> Self {
-        Self { message: message.to_string(), usage: false }
+        Self { message: plain::shown(&message.to_string()), usage: false }
     }
 
     /// An error and all of its sources, in one line.
@@ -49,10 +50,13 @@ impl Failure {
         let mut message = error.to_string();
         let mut cause = error.source();
         while let Some(error) = cause {
-            message = format!("{message}: {error}");
+            // Some errors say their cause themselves.
+            if !message.contains(&error.to_string()) {
+                message = format!("{message}: {error}");
+            }
             cause = error.source();
         }
-        Self::new(message)
+        Self::new(plain::plain(&message))
     }
 
     /// The command was not understood.
@@ -67,7 +71,7 @@ impl Failure {
 
     /// The settings file, or an option that overrides it, has an invalid value.
     pub(crate) fn in_file(key: &str, problem: &dyn fmt::Display) -> Self {
-        Self::usage(format!("the --config file's {key}: {problem}"))
+        Self::usage(format!("the --config file's {key}: {}", plain::plain(&problem.to_string())))
     }
 }
 

@@ -10,6 +10,8 @@ use cluster_manager::{NodeId, Pki, PkiError};
 use crate::Failure;
 use crate::cli::{PkiCommand, Subject};
 use crate::keys::KeyArgs;
+use crate::list::List;
+use crate::plain::{plain, plain_lines};
 
 pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
@@ -28,6 +30,7 @@ pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
         }
         PkiCommand::Csr { dir, whom, cluster, identity } => {
             let is_named = cluster.is_some();
+            let identity = vec![List(identity)];
             let (identity, client_identity) =
                 if whom.client.is_some() { (Vec::new(), identity) } else { (identity, Vec::new()) };
             let naming = KeyArgs { cluster, identity, client_identity, ..KeyArgs::default() }.naming()?;
@@ -71,13 +74,13 @@ pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
             })
         }
     };
-    say(&done.map_err(|e| Failure::from_error(&e))?);
+    say(&plain(&done.map_err(|e| Failure::from_error(&e))?));
     Ok(())
 }
 
 /// Warnings go to standard error, because programs may read standard output.
 fn warn(line: &str) {
-    let _ = writeln!(std::io::stderr(), "warning: {line}");
+    let _ = writeln!(std::io::stderr(), "warning: {}", plain(line));
 }
 
 /// A closed standard output is no reason to fail: the files exist already.
@@ -94,12 +97,20 @@ fn show(path: &Path, json: bool, now: u64) -> Result<(), Failure> {
     if json {
         say(&serde_json::to_string_pretty(&reports).map_err(Failure::new)?);
     } else {
-        reports.iter().for_each(|report| say(&report.to_string()));
+        reports.iter().for_each(|report| say(&plain_lines(&with_plain_fields(report).to_string())));
     }
     match reports.iter().filter(|report| report.problem.is_some()).count() {
         0 => Ok(()),
         wrong => Err(Failure::new(format!("{wrong} of {} certificates cannot be used", reports.len()))),
     }
+}
+
+/// Anyone can write a line break into a certificate or the name of a file.
+fn with_plain_fields(report: &CertificateReport) -> CertificateReport {
+    let mut report = report.clone();
+    report.file = plain(&report.file.to_string_lossy()).into();
+    report.names.iter_mut().chain(&mut report.problem).chain([&mut report.issuer]).for_each(|text| *text = plain(text));
+    report
 }
 
 impl Subject {
@@ -115,7 +126,8 @@ pub(crate) fn advice(error: &PkiError, name: Option<&NodeId>) -> Failure {
         return Failure::from_error(error);
     };
     let has_authority = dir.join("ca.crt").exists();
-    let (dir, name) = (dir.display(), name.map_or("NAME", NodeId::as_str));
+    let (dir, name) = (plain(&dir.to_string_lossy()), name.map_or("NAME", NodeId::as_str));
+    let error = Failure::from_error(error);
     if has_authority {
         return Failure::new(format!(
             "{error}\non the machine that has ca.key, issue a certificate for this node:\n  cluster pki issue DIR --name {name}\n\

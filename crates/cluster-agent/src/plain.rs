@@ -3,6 +3,8 @@
 
 use std::fmt::Write;
 
+use cluster_manager::pool::input::cut;
+
 /// Escapes every control character.
 pub(crate) fn plain(text: &str) -> String {
     escaped(text, |_| false)
@@ -11,6 +13,21 @@ pub(crate) fn plain(text: &str) -> String {
 /// Like [`plain`], but keeps line breaks.
 pub(crate) fn plain_lines(text: &str) -> String {
     escaped(text, |c| c == '\n')
+}
+
+/// The most characters in an error.
+const ERROR_LEN_MAX: usize = 4_000;
+
+/// What is shown of an error. It may quote a value, and a key may have been given in place of the name of its file.
+pub(crate) fn shown(error: &str) -> String {
+    let shown = match error.find("PRIVATE KEY-----") {
+        Some(label) => {
+            let before = &error[..error[..label].rfind("-----BEGIN").unwrap_or(label)];
+            format!("{before}… (a private key, which is not shown: give the path of its file)")
+        }
+        None => cut(error, ERROR_LEN_MAX),
+    };
+    plain_lines(&shown)
 }
 
 fn escaped(text: &str, keep: impl Fn(char) -> bool) -> String {

@@ -1,8 +1,11 @@
 //! Reloads keys, certificates and revocations at once instead of at the next regular check: on SIGHUP, and for `cluster
 //! reload`. Existing links stay open unless the peer has been revoked.
 
+use std::collections::BTreeSet;
+
 use cluster_manager::Cluster;
 use cluster_manager::pool::identity::RenewalError;
+use serde::{Deserialize, Serialize};
 
 use crate::notify;
 use crate::signals::HangUp;
@@ -16,15 +19,49 @@ pub(crate) async fn on(mut hang_up: HangUp, cluster: &Cluster) {
     }
 }
 
-/// Reloads, and returns whether anything has changed.
-pub(crate) async fn now(cluster: &Cluster) -> Result<bool, RenewalError> {
+/// The result of a reload.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Reloaded {
+    /// Whether anything has changed.
+    pub(crate) new: bool,
+    /// All that is revoked now, and what of that was not before.
+    revoked: Vec<String>,
+    newly_revoked: Vec<String>,
+}
+
+impl Reloaded {
+    /// Says whom the agent refuses. The whole list is there too, because a regular check may have come first.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
+        summary("newly revoked", &self.newly_revoked).into_iter().chain(summary("revoked", &self.revoked))
+    }
+}
+
+/// The first entries of a list, and the number of the others.
+pub(crate) fn summary(title: &str, entries: &[String]) -> Option<String> {
+    const SHOWN: usize = 20;
+    let (first, others) = entries.split_at(entries.len().min(SHOWN));
+    let others = if others.is_empty() { String::new() } else { format!(" and {} others", others.len()) };
+    (!first.is_empty()).then(|| format!("{title}: {}{others}", first.join(", ")))
+}
+
+/// Reloads, and logs the result.
+pub(crate) async fn now(cluster: &Cluster) -> Result<Reloaded, RenewalError> {
     notify::reloading();
-    let renewed = cluster.renew_now().await;
-    match &renewed {
-        Ok(true) => tracing::info!("key and certificate were reloaded: the changes are in effect"),
-        Ok(false) => tracing::info!("key and certificate were reloaded: no changes"),
+    let before = BTreeSet::from_iter(cluster.revocations().in_words());
+    let reloaded = cluster.renew_now().await.map(|new| {
+        let revoked = cluster.revocations().in_words();
+        let newly_revoked = revoked.iter().filter(|entry| !before.contains(*entry)).cloned().collect();
+        Reloaded { new, revoked, newly_revoked }
+    });
+    match &reloaded {
+        Ok(reloaded) => {
+            let what = if reloaded.new { "the changes are in effect" } else { "no changes" };
+            let whom: String = reloaded.lines().map(|line| format!("; {line}")).collect();
+            tracing::info!("key and certificate were reloaded: {what}{whom}");
+        }
         Err(error) => tracing::error!("{error}"),
     }
     notify::ready();
-    renewed
+    reloaded
 }

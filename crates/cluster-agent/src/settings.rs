@@ -1,7 +1,10 @@
 //! The agent's settings: flags override the environment, which overrides the file; the result is checked once.
 
+mod check;
+mod file;
+
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use cluster_manager::config::file::{LinkSettings, MembershipSettings, PeerSettings, PoolSettings, Tuning};
 use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Readiness};
@@ -11,6 +14,9 @@ use crate::Failure;
 use crate::cli::{AdminAt, AgentArgs, EventFormat, Role};
 use crate::discover::Discover;
 use crate::keys::{KeyArgs, Keys};
+use crate::list::{self, List};
+pub(crate) use check::check;
+use file::read;
 
 /// All settings of an agent, checked.
 #[derive(Debug)]
@@ -44,27 +50,27 @@ struct File {
     expect: Option<usize>,
     readiness: Option<Readiness>,
     #[serde(default)]
-    join: Vec<JoinSeed>,
+    join: List<JoinSeed>,
     #[serde(default)]
-    discover: Vec<Discover>,
+    discover: List<Discover>,
     pki: Option<PathBuf>,
     cert: Option<PathBuf>,
     key: Option<PathBuf>,
     ca: Option<PathBuf>,
     #[serde(default)]
-    crl: Vec<PathBuf>,
+    crl: List<PathBuf>,
     revoked: Option<PathBuf>,
     cluster: Option<String>,
     #[serde(default)]
-    identity: Vec<String>,
+    identity: List<String>,
     #[serde(default, alias = "client-identity")]
-    client_identity: Vec<String>,
-    /// One place, or several, separated by commas.
-    admin: Option<String>,
+    client_identity: List<String>,
+    #[serde(default)]
+    admin: List<String>,
     #[serde(rename = "admin-role", alias = "admin_role")]
     admin_role: Option<Role>,
     #[serde(default)]
-    operator: Vec<String>,
+    operator: List<String>,
     metrics: Option<SocketAddr>,
     profile: Option<String>,
     zone: Option<String>,
@@ -94,6 +100,7 @@ impl Settings {
 
     fn merge(args: AgentArgs, file: File) -> Result<Self, Failure> {
         let File { pki, cert, key, ca, crl, revoked, cluster, identity, client_identity, .. } = file;
+        let (crl, identity, client_identity) = (vec![crl], vec![identity], vec![client_identity]);
         let filed = KeyArgs { pki, cert, key, ca, crl, revoked, cluster, identity, client_identity };
         let tuning = Tuning { membership: file.membership, links: file.links, pool: file.pool, peers: file.peers };
         let parsed = |what: &str, text: Option<String>| match text {
@@ -104,10 +111,9 @@ impl Settings {
         let file_profile: Option<Profile> =
             file.profile.map(|text| text.parse().map_err(|e| Failure::in_file("profile", &e))).transpose()?;
         let file_events = file.events.map(|text| event_format(&text)).transpose()?;
-        let places: Result<Vec<AdminAt>, String> =
-            file.admin.iter().flat_map(|all| all.split(',')).map(str::parse).collect();
+        let places: Result<Vec<AdminAt>, String> = file.admin.0.iter().map(|place| place.parse()).collect();
         let places = places.map_err(|e| Failure::in_file("admin", &e))?;
-        let operators: Result<Vec<NodeId>, _> = file.operator.iter().map(|name| name.parse()).collect();
+        let operators: Result<Vec<NodeId>, _> = file.operator.0.iter().map(|name| name.parse()).collect();
         let operators = operators.map_err(|e| Failure::in_file("operator", &e))?;
         let mut metadata: Vec<(String, String)> = file.meta.into_iter().collect();
         metadata.extend(args.meta.into_iter().flat_map(|pairs| pairs.0));
@@ -134,80 +140,17 @@ impl Settings {
         Ok(Self {
             name,
             config,
-            join: if args.join.is_empty() { file.join } else { args.join },
-            discover: if args.discover.is_empty() { file.discover } else { args.discover },
+            join: if args.join.is_empty() { file.join.0 } else { list::all(args.join) },
+            discover: if args.discover.is_empty() { file.discover.0 } else { list::all(args.discover) },
             keys: keys.keys(secret)?,
-            admin: if args.admin.is_empty() { places } else { args.admin },
+            admin: if args.admin.is_empty() { places } else { list::all(args.admin) },
             admin_role: args.admin_role.or(file.admin_role).unwrap_or_default(),
-            operators: if args.operator.is_empty() { operators } else { args.operator },
+            operators: if args.operator.is_empty() { operators } else { list::all(args.operator) },
             metrics: args.metrics.or(file.metrics),
             state,
             events: args.events.or(file_events).unwrap_or_default(),
         })
     }
-}
-
-/// Reads and checks a file as an agent would, and returns a summary in one line. Settings that can also come from flags
-/// may be missing.
-pub(crate) fn check(path: &Path) -> Result<String, Failure> {
-    let file = read(path)?;
-    let unsaid = |key: &str| format!("no {key}");
-    let has_no_keys = file.pki.is_none() && file.cert.is_none() && file.key.is_none() && file.ca.is_none();
-    let missing: Vec<String> =
-        [("name", file.name.is_none() && file.cert.is_none()), ("bind", file.bind.is_none()), ("pki", has_no_keys)]
-            .into_iter()
-            .filter(|(_, missing)| *missing)
-            .map(|(key, _)| unsaid(key))
-            .collect();
-    // Placeholders for the values that the command line will provide.
-    let args = AgentArgs {
-        name: (file.name.is_none() && file.cert.is_none()).then(|| "unnamed".parse().ok()).flatten(),
-        bind: file.bind.is_none().then(|| SocketAddr::from(([127, 0, 0, 1], 0))),
-        keys: KeyArgs { pki: has_no_keys.then(PathBuf::new), ..KeyArgs::default() },
-        ..AgentArgs::default()
-    };
-    let settings = Settings::merge(args, file)?;
-    check_places(&settings, &missing)?;
-    let mut words = vec![format!("pauses of {:?} are tolerated", settings.config.swim.budget.pause())];
-    words.push(format!("a silent member is declared failed after {:?}", settings.config.swim.budget.total()));
-    words.extend(missing.into_iter().map(|missing| format!("{missing} in the file, so a flag must provide it")));
-    Ok(words.join("; "))
-}
-
-/// Checks what otherwise only a start would reveal: an address that others cannot dial, missing keys, a directory that
-/// does not exist.
-fn check_places(settings: &Settings, missing: &[String]) -> Result<(), Failure> {
-    let config = &settings.config;
-    match config.advertise {
-        None if config.bind.ip().is_unspecified() => {
-            return Err(Failure::in_file(
-                "bind",
-                &format!("{} cannot be dialled by others: set advertise to a reachable address", config.bind),
-            ));
-        }
-        Some(addr) if addr.ip().is_unspecified() || addr.port() == 0 => {
-            return Err(Failure::in_file("advertise", &format!("{addr} cannot be dialled")));
-        }
-        _ => {}
-    }
-    // Uses any port: whether the configured one is free matters only when the agent starts.
-    if let Err(error) = std::net::UdpSocket::bind((config.bind.ip(), 0)) {
-        return Err(Failure::in_file("bind", &format!("this machine has no address {}: {error}", config.bind.ip())));
-    }
-    if let Some(addr) = config.advertise_also.filter(|addr| addr.ip().is_unspecified() || addr.port() == 0) {
-        return Err(Failure::in_file("advertise-also", &format!("{addr} cannot be dialled")));
-    }
-    let says = |key: &str| !missing.iter().any(|unsaid| unsaid.ends_with(key));
-    if says("pki") {
-        settings.keys.check(settings.name.as_ref().filter(|_| says("name")))?;
-    }
-    if let Some(dir) =
-        settings.state.as_ref().and_then(|state| state.parent()).filter(|dir| !dir.as_os_str().is_empty())
-        && !dir.is_dir()
-    {
-        return Err(Failure::in_file("state", &format!("there is no directory {}", dir.display())));
-    }
-    Ok(())
 }
 
 fn event_format(text: &str) -> Result<EventFormat, Failure> {
@@ -217,12 +160,6 @@ fn event_format(text: &str) -> Result<EventFormat, Failure> {
         "none" => Ok(EventFormat::None),
         other => Err(Failure::in_file("events", &format!("{other:?} is not a format: use json, text or none"))),
     }
-}
-
-fn read(path: &Path) -> Result<File, Failure> {
-    let text = std::fs::read_to_string(path)
-        .map_err(|e| Failure::usage(format!("the --config file {} cannot be read: {e}", path.display())))?;
-    toml::from_str(&text).map_err(|e| Failure::usage(format!("the --config file {}: {e}", path.display())))
 }
 
 #[cfg(test)]

@@ -3,19 +3,19 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use cluster_manager::{
     Cluster, ExplainError, Fate, Health, MemberInfo, Message, MessageError, NodeId, Outcome, Priority,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Admin, Leave, Shared, explained, process};
+use super::{Admin, Leave, Shared, Visitor, explained, process};
 use crate::doctor::{self, Examination};
 use crate::echo::Echo;
 use crate::spans::{micros, millis};
@@ -94,25 +94,30 @@ pub(super) async fn leave(State(shared): State<Shared>, payload: Bytes) -> Answe
 }
 
 /// 200 while the process works at all.
-pub(super) async fn healthz(State(cluster): State<Cluster>) -> Response {
+pub(super) async fn healthz(State(cluster): State<Cluster>, visitor: Option<Extension<Visitor>>) -> Response {
     let health = cluster.health().await;
-    health_response(&cluster, health.is_live(), &health)
+    health_response(&cluster, health.is_live(), &health, visitor.is_some())
 }
 
 /// 200 while the node takes part in its cluster.
-pub(super) async fn readyz(State(cluster): State<Cluster>) -> Response {
+pub(super) async fn readyz(State(cluster): State<Cluster>, visitor: Option<Extension<Visitor>>) -> Response {
     let health = cluster.health().await;
-    health_response(&cluster, health.is_ready(), &health)
+    health_response(&cluster, health.is_ready(), &health, visitor.is_some())
 }
 
-fn health_response(cluster: &Cluster, healthy: bool, health: &Health) -> Response {
+/// Problems name files, addresses and other members, so a stranger learns only that there are some.
+fn health_response(cluster: &Cluster, healthy: bool, health: &Health, is_known: bool) -> Response {
+    let mut problems = health.problems();
+    if !is_known {
+        problems.fill("not shown at this address: run `cluster health`".to_owned());
+    }
     let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let answer = json!({
         "node": cluster.node().as_str(),
         "cluster": cluster.cluster_name().as_str(),
         "live": health.is_live(),
         "ready": health.is_ready(),
-        "problems": health.problems(),
+        "problems": problems,
         "isolated": health.isolated,
         "view": cluster.view().id.to_string(),
         "others": health.live_others,

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::answers::{Answer, Refused, wrong};
 use super::{Shared, answers};
+use crate::plain::plain;
 use crate::{logging, reload};
 
 /// The body of a request. If it is invalid, the error shows what to send.
@@ -114,9 +115,6 @@ pub(super) async fn log(levels: Result<Json<Levels>, JsonRejection>) -> Answer<J
 }
 
 /// Does the same as SIGHUP.
-pub(super) async fn reload(State(shared): State<Shared>) -> Answer<Json<Value>> {
-    match reload::now(&shared.cluster).await {
-        Ok(is_new) => Ok(Json(json!({ "new": is_new }))),
-        Err(error) => Err(Refused::new(StatusCode::CONFLICT, error)),
-    }
+pub(super) async fn reload(State(shared): State<Shared>) -> Answer<Json<reload::Reloaded>> {
+    reload::now(&shared.cluster).await.map(Json).map_err(|e| Refused::new(StatusCode::CONFLICT, plain(&e.to_string())))
 }

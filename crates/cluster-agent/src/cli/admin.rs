@@ -10,6 +10,8 @@ use cluster_manager::NodeId;
 use serde::Deserialize;
 
 use crate::keys::KeyArgs;
+use crate::list::List;
+use crate::plain::plain;
 
 /// A place on this machine where an agent answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,10 +26,16 @@ impl FromStr for AdminAt {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if text.contains('/') {
-            return Ok(Self::Socket(text.into()));
+        match text.split_once("://") {
+            // As the address of the status page is written.
+            Some(("http", place)) => loopback(place.trim_end_matches('/')).map(Self::Loopback),
+            Some(("unix", path)) => Ok(Self::Socket(path.into())),
+            Some(_) => Err(format!(
+                "{text:?} has a scheme that an agent does not speak: give IP:PORT, or the path of a socket"
+            )),
+            None if text.contains('/') => Ok(Self::Socket(text.into())),
+            None => loopback(text).map(Self::Loopback),
         }
-        loopback(text).map(Self::Loopback)
     }
 }
 
@@ -50,7 +58,7 @@ impl fmt::Display for AdminAt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Loopback(addr) => addr.fmt(f),
-            Self::Socket(path) => path.display().fmt(f),
+            Self::Socket(path) => plain(&path.to_string_lossy()).fmt(f),
         }
     }
 }
@@ -70,14 +78,8 @@ pub(crate) enum Role {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AdminArgs {
     /// The agent's admin address or socket on this machine
-    #[arg(
-        long,
-        env = "CLUSTER_ADMIN",
-        value_name = "IP:PORT|PATH",
-        value_delimiter = ',',
-        required_unless_present = "remote"
-    )]
-    pub(crate) admin: Vec<AdminAt>,
+    #[arg(long, env = "CLUSTER_ADMIN", value_name = "IP:PORT|PATH", required_unless_present = "remote")]
+    pub(crate) admin: Vec<List<AdminAt>>,
     /// Ask any member at its address instead, over a link and with a client's certificate (--as or --cert)
     #[arg(long, env = "CLUSTER_REMOTE", value_name = "HOST:PORT")]
     pub(crate) remote: Option<String>,
@@ -98,6 +100,10 @@ mod tests {
         assert_eq!(parse("127.0.0.1:80"), Ok(AdminAt::Loopback("127.0.0.1:80".parse().unwrap())));
         assert_eq!(parse("localhost:80"), parse("127.0.0.1:80"));
         assert_eq!(parse("./admin"), Ok(AdminAt::Socket("./admin".into())));
+        assert_eq!(parse("http://127.0.0.1:80/"), parse("127.0.0.1:80"));
+        assert_eq!(parse("unix:///run/admin"), parse("/run/admin"));
+        assert!(parse("http://10.0.0.1:80/").unwrap_err().contains("is not a loopback address"));
+        assert!(parse("https://127.0.0.1:80").unwrap_err().contains("has a scheme"));
         for wrong in ["10.0.0.1:80", "admin", "host:80", "localhost", ""] {
             assert!(parse(wrong).is_err(), "{wrong:?}");
         }

@@ -7,7 +7,7 @@ use clap::Args;
 use cluster_manager::{JoinSeed, NodeId};
 
 use super::admin::{AdminArgs, loopback};
-use super::key_value;
+use crate::list::key_value;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct JoinArgs {

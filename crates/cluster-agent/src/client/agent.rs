@@ -12,6 +12,7 @@ use crate::Failure;
 use crate::admin::{ADMIN, Socket, Stream};
 use crate::cli::{AdminArgs, AdminAt};
 use crate::keys::Keys;
+use crate::list;
 
 /// How long a member may take to accept a client.
 const CONNECT: Duration = Duration::from_secs(5);
@@ -42,7 +43,8 @@ impl Agent {
             return Self::remote(host, args).await;
         }
         let is_socket = |at: &&AdminAt| matches!(at, AdminAt::Socket(_));
-        let at = args.admin.iter().find(is_socket).or_else(|| args.admin.first());
+        let places = list::all(args.admin);
+        let at = places.iter().find(is_socket).or_else(|| places.first());
         let at = at.ok_or_else(|| Failure::missing("admin"))?;
         let way = match at.clone() {
             AdminAt::Loopback(addr) => Way::Address(addr),

@@ -9,14 +9,16 @@ use axum::routing::get;
 use super::ask::AdminRequest;
 use super::{Agent, print};
 use crate::Failure;
-use crate::admin::{Admin, Listening};
+use crate::admin::{Admin, FOR_READERS, Listening};
 use crate::cli::PageArgs;
 
 pub(crate) async fn page(agent: &Agent, args: PageArgs) -> Result<(), Failure> {
     // Fails early if the agent cannot be reached.
     AdminRequest::get("/healthz").of(agent).await?;
-    let pass_on = get(pass_on).fallback(|| async { StatusCode::METHOD_NOT_ALLOWED });
-    let router = Router::new().fallback_service(pass_on.with_state(agent.clone()));
+    // Every user of this machine can ask here, whatever this command may do at the agent.
+    let router = FOR_READERS.into_iter().fold(Router::new(), |router, path| router.route(path, get(pass_on)));
+    let refuse = get(|| async { (StatusCode::FORBIDDEN, "this address shows only what every reader may see\n") });
+    let router = router.fallback_service(refuse).with_state(agent.clone());
     let server = Admin::start_page(Listening::at("page's", args.at).await?, router)?;
     print(&format!("the page of {} is at http://{}/ until Ctrl-C\n", agent.at(), server.place()))?;
     let asked = tokio::signal::ctrl_c().await;

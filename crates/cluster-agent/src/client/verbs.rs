@@ -8,7 +8,8 @@ use super::ask::{AdminRequest, Answer};
 use super::{Agent, DOCTOR_TIMEOUT, parsed, print};
 use crate::Failure;
 use crate::cli::{BroadcastArgs, DebugArgs, ForgetArgs, JoinArgs, LogArgs, MetaArgs};
-use crate::plain::plain_lines;
+use crate::plain::plain;
+use crate::reload::Reloaded;
 
 /// How long a join takes if no seed answers, including name resolution.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,8 +34,8 @@ pub(crate) async fn meta(agent: &Agent, args: MetaArgs) -> Result<(), Failure> {
     let body = AdminRequest::post("/meta", Some(json!({ "meta": changes }))).of(agent).await?.success()?;
     let all: serde_json::Map<String, Value> = parsed(&body)?;
     let lines: String =
-        all.iter().map(|(key, value)| format!("{key}={}\n", value.as_str().unwrap_or_default())).collect();
-    print(&plain_lines(&lines))
+        all.iter().map(|(key, value)| plain(&format!("{key}={}", value.as_str().unwrap_or_default())) + "\n").collect();
+    print(&lines)
 }
 
 pub(crate) async fn broadcast(agent: &Agent, args: BroadcastArgs) -> Result<(), Failure> {
@@ -50,8 +51,9 @@ pub(crate) async fn log(agent: &Agent, args: LogArgs) -> Result<(), Failure> {
 }
 
 pub(crate) async fn reload(agent: &Agent) -> Result<(), Failure> {
-    let response: Value = parsed(&AdminRequest::post("/reload", None).of(agent).await?.success()?)?;
-    print(if response["new"] == true { "reloaded: the changes are in effect\n" } else { "reloaded: no changes\n" })
+    let reloaded: Reloaded = parsed(&AdminRequest::post("/reload", None).of(agent).await?.success()?)?;
+    print(if reloaded.new { "reloaded: the changes are in effect\n" } else { "reloaded: no changes\n" })?;
+    reloaded.lines().try_for_each(|line| print(&(plain(&line) + "\n")))
 }
 
 /// The routes that a debug bundle saves, and their files. The doctor comes last, because it causes events itself.

@@ -7,6 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Answer, Examinee, Silence, States};
+use crate::plain::plain;
 use crate::spans::in_words;
 
 /// Clocks may differ by this much without harm.
@@ -36,8 +37,8 @@ pub(crate) struct Finding {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let level = if self.level == Level::Problem { "PROBLEM" } else { "note   " };
-        write!(f, "{level}  {}: {}", some(&self.nodes), self.what)?;
-        if self.remedy.is_empty() { Ok(()) } else { write!(f, "\n         {}", self.remedy) }
+        write!(f, "{level}  {}: {}", plain(&some(&self.nodes)), plain(&self.what))?;
+        if self.remedy.is_empty() { Ok(()) } else { write!(f, "\n         {}", plain(&self.remedy)) }
     }
 }
 

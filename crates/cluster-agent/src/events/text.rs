@@ -8,7 +8,7 @@ use crate::plain::plain;
 pub(super) fn line(say: &Record<'_>) -> String {
     match say {
         Record::Ready(ready) => {
-            let admin = ready.admin.iter().map(|place| format!(", admin on {place}")).collect::<String>();
+            let admin = ready.admin.iter().map(|place| format!(", admin on {}", plain(place))).collect::<String>();
             format!("{} listens on {}{admin}", ready.node, ready.bind)
         }
         Record::Event { event, .. } => event_line(event),

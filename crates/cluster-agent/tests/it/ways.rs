@@ -99,6 +99,14 @@ fn the_page_of_an_agent_comes_to_this_machine() {
     let page = ask(&format!("GET / HTTP/1.1\r\nHost: {place}\r\n\r\n"));
     assert!(page.starts_with("HTTP/1.1 200") && page.contains("</html>"), "{page}");
     assert!(ask(&format!("GET /members HTTP/1.1\r\nHost: {place}\r\n\r\n")).contains("\"alive\""));
+    // Every user of the machine can ask here, so the operator's certificate opens nothing more.
+    for route in ["/debug/log", "/debug/settings", "/doctor/pairs", "/explain/../debug/log", "/debug/log?/members"] {
+        let answer = ask(&format!("GET {route} HTTP/1.1\r\nHost: {place}\r\n\r\n"));
+        assert!(answer.starts_with("HTTP/1.1 403"), "{route}: {answer}");
+    }
+    for route in ["/doctor", "/healthz", &format!("/explain/{}", agent.name)] {
+        assert!(ask(&format!("GET {route} HTTP/1.1\r\nHost: {place}\r\n\r\n")).starts_with("HTTP/1.1 200"), "{route}");
+    }
     // The page is read-only for the browser, whatever the certificate permits.
     let post = format!("POST /leave HTTP/1.1\r\nHost: {place}\r\nContent-Length: 0\r\n\r\n");
     assert!(ask(&post).starts_with("HTTP/1.1 405"), "{}", ask(&post));

@@ -1,0 +1,67 @@
+//! Variables as they arrive from env files: empty, with a carriage return, in quotes, with a comment after them.
+
+use std::ffi::{OsStr, OsString};
+use std::io::Write;
+
+use cluster_manager::pool::input::may_hold_key;
+
+use crate::list::bare;
+
+/// The value of a variable as it was meant. One that is set but empty, as Helm and Compose leave them, is not set.
+pub(crate) fn variable(name: &OsStr) -> Option<OsString> {
+    // A byte order mark, or a space before the `=`, becomes part of the name.
+    let misnamed = || std::env::vars_os().find(|(other, _)| other.to_str().map(bare) == name.to_str());
+    let value = std::env::var_os(name).or_else(|| misnamed().map(|(_, value)| value))?;
+    let meant = value.to_str().map_or_else(|| value.clone(), |text| bare(text).into());
+    Some(meant).filter(|meant| !meant.is_empty())
+}
+
+/// Prepares a command and its arguments for the variables of this process.
+pub(super) fn applied(command: clap::Command) -> (clap::Command, Vec<OsString>) {
+    let mut args: Vec<OsString> = std::env::args_os().collect();
+    let command = without_overruled(command, &args);
+    // clap takes a variable as it is, so one that needs cleaning is passed as its flag.
+    let flags = args.get(1).and_then(|name| command.find_subcommand(name)).map(|asked| flags_for(asked, &args));
+    for flag in flags.into_iter().flatten() {
+        args.insert(2, flag);
+    }
+    (command, args)
+}
+
+fn is_given(args: &[OsString], flags: &[&str]) -> bool {
+    let is_one =
+        |arg: &str| arg.split('=').next().and_then(|arg| arg.strip_prefix("--")).is_some_and(|f| flags.contains(&f));
+    args.iter().any(|arg| is_one(&arg.to_string_lossy()))
+}
+
+/// A flag also overrides variables that say the same in another way: which agent to ask, and with whose keys.
+fn without_overruled(command: clap::Command, args: &[OsString]) -> clap::Command {
+    let command = command.mut_args(|arg| {
+        let is_overruled = match arg.get_id().as_str() {
+            "remote" => is_given(args, &["admin"]),
+            "cert" | "key" | "ca" => is_given(args, &["pki"]),
+            "pki" => is_given(args, &["cert", "key", "ca"]),
+            _ => false,
+        };
+        match arg.get_env().and_then(variable).filter(|_| !is_overruled) {
+            // The help shows the values of variables.
+            Some(value) => arg.hide_env_values(may_hold_key(&value.to_string_lossy())),
+            None => arg.env(None),
+        }
+    });
+    command.mut_subcommands(|command| without_overruled(command, args))
+}
+
+fn flags_for(command: &clap::Command, args: &[OsString]) -> Vec<OsString> {
+    let flag = |arg: &clap::Arg| {
+        let (name, long) = (arg.get_env()?, arg.get_long().filter(|long| !is_given(args, &[long]))?);
+        let meant = variable(name)?.into_string().ok()?;
+        if meant.contains(" #") || meant.contains("\t#") {
+            let words = "is part of the value: if it begins a comment, put that on a line of its own";
+            // Nobody can be told that standard error is closed.
+            let _ = writeln!(std::io::stderr(), "warning: the `#` in {} {words}", name.display());
+        }
+        std::env::var_os(name).is_none_or(|raw| raw != *meant).then(|| format!("--{long}={meant}").into())
+    };
+    command.get_arguments().filter_map(flag).collect()
+}
