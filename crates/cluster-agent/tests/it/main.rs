@@ -24,6 +24,8 @@ mod output;
 mod page;
 #[cfg(target_os = "linux")]
 mod released;
+mod saved;
+mod secrets;
 mod sidecar;
 #[cfg(target_os = "linux")]
 mod soak;
