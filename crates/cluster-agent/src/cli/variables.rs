@@ -43,10 +43,12 @@ fn without_overruled(command: clap::Command, args: &[OsString]) -> clap::Command
             "pki" => is_given(args, &["cert", "key", "ca"]),
             _ => false,
         };
-        match arg.get_env().and_then(variable).filter(|_| !is_overruled) {
+        let is_set = arg.get_env().and_then(std::env::var_os).is_some();
+        match arg.get_env().and_then(variable) {
             // The help shows the values of variables.
-            Some(value) => arg.hide_env_values(may_hold_key(&value.to_string_lossy())),
-            None => arg.env(None),
+            Some(value) if !is_overruled => arg.hide_env_values(may_hold_key(&value.to_string_lossy())),
+            None if !is_set => arg,
+            _ => arg.env(None),
         }
     });
     command.mut_subcommands(|command| without_overruled(command, args))
