@@ -11,6 +11,7 @@ pub mod health;
 pub mod plan;
 #[cfg_attr(not(feature = "planted"), doc(hidden))]
 pub mod planted;
+mod proof;
 pub mod registry;
 pub mod seal;
 #[doc(hidden)]

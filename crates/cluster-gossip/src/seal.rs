@@ -11,7 +11,7 @@ use std::fmt;
 
 use cluster_types::{Claim, NodeId, State};
 
-pub use crate::wire::proof::{CERTIFICATE_LEN_MAX, CertificateTag, PROOF_LEN_MAX, Proof};
+pub use crate::proof::{CERTIFICATE_LEN_MAX, CertificateTag, PROOF_LEN_MAX, Proof};
 use crate::wire::{Vote, bytes_of};
 
 /// The result of checking a proof.

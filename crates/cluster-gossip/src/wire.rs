@@ -10,7 +10,6 @@
 
 pub mod datagram;
 pub mod exchange;
-pub(crate) mod proof;
 mod update;
 
 pub use datagram::{Datagram, DatagramKind, DatagramWriter};

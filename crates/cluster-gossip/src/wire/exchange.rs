@@ -8,9 +8,9 @@ use cluster_types::limits::MEMBERS_MAX;
 use cluster_types::{Metadata, NodeId};
 use serde::Deserialize;
 
-use super::proof::{CERTIFICATE_LEN_MAX, CertificateTag};
 use super::update::Update;
 use super::{Read, WireError, body, body_and_rest, bytes_of, put, put_sized};
+use crate::proof::{CERTIFICATE_LEN_MAX, CertificateTag};
 
 /// Metadata of up to this many bytes is included in lists of members. Longer metadata is fetched separately.
 pub const INLINE_METADATA_MAX: usize = 512;

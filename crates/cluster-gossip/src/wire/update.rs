@@ -9,8 +9,8 @@ use std::time::Duration;
 use cluster_types::{Claim, Facts, Incarnation, Life, NodeId, State};
 use serde::{Deserialize, Serialize};
 
-use super::proof::Proof;
 use super::{WireError, body, in_one_piece, put, put_sized};
+use crate::proof::Proof;
 
 /// One member's accusation of another. Durations are relative to the moment of signing or of sending, so that no two
 /// clocks are compared.
