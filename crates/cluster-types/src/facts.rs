@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::blame::{Blame, Blamed};
-use crate::feature::Features;
+use crate::feature::{Feature, Features};
 use crate::limits::FACTS_LEN_MAX;
 
 /// Why bytes are not valid facts.
@@ -112,6 +112,12 @@ impl Facts {
     pub fn back_within(&self, span: Duration) -> Self {
         let seconds = u32::try_from(span.as_millis().div_ceil(1_000)).unwrap_or(u32::MAX).max(1);
         self.changed(|stated| stated.back_within_s = seconds)
+    }
+
+    /// The same facts, for a node that also supports this feature.
+    #[must_use]
+    pub fn with_feature(&self, feature: Feature) -> Self {
+        self.changed(|stated| stated.features = stated.features.with(feature))
     }
 
     /// The same facts with a second address at which the node can be reached, for example IPv6 beside IPv4.
