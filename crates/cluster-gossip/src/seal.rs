@@ -1,18 +1,24 @@
 //! Signatures. The author of a statement signs it, so that it can be trusted however many members relay it.
 //!
-//! Two kinds of statement are signed: what a node says about itself (that it is alive, with its incarnation and
-//! address, or that it has left), and accusations. Probes and their answers are not signed: they arrive over an
-//! authenticated link and are not relayed.
+//! Three kinds of statement are signed: what a node says about itself (that it is alive, with its incarnation and
+//! address, or that it has left), accusations, and user broadcasts. Probes and their answers are not signed: they
+//! arrive over an authenticated link and are not relayed.
 //!
 //! The core has no keys. It passes bytes to a [`Seal`] and stores the proof it gets back. Each proof names its
 //! certificate by a short tag; a node that lacks the certificate asks for it separately.
 
 use std::fmt;
 
-use cluster_types::{Claim, NodeId, State};
+use cluster_types::{Claim, Feature, NodeId, State};
 
 pub use crate::proof::{CERTIFICATE_LEN_MAX, CertificateTag, PROOF_LEN_MAX, Proof};
+use crate::user_broadcasts::{Broadcast, BroadcastId};
 use crate::wire::{Vote, bytes_of};
+
+/// The feature of a node that signs its broadcasts and passes on the signatures of others, and that neither publishes
+/// nor vouches for a member without proof that it exists. A core does all this if it has a seal and its own claim has
+/// the feature. It works without waiting for other members, so it is never announced as on or off.
+pub const PROOFS: Feature = Feature::fabric(0).expect("a number below 32");
 
 /// The result of checking a proof.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -146,6 +152,13 @@ pub fn statement_of_vote(subject: &Claim, vote: &Vote) -> Vec<u8> {
     let spans = (silence.as_millis() as u64, unanswered.as_millis() as u64);
     let fields = (accuser.as_str(), life.get(), sign_ms, spans, ended);
     bytes_of(&("cluster/1 accuses", accused, fields))
+}
+
+/// The bytes that the origin of a broadcast signs.
+#[must_use]
+pub fn statement_of_broadcast(broadcast: &Broadcast) -> Vec<u8> {
+    let Broadcast { id: BroadcastId { origin, life, seq }, payload } = broadcast;
+    bytes_of(&("cluster/1 broadcasts", origin.as_str(), life.get(), seq, &payload[..]))
 }
 
 /// Whether two claims contain the same statement by their subject, whatever others say about it.

@@ -26,6 +26,8 @@
 //! | `lists` | lists of members, in pages |
 //! | `trust` | which statements are believed, and from which members |
 //! | `certificates` | statements that wait for the certificate of their signer |
+//! | `strangers` | members of which there is no proof |
+//! | `origins` | whether a user broadcast is from the member that it names |
 //! | `refutation` | claims about this node: refuting them, and detecting a second process with its name |
 //! | `leaving` | leaving |
 //! | `explaining` | what is known about a member, and why |
@@ -50,6 +52,7 @@ mod leaving;
 mod links;
 mod lists;
 mod merging;
+mod origins;
 mod output;
 mod prejoined;
 mod probing;
@@ -59,6 +62,7 @@ mod relaying;
 mod round;
 mod signs;
 mod standing;
+mod strangers;
 mod suspicion;
 mod timers;
 mod trust;
@@ -103,6 +107,7 @@ use leaving::Leave;
 use refutation::Rivals;
 use round::Rounds;
 use standing::Reputation;
+use strangers::Strangers;
 use timers::Timers;
 use trust::Trust;
 use view::View;
@@ -138,6 +143,7 @@ pub struct Swim {
     /// Signs for this node and checks the signatures of others.
     seal: Arc<dyn Seal>,
     trust: Trust,
+    strangers: Strangers,
 
     // Failure detection.
     plan: Box<dyn ProbePlan>,
@@ -217,6 +223,7 @@ impl Swim {
             seal: Arc::new(NoSeal),
             own_proof: None,
             trust: Trust::default(),
+            strangers: Strangers::default(),
             silent_helpers: BTreeMap::new(),
             isolation: Isolation::new(now),
             deaths: Deaths::default(),

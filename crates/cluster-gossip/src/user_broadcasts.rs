@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use cluster_types::{Life, NodeId};
 
-/// The longest payload, in bytes. With its origin, such a broadcast takes a quarter of a datagram.
+use crate::proof::Proof;
+
+/// The longest payload, in bytes. With its origin and an Ed25519 signature, it takes a third of a datagram at most.
 pub const BROADCAST_LEN_MAX: usize = 200;
 
 /// How many broadcasts may be in flight at once. Beyond that, a new one of this node is rejected, and one from another
@@ -110,19 +112,28 @@ pub enum BroadcastError {
 #[derive(Debug)]
 struct Piece {
     broadcast: Broadcast,
+    /// The origin's signature, if this node has verified it.
+    proof: Option<Proof>,
     times_sent: u32,
 }
 
-/// Which broadcasts of an origin's life were received.
+/// Which broadcasts of an origin's life were received, and which of them with a valid signature.
 #[derive(Debug, Clone, Copy)]
 struct Heard {
     life: Life,
+    received: Window,
+    proven: Window,
+}
+
+/// A set of numbers.
+#[derive(Debug, Clone, Copy, Default)]
+struct Window {
     highest: u64,
     /// Bit n is set if number `highest - n` was received.
     bits: u64,
 }
 
-impl Heard {
+impl Window {
     /// Marks a number as received; returns whether it is new.
     const fn note(&mut self, seq: u64) -> bool {
         if seq > self.highest {
@@ -131,12 +142,16 @@ impl Heard {
             self.highest = seq;
             return true;
         }
-        let behind = self.highest - seq;
-        if behind >= WINDOW || self.bits >> behind & 1 == 1 {
+        if self.has(seq) {
             return false;
         }
-        self.bits |= 1 << behind;
+        self.bits |= 1 << (self.highest - seq);
         true
+    }
+
+    const fn has(&self, seq: u64) -> bool {
+        let Some(behind) = self.highest.checked_sub(seq) else { return false };
+        behind >= WINDOW || self.bits >> behind & 1 == 1
     }
 }
 
@@ -161,7 +176,7 @@ impl UserBroadcasts {
     }
 
     /// Starts a broadcast of this node.
-    pub(crate) fn begin(&mut self, origin: NodeId, life: Life, payload: &[u8]) -> Result<(), BroadcastError> {
+    pub(crate) fn begin(&mut self, origin: NodeId, life: Life, payload: &[u8]) -> Result<Broadcast, BroadcastError> {
         if payload.len() > BROADCAST_LEN_MAX {
             return Err(BroadcastError::TooLong { len: payload.len() });
         }
@@ -171,8 +186,9 @@ impl UserBroadcasts {
         }
         self.own_seq += 1;
         let id = BroadcastId { origin, life, seq: self.own_seq };
-        self.pieces.push(Piece { broadcast: Broadcast { id, payload: payload.into() }, times_sent: 0 });
-        Ok(())
+        let broadcast = Broadcast { id, payload: payload.into() };
+        self.queue(broadcast.clone(), None);
+        Ok(broadcast)
     }
 
     /// Records a received broadcast; returns whether it is new. `life` is the origin's life as this node knows it.
@@ -181,22 +197,50 @@ impl UserBroadcasts {
         if *origin_life != life || broadcast.payload.len() > BROADCAST_LEN_MAX {
             return false;
         }
-        let fresh = Heard { life, highest: 0, bits: 0 };
+        let fresh = Heard { life, received: Window::default(), proven: Window::default() };
         let heard = self.heard.entry(origin.clone()).or_insert(fresh);
         if heard.life != life {
             *heard = fresh;
         }
-        if *seq == 0 || !heard.note(*seq) {
+        if *seq == 0 || !heard.received.note(*seq) {
             cluster_sites::sometimes!(crate::sites::BROADCAST_TWICE, *seq != 0);
             return false;
         }
+        self.queue(broadcast.clone(), None);
+        true
+    }
+
+    /// Whether a signature of this broadcast would be news. Each is checked only once.
+    pub(crate) fn lacks_proof(&self, id: &BroadcastId) -> bool {
+        id.seq != 0 && self.heard.get(&id.origin).is_none_or(|heard| heard.life != id.life || !heard.proven.has(id.seq))
+    }
+
+    /// A broadcast that was begun or heard has this valid signature. Its rounds begin anew, with the signature.
+    pub(crate) fn prove(&mut self, broadcast: Broadcast, proof: Proof) {
+        if let Some(heard) = self.heard.get_mut(&broadcast.id.origin) {
+            heard.proven.note(broadcast.id.seq);
+        }
+        self.pieces.retain(|piece| piece.broadcast.id != broadcast.id);
+        self.queue(broadcast, Some(proof));
+    }
+
+    fn queue(&mut self, broadcast: Broadcast, proof: Option<Proof>) {
         if self.pieces.len() >= BROADCASTS_MAX {
             let most_sent = (0..self.pieces.len()).max_by_key(|&i| self.pieces[i].times_sent);
             most_sent.map(|i| self.pieces.swap_remove(i));
             self.over_limit += 1;
         }
-        self.pieces.push(Piece { broadcast: broadcast.clone(), times_sent: 0 });
-        true
+        self.pieces.push(Piece { broadcast, proof, times_sent: 0 });
+    }
+
+    /// The signature of a broadcast in flight.
+    pub(crate) fn proof_of(&self, id: &BroadcastId) -> Option<&Proof> {
+        self.pieces.iter().find(|piece| piece.broadcast.id == *id)?.proof.as_ref()
+    }
+
+    /// The longest signature of those in flight.
+    pub(crate) fn longest_proof(&self) -> Option<&Proof> {
+        self.pieces.iter().filter_map(|piece| piece.proof.as_ref()).max_by_key(|proof| proof.as_bytes().len())
     }
 
     /// The broadcasts to send next, least sent first.

@@ -160,6 +160,10 @@ impl Swim {
             return;
         }
         let Some(known) = self.view.get(node) else { return };
+        // A failed stranger is listed, so that it can be forgotten; but not on a verdict that may be taken back.
+        if self.strangers.hides(node) && (known.state().keeps_its_place() || self.isolation.has_concluded(node)) {
+            return;
+        }
         let evidence = match known.state() {
             State::Suspect | State::Failed => evidence.or_else(|| Some(self.evidence(now, node, known))),
             State::Alive | State::Away | State::Left => None,

@@ -10,8 +10,9 @@ use super::Swim;
 use super::dissemination::Urgency;
 use super::merging::Arrival;
 use crate::broadcast::{News, Rank};
-use crate::seal::CertificateTag;
+use crate::seal::{CertificateTag, Proof};
 use crate::sites;
+use crate::user_broadcasts::Broadcast;
 use crate::wire::exchange::CERTIFICATES_MAX;
 use crate::wire::{Entry, Request};
 
@@ -31,21 +32,45 @@ pub(super) const ASKED_AGAIN: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Parked {
     /// Each with its sender and the time of its arrival.
-    statements: Vec<(Entry, NodeId, Instant)>,
+    statements: Vec<(Waiting, NodeId, Instant)>,
     asked: BTreeMap<(NodeId, CertificateTag), Instant>,
     /// What to request from each peer once the present input is handled.
     wanted: BTreeMap<NodeId, Vec<CertificateTag>>,
 }
 
+/// A statement whose signature cannot be checked yet.
+#[derive(Debug)]
+pub(super) enum Waiting {
+    Entry(Entry),
+    Broadcast(Broadcast, Proof),
+}
+
+impl Waiting {
+    fn proof(&self) -> Option<&Proof> {
+        match self {
+            Self::Entry(entry) => entry.update.proof.as_ref(),
+            Self::Broadcast(_, proof) => Some(proof),
+        }
+    }
+
+    fn says_the_same(&self, other: &Self) -> bool {
+        let same_content = match (self, other) {
+            (Self::Entry(a), Self::Entry(b)) => a.update.claim == b.update.claim,
+            (Self::Broadcast(a, _), Self::Broadcast(b, _)) => a == b,
+            _ => false,
+        };
+        same_content && self.proof() == other.proof()
+    }
+}
+
 impl Swim {
     /// Keeps a statement until the certificate arrives with which it was signed, and asks its sender for the
     /// certificate.
-    pub(super) fn park(&mut self, now: Instant, entry: Entry, from: &NodeId) -> Option<Entry> {
-        let tag = entry.update.proof.as_ref()?.certificate();
+    pub(super) fn park(&mut self, now: Instant, waiting: Waiting, from: &NodeId) -> Option<Entry> {
+        let tag = waiting.proof()?.certificate();
         self.trust.parked.statements.retain(|(.., since)| now.since(*since) < PARKED_FOR);
         // If several peers say the same, one copy waits and all of them are asked.
-        let same = |held: &Entry| held.update.claim == entry.update.claim && held.update.proof == entry.update.proof;
-        if !self.trust.parked.statements.iter().any(|(held, ..)| same(held)) {
+        if !self.trust.parked.statements.iter().any(|(held, ..)| held.says_the_same(&waiting)) {
             let parked = &self.trust.parked.statements;
             let by_this = parked.iter().filter(|(_, sender, _)| sender == from).count();
             if parked.len() >= PARKED_MAX || by_this >= PARKED_BY_ONE_MAX {
@@ -53,7 +78,7 @@ impl Swim {
                 return None;
             }
             reachable!(sites::CERTIFICATE_FETCHED);
-            self.trust.parked.statements.push((entry, from.clone(), now));
+            self.trust.parked.statements.push((waiting, from.clone(), now));
         }
         self.trust.parked.asked.retain(|_, asked| now.since(*asked) < ASKED_AGAIN);
         let key = (from.clone(), tag);
@@ -78,10 +103,17 @@ impl Swim {
         if learnt == 0 {
             return;
         }
-        for (entry, from, since) in std::mem::take(&mut self.trust.parked.statements) {
+        for (waiting, from, since) in std::mem::take(&mut self.trust.parked.statements) {
             if now.since(since) >= PARKED_FOR {
                 continue;
             }
+            let entry = match waiting {
+                Waiting::Entry(entry) => entry,
+                Waiting::Broadcast(broadcast, proof) => {
+                    self.handle_broadcast(now, broadcast, Some(proof), &from);
+                    continue;
+                }
+            };
             // A member's own claim was believed before, but gossiped without its signature. Now that the signature is
             // verified, the claim is gossiped again.
             let node = Some(entry.update.claim.node.clone()).filter(|node| *node == from);

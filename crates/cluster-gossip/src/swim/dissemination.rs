@@ -1,7 +1,6 @@
 //! What each datagram carries. Every datagram carries news, and urgent news gets datagrams of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_sites::{buggify, reachable};
@@ -10,8 +9,9 @@ use cluster_types::{Instant, Member, NodeId, State};
 use super::view::MemberRecord;
 use super::{Output, Swim};
 use crate::broadcast::{News, Rank, transmissions, vote_transmissions};
+use crate::seal::statement_of_broadcast;
 use crate::sites;
-use crate::user_broadcasts::{Broadcast, BroadcastError, BroadcastId};
+use crate::user_broadcasts::{BroadcastError, BroadcastId};
 use crate::wire::exchange::WHOLE_MAX;
 use crate::wire::{DatagramKind, DatagramWriter, Update};
 
@@ -144,7 +144,10 @@ impl Swim {
             kind => DatagramWriter::new(kind, seq, target),
         };
         let writer = if self.hears_nobody(now) { writer.deaf() } else { writer };
-        if self.user_broadcasts.is_empty() { writer } else { writer.reserving_for_broadcasts() }
+        if self.user_broadcasts.is_empty() {
+            return writer;
+        }
+        writer.reserving_for_broadcasts().reserving_for(self.user_broadcasts.longest_proof())
     }
 
     /// Adds user broadcasts after the news of members. Returns those that count as sent.
@@ -154,8 +157,9 @@ impl Swim {
             return sent;
         }
         for broadcast in self.user_broadcasts.next() {
+            let proof = self.user_broadcasts.proof_of(&broadcast.id);
             // The origin knows its own broadcast, so this counts as sent.
-            if broadcast.id.origin != *to && !writer.push_broadcast(broadcast) {
+            if broadcast.id.origin != *to && !writer.push_signed_broadcast(broadcast, proof) {
                 break;
             }
             sent.push(broadcast.id.clone());
@@ -172,20 +176,15 @@ impl Swim {
         if self.leaving.is_some() {
             return Err(BroadcastError::Leaving);
         }
-        self.user_broadcasts.begin(self.own.node.clone(), self.own.life, payload)?;
+        let broadcast = self.user_broadcasts.begin(self.own.node.clone(), self.own.life, payload)?;
+        if self.demands_proofs()
+            && let Some(proof) = self.seal.sign(&statement_of_broadcast(&broadcast))
+        {
+            self.user_broadcasts.prove(broadcast, proof);
+        }
         self.urgency = self.urgency.max(Urgency::Some);
         self.flush(now);
         Ok(())
-    }
-
-    /// Handles a broadcast. If it is new, it is delivered to the application and passed on.
-    pub(super) fn handle_broadcast(&mut self, broadcast: &Broadcast) {
-        let origin = &broadcast.id.origin;
-        let Some(life) = self.view.claim(origin).map(|claim| claim.life) else { return };
-        if self.user_broadcasts.hear(broadcast, life) {
-            self.urgency = self.urgency.max(Urgency::Some);
-            self.emit(Output::Broadcast { from: origin.clone(), payload: Arc::clone(&broadcast.payload) });
-        }
     }
 
     /// Tells `to` what `subject` is accused of, if anything.

@@ -28,6 +28,7 @@ enum Purpose {
     Join,
     Sync,
     Compare(Comparison),
+    Metadata,
     Other,
 }
 
@@ -51,7 +52,8 @@ impl Swim {
     }
 
     pub(super) fn request(&mut self, to: &NodeId, request: &Request) {
-        self.request_as(to, request, Purpose::Other);
+        let what = if matches!(request, Request::Metadata(_)) { Purpose::Metadata } else { Purpose::Other };
+        self.request_as(to, request, what);
     }
 
     fn request_as(&mut self, to: &NodeId, request: &Request, what: Purpose) {
@@ -100,7 +102,11 @@ impl Swim {
                     return None;
                 }
                 self.learn_entry(now, entry, &peer.node, Arrival::Single);
-                Some(self.page_for_newcomer(now).into_answer())
+                let page = self.page_for_newcomer(now);
+                if page.next.is_some() && self.links.contains_key(&peer.node) {
+                    self.strangers.note_paging(&peer.node);
+                }
+                Some(page.into_answer())
             }
             Request::Sync { root } if root == self.digest().root() => Some(Answer::Same),
             Request::Sync { .. } if self.view.len() <= WHOLE_MAX && !buggify!(sites::BUCKETS_EVEN_IF_SMALL) => {
@@ -112,14 +118,18 @@ impl Swim {
             }
             Request::Compare { buckets, entries } => {
                 let theirs = claims_of(&entries);
-                self.learn_comparing(now, entries, &peer.node);
+                self.learn_comparing(now, entries, &peer.node, false);
                 // Computed after merging: some of what was learnt may be about this node, and its response to that must
                 // go back.
-                Some(self.lacking_in(now, &theirs, buckets.into_iter()).into_answer())
+                let mut page = self.lacking_in(now, &theirs, buckets.into_iter());
+                if self.strangers.is_paging(&peer.node) {
+                    self.strangers.leave_out(&mut page.entries);
+                }
+                Some(page.into_answer())
             }
             Request::Push(entries) => {
                 let forgotten = self.forgotten_of(entries.iter().map(|entry| &entry.update.claim));
-                self.learn_comparing(now, entries, &peer.node);
+                self.learn_comparing(now, entries, &peer.node, false);
                 Some(if forgotten.is_empty() { Answer::Same } else { Answer::Entries(forgotten) })
             }
             Request::Probe => Some(Answer::Here),
@@ -143,7 +153,7 @@ impl Swim {
             },
             (Purpose::Sync, Ok(Answer::Entries(entries))) => {
                 let theirs = claims_of(&entries);
-                self.learn_comparing(now, entries, &to);
+                self.learn_comparing(now, entries, &to, false);
                 self.push_lacking(now, &to, &theirs, ALL_BUCKETS);
             }
             (Purpose::Sync, Ok(Answer::Buckets(theirs))) => {
@@ -152,11 +162,16 @@ impl Swim {
                 let differing = pairs.filter(|(_, (own, theirs))| own != theirs).map(|(bucket, _)| bucket);
                 self.compare(now, &to, differing.collect(), false);
             }
-            (Purpose::Other, Ok(Answer::Entries(entries))) => self.learn_all(now, entries, &to),
+            (Purpose::Metadata, Ok(Answer::Entries(entries))) => {
+                let shown = self.strangers.handle_answer(now, &to, &entries, &self.view);
+                self.learn_all(now, entries, &to, false);
+                shown.iter().for_each(|node| self.publish(now, node));
+            }
+            (Purpose::Other, Ok(Answer::Entries(entries))) => self.learn_all(now, entries, &to, false),
             (Purpose::Other, Ok(Answer::Certificates(held))) => self.learn_certificates(now, &held),
             // The answer to a probe has served as a sign of life. A failed exchange is repeated at its next regular
             // time.
-            (Purpose::Sync | Purpose::Other, _) => {}
+            (Purpose::Sync | Purpose::Metadata | Purpose::Other, _) => {}
         }
     }
 
@@ -164,7 +179,7 @@ impl Swim {
     fn enter_cluster(&mut self, now: Instant, via: &NodeId, Page { entries, next }: Page) {
         let theirs = claims_of(&entries);
         self.reputation.note_joined();
-        self.learn_all(now, entries, via);
+        self.learn_all(now, entries, via, true);
         let mut listed: BTreeSet<u8> = ALL_BUCKETS.collect();
         let rest = split_at(&mut listed, next);
         // This node may bring a cluster of its own, whose members the other side has never heard of.
@@ -194,7 +209,7 @@ impl Swim {
     /// Merges one page of a comparison, and asks for the next.
     fn merge_page(&mut self, now: Instant, to: &NodeId, comparison: Comparison, Page { entries, next }: Page) {
         let forgotten = self.forgotten_of(entries.iter().map(|entry| &entry.update.claim));
-        self.learn_comparing(now, entries, to);
+        self.learn_comparing(now, entries, to, comparison.joins);
         if !forgotten.is_empty() {
             self.request(to, &Request::Push(forgotten));
         }
@@ -207,18 +222,23 @@ impl Swim {
 
     /// Merges the result of a comparison. Where two views differ, a third may differ as well, so another comparison
     /// follows soon. (Not if the difference could not be merged.)
-    fn learn_comparing(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId) {
+    fn learn_comparing(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId, joins: bool) {
         let before = self.digest();
-        self.learn_all(now, entries, from);
+        self.learn_all(now, entries, from, joins);
         if self.digest() != before {
             self.sync_soon(now);
         }
     }
 
-    fn learn_all(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId) {
+    /// `joins` if the entries are a page of the list of this node's seed.
+    fn learn_all(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId, joins: bool) {
         let arrival = if entries.len() > WHOLE_MAX { Arrival::Bulk } else { Arrival::List };
         for entry in entries {
+            let listed = joins.then(|| entry.update.claim.clone());
             self.learn_entry(now, entry, from, arrival);
+            if let Some(claim) = listed.filter(|claim| self.strangers.handle_listed(from, claim, &self.view)) {
+                self.publish(now, &claim.node);
+            }
         }
         // Most of a list is news to this node only. The tick gossips the rest.
         if self.urgency == Urgency::Some {

@@ -10,8 +10,8 @@ use crate::wire::{Answer, Datagram, DatagramKind, Read, Request, WireError};
 impl Swim {
     /// Handles a datagram that arrived over the control link from `from`.
     pub fn handle_datagram(&mut self, now: Instant, from: &NodeId, bytes: &[u8]) {
-        let datagram = match Datagram::decode(bytes) {
-            Ok(datagram) => datagram,
+        let (datagram, proofs) = match Datagram::decode_with_proofs(bytes) {
+            Ok(decoded) => decoded,
             Err(error) => {
                 self.handle_unreadable(now, from, &error);
                 return self.flush(now);
@@ -32,7 +32,9 @@ impl Swim {
         for update in updates {
             self.learn(now, update, from);
         }
-        broadcasts.iter().for_each(|broadcast| self.handle_broadcast(broadcast));
+        for (broadcast, proof) in broadcasts.into_iter().zip(proofs) {
+            self.handle_broadcast(now, broadcast, proof, from);
+        }
         self.handle_message(now, from, kind, (seq, turn), target);
         self.flush(now);
     }

@@ -206,6 +206,7 @@ impl Swim {
                     // Others suspected it as well, and it is back all the same.
                     self.note_merge(now);
                 }
+                self.strangers.ask_soon(now);
                 self.publish_rollback(node);
             }
         }
@@ -213,7 +214,7 @@ impl Swim {
     }
 
     fn publish_rollback(&mut self, node: &NodeId) {
-        let Some(known) = self.view.get(node) else { return };
+        let Some(known) = self.view.get(node).filter(|_| !self.strangers.hides(node)) else { return };
         let member = Arc::clone(&known.member);
         self.emit(Output::Publish(Statement { evidence: None, withdraws: true, member }));
     }

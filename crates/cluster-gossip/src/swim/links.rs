@@ -23,6 +23,7 @@ impl Swim {
         self.send_waiting_ping_reqs(now, &peer.node);
         self.sync_soon(now);
         self.ask_for_bodies_soon(now);
+        self.strangers.ask_soon(now);
         self.settle_plan(now);
         self.flush(now);
     }
@@ -34,6 +35,7 @@ impl Swim {
         }
         self.links.remove(node);
         self.trust.violations.remove(node);
+        self.strangers.handle_link_down(node);
         self.waive_leave_ack(node);
         let live = self.view.is_live(node);
         // A link that is not needed, for example one that was used to join, ends by itself. That says nothing about the

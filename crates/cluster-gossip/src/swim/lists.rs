@@ -86,6 +86,7 @@ impl Swim {
     /// claims without them.
     pub(super) fn page_for_newcomer(&self, now: Instant) -> Page {
         let mut page = self.page_of(now, ALL_BUCKETS);
+        self.strangers.leave_out(&mut page.entries);
         let others = page.entries.iter_mut().filter(|entry| entry.update.claim.node != self.own.node);
         others.filter(|entry| entry.update.claim.state == State::Alive).for_each(|entry| entry.update.proof = None);
         page
@@ -128,7 +129,8 @@ impl Swim {
             let metadata = Some(self.own_metadata.clone());
             return Some(Entry { metadata, ..self.own_entry() });
         }
-        let known = self.view.get(node).filter(|known| known.member.metadata_arrived)?;
+        // The entry tells the asking node that there is proof of the member.
+        let known = self.view.get(node).filter(|known| known.member.metadata_arrived && !self.strangers.has(node))?;
         let accused = matches!(known.state(), State::Suspect | State::Failed);
         let update = match &known.proof {
             // The member's own claim: the asking node may have missed it.

@@ -129,6 +129,7 @@ impl Swim {
             self.corrections.due.insert((from.clone(), node.clone()));
             self.check_disputed_life(now, &incoming, from);
         }
+        let shown = self.look_for_proof(now, &node, known.is_none());
         if doubtful {
             self.doubt_verdict(now, &incoming, teller);
             // A leaving node does not wait for members that may be dead.
@@ -163,9 +164,18 @@ impl Swim {
         if wins {
             self.note_announced(now, &node, from, known.is_none());
         }
-        if wins || held {
+        if wins || held || shown {
             self.state_publicly(now, &node, evidence, withdraws);
         }
+    }
+
+    /// Finds out whether the record of a member is a stranger's. Returns whether the member was hidden until now.
+    fn look_for_proof(&mut self, now: Instant, node: &NodeId, is_new: bool) -> bool {
+        let lacks_proof = self.strangers.has(node) || (is_new && self.demands_proofs());
+        if !lacks_proof {
+            return false;
+        }
+        self.view.get(node).is_some_and(|known| self.strangers.handle_record(now, known, self.links.get(node), is_new))
     }
 
     /// Whether a member's own claim is the one that is recorded.

@@ -175,6 +175,7 @@ impl Swim {
             self.tombstones.insert(now, member.claim.clone());
             self.tombstones.unconfirmed.extend(is_unconfirmed.then(|| node.clone()));
             self.user_broadcasts.forget(&node);
+            self.strangers.forget(&node);
             self.emit(Output::Forget { node });
         }
     }

@@ -10,6 +10,7 @@ use super::Swim;
 use crate::config::SwimConfig;
 use crate::planted::Bug;
 use crate::sites;
+use crate::wire::Request;
 
 /// How late a timeout may be processed on a busy machine before it counts.
 const LAG_TOLERATED: Duration = Duration::from_millis(100);
@@ -71,6 +72,7 @@ impl Swim {
             .min(self.timers.next_sync)
             .min(self.timers.next_judgement);
         let fixed = fixed.min(self.reputation.next_look()).min(self.bodies.next_deadline());
+        let fixed = fixed.min(self.strangers.next_deadline());
         let rounds = self.rounds.next_deadline().unwrap_or(Instant::END);
         fixed.min(rounds).min(self.deaths.next_deadline()).min(self.merge_at().unwrap_or(Instant::END))
     }
@@ -95,6 +97,12 @@ impl Swim {
             }
             self.report_merge(now);
             self.look_for_bodies(now);
+            if now >= self.strangers.next_deadline()
+                && let Some((to, nodes)) =
+                    self.strangers.poll_question(now, &self.live_linked(), &self.view, &mut self.draws)
+            {
+                self.request(&to, &Request::Metadata(nodes));
+            }
             if now >= self.timers.next_sync {
                 self.timers.next_sync = now + self.sync_interval().mul_f64(0.75 + self.draws.fraction() / 2.0);
                 self.sync_with_any();

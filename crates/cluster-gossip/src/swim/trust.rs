@@ -2,7 +2,7 @@
 //!
 //! | statement | who may make it |
 //! |---|---|
-//! | an unknown node is alive | any member |
+//! | an unknown node is alive | any member, but the node is hidden until there is proof of it: see `strangers` |
 //! | a member is alive, or has another address, other metadata, another life or a higher incarnation | the member itself, over its own link or signed |
 //! | a member has left | the member itself, likewise |
 //! | an accusation | the accuser, signed, because this node may have to pass it on; only about what its subject has announced here |
@@ -19,7 +19,7 @@ use std::time::Duration;
 use cluster_sites::{reachable, sometimes};
 use cluster_types::{Claim, Instant, NodeId, State};
 
-use super::certificates::{ASKED_AGAIN, Parked};
+use super::certificates::{ASKED_AGAIN, Parked, Waiting};
 use super::view::MemberRecord;
 use super::{Output, Swim};
 use crate::planted::Bug;
@@ -195,7 +195,8 @@ impl Swim {
             return Some(entry);
         }
         let is_news = held.is_none_or(|held| claim.supersedes(held)) || self.is_hearsay(claim);
-        if !first_hand && (unheard_of || !is_news) {
+        let is_awaited = entry.update.proof.is_some() && self.strangers.awaits_signature(&claim.node);
+        if !first_hand && !is_awaited && (unheard_of || !is_news) {
             // It is believed without proof, or it is not news. Its signature was not checked, so it is not passed on as
             // proven.
             entry.update.proof = None;
@@ -214,12 +215,12 @@ impl Swim {
             Lookup::Missing if first_hand => Some(entry),
             Lookup::At(Checked::Unknown) if first_hand => {
                 // The member has a new certificate, and this link is older than that.
-                let _ = self.park(now, entry.clone(), from);
+                let _ = self.park(now, Waiting::Entry(entry.clone()), from);
                 entry.update.proof = None;
                 Some(entry)
             }
             Lookup::At(Checked::Forged) => self.refuse_forged(now, from),
-            Lookup::At(Checked::Unknown) => self.park(now, entry, from),
+            Lookup::At(Checked::Unknown) => self.park(now, Waiting::Entry(entry), from),
             Lookup::Missing => {
                 reachable!(sites::UNPROVEN);
                 self.stats.unproven += 1;
@@ -255,7 +256,7 @@ impl Swim {
         match self.look_at(&vote.accuser, &statement, proof.as_ref()) {
             Lookup::At(Checked::Proven) => Some(entry),
             Lookup::At(Checked::Forged) => self.refuse_forged(now, from),
-            Lookup::At(Checked::Unknown) => self.park(now, entry, from),
+            Lookup::At(Checked::Unknown) => self.park(now, Waiting::Entry(entry), from),
             // From the accuser itself, the vote counts here but is not passed on.
             Lookup::Missing
                 if self.links.get(from).is_some_and(|peer| (&peer.node, peer.life) == (&vote.accuser, vote.life)) =>
@@ -310,7 +311,7 @@ impl Swim {
         proof.map_or(Lookup::Missing, |proof| Lookup::At(self.seal.check(signer, statement, proof)))
     }
 
-    fn refuse_forged(&mut self, now: Instant, from: &NodeId) -> Option<Entry> {
+    pub(super) fn refuse_forged(&mut self, now: Instant, from: &NodeId) -> Option<Entry> {
         reachable!(sites::FORGED);
         self.stats.forged += 1;
         self.blame(now, from);
@@ -345,7 +346,7 @@ impl Swim {
         self.trust.muted.keys()
     }
 
-    fn is_muted(&self, now: Instant, peer: &NodeId) -> bool {
+    pub(super) fn is_muted(&self, now: Instant, peer: &NodeId) -> bool {
         self.trust.muted.get(peer).is_some_and(|until| now < *until)
     }
 

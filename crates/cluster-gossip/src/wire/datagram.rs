@@ -14,13 +14,14 @@ use serde::{Deserialize, Serialize};
 
 use super::update::Update;
 use super::{WireError, body, body_and_rest, bytes_of};
+use crate::proof::Proof;
 use crate::user_broadcasts::{BROADCAST_LEN_MAX, Broadcast, BroadcastId};
 
 /// The most updates in one datagram. The count is written as one byte.
 pub const UPDATES_MAX: usize = 20;
 
-/// The longest broadcast on the wire: its length, a 64-byte name with its length, two numbers of at most 10 bytes, and
-/// the payload with its length.
+/// The longest unsigned broadcast on the wire: its length, a 64-byte name with its length, two numbers of at most 10
+/// bytes, and the payload with its length.
 const BROADCAST_WIRE_LEN_MAX: usize = 2 + 65 + 10 + 10 + 2 + BROADCAST_LEN_MAX;
 
 /// The kind of a datagram.
@@ -129,13 +130,15 @@ struct WireBroadcast<'a> {
     payload: &'a [u8],
 }
 
-fn read_broadcast(bytes: &[u8]) -> Result<Broadcast, WireError> {
-    let wire: WireBroadcast<'_> = body(bytes)?;
+/// The proof follows the payload, with its length. If it is missing or no proof, the broadcast is unsigned.
+fn read_broadcast(bytes: &[u8]) -> Result<(Broadcast, Option<Proof>), WireError> {
+    let (wire, rest): (WireBroadcast<'_>, _) = body_and_rest(bytes)?;
     if wire.payload.len() > BROADCAST_LEN_MAX {
         return Err(WireError::Range { field: "bytes of a broadcast", found: wire.payload.len() as u64 });
     }
     let id = BroadcastId { origin: NodeId::new(wire.origin)?, life: Life::from_raw(wire.life), seq: wire.seq };
-    Ok(Broadcast { id, payload: wire.payload.into() })
+    let proof = postcard::from_bytes(rest).ok().and_then(Proof::from_bytes);
+    Ok((Broadcast { id, payload: wire.payload.into() }, proof))
 }
 
 impl Datagram {
@@ -144,6 +147,14 @@ impl Datagram {
     /// # Errors
     /// Fails for anything but exactly one well-formed datagram of a known kind.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        Self::decode_with_proofs(bytes).map(|(datagram, _)| datagram)
+    }
+
+    /// As [`decode`](Self::decode), with the signature of each of its broadcasts, in their order.
+    ///
+    /// # Errors
+    /// As for [`decode`](Self::decode).
+    pub fn decode_with_proofs(bytes: &[u8]) -> Result<(Self, Vec<Option<Proof>>), WireError> {
         let (envelope, rest) = Envelope::parse(bytes, DATAGRAM_LEN_MAX)?;
         if !rest.is_empty() {
             return Err(WireError::Body { reason: format!("{} bytes after the message", rest.len()) });
@@ -153,7 +164,7 @@ impl Datagram {
         Self::decode_body(kind, envelope.body)
     }
 
-    fn decode_body(kind: DatagramKind, bytes: &[u8]) -> Result<Self, WireError> {
+    fn decode_body(kind: DatagramKind, bytes: &[u8]) -> Result<(Self, Vec<Option<Proof>>), WireError> {
         let (wire, rest): (WireDatagram<'_>, _) = body_and_rest(bytes)?;
         at_most(UPDATES_MAX, "count of updates", wire.updates.len())?;
         at_most(UPDATES_MAX, "count of broadcasts", wire.broadcasts.len())?;
@@ -167,11 +178,13 @@ impl Datagram {
         }
         let skipped = (wire.updates.len() - updates.len()) as u64;
         let turn = (wire.turn_ms > 0).then(|| Duration::from_millis(u64::from(wire.turn_ms)));
-        let broadcasts = wire.broadcasts.iter().map(|bytes| read_broadcast(bytes)).collect::<Result<_, _>>()?;
+        let (broadcasts, proofs) =
+            wire.broadcasts.iter().map(|bytes| read_broadcast(bytes)).collect::<Result<_, _>>()?;
         let unhealthy = wire.flags & UNHEALTHY != 0;
         let deaf = wire.flags & DEAF != 0;
         let unix_s = (wire.flags & CLOCK != 0).then(|| body(rest)).transpose()?;
-        Ok(Self { kind, seq: wire.seq, target, turn, unhealthy, deaf, unix_s, updates, broadcasts, skipped })
+        let seq = wire.seq;
+        Ok((Self { kind, seq, target, turn, unhealthy, deaf, unix_s, updates, broadcasts, skipped }, proofs))
     }
 }
 
@@ -192,6 +205,8 @@ pub struct DatagramWriter {
     tail: Vec<u8>,
     /// How many bytes the updates have to leave free for broadcasts.
     reserved: usize,
+    /// How many more for a signature. The first update may take them: with long keys, none would fit otherwise.
+    reserved_for_proof: usize,
 }
 
 fn head(seq: u64, target: &str, turn_ms: u32, flags: u8) -> Vec<u8> {
@@ -221,6 +236,7 @@ impl DatagramWriter {
             broadcast_count: 0,
             tail: Vec::new(),
             reserved: 0,
+            reserved_for_proof: 0,
         }
     }
 
@@ -250,6 +266,11 @@ impl DatagramWriter {
         self
     }
 
+    /// Also reserves room for the signature of that broadcast.
+    pub(crate) fn reserving_for(self, proof: Option<&Proof>) -> Self {
+        Self { reserved_for_proof: proof.map_or(0, |proof| 2 + proof.as_bytes().len()), ..self }
+    }
+
     /// Creates an ack that says when the observer's next turn is, and whether the application is unhealthy.
     #[must_use]
     pub fn ack(seq: u64, turn: Option<Duration>, unhealthy: bool) -> Self {
@@ -268,7 +289,8 @@ impl DatagramWriter {
         let before = self.updates.len();
         self.updates.reserve(DATAGRAM_LEN_MAX.saturating_sub(before));
         update.put(&mut self.updates);
-        if self.len() + self.reserved <= DATAGRAM_LEN_MAX && usize::from(self.count) < UPDATES_MAX {
+        let reserved = self.reserved + if self.count > 0 { self.reserved_for_proof } else { 0 };
+        if self.len() + reserved <= DATAGRAM_LEN_MAX && usize::from(self.count) < UPDATES_MAX {
             self.count += 1;
             return true;
         }
@@ -278,9 +300,15 @@ impl DatagramWriter {
 
     /// Adds a user broadcast if it fits; returns whether it did.
     pub fn push_broadcast(&mut self, broadcast: &Broadcast) -> bool {
+        self.push_signed_broadcast(broadcast, None)
+    }
+
+    /// As [`push_broadcast`](Self::push_broadcast), with its origin's signature if there is one.
+    pub fn push_signed_broadcast(&mut self, broadcast: &Broadcast, proof: Option<&Proof>) -> bool {
         let Broadcast { id: BroadcastId { origin, life, seq }, payload } = broadcast;
         let wire = WireBroadcast { origin: origin.as_str(), life: life.get(), seq: *seq, payload };
-        let bytes = bytes_of(&bytes_of(&wire));
+        let item = proof.map_or_else(|| bytes_of(&wire), |proof| bytes_of(&(&wire, proof.as_bytes())));
+        let bytes = bytes_of(&item);
         let fits = self.len() + bytes.len() <= DATAGRAM_LEN_MAX && usize::from(self.broadcast_count) < UPDATES_MAX;
         if fits {
             self.broadcasts.extend_from_slice(&bytes);

@@ -2,6 +2,7 @@
 
 mod attacks;
 mod certificates;
+mod origins;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

@@ -149,6 +149,6 @@ fn flags_and_the_clock_are_where_the_format_says() {
     assert_eq!(body(DatagramWriter::new(DatagramKind::Ping, 7, None).deaf()), [7, 0, 0, 0b010, 0, 0]);
     let ack = body(DatagramWriter::ack(7, None, true).with_clock(300));
     assert_eq!(ack, [7, 0, 0, 0b101, 0, 0, 0xac, 0x02]);
-    assert_eq!(Datagram::decode_body(DatagramKind::Ack, &ack).unwrap().unix_s, Some(300));
+    assert_eq!(Datagram::decode_body(DatagramKind::Ack, &ack).unwrap().0.unix_s, Some(300));
     assert!(Datagram::decode_body(DatagramKind::Ack, &ack[..7]).is_err());
 }
