@@ -19,6 +19,7 @@ use cluster_types::{Claim, ClusterName, EventKind, Instant, Metadata, NodeId, Se
 pub use output::{DialFailure, Output};
 
 use features::FeatureWatch;
+pub(crate) use features::reported_features;
 
 use crate::health::Health;
 use crate::join::{Join, Seed as JoinSeed};
@@ -114,7 +115,7 @@ impl Engine {
     #[must_use]
     pub fn over(swim: Swim, seed: Seed, now: Instant) -> Self {
         let links = LinkPlan::new(swim.own().node.clone(), seed.derive("links", 0));
-        let features = FeatureWatch::new(swim.own().facts.features(), swim.config().budget.total());
+        let features = FeatureWatch::new(reported_features(&swim.own().facts), swim.config().budget.total());
         let mut engine = Self {
             swim,
             links,

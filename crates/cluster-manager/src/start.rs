@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use cluster_gossip::seal::PROOFS;
 use cluster_gossip::{MemberTable, SharedNodeRegistry, Swim};
 use cluster_lifeline::{Acceptor, Visitors};
 use cluster_pool::identity::{CredentialsSource, Renewal, Signatures};
@@ -215,6 +216,7 @@ pub(crate) fn assemble(
         // Unchanged to the byte: a node of a later version may include facts unknown here.
         None => config.facts.clone(),
     };
+    let facts = facts.with_feature(PROOFS);
     let alive = Claim::alive(node.clone(), life, Incarnation::from_unix_ms(boot), addr);
     let own = Claim { facts: facts.clone(), ..alive };
     let registry = SharedNodeRegistry::new(node.clone());

@@ -7,6 +7,7 @@ use cluster_pool::LinkClass;
 use cluster_types::{Claim, Features, Incarnation, Life, Member, Metadata, NodeId, State};
 
 use super::Cluster;
+use crate::engine::reported_features;
 
 /// One member, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,7 +58,7 @@ impl MemberInfo {
             metadata: member.metadata.clone(),
             metadata_arrived: member.metadata_arrived,
             metadata_version: meta_version,
-            features: facts.features(),
+            features: reported_features(&facts),
         }
     }
 }

@@ -11,7 +11,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_types::{EventKind, Feature, Features, Instant, Member, NodeId};
+use cluster_gossip::seal::PROOFS;
+use cluster_types::{EventKind, Facts, Feature, Features, Instant, Member, NodeId};
+
+/// The features of a node as the application sees them. [`PROOFS`] is not among them: if it went off when a member
+/// lacks it, a liar could switch it off.
+pub(crate) fn reported_features(facts: &Facts) -> Features {
+    facts.features().without(Features::NONE.with(PROOFS))
+}
 
 /// One node's view of the features of all members.
 #[derive(Debug)]
@@ -82,7 +89,7 @@ impl FeatureWatch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_types::{Claim, Facts, Incarnation, Life, State};
+    use cluster_types::{Claim, Incarnation, Life, State};
 
     fn at(ms: u64) -> Instant {
         Instant::after_origin(Duration::from_millis(ms))
