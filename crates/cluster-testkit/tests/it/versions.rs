@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_gossip::seal::PROOFS;
 use cluster_testkit::{EngineWorld, StackConfig, StackWorld, WorldConfig, later};
 use cluster_types::{EventKind, Facts, Feature, Features, Instant, Metadata, State};
 
@@ -34,7 +35,7 @@ fn mixed(seed: u64) -> EngineWorld {
 
 fn set_version(world: &mut EngineWorld, i: usize) {
     match i % 3 {
-        0 => {}
+        0 => world.set_features(i, Features::NONE),
         1 => world.set_features(i, features()),
         _ => world.set_later(i),
     }
@@ -229,7 +230,7 @@ fn whole_nodes_of_three_versions_talk() {
     assert_eq!((world.count("suspected"), world.count("failed")), (0, 0));
     for (i, j) in (0..6).flat_map(|i| (0..6).map(move |j| (i, j))) {
         let held = world.member(i, j).map(|member| member.claim.facts.clone());
-        assert_eq!(held, Some(facts(j)), "of {j} at {i}");
+        assert_eq!(held, Some(facts(j).with_feature(PROOFS)), "of {j} at {i}");
     }
     world.crash(5);
     world.run_for(secs(10));
