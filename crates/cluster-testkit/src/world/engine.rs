@@ -9,6 +9,7 @@ mod as_world;
 mod carry;
 mod event_queue;
 mod exchange;
+mod forgery;
 mod kernel;
 mod liar;
 mod links;

@@ -21,6 +21,7 @@ mod mocked_gossip;
 mod mocked_lifelines;
 #[cfg(feature = "mocks")]
 mod mocked_manager;
+mod origins;
 mod ping_pong;
 mod planted;
 #[cfg(feature = "planted")]

@@ -88,7 +88,8 @@ impl EngineWorld {
     pub fn start_joined(&mut self, count: usize) {
         assert!(self.nodes.is_empty(), "a joined cluster needs an empty world");
         let boot_ms = self.boot_ms();
-        let claims: Vec<Claim> = (0..count).map(|i| claim_of(i, name_of(i), boot_ms, self.seed_of(i))).collect();
+        let claim = |i| Claim { facts: self.versions.facts_of(i), ..claim_of(i, name_of(i), boot_ms, self.seed_of(i)) };
+        let claims: Vec<Claim> = (0..count).map(claim).collect();
         let all = Prejoined::new(self.config.swim.clone(), &cluster_name(), &claims, self.seed, self.now);
         let mut by_name = HashMap::new();
         for (i, claim) in claims.into_iter().enumerate() {

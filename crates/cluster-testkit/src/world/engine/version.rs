@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_gossip::seal::PROOFS;
 use cluster_types::{Facts, Features};
 
 use super::EngineWorld;
 use crate::later;
 
-/// The versions of the nodes. By default, a node is of the first release and knows no features.
+/// The versions of the nodes. By default, a node is of the current version and knows no feature of an application.
 #[derive(Debug, Default)]
 pub(super) struct Versions {
     facts: BTreeMap<usize, Facts>,
@@ -17,7 +18,7 @@ pub(super) struct Versions {
 
 impl Versions {
     pub(super) fn facts_of(&self, node: usize) -> Facts {
-        self.facts.get(&node).cloned().unwrap_or_default()
+        self.facts.get(&node).cloned().unwrap_or_else(|| Facts::NONE.with_feature(PROOFS))
     }
 
     pub(super) fn is_later(&self, node: usize) -> bool {
@@ -36,7 +37,8 @@ impl Versions {
 }
 
 impl EngineWorld {
-    /// Sets the features that node `i` knows from its next start on.
+    /// Sets the features that node `i` knows from its next start on. Without [`PROOFS`], it behaves like a node of the
+    /// first release.
     pub fn set_features(&mut self, i: usize, features: Features) {
         self.versions.later.remove(&i);
         self.versions.facts.insert(i, Facts::of(features));

@@ -1,13 +1,21 @@
-//! The changes of the view that a node would report to its application.
+//! The view and its changes, as a node would report them to its application.
 
 use std::time::Duration;
 
+use cluster_gossip::SharedNodeRegistry;
 use cluster_gossip::views::{ViewBatcher, ViewChange};
-use cluster_types::{Claim, Instant};
+use cluster_types::{Claim, Instant, NodeId};
 
 use super::EngineWorld;
 
 impl EngineWorld {
+    /// The members among which node `i` places keys, by name. Empty for a node without a registry.
+    #[must_use]
+    pub fn owners_of_keys(&self, i: usize) -> Vec<NodeId> {
+        let table = self.nodes[i].registry.as_ref().map(SharedNodeRegistry::snapshot).unwrap_or_default();
+        table.iter().filter(|member| member.state().keeps_its_place()).map(|member| member.node().clone()).collect()
+    }
+
     /// What `Cluster::view_changes` makes of the events of node `i`, if its first view was `before`. That first view is
     /// left out.
     #[must_use]
