@@ -172,7 +172,8 @@ impl Peer {
         self.shared().state().addr
     }
 
-    /// Changes the address. The current link stays; the next one is dialled at the new address, without back-off.
+    /// Changes the address. The current link stays; the next one is dialled at the new address, without back-off and
+    /// without waiting for a dial of the old one.
     ///
     /// # Errors
     /// No node can be at the new address. The old one stays.

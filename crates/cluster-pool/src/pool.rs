@@ -256,6 +256,14 @@ impl ConnectionPool {
         hit.len()
     }
 
+    /// Closes the links for messages, requests and streams to a process that another one has replaced. If it was
+    /// killed, they would look usable until they time out. A link that it is draining may finish.
+    pub fn close_superseded(&self, node: &NodeId, life: Life) {
+        let is_its = |link: &Link| link.node() == node && link.life() == life && !link.remote().client;
+        let links = self.0.open.of_users().into_iter().filter(|link| is_its(link) && link.is_usable());
+        links.for_each(|link| link.close(CloseCode::SUPERSEDED));
+    }
+
     /// Statistics of the data connections, by peer and in total.
     #[must_use]
     pub fn stats(&self) -> PoolStats {

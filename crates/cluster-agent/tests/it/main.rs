@@ -24,6 +24,7 @@ mod output;
 mod page;
 #[cfg(target_os = "linux")]
 mod released;
+mod restarts;
 mod saved;
 mod secrets;
 mod sidecar;

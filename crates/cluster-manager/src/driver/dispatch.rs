@@ -1,6 +1,7 @@
 //! Carries out the engine's outputs.
 
 use cluster_pool::{CloseCode, DialTarget};
+use cluster_types::Claim;
 
 use super::Driver;
 use super::log::log;
@@ -12,6 +13,17 @@ impl Driver {
     fn is_forgotten(&self, target: &DialTarget) -> bool {
         let held = target.node.as_ref().and_then(|node| self.engine.swim().member(node));
         self.has(Bug::NeverReconnect) && held.is_some_and(|member| !member.state().is_live())
+    }
+
+    /// Called before the application learns of a restart, so that what it then sends goes to the new process.
+    fn close_links_of_former_life(&self, claim: &Claim) {
+        let members = self.registry.snapshot();
+        if let Some(former) = members.member(claim.node.as_str()).map(|member| &member.claim)
+            && former.life != claim.life
+            && former.incarnation < claim.incarnation
+        {
+            self.pool.close_superseded(&claim.node, former.life);
+        }
     }
 
     /// Carries out all outputs of the engine.
@@ -43,6 +55,7 @@ impl Driver {
                 Output::Publish(statement) => {
                     let claim = statement.claim();
                     self.pool.set_second_address(&claim.node, claim.facts.also_at());
+                    self.close_links_of_former_life(claim);
                     self.registry.apply(now, statement).iter().for_each(log);
                 }
                 Output::Event(kind) => self.note(now, kind),

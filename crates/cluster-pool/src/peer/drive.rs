@@ -76,13 +76,14 @@ impl PeerDriver {
     /// Returns `None` if the peer is closed in the meantime.
     async fn dial(&self) -> Option<Result<Lease, PoolError>> {
         let shared = &*self.0;
-        let addr = {
+        let mut addr = {
             let mut state = shared.state();
             // There is no link to give up.
             state.reconnect = false;
             state.addr
         };
-        let mut dial = std::pin::pin!(shared.pool.get_or_create(&shared.node, addr));
+        let dial_at = |addr| shared.pool.get_or_create(&shared.node, addr);
+        let mut dial = std::pin::pin!(dial_at(addr));
         loop {
             shared.expire();
             let expiry = shared.state().queue.next_expiry().map(|at| shared.at(at));
@@ -96,6 +97,12 @@ impl PeerDriver {
                     }
                     // It is reconnecting already.
                     state.reconnect = false;
+                    let moved = std::mem::replace(&mut addr, state.addr) != addr;
+                    drop(state);
+                    if moved {
+                        shared.pool.note_moved(&shared.node);
+                        dial.set(dial_at(addr));
+                    }
                 }
                 () = sleep_until(expiry) => {}
             }

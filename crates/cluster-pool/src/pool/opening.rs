@@ -95,6 +95,11 @@ impl ConnectionPool {
         })
     }
 
+    /// A node has a new address: its next caller must not wait for a dial of the old one.
+    pub(crate) fn note_moved(&self, node: &NodeId) {
+        self.0.data.disown_dial(node);
+    }
+
     /// A lease on the data link to a peer, if there is one.
     #[must_use]
     pub fn lease(&self, node: &NodeId) -> Option<Lease> {

@@ -285,6 +285,12 @@ impl Slots {
         drop_empty(&self.slots, node);
     }
 
+    /// Lets the next caller begin a new dial. The one in flight goes on for those who wait for it.
+    pub(super) fn disown_dial(&self, node: &NodeId) {
+        let dial = self.slots.get(node).and_then(|slot| slot.dial.clone());
+        dial.iter().for_each(|dial| self.end_dial(node, dial, false));
+    }
+
     /// Offers a new link, for which a place may have been kept. Callers that wait for a dial to that peer get the
     /// winner at once.
     pub(super) fn install(&self, own: &NodeId, link: &Link, kept: Option<Arriving>) -> Installed {
