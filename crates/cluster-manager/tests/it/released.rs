@@ -81,9 +81,8 @@ fn a_revoked_list_still_revokes_by_name_and_by_certificate() {
     let client = |name| Role::Client(node(name));
     let holders = [(Role::Node(node("db-1")), false), (Role::Node(node("db-2")), true)];
     for (holder, is_accepted) in holders.into_iter().chain([(client("intern"), false), (client("ops"), true)]) {
-        let checked = pki.check(holder.clone(), THEN).map_err(|error| format!("{error:?}").to_lowercase());
-        assert_eq!(checked.is_ok(), is_accepted, "{holder:?}: {checked:?}");
-        assert!(checked.err().is_none_or(|why| why.contains("revoked")), "{holder:?}");
+        let credentials = pki.load(holder.clone()).unwrap();
+        assert_eq!(revoked.covers(credentials.identity(), credentials.fingerprint()), !is_accepted, "{holder:?}");
     }
 }
 

@@ -47,7 +47,9 @@ fn notes(thing: &str, entry: &str) -> Vec<String> {
     let mut facts = vec![thing.to_owned()];
     for note in ["env", "default", "possible values"] {
         let values = entry.split_once(&format!("[{note}: ")).and_then(|(_, rest)| rest.split([']', '=']).next());
-        facts.extend(values.iter().flat_map(|all| all.split(", ")).map(|value| format!("{thing} {note}: {value}")));
+        // A default with blanks is a description.
+        let values = values.iter().flat_map(|all| all.split(", ")).filter(|value| !value.contains(' '));
+        facts.extend(values.map(|value| format!("{thing} {note}: {value}")));
     }
     facts
 }
