@@ -21,8 +21,8 @@ pub use arrival::ArrivalWindow;
 pub use awareness::LocalHealth;
 pub use backoff::{Backoff, BackoffConfig, Jitter};
 pub use breaker::{BreakerConfig, BreakerState, CircuitBreaker};
-#[doc(hidden)]
 #[expect(deprecated, reason = "the path of version 0.1")]
+#[doc(hidden)]
 pub use compat::DeathWatch;
 pub use config::ConfigError;
 pub use detector::{FailureDetector, FixedTimeout};

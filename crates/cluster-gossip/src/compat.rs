@@ -3,15 +3,7 @@
 use cluster_types::NodeId;
 
 use crate::broadcast::{BroadcastQueue, News, Rank};
-use crate::swim::{LeaveProgress, Prejoined, Swim};
-
-/// The name in version 0.1.
-#[deprecated(since = "0.2.0", note = "use `Prejoined`")]
-pub type Acquainted = Prejoined;
-
-/// The name in version 0.1.
-#[deprecated(since = "0.2.0", note = "use `LeaveProgress`")]
-pub type FarewellProgress = LeaveProgress;
+use crate::swim::{LeaveProgress, Swim};
 
 impl Rank {
     /// The name in version 0.1.

@@ -94,8 +94,7 @@ pub use reaping::ForgetError;
 pub use standing::Standing;
 
 #[doc(hidden)]
-#[expect(deprecated, reason = "the path of version 0.1")]
-pub use crate::compat::{Acquainted, FarewellProgress};
+pub use {LeaveProgress as FarewellProgress, Prejoined as Acquainted};
 
 use bodies::Bodies;
 use clocks::WallClock;

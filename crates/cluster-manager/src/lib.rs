@@ -76,8 +76,8 @@ pub use cluster_types::{
     Subscription,
 };
 
-#[doc(hidden)]
 #[expect(deprecated, reason = "the path of version 0.1")]
+#[doc(hidden)]
 pub use cluster_pool::{Ask, Turned, Typed};
 
 /// The imports most programs need: `use cluster_manager::prelude::*`.

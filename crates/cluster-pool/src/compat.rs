@@ -7,9 +7,7 @@ use cluster_types::Life;
 
 use crate::link::LinkId;
 use crate::planted::Bug;
-use crate::{
-    Connection, Context, Fingerprint, HandlerError, Hello, HelloError, Identity, Link, LinkClass, OwnedPeer, Peer,
-};
+use crate::{Context, Fingerprint, HandlerError, Hello, Identity, Link, LinkClass, OwnedPeer, Peer};
 
 /// The name in version 0.1.
 #[deprecated(since = "0.2.0", note = "use `HandlerError`")]
@@ -44,12 +42,6 @@ impl Peer {
     pub fn close(&self) {
         OwnedPeer(self.clone()).close();
     }
-}
-
-/// The name in version 0.1.
-#[deprecated(since = "0.2.0", note = "use `read_hello`")]
-pub async fn hear_hello(connection: &dyn Connection) -> Result<Hello, HelloError> {
-    crate::hello::read_hello(connection).await
 }
 
 /// The handlers of 0.1 were given a link.

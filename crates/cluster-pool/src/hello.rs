@@ -29,8 +29,7 @@ use crate::transport::{CloseCode, Connection, ConnectionError, LinkClass, RecvHa
 pub use fields::Hello;
 
 #[doc(hidden)]
-#[expect(deprecated, reason = "the path of version 0.1")]
-pub use crate::compat::hear_hello;
+pub use read_hello as hear_hello;
 
 /// The lowest protocol version supported.
 pub const PROTOCOL_MIN: u16 = 1;

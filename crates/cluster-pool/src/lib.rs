@@ -68,6 +68,6 @@ pub use transport::{
 };
 pub use typed::{TypedError, TypedMessage, TypedRequest, typed_message_fn, typed_request_fn};
 
-#[doc(hidden)]
 #[expect(deprecated, reason = "the path of version 0.1")]
+#[doc(hidden)]
 pub use {compat::Turned, typed::Ask, typed::Typed};

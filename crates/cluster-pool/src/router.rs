@@ -61,8 +61,8 @@ use crate::transport::CloseCode;
 pub use stats::RouterStats;
 use stats::{Counters, add};
 
-#[doc(hidden)]
 #[expect(deprecated, reason = "the path of version 0.1")]
+#[doc(hidden)]
 pub use crate::compat::Turned;
 
 /// Default limit of requests handled at once, per channel.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster_pool::StreamServer;
 
-use crate::{EngineWorld, Scenario, Simulation, StackConfig, StackWorld};
+use crate::{EngineWorld, Simulation, StackWorld};
 
 /// The name in version 0.1 of [`world::engine`](crate::world::engine).
 pub mod engine_world {
@@ -12,11 +12,19 @@ pub mod engine_world {
     pub use crate::world::{Reported, index_of, name_of};
 }
 
-/// The name in version 0.1.
-#[deprecated(since = "0.2.0", note = "use `play::stack_config`")]
-#[must_use]
-pub fn stack_config(scenario: &Scenario) -> StackConfig {
-    crate::play::stack_config(scenario, None)
+/// What `scenario` held in version 0.1. That module only passes it on, and uses none of it.
+pub(crate) mod formerly_in_scenario {
+    pub use crate::World as Stage;
+    pub use crate::judge::Finding;
+    pub use crate::play::{Outcome, play, run, run_configured, run_traced};
+    use crate::{Scenario, StackConfig};
+
+    /// The name in version 0.1.
+    #[deprecated(since = "0.2.0", note = "use `play::stack_config`")]
+    #[must_use]
+    pub fn stack_config(scenario: &Scenario) -> StackConfig {
+        crate::play::stack_config(scenario, None)
+    }
 }
 
 impl EngineWorld {

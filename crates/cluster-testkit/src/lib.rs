@@ -39,6 +39,7 @@ pub use cluster_sites as __sites;
 #[doc(hidden)]
 pub use inventory as __inventory;
 
+use compat::formerly_in_scenario;
 pub use host::disk::{BlockingFile, Disk, DiskFile};
 pub use killable::KillableNode;
 pub use links::{TestCluster, TestNode, TestServer, Wire};

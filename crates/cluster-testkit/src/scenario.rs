@@ -26,13 +26,7 @@ pub use crate::net::PathFault;
 pub use act::{Act, DiskFault, NameFault};
 
 #[doc(hidden)]
-#[expect(deprecated, reason = "the path of version 0.1")]
-pub use crate::{
-    World as Stage,
-    compat::stack_config,
-    judge::Finding,
-    play::{Outcome, play, run, run_configured, run_traced},
-};
+pub use crate::formerly_in_scenario::*;
 
 /// How much of the real system runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::check;
 
 /// Everything that the checks read.
-const COPIED: [&str; 14] = [
+const COPIED: [&str; 15] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -16,6 +16,7 @@ const COPIED: [&str; 14] = [
     "LICENSE-APACHE",
     "LICENSE-MIT",
     "README.md",
+    "SECURITY.md",
     "bench",
     "crates",
     "deploy",
