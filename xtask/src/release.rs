@@ -52,16 +52,28 @@ fn msrv(root: &Path) -> Outcome {
     run(root, "env", &[&rustc, "cargo", "check", "--quiet", "--package", "cluster-*", "--target-dir", text_of(&dir)?])
 }
 
-/// Type-checks only, so no C is compiled: `true` stands in for the other system's compiler.
+/// Type-checks only, so it needs no C compiler for the other system.
 fn systems(root: &Path) -> Outcome {
     let rustc = format!("RUSTC={}", std::env::var("SYSTEMS_RUSTC").unwrap_or_else(|_| "rustc".into()));
+    let wrapper = format!("RUSTC_WRAPPER={}", text_of(&root.join("xtask/rustc-for-systems"))?);
     let dir = crate::target(root).join("systems");
     for target in ["aarch64-apple-darwin", "x86_64-pc-windows-msvc"] {
-        let tools = ["CC", "AR"].map(|tool| format!("{tool}_{}=true", target.replace('-', "_")));
-        // With DOCS_RS, libproc takes the bindings that it ships instead of reading a Mac's headers.
-        let variables =
-            [&rustc, &tools[0], &tools[1], "DOCS_RS=1", "CARGO_FEATURE_PURE=1", "RUSTFLAGS=--deny warnings"];
-        let check = ["cargo", "check", "--quiet", "--package", "cluster-*", "--target", target, "--target-dir"];
+        // Stands in for the build script of ring, by the name of the library that it links.
+        let ring = format!("target.{target}.ring_core_0_17_14_.rustc-link-lib=[]");
+        // The third keeps blake3 from its assembly code.
+        let variables = [&rustc, &wrapper, "CARGO_FEATURE_PURE=1", "RUSTFLAGS=--deny warnings"];
+        let check = [
+            "cargo",
+            "check",
+            "--quiet",
+            "--package",
+            "cluster-*",
+            "--config",
+            &ring,
+            "--target",
+            target,
+            "--target-dir",
+        ];
         run(root, "env", &[&variables[..], &check[..], &[text_of(&dir)?]].concat()).map_err(|why| {
             format!("{why}\nit needs `rustup target add {target}`, or such a compiler in SYSTEMS_RUSTC")
         })?;

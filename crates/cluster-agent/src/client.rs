@@ -57,6 +57,7 @@ pub(crate) async fn explain(agent: &Agent, args: ExplainArgs) -> Result<(), Fail
 }
 
 /// How many lifelines the agent at this loopback address holds.
+#[cfg_attr(not(unix), expect(dead_code, reason = "only the demo asks"))]
 pub(crate) async fn lifelines(admin: SocketAddr) -> Result<u64, Failure> {
     let health: Value = parsed(&AdminRequest::get("/healthz").of(&Agent::local(admin)).await?.body)?;
     Ok(health["lifelines"].as_u64().unwrap_or(0))

@@ -8,9 +8,12 @@
 //!
 //! Such a thread must not handle signals. A signal handler wakes the receiver by writing to a file descriptor. On this
 //! thread, its number refers to another file or to none: the signal would be lost, or the byte would go to a lifeline.
-#![expect(
-    unsafe_code,
-    reason = "Rust knows no call that gives a thread files of its own, nor one that keeps signals from it"
+#![cfg_attr(
+    target_os = "linux",
+    expect(
+        unsafe_code,
+        reason = "Rust knows no call that gives a thread files of its own, nor one that keeps signals from it"
+    )
 )]
 
 /// Gives this thread its own table, which contains only the three standard streams and `kept`, and blocks signals on
