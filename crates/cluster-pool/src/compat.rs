@@ -70,4 +70,10 @@ of_the_link! {
     rtt -> Duration,
     class -> LinkClass,
     id -> LinkId,
+    is_outbound -> bool,
+    is_dead -> bool,
+    is_idle -> bool,
+    is_winding_down -> bool,
+    active_streams -> usize,
+    bytes -> (u64, u64),
 }

@@ -333,7 +333,7 @@ async fn server_part(
 ) -> Result<(Hello, LinkClass), HelloError> {
     let hello = own.encode(LinkClass::Control);
     in_time(async { write_frame(send, KIND_HELLO, &hello).await.map_err(FrameError::from) }).await?;
-    let frame = in_time(read_known(recv)).await?;
+    let frame = in_time(read_known(recv)).await.map_err(|error| wire::why_unanswered(error, connection))?;
     decode_hello(frame.kind, &frame.body, connection)
 }
 

@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 
+use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 
 use super::{Hello, HelloError, PROTOCOL_MAX, PROTOCOL_MIN, Refusal};
 use crate::frame::{FrameError, decode_body, decode_front, encode_body};
-use crate::transport::LinkClass;
+use crate::transport::{CloseCode, Connection, ConnectionError, LinkClass};
 
 /// The first fields of every hello, in all versions, so that incompatible versions can read them, too.
 #[derive(Debug, Serialize, Deserialize)]
@@ -65,6 +66,16 @@ pub(super) fn incompatibility(theirs_min: u16, theirs_max: u16) -> String {
         return "the peer runs version 0.1, which cannot talk to later ones: upgrade all of its cluster at once".into();
     }
     format!("the peer speaks protocol {theirs_min} to {theirs_max}, this node {PROTOCOL_MIN} to {PROTOCOL_MAX}")
+}
+
+/// The server speaks first, so a caller of another version cannot say which one it runs: it only hangs up.
+pub(super) fn why_unanswered(error: HelloError, connection: &dyn Connection) -> HelloError {
+    match connection.closed().now_or_never() {
+        Some(ConnectionError::ClosedByPeer { code: CloseCode::PROTOCOL }) => HelloError::Refused {
+            reason: "the caller cannot read this node's hello: it runs version 0.1, or shares no protocol".into(),
+        },
+        _ => error,
+    }
 }
 
 impl Hello {

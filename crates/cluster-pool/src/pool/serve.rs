@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster_sites::{buggify, reachable, sometimes};
-use futures_util::FutureExt;
 
 use super::event::PoolEvent;
 use super::handshake_limits::HandshakeGuard;
@@ -18,13 +17,13 @@ use super::limits::{Holder, Permit};
 use super::reached::Limit;
 use super::slots::Arriving;
 use super::{Shared, drain};
-use crate::hello::{Admission, Hello, HelloError, Refusal, greet_as_server};
+use crate::hello::{Admission, Hello, Refusal, greet_as_server};
 use crate::identity::Fingerprint;
 use crate::link::{Kept, Link};
 use crate::planted::Bug;
 use crate::quic::DATA_STREAMS;
 use crate::sites;
-use crate::transport::{CloseCode, Connection, ConnectionError, Incoming, LinkClass};
+use crate::transport::{CloseCode, ConnectionError, Incoming, LinkClass};
 pub(super) use install::install;
 use streams::accept_streams;
 
@@ -116,16 +115,6 @@ pub(super) async fn report_refused(shared: Arc<Shared>) {
     }
 }
 
-/// The server speaks first, so a caller of another version cannot say which one it runs: it only hangs up.
-fn why_no_link(error: HelloError, connection: &dyn Connection) -> String {
-    match connection.closed().now_or_never() {
-        Some(ConnectionError::ClosedByPeer { code: CloseCode::PROTOCOL }) => {
-            "the caller cannot read this node's hello: it runs version 0.1, or one with no protocol in common".into()
-        }
-        _ => super::DialError::from(error).chain(),
-    }
-}
-
 async fn greet(shared: Arc<Shared>, incoming: Incoming, _handshake: HandshakeGuard) {
     let from = incoming.remote_addr;
     let timeout = shared.config.dial_timeout;
@@ -134,8 +123,9 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, _handshake: HandshakeGua
         let connection = incoming.handshake.await.map_err(|e| super::DialError::from(e).chain())?;
         let certificate = connection.remote_fingerprint();
         let gate = Gate { shared: Arc::clone(&shared), certificate, place: Mutex::default() };
-        let greeted = greet_as_server(&*connection, &shared.hello(), &gate).await;
-        let (remote, class) = greeted.map_err(|error| why_no_link(error, &*connection))?;
+        let (remote, class) = greet_as_server(&*connection, &shared.hello(), &gate)
+            .await
+            .map_err(|e| super::DialError::from(e).chain())?;
         connection.set_class(class);
         if class != LinkClass::Control {
             connection.set_stream_limit(DATA_STREAMS);
