@@ -89,8 +89,9 @@ impl Certificate {
     fn change(&self, change: impl FnOnce(&mut Revoked)) -> usize {
         let (mut verified, mut held) = (self.verified(), self.revoked());
         change(&mut held);
-        *verified = None;
-        let revoked = held.all();
+        let (revoked, credentials) = (held.all(), self.held().credentials.clone());
+        // Before they take effect: a verified list also covers the other keys of its authority.
+        *verified = Some(revoked.check(&credentials).map_err(|e| e.to_string()));
         self.users.signatures.revoke(Arc::new(revoked.clone()));
         self.users.pool.upgrade().map_or(0, |pool| pool.revoke(revoked))
     }

@@ -1,4 +1,4 @@
-//! The one reader of PEM: finds the blocks in a text. Every block is read, or the text is refused, because a block that
+//! Finds the blocks of PEM in a text, in whatever form. Every block is read, or the text is refused, because a block that
 //! is skipped may be a revocation list.
 //!
 //! Blocks may be indented, follow each other on one line, and have other text between them. A line that begins with `#`
@@ -16,6 +16,7 @@ const BEGIN: &str = "-----BEGIN ";
 pub(super) struct Block {
     /// The number of the BEGIN line.
     pub(super) line: usize,
+    pub(super) is_indented: bool,
     /// `None` for a label that is not known here; then the contents are empty.
     pub(super) kind: Option<SectionKind>,
     pub(super) der: Secret<Vec<u8>>,
@@ -24,6 +25,7 @@ pub(super) struct Block {
 /// A block whose END line has not come yet.
 struct Open<'a> {
     line: usize,
+    is_indented: bool,
     label: &'a str,
     body: String,
 }
@@ -38,7 +40,7 @@ pub(super) fn blocks(text: &str) -> Result<Vec<Block>, String> {
         let mut rest = line.trim();
         while !rest.is_empty() {
             (open, rest) = match open {
-                None => outside(number, rest)?,
+                None => outside(number, line.starts_with(char::is_whitespace), rest)?,
                 Some(block) => inside(block, rest, &mut blocks)?,
             };
         }
@@ -47,7 +49,7 @@ pub(super) fn blocks(text: &str) -> Result<Vec<Block>, String> {
 }
 
 /// Reads on between blocks. Returns the block that begins here, if one does, and the rest of the line.
-fn outside(line: usize, text: &str) -> Result<(Option<Open<'_>>, &str), String> {
+fn outside(line: usize, is_indented: bool, text: &str) -> Result<(Option<Open<'_>>, &str), String> {
     let Some(begun) = text.trim_start_matches([' ', '\t', '"', '\'']).strip_prefix(BEGIN) else {
         return match text.contains("--END ") || text.contains("END X509 CRL") {
             true => Err(format!("line {line} ends a block whose BEGIN line is missing or has other text before it")),
@@ -55,7 +57,7 @@ fn outside(line: usize, text: &str) -> Result<(Option<Open<'_>>, &str), String> 
         };
     };
     let (label, rest) = begun.split_once(DASHES).ok_or_else(|| format!("line {line} is not a valid BEGIN line"))?;
-    Ok((Some(Open { line, label, body: String::new() }), rest))
+    Ok((Some(Open { line, is_indented, label, body: String::new() }), rest))
 }
 
 /// Reads on in a block. Returns the block if it is still open, and the rest of the line.
@@ -77,14 +79,14 @@ impl Open<'_> {
     }
 
     fn decoded(self) -> Result<Block, String> {
-        let Self { line, label, body } = self;
+        let Self { line, is_indented, label, body } = self;
         // Windows and Java have a label of their own for requests.
         let label = label.strip_prefix("NEW ").unwrap_or(label);
         // rustls decodes keys in constant time.
         let canonical = format!("{BEGIN}{label}{DASHES}\n{body}\n{DASHES}END {label}{DASHES}\n");
         match <(SectionKind, Vec<u8>)>::from_pem_slice(canonical.as_bytes()) {
-            Ok((kind, der)) => Ok(Block { line, kind: Some(kind), der: Secret(der) }),
-            Err(PemError::NoItemsFound) => Ok(Block { line, kind: None, der: Secret(Vec::new()) }),
+            Ok((kind, der)) => Ok(Block { line, is_indented, kind: Some(kind), der: Secret(der) }),
+            Err(PemError::NoItemsFound) => Ok(Block { line, is_indented, kind: None, der: Secret(Vec::new()) }),
             Err(_may_quote_the_key) => {
                 Err(format!("the block at line {line} has characters that do not belong there, or some are missing"))
             }

@@ -27,6 +27,8 @@ pub(crate) enum TlsRole {
 #[derive(Clone)]
 pub(super) struct Chains {
     roots: Arc<RootCertStore>,
+    /// The certificates of `roots`, in the same order.
+    authorities: Arc<[CertificateDer<'static>]>,
     /// Verifies clients under the same authorities. Used only for its precise error messages.
     clients: Arc<dyn ClientCertVerifier>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -53,7 +55,8 @@ impl Chains {
         let roots = Arc::new(roots);
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider)).build();
         let clients = clients.map_err(|e| format!("the authority's certificate cannot be used: {e}"))?;
-        Ok(Self { roots, clients, algorithms: provider.signature_verification_algorithms, revoked: Arc::default() })
+        let (authorities, algorithms) = (authorities.into(), provider.signature_verification_algorithms);
+        Ok(Self { roots, authorities, clients, algorithms, revoked: Arc::default() })
     }
 
     /// Replaces the revocations.
@@ -119,6 +122,11 @@ impl Chains {
     fn is_revoked(&self, way: &VerifiedPath<'_>) -> bool {
         if self.revoked.is_empty() {
             return false;
+        }
+        // An authority that was renewed with its key stays trusted through the certificate that is not revoked.
+        let mut trusted = self.roots.roots.iter().zip(&*self.authorities).filter(|(root, _)| *root == way.anchor());
+        if trusted.all(|(_, certificate)| self.revoked.fingerprints_name(certificate)) {
+            return true;
         }
         // A key that cannot be read is none that could clear a certificate.
         let anchor = signed::sequence(&way.anchor().subject_public_key_info).unwrap_or_default();

@@ -81,7 +81,8 @@ pub(super) fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Encodi
         });
     }
     // The older format marks encryption inside the key's own section.
-    let text = text_of(bytes, KEY)?;
+    let decoded = input::text(bytes).ok();
+    let text = decoded.as_ref().map_or_else(|| String::from_utf8_lossy(bytes), |text| text.as_str().into());
     if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(EncodingError::Encrypted);
     }
@@ -147,15 +148,22 @@ fn text_of(bytes: &[u8], wanted: &'static str) -> Result<Secret<String>, Encodin
     })
 }
 
-/// The objects of one kind in PEM: at least one.
+/// The objects of one kind in PEM: at least one. Blocks in the standard form come first, and then all else in the file is
+/// a comment: to indent a certificate is a way to stop trusting it.
 fn some_of<T: PemObject>(bytes: &[u8], wanted: &'static str, hint: &'static str) -> Result<Vec<T>, EncodingError> {
+    let standard: Result<Vec<T>, _> = T::pem_slice_iter(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes)).collect();
+    // The error is dropped, because it may quote a key.
+    if let Some(all) = standard.ok().filter(|all| !all.is_empty()) {
+        return Ok(all);
+    }
     let text = text_of(bytes, wanted)?;
     let blocks = armour::blocks(&text).map_err(|reason| damaged(wanted, reason))?;
-    Some(all_of(&blocks)).filter(|all| !all.is_empty()).ok_or_else(|| other(&text, &blocks, wanted, hint))
+    let found = [all_of(blocks.iter().filter(|block| !block.is_indented)), all_of(&blocks)];
+    found.into_iter().find(|all| !all.is_empty()).ok_or_else(|| other(&text, &blocks, wanted, hint))
 }
 
-fn all_of<T: PemObject>(blocks: &[Block]) -> Vec<T> {
-    blocks.iter().filter_map(|block| T::from_pem(block.kind?, block.der.to_vec())).collect()
+fn all_of<'a, T: PemObject>(blocks: impl IntoIterator<Item = &'a Block>) -> Vec<T> {
+    blocks.into_iter().filter_map(|block| T::from_pem(block.kind?, block.der.to_vec())).collect()
 }
 
 fn damaged(wanted: &'static str, reason: impl Into<String>) -> EncodingError {
@@ -179,4 +187,31 @@ fn other(text: &str, blocks: &[Block], wanted: &'static str, hint: &'static str)
         _ => ("no line that begins with -----BEGIN", ""),
     };
     EncodingError::Other { found: found.into(), wanted, hint }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The bytes 1, 2, 3.
+    const ONE: &str = "-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----\n";
+
+    fn behind(mark: &str, body: &str) -> String {
+        ONE.replace("AQID", body).lines().map(|line| format!("{mark}{line}\n")).collect()
+    }
+
+    #[test]
+    fn what_stands_beside_a_standard_block_is_a_comment() {
+        let marked = [behind("  ", "BAUG"), behind("; ", "BAUG"), behind("// ", "BAUG"), behind("  ", "...")];
+        let others = ["---END OF FILE---\n", "------END of our CAs------\n", "\0\0\n"];
+        for comment in marked.iter().map(String::as_str).chain(others) {
+            let file = format!("{ONE}{comment}");
+            assert_eq!(certificates(file.as_bytes()), Ok(vec![vec![1, 2, 3].into()]), "{comment}");
+            let key = private_key(file.replace("CERTIFICATE", "PRIVATE KEY").as_bytes()).unwrap();
+            assert_eq!(key.secret_der(), [1, 2, 3], "{comment}");
+        }
+        let wide = Vec::from_iter(format!("{ONE}{}", marked[0]).encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(certificates(&wide), Ok(vec![vec![1, 2, 3].into()]));
+        assert_eq!(certificates(marked[0].as_bytes()), Ok(vec![vec![4, 5, 6].into()]), "all of it is indented");
+    }
 }

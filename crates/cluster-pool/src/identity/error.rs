@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use cluster_types::{Blame, Blamed, NodeId};
 
-use crate::identity::{CredentialsError, Identity, IdentityError, in_words};
+use crate::identity::{CredentialsError, Identity, IdentityError, Revocations, in_words};
 
 /// Why keys or certificates could not be made or loaded. Existing files are unchanged.
 ///
@@ -104,6 +104,14 @@ pub enum PkiError {
         /// Whose list it is, what is wrong, and what to do.
         reason: String,
     },
+    /// Some files of a [source](crate::identity::CredentialsSource) of revocations cannot be used.
+    #[error("{}", Vec::from_iter(faults.iter().map(|fault| in_words(fault))).join("; "))]
+    PartlyRead {
+        /// What the other files revoke.
+        read: Box<Revocations>,
+        /// One error for each such file.
+        faults: Vec<Self>,
+    },
     /// A name is invalid.
     #[error(transparent)]
     Name(#[from] cluster_types::IdError),
@@ -132,6 +140,7 @@ impl Blamed for PkiError {
     fn blame(&self) -> Blame {
         match self {
             Self::File { .. } | Self::Issue { .. } => Blame::EnvironmentFailed,
+            Self::PartlyRead { faults, .. } => faults.first().map_or(Blame::CallerMisused, Blamed::blame),
             _ => Blame::CallerMisused,
         }
     }

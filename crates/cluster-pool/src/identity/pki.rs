@@ -25,6 +25,7 @@ use super::authority::{Authority, NODE_LIFETIME};
 use super::error::RESERVED;
 use super::facts::CertificateFacts;
 use super::files::{Access, file_error, place, place_new, read, remove_abandoned};
+use super::revocation::RevocationFile;
 use super::{
     Credentials, CredentialsError, Identity, Naming, NodeSecret, Role, Validity, cluster_of_authority, encoded,
 };
@@ -38,8 +39,8 @@ pub struct Pki {
     dir: PathBuf,
     naming: Naming,
     /// Revocation lists outside the directory.
-    lists: Vec<PathBuf>,
-    revoked: Vec<PathBuf>,
+    lists: Vec<RevocationFile>,
+    revoked: Vec<RevocationFile>,
 }
 
 impl Pki {

@@ -1,6 +1,7 @@
 //! Revocation: certificates that are no longer accepted, although an authority signed them and they have not expired.
 
 mod lists;
+mod sources;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,6 +13,7 @@ use rustls::pki_types::CertificateDer;
 
 pub(super) use lists::Known;
 use lists::List;
+pub(super) use sources::{Reading, RevocationFile};
 
 use super::files::{file_error, read_text};
 use super::secret::parse_hex;
@@ -90,6 +92,9 @@ const SHA256: &str = "sha256:";
 
 /// What may come before the digits of a fingerprint.
 const PREFIXES: [&str; 4] = [SHA256, "key-sha256:", "sha256 fingerprint=", "sha256 "];
+
+/// A name of so many hexadecimal digits may have been meant as a fingerprint or a serial number.
+const NUMBER_LEN_MIN: usize = 8;
 
 /// The longest file of revocation lists, in MiB: a million entries.
 const LISTS_MIB_MAX: u64 = 64;
@@ -192,16 +197,39 @@ impl Revocations {
         self
     }
 
+    /// Adds what `former` revokes: while a file cannot be read, nobody knows which of that it still holds.
+    pub(super) fn keep(&mut self, former: &Self) {
+        let lists =
+            former.lists.iter().filter(|old| !self.lists.iter().any(|new| new.includes(old))).cloned().collect();
+        *self = std::mem::take(self).and(Self { lists, ..former.clone() });
+    }
+
     /// Says whom it revokes: one phrase for each name, fingerprint and list.
     #[must_use]
     pub fn in_words(&self) -> Vec<String> {
+        self.entries_in_words(&Self::none()).chain(self.lists.iter().map(List::in_words)).collect()
+    }
+
+    /// Says whom it revokes that `former` does not: one phrase for each name, fingerprint and serial number.
+    #[must_use]
+    pub fn news_in_words(&self, former: &Self) -> Vec<String> {
+        self.entries_in_words(former).chain(self.lists.iter().flat_map(|list| list.news(&former.lists))).collect()
+    }
+
+    fn entries_in_words<'a>(&'a self, except: &'a Self) -> impl Iterator<Item = String> {
         let named = |what: &str, name: &NodeId| format!("{what} {}", input::excerpt(name.as_str(), self.may_be_key));
         let bare: BTreeSet<_> = self.nodes.iter().filter_map(|node| parse_hex(node.as_str())).collect();
-        let kind = |node: &NodeId| if parse_hex(node.as_str()).is_some() { "fingerprint or node" } else { "node" };
-        let nodes = self.nodes.iter().map(|node| named(kind(node), node));
-        let clients = self.clients.iter().map(|client| named("client", client));
-        let certificates = self.certificates.iter().filter(|one| !bare.contains(&one.0)).map(|one| format!("{one:?}"));
-        nodes.chain(clients).chain(certificates).chain(self.lists.iter().map(List::in_words)).collect()
+        let nodes = self.nodes.difference(&except.nodes).map(move |node| match node.as_str() {
+            name if parse_hex(name).is_some() => named("fingerprint or node", node),
+            name if name.len() >= NUMBER_LEN_MIN && name.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+                let node = named("node", node);
+                format!("{node} (a name of {} hex digits: it revokes no certificate with that number)", name.len())
+            }
+            _ => named("node", node),
+        });
+        let clients = self.clients.difference(&except.clients).map(move |client| named("client", client));
+        let certificates = self.certificates.difference(&except.certificates).filter(move |one| !bare.contains(&one.0));
+        nodes.chain(clients).chain(certificates.map(|one| format!("{one:?}")))
     }
 
     /// Names the authorities whose next revocation list was due before `unix_s`, each in a sentence. Entries of the old
@@ -318,6 +346,14 @@ mod tests {
         let bare: Revocations = digits.parse().unwrap();
         assert!(bare.holds(&Role::Node(digits.parse().unwrap())), "a node may have such a name");
         assert_eq!(bare.in_words(), ["fingerprint or node ababab…"]);
+    }
+
+    #[test]
+    fn a_number_that_is_no_fingerprint_is_said_to_be_a_name() {
+        for len in [16, 40, 63] {
+            let said = "A".repeat(len).parse::<Revocations>().unwrap().in_words().concat();
+            assert!(said.contains(&format!("a name of {len} hex digits: it revokes no certificate")), "{said}");
+        }
     }
 
     #[test]

@@ -29,7 +29,8 @@ pub trait CredentialsSource: Send + Sync + fmt::Debug {
     /// does not block the other.
     ///
     /// # Errors
-    /// The revocations cannot be determined. The previous ones stay in force.
+    /// The revocations cannot be determined. The previous ones stay in force, together with those in a
+    /// [`PkiError::PartlyRead`].
     async fn revocations(&self) -> Result<Revocations, PkiError> {
         Ok(Revocations::none())
     }
@@ -76,6 +77,6 @@ impl CredentialsSource for PkiSource {
 
     async fn revocations(&self) -> Result<Revocations, PkiError> {
         let pki = self.pki.clone();
-        apart(move || pki.revocations()).await
+        apart(move || pki.reading().whole_or_part()).await
     }
 }

@@ -198,3 +198,42 @@ fn a_name_is_added_to_a_list_that_windows_has_saved() {
     assert!(pki.revoke(&cluster_pool::Role::Node("b".parse().unwrap())).unwrap());
     assert_eq!(pki.revocations().unwrap().in_words(), ["node a", "node b"]);
 }
+
+#[tokio::test]
+async fn a_verified_list_covers_every_key_of_its_name_and_a_member_signs_none() {
+    let files = site("ec:P-256");
+    files.key("new", "ec:P-256");
+    files.run("req -x509 -new -key new.key -subj /CN=ca -days 9 -out new.crt");
+    let both = files.joined(&["ca.crt", "new.crt"]);
+    let a = Credentials::from_pem(&files.read("a.crt"), &files.read("a.key"), &both, Naming::uris()).unwrap();
+    let by_new_key = Revocations::none().with_lists(&files.revocation_list("new", &["b"])).unwrap();
+    by_new_key.check(&a).unwrap();
+    assert!(!gets_in(&files, &["b.crt"], &by_new_key).await);
+
+    files.key("member", "ec:P-256");
+    files.certificate_for("/CN=ca", "member", "ca", "basicConstraints=CA:FALSE", 1);
+    let list = [files.revocation_list("member", &["b"]), files.read("member.crt")].concat();
+    let by_member = Revocations::none().with_lists(&list).unwrap();
+    assert!(by_member.check(&a).unwrap_err().to_string().contains("cannot be verified"));
+    assert!(gets_in(&files, &["b.crt"], &by_member).await);
+}
+
+#[tokio::test]
+async fn a_revoked_trusted_authority_takes_its_members_along() {
+    let files = site("ec:P-256");
+    let revoked = Revocations::none().with_certificate(Fingerprint::of(&der(&files, "ca.crt")));
+    assert!(!gets_in(&files, &["b.crt"], &revoked).await);
+}
+
+#[test]
+fn the_remedy_for_a_list_in_der_of_an_intermediate_authority_works() {
+    let files = site("ec:P-256");
+    files.intermediate("between", "ca", "ec:P-256", "");
+    files.revocation_list("between", &[]);
+    files.run("crl -in list.crl -outform DER -out list.der");
+    let a = credentials(&files, &["a.crt"], "a.key");
+    let check = |parts: &[&str]| Revocations::none().with_lists(&files.joined(parts)).unwrap().check(&a);
+    assert!(check(&["list.der"]).unwrap_err().to_string().contains("`openssl crl -inform DER -in FILE`"));
+    files.run("crl -inform DER -in list.der -out list.pem");
+    check(&["between.crt", "list.pem"]).unwrap();
+}

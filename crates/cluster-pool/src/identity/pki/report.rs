@@ -115,6 +115,11 @@ impl Pki {
         let holders: Vec<Role> =
             members.chain(names_in(&self.dir.join(CLIENTS))?.into_iter().map(Role::Client)).collect();
         let revoked = Arc::new(self.checked_revocations(&holders)?);
+        for (report, authority) in reports.iter_mut().zip(&authorities) {
+            if revoked.fingerprints_name(authority) {
+                report.problem = Some("it is revoked".to_owned());
+            }
+        }
         let chains = Chains::under(&authorities, &default_provider()).map(|chains| chains.with_revoked(&revoked));
         for holder in holders {
             let path = self.path(&holder, "crt");

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::Pki;
 use crate::identity::files::{Access, file_error, place, read, read_text};
-use crate::identity::revocation::Known;
+use crate::identity::revocation::{Known, Reading, RevocationFile};
 use crate::identity::{PkiError, Revocations, Role, default_provider, encoded};
 
 /// The file of revoked members, clients and certificates, and the file with the authorities' revocation lists.
@@ -16,7 +16,7 @@ impl Pki {
     /// more than once.
     #[must_use]
     pub fn with_revocation_list(mut self, list: impl Into<PathBuf>) -> Self {
-        self.lists.push(list.into());
+        self.lists.push(RevocationFile::of_lists(list.into()));
         self
     }
 
@@ -24,7 +24,7 @@ impl Pki {
     /// once.
     #[must_use]
     pub fn with_revoked(mut self, revoked: impl Into<PathBuf>) -> Self {
-        self.revoked.push(revoked.into());
+        self.revoked.push(RevocationFile::of_entries(revoked.into()));
         self
     }
 
@@ -34,13 +34,14 @@ impl Pki {
     /// # Errors
     /// A file cannot be read or has an invalid line. The previous revocations should then stay in force.
     pub fn revocations(&self) -> Result<Revocations, PkiError> {
-        let mut revoked = self.own_revocations()?;
-        let lists = self.dir.join(LISTS);
-        if is_there(&lists)? {
-            revoked = revoked.with_lists_in(&lists)?;
-        }
-        let revoked = self.revoked.iter().try_fold(revoked, |all, path| all.with_entries_in(path))?;
-        self.lists.iter().try_fold(revoked, |all, path| all.with_lists_in(path))
+        self.reading().whole()
+    }
+
+    pub(in crate::identity) fn reading(&self) -> Reading {
+        let (path, none) = (self.dir.join(LISTS), Revocations::none());
+        let lists = is_there(&path).and_then(|is_there| if is_there { none.with_lists_in(&path) } else { Ok(none) });
+        let added = self.revoked.iter().chain(&self.lists).map(RevocationFile::read);
+        [self.own_revocations(), lists].into_iter().chain(added).collect()
     }
 
     /// The [revocations](Self::revocations), with their lists [verified](Revocations::check) as these holders would do

@@ -1,12 +1,14 @@
 //! The revocation lists of authorities (RFC 5280, 5): whether one can be used, and whether it names a certificate.
 //!
 //! Both questions fail closed. A list that no known authority has signed is reported. A certificate whose serial number
-//! is on a list with its issuer's name is revoked, unless another key of that name provably signed the list, as happens
-//! after an authority has got a new key. The scope that a list gives itself does not matter: an issuer uses a serial
-//! number once.
+//! is on a verified list with its issuer's name is revoked, whichever key of that name signed the list, and whatever
+//! scope the list gives itself: an issuer uses a serial number once. A list that is not verified counts as well, unless
+//! the certificate's issuer provably did not sign it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, SubjectPublicKeyInfoDer};
@@ -16,14 +18,15 @@ use x509_cert::der::{Decode, Tag};
 
 use super::Revocations;
 use crate::identity::signed::{ALGORITHMS, Signed, Signer};
-use crate::identity::{Credentials, PkiError, date, encoded};
+use crate::identity::{CertificateFacts, Credentials, PkiError, date, encoded};
+
+/// The most serial numbers of one list that are put into words.
+const SERIALS_MAX: usize = 100;
 
 /// An authority's revocation list.
 #[derive(Clone)]
 pub(super) struct List {
     contents: Arc<Contents>,
-    /// Whether it was verified when it was first read. Its authority may have left this node's chain since.
-    was_verified: bool,
 }
 
 struct Contents {
@@ -36,6 +39,8 @@ struct Contents {
     file: Option<PathBuf>,
     /// The certificates in the same file. They may lead from its signer to a trusted authority.
     beside: Arc<[CertificateDer<'static>]>,
+    /// Whether it has ever been verified. Its authority may have left this node's chain since.
+    was_verified: AtomicBool,
 }
 
 impl PartialEq for List {
@@ -58,8 +63,10 @@ impl List {
             let (issuer, len) = (read.issuer.to_string(), read.revoked_certificates.map_or(0, |all| all.len()));
             let next_unix_s = read.next_update.map(|next| next.to_unix_duration().as_secs());
             let (file, beside) = (file.map(Path::to_owned), Arc::clone(&beside));
-            let contents = Arc::new(Contents { der, parsed, issuer, len, next_unix_s, file, beside });
-            Ok(Self { contents, was_verified: false })
+            let was_verified = AtomicBool::new(false);
+            Ok(Self {
+                contents: Arc::new(Contents { der, parsed, issuer, len, next_unix_s, file, beside, was_verified }),
+            })
         };
         let all: Result<_, String> = lists.into_iter().map(one).collect();
         all.map_err(|why| format!("its revocation list cannot be used: {why}"))
@@ -68,6 +75,42 @@ impl List {
     pub(super) fn in_words(&self) -> String {
         let Contents { len, issuer, .. } = &*self.contents;
         format!("{len} {} on the list of {issuer}", if *len == 1 { "certificate" } else { "certificates" })
+    }
+
+    fn was_verified(&self) -> bool {
+        self.contents.was_verified.load(Ordering::Acquire)
+    }
+
+    fn set_verified(&self) {
+        self.contents.was_verified.store(true, Ordering::Release);
+    }
+
+    /// Parsed again, because they are seldom needed and may be a million.
+    fn serials(&self) -> BTreeSet<Vec<u8>> {
+        let entries =
+            CertificateList::from_der(&self.contents.der).ok().and_then(|list| list.tbs_cert_list.revoked_certificates);
+        entries.iter().flatten().map(|entry| entry.serial_number.as_bytes().to_vec()).collect()
+    }
+
+    /// Whether this is `old`, or has taken its place and revokes all that it did.
+    pub(super) fn includes(&self, old: &Self) -> bool {
+        let is_next = self.contents.issuer == old.contents.issuer && self.contents.file == old.contents.file;
+        self == old || (is_next && self.was_verified() && self.serials().is_superset(&old.serials()))
+    }
+
+    /// The serial numbers that are on none of its issuer's `former` lists, in words.
+    pub(super) fn news(&self, former: &[Self]) -> Vec<String> {
+        if former.contains(self) {
+            return Vec::new();
+        }
+        let issuer = &self.contents.issuer;
+        let known: BTreeSet<_> =
+            former.iter().filter(|old| old.contents.issuer == *issuer).flat_map(Self::serials).collect();
+        let new = &self.serials() - &known;
+        let hex = |serial: &Vec<u8>| serial.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        let first = new.iter().take(SERIALS_MAX).map(|serial| format!("serial {}", hex(serial)));
+        let others = (new.len() > SERIALS_MAX).then(|| format!("{} more", new.len() - SERIALS_MAX));
+        first.chain(others).map(|what| format!("{what} on the list of {issuer}")).collect()
     }
 
     pub(super) fn outdated(&self, unix_s: u64) -> Option<String> {
@@ -85,13 +128,17 @@ impl List {
         let signers: Vec<Signer> =
             named.map(|by| self.signer(&by.subject_public_key_info(), known.algorithms)).collect();
         let why = match signers.first() {
-            _ if signers.contains(&Signer::This) => return Ok(()),
+            _ if signers.contains(&Signer::This) => {
+                self.set_verified();
+                return Ok(());
+            }
             Some(Signer::Unknown) => {
                 format!("its signature algorithm is not supported; have it signed with {ALGORITHMS}")
             }
             Some(_) => "it is damaged, or another authority of that name has signed it; fetch it again".to_owned(),
             None => "no such authority is known here; if it is an intermediate one, add its certificate to the list's \
-                     file, otherwise this is the wrong list"
+                     file, both in PEM (`openssl crl -inform DER -in FILE` converts a list); otherwise this is the \
+                     wrong list"
                 .to_owned(),
         };
         Err(format!("the revocation list of {issuer} cannot be verified: {why}"))
@@ -136,9 +183,13 @@ impl<'a> Known<'a> {
         Self { trusted: credentials.authorities(), others: &credentials.certified_key().cert, algorithms }
     }
 
-    /// The trusted certificates, and all that they have signed, directly or not.
+    /// The trusted authorities, and all authorities that they have signed, directly or not. A member is none.
     fn authorities(&self, more: &'a [CertificateDer<'static>]) -> Vec<EndEntityCert<'a>> {
-        let parsed = |der: &'a CertificateDer<'static>| EndEntityCert::try_from(der).ok();
+        let parsed = |der: &'a CertificateDer<'static>| {
+            EndEntityCert::try_from(der)
+                .ok()
+                .filter(|_| CertificateFacts::of(der).is_ok_and(|facts| facts.is_authority))
+        };
         let mut found: Vec<_> = self.trusted.iter().filter_map(parsed).collect();
         let mut open: Vec<_> = self.others.iter().chain(more).filter_map(parsed).collect();
         while let Some(at) = open.iter().position(|next| found.iter().any(|issuer| self.has_signed(issuer, next))) {
@@ -156,7 +207,8 @@ impl<'a> Known<'a> {
 
 impl Revocations {
     /// Verifies that an authority has signed each of the [lists](Self::with_lists): one that these credentials trust, or
-    /// an intermediate one whose certificate is in their chain or in the list's file.
+    /// an intermediate one whose certificate is in their chain or in the list's file. From then on, a list also
+    /// applies to certificates from other keys of its authority's name.
     ///
     /// # Errors
     /// The first list that cannot be verified, with its file, the reason and the remedy.
@@ -171,23 +223,30 @@ impl Revocations {
     /// Marks the lists that are verified, now or in `former`. If one is not, returns why, and keeps the former lists of
     /// the authorities that have no verified one now: a wrong file must not let anyone back in.
     pub(in crate::identity) fn succeed(&mut self, former: &Self, credentials: &Credentials) -> Result<(), PkiError> {
-        let former = || former.lists.iter().filter(|list| list.was_verified);
+        let former = || former.lists.iter().filter(|list| list.was_verified());
         let mut outcome = Ok(());
-        for list in &mut self.lists {
-            let verified = if former().any(|old| old == list) { Ok(()) } else { list.verify(&Known::to(credentials)) };
-            list.was_verified = verified.is_ok();
-            outcome = outcome.and(verified.map_err(|why| list.error(why)));
+        for list in &self.lists {
+            if former().any(|old| old == list) {
+                list.set_verified();
+            } else {
+                outcome = outcome.and(list.verify(&Known::to(credentials)).map_err(|why| list.error(why)));
+            }
         }
         if outcome.is_err() {
             // Of one issuer's lists, each file has its own: they may be those of an old and a new key.
             let place = |list: &List| (list.contents.issuer.clone(), list.contents.file.clone());
-            let is_damaged = |old: &List| self.lists.iter().any(|new| !new.was_verified && place(new) == place(old));
+            let is_damaged = |old: &List| self.lists.iter().any(|new| !new.was_verified() && place(new) == place(old));
             let is_replaced = |old: &List| self.lists.iter().any(|new| place(new) == place(old)) && !is_damaged(old);
             let kept: Vec<List> =
                 former().filter(|old| !is_replaced(old) && !self.lists.contains(old)).cloned().collect();
             self.lists.extend(kept);
         }
         outcome
+    }
+
+    /// Whether the same lists are verified: a list revokes more once it is.
+    pub(in crate::identity) fn is_verified_as(&self, other: &Self) -> bool {
+        self.lists.iter().map(List::was_verified).eq(other.lists.iter().map(List::was_verified))
     }
 
     /// Whether a list names a certificate that the key `issuer` has signed.
@@ -201,7 +260,7 @@ impl Revocations {
             let parsed = &list.contents.parsed;
             parsed.issuer() == certificate.issuer()
                 && !matches!(parsed.find_serial(certificate.serial()), Ok(None))
-                && list.signer(issuer, algorithms) != Signer::Another
+                && (list.was_verified() || list.signer(issuer, algorithms) != Signer::Another)
         })
     }
 }

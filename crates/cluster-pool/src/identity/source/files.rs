@@ -6,6 +6,7 @@ use async_trait::async_trait;
 
 use super::{CredentialsSource, apart};
 use crate::identity::files::read;
+use crate::identity::revocation::{Reading, RevocationFile};
 use crate::identity::{Credentials, CredentialsError, Identity, Naming, NodeSecret, PkiError, Revocations};
 
 /// The files with a certificate, its key and the trusted authorities, and how the certificate names its holder. These
@@ -16,8 +17,8 @@ pub struct CredentialFiles {
     key: PathBuf,
     authorities: PathBuf,
     naming: Naming,
-    lists: Vec<PathBuf>,
-    revoked: Vec<PathBuf>,
+    lists: Vec<RevocationFile>,
+    revoked: Vec<RevocationFile>,
     secret: Option<PathBuf>,
 }
 
@@ -38,7 +39,7 @@ impl CredentialFiles {
     /// called more than once.
     #[must_use]
     pub fn with_revocation_list(mut self, list: impl Into<PathBuf>) -> Self {
-        self.lists.push(list.into());
+        self.lists.push(RevocationFile::of_lists(list.into()));
         self
     }
 
@@ -46,7 +47,7 @@ impl CredentialFiles {
     /// [`Revocations`]. Can be called more than once.
     #[must_use]
     pub fn with_revoked(mut self, revoked: impl Into<PathBuf>) -> Self {
-        self.revoked.push(revoked.into());
+        self.revoked.push(RevocationFile::of_entries(revoked.into()));
         self
     }
 
@@ -81,8 +82,11 @@ impl CredentialFiles {
     /// # Errors
     /// A file cannot be read or does not contain what it should.
     pub fn read_revocations(&self) -> Result<Revocations, PkiError> {
-        let entries = self.revoked.iter().try_fold(Revocations::none(), |all, path| all.with_entries_in(path))?;
-        self.lists.iter().try_fold(entries, |all, path| all.with_lists_in(path))
+        self.reading().whole()
+    }
+
+    fn reading(&self) -> Reading {
+        self.revoked.iter().chain(&self.lists).map(RevocationFile::read).collect()
     }
 
     fn culprit(&self, error: &CredentialsError) -> &Path {
@@ -112,6 +116,6 @@ impl CredentialsSource for CredentialFiles {
 
     async fn revocations(&self) -> Result<Revocations, PkiError> {
         let files = self.clone();
-        apart(move || files.read_revocations()).await
+        apart(move || files.reading().whole_or_part()).await
     }
 }

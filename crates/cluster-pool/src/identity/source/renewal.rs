@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::CredentialsSource;
-use crate::identity::{Credentials, ReloadError, Revocations, Validity, date, in_words};
+use crate::identity::{Credentials, PkiError, ReloadError, Revocations, Validity, date, in_words};
 use crate::spawn::Spawner;
 
 /// The interval between checks: a renewed certificate is in use within a minute.
@@ -201,14 +201,27 @@ impl Watch {
     }
 
     async fn revoke(&mut self) -> Result<bool, String> {
-        let mut read = self.source.revocations().await.map_err(|e| in_words(&e))?;
-        let verified = read.succeed(&self.revocations, &self.credentials);
-        let is_news = read != self.revocations;
+        let (mut read, fault) = match self.source.revocations().await {
+            Ok(read) => (read, None),
+            Err(error) => match &error {
+                PkiError::PartlyRead { read, .. } => (Revocations::clone(read), Some(in_words(&error))),
+                _ => return Err(in_words(&error)),
+            },
+        };
+        let verified = read.succeed(&self.revocations, &self.credentials).map_err(|e| in_words(&e));
+        if fault.is_some() {
+            read.keep(&self.revocations);
+        }
+        let is_news = read != self.revocations || !read.is_verified_as(&self.revocations);
         if is_news {
             self.user.revoke(read.clone());
         }
         self.revocations = read;
-        verified.map(|()| is_news).map_err(|e| in_words(&e))
+        match (fault, verified) {
+            (None, verified) => verified.map(|()| is_news),
+            (Some(fault), Ok(())) => Err(format!("{fault}; what the other files revoke is in effect")),
+            (Some(fault), Err(other)) => Err(format!("{fault}; {other}")),
+        }
     }
 
     async fn renew(&mut self, unix_s: u64) -> Result<bool, String> {

@@ -138,6 +138,21 @@ async fn revocations_and_certificates_are_taken_each_for_itself() {
     assert_eq!(site.taken.revoked.lock().unwrap().len(), 1);
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_pipe_keeps_its_revocations() {
+    use std::io::Write;
+    use std::os::fd::AsRawFd;
+
+    let (pipe, mut writer) = std::io::pipe().unwrap();
+    writer.write_all(b"b\n").unwrap();
+    drop(writer);
+    let pki = Pki::new("nowhere").with_revoked(format!("/dev/fd/{}", pipe.as_raw_fd()));
+    for reader in [pki.clone(), pki] {
+        assert_eq!(reader.revocations().unwrap(), "b".parse().unwrap());
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn it_ends_when_it_is_dropped() {
     let site = Site::start().await;
