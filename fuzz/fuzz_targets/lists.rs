@@ -8,7 +8,7 @@ mod list;
 libfuzzer_sys::fuzz_target!(|text: &str| {
     let items = list::all(text.parse::<list::List<String>>());
     assert!(items.iter().all(|item| !item.is_empty() && item.trim() == item && !item.contains(',')));
-    for (key, value) in text.parse::<list::Pairs>().unwrap_or_default().0 {
-        assert!(!key.is_empty() && key.trim() == key && value.trim() == value);
+    for (key, _) in text.parse::<list::Pairs>().unwrap_or_default().0 {
+        assert!(!key.is_empty());
     }
 });

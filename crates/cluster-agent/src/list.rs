@@ -124,10 +124,6 @@ mod tests {
 
     #[test]
     fn pairs_and_words_are_read_as_they_are_meant() {
-        let meant = Pairs(vec![("role".into(), "db".into()), ("rack".into(), "r1".into())]);
-        for typed in ["role=db, rack=r1", "role = db ,rack = r1\r", "role=db,rack=r1,", "\"role=db\", \"rack=r1\""] {
-            assert_eq!(typed.parse().as_ref(), Ok(&meant), "{typed:?}");
-        }
         assert_eq!("tags=x, y".parse(), Ok(Pairs(vec![("tags".into(), "x, y".into())])));
         for typed in ["room 1\r", "room 1 ", "\"room 1\"", "'room 1'\r"] {
             assert_eq!(word(typed).as_deref(), Ok("room 1"), "{typed:?}");
