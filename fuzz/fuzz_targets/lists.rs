@@ -8,7 +8,10 @@ mod list;
 libfuzzer_sys::fuzz_target!(|text: &str| {
     let items = list::all(text.parse::<list::List<String>>());
     assert!(items.iter().all(|item| !item.is_empty() && item.trim() == item && !item.contains(',')));
-    for (key, _) in text.parse::<list::Pairs>().unwrap_or_default().0 {
-        assert!(!key.is_empty());
+    assert!(text.parse::<list::Pairs>().unwrap_or_default().0.iter().all(|(key, _)| !key.is_empty()));
+    let pairs = list::Pairs::of_variable(text).unwrap_or_default();
+    let _ = pairs.doubt();
+    for (key, value) in pairs.0 {
+        assert!(!key.is_empty() && key.trim() == key && value.trim() == value);
     }
 });

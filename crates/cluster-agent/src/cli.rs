@@ -8,14 +8,14 @@ mod verbs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use cluster_manager::{JoinSeed, NodeId, Profile, Readiness};
 
 use crate::discover::Discover;
 use crate::keys::KeyArgs;
-use crate::list::{List, Pairs, word};
-use crate::plain::shown;
+use crate::list::{List, Pairs};
+use crate::plain::{plain, shown};
 pub(crate) use admin::{AdminArgs, AdminAt, Role};
 pub(crate) use pki::{PkiCommand, Subject};
 pub(crate) use variables::variable;
@@ -43,7 +43,7 @@ impl Cli {
     pub(crate) fn from_command_line() -> Self {
         let (command, args) = variables::applied(Self::whole());
         let parsed = command.try_get_matches_from(args).and_then(|matches| Self::from_arg_matches(&matches));
-        parsed.unwrap_or_else(|error| {
+        parsed.map_err(with_plain_values).unwrap_or_else(|error| {
             let (said, shown) = (error.to_string(), shown(&error.to_string()));
             match error.kind() {
                 ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => error.exit(),
@@ -54,6 +54,20 @@ impl Cli {
             }
         })
     }
+}
+
+/// Escapes the values that an error quotes: a line break in one would begin a line of its own.
+fn with_plain_values(mut error: clap::Error) -> clap::Error {
+    for kind in [ContextKind::InvalidValue, ContextKind::InvalidArg, ContextKind::InvalidSubcommand] {
+        if let Some(ContextValue::String(value)) = error.get(kind)
+            && plain(value) != *value
+        {
+            error.insert(kind, ContextValue::String(plain(value)));
+            // A tip repeats the value.
+            error.insert(ContextKind::Suggested, ContextValue::None);
+        }
+    }
+    error
 }
 
 #[derive(Debug, Subcommand)]
@@ -161,7 +175,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, env = "CLUSTER_PROFILE", value_name = "PROFILE")]
     pub(crate) profile: Option<Profile>,
     /// The failure domain of this node
-    #[arg(long, env = "CLUSTER_ZONE", value_name = "ZONE", value_parser = word)]
+    #[arg(long, env = "CLUSTER_ZONE", value_name = "ZONE")]
     pub(crate) zone: Option<String>,
     /// Metadata that this node publishes; may be repeated, or several with commas between them
     #[arg(long, env = "CLUSTER_META", value_name = "KEY=VALUE")]

@@ -1,10 +1,11 @@
 //! Where an agent's key and certificate come from: a directory created by `cluster pki`, or the files of another
 //! authority.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cluster_manager::pool::identity::{CredentialFiles, CredentialsSource, Identity, Naming};
+use cluster_manager::pool::input::may_hold_key;
 use cluster_manager::pool::{Revocations, Role};
 use cluster_manager::{ClusterName, NodeId, Pki};
 
@@ -82,6 +83,15 @@ impl KeyArgs {
 
     /// `secret` is a file that belongs to the agent, next to its state file, if it has one.
     pub(crate) fn keys(self, secret: Option<PathBuf>) -> Result<Keys, Failure> {
+        let single = [
+            ("pki", &self.pki),
+            ("cert", &self.cert),
+            ("key", &self.key),
+            ("ca", &self.ca),
+            ("revoked", &self.revoked),
+        ];
+        single.iter().try_for_each(|(flag, path)| path.iter().try_for_each(|path| refuse_key(flag, path)))?;
+        self.crl.iter().flat_map(|list| &list.0).try_for_each(|path| refuse_key("crl", path))?;
         let (naming, lists) = (self.naming()?, list::all(self.crl).into_iter());
         match (self.pki, self.cert, self.key, self.ca) {
             (Some(dir), None, None, None) => {
@@ -159,6 +169,20 @@ impl Keys {
     }
 }
 
+/// Refuses a key in place of a path, which errors and the log would repeat. A long random path is no key.
+pub(crate) fn refuse_key(flag: &str, path: &Path) -> Result<(), Failure> {
+    // The label of a key file, and its three forms when the whole file is in base64.
+    const LABELS: [&str; 4] = ["PRIVATE KEY-----", "UFJJVkFURSBLRV", "BSSVZBVEUgS0VZ", "QUklWQVRFIEtFW"];
+    let text: String = path.to_string_lossy().replace(['\r', '\n'], "");
+    let is_base64 = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/= \\".contains(&byte));
+    // Eight characters look like a key only if they are the beginning of one.
+    let is_body = is_base64 && text.len() >= 64 && may_hold_key(&text[..8]);
+    match (is_body || LABELS.iter().any(|label| text.contains(label))) && !path.exists() {
+        true => Err(Failure::usage(format!("--{flag} is a private key, which is not shown: give a path"))),
+        false => Ok(()),
+    }
+}
+
 /// The message for a certificate that belongs to another name.
 pub(crate) fn other_name(name: &NodeId, holder: &Identity) -> String {
     format!("the certificate is for {holder}, not for {name}: leave the name out, or give the certificate of {name}")
@@ -171,6 +195,14 @@ mod tests {
     fn args(given: &str, value: &str) -> KeyArgs {
         let path = |flag| given.split(' ').any(|word| word == flag).then(|| value.into());
         KeyArgs { pki: path("pki"), cert: path("cert"), key: path("key"), ca: path("ca"), ..KeyArgs::default() }
+    }
+
+    #[test]
+    fn a_long_path_is_no_key() {
+        for path in ["/var/folders/Zx/Q9aB3kLmN0pQrS7tUvWxYzAbCdEfGh12/T/MC4CAQAw/state", &"MyCluster/NodeA1".repeat(9)]
+        {
+            assert!(refuse_key("state", Path::new(path)).is_ok(), "{path}");
+        }
     }
 
     #[test]

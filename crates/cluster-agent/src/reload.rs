@@ -1,8 +1,6 @@
 //! Reloads keys, certificates and revocations at once instead of at the next regular check: on SIGHUP, and for `cluster
 //! reload`. Existing links stay open unless the peer has been revoked.
 
-use std::collections::BTreeSet;
-
 use cluster_manager::Cluster;
 use cluster_manager::pool::identity::RenewalError;
 use serde::{Deserialize, Serialize};
@@ -48,11 +46,10 @@ pub(crate) fn summary(title: &str, entries: &[String]) -> Option<String> {
 /// Reloads, and logs the result.
 pub(crate) async fn now(cluster: &Cluster) -> Result<Reloaded, RenewalError> {
     notify::reloading();
-    let before = BTreeSet::from_iter(cluster.revocations().in_words());
+    let before = cluster.revocations();
     let reloaded = cluster.renew_now().await.map(|new| {
-        let revoked = cluster.revocations().in_words();
-        let newly_revoked = revoked.iter().filter(|entry| !before.contains(*entry)).cloned().collect();
-        Reloaded { new, revoked, newly_revoked }
+        let now = cluster.revocations();
+        Reloaded { new, revoked: now.in_words(), newly_revoked: now.news_in_words(&before) }
     });
     match &reloaded {
         Ok(reloaded) => {

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use crate::Failure;
 use crate::cli::{AdminAt, AgentArgs, EventFormat, Role};
 use crate::discover::Discover;
-use crate::keys::{KeyArgs, Keys};
+use crate::keys::{KeyArgs, Keys, refuse_key};
 use crate::list::{self, List};
 pub(crate) use check::check;
 use file::read;
@@ -119,6 +119,7 @@ impl Settings {
         metadata.extend(args.meta.into_iter().flat_map(|pairs| pairs.0));
         metadata.extend(args.zone.or(file.zone).map(|zone| ("zone".to_owned(), zone)));
         let state = args.state.or(file.state);
+        state.iter().try_for_each(|path| refuse_key("state", path))?;
         // With a persistent secret, peers recognise a restart at once. It is stored next to the state file, because a
         // directory with another authority's keys may be read-only.
         let secret = state.as_ref().map(|state| state.with_extension("secret"));

@@ -41,6 +41,14 @@ fn help_says_everything() {
 }
 
 #[test]
+fn a_zone_is_taken_as_it_is_given() {
+    for zone in ["'s-Hertogenbosch", "rack 19\"", " a "] {
+        let parsed = Cli::try_parse_from(["cluster", "agent", "--zone", zone]).expect("accepted").command;
+        assert!(matches!(parsed, Command::Agent(args) if args.zone.as_deref() == Some(zone)), "{zone}");
+    }
+}
+
+#[test]
 fn bad_arguments_are_named() {
     let error = |args: &[&str]| {
         let args = ["cluster"].iter().chain(args);

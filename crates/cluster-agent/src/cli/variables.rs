@@ -5,7 +5,7 @@ use std::io::Write;
 
 use cluster_manager::pool::input::may_hold_key;
 
-use crate::list::bare;
+use crate::list::{Pairs, bare, word};
 
 /// The value of a variable as it was meant. One that is set but empty, as Helm and Compose leave them, is not set.
 pub(crate) fn variable(name: &OsStr) -> Option<OsString> {
@@ -22,8 +22,8 @@ pub(super) fn applied(command: clap::Command) -> (clap::Command, Vec<OsString>) 
     let command = without_overruled(command, &args);
     // clap takes a variable as it is, so one that needs cleaning is passed as its flag.
     let flags = args.get(1).and_then(|name| command.find_subcommand(name)).map(|asked| flags_for(asked, &args));
-    for flag in flags.into_iter().flatten() {
-        args.insert(2, flag);
+    if let Some(flags) = flags {
+        args.splice(2..2, flags);
     }
     (command, args)
 }
@@ -58,12 +58,24 @@ fn flags_for(command: &clap::Command, args: &[OsString]) -> Vec<OsString> {
     let flag = |arg: &clap::Arg| {
         let (name, long) = (arg.get_env()?, arg.get_long().filter(|long| !is_given(args, &[long]))?);
         let meant = variable(name)?.into_string().ok()?;
+        let warn = |words: &str| {
+            // Nobody can be told that standard error is closed.
+            let _ = writeln!(std::io::stderr(), "warning: {words}");
+        };
         if meant.contains(" #") || meant.contains("\t#") {
             let words = "is part of the value: if it begins a comment, put that on a line of its own";
-            // Nobody can be told that standard error is closed.
-            let _ = writeln!(std::io::stderr(), "warning: the `#` in {} {words}", name.display());
+            warn(&format!("the `#` in {} {words}", name.display()));
         }
-        std::env::var_os(name).is_none_or(|raw| raw != *meant).then(|| format!("--{long}={meant}").into())
+        let pairs = (long == "meta").then(|| Pairs::of_variable(&meant).ok()).flatten();
+        let doubt = if long == "zone" { word(&meant).err() } else { pairs.as_ref().and_then(Pairs::doubt) };
+        if let Some(doubt) = doubt {
+            warn(&format!("{} {doubt}", name.display()));
+        }
+        let values = match pairs {
+            Some(pairs) => pairs.0.iter().map(|(key, value)| format!("{key}={value}")).collect(),
+            None => Vec::from_iter(std::env::var_os(name).is_none_or(|raw| raw != *meant).then_some(meant)),
+        };
+        Some(values.into_iter().map(move |value| OsString::from(format!("--{long}={value}"))).collect::<Vec<_>>())
     };
-    command.get_arguments().filter_map(flag).collect()
+    command.get_arguments().filter_map(flag).flatten().collect()
 }

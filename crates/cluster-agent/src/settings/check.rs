@@ -32,11 +32,13 @@ pub(crate) fn check(path: &Path) -> Result<String, Failure> {
         ..AgentArgs::default()
     };
     let (has_name, without_keys) = (file.name.is_some(), has_no_keys.then(|| revoked_by(&file)));
+    let has_unverified_lists = has_no_keys && !file.crl.0.is_empty();
     let settings = Settings::merge(args, file)?;
     check_places(&settings)?;
     let revoked = without_keys.unwrap_or_else(|| settings.keys.check(settings.name.as_ref().filter(|_| has_name)))?;
     let mut words = vec![format!("pauses of {:?} are tolerated", settings.config.swim.budget.pause())];
     words.push(format!("a silent member is declared failed after {:?}", settings.config.swim.budget.total()));
+    words.extend(has_unverified_lists.then(|| "crl is not verified, because the file names no authority".to_owned()));
     words.extend(reload::summary("revoked", &revoked.in_words()));
     words.extend(missing.into_iter().map(|missing| format!("{missing} in the file, so a flag must provide it")));
     Ok(words.join("; "))
@@ -50,7 +52,25 @@ fn check_places(settings: &Settings) -> Result<(), Failure> {
     settings.admin.iter().try_for_each(|place| match place {
         AdminAt::Loopback(addr) => check_address("admin", addr.ip()),
         AdminAt::Socket(path) => check_socket(path),
-    })
+    })?;
+    let places: Vec<AdminAt> = settings.admin.iter().cloned().chain(settings.metrics.map(AdminAt::Loopback)).collect();
+    match places.iter().enumerate().find(|(at, one)| places[at + 1..].iter().any(|other| collide(one, other))) {
+        Some((_, place)) => Err(Failure::in_file("admin", &format!("{place} is given twice, in admin or metrics"))),
+        None => Ok(()),
+    }
+}
+
+/// Whether the second place cannot be bound once the first is.
+fn collide(one: &AdminAt, other: &AdminAt) -> bool {
+    let real = |path: &Path| Some(Path::new(".").join(path).parent()?.canonicalize().ok()?.join(path.file_name()?));
+    match (one, other) {
+        (AdminAt::Socket(one), AdminAt::Socket(other)) => real(one) == real(other),
+        (AdminAt::Loopback(one), AdminAt::Loopback(other)) => {
+            let is_within = other.ip().is_unspecified() && one.is_ipv4() == other.is_ipv4();
+            one.port() != 0 && one.port() == other.port() && (one.ip() == other.ip() || is_within)
+        }
+        _ => false,
+    }
 }
 
 fn check_own_addresses(config: &ClusterConfig) -> Result<(), Failure> {
@@ -115,6 +135,9 @@ fn check_socket(path: &Path) -> Result<(), Failure> {
             Failure::in_file("admin", &format!("the socket {} cannot be made: {why}", path.display()))
         };
         std::os::unix::net::SocketAddr::from_pathname(path).map_err(|_long| wrong(&"its path is too long"))?;
+        if matches!(path.to_string_lossy().rsplit('/').next(), Some("" | "." | "..")) {
+            return Err(wrong(&"that is the path of a directory"));
+        }
         if path.symlink_metadata().is_ok_and(|found| !found.file_type().is_socket()) {
             return Err(wrong(&"something else has that name"));
         }

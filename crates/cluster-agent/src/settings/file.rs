@@ -7,6 +7,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::File;
 use crate::Failure;
+use crate::keys::refuse_key;
 use crate::plain::plain;
 
 /// The longest settings file, in MiB.
@@ -19,6 +20,7 @@ const ERROR_LEN_MAX: usize = 1_000;
 const PASTED: [char; 5] = ['\u{a0}', '“', '”', '‘', '’'];
 
 pub(super) fn read(path: &Path) -> Result<File, Failure> {
+    refuse_key("config", path)?;
     let name = plain(&path.to_string_lossy());
     let bytes = input::read(path, FILE_MIB_MAX);
     let bytes = bytes.map_err(|e| Failure::usage(format!("the --config file {name} cannot be read: {e}")))?;

@@ -127,6 +127,47 @@ fn a_reload_and_a_check_say_whom_a_pasted_list_revokes() {
 }
 
 #[test]
+fn a_file_that_cannot_be_read_lifts_nothing_and_holds_up_no_other() {
+    let files = authority();
+    files.member("c", "ca", "ec:P-256", "URI:cluster://prod/c");
+    files.write("one.crl", files.revocation_list("ca", &["c"]));
+    files.write("two.crl", files.revocation_list("ca", &[]));
+    files.write("revoked", "old");
+    let lines = "crl = ['one.crl', 'two.crl']\nrevoked = 'revoked'\nadmin = '127.0.0.1:0'";
+    let a = Agent::new("a", agent_with(&files, "a", lines)).ready();
+    let admin = a.admin.as_deref().expect("an address");
+    let good = files.read("one.crl");
+    files.write("one.crl", "");
+    files.write("revoked", "<html>");
+    files.write("two.crl", files.revocation_list("ca", &["b"]));
+    let names_both = |verb| {
+        let said = said_by(&[verb, "--admin", admin]);
+        said.contains("one.crl cannot be used") && said.contains("revoked cannot be used")
+    };
+    (0..3).for_each(|_again| assert!(names_both("reload")));
+    eventually("health names the files", || names_both("health"));
+    assert_kept_out(&files, &a);
+    files.write("one.crl", good);
+    files.write("revoked", "old");
+    let said = said_by(&["reload", "--admin", admin]);
+    assert!(said.contains("revoked: node old, 1 certificate") && !said.contains("newly"), "{said}");
+}
+
+#[test]
+fn a_reload_names_new_serial_numbers_and_a_check_says_what_it_cannot_verify() {
+    let files = authority();
+    files.run("x509 -req -in a.csr -CA ca.crt -CAkey ca.key -set_serial 0x1234 -extfile a.ext -out next.crt");
+    files.write("ours.crl", files.revocation_list("ca", &["b"]));
+    let a = Agent::new("a", agent_with(&files, "a", "crl = 'ours.crl'\nadmin = '127.0.0.1:0'")).ready();
+    files.write("ours.crl", files.revocation_list("ca", &["next"]));
+    let said = said_by(&["reload", "--admin", a.admin.as_deref().expect("an address")]);
+    assert!(said.contains("newly revoked: serial 1234 on the list of CN=ca\n"), "{said}");
+    files.write("bare.toml", "crl = 'ours.crl'");
+    let checked = cluster_command().args(["config", "check", "bare.toml"]).current_dir(files.dir()).output();
+    assert!(text(&checked.expect("it runs").stdout).contains("crl is not verified"));
+}
+
+#[test]
 fn files_that_are_too_long_are_refused_with_their_limit() {
     let files = authority();
     std::fs::File::create(files.path("huge")).and_then(|file| file.set_len(1 << 30)).expect("a sparse file");
@@ -202,7 +243,13 @@ fn a_check_refuses_the_places_that_a_start_refuses() {
     std::fs::create_dir(files.path("directory")).expect("a directory");
     files.write("damaged.secret", "zz");
     let long = format!("admin = './{}'", "x".repeat(200));
+    let free =
+        std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").to_string();
+    let twice = format!("admin = '{free}'\nmetrics = '{free}'");
     for (lines, named) in [
+        ("admin = './s/'", "./s/"),
+        ("admin = ['./s', './s']", "./s"),
+        (&twice, &free),
         ("state = 'directory'", "directory cannot be used"),
         ("state = 'damaged.json'", "damaged.secret"),
         ("admin = 'missing/admin'", "missing"),
@@ -242,6 +289,19 @@ fn variables_are_read_as_an_env_file_means_them() {
 }
 
 #[test]
+fn pairs_in_a_variable_lose_their_quotes_and_a_doubt_is_told() {
+    let (site, mut command) = (Site::new("prod"), cluster_command());
+    command.env("CLUSTER_META", "\"tags=a,b\", rack=\"r1\"\nrole=db x=1");
+    let a = site.spawn_with(command, "a", "127.0.0.1:0", &["--admin", "127.0.0.1:0"]).ready();
+    assert_eq!(
+        said_by(&["meta", "--admin", a.admin.as_deref().expect("an address")]),
+        "rack=r1\nrole=db x=1\ntags=a,b\n"
+    );
+    a.signal(Signal::TERM);
+    assert!(a.wait().2.contains("warning: CLUSTER_META has `=` after a blank"));
+}
+
+#[test]
 fn control_characters_in_values_and_paths_stay_text() {
     const FORGED: &str = "x\nFORGED\u{1b}[2J";
     let site = Site::new("prod");
@@ -255,6 +315,7 @@ fn control_characters_in_values_and_paths_stay_text() {
     eventually("discovery fails", || get(&admin, "/healthz").1.contains("FORGED"));
     let mut said = Vec::from(["meta", "members", "health", "doctor"].map(|verb| said_by(&[verb, "--admin", &admin])));
     said.extend([said_by(&["config", "check", FORGED]), said_by(&["pki", "show", FORGED])]);
+    said.extend([said_by(&["agent", "--discover", &seeds]), said_by(&["agent", &format!("--{FORGED}")])]);
     agent.signal(Signal::TERM);
     said.push(agent.wait().2);
     for said in said {

@@ -204,6 +204,27 @@ fn a_key_in_place_of_the_name_of_its_file_is_not_repeated() {
     }
 }
 
+#[test]
+fn a_key_in_any_form_is_refused_as_a_path() {
+    let files = Openssl::new();
+    for key in &*KEYS {
+        files.write("a.key", &key.pem);
+        files.run("base64 -A -in a.key -out a.b64");
+        let body: String = key.pem.lines().filter(|line| !line.starts_with('-')).collect();
+        for form in [key.pem.clone(), body, text(&files.read("a.b64"))] {
+            for flag in ["state", "config", "pki"] {
+                let mut command = cluster_command();
+                command.args(["agent", "--bind", "127.0.0.1:0", "--name", "a"]);
+                let output = command.env(format!("CLUSTER_{}", flag.to_uppercase()), &form).output().expect("it runs");
+                assert_eq!(
+                    text(&output.stderr),
+                    format!("error: --{flag} is a private key, which is not shown: give a path\n")
+                );
+            }
+        }
+    }
+}
+
 /// The key file is replaced by what `jq` writes without `-r`.
 #[test]
 fn a_running_agent_tells_nobody_its_key_and_strangers_no_reasons() {
