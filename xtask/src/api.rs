@@ -17,6 +17,9 @@ use crate::{Outcome, tidy};
 use docs::Docs;
 use listing::Scope;
 
+/// With an example among them, cargo picks the same features as for the lints, and reuses their build of the dependencies.
+const TARGETS: [&str; 5] = ["--lib", "--bin=cluster", "--bin=cluster-sim", "--bin=xtask", "--example=by_hand"];
+
 /// Checks the listings of all releases; or, with `freeze`, writes those of this tree to that directory.
 pub(crate) fn run(root: &Path, freeze: Option<&Path>) -> Outcome {
     let libraries: Vec<Value> = tidy::packages(root)?.into_iter().filter(is_published_library).collect();
@@ -48,9 +51,8 @@ fn crate_name(package: &Value) -> String {
 /// Runs rustdoc on the workspace, which also fails on any warning in the docs.
 fn document(root: &Path, libraries: &[Value]) -> Result<Docs, String> {
     let rustdoc = format!("RUSTDOC={}", text_of(&root.join("xtask/rustdoc-json"))?);
-    // The features of the lints, so that their build of the dependencies is reused.
     let doc = [&rustdoc, "RUSTDOCFLAGS=--deny warnings", "cargo", "doc", "--workspace", "--no-deps", "--quiet"];
-    shell::run(root, "env", &[&doc[..], &FEATURES[..]].concat())?;
+    shell::run(root, "env", &[&doc[..], &TARGETS[..], &FEATURES[..]].concat())?;
     Docs::read(&crate::target(root).join("doc"), libraries.iter().map(crate_name))
 }
 
