@@ -75,8 +75,8 @@ fn a_cable_that_is_pulled_costs_one_node_and_it_comes_back_by_itself() {
     let (first, last) = (first.expect("others"), onset.elapsed());
     assert!(first >= P - EARLY && last <= P + Duration::from_secs(6), "declared {first:?} to {last:?} after the cut");
     // The isolated node cannot know that the others are still there, and it cannot tell anyone.
-    for other in ["n1", "n2"] {
-        agents[2].until_event("failed", other);
+    for other in (1..=agents.len()).filter(|other| *other != 3) {
+        agents[2].until_event("failed", &format!("n{other}"));
     }
     lan.cable(3, true);
     let healed = Instant::now();
