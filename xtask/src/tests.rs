@@ -35,7 +35,10 @@ fn test_with(root: &Path, variables: &[String], args: &[&str]) -> Outcome {
     if !has_cargo_command("nextest") {
         return cargo(root, variables, &["test", "--quiet"], args);
     }
-    cargo(root, variables, &["nextest", "run"], args)?;
+    // Half of all test time is spent waiting, so one more than there are cores.
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = std::env::var("NEXTEST_TEST_THREADS").unwrap_or_else(|_| (cores + 1).to_string());
+    cargo(root, &[variables, &[format!("NEXTEST_TEST_THREADS={threads}")]].concat(), &["nextest", "run"], args)?;
     // nextest runs no doctests. With arguments from the caller, only what was requested is run.
     if args.is_empty() { doctests(root) } else { Ok(()) }
 }

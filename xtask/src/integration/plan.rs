@@ -131,7 +131,8 @@ pub(super) fn build(root: &Path, args: &IntegrationArgs) -> Result<Vec<Stage>, S
         stages.push(Stage {
             name: place.stage,
             dir: root.join(place.within).join(place.package),
-            at_once: place.at_once,
+            // The gate's share of this stage has none of the measurements.
+            at_once: if args.quick && place.stage == "processes" { 2 } else { place.at_once },
             networks: place.networks,
             tests: tests.map(|name| Test { name }).collect(),
             program,
