@@ -79,8 +79,9 @@ impl Cluster {
     /// * A majority is counted among the members that were there before. The survivor of two nodes, and the smaller
     ///   side of a partition, are not in good standing until the others are back, have left, or are reported dead by
     ///   their kernels.
-    /// * Several overlapping partitions, with members that change sides, can leave two sides with a majority each.
-    ///   Where that must never happen, use consensus (`cluster-raft`).
+    /// * **This is advice, not a lease.** Both sides of a partition can count a majority if a node restarts or joins
+    ///   on the smaller side, or if members change sides; and a node that shuts down stays good for a moment after
+    ///   the others have taken over. Where that must never happen, use consensus (`cluster-raft`).
     ///
     /// Costs a few atomic loads while the standing is good. The first call makes the node ask the others often enough
     /// (at most three small datagrams a second). Call it once when the node has started: the standing is good P and a
