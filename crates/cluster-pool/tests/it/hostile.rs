@@ -176,10 +176,14 @@ async fn a_thousand_streams_wait_in_the_transport() {
     assert!(tokio::time::timeout(Duration::from_millis(500), open).await.is_err());
     assert!((32..=100).contains(&opened.len()), "{} streams were granted", opened.len());
     scene.friend_is_healthy().await;
-    // Each stream is ended within the timeout for a first frame, and then the next ones are accepted.
-    let first = &mut opened[0];
-    let ended = tokio::time::timeout(TIMEOUT, first.recv.read_u8()).await.unwrap().unwrap_err();
-    assert_eq!(stream_code(&ended), Some(CloseCode::PROTOCOL));
+    // They hold only the peer's own places: one that goes on is answered, and another is granted for each that ends.
+    let mut first = opened.swap_remove(0);
+    first.send.write_all(&frame(70, &[6, 1, 0, 0x10, 0x27, 0, 0, b'x'])[2..]).await.unwrap();
+    let mut reply = Vec::new();
+    tokio::time::timeout(TIMEOUT, first.recv.read_to_end(&mut reply)).await.unwrap().unwrap();
+    assert_eq!(reply, frame(71, b"\0x"));
+    opened.truncate(10);
+    tokio::time::timeout(TIMEOUT, scene.hostile.open_bi()).await.unwrap().unwrap();
 }
 
 /// A peer asks for megabytes and reads nothing: its own streams fill up, but no others.

@@ -35,9 +35,9 @@ async fn losses_hold_up_what_shares_a_stream_for_a_few_round_trips() {
 }
 
 /// A sender that does not read its answers delays only itself. What is held for it is limited by the credit of a stream
-/// in each direction. After ten seconds its lane is closed, and nothing else.
+/// in each direction, and it gets its answers when it reads again.
 #[tokio::test(start_paused = true)]
-async fn a_lane_that_nobody_reads_is_ended() {
+async fn a_lane_that_nobody_reads_holds_little_and_delays_nothing_else() {
     let pair = pair(1, path(1_000, ms(1), ms(5)), Congestion::Cubic);
     pair.peer.request(ECHO, "there?", ms(5_000)).await.unwrap();
     let link = pair.a.pool.lease(pair.peer.node()).unwrap();
@@ -48,16 +48,16 @@ async fn a_lane_that_nobody_reads_is_ended() {
         let head = [&ECHO.0.to_le_bytes()[..], &60_000_u32.to_le_bytes(), &number.to_le_bytes()].concat();
         frame(70, &[&[14][..], &head, &[7; 4_000]].concat())
     };
-    let began = Instant::now();
     let mut asked = 0;
-    while lane.send.write_all(&request(asked)).await.is_ok() {
+    while let Ok(written) = tokio::time::timeout(ms(30_000), lane.send.write_all(&request(asked))).await {
+        written.unwrap();
         asked += 1;
     }
-    assert!((ms(10_000)..ms(11_000)).contains(&began.elapsed()), "{:?}", began.elapsed());
     // A mebibyte of answers, one of requests, and what is buffered in between.
     assert!((500..600).contains(&asked), "{asked} requests of 4,000 bytes");
-    assert!(lane.recv.read_to_end(&mut Vec::new()).await.is_err(), "it was not finished");
     let began = Instant::now();
     pair.peer.request(ECHO, "well?", Duration::from_secs(5)).await.unwrap();
     assert!(began.elapsed() < ms(10) && !link.is_dead());
+    // Each has an envelope, a head of eight bytes with its length, and the echo.
+    lane.recv.read_exact(&mut vec![0; asked as usize * (7 + 9 + 4_000)]).await.unwrap();
 }
