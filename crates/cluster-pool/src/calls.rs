@@ -181,7 +181,10 @@ impl<T: DeserializeOwned> ItemReceiver<T> {
             return Ok(None);
         }
         let next = match self.ends {
-            Some(ends) => tokio::time::timeout_at(ends, self.read()).await.unwrap_or(Err(CallError::Late)),
+            Some(ends) => {
+                let in_time = std::pin::pin!(async { tokio::time::timeout_at(ends, self.read()).await });
+                crate::anywhere::anywhere(in_time).await.unwrap_or(Err(CallError::Late))
+            }
             None => self.read().await,
         };
         self.over = !matches!(next, Ok(Some(_)));

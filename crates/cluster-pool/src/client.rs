@@ -30,7 +30,6 @@ use crate::hello::Hello;
 use crate::identity::{Credentials, CredentialsSource, Renewal, Role};
 use crate::pool::{ConnectionPool, NoStreams, PoolError, PoolStats, Serving};
 use crate::quic::{QuicConfig, QuicTransport};
-use crate::read_budget::ReadBudget;
 use crate::resolver::{Resolver, SystemResolver};
 use crate::spawn::{RuntimeSpawner, Spawner};
 use crate::transport::Transport;
@@ -68,7 +67,6 @@ struct Inner {
     /// Numbers the retried operations, so that each has its own delays.
     operations: AtomicU64,
     /// Memory for replies.
-    room: Arc<ReadBudget>,
     /// Set if the credentials come from a source.
     renewal: OnceLock<Renewal>,
 }
@@ -168,7 +166,6 @@ impl ConnectionManager {
             seed: seed.derive("choices", 0),
             draws: AtomicU64::new(0),
             operations: AtomicU64::new(0),
-            room: Arc::default(),
             renewal: OnceLock::new(),
             config,
         };
@@ -221,7 +218,7 @@ impl ConnectionManager {
         while let Some((host, outcome)) = attempts.next().await {
             match outcome {
                 Ok(lease) => {
-                    return Ok(ManagedConnection::new(lease, host, inner.config.avoid, Arc::clone(&inner.room)));
+                    return Ok(ManagedConnection::new(lease, host, inner.config.avoid));
                 }
                 Err(PoolError::Closing) => return Err(ClientError::Closed),
                 Err(error) => {

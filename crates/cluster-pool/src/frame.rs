@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::read_budget::{ReadBudget, Reservation, SHORT, Sender};
+use crate::read_budget::{Reservation, Room, SHORT};
 
 /// A frame read from a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,12 +119,6 @@ pub(crate) async fn note_end<R: AsyncRead + Unpin + ?Sized>(from: &mut R) {
     .await;
 }
 
-/// A stream is given up if a frame was begun and nothing more comes for this long: twice the longest pause that is
-/// tolerated. There is no limit for the whole frame, because paths may be slow and callers have deadlines of their own.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
-
-const SILENT: FrameError = FrameError::Silent { silence: SILENCE_MAX };
-
 /// Reads one frame with a body of at most `max` bytes. It may take any time, but fails if nothing comes for `silence`.
 pub(crate) async fn read_frame_steadily<R: AsyncRead + Unpin + ?Sized>(
     from: &mut R,
@@ -182,7 +176,17 @@ impl FrameBuffer {
         if self.to_skip > 0 {
             return Ok(None);
         }
-        self.read.first_chunk().map(|head| envelope::parse_header(*head, max)).transpose()
+        match (self.read.first_chunk(), self.read.first()) {
+            (Some(head), _) => envelope::parse_header(*head, max).map(Some),
+            // What is no envelope by its first byte is not waited for.
+            (None, Some(&version)) => envelope::parse_header([version, 0, 0, 0, 0, 0, 0], max).map(|_| None),
+            (None, None) => Ok(None),
+        }
+    }
+
+    /// The kind of the next frame, once it is known.
+    pub(crate) fn kind(&mut self) -> Option<u16> {
+        self.announced(usize::MAX).ok().flatten().map(|(kind, _)| kind)
     }
 
     /// Skips the next frame, which is too long, as it comes.
@@ -214,28 +218,13 @@ impl FrameBuffer {
         Poll::Ready(Ok(read > 0))
     }
 
-    /// The first frame of a stream. Like [`next`](Self::next), but with a time limit from the start: a stream is opened
-    /// only to send something.
-    pub(crate) async fn begin<R: AsyncRead + Unpin + ?Sized>(
-        &mut self,
-        from: &mut R,
-        max: usize,
-        room: (&ReadBudget, &dyn Sender),
-    ) -> Result<Option<(u16, Bytes)>, FrameError> {
-        let filled = std::future::poll_fn(|cx| self.poll_fill(cx, from));
-        match tokio::time::timeout(SILENCE_MAX, filled).await {
-            Ok(Ok(true)) => self.next(from, max, Some(room)).await,
-            Ok(Ok(false)) => Ok(None),
-            Ok(Err(error)) => Err(error.into()),
-            Err(_elapsed) => Err(SILENT),
-        }
-    }
-
-    /// The next frame, or `None` if the stream ends between two frames. A long frame is read once there is memory for
-    /// it.
+    /// The next frame, or `None` if the stream ends between two frames. With `room`, a long frame is read as there is
+    /// memory for it.
+    ///
+    /// There is no time limit: a reader cannot tell a silent sender from one that waits for credit or for the path.
     ///
     /// # Errors
-    /// The stream failed, the bytes are not a frame, or a frame was begun and the rest did not come.
+    /// The stream failed, or the bytes are not a frame.
     ///
     /// # Cancel safety
     /// Safe.
@@ -243,40 +232,40 @@ impl FrameBuffer {
         &mut self,
         from: &mut R,
         max: usize,
-        room: Option<(&ReadBudget, &dyn Sender)>,
+        room: Option<Room<'_>>,
     ) -> Result<Option<(u16, Bytes)>, FrameError> {
         loop {
+            if let Some((_, len)) = self.announced(max)?
+                && len > SHORT
+            {
+                self.make_room(len, room).await;
+            }
             if let Some(frame) = self.take(max)? {
                 return Ok(Some(frame));
             }
-            let announced = self.announced(max)?.map_or(0, |(_, len)| len);
-            if announced > SHORT
-                && self.held.is_none()
-                && let Some((room, link)) = room
-            {
-                self.held = Some(room.take(link, announced).await);
-                // A little more, for the envelope and for what a reader asks for beyond it.
-                self.read.reserve(announced.min(READ_AHEAD) + FURTHER_READS);
-            }
-            if !self.fill(from).await? {
+            if !std::future::poll_fn(|cx| self.poll_fill(cx, from)).await? {
                 let torn = !self.read.is_empty() || self.to_skip > 0;
                 return if torn { Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()) } else { Ok(None) };
             }
         }
     }
 
-    /// Reads what comes next. Once a frame has begun, there is a time limit.
-    async fn fill<R: AsyncRead + Unpin + ?Sized>(&mut self, from: &mut R) -> Result<bool, FrameError> {
-        let is_begun = !self.read.is_empty() || self.to_skip > 0;
-        let filled = std::future::poll_fn(|cx| self.poll_fill(cx, from));
-        if !is_begun {
-            return Ok(filled.await?);
+    /// Accounts for what has arrived of a long frame, and allocates for what comes next.
+    async fn make_room(&mut self, len: usize, room: Option<Room<'_>>) {
+        if let (None, Some(room)) = (&self.held, room) {
+            self.held = Some(room.admit(len).await);
         }
-        tokio::time::timeout(SILENCE_MAX, filled).await.map_err(|_elapsed| SILENT)?.map_err(Into::into)
+        if let Some(held) = &mut self.held {
+            held.cover(self.read.len().min(len)).await;
+        }
+        if let missing @ 1.. = (HEADER_LEN + len).saturating_sub(self.read.len()) {
+            // A little more, for what a reader asks for beyond the frame.
+            self.read.reserve(missing.min(READ_AHEAD) + FURTHER_READS);
+        }
     }
 }
 
-/// Memory allocated for a long message from the start. The buffer grows for longer ones.
+/// Memory allocated for a long message beyond what has arrived.
 const READ_AHEAD: usize = 1024 * 1024;
 
 /// The envelope of a frame whose body is written to the stream separately.

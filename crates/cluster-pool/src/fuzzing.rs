@@ -43,9 +43,8 @@ fn frame(kind: u16, body: Bytes) {
             }
         }
         wire::KIND_STREAM => {
-            if let Ok((channel, headers, deadline_ms)) = wire::read_stream(body) {
-                let again = wire::stream(channel, &headers, deadline_ms).slice(HEADER_LEN..);
-                assert_eq!(wire::read_stream(again).ok(), Some((channel, headers, deadline_ms)));
+            if let Ok(opened) = wire::read_stream(body) {
+                assert_eq!(wire::read_stream(wire::stream(&opened).slice(HEADER_LEN..)).ok(), Some(opened));
             }
         }
         wire::KIND_REQUEST => {

@@ -1,6 +1,8 @@
 //! Links between the nodes of a cluster.
 #![doc = include_str!("../README.md")]
 
+#[doc(hidden)]
+pub mod anywhere;
 pub mod calls;
 pub mod client;
 mod compat;

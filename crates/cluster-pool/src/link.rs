@@ -1,5 +1,6 @@
 //! A link: a connection on which both sides have exchanged hellos. Cheap to clone; never held in a map across an await.
 
+pub(crate) mod credit;
 pub(crate) mod drain;
 mod error;
 pub(crate) mod gathering;
@@ -25,6 +26,7 @@ use crate::identity::{Fingerprint, Identity};
 use crate::planted::Bug;
 use crate::read_budget::Sender;
 use crate::transport::{CloseCode, Connection, ConnectionError, LinkClass, PathStats, Way};
+use credit::Credit;
 use drain::Drain;
 pub use error::RequestError;
 use gathering::Gathering;
@@ -65,8 +67,16 @@ struct Inner {
     stripes: Gathering,
     /// Small requests, which share a stream.
     requests: Requests,
+    credit: Credit,
     /// A planted bug.
     bug: Option<Bug>,
+}
+
+/// What a pool gives a new link.
+pub(crate) struct Terms {
+    pub(crate) winding_down: CancellationToken,
+    pub(crate) credit: Credit,
+    pub(crate) bug: Option<Bug>,
 }
 
 /// An authenticated connection to one life of a peer, after both hellos.
@@ -87,7 +97,7 @@ impl Link {
         remote: Hello,
         class: LinkClass,
         outbound: bool,
-        (winding_down, bug): (CancellationToken, Option<Bug>),
+        Terms { winding_down, credit, bug }: Terms,
     ) -> Self {
         let (dead, active, idle) = (AtomicBool::new(false), AtomicUsize::new(0), Notify::new());
         let since = Moment::now();
@@ -110,6 +120,7 @@ impl Link {
             parting: Drain::default(),
             stripes: Gathering::new(),
             requests: Requests::default(),
+            credit,
             bug,
         }))
     }

@@ -1,5 +1,6 @@
 //! What a node sends to itself: handled by the same handlers, without a link.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use crate::anywhere::anywhere;
 use crate::context::{self, Context};
 use crate::deadline::after;
 use crate::link::LinkStream;
@@ -23,8 +25,8 @@ use crate::transport::pipe;
 /// The most messages that may wait; after that their senders do. The same for streams.
 const WAITING_MAX: usize = 100;
 
-/// The most streams open at once, as on the [link](crate::QuicConfig) to another node.
-const STREAMS_MAX: usize = 1_000;
+/// The most streams open at once, as on a link to another node by default.
+const STREAMS_MAX: usize = 10_000;
 
 /// A node's access to itself, by its own name: the handlers of its router. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -85,6 +87,12 @@ impl Own {
         self.router.context_here((&self.node, &self.winding_down), channel, headers, deadline)
     }
 
+    /// Whether the future that handles messages has been dropped.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.messages.is_closed()
+    }
+
     /// Tells the handlers of open streams to end soon, as [`ConnectionPool::drain`](crate::ConnectionPool::drain) does
     /// for links.
     pub fn drain(&self) {
@@ -122,7 +130,7 @@ impl Own {
         context::trace_here(&mut request.headers);
         let channel = request.channel;
         let context = self.context(channel, request.headers, Some(deadline));
-        match self.router.handle(&context, request.body).await {
+        match anywhere(pin!(self.router.handle(&context, request.body))).await {
             Answer::Reply(body) => Ok(Reply { life: self.life, body }),
             Answer::Refusal(code, words) => Err(refused(&self.node, code, words)),
             Answer::Nobody => Err(unserved(NodeId::clone(&self.node), channel)),
@@ -167,7 +175,7 @@ impl Own {
     ) -> Result<LinkStream, PeerError> {
         context::trace_here(&mut headers);
         let context = self.context(channel, headers, context::end_here(ends));
-        let place = match tokio::time::timeout(timeout, self.streams.reserve()).await {
+        let place = match anywhere(pin!(async { tokio::time::timeout(timeout, self.streams.reserve()).await })).await {
             Ok(Ok(place)) => place,
             Ok(Err(_ended)) => return Err(PeerError::Closed { node: NodeId::clone(&self.node) }),
             Err(_elapsed) => return Err(PeerError::Timeout { node: NodeId::clone(&self.node), timeout }),

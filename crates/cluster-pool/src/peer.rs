@@ -27,6 +27,7 @@ mod queue;
 mod sending;
 mod session;
 mod shared;
+pub(crate) mod streams;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -133,6 +134,7 @@ impl Peer {
             metrics: PeerMetrics::default(),
             callers: 0,
             reconnect: false,
+            lingers: false,
             numbers: [0; 3],
         };
         let shared = Arc::new(Shared {

@@ -42,6 +42,26 @@ impl Bug {
     }
 }
 
+/// A bug in the pool by which something is lost between two living processes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Loss {
+    /// The link to a process stays in use after another process has replaced it.
+    KeepsLinkToDeadLife,
+    /// All streams of a link share a limited credit, which those that wait can use up.
+    StreamsShareCredit,
+}
+
+impl Loss {
+    /// All of them.
+    pub const ALL: &[Self] = &[Self::KeepsLinkToDeadLife, Self::StreamsShareCredit];
+
+    /// Whether this is the planted bug. Never true without the feature.
+    pub(crate) fn is(self, planted: Option<Self>) -> bool {
+        cfg!(feature = "planted") && planted == Some(self) && take_effect()
+    }
+}
+
 /// Stays in a binary as a symbol if any bug can take effect there: `cargo xtask release symbols` looks for it.
 #[inline(never)]
 fn take_effect() -> bool {

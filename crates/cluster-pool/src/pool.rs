@@ -259,6 +259,9 @@ impl ConnectionPool {
     /// Closes the links for messages, requests and streams to a process that another one has replaced. If it was
     /// killed, they would look usable until they time out. A link that it is draining may finish.
     pub fn close_superseded(&self, node: &NodeId, life: Life) {
+        if self.0.config.has_loss(crate::planted::Loss::KeepsLinkToDeadLife) {
+            return;
+        }
         let is_its = |link: &Link| link.node() == node && link.life() == life && !link.remote().client;
         let links = self.0.open.of_users().into_iter().filter(|link| is_its(link) && link.is_usable());
         links.for_each(|link| link.close(CloseCode::SUPERSEDED));

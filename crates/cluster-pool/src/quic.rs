@@ -27,7 +27,6 @@ use async_trait::async_trait;
 use quinn::{AsyncUdpSocket, Endpoint, Runtime, VarInt};
 
 pub use config::{Congestion, OverTcp, QuicConfig, UnixTime};
-pub(crate) use config::{DATA_STREAMS, DATA_STREAMS_MAX};
 pub use socket::tunnels::MAGIC as OVER_TCP_WORD;
 pub use socket::{NodeSocket, SocketStats};
 

@@ -1,9 +1,8 @@
-//! Memory for long messages. A peer announces the length of a message, and its bytes are read once there is room for
-//! all of them.
+//! Memory for long messages and requests, from their first byte until they are handled. `docs/links.md` has the
+//! argument why nobody waits for it for ever.
 //!
-//! Each sender has its own share, by its certificate, and all senders together have a limit, so that a sender that
-//! sends as much as it can only delays itself. Room is taken for a whole message at once: otherwise two half-read
-//! messages could wait for each other.
+//! A sender's own share is taken for the whole length that it announces, so that its frames cannot wait for each other.
+//! The memory of all senders is taken as bytes arrive, so that an announcement costs the others nothing.
 
 use std::sync::{Arc, Weak};
 
@@ -41,10 +40,11 @@ const UNIT: usize = 1024;
 pub struct ReadLimits {
     /// The longest message, request or reply that is read, in bytes, up to 1 GiB. Default 64 MiB.
     pub message_len_max: usize,
-    /// Bytes per sender that may be read but not handled yet, counting messages above 4 KiB. Default 32 MiB. A longer
-    /// message is read alone.
+    /// Bytes per sender that may be read but not handled yet, counting those above 4 KiB: so much in messages, and so
+    /// much in requests. Default 32 MiB. A longer one is read alone.
     pub sender_bytes_max: usize,
-    /// The same for all senders together. Default 256 MiB.
+    /// The same for all senders together, counting the bytes that have arrived. Default 256 MiB. When they are used up,
+    /// one more message or request is read to its end.
     pub bytes_max: usize,
 }
 
@@ -88,24 +88,33 @@ pub(crate) trait Sender: Sync {
     fn sender(&self) -> String;
 }
 
-/// The memory of one router or client.
+/// What a share is for. Each has its own, so that slow handlers of requests hold up no message, and the other way round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Share {
+    Messages,
+    Requests,
+}
+
+/// The memory of one router.
 #[derive(Debug)]
 pub(crate) struct ReadBudget {
     pub(crate) limits: ReadLimits,
-    all: Arc<Semaphore>,
+    all: Arc<Common>,
     /// By certificate identity. Entries of senders that have gone are removed when there are many.
-    senders: DashMap<String, Weak<Semaphore>>,
+    senders: DashMap<(String, Share), Weak<Semaphore>>,
 }
 
-/// With more senders than this, those that hold nothing are removed.
-const SENDERS: usize = 1_024;
-
-/// Memory that is reserved until this is dropped.
+/// What all senders draw on.
 #[derive(Debug)]
-pub(crate) struct Reservation {
-    _of_all: OwnedSemaphorePermit,
-    _of_sender: OwnedSemaphorePermit,
+struct Common {
+    units_max: u32,
+    units: Arc<Semaphore>,
+    /// One frame may go on without units: otherwise half-read frames could wait for each other.
+    overdraft: Arc<Semaphore>,
 }
+
+/// With more shares than this, those that hold nothing are removed.
+const SENDERS: usize = 1_024;
 
 impl Default for ReadBudget {
     fn default() -> Self {
@@ -115,36 +124,109 @@ impl Default for ReadBudget {
 
 impl ReadBudget {
     pub(crate) fn new(limits: ReadLimits) -> Self {
-        let all = Arc::new(Semaphore::new(units(limits.bytes_max) as usize));
-        Self { limits, all, senders: DashMap::default() }
+        let units_max = units(limits.bytes_max);
+        let [units, overdraft] = [units_max as usize, 1].map(|permits| Arc::new(Semaphore::new(permits)));
+        Self { limits, all: Arc::new(Common { units_max, units, overdraft }), senders: DashMap::default() }
     }
 
-    fn share_of(&self, sender: String) -> Arc<Semaphore> {
+    /// The room of one sender.
+    pub(crate) const fn of<'a>(&'a self, sender: &'a dyn Sender, share: Share) -> Room<'a> {
+        Room { budget: self, sender, share }
+    }
+
+    fn share_of(&self, sender: String, share: Share) -> Arc<Semaphore> {
         if self.senders.len() > SENDERS {
             self.senders.retain(|_, share| share.strong_count() > 0);
         }
-        let mut entry = self.senders.entry(sender).or_default();
+        let mut entry = self.senders.entry((sender, share)).or_default();
         entry.upgrade().unwrap_or_else(|| {
             let share = Arc::new(Semaphore::new(units(self.limits.sender_bytes_max) as usize));
             *entry = Arc::downgrade(&share);
             share
         })
     }
+}
 
-    /// Waits for room for a long message. Takes the sender's own share first, so that a sender that has used its share
-    /// up does not block others.
-    pub(crate) async fn take(&self, sender: &dyn Sender, len: usize) -> Reservation {
-        let share = self.share_of(sender.sender());
-        // A message longer than the limit takes all of it.
-        let of_sender = acquire(share, len.min(self.limits.sender_bytes_max)).await;
-        Reservation {
-            _of_all: acquire(Arc::clone(&self.all), len.min(self.limits.bytes_max)).await,
-            _of_sender: of_sender,
+/// Where the frames of one stream take their memory.
+#[derive(Clone, Copy)]
+pub(crate) struct Room<'a> {
+    budget: &'a ReadBudget,
+    sender: &'a dyn Sender,
+    share: Share,
+}
+
+impl Room<'_> {
+    /// Waits until the sender may begin a frame of this length.
+    pub(crate) async fn admit(self, len: usize) -> Reservation {
+        let share = self.budget.share_of(self.sender.sender(), self.share);
+        // A frame longer than the share takes all of it.
+        let of_sender = acquire(&share, units(len.min(self.budget.limits.sender_bytes_max))).await;
+        Reservation { all: Arc::clone(&self.budget.all), of_all: None, overdraft: None, _of_sender: of_sender }
+    }
+}
+
+/// Memory that is reserved for one frame until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    all: Arc<Common>,
+    of_all: Option<OwnedSemaphorePermit>,
+    overdraft: Option<OwnedSemaphorePermit>,
+    _of_sender: OwnedSemaphorePermit,
+}
+
+impl Reservation {
+    /// Waits until so many bytes of the frame count against the memory of all senders.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub(crate) async fn cover(&mut self, bytes: usize) {
+        let held = self.of_all.as_ref().map_or(0, |held| held.num_permits() as u32);
+        let missing = units(bytes).min(self.all.units_max).saturating_sub(held);
+        if missing == 0 || self.overdraft.is_some() {
+            return;
+        }
+        tokio::select! {
+            biased;
+            more = acquire(&self.all.units, missing) => match &mut self.of_all {
+                Some(held) => held.merge(more),
+                None => self.of_all = Some(more),
+            },
+            overdraft = acquire(&self.all.overdraft, 1) => self.overdraft = Some(overdraft),
         }
     }
 }
 
-async fn acquire(room: Arc<Semaphore>, bytes: usize) -> OwnedSemaphorePermit {
-    cluster_sites::sometimes!(crate::sites::LONG_WAITS_FOR_ROOM, room.available_permits() < units(bytes) as usize);
-    room.acquire_many_owned(units(bytes)).await.expect("nobody closes it")
+async fn acquire(room: &Arc<Semaphore>, units: u32) -> OwnedSemaphorePermit {
+    if let Ok(at_once) = Arc::clone(room).try_acquire_many_owned(units) {
+        return at_once;
+    }
+    cluster_sites::reachable!(crate::sites::LONG_WAITS_FOR_ROOM);
+    Arc::clone(room).acquire_many_owned(units).await.expect("nobody closes it")
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    impl Sender for &str {
+        fn sender(&self) -> String {
+            (*self).to_owned()
+        }
+    }
+
+    #[test]
+    fn one_frame_at_a_time_goes_beyond_the_memory_of_all() {
+        let budget = ReadBudget::new(ReadLimits::default().with_bytes_max(8 * UNIT, 10 * UNIT));
+        let admit = |sender: &str, share| budget.of(&sender, share).admit(8 * UNIT).now_or_never();
+        let [mut a, mut b, mut c] = ["a", "b", "c"].map(|sender| admit(sender, Share::Requests).unwrap());
+        assert!(admit("a", Share::Requests).is_none() && admit("a", Share::Messages).is_some());
+        let covers = |frame: &mut Reservation, units| frame.cover(units * UNIT).now_or_never().is_some();
+        assert!(covers(&mut a, 4) && covers(&mut b, 4) && covers(&mut c, 2));
+        assert!(covers(&mut b, 5) && covers(&mut b, 8), "the first that lacks memory is read to its end");
+        assert!(!covers(&mut a, 5) && !covers(&mut c, 3));
+        drop(b);
+        assert!(covers(&mut a, 8) && covers(&mut c, 8));
+    }
 }

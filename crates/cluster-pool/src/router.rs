@@ -214,7 +214,7 @@ impl Router {
 
     fn note_handler_error(&self, error: &HandlerError) {
         let counters = &self.0.counters;
-        add(if matches!(error, HandlerError::Rejected(_)) { &counters.refused } else { &counters.failures });
+        add(if matches!(error, HandlerError::Failed(_)) { &counters.failures } else { &counters.refused });
     }
 
     /// The context for a handler.
@@ -307,7 +307,7 @@ impl StreamServer for Router {
     async fn serve(&self, link: &Link, mut stream: LinkStream) {
         let missing = Missing::of(link.gathering());
         let mut reader = FrameBuffer::default();
-        let first = reader.begin(&mut *stream.recv, self.frame_len_max(), (&self.0.room, link)).await;
+        let first = self.first_frame(link, &mut stream, &mut reader).await;
         let (kind, body) = match first {
             Ok(Some(frame)) => frame,
             // Opened and given up again.
@@ -328,12 +328,12 @@ impl StreamServer for Router {
             wire::KIND_REQUEST => match wire::read_request(body) {
                 // The frame limit allows for a longer head than this one's.
                 Ok(asked) if self.is_too_long(&asked.body) => return self.refuse_long(stream, asked.body.len()).await,
-                Ok(asked) => return self.serve_request(link, stream, asked, None).await,
+                Ok(asked) => return self.serve_request(link, stream, (asked, held), None).await,
                 Err(error) => error.to_string(),
             },
             wire::KIND_PACKED_REQUEST => match self.read_packed(link, body, held).await {
-                Ok(Unpacked::Asked(asked, wanted, _held)) => {
-                    return self.serve_request(link, stream, asked, wanted).await;
+                Ok(Unpacked::Asked(asked, wanted, held)) => {
+                    return self.serve_request(link, stream, (asked, held), wanted).await;
                 }
                 Ok(Unpacked::TooLong(len)) => return self.refuse_long(stream, len).await,
                 Err(problem) => problem,
@@ -345,7 +345,9 @@ impl StreamServer for Router {
             },
             wire::KIND_REQUESTS => return requests::serve(self, link, stream, reader).await,
             wire::KIND_STREAM => match wire::read_stream(body) {
-                Ok((channel, headers, deadline_ms)) => {
+                Ok(wire::Opened { channel, headers, deadline_ms, open }) => {
+                    drop(held);
+                    let _handled = link.begin_handling(open as usize);
                     let deadline = (deadline_ms > 0).then(|| after_ms(deadline_ms));
                     let context = self.context(link, channel, headers, deadline);
                     return self.serve_stream(link, stream, &context, &reader).await;

@@ -68,5 +68,5 @@ cluster_sites::sites! {
     // pool/shared.rs: needs two threads, and a simulated world has one
     EVICTION_LOST_THE_RACE: Sometimes "an idle link is leased again before it can be evicted";
     // read_budget.rs: needs thirty megabytes
-    LONG_WAITS_FOR_ROOM: Sometimes "a large message waits for room in the read budget";
+    LONG_WAITS_FOR_ROOM: Reachable "a large message waits for room in the read budget";
 }

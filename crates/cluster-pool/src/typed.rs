@@ -229,7 +229,7 @@ where
         async move {
             match handled {
                 Ok(handling) => handling.await,
-                Err(unreadable) => Err(HandlerError::rejected(unreadable.to_string())),
+                Err(unreadable) => Err(HandlerError::mismatch(unreadable.to_string())),
             }
         }
     })
@@ -258,7 +258,7 @@ where
         async move {
             let reply = match handled {
                 Ok(handling) => handling.await?,
-                Err(unreadable) => return Err(HandlerError::rejected(unreadable.to_string())),
+                Err(unreadable) => return Err(HandlerError::mismatch(unreadable.to_string())),
             };
             encode(&reply).map_err(|e| HandlerError::failed(e.to_string()))
         }

@@ -14,9 +14,10 @@ use super::hosts::Host;
 use crate::deadline::after;
 use crate::link::LinkStream;
 use crate::messaging::{Channel, Headers, Request};
+use crate::peer::streams::Wanted;
 use crate::peer::{PeerError, Reply, exchange};
 use crate::pool::Lease;
-use crate::read_budget::ReadBudget;
+use crate::read_budget::MESSAGE_LEN_MAX;
 
 /// If a request with at least this timeout gets no reply, its host is avoided for a while by all callers.
 const AVOID_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -28,15 +29,14 @@ pub struct ManagedConnection {
     pub(super) lease: Lease,
     pub(super) host: Arc<Host>,
     pub(super) avoid: Duration,
-    pub(super) room: Arc<ReadBudget>,
     /// A failure has been recorded for the host: each use of a connection counts as one failure at most.
     pub(super) failed: AtomicBool,
 }
 
 impl ManagedConnection {
-    pub(super) fn new(lease: Lease, host: Arc<Host>, avoid: Duration, room: Arc<ReadBudget>) -> Self {
+    pub(super) fn new(lease: Lease, host: Arc<Host>, avoid: Duration) -> Self {
         host.note_connected(lease.node());
-        Self { lease, host, avoid, room, failed: AtomicBool::new(false) }
+        Self { lease, host, avoid, failed: AtomicBool::new(false) }
     }
 
     pub(super) fn note_failure(&self) {
@@ -71,9 +71,9 @@ impl ManagedConnection {
         timeout: Duration,
     ) -> Result<Reply, PeerError> {
         let deadline = after(Moment::now(), timeout);
-        let (request, room) = (Request::new(channel, body, timeout), &self.room);
+        let request = Request::new(channel, body, timeout);
         let asking = self.host.ask();
-        let reply = exchange::exchange(&self.lease, &request, deadline, (room, room.limits.message_len_max)).await;
+        let reply = exchange::exchange(&self.lease, &request, deadline, MESSAGE_LEN_MAX).await;
         if !matches!(reply, Err(PeerError::Timeout { .. })) {
             asking.note_answer();
         }
@@ -105,8 +105,7 @@ impl ManagedConnection {
         ends: Option<Moment>,
         timeout: Duration,
     ) -> Result<LinkStream, PeerError> {
-        let head = exchange::stream_head(channel, headers, ends);
-        exchange::open_stream(&self.lease, head, after(Moment::now(), timeout), timeout).await
+        Wanted::new(channel, headers, ends, timeout).open(&self.lease).await
     }
 }
 

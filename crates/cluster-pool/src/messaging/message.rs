@@ -186,7 +186,8 @@ impl Outcome {
             | CloseCode::UNSUPPORTED
             | CloseCode::OVERLOADED
             | CloseCode::DRAINING
-            | CloseCode::TOO_LARGE) => Self::NotSent(NotSent::Refused(refused)),
+            | CloseCode::TOO_LARGE
+            | CloseCode::MISMATCH) => Self::NotSent(NotSent::Refused(refused)),
             // `FAILED`, and any code that a later version adds.
             _ => Self::MaybeDelivered(Unknown::HandlerFailed),
         }

@@ -31,7 +31,7 @@ pub(crate) const KIND_LANE: u16 = 64;
 /// A message on a lane: channel, length of the headers, headers, body. Its number is that of the previous message plus
 /// one.
 pub(crate) const KIND_MESSAGE: u16 = 65;
-/// The outcomes of messages on a lane: pairs of number and code, 0 for taken.
+/// The outcomes of messages on a lane: pairs of number and code, 0 for taken. The head marks mismatches.
 pub(crate) const KIND_SETTLED: u16 = 66;
 /// This lane accepts nothing new.
 pub(crate) const KIND_GOAWAY: u16 = 67;
@@ -42,7 +42,7 @@ pub(crate) const KIND_REPLY: u16 = 71;
 /// The refusal of a request: code, text.
 pub(crate) const KIND_REFUSAL: u16 = 72;
 /// Begins a stream for a handler: channel, length of the headers, milliseconds until its caller stops waiting for its
-/// end or 0, headers. What follows belongs to the handler.
+/// end or 0, how many such streams the caller has open, headers. What follows belongs to the handler.
 pub(crate) const KIND_STREAM: u16 = 73;
 /// Begins one of the many streams of a large transfer: its index among them. The stream with index 0 begins like any
 /// other, after the others.
@@ -91,8 +91,20 @@ pub(crate) fn number(next: u64) -> Bytes {
     framed(KIND_NUMBER, &[&next.to_le_bytes()], &[])
 }
 
-pub(crate) fn stream(channel: Channel, headers: &Headers, deadline_ms: u32) -> Bytes {
-    let head = [&channel.0.to_le_bytes()[..], &len_of(headers), &deadline_ms.to_le_bytes()];
+/// What begins a stream for a handler.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Opened {
+    pub(crate) channel: Channel,
+    pub(crate) headers: Headers,
+    /// Until the caller stops waiting for the stream's end, or 0.
+    pub(crate) deadline_ms: u32,
+    /// The streams to handlers that the caller has on this link, or 0 if it does not say.
+    pub(crate) open: u32,
+}
+
+pub(crate) fn stream(Opened { channel, headers, deadline_ms, open }: &Opened) -> Bytes {
+    let open = if *open > 0 { &open.to_le_bytes()[..] } else { &[] };
+    let head = [&channel.0.to_le_bytes()[..], &len_of(headers), &deadline_ms.to_le_bytes(), open];
     framed(KIND_STREAM, &head, headers.as_bytes())
 }
 
@@ -206,13 +218,17 @@ pub(crate) fn no_answer(out: &mut BytesMut, number: u64, code: CloseCode, words:
     numbered(out, KIND_REFUSAL, &code.0.to_le_bytes(), number, cut(words));
 }
 
+/// A mismatch goes as a refusal with a bit in the head: 0.2.0 would take its code for "maybe delivered".
 pub(crate) fn settled(settled: &[(u64, CloseCode)]) -> Bytes {
-    let mut pairs = Vec::with_capacity(settled.len() * 12);
-    for (number, code) in settled {
+    let (mut pairs, mut mismatches) = (Vec::with_capacity(settled.len() * 12), 0_u64);
+    for (place, (number, code)) in (0..).zip(settled) {
+        let is_mismatch = *code == CloseCode::MISMATCH;
+        mismatches |= u64::from(is_mismatch).unbounded_shl(place);
         pairs.extend_from_slice(&number.to_le_bytes());
-        pairs.extend_from_slice(&code.0.to_le_bytes());
+        pairs.extend_from_slice(&if is_mismatch { CloseCode::REFUSED } else { *code }.0.to_le_bytes());
     }
-    framed(KIND_SETTLED, &[], &pairs)
+    let head = mismatches.to_le_bytes();
+    framed(KIND_SETTLED, &[if mismatches == 0 { &[] } else { &head }], &pairs)
 }
 
 pub(crate) fn go_away() -> Bytes {
@@ -294,11 +310,11 @@ pub(crate) fn read_message(body: Bytes) -> Result<(Channel, Headers, Bytes), Fra
     Ok((Channel(u16::from_le_bytes(channel)), headers, carried))
 }
 
-/// The channel and headers of a stream, and the milliseconds until its caller stops waiting for its end, or 0.
-pub(crate) fn read_stream(body: Bytes) -> Result<(Channel, Headers, u32), FrameError> {
+pub(crate) fn read_stream(body: Bytes) -> Result<Opened, FrameError> {
     let (channel, mut later, mut carried) = split_head("a stream", body)?;
     let headers = take_headers("a stream", &mut later, &mut carried)?;
-    Ok((Channel(u16::from_le_bytes(channel)), headers, later.try_get_u32_le().unwrap_or(0)))
+    let [deadline_ms, open] = [(); 2].map(|()| later.try_get_u32_le().unwrap_or(0));
+    Ok(Opened { channel: Channel(u16::from_le_bytes(channel)), headers, deadline_ms, open })
 }
 
 /// The contents of a request.
@@ -343,13 +359,18 @@ pub(crate) fn read_reply(body: Bytes) -> Result<Bytes, FrameError> {
 }
 
 pub(crate) fn read_settled(body: Bytes) -> Result<Vec<(u64, CloseCode)>, FrameError> {
-    let ([], mut pairs) = split("an acknowledgement", body)?;
+    let ([], mut later, mut pairs) = split_head("an acknowledgement", body)?;
+    let mut mismatches = later.try_get_u64_le().unwrap_or(0);
     if !pairs.len().is_multiple_of(12) {
         return Err(malformed("an acknowledgement", format!("{} bytes are not a whole number of pairs", pairs.len())));
     }
     let mut settled = Vec::with_capacity(pairs.len() / 12);
     while pairs.has_remaining() {
-        settled.push((pairs.get_u64_le(), CloseCode(pairs.get_u32_le())));
+        settled.push(match (pairs.get_u64_le(), CloseCode(pairs.get_u32_le())) {
+            (number, CloseCode::REFUSED) if mismatches & 1 == 1 => (number, CloseCode::MISMATCH),
+            other => other,
+        });
+        mismatches >>= 1;
     }
     Ok(settled)
 }

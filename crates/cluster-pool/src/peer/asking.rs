@@ -1,6 +1,7 @@
 //! Requests and streams. They run in the caller's task, on the current link; if there is none, the driver is asked for
 //! one.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,8 @@ use super::error::PeerError;
 use super::exchange::{self, Reply};
 use super::lifecycle::PeerState;
 use super::shared::Shared;
+use super::streams::Wanted;
+use crate::anywhere::anywhere;
 use crate::context;
 use crate::deadline::after;
 use crate::link::LinkStream;
@@ -59,46 +62,92 @@ impl Peer {
     /// Like [`call`](Self::call). The caller may already hold a place among the requests in flight.
     pub(crate) async fn call_at(
         &self,
-        mut request: Request,
+        request: Request,
         place: Option<OwnedSemaphorePermit>,
     ) -> Result<Reply, PeerError> {
+        anywhere(pin!(async {
+            let call = self.begin_call(request.timeout)?;
+            self.check_len(&request)?;
+            let _place = self.place_for(&call, place).await?;
+            self.finish_call(&call, request).await
+        }))
+        .await
+    }
+
+    /// Like [`call`](Self::call), but the body is made only once the request has its place: callers that wait hold none.
+    ///
+    /// # Errors
+    /// That of `body`, or as for [`request`](Self::request).
+    ///
+    /// # Cancel safety
+    /// As for [`request`](Self::request).
+    #[doc(hidden)]
+    pub async fn request_lazily<E: From<PeerError>>(
+        &self,
+        channel: Channel,
+        body: impl FnOnce() -> Result<Bytes, E>,
+        timeout: Duration,
+    ) -> Result<Reply, E> {
+        anywhere(pin!(async {
+            let call = self.begin_call(timeout)?;
+            let _place = self.place_for(&call, None).await?;
+            let request = Request::new(channel, body()?, timeout);
+            self.check_len(&request)?;
+            Ok(self.finish_call(&call, request).await?)
+        }))
+        .await
+    }
+
+    fn begin_call(&self, timeout: Duration) -> Result<Call, PeerError> {
         let (shared, began) = (self.shared(), Moment::now());
-        let (len, max) = (request.body.len(), shared.config.message_len_max);
-        let deadline = context::deadline_here(after(began, request.timeout));
-        context::trace_here(&mut request.headers);
-        request.timeout = deadline.saturating_duration_since(began);
-        let timeout = request.timeout;
-        let closed = {
-            let mut state = shared.state();
-            state.metrics.requests += 1;
-            state.course.state() == PeerState::Closed
-        };
-        if closed {
+        let deadline = context::deadline_here(after(began, timeout));
+        let mut state = shared.state();
+        state.metrics.requests += 1;
+        if state.course.state() == PeerState::Closed {
             return Err(PeerError::Closed { node: shared.node.clone() });
         }
+        Ok(Call { began, deadline, timeout: deadline.saturating_duration_since(began) })
+    }
+
+    fn check_len(&self, request: &Request) -> Result<(), PeerError> {
+        let shared = self.shared();
+        let (len, max) = (request.body.len(), shared.config.message_len_max);
         if len > max {
             shared.state().metrics.requests_too_long += 1;
             return Err(PeerError::TooLong { node: shared.node.clone(), len, max });
         }
-        let _turn = match place.map_or_else(|| Arc::clone(&shared.requests).try_acquire_owned(), Ok) {
-            Ok(turn) => turn,
-            Err(_all_taken) => {
-                cluster_sites::reachable!(crate::sites::REQUESTS_BUSY);
-                let busy = || {
-                    shared.state().metrics.requests_busy += 1;
-                    PeerError::Busy { node: shared.node.clone(), timeout, max: shared.config.requests_max }
-                };
-                let turn = Arc::clone(&shared.requests).acquire_owned();
-                let turn = tokio::time::timeout_at(deadline, turn).await.map_err(|_late| busy())?;
-                turn.map_err(|_closed| busy())?
-            }
+        Ok(())
+    }
+
+    /// A place among the requests in flight, unless the caller has one.
+    async fn place_for(
+        &self,
+        call: &Call,
+        held: Option<OwnedSemaphorePermit>,
+    ) -> Result<OwnedSemaphorePermit, PeerError> {
+        let shared = self.shared();
+        if let Some(place) = held.or_else(|| self.places().try_acquire_owned().ok()) {
+            return Ok(place);
+        }
+        cluster_sites::reachable!(crate::sites::REQUESTS_BUSY);
+        let Ok(Ok(place)) = tokio::time::timeout_at(call.deadline, self.places().acquire_owned()).await else {
+            shared.state().metrics.requests_busy += 1;
+            let (node, max) = (shared.node.clone(), shared.config.requests_max);
+            return Err(PeerError::Busy { node, timeout: call.timeout, max });
         };
+        Ok(place)
+    }
+
+    async fn finish_call(&self, call: &Call, mut request: Request) -> Result<Reply, PeerError> {
+        let shared = self.shared();
+        context::trace_here(&mut request.headers);
+        request.timeout = call.timeout;
         let reply = loop {
             let lease = match shared.pool.lease(&shared.node) {
                 Some(lease) => lease,
-                None => self.link_by(deadline, timeout).await?,
+                None => self.link_by(call.deadline, call.timeout).await?,
             };
-            match exchange::exchange(&lease, &request, deadline, (shared.router.room(), max)).await {
+            match exchange::exchange(&lease, &request, call.deadline, shared.config.message_len_max).await {
                 // The link began to end before the request was sent. Nothing was sent: take or dial another link.
                 Err(PeerError::Unwritten { .. }) if lease.is_winding_down() => {}
                 outcome => break outcome?,
@@ -107,7 +156,7 @@ impl Peer {
         let mut state = shared.state();
         state.course.handle_proof();
         state.metrics.replies += 1;
-        state.metrics.request_latency.note(began.elapsed());
+        state.metrics.request_latency.note(call.began.elapsed());
         Ok(reply)
     }
 
@@ -140,12 +189,14 @@ impl Peer {
         ends: Option<Moment>,
         timeout: Duration,
     ) -> Result<LinkStream, PeerError> {
-        let deadline = after(Moment::now(), timeout);
-        let head = exchange::stream_head(channel, headers, ends);
+        anywhere(pin!(self.open_shared(&Wanted::new(channel, headers, ends, timeout), timeout))).await
+    }
+
+    async fn open_shared(&self, wanted: &Wanted, timeout: Duration) -> Result<LinkStream, PeerError> {
         loop {
-            let lease = self.link_by(deadline, timeout).await?;
-            match exchange::open_stream(&lease, head.clone(), deadline, timeout).await {
-                // As in `call_at`: nothing was sent.
+            let lease = self.link_by(wanted.deadline(), timeout).await?;
+            match wanted.open(&lease).await {
+                // As in `finish_call`: nothing was sent.
                 Err(PeerError::Unwritten { .. }) if lease.is_winding_down() => {}
                 outcome => return outcome,
             }
@@ -166,7 +217,11 @@ impl Peer {
     /// # Cancel safety
     /// Safe.
     pub async fn open_bulk(&self, channel: Channel, timeout: Duration) -> Result<LinkStream, PeerError> {
-        let deadline = after(Moment::now(), timeout);
+        anywhere(pin!(self.open_apart(&Wanted::new(channel, Headers::new(), None, timeout), timeout))).await
+    }
+
+    async fn open_apart(&self, wanted: &Wanted, timeout: Duration) -> Result<LinkStream, PeerError> {
+        let deadline = wanted.deadline();
         // Wait for the shared link first: its back-off and breaker then protect an unreachable peer from these dials,
         // too.
         let shared_link = self.link_by(deadline, timeout).await?;
@@ -174,13 +229,13 @@ impl Peer {
         match tokio::time::timeout_at(deadline, pool.open_bulk(node, addr)).await {
             Ok(Ok(own)) => {
                 drop(shared_link);
-                exchange::open_bulk(own, exchange::stream_head(channel, Headers::new(), None), deadline, timeout).await
+                wanted.open_bulk(own).await
             }
             Ok(Err(error)) => {
                 cluster_sites::reachable!(crate::sites::BULK_SHARES);
                 tracing::debug!(peer = %node, %error, "a large transfer shares the link");
                 drop(shared_link);
-                self.open_stream(channel, deadline.saturating_duration_since(Moment::now())).await
+                self.open_shared(wanted, timeout).await
             }
             Err(_elapsed) => {
                 let last = "the connection for a large transfer was not ready in time".to_owned();
@@ -238,6 +293,13 @@ impl Peer {
             last: state.course.last_error().unwrap_or_default().to_owned(),
         }
     }
+}
+
+/// The times of one request.
+struct Call {
+    began: Moment,
+    deadline: Moment,
+    timeout: Duration,
 }
 
 /// A caller that waits for a link.

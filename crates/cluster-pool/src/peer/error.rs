@@ -197,11 +197,19 @@ impl PeerError {
             Self::Closed { .. } | Self::BreakerOpen { .. } | Self::NotConnected { .. } | Self::Unwritten { .. }
         )
     }
+
+    /// Whether the peer's handler expects another type, or another version of it: unlike after a handler's rejection,
+    /// asking that peer again does not help.
+    #[must_use]
+    pub const fn is_mismatch(&self) -> bool {
+        matches!(self, Self::Refused { code: CloseCode::MISMATCH, .. })
+    }
 }
 
 impl Blamed for PeerError {
     fn blame(&self) -> Blame {
         match self {
+            Self::Refused { code: CloseCode::MISMATCH, .. } => Blame::PeerIncompatible,
             // The application decides what it sends as one message or reply, on both sides.
             Self::InvalidAddress { .. }
             | Self::Config(_)

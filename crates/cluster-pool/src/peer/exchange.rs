@@ -9,15 +9,11 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::Instant as Moment;
 
 use super::error::PeerError;
-use crate::context;
 use crate::frame::{FrameBuffer, FrameError, note_end};
+use crate::link::Link;
 use crate::link::requests::Answer;
-use crate::link::stripes::{STRIPES, join};
-use crate::link::{Kept, Link, LinkStream};
-use crate::messaging::{Channel, Headers, Request, packing, wire};
-use crate::pool::Lease;
-use crate::read_budget::ReadBudget;
-use crate::transport::{CloseCode, ConnectionError, RecvHalf, StreamEnded, StreamPriority, stream_code};
+use crate::messaging::{Channel, Request, packing, wire};
+use crate::transport::{CloseCode, ConnectionError, RecvHalf, StreamEnded, stream_code};
 
 /// The reply to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,9 +30,9 @@ pub(crate) async fn exchange(
     link: &Link,
     request: &Request,
     deadline: Moment,
-    room: (&ReadBudget, usize),
+    len_max: usize,
 ) -> Result<Reply, PeerError> {
-    match ask(link, request, deadline, room).await {
+    match ask(link, request, deadline, len_max).await {
         Err(PeerError::Refused { node, code: CloseCode::UNSUPPORTED, .. }) => Err(unserved(node, request.channel)),
         asked => asked,
     }
@@ -47,25 +43,20 @@ pub(crate) fn unserved(node: NodeId, channel: Channel) -> PeerError {
     PeerError::Refused { node, code: CloseCode::UNSUPPORTED, words: format!("the peer has no handler for {channel}") }
 }
 
-async fn ask(
-    link: &Link,
-    request: &Request,
-    deadline: Moment,
-    (room, len_max): (&ReadBudget, usize),
-) -> Result<Reply, PeerError> {
+async fn ask(link: &Link, request: &Request, deadline: Moment, len_max: usize) -> Result<Reply, PeerError> {
     let (len, timeout) = (request.body.len(), request.timeout);
     if len > len_max {
         return Err(PeerError::TooLong { node: link.node().clone(), len, max: len_max });
     }
-    let left = deadline.saturating_duration_since(Moment::now());
-    let deadline_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
+    let left = || deadline.saturating_duration_since(Moment::now());
+    let deadline_ms = || u32::try_from(left().as_millis()).unwrap_or(u32::MAX).max(1);
     // A packed request gets a stream of its own, since it or its reply is long.
     let packed = packing::pack_request(&request.body, request.compression, link.remote().unpacks);
-    let on_lane = if packed.is_none() { link.ask(request, deadline_ms) } else { None };
+    let on_lane = if packed.is_none() { link.ask(request, deadline_ms()) } else { None };
     if let Some(asking) = on_lane {
         let asked = async {
             let answer = asking.await;
-            heard(link, answer, timeout, (room, len_max)).await
+            heard(link, answer, timeout, len_max).await
         };
         let timed = tokio::time::timeout_at(deadline, asked).await;
         let body = timed.unwrap_or_else(|_elapsed| Err(PeerError::Timeout { node: link.node().clone(), timeout }))?;
@@ -75,16 +66,24 @@ async fn ask(
         Some(packed) => (wire::KIND_PACKED_REQUEST, packed),
         None => (wire::KIND_REQUEST, &request.body),
     };
-    let pieces = wire::request_in_pieces(kind, request.channel, deadline_ms, &request.headers, body);
-    let mut opened = None;
+    let (mut opened, mut waits_for) = (None, NO_TURN);
     let asked = async {
-        let stream = link.open_bi().await.map_err(|e| unopened(link, &e))?;
-        let stream = opened.insert(stream);
-        for piece in &pieces {
-            stream.send.write_all(piece).await.map_err(|e| unwritten(link, &e))?;
+        let mut turn = link.credit().turn(body.len() + request.headers.size()).await;
+        waits_for = NO_STREAM;
+        let _place = link.credit().request_stream().await;
+        let stream = opened.insert(link.open_bi().await.map_err(|e| unopened(link, &e))?);
+        for piece in wire::request_in_pieces(kind, request.channel, deadline_ms(), &request.headers, body) {
+            stream.send.write_all(&piece).await.map_err(|e| unwritten(link, &e))?;
         }
         stream.send.finish();
-        let answer = read_answer(&mut *stream.recv, len_max, (room, link)).await;
+        let answer = {
+            let mut answer = std::pin::pin!(read_answer(&mut *stream.recv, len_max));
+            let answer = std::future::poll_fn(|cx| {
+                turn.take_if(|_| stream.send.poll_stopped(cx).is_ready());
+                answer.as_mut().poll(cx)
+            });
+            answer.await
+        };
         note_end(&mut *stream.recv).await;
         answer.map_err(|e| unread(link.node(), e, timeout))
     };
@@ -99,22 +98,17 @@ async fn ask(
                 stream.recv.stop(CloseCode::DEADLINE);
                 Err(PeerError::Timeout { node: link.node().clone(), timeout })
             }
-            None => Err(no_stream(link, timeout)),
+            None => Err(unsent(link, timeout, waits_for)),
         },
     }
 }
 
 /// The result of a request on a lane.
-async fn heard(
-    link: &Link,
-    answer: Answer,
-    timeout: Duration,
-    (room, len_max): (&ReadBudget, usize),
-) -> Result<Bytes, PeerError> {
+async fn heard(link: &Link, answer: Answer, timeout: Duration, len_max: usize) -> Result<Bytes, PeerError> {
     let (kind, body) = match answer {
         Answer::Frame(kind, body) => (kind, body),
         Answer::Alone(mut stream) => {
-            let answer = read_answer(&mut *stream.half, len_max, (room, link)).await;
+            let answer = read_answer(&mut *stream.half, len_max).await;
             note_end(&mut *stream.half).await;
             return answered(link.node(), answer.map_err(|e| unread(link.node(), e, timeout))?, len_max);
         }
@@ -135,86 +129,32 @@ async fn heard(
     }
 }
 
-/// Reads the reply or refusal. Skips frames of a later version before it.
-async fn read_answer(
-    recv: &mut dyn RecvHalf,
-    len_max: usize,
-    room: (&ReadBudget, &Link),
-) -> Result<Option<(u16, Bytes)>, FrameError> {
+/// Reads the reply or refusal. Skips frames of a later version before it. A reply needs no room: its caller has asked for
+/// it, and may be a handler that holds room itself.
+async fn read_answer(recv: &mut dyn RecvHalf, len_max: usize) -> Result<Option<(u16, Bytes)>, FrameError> {
     let mut reader = FrameBuffer::default();
     loop {
         // A refusal's text must fit even if replies are limited to less.
-        match reader.next(recv, len_max.max(wire::REASON_MAX) + wire::HEAD_LEN_MAX, Some((room.0, room.1))).await? {
+        match reader.next(recv, len_max.max(wire::REASON_MAX) + wire::HEAD_LEN_MAX, None).await? {
             Some((kind, _)) if !wire::is_known(kind) => {}
             answer => return Ok(answer),
         }
     }
 }
 
-/// The first frame of a stream.
-pub(crate) fn stream_head(channel: Channel, mut headers: Headers, ends: Option<Moment>) -> Bytes {
-    context::trace_here(&mut headers);
-    let left = context::end_here(ends).map(|end| end.saturating_duration_since(Moment::now()).as_millis());
-    // 0 stands for no deadline.
-    wire::stream(channel, &headers, left.map_or(0, |ms| u32::try_from(ms).unwrap_or(u32::MAX).max(1)))
-}
-
-/// Opens a stream that begins with `head`.
-pub(crate) async fn open_stream(
-    link: &Link,
-    head: Bytes,
-    deadline: Moment,
-    timeout: Duration,
-) -> Result<LinkStream, PeerError> {
-    let mut stream = open(link, None, deadline, timeout).await?;
-    stream.send.set_priority(StreamPriority::Bulk);
-    let written = tokio::time::timeout_at(deadline, stream.send.write_all(&head)).await;
-    match written {
-        Ok(written) => written.map_err(|e| unwritten(link, &e)).map(|()| stream),
-        Err(_elapsed) => Err(PeerError::Timeout { node: link.node().clone(), timeout }),
-    }
-}
-
-/// Opens the streams of a large transfer on a link of its own, the first with `head`. The lease ends with the streams.
-pub(crate) async fn open_bulk(
-    own: Lease,
-    head: Bytes,
-    deadline: Moment,
-    timeout: Duration,
-) -> Result<LinkStream, PeerError> {
-    let link = own.link().clone();
-    let mut stripes = Vec::with_capacity(STRIPES);
-    for place in 0..STRIPES {
-        let mut stripe = open(&link, Some(own.clone()), deadline, timeout).await?;
-        stripe.send.set_priority(StreamPriority::Bulk);
-        let head = if place == 0 { head.clone() } else { wire::stripe(place) };
-        match tokio::time::timeout_at(deadline, stripe.send.write_all(&head)).await {
-            Ok(written) => written.map_err(|e| unwritten(&link, &e))?,
-            Err(_elapsed) => return Err(PeerError::Timeout { node: link.node().clone(), timeout }),
-        }
-        stripes.push(stripe);
-    }
-    Ok(join(stripes))
-}
-
-async fn open(link: &Link, lease: Option<Lease>, deadline: Moment, timeout: Duration) -> Result<LinkStream, PeerError> {
-    match tokio::time::timeout_at(deadline, link.open_holding(lease.map(Kept::new))).await {
-        Ok(opened) => opened.map_err(|e| unopened(link, &e)),
-        Err(_elapsed) => Err(no_stream(link, timeout)),
-    }
-}
-
-fn unopened(link: &Link, error: &ConnectionError) -> PeerError {
+pub(super) fn unopened(link: &Link, error: &ConnectionError) -> PeerError {
     PeerError::Unwritten { node: link.node().clone(), reason: error.to_string() }
 }
 
-fn no_stream(link: &Link, timeout: Duration) -> PeerError {
-    let last = "the peer granted no stream: it has reached its limit of concurrent streams".to_owned();
-    PeerError::NotConnected { node: link.node().clone(), timeout, last }
+pub(super) const NO_STREAM: &str = "the peer granted no stream: it has reached its limit of concurrent streams";
+const NO_TURN: &str = "the long requests before this one are still being sent";
+
+pub(super) fn unsent(link: &Link, timeout: Duration, why: &str) -> PeerError {
+    PeerError::NotConnected { node: link.node().clone(), timeout, last: why.to_owned() }
 }
 
 /// The peer did not get the whole frame, so it did not look at the request.
-fn unwritten(link: &Link, error: &std::io::Error) -> PeerError {
+pub(super) fn unwritten(link: &Link, error: &std::io::Error) -> PeerError {
     let node = link.node().clone();
     match stream_code(error) {
         // It stopped reading before the end.
@@ -237,8 +177,6 @@ fn unread(node: &NodeId, error: FrameError, timeout: Duration) -> PeerError {
             Some(code) => PeerError::HandlerFailed { node, words: code.to_string() },
             None => PeerError::LinkLost { node, source: FrameError::Io(error) },
         },
-        // The peer is alive but has stopped sending: treat it as if it had never answered.
-        FrameError::Silent { silence } => PeerError::Timeout { node, timeout: silence },
         FrameError::Envelope(EnvelopeError::TooLong { announced, max }) => too_long(&node, announced, max),
         malformed => PeerError::Malformed { node, source: malformed },
     }

@@ -24,6 +24,13 @@ impl OwnedPeer {
     pub fn close(&self) {
         self.0.shared().close();
     }
+
+    /// Like [`close`](Self::close), but messages in flight get their outcomes for as long as their link lasts: for a
+    /// node that is shutting down and still handles them. [`flushed`](Peer::flushed) waits for that. `close` ends the
+    /// wait, and so does dropping the last handle.
+    pub fn close_gracefully(&self) {
+        self.0.shared().close_and_linger(true);
+    }
 }
 
 impl Deref for OwnedPeer {

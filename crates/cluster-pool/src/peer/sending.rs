@@ -1,5 +1,7 @@
 //! Puts messages into the queue of a peer.
 
+use std::convert::Infallible;
+
 use bytes::Bytes;
 
 use super::Peer;
@@ -8,7 +10,7 @@ use super::lifecycle::PeerState;
 use super::queue::Overflow;
 use crate::context;
 use crate::messaging::packing;
-use crate::messaging::{Message, NotSent, Outcome, Ticket};
+use crate::messaging::{Message, NotSent, Outcome, Priority, Ticket};
 use crate::planted::Bug;
 use crate::transport::LinkClass;
 
@@ -23,14 +25,32 @@ impl Peer {
     /// Safe: a message whose ticket was not returned was not queued. With [`Overflow::Wait`] the caller loses its place
     /// in line.
     pub async fn send(&self, message: Message) -> Result<Ticket, Rejected> {
+        let Ok(queued) = self.send_lazily(message.priority, || Ok::<_, Infallible>(message)).await;
+        queued
+    }
+
+    /// Like [`send`](Self::send), but the message, of this priority, is made only once it is the next to be queued:
+    /// callers that wait hold none.
+    ///
+    /// # Errors
+    /// That of `make`, and within, as for [`send`](Self::send).
+    ///
+    /// # Cancel safety
+    /// As for [`send`](Self::send).
+    #[doc(hidden)]
+    pub async fn send_lazily<E>(
+        &self,
+        priority: Priority,
+        make: impl FnOnce() -> Result<Message, E>,
+    ) -> Result<Result<Ticket, Rejected>, E> {
         let shared = self.shared();
         let _first = match shared.config.overflow {
             // First come, first served: a later caller must not take room that an earlier one has waited for. The
             // semaphore is never closed.
-            Overflow::Wait => shared.lines[message.priority.index()].acquire().await.ok(),
+            Overflow::Wait => shared.lines[priority.index()].acquire().await.ok(),
             Overflow::DropOldest | Overflow::Refuse => None,
         };
-        let (mut message, plain) = self.pack(message);
+        let (mut message, plain) = self.pack(make()?);
         loop {
             let mut room = std::pin::pin!(shared.room.notified());
             room.as_mut().enable();
@@ -40,7 +60,7 @@ impl Peer {
                 {
                     message = back;
                 }
-                outcome => return outcome.map_err(|rejected| self.hand_back(rejected, plain)),
+                outcome => return Ok(outcome.map_err(|rejected| self.hand_back(rejected, plain))),
             }
             room.await;
         }

@@ -110,10 +110,11 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn requested_end(&self) -> Option<End> {
+    fn requested_end(&mut self) -> Option<End> {
         let mut state = self.shared.state();
         if state.course.state() == PeerState::Closed {
-            return Some(End::Closed);
+            self.going = true;
+            return (!state.lingers).then_some(End::Closed);
         }
         std::mem::take(&mut state.reconnect).then_some(End::Reconnect)
     }

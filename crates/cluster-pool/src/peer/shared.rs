@@ -59,6 +59,8 @@ pub(super) struct State {
     pub(super) callers: usize,
     /// The owner has asked for another link.
     pub(super) reconnect: bool,
+    /// The peer is closed, but messages in flight still wait for their outcomes.
+    pub(super) lingers: bool,
     /// The last message number given out, by index of the priority.
     pub(super) numbers: [u64; 3],
 }
@@ -139,6 +141,14 @@ impl Shared {
     }
 
     pub(super) fn close(&self) {
+        self.close_and_linger(false);
+    }
+
+    pub(super) fn close_and_linger(&self, lingers: bool) {
+        {
+            let mut state = self.state();
+            state.lingers = lingers && (state.lingers || state.course.state() != PeerState::Closed);
+        }
         self.steer(|course, _| course.handle_close());
         crossing!();
         let waiting = self.state().queue.drain();

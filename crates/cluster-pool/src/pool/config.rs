@@ -19,7 +19,11 @@ pub struct PoolConfig {
     /// trip.
     pub handshakes_max: usize,
     /// Streams of one peer that are served at once on one data link; more of them wait in the transport. Default 128.
+    /// Those that a router has passed to a handler do not count.
     pub streams_served_max: usize,
+    /// Streams, streaming calls and gRPC calls that one side of a link may have open to the other's handlers. More wait
+    /// for their turn. Default 10,000. Give all members the same value. A client has at most 100 on each connection.
+    pub open_streams_max: usize,
     /// Events that may wait for the owner. Default 4,096: a burst of gossip from all links of one node.
     pub event_queue_len: usize,
     /// A request on a control link is dropped when no more of it arrives for this long. Default 3 s: lost packets are
@@ -49,6 +53,9 @@ pub struct PoolConfig {
     /// The bug to plant.
     #[cfg(feature = "planted")]
     pub bug: Option<crate::planted::Bug>,
+    /// Another bug to plant.
+    #[cfg(feature = "planted")]
+    pub loss: Option<crate::planted::Loss>,
 }
 
 /// More than any process can have of anything.
@@ -64,6 +71,7 @@ impl Default for PoolConfig {
             dials_max: 64,
             handshakes_max: 256,
             streams_served_max: 128,
+            open_streams_max: 10_000,
             event_queue_len: 4_096,
             first_frame_timeout: Duration::from_secs(3),
             max_total: 50,
@@ -75,6 +83,8 @@ impl Default for PoolConfig {
             certificate_grace: Duration::from_secs(3_600),
             #[cfg(feature = "planted")]
             bug: None,
+            #[cfg(feature = "planted")]
+            loss: None,
         }
     }
 }
@@ -95,6 +105,7 @@ impl PoolConfig {
             ("dials_max", self.dials_max, "it must be 1 to 1048576: with 0 no peer can be dialled"),
             ("handshakes_max", self.handshakes_max, "it must be 1 to 1048576: with 0 no peer can connect"),
             ("streams_served_max", self.streams_served_max, "it must be 1 to 1048576: with 0 no peer is served"),
+            ("open_streams_max", self.open_streams_max, "it must be 1 to 1048576: with 0 no stream can be opened"),
             ("event_queue_len", self.event_queue_len, "it must be 1 to 1048576: with 0 nothing is received"),
             ("max_per_peer", self.max_per_peer, "it must be 1 to 1048576: with 0 no message can be sent"),
         ];
@@ -170,6 +181,14 @@ impl PoolConfig {
         bug.is(self.bug)
     }
 
+    /// Whether this bug is planted.
+    pub(crate) fn has_loss(&self, loss: crate::planted::Loss) -> bool {
+        #[cfg(feature = "planted")]
+        return loss.is(self.loss);
+        #[cfg(not(feature = "planted"))]
+        loss.is(None)
+    }
+
     /// The planted bug, if any.
     #[cfg(feature = "planted")]
     pub(crate) const fn planted(&self) -> Option<crate::planted::Bug> {
@@ -208,10 +227,11 @@ mod tests {
     #[test]
     fn limits_are_as_documented() {
         type Count = fn(&mut PoolConfig) -> &mut usize;
-        let counts: [(&str, usize, Count); 8] = [
+        let counts: [(&str, usize, Count); 9] = [
             ("dials_max", 1, |c| &mut c.dials_max),
             ("handshakes_max", 1, |c| &mut c.handshakes_max),
             ("streams_served_max", 1, |c| &mut c.streams_served_max),
+            ("open_streams_max", 1, |c| &mut c.open_streams_max),
             ("event_queue_len", 1, |c| &mut c.event_queue_len),
             ("max_per_peer", 1, |c| &mut c.max_per_peer),
             ("max_total", 0, |c| &mut c.max_total),

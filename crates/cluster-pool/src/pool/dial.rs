@@ -106,11 +106,12 @@ async fn establish(shared: &Shared, class: LinkClass, target: &DialTarget) -> Re
     if class == LinkClass::Data && cluster_sites::buggify!(crate::sites::DIAL_FAILS_AT_ONCE) {
         return Err(ConnectError::NoAnswer { addr: target.addr }.into());
     }
-    let greeted = greet(shared, class, target, shared.second.connect(&*shared.transport, target, class)).await;
+    let settings = shared.settings_for(class);
+    let greeted = greet(shared, class, target, shared.second.connect(&*shared.transport, target, settings)).await;
     match (greeted, shared.second.of_target(target)) {
         // Another node may have the first address by now.
         (Err(DialError::Hello(HelloError::WrongNode { .. })), Some(second)) => {
-            greet(shared, class, target, shared.transport.connect(second, class)).await
+            greet(shared, class, target, shared.transport.connect(second, settings)).await
         }
         (greeted, _) => greeted,
     }

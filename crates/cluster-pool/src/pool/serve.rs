@@ -19,9 +19,9 @@ use super::slots::Arriving;
 use super::{Shared, drain};
 use crate::hello::{Admission, Hello, Refusal, greet_as_server};
 use crate::identity::Fingerprint;
+use crate::link::credit::STREAMS_AT_FIRST;
 use crate::link::{Kept, Link};
 use crate::planted::Bug;
-use crate::quic::DATA_STREAMS;
 use crate::sites;
 use crate::transport::{CloseCode, ConnectionError, Incoming, LinkClass};
 pub(super) use install::install;
@@ -126,9 +126,9 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, _handshake: HandshakeGua
         let (remote, class) = greet_as_server(&*connection, &shared.hello(), &gate)
             .await
             .map_err(|e| super::DialError::from(e).chain())?;
-        connection.set_class(class);
+        connection.set_class(shared.settings_for(class));
         if class != LinkClass::Control {
-            connection.set_stream_limit(DATA_STREAMS);
+            connection.set_stream_limit(STREAMS_AT_FIRST);
         }
         let place = gate.place.into_inner().unwrap_or_else(PoisonError::into_inner);
         let for_link = shared.for_a_link();

@@ -25,8 +25,10 @@ use crate::hello::Hello;
 use crate::identity::Revocations;
 use crate::latest::Latest;
 use crate::limited_log::RateLimitedLog;
-use crate::link::{Link, LinkId};
+use crate::link::credit::Credit;
+use crate::link::{Link, LinkId, Terms};
 use crate::messaging::packing;
+use crate::planted::Loss;
 use crate::sites;
 use crate::spawn::Spawner;
 use crate::transport::{CloseCode, LinkClass, Transport};
@@ -180,8 +182,16 @@ impl Shared {
     }
 
     /// What the pool passes to a new link.
-    pub(super) fn for_a_link(&self) -> (CancellationToken, Option<crate::planted::Bug>) {
-        (self.winding_down.child_token(), self.config.planted())
+    pub(super) fn for_a_link(&self) -> Terms {
+        let is_client = self.hello.read().unwrap_or_else(PoisonError::into_inner).client;
+        let credit = Credit::new(self.config.open_streams_max, is_client);
+        Terms { winding_down: self.winding_down.child_token(), credit, bug: self.config.planted() }
+    }
+
+    /// The class whose settings the transport applies to a connection.
+    pub(super) fn settings_for(&self, class: LinkClass) -> LinkClass {
+        // The streams of a large transfer do share their credit.
+        if class == LinkClass::Data && self.config.has_loss(Loss::StreamsShareCredit) { LinkClass::Bulk } else { class }
     }
 
     pub(super) fn new_link_id(&self) -> LinkId {

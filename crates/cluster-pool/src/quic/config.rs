@@ -16,6 +16,7 @@ use super::tls::Tls;
 use super::window::{DATAGRAMS_WAITING, FlooredConfig};
 use crate::crypto::{hkdf, hmac};
 use crate::identity::NodeSecret;
+use crate::link::credit::{STREAMS_AT_FIRST, STREAMS_RESERVED};
 use crate::transport::LinkClass;
 
 /// The UDP payload that fits an Ethernet frame with IPv6.
@@ -40,16 +41,10 @@ pub(crate) const KEEP_ALIVE: Duration = Duration::from_millis(2_300);
 /// Streams that the peer may have open on a control link: a state exchange, a fallback probe, and one of each to spare.
 pub(crate) const CONTROL_STREAMS: u32 = 4;
 
-/// Streams that the peer may have open on a data connection. Each permitted stream costs 0.3 KiB per pair of
-/// connections up front, and after every eighth of them is used up, a packet must permit more. With fewer streams,
-/// requests would be slower; with more, idle connections would take more memory.
-pub(crate) const DATA_STREAMS: u32 = 64;
 /// One-way streams are limited further: they are rarely used, and each permitted one costs memory.
 pub(crate) const fn uni_streams(streams: u32) -> u32 {
     if streams < 8 { streams } else { 8 }
 }
-/// The limit for a peer that has used three quarters of them.
-pub(crate) const DATA_STREAMS_MAX: u32 = 100;
 
 /// The congestion control of data connections: how they react to losses and delays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash)]
@@ -181,10 +176,8 @@ const WINDOW_MAX: u32 = 1024 * 1024 * 1024;
 const OVERTAKEN_MAX: u32 = 1_000;
 const LATE_BY: f32 = 1.5;
 
-/// How many streams may be full of unread bytes before the other streams of a shared link wait for credit: on a
-/// member's link, and on a client's, because there may be many clients.
-const UNREAD_STREAMS: u32 = 16;
-const UNREAD_STREAMS_OF_CLIENTS: u32 = 1;
+/// A window that is never used up.
+const UNLIMITED: u64 = 1 << 50;
 
 /// The clock by which the tokens of Retry packets expire.
 struct TokenTime(UnixTime);
@@ -283,14 +276,22 @@ impl QuicConfig {
     }
 
     /// Bytes that may be unread on a whole connection.
-    pub(super) const fn link_window(&self, class: LinkClass, client: bool) -> u32 {
+    pub(super) fn link_window(&self, class: LinkClass, client: bool) -> VarInt {
         match (class, client) {
-            (_, true) => self.stream_window.saturating_mul(UNREAD_STREAMS_OF_CLIENTS),
-            (LinkClass::Bulk, false) => self.bulk_window,
+            // There may be many clients.
+            (_, true) => self.stream_window.into(),
+            (LinkClass::Bulk, false) => self.bulk_window.into(),
+            // The number of streams and their windows limit it. Anything less would let some streams stop the others.
             (LinkClass::Control | LinkClass::Data | LinkClass::Private, false) => {
-                self.stream_window.saturating_mul(UNREAD_STREAMS)
+                VarInt::from_u64(UNLIMITED).unwrap_or(VarInt::MAX)
             }
         }
+    }
+
+    /// Bytes that may be unacknowledged on a connection on which each side may have so many streams. With less, full
+    /// streams would keep the others from writing.
+    pub(super) fn send_window(&self, streams: u32) -> u64 {
+        u64::from(self.stream_window) * u64::from(STREAMS_RESERVED + 2 * streams.saturating_sub(STREAMS_RESERVED))
     }
 
     fn transport(&self, class: LinkClass) -> TransportConfig {
@@ -298,7 +299,7 @@ impl QuicConfig {
         let (streams, keep_alive, idle) = match class {
             LinkClass::Control => (CONTROL_STREAMS, None, IDLE_TIMEOUT),
             LinkClass::Data | LinkClass::Private | LinkClass::Bulk => {
-                (DATA_STREAMS, Some(KEEP_ALIVE), DATA_IDLE_TIMEOUT)
+                (STREAMS_AT_FIRST, Some(KEEP_ALIVE), DATA_IDLE_TIMEOUT)
             }
         };
         config.max_concurrent_bidi_streams(VarInt::from_u32(streams));
@@ -310,11 +311,9 @@ impl QuicConfig {
         config.initial_rtt(self.initial_rtt);
         // quinn's default is unlimited, so a peer could make this side buffer without end. An inbound connection may
         // get more after its hello.
-        config.receive_window(VarInt::from_u32(self.link_window(class, class == LinkClass::Control)));
+        config.receive_window(self.link_window(class, class == LinkClass::Control));
         config.stream_receive_window(VarInt::from_u32(self.stream_window));
-        // Each stream has its own credit from the peer. With a tighter common limit, a few full streams would keep the
-        // others from writing.
-        config.send_window(u64::from(self.stream_window) * u64::from(DATA_STREAMS_MAX));
+        config.send_window(self.send_window(STREAMS_RESERVED));
         // Streams of one priority take turns. Otherwise, a stream that always has more data is served alone, whatever
         // the priority of the others.
         config.send_fairness(true);

@@ -248,6 +248,7 @@ impl Connection for QuicConnection {
     fn set_stream_limit(&self, limit: u32) {
         self.connection.set_max_concurrent_bi_streams(VarInt::from_u32(limit));
         self.connection.set_max_concurrent_uni_streams(VarInt::from_u32(uni_streams(limit)));
+        self.connection.set_send_window(self.common.config.send_window(limit));
     }
 
     fn set_class(&self, class: LinkClass) {
@@ -255,7 +256,7 @@ impl Connection for QuicConnection {
             window::lift(self.connection.congestion_state());
         }
         let is_client = matches!(self.shown.identity().role, Role::Client(_));
-        self.connection.set_receive_window(VarInt::from_u32(self.common.config.link_window(class, is_client)));
+        self.connection.set_receive_window(self.common.config.link_window(class, is_client));
     }
 
     fn way(&self) -> Way {

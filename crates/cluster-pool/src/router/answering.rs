@@ -1,16 +1,15 @@
 //! Handles requests, and answers those that have a stream of their own.
 
-use std::pin::Pin;
-use std::task::Poll;
-
 use bytes::Bytes;
 use tokio::io::AsyncWriteExt;
+use tokio::time::Instant;
 
 use super::{Router, add, after_ms};
 use crate::context::Context;
-use crate::frame::{SILENCE_MAX, note_end};
+use crate::frame::{FrameBuffer, FrameError, note_end};
 use crate::link::{Link, LinkStream};
 use crate::messaging::{Compression, packing, wire};
+use crate::read_budget::{Reservation, Share};
 use crate::transport::{CloseCode, SendHalf};
 
 /// The result of a request.
@@ -25,6 +24,27 @@ pub(crate) enum Answer {
 }
 
 impl Router {
+    /// The first frame of a stream, or `None` if the stream is given up before.
+    pub(super) async fn first_frame(
+        &self,
+        link: &Link,
+        LinkStream { send, recv }: &mut LinkStream,
+        reader: &mut FrameBuffer,
+    ) -> Result<Option<(u16, Bytes)>, FrameError> {
+        let (max, room) = (self.frame_len_max(), Some(self.0.room.of(link, Share::Requests)));
+        tokio::select! {
+            biased;
+            first = reader.next(&mut **recv, max, room) => return first,
+            // A request that waits for room reads nothing, and would not notice that it was given up.
+            _stopped = std::future::poll_fn(|cx| send.poll_stopped(cx)) => {}
+        }
+        match reader.kind() {
+            Some(wire::KIND_REQUEST | wire::KIND_PACKED_REQUEST) => Ok(None),
+            // Its sender wants no answer, and may go on writing.
+            _ => reader.next(&mut **recv, max, room).await,
+        }
+    }
+
     /// Runs the handler of a request that came on a link.
     pub(super) async fn answer_on(&self, link: &Link, asked: wire::Asked) -> Answer {
         let deadline = Some(after_ms(asked.deadline_ms));
@@ -79,9 +99,10 @@ impl Router {
         &self,
         link: &Link,
         mut stream: LinkStream,
-        asked: wire::Asked,
+        (asked, held): (wire::Asked, Option<Reservation>),
         wanted: Option<Compression>,
     ) {
+        let deadline = after_ms(asked.deadline_ms);
         note_end(&mut *stream.recv).await;
         let answer = tokio::select! {
             biased;
@@ -100,12 +121,13 @@ impl Router {
             Answer::Nobody => return stream.end(CloseCode::UNSUPPORTED),
             Answer::Late => return stream.end(CloseCode::DEADLINE),
         };
-        if write_answer(&mut *stream.send, &pieces).await.is_err() {
-            return stream.send.reset(CloseCode::DEADLINE);
+        let is_long = !pieces[1].is_empty();
+        if !write_answer(&mut *stream.send, pieces, deadline).await {
+            return;
         }
-        stream.send.finish();
+        drop(held);
         // The stream counts as open until the requester has everything, and a link that is winding down waits for it.
-        if !pieces[1].is_empty() || link.is_winding_down() {
+        if is_long || link.is_winding_down() {
             // Returns at the latest when the link ends.
             std::future::poll_fn(|cx| stream.send.poll_stopped(cx)).await;
         }
@@ -117,28 +139,21 @@ impl Router {
         stream.recv.stop(CloseCode::TOO_LARGE);
         let words =
             format!("a request of {len} bytes, but at most {} are accepted", self.0.room.limits.message_len_max);
-        if write_answer(&mut *stream.send, &[wire::refusal(CloseCode::TOO_LARGE, &words), Bytes::new()]).await.is_ok() {
+        if stream.send.write_all(&wire::refusal(CloseCode::TOO_LARGE, &words)).await.is_ok() {
             stream.send.finish();
         }
     }
 }
 
-/// Writes an answer while the requester keeps reading. One that stops reading would otherwise hold the answer's memory
-/// and a place.
-pub(super) async fn write_answer(send: &mut dyn SendHalf, answer: &wire::Pieces) -> std::io::Result<()> {
-    for piece in answer {
-        let mut rest = &piece[..];
-        while !rest.is_empty() {
-            // Most answers are written at once and need no timer.
-            let at_once = std::future::poll_fn(|cx| Poll::Ready(Pin::new(&mut *send).poll_write(cx, rest))).await;
-            let written = match at_once {
-                Poll::Ready(written) => written?,
-                Poll::Pending => tokio::time::timeout(SILENCE_MAX, send.write(rest))
-                    .await
-                    .map_err(|_elapsed| std::io::Error::from(std::io::ErrorKind::TimedOut))??,
-            };
-            rest = &rest[written..];
-        }
+/// Writes an answer and finishes its stream, or resets it once the requester no longer waits. Returns whether it was
+/// written.
+pub(super) async fn write_answer(send: &mut dyn SendHalf, [head, body]: wire::Pieces, deadline: Instant) -> bool {
+    let write = async { send.write_all(&head).await.is_ok() && send.write_all(&body).await.is_ok() };
+    let written = tokio::time::timeout_at(deadline, write).await.unwrap_or(false);
+    if written {
+        send.finish();
+    } else {
+        send.reset(CloseCode::DEADLINE);
     }
-    Ok(())
+    written
 }

@@ -21,6 +21,9 @@ pub enum HandlerError {
     /// Something may have been done.
     #[error("failed: {0}")]
     Failed(String),
+    /// The body is not what this handler reads. Nothing was done, and repeating it here does not help.
+    #[error("type mismatch: {0}")]
+    Mismatch(String),
 }
 
 impl HandlerError {
@@ -34,16 +37,22 @@ impl HandlerError {
         Self::Failed(words.into())
     }
 
+    /// The body cannot be read, for this reason. The sender gets [`CloseCode::MISMATCH`].
+    pub fn mismatch(words: impl Into<String>) -> Self {
+        Self::Mismatch(words.into())
+    }
+
     pub(crate) const fn code(&self) -> CloseCode {
         match self {
             Self::Rejected(_) => CloseCode::REFUSED,
             Self::Failed(_) => CloseCode::FAILED,
+            Self::Mismatch(_) => CloseCode::MISMATCH,
         }
     }
 
     pub(crate) fn words(&self) -> &str {
         match self {
-            Self::Rejected(words) | Self::Failed(words) => words,
+            Self::Rejected(words) | Self::Failed(words) | Self::Mismatch(words) => words,
         }
     }
 }

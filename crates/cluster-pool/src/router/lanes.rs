@@ -13,7 +13,7 @@ use super::{Router, add, unpacking};
 use crate::frame::{FrameBuffer, FrameError};
 use crate::link::{Link, LinkStream};
 use crate::messaging::{Arrived, Priority, Received, Settling, wire};
-use crate::read_budget::{ReadBudget, Sender};
+use crate::read_budget::Share;
 use crate::transport::{CloseCode, StreamPriority, stream_code};
 
 /// Messages handled in a row before their outcomes are reported, if they have already arrived: one packet reports them
@@ -65,7 +65,7 @@ impl Serving<'_> {
         let (mut ended, mut sent_go_away) = (false, false);
         let settling = Arc::clone(&self.settling);
         let frame_len_max = self.router.frame_len_max();
-        let room: Option<(&ReadBudget, &dyn Sender)> = Some((&self.router.0.room, self.link));
+        let room = Some(self.router.0.room.of(self.link, Share::Messages));
         loop {
             if ended && self.unreported == 0 {
                 return self.stream.send.finish();
@@ -180,7 +180,8 @@ impl Serving<'_> {
         }
         if is_packed {
             // This may have to wait for memory.
-            (body, held) = self.telling(unpacking::unpack(self.router, self.link, body, held)).await??;
+            let unpacked = unpacking::unpack(self.router.0.unpacked.of(self.link, Share::Messages), body, held);
+            (body, held) = self.telling(unpacked).await??;
         }
         let received = Received { channel, headers, body, priority: self.priority, life: self.link.life() };
         if self.router.0.messages.has(channel) {

@@ -13,11 +13,11 @@ use std::task::{Context, Poll};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, Stream};
-use tokio::time::{Instant, Sleep};
+use tokio::time::Instant;
 
 use super::answering::{Answer, write_answer};
 use super::{Router, add, after_ms};
-use crate::frame::{FrameBuffer, FrameError, SILENCE_MAX};
+use crate::frame::{FrameBuffer, FrameError};
 use crate::link::requests::{ANSWER_LEN_MAX, ASKED_MAX};
 use crate::link::{InUse, Link, LinkStream};
 use crate::messaging::wire;
@@ -45,7 +45,6 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         by_number: BTreeMap::new(),
         out: BytesMut::new(),
         writing: Bytes::new(),
-        unread: None,
     };
     // The link counts as in use while requests are in flight, not merely because more may come.
     let aside = link.set_aside();
@@ -69,7 +68,6 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
             lane.stream.send.finish();
             std::future::poll_fn(|cx| lane.stream.send.poll_stopped(cx)).await;
         }
-        Err(FrameError::Io(error)) if error.kind() == io::ErrorKind::TimedOut => lane.stream.end(CloseCode::DEADLINE),
         Err(FrameError::Io(error)) => {
             tracing::debug!(peer = %link.node(), code = ?stream_code(&error), %error, "a lane of requests ended");
         }
@@ -95,8 +93,6 @@ struct Lane<'a> {
     by_number: BTreeMap<u64, AbortHandle>,
     out: BytesMut,
     writing: Bytes,
-    /// Runs while the requester does not read.
-    unread: Option<Pin<Box<Sleep>>>,
 }
 
 /// Keeps the link in use.
@@ -201,7 +197,7 @@ impl Lane<'_> {
         let mut work: InFlight<'_> = Box::pin(async move {
             match router.answer_on(link, asked).await {
                 Answer::Reply(reply) if reply.len() > ANSWER_LEN_MAX => {
-                    (number, send_alone(link, number, &reply, deadline).await)
+                    (number, send_alone(link, number, reply, deadline).await)
                 }
                 answer => (number, Some(answer)),
             }
@@ -223,24 +219,13 @@ impl Lane<'_> {
         loop {
             if self.writing.is_empty() {
                 if self.out.is_empty() {
-                    self.unread = None;
                     return Ok(());
                 }
                 self.writing = self.out.split().freeze();
             }
             match Pin::new(&mut *self.stream.send).poll_write(cx, &self.writing) {
-                Poll::Ready(written) => {
-                    self.writing.advance(written?);
-                    self.unread = None;
-                }
-                Poll::Pending => {
-                    // A requester that does not read would hold the memory of its answers.
-                    let silence = self.unread.get_or_insert_with(|| Box::pin(tokio::time::sleep(SILENCE_MAX)));
-                    return match silence.as_mut().poll(cx) {
-                        Poll::Ready(()) => Err(io::ErrorKind::TimedOut.into()),
-                        Poll::Pending => Ok(()),
-                    };
-                }
+                Poll::Ready(written) => self.writing.advance(written?),
+                Poll::Pending => return Ok(()),
             }
         }
     }
@@ -254,15 +239,14 @@ enum Requests {
 }
 
 /// Sends a long answer on a stream of its own. Returns what to send on the lane if that fails.
-async fn send_alone(link: &Link, number: u64, reply: &Bytes, deadline: Instant) -> Option<Answer> {
+async fn send_alone(link: &Link, number: u64, reply: Bytes, deadline: Instant) -> Option<Answer> {
     let opened = tokio::time::timeout_at(deadline, link.open_answer(number)).await;
     let Ok(Ok(mut stream)) = opened else { return Some(Answer::Late) };
-    if write_answer(&mut *stream.half, &wire::reply_in_pieces(wire::KIND_REPLY, reply)).await.is_err() {
-        stream.half.reset(CloseCode::DEADLINE);
-        return None;
+    let pieces = wire::reply_in_pieces(wire::KIND_REPLY, &reply);
+    drop(reply);
+    if write_answer(&mut *stream.half, pieces, deadline).await {
+        // In use until the requester has everything, or the link ends.
+        std::future::poll_fn(|cx| stream.half.poll_stopped(cx)).await;
     }
-    stream.half.finish();
-    // In use until the requester has everything, or the link ends.
-    std::future::poll_fn(|cx| stream.half.poll_stopped(cx)).await;
     None
 }

@@ -1,13 +1,18 @@
 //! Passes raw streams to their handlers.
 
+use std::time::Duration;
+
 use super::Router;
 use super::read_ahead::ReadAhead;
 use super::stats::add;
 use crate::context::Context;
-use crate::frame::{FrameBuffer, SILENCE_MAX};
+use crate::frame::FrameBuffer;
 use crate::link::stripes::join;
 use crate::link::{Link, LinkStream};
 use crate::transport::{CloseCode, StreamPriority};
+
+/// How long the streams of a large transfer may take to begin. They do so before any carries data.
+const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Router {
     pub(super) async fn serve_stream(
@@ -21,7 +26,7 @@ impl Router {
         stream.recv = Box::new(ReadAhead::new(read.rest(), stream.recv));
         stream.send.set_priority(StreamPriority::Bulk);
         if let Some(gathering) = link.gathering() {
-            match tokio::time::timeout(SILENCE_MAX, gathering.all()).await {
+            match tokio::time::timeout(GATHER_TIMEOUT, gathering.all()).await {
                 Ok(Ok(others)) => stream = join([stream].into_iter().chain(others).collect()),
                 Ok(Err(code)) => return stream.end(code),
                 Err(_elapsed) => {

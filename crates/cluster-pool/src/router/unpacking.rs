@@ -6,7 +6,7 @@ use super::Router;
 use crate::frame::FrameError;
 use crate::link::Link;
 use crate::messaging::{Compression, packing, wire};
-use crate::read_budget::{Reservation, SHORT};
+use crate::read_budget::{Reservation, Room, SHORT, Share};
 
 const fn unreadable(reason: String) -> FrameError {
     FrameError::Body { what: "a compressed body", reason }
@@ -19,8 +19,7 @@ pub(super) fn len_of(packed: &Bytes) -> Result<usize, FrameError> {
 
 /// Unpacks a body. Waits for the memory that it needs, and releases the memory of the packed form afterwards.
 pub(super) async fn unpack(
-    router: &Router,
-    link: &Link,
+    room: Room<'_>,
     packed: Bytes,
     held: Option<Reservation>,
 ) -> Result<(Bytes, Option<Reservation>), FrameError> {
@@ -28,7 +27,10 @@ pub(super) async fn unpack(
     if packing::is_plain(&packed) {
         return Ok((packing::unpack(&packed).map_err(unreadable)?, held));
     }
-    let room = if len > SHORT { Some(router.0.unpacked.take(link, len).await) } else { None };
+    let mut room = if len > SHORT { Some(room.admit(len).await) } else { None };
+    if let Some(room) = &mut room {
+        room.cover(len).await;
+    }
     let body = packing::unpack(&packed).map_err(unreadable)?;
     drop((packed, held));
     Ok((body, room))
@@ -57,7 +59,8 @@ impl Router {
             return Ok(Unpacked::TooLong(len));
         }
         asked.body = Bytes::new();
-        let (body, held) = unpack(self, link, packed, held).await.map_err(|e| e.to_string())?;
+        let room = self.0.unpacked.of(link, Share::Requests);
+        let (body, held) = unpack(room, packed, held).await.map_err(|e| e.to_string())?;
         asked.body = body;
         Ok(Unpacked::Asked(asked, wanted, held))
     }

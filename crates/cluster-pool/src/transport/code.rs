@@ -61,6 +61,8 @@ impl CloseCode {
     pub const REPLY_TOO_LARGE: Self = Self(16);
     /// A certificate of the connection has expired, or its authority is no longer trusted.
     pub const EXPIRED: Self = Self(17);
+    /// The handler expects another type, or another version of it. Nothing was done, and sending it again does not help.
+    pub const MISMATCH: Self = Self(18);
 }
 
 impl fmt::Display for CloseCode {
@@ -84,6 +86,7 @@ impl fmt::Display for CloseCode {
             Self::SILENT => "silent for too long",
             Self::REPLY_TOO_LARGE => "reply too large",
             Self::EXPIRED => "certificate no longer valid",
+            Self::MISMATCH => "type mismatch",
             Self(code) => return write!(f, "code {code}"),
         })
     }

@@ -1,5 +1,6 @@
 //! What links achieve over slow, long, lossy or reordering paths, in virtual time.
 
+mod credit;
 mod ends;
 mod flood;
 mod lanes;

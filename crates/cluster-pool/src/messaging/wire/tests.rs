@@ -33,6 +33,20 @@ fn request(channel: Channel, deadline_ms: u32, headers: &Headers, body: &[u8]) -
     request_in_pieces(KIND_REQUEST, channel, deadline_ms, headers, &Bytes::copy_from_slice(body)).concat().into()
 }
 
+fn opened(channel: Channel, headers: Headers, deadline_ms: u32, open: u32) -> Opened {
+    Opened { channel, headers, deadline_ms, open }
+}
+
+#[test]
+fn what_was_added_since_the_first_release_stands_at_the_end_of_a_head() {
+    assert_eq!(stream(&opened(Channel(9), none(), 1, 300))[HEADER_LEN..], [12, 9, 0, 0, 0, 1, 0, 0, 0, 44, 1, 0, 0]);
+    let outcomes = [(1, CloseCode::REFUSED), (2, CloseCode::MISMATCH)];
+    let body = settled(&outcomes).slice(HEADER_LEN..);
+    let pair = |number| [number, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0];
+    assert_eq!(body, [&[8, 0b10, 0, 0, 0, 0, 0, 0, 0][..], &pair(1), &pair(2)].concat());
+    assert_eq!(read_settled(body).unwrap(), outcomes);
+}
+
 fn on_lane(write: impl FnOnce(&mut BytesMut)) -> Bytes {
     let mut out = BytesMut::new();
     write(&mut out);
@@ -60,8 +74,8 @@ fn golden_bytes() {
         ("the same with headers a: 1, bc: nothing", request(Channel(5), 3_000, &some(), b"hi")),
         ("reply ok", reply(b"ok")),
         ("refusal, overloaded: later", refusal(CloseCode::OVERLOADED, "later")),
-        ("stream on channel 9", stream(Channel(9), &none(), 0)),
-        ("the same with the headers, within 3000 ms", stream(Channel(9), &some(), 3_000)),
+        ("stream on channel 9", stream(&opened(Channel(9), none(), 0, 0))),
+        ("the same with the headers, within 3000 ms", stream(&opened(Channel(9), some(), 3_000, 0))),
         ("the eighth stream of a large transfer", stripe(7)),
     ];
     let lines: Vec<String> = frames.into_iter().map(|(what, bytes)| format!("{what}: {}", hex(bytes))).collect();
@@ -82,7 +96,7 @@ fn frames_of_the_first_release_are_understood() {
     assert_eq!(number_of_answer(KIND_REPLY, &[8, 7, 0, 0, 0, 0, 0, 0, 0, b'h']).unwrap(), 7);
     assert_eq!(number_of_answer(KIND_REFUSAL, &[12, 6, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0]).unwrap(), 7);
     assert_eq!(read_message(Bytes::from_static(&[2, 3, 2, b'h', b'i'])).unwrap(), (channel, none(), ok.clone()));
-    assert_eq!(read_stream(Bytes::from_static(&[2, 3, 2])).unwrap(), (channel, none(), 0));
+    assert_eq!(read_stream(Bytes::from_static(&[2, 3, 2])).unwrap(), opened(channel, none(), 0, 0));
     let request = Bytes::from_static(&[6, 3, 2, 0xb8, 0x0b, 0, 0, b'h', b'i']);
     assert_eq!(read_request(request).unwrap(), asked());
     assert_eq!(read_reply(Bytes::from_static(&[0, b'h', b'i'])).unwrap(), ok);
@@ -170,7 +184,8 @@ proptest! {
         prop_assert_eq!(number_of_answer(KIND_REFUSAL, &answered).unwrap(), 3);
         let sent = later(message(channel, &carried));
         prop_assert_eq!(read_message(sent).unwrap(), (channel, none(), carried.clone()));
-        prop_assert_eq!(read_stream(later(stream(channel, &some(), 9))).unwrap(), (channel, some(), 9));
+        let opened = opened(channel, some(), 9, 4);
+        prop_assert_eq!(read_stream(later(stream(&opened))).unwrap(), opened);
         prop_assert_eq!(read_request(later(request(channel, 77, &some(), &carried))).unwrap(), asked());
         prop_assert_eq!(read_reply(later(reply(&carried))).unwrap(), carried);
         prop_assert_eq!(read_settled(later(settled(&[(9, code)]))).unwrap(), [(9, code)]);

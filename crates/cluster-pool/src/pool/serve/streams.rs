@@ -1,64 +1,45 @@
 //! Accepts the streams of a link and passes each to its server.
 
-use std::future::Future;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_types::limits::CONTROL_FRAME_LEN_MAX;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::oneshot;
 
-use crate::frame::{SILENCE_MAX, read_frame_steadily, write_frame};
+use crate::frame::{read_frame_steadily, write_frame};
+use crate::link::credit::Served;
 use crate::link::{Link, LinkRecv, LinkStream, OneWay};
 use crate::pool::Shared;
 use crate::pool::event::{InboundRequest, PoolEvent};
 use crate::pool::reached::Limit;
-use crate::quic::{DATA_STREAMS, DATA_STREAMS_MAX};
 use crate::transport::{CloseCode, ConnectionError, LinkClass};
 
 /// How long the owner has to answer a request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn accept_streams(shared: &Arc<Shared>, link: &Link) -> ConnectionError {
-    let serving = Arc::new(Semaphore::new(shared.config.streams_served_max));
-    let mut is_raised = link.class() == LinkClass::Control;
     // Kept across iterations: one-way streams are rare, and creating this future anew would cost every request a
     // little.
     let mut uni = pin!(link.accept_uni());
     loop {
-        let accepted = accept(link, uni.as_mut(), &serving).await;
-        if let Ok((Inbound::Uni(_), _)) = accepted {
-            uni.set(link.accept_uni());
-        }
+        // A peer's excess streams wait in the transport.
+        link.credit().wait_to_serve(shared.config.streams_served_max).await;
+        let accepted = tokio::select! {
+            stream = link.accept_bi() => stream.map(Inbound::Bi),
+            stream = &mut uni => {
+                uni.set(link.accept_uni());
+                stream.map(Inbound::Uni)
+            }
+        };
         match accepted {
-            Ok((stream, permit)) => {
-                shared.spawn_for(link.class(), serve_stream(Arc::clone(shared), link.clone(), stream, permit));
+            Ok(stream) => {
+                shared.spawn_for(link.class(), serve_stream(Arc::clone(shared), link.begin_serving(), stream))
             }
             Err(error) => return error,
         }
-        // A peer that uses most of its streams is granted more. Streams cost memory, so they are not all granted up
-        // front.
-        if !is_raised && link.active_streams() * 4 >= 3 * DATA_STREAMS as usize {
-            is_raised = true;
-            link.connection().set_stream_limit(DATA_STREAMS_MAX);
-        }
     }
-}
-
-/// Takes a permit before the stream, so a peer's excess streams wait in the transport.
-async fn accept(
-    link: &Link,
-    uni: Pin<&mut impl Future<Output = Result<LinkRecv, ConnectionError>>>,
-    serving: &Arc<Semaphore>,
-) -> Result<(Inbound, OwnedSemaphorePermit), ConnectionError> {
-    let permit = Arc::clone(serving).acquire_owned().await;
-    let permit = permit.map_err(|_closed| ConnectionError::ClosedHere { code: CloseCode::DONE })?;
-    let stream = tokio::select! {
-        stream = link.accept_bi() => Inbound::Bi(stream?),
-        stream = uni => Inbound::Uni(stream?),
-    };
-    Ok((stream, permit))
 }
 
 /// A stream that the peer opened.
@@ -67,7 +48,8 @@ enum Inbound {
     Uni(LinkRecv),
 }
 
-async fn serve_stream(shared: Arc<Shared>, link: Link, stream: Inbound, _permit: OwnedSemaphorePermit) {
+async fn serve_stream(shared: Arc<Shared>, served: Served, stream: Inbound) {
+    let link = served.link();
     let stop = shared.stop.clone();
     let streams = &shared.serving.streams;
     if shared.draining.load(Ordering::Acquire)
@@ -80,10 +62,10 @@ async fn serve_stream(shared: Arc<Shared>, link: Link, stream: Inbound, _permit:
     }
     let work = async {
         match (link.class(), stream) {
-            (LinkClass::Control, Inbound::Bi(stream)) => serve_request(&shared, &link, stream).await,
+            (LinkClass::Control, Inbound::Bi(stream)) => serve_request(&shared, link, stream).await,
             (LinkClass::Control, Inbound::Uni(mut stream)) => stream.half.stop(CloseCode::UNSUPPORTED),
-            (_, Inbound::Bi(stream)) => streams.serve(&link, stream).await,
-            (_, Inbound::Uni(stream)) => serve_one_way(&shared, &link, stream).await,
+            (_, Inbound::Bi(stream)) => streams.serve(link, stream).await,
+            (_, Inbound::Uni(stream)) => serve_one_way(&shared, link, stream).await,
         }
     };
     tokio::select! {
@@ -97,10 +79,10 @@ async fn serve_stream(shared: Arc<Shared>, link: Link, stream: Inbound, _permit:
 /// Serves a stream on which only the peer sends: a long answer to a request of this side, or an application's own
 /// stream.
 async fn serve_one_way(shared: &Shared, link: &Link, mut stream: LinkRecv) {
-    match tokio::time::timeout(SILENCE_MAX, OneWay::read(&mut stream)).await {
-        Ok(Some(OneWay::Users)) => shared.serving.streams.serve_uni(link, stream).await,
-        Ok(Some(OneWay::Answer(number))) => link.note_long_answer(number, stream),
-        Ok(None) | Err(_) => stream.half.stop(CloseCode::UNSUPPORTED),
+    match OneWay::read(&mut stream).await {
+        Some(OneWay::Users) => shared.serving.streams.serve_uni(link, stream).await,
+        Some(OneWay::Answer(number)) => link.note_long_answer(number, stream),
+        None => stream.half.stop(CloseCode::UNSUPPORTED),
     }
 }
 

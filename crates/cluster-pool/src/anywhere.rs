@@ -1,0 +1,25 @@
+//! Lets a future that needs tokio's timers be polled by any executor.
+
+use std::pin::Pin;
+use std::sync::LazyLock;
+
+use tokio::runtime::{Builder, Handle, Runtime};
+
+/// Started for the first caller outside tokio. No node's own runtime would do: callers outlive it.
+static SPARE: LazyLock<Option<Runtime>> = LazyLock::new(|| {
+    Builder::new_multi_thread().worker_threads(1).thread_name("cluster-spare").enable_all().build().ok()
+});
+
+/// Runs a future within the caller's tokio runtime, or within a spare one if there is none. It takes the future pinned,
+/// which spares a copy of it.
+///
+/// # Cancel safety
+/// That of the future.
+pub async fn anywhere<F: Future>(mut future: Pin<&mut F>) -> F::Output {
+    let spare = if Handle::try_current().is_ok() { None } else { SPARE.as_ref() };
+    std::future::poll_fn(|cx| {
+        let _entered = spare.map(Runtime::enter);
+        future.as_mut().poll(cx)
+    })
+    .await
+}

@@ -1,0 +1,175 @@
+//! Who may have how many streams of a link, and how much of long requests is under way. `docs/links.md` has the whole
+//! argument.
+//!
+//! QUIC has one limit for all streams of a connection. Each kind stays within its own part of it here, on the side that
+//! opens them, so a lane of messages always finds a stream.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+
+use super::Link;
+use crate::read_budget::SHORT;
+use crate::transport::LinkClass;
+
+/// Streams that the peer may have open on a new link. Each permitted stream costs 0.3 KiB per pair of connections up
+/// front, so there are more only once three quarters of these are in use.
+pub(crate) const STREAMS_AT_FIRST: u32 = 64;
+
+/// Streams that the peer may then have open besides those of handlers. quinn announces freed streams only when they are
+/// an eighth of the limit, which leaves 87: for [`REQUEST_STREAMS`], three lanes of messages and one of requests.
+pub(crate) const STREAMS_RESERVED: u32 = 100;
+
+/// Requests with a stream of their own.
+const REQUEST_STREAMS: usize = 80;
+
+/// How long requests take turns: those above `free` bytes count with at most `weight_max` against `total`, until the
+/// other side has received them.
+#[derive(Debug, Clone, Copy)]
+struct Turns {
+    free: usize,
+    weight_max: usize,
+    total: usize,
+}
+
+/// Enough to fill a path. With more, all requests would arrive at the end together, and no reply would be sent meanwhile.
+const OF_MEMBERS: Turns = Turns { free: 64 << 10, weight_max: 1 << 20, total: 16 << 20 };
+
+/// All streams of a client share the credit of one. Requests that wait for the server's memory must not use it up
+/// before those that have the memory are complete.
+const OF_CLIENTS: Turns = Turns { free: SHORT, weight_max: 512 << 10, total: 512 << 10 };
+
+/// The streams of one link.
+#[derive(Debug)]
+pub(crate) struct Credit {
+    streams_max: usize,
+    /// For the streams that this side opens to handlers.
+    streams: Arc<Semaphore>,
+    requests: Semaphore,
+    turns: Turns,
+    unreceived: Semaphore,
+    /// The peer's streams that are being served, and how many of them have reached a handler.
+    served: AtomicUsize,
+    handled: AtomicUsize,
+    freed: Notify,
+    /// The limit that the transport was given last.
+    granted: AtomicUsize,
+}
+
+impl Credit {
+    pub(crate) fn new(streams_max: usize, is_client: bool) -> Self {
+        let turns = if is_client { OF_CLIENTS } else { OF_MEMBERS };
+        Self {
+            streams_max,
+            streams: Arc::new(Semaphore::new(streams_max)),
+            requests: Semaphore::new(REQUEST_STREAMS),
+            turns,
+            unreceived: Semaphore::new(turns.total),
+            served: AtomicUsize::new(0),
+            handled: AtomicUsize::new(0),
+            freed: Notify::new(),
+            granted: AtomicUsize::new(STREAMS_AT_FIRST as usize),
+        }
+    }
+
+    /// Waits for a request's turn to be sent; a short one needs none.
+    pub(crate) async fn turn(&self, len: usize) -> Option<SemaphorePermit<'_>> {
+        let weight = (len > self.turns.free).then(|| len.min(self.turns.weight_max))?;
+        self.unreceived.acquire_many(weight as u32).await.ok()
+    }
+
+    /// Waits until a request may open a stream.
+    pub(crate) async fn request_stream(&self) -> SemaphorePermit<'_> {
+        self.requests.acquire().await.expect("nobody closes it")
+    }
+
+    /// Waits until a stream to a handler may be opened.
+    pub(crate) async fn stream(&self) -> OwnedSemaphorePermit {
+        Arc::clone(&self.streams).acquire_owned().await.expect("nobody closes it")
+    }
+
+    /// The streams to handlers that this side has open or is opening.
+    pub(crate) fn streams_open(&self) -> usize {
+        self.streams_max - self.streams.available_permits()
+    }
+
+    /// Waits until fewer than `max` of the peer's streams are served, not counting those that handlers have.
+    pub(crate) async fn wait_to_serve(&self, max: usize) {
+        while self.served.load(Ordering::Acquire).saturating_sub(self.handled.load(Ordering::Acquire)) >= max {
+            self.freed.notified().await;
+        }
+    }
+}
+
+/// One of the peer's streams, while it is served.
+pub(crate) struct Served(Link);
+
+impl Served {
+    pub(crate) const fn link(&self) -> &Link {
+        &self.0
+    }
+}
+
+impl Drop for Served {
+    fn drop(&mut self) {
+        self.0.credit().served.fetch_sub(1, Ordering::AcqRel);
+        self.0.credit().freed.notify_one();
+    }
+}
+
+/// One of the peer's streams, while a handler has it.
+pub(crate) struct Handled<'a>(&'a Credit);
+
+impl Drop for Handled<'_> {
+    fn drop(&mut self) {
+        self.0.handled.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+impl Link {
+    pub(crate) fn credit(&self) -> &Credit {
+        &self.0.credit
+    }
+
+    /// Counts a stream of the peer.
+    pub(crate) fn begin_serving(&self) -> Served {
+        self.credit().served.fetch_add(1, Ordering::AcqRel);
+        self.grant(0);
+        Served(self.clone())
+    }
+
+    /// Counts a served stream as a handler's. `open` is how many of them the peer says it has: this side does not see
+    /// those that the peer is still waiting to open, or holds after their handlers have returned.
+    pub(crate) fn begin_handling(&self, open: usize) -> Handled<'_> {
+        let credit = self.credit();
+        let handled = credit.handled.fetch_add(1, Ordering::AcqRel) + 1;
+        credit.freed.notify_one();
+        self.grant(open.max(handled));
+        Handled(credit)
+    }
+
+    /// Raises the transport's limits, so that these streams of handlers leave the reserve untouched.
+    pub(crate) fn grant(&self, streams: usize) {
+        let credit = self.credit();
+        let in_use = streams + credit.served.load(Ordering::Acquire);
+        if in_use < STREAMS_AT_FIRST as usize * 3 / 4 || self.class() == LinkClass::Control {
+            return;
+        }
+        // There may be many clients, and they are trusted less.
+        let streams = if self.remote().client { 0 } else { streams.min(credit.streams_max) };
+        // A quarter more, for the eighth that is not announced.
+        let mut limit = STREAMS_RESERVED as usize + streams + streams / 4;
+        if credit.granted.fetch_max(limit, Ordering::AcqRel) >= limit {
+            return;
+        }
+        // Another thread may set a higher limit in between, which must be the last to be set.
+        loop {
+            self.connection().set_stream_limit(limit as u32);
+            match credit.granted.load(Ordering::Acquire) {
+                higher if higher > limit => limit = higher,
+                _ => return,
+            }
+        }
+    }
+}
