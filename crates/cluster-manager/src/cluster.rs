@@ -27,6 +27,7 @@ use crate::clock::unix_ms;
 use crate::config::Profile;
 use crate::driver::Command;
 use crate::metadata_change::MetadataChange;
+use crate::node_thread::NodeThread;
 use crate::shutdown::ShutdownReport;
 use crate::start::{Handles, Parts};
 use weak::OwnHandle;
@@ -48,7 +49,7 @@ struct Inner {
     name_lost: watch::Receiver<Option<SocketAddr>>,
     /// Locked for the whole shutdown: a second call waits and gets the same report.
     shutdown: AsyncMutex<Option<ShutdownReport>>,
-    /// Releases the loop and waits for its end; taken by the shutdown.
+    /// Releases the loop and waits for its end; taken by the shutdown. After `held`, whose drop makes the loop leave.
     running: Mutex<Option<(oneshot::Sender<()>, Running)>>,
 }
 
@@ -56,7 +57,7 @@ struct Inner {
 #[derive(Debug)]
 enum Running {
     /// A thread of its own.
-    Thread(std::thread::JoinHandle<()>),
+    Thread(NodeThread),
     /// A task on the spawner of its host.
     Task(oneshot::Receiver<()>),
 }
@@ -65,9 +66,7 @@ impl Running {
     /// Waits for the loop to end; returns whether it ended in an orderly way.
     async fn ended(self) -> bool {
         match self {
-            Self::Thread(thread) => {
-                matches!(tokio::task::spawn_blocking(move || thread.join().is_ok()).await, Ok(true))
-            }
+            Self::Thread(thread) => thread.join().await,
             Self::Task(ended) => ended.await.is_ok(),
         }
     }
@@ -83,8 +82,12 @@ impl std::ops::Deref for Inner {
 
 /// A node of a cluster. Cheap to clone; clones are the same node.
 ///
-/// Dropping the last clone without [`shutdown`](Self::shutdown) also ends the node: it still tells the others that it
-/// leaves, but the caller does not wait for their acknowledgements.
+/// Dropping the last clone without [`shutdown`](Self::shutdown) also ends the node: it tells the others that it
+/// leaves, and aborts its handlers. That takes up to half a second. The end of the tokio runtime waits for it, for at
+/// most a second, so returning from `main` is enough; outside a runtime, the drop itself waits. `std::process::exit`
+/// does not.
+///
+/// Its methods may be awaited on any executor.
 #[derive(Debug, Clone)]
 pub struct Cluster(Arc<Inner>);
 

@@ -189,6 +189,17 @@ impl MessageError {
             _ => false,
         }
     }
+
+    /// Whether the two sides have different types for the request or its reply: unlike after a handler's rejection,
+    /// asking that member again does not help.
+    #[must_use]
+    pub const fn is_mismatch(&self) -> bool {
+        match self {
+            Self::Unreadable { .. } => true,
+            Self::Peer(error) => error.is_mismatch(),
+            _ => false,
+        }
+    }
 }
 
 impl Blamed for MessageError {

@@ -20,6 +20,7 @@ mod link_plan;
 mod metadata_change;
 pub mod metrics;
 mod name_guard;
+mod node_thread;
 mod peer_cache;
 mod peers;
 mod placement;

@@ -1,6 +1,7 @@
 //! The peers of a node: one for each member that the application has sent something to. A peer is created on first use
 //! and closed when the member fails or leaves.
 
+mod itself;
 mod ledger;
 
 use std::collections::BTreeMap;
@@ -13,10 +14,11 @@ use cluster_gossip::SharedNodeRegistry;
 use cluster_pool::{
     ConnectionPool, Own, OwnedPeer, Peer, PeerConfig, PeerEvent, PeerEvents, PeerMetrics, PeerState, Router, Spawner,
 };
-use cluster_types::{Delivery, Event, EventKind, Member, NodeId, Seed};
+use cluster_types::{Delivery, Event, EventKind, Member, NodeId, Seed, State};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::itself::{Itself, Place};
 use self::ledger::Ledger;
 use crate::clock::Clock;
 use crate::error::MessageError;
@@ -39,6 +41,8 @@ struct Shared {
     ledger: Mutex<Ledger>,
     /// The number of missed peer events.
     events_missed: AtomicU64,
+    /// Cancelled when no peer is handed out any more; at the latest with `stop`.
+    closing: CancellationToken,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -48,7 +52,7 @@ struct Shared {
 pub(crate) struct Peers {
     shared: Arc<Shared>,
     /// This node as a peer of itself. Not in `Shared`, which tasks hold: one of them runs until this is dropped.
-    own: Own,
+    own: Itself,
 }
 
 impl Drop for Peers {
@@ -97,36 +101,35 @@ impl Peers {
             peers,
             ledger,
             events_missed,
+            closing: stop.child_token(),
             stop,
             tasks,
         });
         shared.spawn(follow(Arc::clone(&shared)));
-        let (own, own_messages) = Own::new(&shared.router, shared.own.clone(), shared.pool.life());
-        let stop = shared.stop.clone();
-        // Where the other handlers run.
-        shared.links.spawn(Box::pin(shared.tasks.track_future(async move {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => {}
-                () = own_messages => {}
-            }
-        })));
+        let own = Itself::start(Place {
+            router: shared.router.clone(),
+            node: shared.own.clone(),
+            life: shared.pool.life(),
+            links: Arc::clone(&shared.links),
+            stop: shared.stop.clone(),
+            tasks: shared.tasks.clone(),
+        });
         Self { shared, own }
     }
 
     /// This node as a peer, if `node` is its name: no link leads to it.
-    pub(crate) fn own(&self, node: &NodeId) -> Option<&Own> {
-        (*node == self.shared.own && !self.shared.stop.is_cancelled()).then_some(&self.own)
+    pub(crate) fn own(&self, node: &NodeId) -> Option<Arc<Own>> {
+        (*node == self.shared.own && !self.shared.stop.is_cancelled()).then(|| self.own.get())
     }
 
     /// Waits until the messages that this node sent to itself are handled.
     pub(crate) async fn own_flushed(&self) {
-        self.own.flushed().await;
+        self.own.get().flushed().await;
     }
 
     /// Asks the streams of this node to itself to end soon.
     pub(crate) fn drain_own(&self) {
-        self.own.drain();
+        self.own.get().drain();
     }
 
     /// The peer for a live member.
@@ -139,11 +142,11 @@ impl Peers {
         self.shared.peer(node)
     }
 
-    /// Every live member except this node.
+    /// Every member that keeps its place, except this node.
     pub(crate) fn others(&self) -> Vec<NodeId> {
         let members = self.shared.registry.snapshot();
-        let live = members.iter().filter(|member| member.state().is_live() && *member.node() != self.shared.own);
-        live.map(|member| member.node().clone()).collect()
+        let present = members.iter().filter(|member| member.state().keeps_its_place()).map(|member| member.node());
+        present.filter(|node| **node != self.shared.own).cloned().collect()
     }
 
     /// All current peers.
@@ -168,6 +171,13 @@ impl Peers {
     /// The router that serves what members send.
     pub(crate) fn router(&self) -> &Router {
         &self.shared.router
+    }
+
+    /// Closes the peers of other members, but lets messages in flight get their outcomes until [`close`](Self::close).
+    pub(crate) fn close_gracefully(&self) {
+        self.shared.closing.cancel();
+        let peers = std::mem::take(&mut *self.shared.peers());
+        peers.into_values().for_each(|peer| self.shared.close_gracefully(peer));
     }
 
     /// Closes all peers; messages still in a queue are reported as not sent.
@@ -216,7 +226,7 @@ impl Shared {
             return Err(MessageError::Myself);
         }
         let mut peers = self.peers();
-        if self.stop.is_cancelled() {
+        if self.closing.is_cancelled() {
             return Err(MessageError::ShuttingDown);
         }
         // A peer is created again if its driver ended together with its runtime.
@@ -268,9 +278,23 @@ impl Shared {
             drop(peers);
             return self.refresh(member);
         }
-        let gone = peers.remove(node);
+        let Some(gone) = peers.remove(node) else { return };
         drop(peers);
-        gone.iter().for_each(OwnedPeer::close);
+        // A member says that it leaves before its handlers have finished.
+        if members.member(node.as_str()).is_some_and(|member| member.state() == State::Left) {
+            self.close_gracefully(gone);
+        } else {
+            gone.close();
+        }
+    }
+
+    fn close_gracefully(&self, peer: OwnedPeer) {
+        peer.close_gracefully();
+        let stop = self.stop.clone();
+        self.spawn(async move {
+            stop.run_until_cancelled(peer.flushed()).await;
+            peer.close();
+        });
     }
 
     fn refresh(&self, member: &Member) {

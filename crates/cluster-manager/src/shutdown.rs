@@ -13,7 +13,7 @@ pub enum Phase {
     Gossip,
     /// The health checker stops.
     Health,
-    /// Open streams finish (at most 2 s), then every connection and the socket close.
+    /// Handlers and open streams finish, in the time that is left. Then every connection and the socket close.
     Connections,
     /// The registry forgets its members.
     Registry,
@@ -39,13 +39,13 @@ impl Phase {
         }
     }
 
-    /// The longest it may take.
-    pub(crate) const fn limit(self) -> Duration {
+    /// The longest it may take, if that is not all the time that is left.
+    pub(crate) const fn limit(self) -> Option<Duration> {
         match self {
-            Self::Leave => Duration::from_secs(5),
-            Self::Connections => Duration::from_secs(2),
-            Self::Gossip => Duration::from_millis(750),
-            Self::Health | Self::Registry | Self::Events => Duration::from_millis(250),
+            Self::Leave => Some(Duration::from_secs(5)),
+            Self::Connections => None,
+            Self::Gossip => Some(Duration::from_millis(750)),
+            Self::Health | Self::Registry | Self::Events => Some(Duration::from_millis(250)),
         }
     }
 }

@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 
+use cluster_pool::anywhere::anywhere;
 use cluster_pool::identity::CredentialsSource;
 use cluster_pool::{Credentials, Identity, PkiError, Revocations, Router, RuntimeSpawner, Spawner, StreamServer};
 use cluster_types::{Facts, Feature, Features, Metadata, MetadataError};
@@ -17,6 +19,7 @@ use crate::config::{ClusterConfig, Profile};
 use crate::discovery::Discovery;
 use crate::error::StartError;
 use crate::host::Host;
+use crate::node_thread::NodeThread;
 use crate::start::{Options, assemble, io_thread};
 
 /// Collects what a node needs to start.
@@ -239,20 +242,26 @@ impl ClusterBuilder {
     /// # Cancel safety
     /// As for [`start`](Self::start).
     pub async fn start_subscribed(self) -> Result<(Cluster, Events), StartError> {
+        anywhere(pin!(self.start_thread())).await
+    }
+
+    async fn start_thread(self) -> Result<(Cluster, Events), StartError> {
         let (credentials, config, options, handle) = self.parts()?;
         // Links with threads of their own do not use this runtime.
         let links = (config.quic.threads == 0).then(|| Arc::new(RuntimeSpawner::current()) as Arc<dyn Spawner>);
         let (started, ready) = oneshot::channel();
         let name = format!("cluster {}", credentials.name());
-        let thread = std::thread::Builder::new()
-            .name(name)
-            .spawn(move || io_thread(config, &credentials, options, links, started));
-        let thread = thread.map_err(StartError::Thread)?;
+        let port = config.bind.port();
+        let thread = NodeThread::spawn(name, port, move || io_thread(config, &credentials, options, links, started));
+        let mut thread = thread.map_err(StartError::Thread)?;
         match ready.await {
-            Ok(Ok(parts)) => Ok(Cluster::assembled(parts, Running::Thread(thread), &handle)),
+            Ok(Ok(parts)) => {
+                thread.set_port(parts.held.pool.local_addr().port());
+                Ok(Cluster::assembled(parts, Running::Thread(thread), &handle))
+            }
             Ok(Err(error)) => {
                 // The thread has nothing left to do; if it panicked, the panic hook has reported that.
-                let _ = tokio::task::spawn_blocking(move || thread.join()).await;
+                thread.join().await;
                 Err(error)
             }
             Err(_dropped) => Err(StartError::Thread(std::io::Error::other("the I/O thread exited during startup"))),

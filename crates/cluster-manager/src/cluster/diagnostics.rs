@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_pool::anywhere::anywhere;
 use cluster_pool::identity::Renewal;
 use cluster_pool::{LinkClass, Peer};
 use cluster_types::{Event, NodeId, State};
@@ -140,7 +141,7 @@ impl Cluster {
             self.command(Command::Health { reply }).await?;
             health.await.ok()
         };
-        let answer = tokio::time::timeout(LOOP_TIMEOUT, ask).await;
+        let answer = anywhere(std::pin::pin!(async { tokio::time::timeout(LOOP_TIMEOUT, ask).await })).await;
         let health = match answer {
             Ok(Some(health)) => health,
             Ok(None) => Health { leaving: true, ..Health::default() },

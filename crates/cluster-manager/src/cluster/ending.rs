@@ -4,6 +4,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use cluster_gossip::swim::LeaveProgress;
+use cluster_pool::anywhere::anywhere;
 use cluster_pool::identity::Renewal;
 use tokio::sync::oneshot;
 use tokio::time::Instant as Moment;
@@ -23,6 +24,9 @@ const THREAD_GRACE: Duration = Duration::from_millis(100);
 impl Cluster {
     /// Leaves the cluster and ends everything, in six phases within `timeout`, plus up to 0.6 s for closing, which is
     /// always granted. A second call waits for the first and returns its report.
+    ///
+    /// Running handlers and open streams have all of `timeout` but its last half second, and senders learn the outcomes.
+    /// A stream that should not take so long can follow [`Context::winding_down`](cluster_pool::Context::winding_down).
     ///
     /// # Cancel safety
     /// Not safe: if the future is dropped half way, the rest is done when the handle is dropped.
@@ -50,7 +54,7 @@ impl Cluster {
             return report.clone();
         }
         let span = tracing::info_span!("shutdown", node = %self.0.own.node);
-        let report = self.run_phases(timeout, back_within).instrument(span).await;
+        let report = anywhere(std::pin::pin!(self.run_phases(timeout, back_within).instrument(span))).await;
         *slot = Some(report.clone());
         report
     }
@@ -63,7 +67,7 @@ impl Cluster {
         let mut report = ShutdownReport::default();
         for phase in Phase::ALL {
             let started = Moment::now();
-            let limit = deadline.min(started + phase.limit());
+            let limit = phase.limit().map_or(deadline, |limit| deadline.min(started + limit));
             let (ok, acks) = self.run_phase(phase, limit, back_within).await;
             let took = started.elapsed();
             tracing::info!(phase = phase.as_str(), ?took, ok, "shutdown phase");
@@ -143,39 +147,36 @@ impl Cluster {
 
     /// Closes the links and ends the loop's thread.
     async fn close_connections(&self, limit: Moment) -> bool {
-        let pool = self.0.pool.clone();
+        let (pool, peers) = (self.0.pool.clone(), &self.0.peers);
         let now = Moment::now();
-        let timeout = limit.saturating_duration_since(now).saturating_sub(CLOSING_GRACE);
         let limit = limit.max(now + CLOSING_GRACE);
-        // Send what is queued for members that can be reached, and handle the messages that this node sent to itself,
-        // for at most half of the time.
-        self.0.peers.drain_own();
+        let until = limit - CLOSING_GRACE;
+        // A draining link takes nothing new, so the queues go first, for at most half of the time.
+        peers.drain_own();
         let others = async {
-            for peer in self.0.peers.all().iter().filter(|peer| peer.is_connected()) {
+            for peer in peers.all().iter().filter(|peer| peer.is_connected()) {
                 peer.flushed().await;
             }
         };
-        let flush = async { tokio::join!(self.0.peers.own_flushed(), others) };
-        let flushed = tokio::time::timeout(timeout / 2, flush).await.is_ok();
-        self.0.peers.close();
-        // At the same time: a disk that hangs takes no time from the links.
-        let saving = async { tokio::time::timeout_at(limit, self.0.peer_cache.ended()).await.is_ok() };
-        let closing = async {
-            // Peers run on the application's runtime, which may be blocked: keep enough time for what follows.
-            let left = limit.saturating_duration_since(Moment::now()).saturating_sub(CLOSING_GRACE);
-            let ended = tokio::time::timeout(left, self.0.peers.ended()).await.is_ok();
-            let limit = limit.max(Moment::now() + CLOSING_GRACE);
-            let timeout = limit.saturating_duration_since(Moment::now()).saturating_sub(CLOSING_GRACE);
-            // On the I/O thread, which runs the links' tasks.
-            let (closed, closing) = oneshot::channel();
-            self.0.spawner.spawn(Box::pin(async move {
-                // The caller may have gone away; the pool closes all the same.
-                let _ = closed.send(pool.close(timeout).await);
-            }));
-            ended & matches!(tokio::time::timeout_at(limit, closing).await, Ok(Ok(true)))
-        };
-        let (saved, closed) = tokio::join!(saving, closing);
-        let clean = flushed & saved & closed;
+        let flush = async { tokio::join!(peers.own_flushed(), others) };
+        let _in_time = tokio::time::timeout((until - now) / 2, flush).await;
+        let all_sent = peers.all().iter().all(|peer| !peer.is_connected() || peer.queue_size() == 0);
+        peers.close_gracefully();
+        // On the I/O thread, which runs the links' tasks.
+        let (closed, closing) = oneshot::channel();
+        self.0.spawner.spawn(Box::pin(async move {
+            // The caller may have gone away; the pool closes all the same.
+            let _ = closed.send(pool.close(until.saturating_duration_since(Moment::now())).await);
+        }));
+        // At the same time: a disk that hangs takes no time from the handlers.
+        let (saved, handled, closed) = tokio::join!(
+            tokio::time::timeout_at(limit, self.0.peer_cache.ended()),
+            tokio::time::timeout_at(until, peers.own_flushed()),
+            tokio::time::timeout_at(limit, closing),
+        );
+        peers.close();
+        let ended = tokio::time::timeout_at(limit, peers.ended()).await;
+        let clean = all_sent && saved.and(handled).and(ended).is_ok() && matches!(closed, Ok(Ok(true)));
         let taken = self.0.running.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some((release, running)) = taken else { return clean };
         // The loop may have already ended.

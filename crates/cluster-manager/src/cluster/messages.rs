@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cluster_pool::link::LinkStream;
 use cluster_pool::typed::request_body;
 use cluster_pool::{
-    Channel, Headers, ItemReceiver, ItemSender, Message, Outcome, Peer, PeerReport, Reply, Request, Router,
+    Channel, Headers, ItemReceiver, ItemSender, Message, Outcome, Peer, PeerReport, Priority, Reply, Request, Router,
     StreamingCall, Ticket, TypedMessage, TypedRequest,
 };
 use cluster_types::NodeId;
@@ -96,7 +96,11 @@ impl Cluster {
     /// # Cancel safety
     /// Safe, as [`send`](Self::send) is.
     pub async fn tell<M: TypedMessage + Sync>(&self, node: &NodeId, message: &M) -> Result<Ticket, MessageError> {
-        self.send(node, Message::of(message)?).await
+        let encode = || Message::of(message);
+        match self.0.peers.own(node) {
+            Some(_) => self.send(node, encode()?).await,
+            None => Ok(self.peer(node)?.send_lazily(Priority::Normal, encode).await?.map_err(Box::new)?),
+        }
     }
 
     /// Sends a typed request; see [`request`](Self::request).
@@ -112,8 +116,12 @@ impl Cluster {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Reply, MessageError> {
-        let body = request_body(request)?;
-        let reply = self.request(node, R::CHANNEL, body, timeout).await?;
+        let encode = || request_body(request).map_err(MessageError::from);
+        let span = tracing::debug_span!("request", peer = %node, channel = %R::CHANNEL);
+        let reply = match self.0.peers.own(node) {
+            Some(_) => self.request(node, R::CHANNEL, encode()?, timeout).await?,
+            None => self.peer(node)?.request_lazily(R::CHANNEL, encode, timeout).instrument(span).await?,
+        };
         reply.read::<R>().map_err(|source| MessageError::Unreadable { node: node.clone(), source })
     }
 
@@ -197,9 +205,9 @@ impl Cluster {
         }
     }
 
-    /// Sends a message to every other live member, over its link, and returns the outcome for each. Unlike
+    /// Sends a message to every other member, over its link, and returns the outcome for each. Unlike
     /// [`broadcast`](Self::broadcast), which goes by gossip, the message may be long and has outcomes. A member whose
-    /// queue is full counts as having rejected it.
+    /// queue is full counts as having rejected it. One that is away is waited for, within the message's time to live.
     ///
     /// # Cancel safety
     /// Safe: messages that were accepted go out.

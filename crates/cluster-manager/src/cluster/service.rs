@@ -77,7 +77,7 @@ impl Service<Request> for MemberService {
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        if let Some(own) = self.cluster.0.peers.own(&self.node).cloned() {
+        if let Some(own) = self.cluster.0.peers.own(&self.node) {
             let asked: Replying<Reply, PeerError> = Box::pin(async move { own.call(request).await });
             return Either::Left(asked.map_err(MessageError::from));
         }

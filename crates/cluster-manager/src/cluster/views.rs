@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cluster_gossip::views::{ViewBatcher, ViewChange, ViewId};
+use cluster_pool::anywhere::anywhere;
 use cluster_types::Delivery;
 
 use super::live::changed_member;
@@ -66,7 +67,8 @@ impl ViewChanges {
                 return Some(change);
             }
             let due = self.clock.at(self.batcher.next_deadline());
-            let Ok(delivery) = tokio::time::timeout_at(due, self.events.recv()).await else { continue };
+            let in_time = std::pin::pin!(async { tokio::time::timeout_at(due, self.events.recv()).await });
+            let Ok(delivery) = anywhere(in_time).await else { continue };
             let now = self.clock.now();
             match delivery? {
                 Delivery::Snapshot { state, .. } => {

@@ -157,6 +157,8 @@ heading! {
         /// The field of the same name.
         streams_served_max: usize => |config, v| config.streams_served_max = v;
         /// The field of the same name.
+        open_streams_max: usize => |config, v| config.open_streams_max = v;
+        /// The field of the same name.
         event_queue_len: usize => |config, v| config.event_queue_len = v;
         /// The field of the same name.
         first_frame_timeout: Span => |config, v| config.first_frame_timeout = v.into();

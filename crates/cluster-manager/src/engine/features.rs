@@ -1,4 +1,5 @@
-//! Decides which features may be used: those of this node's own features that every live member supports.
+//! Decides which features may be used: those of this node's own features that every member supports, also those
+//! that are away.
 //!
 //! During an upgrade, a cluster contains nodes of two versions. A feature is turned on when the last member without it
 //! has left, failed or come back with it, and nothing has changed about that for the length of the pause budget: a node
@@ -26,7 +27,7 @@ pub(super) struct FeatureWatch {
     own: Features,
     /// How long all members must have supported a feature before it is on.
     hold: Duration,
-    /// Live members that lack features of this node, and which ones. Empty except during an upgrade.
+    /// Members that keep their place and lack features of this node, and which ones. Empty except during an upgrade.
     lacking: BTreeMap<NodeId, Features>,
     on: Features,
     /// Features that all members support but that are not on yet, with the time when they will be. At most 64.
@@ -41,7 +42,7 @@ impl FeatureWatch {
     /// Takes over the present claim of a member.
     pub(super) fn note_member(&mut self, member: &Member) {
         let lacks = self.own.without(member.claim.facts.features());
-        if member.state().is_live() && !lacks.is_empty() {
+        if member.state().keeps_its_place() && !lacks.is_empty() {
             self.lacking.insert(member.node().clone(), lacks);
         } else {
             self.forget(member.node());
@@ -158,6 +159,16 @@ mod tests {
         assert_eq!(words(&watch.step(at(6_001), true)), "");
         assert_eq!(words(&watch.step(at(11_001), true)), "fabric-0 on");
         assert_eq!(words(&watch.step(at(12_000), false)), "", "what is on stays on while it leaves");
+    }
+
+    #[test]
+    fn a_member_that_is_away_keeps_a_feature_off() {
+        let one = Features::from_bits(0, 1);
+        let mut watch = FeatureWatch::new(one, Duration::from_secs(5));
+        watch.note_member(&member("old", State::Away, Features::NONE));
+        assert_eq!([0, 60_000].map(|ms| words(&watch.step(at(ms), true))), ["", ""]);
+        watch.note_member(&member("old", State::Alive, one));
+        assert_eq!([60_000, 65_000].map(|ms| words(&watch.step(at(ms), true))), ["", "application-0 on"]);
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod blocked;
 mod discovery;
 mod handle;
 mod live;
+mod lives;
 mod messages;
 mod observed;
 mod observers;

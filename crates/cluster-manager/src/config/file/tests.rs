@@ -94,6 +94,7 @@ fn every_setting_out_of_range_is_named_with_what_is_allowed() {
                 ("dials_max", &["0", "1048577"]),
                 ("handshakes_max", &["0", "1048577"]),
                 ("streams_served_max", &["0", "1048577"]),
+                ("open_streams_max", &["0", "1048577"]),
                 ("event_queue_len", &["0", "1048577"]),
                 ("first_frame_timeout", &["'0s'", "'2years'"]),
                 ("max_total", &["1048577"]),
