@@ -5,6 +5,7 @@
 //! against it, with one check per promise.
 
 mod checks;
+mod deliveries;
 mod expiry;
 mod finding;
 mod history;

@@ -4,6 +4,7 @@
 use std::fmt::Debug;
 
 use cluster_manager::ClusterConfig;
+use cluster_pool::planted::Loss;
 
 use crate::scenario::Level;
 
@@ -31,6 +32,7 @@ const LINKS: &str = "one live link per pair";
 const KERNELS: &str = "no running process is declared dead";
 const NUMBERS: &str = "a node's metrics match the world's counts";
 const MET: &str = "all meet in time";
+const DELIVERED: &str = "what is sent between living processes is delivered";
 const LEAVE: &str = "a leave is known to all";
 
 /// Every bug, with the scenario that finds it.
@@ -58,6 +60,8 @@ pub const SHOWN: &[Shown] = &[
     at("ReorderAfterReconnect", "bursts-of-messages", Level::L1, LEFT),
     at("CancelLooksComplete", "crash-one", Level::L1, LEFT),
     at("RejectedUncounted", "bursts-of-messages", Level::L1, NUMBERS),
+    at("KeepsLinkToDeadLife", "restarts", Level::L1, DELIVERED),
+    at("StreamsShareCredit", "long-requests", Level::L1, DELIVERED),
     at("ForgetLinkDown", "closed-links", Level::L1, VOTES),
     at("SkipLeave", "rolling-restart", Level::L1, LEAVE),
     at("NeverReconnect", "halves", Level::L1, AGREE),
@@ -77,7 +81,7 @@ pub const FOR_STANDINGS: &[&str] = &["ForgetsTheMissing"];
 #[must_use]
 pub fn names() -> Vec<String> {
     let core = cluster_gossip::planted::Bug::ALL.iter().map(name);
-    let pool = cluster_pool::planted::Bug::ALL.iter().map(name);
+    let pool = cluster_pool::planted::Bug::ALL.iter().map(name).chain(Loss::ALL.iter().map(name));
     let of_loop = cluster_manager::planted::Bug::ALL.iter().map(name);
     core.chain(pool).chain(of_loop).collect()
 }
@@ -91,6 +95,7 @@ pub fn plant(named: &str, config: &mut ClusterConfig) {
     let is_it = |bug: &dyn Debug| format!("{bug:?}") == named;
     config.swim.bug = cluster_gossip::planted::Bug::ALL.into_iter().find(|bug| is_it(bug));
     config.pool.bug = cluster_pool::planted::Bug::ALL.into_iter().find(|bug| is_it(bug));
+    config.pool.loss = Loss::ALL.iter().copied().find(|bug| is_it(bug));
     config.bug = cluster_manager::planted::Bug::ALL.into_iter().find(|bug| is_it(bug));
 }
 
@@ -107,7 +112,10 @@ mod tests {
         let planted = |name: &str| {
             let mut config = ClusterConfig::new(Profile::Lan);
             plant(name, &mut config);
-            [config.swim.bug.is_some(), config.pool.bug.is_some(), config.bug.is_some()].iter().filter(|x| **x).count()
+            [config.swim.bug.is_some(), config.pool.bug.is_some(), config.pool.loss.is_some(), config.bug.is_some()]
+                .iter()
+                .filter(|x| **x)
+                .count()
         };
         assert!(names().len() >= 24, "{:?}", names());
         assert!(names().iter().all(|name| planted(name) == 1));

@@ -23,7 +23,7 @@ pub use saved::Saved;
 
 use crate::net::LinkModel;
 pub use crate::net::PathFault;
-pub use act::{Act, DiskFault, NameFault};
+pub use act::{Act, DiskFault, Load, NameFault};
 
 #[doc(hidden)]
 pub use crate::formerly_in_scenario::*;

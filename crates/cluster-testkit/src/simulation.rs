@@ -139,11 +139,12 @@ impl fmt::Debug for Simulation {
 
 impl Simulation {
     /// A cluster of `nodes` nodes on a faultless local network. They join through the first, and one seed runs for a
-    /// minute.
+    /// minute. They hold lifelines as in production, so a crash is known at once, unless [`configure`](Self::configure)
+    /// turns them off.
     #[must_use]
     pub fn new(nodes: usize) -> Self {
         let mut scenario = Scenario::new(&failure::name_of_this()).cluster(nodes).then_quiet(Duration::from_secs(60));
-        scenario.shuffled = true;
+        (scenario.shuffled, scenario.lifelines) = (true, true);
         Self {
             scenario,
             seeds: vec![0],

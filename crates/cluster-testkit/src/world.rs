@@ -37,6 +37,24 @@ impl View {
     }
 }
 
+/// Something that was sent to a member that its sender saw alive, and that was not delivered in its time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Undelivered {
+    /// The sender.
+    pub from: usize,
+    /// The receiver.
+    pub to: usize,
+    /// The life of the receiver that the sender saw.
+    pub life: Life,
+    /// When it was sent.
+    pub sent: Duration,
+    /// When it failed, or when its time was up.
+    pub failed: Duration,
+    /// What it was, and how it ended.
+    pub what: String,
+}
+
 /// The metadata of a node after [`Act::Metadata`].
 pub(crate) fn metadata(zone: &str, version: u64) -> Metadata {
     let zone = (!zone.is_empty()).then(|| (ZONE_KEY.to_owned(), zone.to_owned()));
@@ -73,6 +91,10 @@ pub trait World {
     }
     /// Node metrics that differ from the world's own counts, as text.
     fn numbers_disagree(&self) -> Vec<String> {
+        Vec::new()
+    }
+    /// What was sent to members that looked alive and was not delivered in time, whatever the cause.
+    fn undelivered(&self) -> Vec<Undelivered> {
         Vec::new()
     }
     /// Damaged files that a node overwrote instead of keeping them for inspection, as text.

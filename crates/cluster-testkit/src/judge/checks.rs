@@ -12,7 +12,7 @@ use super::locks::Locks;
 use super::reach::Reach;
 use super::truth::Truth;
 use super::verdicts::Verdicts;
-use super::{merges, views};
+use super::{deliveries, merges, views};
 use crate::scenario::{Act, Expect, Scenario};
 use crate::world::{Reported, World};
 
@@ -54,6 +54,7 @@ pub(crate) fn check_all(scenario: &Scenario, stage: &impl World, pause_budget: D
     verdicts.check(&reports, &mut findings);
     verdicts.deaths_are_known(&mut findings);
     merges::check(&truth, &reach, &story, &reports, &mut findings);
+    deliveries::check(scenario, &truth, stage, &mut findings);
     views::check(&truth, stage, &mut findings);
     Locks::of(scenario).check(&truth, &reports, &mut findings);
     findings.only_who_leaves_has_left(&truth, &story, &reports);
@@ -244,8 +245,9 @@ impl Findings {
                     .filter(|&i| i != gone && truth.is_healthy_between(i, end.saturating_sub(5_000), by))
                 {
                     let knows = |r: &Reported| {
-                        let end_known =
-                            matches!(r.kind, EventKind::Left(_)) || (!left && matches!(r.kind, EventKind::Failed(..)));
+                        let end_known = matches!(r.kind, EventKind::Left(_))
+                            || (process.back_by.is_some() && matches!(r.kind, EventKind::Away(_)))
+                            || (!left && matches!(r.kind, EventKind::Failed(..)));
                         end_known && (end..=by).contains(&ms(r))
                     };
                     if !reports.reports(i, gone).any(knows) {

@@ -14,6 +14,8 @@ pub(super) struct Process {
     pub(super) ran: Span,
     /// Whether it was told to leave, at the end of `ran`.
     pub(super) left: bool,
+    /// When it promised to be back, if it left for a restart.
+    pub(super) back_by: Option<u64>,
 }
 
 /// A span in which nothing gets from some nodes to others.
@@ -85,12 +87,15 @@ impl Truth {
         match act {
             Act::Start { node, .. } | Act::StartAt { node, .. } => {
                 self.end_pause(*node, at);
-                self.processes[*node].push(Process { ran: Span { from: at, to: NEVER }, left: false });
+                self.processes[*node].push(Process { ran: Span { from: at, to: NEVER }, left: false, back_by: None });
             }
-            Act::Crash(node) | Act::Leave(node) => {
+            Act::Crash(node) | Act::Leave(node) | Act::GoAway { node, .. } => {
                 if let Some(process) = self.processes[*node].last_mut() {
                     process.ran.to = process.ran.to.min(at);
-                    process.left |= matches!(act, Act::Leave(_));
+                    process.left |= !matches!(act, Act::Crash(_));
+                    if let Act::GoAway { back_within_ms, .. } = act {
+                        process.back_by = Some(at.saturating_add(*back_within_ms));
+                    }
                 }
                 self.end_pause(*node, at);
             }
@@ -134,6 +139,8 @@ impl Truth {
             | Act::Broadcast { .. }
             | Act::Transfer { .. }
             | Act::Burst { .. }
+            | Act::Saturate { .. }
+            | Act::Move(_)
             | Act::PingPong { .. } => {}
         }
     }

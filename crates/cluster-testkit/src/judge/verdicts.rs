@@ -93,6 +93,7 @@ impl<'a> Verdicts<'a> {
             let (by, at) = (reported.by, ms(reported));
             let Some(process) = self.story.process(self.truth, about, member.claim.life, at) else { continue };
             let verdict = match evidence.finding {
+                _ if process.back_by.is_some_and(|promised| promised <= at) => Ok(()),
                 Some(cluster_types::Finding::ProcessEnded) => {
                     by_kernels(process, at, self.story.members(by, at, about).0)
                 }

@@ -41,6 +41,7 @@ pub(super) fn lives_of(scenario: &Scenario) -> Vec<Life> {
             }
             Act::Crash(node) => end(&mut lives, node, step.at_ms, "crash"),
             Act::Leave(node) => end(&mut lives, node, step.at_ms, "leave"),
+            Act::GoAway { node, .. } => end(&mut lives, node, step.at_ms, "leave"),
             _ => {}
         }
     }
@@ -123,6 +124,8 @@ pub(super) fn marks_of(scenario: &Scenario) -> Vec<Mark> {
             Act::Metadata { node, zone, version } => (Some(*node), format!("sets metadata {version}, zone {zone:?}")),
             Act::Broadcast { node, bytes } => (Some(*node), format!("broadcasts {bytes} B")),
             Act::Burst { from, to, messages } => (Some(*from), format!("sends {messages} messages to {to} at once")),
+            Act::Move(node) => (Some(*node), "moves to another address".to_owned()),
+            Act::Saturate { from, to, load, count, .. } => (Some(*from), format!("begins {count} {load:?} with {to}")),
             Act::Transfer { from, to, bytes } => (Some(*from), format!("sends {bytes} B to {to}")),
             Act::PingPong { from, to, rounds } => (Some(*from), format!("plays {rounds} rounds with {to}")),
             _ => return None,

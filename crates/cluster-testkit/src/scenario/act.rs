@@ -31,6 +31,24 @@ pub enum NameFault {
     Wrong(Vec<usize>),
 }
 
+/// A way to saturate a link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Load {
+    /// Long requests whose replies are as long.
+    Echoes,
+    /// The same, to a handler that takes eleven seconds.
+    SlowEchoes,
+    /// Short requests with long replies.
+    LongReplies,
+    /// Long messages of all priorities.
+    Messages,
+    /// Streams that are written to their end and confirmed.
+    Uploads,
+    /// Streams on which the receiver writes without end, and which nobody reads.
+    UnreadStreams,
+}
+
 /// One act applied to a world.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -56,6 +74,15 @@ pub enum Act {
     Crash(usize),
     /// A process is told to leave the cluster and stop.
     Leave(usize),
+    /// A process is told to stop for a planned restart: it keeps its place for so long.
+    GoAway {
+        /// The node.
+        node: usize,
+        /// When it promises to be back, in milliseconds from now.
+        back_within_ms: u64,
+    },
+    /// The machine of a node whose process has ended gets another address, at which the next process starts.
+    Move(usize),
     /// A process is paused, as by SIGSTOP.
     Pause(usize),
     /// A process is half dead: its membership loop and its users' tasks stop, but its transport still acknowledges what
@@ -190,6 +217,19 @@ pub enum Act {
         to: usize,
         /// The number of messages.
         messages: u64,
+    },
+    /// A node gives its link to another more to carry than its credit allows. Everything must arrive within two minutes.
+    Saturate {
+        /// The sender.
+        from: usize,
+        /// The receiver.
+        to: usize,
+        /// What is sent.
+        load: Load,
+        /// How many are begun at once.
+        count: u64,
+        /// The length of the longest; every third is shorter.
+        bytes: usize,
     },
     /// Two nodes exchange messages back and forth over their peers.
     PingPong {

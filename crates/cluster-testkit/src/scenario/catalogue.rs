@@ -1,6 +1,7 @@
 //! The scenarios by name. Each expands a seed to a schedule: targets, times and durations are drawn from the seed, the
 //! conditions are fixed.
 
+mod deliveries;
 mod ends;
 mod kernels;
 mod limited;
@@ -159,6 +160,13 @@ pub const CATALOGUE: &[Entry] = &[
     small("metadata", "every node repeatedly changes its metadata and zone", processes::metadata),
     small("broadcasts", "everybody broadcasts, while some come and go", processes::broadcasts),
     stack_only("bursts-of-messages", "more messages at once than a queue holds, while links end", processes::bursts),
+    stack_only("restarts", "a node is killed or goes away, may move, and is sent to at once", deliveries::restarts),
+    stack_only(
+        "long-requests",
+        "more long requests at once than their receiver has room for",
+        deliveries::long_requests,
+    ),
+    stack_only("saturated", "links carry mixed sizes, slow handlers and unread streams", deliveries::saturated),
     stack_only("half-dead", "a node's loop stops while its transport keeps running", processes::half_dead),
     stack_only("rotation", "certificates are rotated while everything runs", processes::rotation),
     stack_only("expiry", "certificates expire, and some are renewed late or never", services::expiry),

@@ -34,11 +34,28 @@ pub struct Limits {
     /// How many milliseconds a node takes to handle each message and request of the traffic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub handling_ms: Option<u64>,
+    /// The credit of a stream in bytes. The memory for long messages shrinks with it, so that little traffic saturates a
+    /// link.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stream_window: Option<u32>,
 }
 
 impl Limits {
     pub(crate) fn apply(&self, config: &mut ClusterConfig) {
-        let Self { links, idle_ms, queue, refuse, requests, handshakes, certificate_grace_ms, handling_ms: _ } = self;
+        let Self {
+            links,
+            idle_ms,
+            queue,
+            refuse,
+            requests,
+            handshakes,
+            certificate_grace_ms,
+            handling_ms: _,
+            stream_window,
+        } = self;
+        if let Some(window) = *stream_window {
+            (config.quic.stream_window, config.quic.bulk_window) = (window, window.saturating_mul(16));
+        }
         let (pool, peers) = (&mut config.pool, &mut config.peers);
         links.iter().for_each(|max| pool.max_total = *max);
         idle_ms.iter().map(|ms| Duration::from_millis(*ms)).for_each(|idle| {
@@ -52,6 +69,12 @@ impl Limits {
         requests.iter().for_each(|max| peers.requests_max = *max);
         handshakes.iter().for_each(|max| pool.handshakes_max = *max);
         certificate_grace_ms.iter().for_each(|ms| pool.certificate_grace = Duration::from_millis(*ms));
+    }
+
+    /// Whether they refuse or delay what is sent by design, so that no delivery is promised.
+    pub(crate) const fn hold_back(&self) -> bool {
+        let Self { links, queue, requests, handshakes, handling_ms, .. } = self;
+        links.is_some() || queue.is_some() || requests.is_some() || handshakes.is_some() || handling_ms.is_some()
     }
 
     /// How long a node takes to handle a message or a request.

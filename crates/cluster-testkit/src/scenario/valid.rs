@@ -12,6 +12,9 @@ const NODES_MAX: usize = 100_000;
 /// The maximum size of a broadcast in bytes.
 const BROADCAST_MAX: usize = 200;
 
+/// The most items of one load.
+const LOAD_COUNT_MAX: u64 = 10_000;
+
 impl Scenario {
     /// Checks that the scenario can be played.
     ///
@@ -60,8 +63,18 @@ impl Scenario {
             if let Some(stranger) = step.act.nodes().into_iter().find(|node| *node >= nodes.len()) {
                 return failed(format!("node {stranger} was never started, or not yet"));
             }
-            if let Act::Crash(node) | Act::Leave(node) = step.act {
+            if let Act::Crash(node) | Act::Leave(node) | Act::GoAway { node, .. } = step.act {
                 nodes[node] = false;
+            }
+            if let Act::Move(node) = step.act
+                && nodes[node]
+            {
+                return failed(format!("node {node} is running: end its process first"));
+            }
+            if let Act::Saturate { count, bytes, .. } = step.act
+                && (count > LOAD_COUNT_MAX || bytes > cluster_pool::MESSAGE_LEN_MAX)
+            {
+                return failed(format!("a load has at most {LOAD_COUNT_MAX} items of at most 64 MiB"));
             }
             let model = match &step.act {
                 Act::Links(model) | Act::Fault { fault: PathFault::Like(model), .. } => links(model),
@@ -94,6 +107,7 @@ impl Act {
             Self::Transfer { .. }
                 | Self::PingPong { .. }
                 | Self::Burst { .. }
+                | Self::Saturate { .. }
                 | Self::Broadcast { .. }
                 | Self::Metadata { .. }
         )
@@ -121,6 +135,8 @@ impl Act {
             | Self::Disk { node, .. }
             | Self::Crash(node)
             | Self::Leave(node)
+            | Self::GoAway { node, .. }
+            | Self::Move(node)
             | Self::Pause(node)
             | Self::HalfStop(node)
             | Self::Echo(node)
@@ -136,7 +152,10 @@ impl Act {
             | Self::Broadcast { node, .. }
             | Self::StepWallClock { node, .. } => vec![*node],
             Self::CloseLinks { node, to } => vec![*node, *to],
-            Self::Transfer { from, to, .. } | Self::PingPong { from, to, .. } | Self::Burst { from, to, .. } => {
+            Self::Transfer { from, to, .. }
+            | Self::PingPong { from, to, .. }
+            | Self::Burst { from, to, .. }
+            | Self::Saturate { from, to, .. } => {
                 vec![*from, *to]
             }
             Self::Cut { .. } | Self::Split(..) | Self::Fault { .. } | Self::Mend(_) | Self::Heal => Vec::new(),

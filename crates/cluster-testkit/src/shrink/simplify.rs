@@ -53,6 +53,7 @@ fn amount(act: &mut Act) -> Option<&mut u64> {
     match act {
         Act::Transfer { bytes: amount, .. }
         | Act::Burst { messages: amount, .. }
+        | Act::Saturate { count: amount, .. }
         | Act::PingPong { rounds: amount, .. } => Some(amount),
         _ => None,
     }

@@ -48,7 +48,7 @@ const fn is_good_disk(act: &Act) -> bool {
 fn goes_with(step: &Step, later: &Step) -> bool {
     match (&step.act, &later.act) {
         (Act::Crash(node), Act::Wipe(other)) => node == other && step.at_ms == later.at_ms,
-        (Act::Crash(node) | Act::Leave(node), Act::Start { node: other, .. })
+        (Act::Crash(node) | Act::Leave(node) | Act::GoAway { node, .. }, Act::Start { node: other, .. })
         | (Act::Pause(node) | Act::HalfStop(node) | Act::BlockApplication(node), Act::Resume(other)) => node == other,
         (Act::Fault { id, .. }, Act::Mend(other)) => id == other,
         (Act::Disk { node, .. }, Act::Disk { node: other, .. })
@@ -117,6 +117,13 @@ impl Renumber {
             }
             Act::Crash(node) => Act::Crash(self.one(*node)?),
             Act::Leave(node) => Act::Leave(self.one(*node)?),
+            Act::GoAway { node, back_within_ms } => {
+                Act::GoAway { node: self.one(*node)?, back_within_ms: *back_within_ms }
+            }
+            Act::Move(node) => Act::Move(self.one(*node)?),
+            &Act::Saturate { from, to, load, count, bytes } => {
+                Act::Saturate { from: self.one(from)?, to: self.one(to)?, load, count, bytes }
+            }
             Act::Pause(node) => Act::Pause(self.one(*node)?),
             Act::HalfStop(node) => Act::HalfStop(self.one(*node)?),
             Act::Resume(node) => Act::Resume(self.one(*node)?),

@@ -127,7 +127,7 @@ impl Run<'_> {
         // The step's number means nothing to the nemesis.
         tried.check().map_err(|why| why.split_once(" ms: ").map_or(why.clone(), |(_, why)| why.to_owned()))?;
         match act {
-            Act::Crash(node) | Act::Leave(node) | Act::Pause(node) | Act::HalfStop(node)
+            Act::Crash(node) | Act::Leave(node) | Act::GoAway { node, .. } | Act::Pause(node) | Act::HalfStop(node)
                 if !self.world.is_running(*node) =>
             {
                 Err(format!("node {node} is not running"))
@@ -263,6 +263,7 @@ fn touches(act: &Act, of: usize) -> bool {
         Act::Start { node, .. } | Act::StartAt { node, .. } => *node == of,
         Act::Crash(node)
         | Act::Leave(node)
+        | Act::GoAway { node, .. }
         | Act::Pause(node)
         | Act::HalfStop(node)
         | Act::BlockApplication(node)

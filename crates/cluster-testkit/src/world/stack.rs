@@ -13,9 +13,11 @@ mod counts;
 mod game;
 mod inspect;
 mod ledger;
+mod load;
 mod names;
 pub(crate) mod numbers;
 mod paths;
+mod sending;
 mod traffic;
 mod transfer;
 

@@ -28,6 +28,7 @@ mod planted;
 mod planted_stack;
 mod readiness;
 mod regressions;
+mod restarts;
 mod silence;
 mod simulation;
 mod stack;

@@ -58,6 +58,11 @@ fn every_mistake_in_the_pool_is_found_within_three_seeds() {
 }
 
 #[test]
+fn every_loss_between_living_processes_is_found_within_three_seeds() {
+    assert_found(&names(cluster_pool::planted::Loss::ALL));
+}
+
+#[test]
 fn every_mistake_in_the_loop_is_found_within_three_seeds() {
     assert_found(&names(&LoopBug::ALL));
 }

@@ -1,5 +1,5 @@
 //! Conditions drawn for every scenario besides its own theme: path latencies, background traffic, the order in which
-//! tasks run, and rare branches (`buggify!`).
+//! tasks run, lifelines, and rare branches (`buggify!`).
 
 use std::time::Duration;
 
@@ -31,7 +31,11 @@ pub(super) fn draw(entry: &Entry, scenario: &mut Scenario, seed: Seed) {
     scenario.shuffled = !entry.large && seed.below(2, 2) == 0;
     // If handling a message takes longer than its deadline, a queue of them cannot finish in time.
     let handled = scenario.limits.handling() < HANDLED_WITHIN;
-    scenario.traffic = short && !entry.large && !costs && handled;
+    // A load brings its own traffic, with deadlines that allow for the wait.
+    let loaded = scenario.steps.iter().any(|step| matches!(step.act, Act::Saturate { .. }));
+    scenario.traffic = short && !entry.large && !costs && handled && !loaded;
+    // Production has them, and detection by silence alone is the harder case.
+    scenario.lifelines |= seed.below(3, 2) == 0;
     // A node that answers late while its end is forged to all observers cannot be told from a dead one
     // (docs/limitations.md).
     let forged = scenario.steps.iter().any(|step| matches!(step.act, Act::Forge { .. }));

@@ -16,6 +16,7 @@ impl World for EngineWorld {
             Act::StartAt { node, place, seeds } => self.start_in_place_of(*node, *place, seeds),
             Act::Crash(node) => self.crash(*node),
             Act::Leave(node) => self.leave(*node),
+            Act::GoAway { node, back_within_ms } => self.go_away(*node, Duration::from_millis(*back_within_ms)),
             Act::Pause(node) => self.pause(*node),
             Act::Resume(node) => self.resume(*node),
             Act::Cut { from, to } => self.cut_one_way(from, to),
@@ -44,6 +45,8 @@ impl World for EngineWorld {
             | Act::CloseLinks { .. }
             | Act::Transfer { .. }
             | Act::Burst { .. }
+            | Act::Move(_)
+            | Act::Saturate { .. }
             | Act::PingPong { .. } => {
                 return false;
             }

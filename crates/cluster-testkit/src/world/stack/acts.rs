@@ -7,9 +7,7 @@ use std::time::Duration;
 use cluster_manager::{Cluster, Metadata, WallClock};
 use cluster_pool::identity::Validity;
 
-use super::game::{Game, give_back};
-use super::traffic;
-use super::transfer::Transfer;
+use super::game::Game;
 use super::{SHUTDOWN_TIMEOUT, StackWorld};
 use crate::host::Process;
 use crate::host::gate::Gate;
@@ -91,6 +89,18 @@ impl StackWorld {
         self.hosts[i].addr = addr;
     }
 
+    /// Moves it to an address that no machine has had.
+    pub(super) fn move_machine(&mut self, i: usize) {
+        self.note(&format!("move {i}"));
+        if self.hosts[i].stopping {
+            let left = self.reap(i);
+            self.note_leak(i, left);
+        }
+        let [.., high, low] = (i as u64).to_be_bytes();
+        let former = self.hosts[i].addr;
+        self.readdress(i, SocketAddr::from(([172, 16, high, low], former.port().wrapping_add(1).max(1))));
+    }
+
     /// Makes a node's wall clock run fast by `ppm` parts per million; slow if negative.
     pub fn drift(&mut self, i: usize, ppm: i64) {
         self.note(&format!("drift of {i}: {ppm} ppm"));
@@ -99,10 +109,15 @@ impl StackWorld {
 
     /// Tells a node to leave and stop, as SIGTERM does. User tasks that still run on it end once it has shut down.
     pub fn leave(&mut self, i: usize) {
-        self.leave_in_words(i, None);
+        self.leave_in_words(i, None, None);
     }
 
-    fn leave_in_words(&mut self, i: usize, troubles: Option<ProblemLog>) {
+    /// Like [`leave`](Self::leave), for a planned restart: the node says that it will be back within this time.
+    pub fn go_away(&mut self, i: usize, back_within: Duration) {
+        self.leave_in_words(i, Some(back_within), None);
+    }
+
+    fn leave_in_words(&mut self, i: usize, back_within: Option<Duration>, troubles: Option<ProblemLog>) {
         self.note(&format!("leave {i}"));
         self.hosts[i].stopping = true;
         self.hosts[i].ended = Some(self.origin_elapsed());
@@ -115,7 +130,10 @@ impl StackWorld {
         if let Some((process, cluster)) = self.started(i) {
             let (cluster, workload) = (cluster.clone(), process.workload.clone());
             process.application.spawn_here(async move {
-                let report = cluster.shutdown(SHUTDOWN_TIMEOUT).await;
+                let report = match back_within {
+                    Some(within) => cluster.shutdown_to_restart(within, SHUTDOWN_TIMEOUT).await,
+                    None => cluster.shutdown(SHUTDOWN_TIMEOUT).await,
+                };
                 workload.kill();
                 if let Some(troubles) = troubles.filter(|_| !report.is_clean()) {
                     troubles.add(format!("node {i} did not stop cleanly: {report}"));
@@ -193,7 +211,7 @@ impl StackWorld {
     }
 
     /// The process of a node and its handle, if the process has started the node.
-    fn started(&self, i: usize) -> Option<(&Process, &Cluster)> {
+    pub(super) fn started(&self, i: usize) -> Option<(&Process, &Cluster)> {
         let process = self.hosts[i].process.as_ref()?;
         Some((process, process.cluster()?))
     }
@@ -221,41 +239,6 @@ impl StackWorld {
         self.note(&format!("close links of {i} to {to}"));
         if let Some((_, cluster)) = self.started(i) {
             cluster.close_links(&self.hosts[to].name);
-        }
-    }
-
-    /// Sends `bytes` bytes from one node to another on a user stream.
-    pub fn transfer(&mut self, from: usize, to: usize, bytes: u64) {
-        self.note(&format!("transfer {bytes} B {from} -> {to}"));
-        if let Some((process, cluster)) = self.started(from) {
-            let transfer = Transfer { from, to, begun: self.origin_elapsed() };
-            let (cluster, to) = (cluster.clone(), self.hosts[to].name.clone());
-            process.application.spawn_here(self.transfers.clone().run(transfer, cluster, to, bytes));
-        }
-    }
-
-    /// Sends `messages` messages from one node to another at once. The ledger records their outcomes.
-    pub fn burst(&mut self, from: usize, to: usize, messages: u64) {
-        self.note(&format!("burst of {messages} {from} -> {to}"));
-        if let Some((process, cluster)) = self.started(from).filter(|_| !self.hosts[from].stopping) {
-            let (to, run) = (self.hosts[to].name.clone(), (from, self.hosts[from].boots));
-            let burst = traffic::burst(cluster.clone(), to, self.ledger.clone(), run, messages);
-            process.workload.spawn_here(burst);
-        }
-    }
-
-    /// Makes two nodes play `rounds` rounds of ping-pong over their peers.
-    pub fn ping_pong(&mut self, from: usize, to: usize, rounds: u64) {
-        self.note(&format!("ping-pong {from} - {to}, {rounds} rounds"));
-        let names = [from, to].map(|i| self.hosts[i].name.clone());
-        if let (Some((server, serving)), Some((returner, returning))) = (self.started(from), self.started(to)) {
-            let [of_server, of_returner] = names;
-            let game = Game { from, to, rounds };
-            let counts = |i: usize| (self.ledger.counts.clone(), (i, self.hosts[i].boots));
-            let play = self.games.clone().play(game, serving.clone(), of_returner, counts(from));
-            server.application.spawn_here(play);
-            let give_back = give_back(returning.clone(), (from, of_server), counts(to));
-            returner.application.spawn_here(give_back);
         }
     }
 
@@ -305,7 +288,7 @@ impl StackWorld {
         for &i in &there {
             self.resume(i);
             if !self.hosts[i].stopping {
-                self.leave_in_words(i, Some(self.troubles.clone()));
+                self.leave_in_words(i, None, Some(self.troubles.clone()));
             }
         }
         self.run_for(SHUTDOWN_TIMEOUT + Duration::from_secs(1));

@@ -6,7 +6,7 @@ use cluster_types::{Instant, Life, State};
 
 use super::StackWorld;
 use crate::scenario::Act;
-use crate::world::{Reported, View, World, metadata};
+use crate::world::{Reported, Undelivered, View, World, metadata};
 
 impl World for StackWorld {
     fn act(&mut self, act: &Act) -> bool {
@@ -16,6 +16,9 @@ impl World for StackWorld {
             Act::Disk { node, slow_by_ms, full } => self.set_disk(*node, Duration::from_millis(*slow_by_ms), *full),
             Act::Crash(node) => self.crash(*node),
             Act::Leave(node) => self.leave(*node),
+            Act::GoAway { node, back_within_ms } => self.go_away(*node, Duration::from_millis(*back_within_ms)),
+            Act::Move(node) => self.move_machine(*node),
+            &Act::Saturate { from, to, load, count, bytes } => self.saturate((from, to), load, count, bytes),
             Act::Pause(node) => self.pause(*node),
             Act::HalfStop(node) => self.half_stop(*node),
             Act::Resume(node) => self.resume(*node),
@@ -76,6 +79,10 @@ impl World for StackWorld {
 
     fn numbers_disagree(&self) -> Vec<String> {
         Self::numbers_disagree(self)
+    }
+
+    fn undelivered(&self) -> Vec<Undelivered> {
+        self.ledger.undelivered(self.origin)
     }
 
     fn damaged_files_lost(&self) -> Vec<String> {

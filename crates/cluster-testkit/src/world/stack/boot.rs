@@ -9,9 +9,9 @@ use cluster_pool::identity::Validity;
 use cluster_pool::{Credentials, NodeSecret};
 use cluster_types::{NodeId, Seed};
 
-use super::StackWorld;
 use super::traffic::{self, Talker};
 use super::transfer::CountingSink;
+use super::{StackWorld, load};
 use crate::host::disk::SimDisk;
 use crate::host::gate::Gate;
 use crate::host::machine::{Machine, Witness, quic_seed};
@@ -82,7 +82,8 @@ impl StackWorld {
         let builder = match &self.config.serve {
             Some(serve) => machine.builder().streams(serve(i)),
             None => {
-                let router = traffic::serve(CountingSink::serve(), &self.ledger, run, self.config.handling).build();
+                let builder = load::serve(CountingSink::serve(), &self.ledger, run, machine.config.quic.stream_window);
+                let router = traffic::serve(builder, &self.ledger, run, self.config.handling).build();
                 machine.builder().router(router.unwrap_or_else(|e| panic!("one handler per channel: {e}")))
             }
         };

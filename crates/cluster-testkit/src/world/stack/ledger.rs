@@ -3,10 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use cluster_pool::{Outcome, Priority};
+use cluster_manager::{Cluster, MessageError, NodeId, State};
+use cluster_pool::{Fate, Outcome, Priority, Ticket};
+use cluster_types::Life;
+use tokio::time::Instant;
 
 use super::counts::{Counts, Run};
+use crate::world::{Undelivered, index_of};
 
 /// The kinds of items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +41,26 @@ impl From<&Outcome> for End {
     }
 }
 
+impl From<Fate> for End {
+    fn from(fate: Fate) -> Self {
+        match fate {
+            Fate::NotSent => Self::NotSent,
+            Fate::MaybeDelivered => Self::Maybe,
+        }
+    }
+}
+
+/// An item for a member that its sender saw alive, until it is delivered in time.
+#[derive(Debug)]
+struct Expected {
+    to: usize,
+    life: Life,
+    sent: Instant,
+    /// When its time is up, or when it has failed before.
+    until: Instant,
+    why: Option<String>,
+}
+
 #[derive(Debug)]
 struct Entry {
     kind: Kind,
@@ -50,6 +75,7 @@ type Lane = (Run, Run, Priority);
 #[derive(Debug, Default)]
 struct Book {
     entries: BTreeMap<u64, Entry>,
+    expected: BTreeMap<u64, Expected>,
     order: BTreeMap<Lane, Vec<u64>>,
     wrong: Vec<String>,
 }
@@ -75,9 +101,63 @@ impl Ledger {
         number
     }
 
+    /// Records that the item must be delivered within this time, if its sender sees the receiver alive.
+    pub(super) fn expect(&self, number: u64, sender: &Cluster, to: &NodeId, within: Duration) {
+        let alive = sender.member(to.as_str()).filter(|member| member.state == State::Alive);
+        if let (Some(member), Some(to)) = (alive, index_of(to)) {
+            let sent = Instant::now();
+            self.lock()
+                .expected
+                .insert(number, Expected { to, life: member.life, sent, until: sent + within, why: None });
+        }
+    }
+
+    /// Records whether a message was queued.
+    pub(super) fn note_queued(&self, number: u64, run: Run, queued: Result<Ticket, MessageError>) -> Option<Ticket> {
+        match &queued {
+            Ok(_) => self.counts.queued(run),
+            Err(error) => {
+                if matches!(error, MessageError::Rejected(_)) {
+                    self.counts.rejected(run);
+                }
+                self.fail(number, error.fate().into(), error);
+            }
+        }
+        queued.ok()
+    }
+
+    /// Records the outcome of a message.
+    pub(super) fn note_outcome(&self, number: u64, run: Run, outcome: Outcome) {
+        self.counts.ended(run, &outcome);
+        self.fail(number, End::from(&outcome), &outcome);
+    }
+
+    /// Like [`end`](Self::end), with the reason.
+    pub(super) fn fail(&self, number: u64, end: End, why: &dyn std::fmt::Display) {
+        self.end(number, end);
+        self.lock().expected.entry(number).and_modify(|expected| expected.why = Some(why.to_string()));
+    }
+
+    /// What was expected and not delivered in time. The judge knows what is an excuse.
+    pub(super) fn undelivered(&self, origin: Instant) -> Vec<Undelivered> {
+        let book = self.lock();
+        let of = |(number, Expected { to, life, sent, until, why }): (&u64, &Expected)| {
+            let Entry { kind, from, end, .. } = &book.entries[number];
+            let how = why.clone().or(end.map(|end| format!("{end:?}")));
+            let what = format!("{kind:?} number {number}: {}", how.as_deref().unwrap_or("it never ended"));
+            Undelivered { from: from.0, to: *to, life: *life, sent: *sent - origin, failed: *until - origin, what }
+        };
+        book.expected.iter().map(of).collect()
+    }
+
     /// Records the outcome that the sender learnt.
     pub(super) fn end(&self, number: u64, end: End) {
         let mut book = self.lock();
+        match book.expected.get_mut(&number).filter(|expected| Instant::now() <= expected.until) {
+            Some(_) if end == End::Done => drop(book.expected.remove(&number)),
+            Some(expected) => expected.until = Instant::now(),
+            None => {}
+        }
         let former = book.entries.get_mut(&number).and_then(|entry| entry.end.replace(end));
         if let Some(former) = former {
             book.wrong.push(format!("number {number} ended twice: {former:?} and {end:?}"));

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_manager::{Channel, Cluster, Message, MessageError, NodeId};
+use cluster_manager::{Channel, Cluster, Message, NodeId};
 use cluster_pool::link::LinkStream;
 use cluster_pool::router::RouterBuilder;
-use cluster_pool::{Context, DialError, Fate, PoolError, Priority, Received, StreamHandler, message_fn, request_fn};
+use cluster_pool::{Context, DialError, PoolError, Priority, Received, StreamHandler, message_fn, request_fn};
 use cluster_types::seed::Draws;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ use super::ledger::{End, Kind, Ledger};
 use crate::host::gate::Gate;
 use crate::{reachable, sometimes};
 
-const TALK: Channel = Channel(11);
+pub(super) const TALK: Channel = Channel(11);
 const ASK: Channel = Channel(12);
 const LOAD: Channel = Channel(13);
 
@@ -138,41 +138,36 @@ impl Talker {
         let message = Message::new(TALK, number.to_le_bytes().to_vec());
         let message = message.with_priority(priority).with_time_to_live(TIME_TO_LIVE);
         let (ledger, run) = (self.ledger.clone(), self.run);
-        match self.cluster.send(&to, message).await {
-            Ok(ticket) => {
-                ledger.counts.queued(run);
-                self.tasks.spawn_here(async move {
-                    let outcome = ticket.await;
-                    ledger.counts.ended(run, &outcome);
-                    let end = End::from(&outcome);
-                    sometimes!(end == End::Maybe, "it is unknown whether a test message was delivered");
-                    ledger.end(number, end);
-                });
-            }
-            Err(error) => {
-                if matches!(error, MessageError::Rejected(_)) {
-                    ledger.counts.rejected(run);
-                }
-                ledger.end(number, of(error.fate()));
-            }
-        }
+        ledger.expect(number, &self.cluster, &to, TIME_TO_LIVE);
+        let queued = self.cluster.send(&to, message).await;
+        let Some(ticket) = ledger.note_queued(number, run, queued) else { return };
+        self.tasks.spawn_here(async move {
+            let outcome = ticket.await;
+            sometimes!(End::from(&outcome) == End::Maybe, "it is unknown whether a test message was delivered");
+            ledger.note_outcome(number, run, outcome);
+        });
     }
 
     fn ask(&self, to: NodeId) {
         let number = self.ledger.begin(Kind::Request, self.run);
+        self.ledger.expect(number, &self.cluster, &to, TIMEOUT);
         let (cluster, ledger, run) = (self.cluster.clone(), self.ledger.clone(), self.run);
         self.tasks.spawn_here(async move {
-            let end = match cluster.peer(&to) {
+            let reply = match cluster.peer(&to) {
                 Ok(peer) => {
                     ledger.counts.requested(run);
                     let reply = peer.request(ASK, number.to_le_bytes().to_vec(), TIMEOUT).await;
                     ledger.counts.answered(run, reply.is_ok());
-                    reply.map_or_else(|error| of(error.fate()), |_reply| End::Done)
+                    reply.map_err(Into::into)
                 }
-                Err(error) => of(error.fate()),
+                Err(error) => Err(error),
             };
+            let end = reply.as_ref().map_or_else(|error| error.fate().into(), |_reply| End::Done);
             sometimes!(end == End::NotSent, "a request was certainly not handled");
-            ledger.end(number, end);
+            match reply {
+                Ok(_) => ledger.end(number, end),
+                Err(error) => ledger.fail(number, end, &error),
+            }
         });
     }
 
@@ -180,9 +175,12 @@ impl Talker {
     fn load(&mut self, to: NodeId) {
         let (number, len) = (self.ledger.begin(Kind::Stream, self.run), 8 + self.draws.below(STREAM_MAX));
         let whole = self.draws.below(4) > 0;
+        if whole {
+            self.ledger.expect(number, &self.cluster, &to, TIMEOUT);
+        }
         let (cluster, ledger) = (self.cluster.clone(), self.ledger.clone());
         self.tasks.spawn_here(async move {
-            let sent = tokio::time::timeout(TIMEOUT, stream(&cluster, &to, number, len, whole)).await;
+            let sent = tokio::time::timeout(TIMEOUT, stream(&cluster, &to, (number, len, whole), TIMEOUT)).await;
             let end = match sent {
                 Ok(Some(end)) => end,
                 // The stream was never finished, so no handler may consider it complete.
@@ -231,6 +229,7 @@ pub(super) async fn burst(cluster: Cluster, to: NodeId, ledger: Ledger, run: Run
         match peer.try_send(Message::new(TALK, body).with_priority(priority).with_time_to_live(TIME_TO_LIVE)) {
             Ok(ticket) => {
                 ledger.counts.queued(run);
+                ledger.expect(number, &cluster, &to, TIME_TO_LIVE);
                 waiting.push((number, ticket));
             }
             Err(_rejected) => {
@@ -239,11 +238,10 @@ pub(super) async fn burst(cluster: Cluster, to: NodeId, ledger: Ledger, run: Run
             }
         }
     }
-    for (number, ticket) in waiting {
-        let outcome = ticket.await;
-        ledger.counts.ended(run, &outcome);
-        ledger.end(number, End::from(&outcome));
-    }
+    let ledger = &ledger;
+    let outcomes =
+        waiting.into_iter().map(|(number, ticket)| async move { ledger.note_outcome(number, run, ticket.await) });
+    futures_util::future::join_all(outcomes).await;
 }
 
 /// The length of a message, in bytes; a few dozen of them fill a lane.
@@ -253,20 +251,18 @@ const BURST_LEN: usize = 2_000;
 const LONG_EVERY: u64 = 96;
 const LONG_LEN: usize = 1 << 20;
 
-const fn of(fate: Fate) -> End {
-    match fate {
-        Fate::NotSent => End::NotSent,
-        Fate::MaybeDelivered => End::Maybe,
-    }
-}
-
 /// Sends a stream and waits for the answer, or abandons it. Returns `None` if it failed before that.
-async fn stream(cluster: &Cluster, to: &NodeId, number: u64, len: u64, whole: bool) -> Option<End> {
+pub(super) async fn stream(
+    cluster: &Cluster,
+    to: &NodeId,
+    (number, len, whole): (u64, u64, bool),
+    timeout: Duration,
+) -> Option<End> {
     // One in four has its own connection.
     let opened = if number.is_multiple_of(4) {
-        cluster.open_bulk(to, LOAD, TIMEOUT).await
+        cluster.open_bulk(to, LOAD, timeout).await
     } else {
-        cluster.open_stream(to, LOAD, TIMEOUT).await
+        cluster.open_stream(to, LOAD, timeout).await
     };
     let mut stream = opened.ok()?;
     let mut bytes = number.to_le_bytes().to_vec();
