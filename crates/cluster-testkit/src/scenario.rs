@@ -63,9 +63,9 @@ pub struct Step {
 /// nodes agree at the end, and a process that was told to stop leaves nothing behind.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Expect {
-    /// No member is suspected or declared failed.
+    /// No member is suspected or declared failed, except a killed process where there are lifelines.
     pub calm: bool,
-    /// No member is declared failed.
+    /// No member is declared failed, with the same exception.
     pub no_failures: bool,
     /// The time within which all nodes learn of each crash.
     pub crash_known_within_ms: Option<u64>,

@@ -71,11 +71,17 @@ pub(crate) fn check_all(scenario: &Scenario, stage: &impl World, pause_budget: D
     for what in stage.damaged_files_lost() {
         findings.add(Finding::new("a damaged file is kept", what));
     }
+    // Lifelines report a process that was killed, however soon the next one starts.
+    let was_killed = |reported: &Reported| {
+        let (about, member) = subject(reported).zip(reported.kind.member())?;
+        story.process(&truth, about, member.claim.life, ms(reported)).filter(|p| !p.left && p.ran.to <= ms(reported))
+    };
+    let unexpected = || reports.iter().filter(|reported| !scenario.lifelines || was_killed(reported).is_none());
     if calm {
-        findings.never(&reports, "nobody is suspected", &["suspected", "failed"]);
+        findings.never(unexpected(), "nobody is suspected", &["suspected", "failed"]);
     }
     if no_failures {
-        findings.never(&reports, "nobody is declared failed", &["failed"]);
+        findings.never(unexpected(), "nobody is declared failed", &["failed"]);
     }
     if let Some(within) = crash_known_within_ms {
         findings.ends_are_known(&truth, &by_pair, within, "a crash is known to all", false);
@@ -125,8 +131,8 @@ impl Findings {
         }
     }
 
-    fn never(&mut self, reports: &[Reported], check: &'static str, events: &[&str]) {
-        for reported in reports.iter().filter(|r| events.contains(&r.kind.as_str())) {
+    fn never<'a>(&mut self, reports: impl Iterator<Item = &'a Reported>, check: &'static str, events: &[&str]) {
+        for reported in reports.filter(|r| events.contains(&r.kind.as_str())) {
             let what = format!("at {:?} node {}: {}", reported.at.since_origin(), reported.by, short(&reported.kind));
             self.add(place(Finding::new(check, what), reported));
         }

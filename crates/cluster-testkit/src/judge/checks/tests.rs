@@ -132,6 +132,17 @@ fn a_calm_that_is_broken_is_found() {
     assert_eq!(checks(&three().expecting(|e| e.calm = true), &told), ["nobody is suspected"]);
 }
 
+#[test]
+fn with_lifelines_only_a_process_that_was_killed_may_break_the_calm() {
+    let mut told = ScriptedWorld::three();
+    told.say(s(9), 1, EventKind::Suspected(member(2, State::Suspect, 1), Evidence::bare(Accusation::ProcessEnded)));
+    let is_broken = |lifelines, killed_at| {
+        let scenario = Scenario { lifelines, ..three() }.at(s(killed_at), Act::Crash(2));
+        checks(&scenario.expecting(|e| e.calm = true), &told).contains(&"nobody is suspected")
+    };
+    assert_eq!([is_broken(true, 9), is_broken(true, 10), is_broken(false, 9)], [false, true, true]);
+}
+
 /// A node that stands still counts less silence, which delays the verdict of the others by a limited time.
 #[test]
 fn a_death_may_be_known_a_little_later_where_a_voter_stands_still() {
