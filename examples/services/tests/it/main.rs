@@ -2,6 +2,7 @@
 
 mod calls;
 mod ends;
+mod many;
 mod processes;
 mod simulated;
 
