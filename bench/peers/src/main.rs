@@ -48,7 +48,7 @@ enum What {
     },
     /// Whole nodes: a request by name, membership under load, start and shutdown, agents at rest.
     Manager {
-        /// Only one part: request, grpc, services, tower, load, life or agents.
+        /// Only one part: request, grpc, services, tower, load, saturated, life or agents.
         part: Option<String>,
         /// The agent's binary, for the agents at rest.
         #[arg(long)]
@@ -62,6 +62,9 @@ enum What {
     /// Runs one process of that store.
     #[command(hide = true)]
     RaftNode(raft::node::Settings),
+    /// Runs the answering process of `manager saturated`.
+    #[command(hide = true)]
+    EchoNode { pki: std::path::PathBuf },
     /// Simulated networks: the same UDP pings in turmoil and in ours.
     Ping,
 }
@@ -75,6 +78,7 @@ fn main() {
         What::Manager { part, agent } => manager::compare(part.as_deref(), agent.as_deref()),
         What::Raft { part } => raft::compare(part.as_deref()),
         What::RaftNode(settings) => raft::node::run(settings),
+        What::EchoNode { pki } => manager::saturated::serve(&pki),
         What::Ping => ping::compare(),
     }
 }
