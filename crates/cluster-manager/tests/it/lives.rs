@@ -99,6 +99,14 @@ async fn handlers_get_the_time_of_a_shutdown_and_their_senders_the_outcome() {
     assert!(report.is_clean(), "{report}");
 }
 
+#[tokio::test]
+async fn a_first_message_goes_out_before_a_shutdown() {
+    let (a, b) = pair(&authority(), echo()).await;
+    let ticket = b.send(a.node(), Message::new(ECHO, "goodbye")).await.expect("queued");
+    b.shutdown(TIMEOUT).await;
+    assert_eq!(ticket.await, Outcome::Delivered { life: a.life() });
+}
+
 /// A runtime that is dropped is what `#[tokio::main]` leaves behind. The process would end right afterwards.
 #[test]
 fn a_node_has_left_when_its_runtime_has_ended() {

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
@@ -31,14 +32,19 @@ struct Turns {
     free: usize,
     weight_max: usize,
     total: usize,
+    /// Whether a request waits also while the link carries nothing.
+    is_strict: bool,
 }
 
 /// Enough to fill a path. With more, all requests would arrive at the end together, and no reply would be sent meanwhile.
-const OF_MEMBERS: Turns = Turns { free: 64 << 10, weight_max: 1 << 20, total: 16 << 20 };
+const OF_MEMBERS: Turns = Turns { free: 64 << 10, weight_max: 1 << 20, total: 16 << 20, is_strict: false };
 
 /// All streams of a client share the credit of one. Requests that wait for the server's memory must not use it up
 /// before those that have the memory are complete.
-const OF_CLIENTS: Turns = Turns { free: SHORT, weight_max: 512 << 10, total: 512 << 10 };
+const OF_CLIENTS: Turns = Turns { free: SHORT, weight_max: 512 << 10, total: 512 << 10, is_strict: true };
+
+/// A link that sends less in this time, or in four round trips, is not busy.
+const BUSY: (u64, Duration) = (16 << 10, Duration::from_millis(100));
 
 /// The streams of one link.
 #[derive(Debug)]
@@ -71,12 +77,6 @@ impl Credit {
             freed: Notify::new(),
             granted: AtomicUsize::new(STREAMS_AT_FIRST as usize),
         }
-    }
-
-    /// Waits for a request's turn to be sent; a short one needs none.
-    pub(crate) async fn turn(&self, len: usize) -> Option<SemaphorePermit<'_>> {
-        let weight = (len > self.turns.free).then(|| len.min(self.turns.weight_max))?;
-        self.unreceived.acquire_many(weight as u32).await.ok()
     }
 
     /// Waits until a request may open a stream.
@@ -132,6 +132,27 @@ impl Link {
         &self.0.credit
     }
 
+    /// Waits for a request's turn to be sent; a short one needs none.
+    pub(crate) async fn turn(&self, len: usize) -> Option<SemaphorePermit<'_>> {
+        let Credit { turns, unreceived, .. } = self.credit();
+        let weight = (len > turns.free).then(|| len.min(turns.weight_max))?;
+        let idle = async {
+            loop {
+                let before = self.bytes().0;
+                tokio::time::sleep(BUSY.1.max(4 * self.rtt())).await;
+                if self.bytes().0 - before < BUSY.0 {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            turn = unreceived.acquire_many(weight as u32) => turn.ok(),
+            // Those that have the turns wait for something else, such as being polled.
+            () = idle, if !turns.is_strict => None,
+        }
+    }
+
     /// Counts a stream of the peer.
     pub(crate) fn begin_serving(&self) -> Served {
         self.credit().served.fetch_add(1, Ordering::AcqRel);
@@ -152,7 +173,7 @@ impl Link {
     /// Raises the transport's limits, so that these streams of handlers leave the reserve untouched.
     pub(crate) fn grant(&self, streams: usize) {
         let credit = self.credit();
-        let in_use = streams + credit.served.load(Ordering::Acquire);
+        let in_use = streams + self.active_streams();
         if in_use < STREAMS_AT_FIRST as usize * 3 / 4 || self.class() == LinkClass::Control {
             return;
         }

@@ -68,7 +68,7 @@ async fn ask(link: &Link, request: &Request, deadline: Moment, len_max: usize) -
     };
     let (mut opened, mut waits_for) = (None, NO_TURN);
     let asked = async {
-        let mut turn = link.credit().turn(body.len() + request.headers.size()).await;
+        let mut turn = link.turn(body.len() + request.headers.size()).await;
         waits_for = NO_STREAM;
         let _place = link.credit().request_stream().await;
         let stream = opened.insert(link.open_bi().await.map_err(|e| unopened(link, &e))?);

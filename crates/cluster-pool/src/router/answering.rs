@@ -112,6 +112,7 @@ impl Router {
                 return add(&self.0.counters.cancelled);
             }
         };
+        drop(held);
         let pieces = match answer {
             Answer::Reply(reply) => match packing::pack(&reply, wanted, link.remote().unpacks) {
                 Some(packed) => wire::reply_in_pieces(wire::KIND_PACKED_REPLY, &packed),
@@ -125,7 +126,6 @@ impl Router {
         if !write_answer(&mut *stream.send, pieces, deadline).await {
             return;
         }
-        drop(held);
         // The stream counts as open until the requester has everything, and a link that is winding down waits for it.
         if is_long || link.is_winding_down() {
             // Returns at the latest when the link ends.

@@ -177,6 +177,17 @@ async fn a_handler_gets_long_replies_from_the_sender_of_its_request() {
     assert!(took < ms(1_000), "{took:?}");
 }
 
+/// As in the body of a loop over `buffered` requests.
+#[tokio::test(start_paused = true)]
+async fn requests_that_are_not_polled_hold_up_no_other() {
+    let pair = pair(path(1_000, ms(1), ms(5)));
+    let mut neglected =
+        futures_util::future::join_all((0..48).map(|_| pair.peer.request(ECHO, &BODY[..MIB - 100], LONG)));
+    tokio::time::timeout(ms(5), &mut neglected).await.unwrap_err();
+    let took = all_at_once(&pair.peer, 1, FETCH, 100_000).await;
+    assert!(took < ms(1_000), "{took:?}");
+}
+
 /// The callers give up while their requests wait for room: they must not keep their streams until they have it.
 #[tokio::test(start_paused = true)]
 async fn requests_that_were_given_up_hold_no_stream() {
