@@ -200,19 +200,20 @@ pub(crate) fn end_here(deadline: Option<Moment>) -> Option<Moment> {
 /// Adds the current trace to the headers, unless they name one already: from the entered span, or else from the request
 /// being handled. If the headers have no room for it, the trace ends here.
 pub(crate) fn trace_here(headers: &mut Headers) {
-    let here = spans::place().map(|place| place.to_string());
-    let mut trace = |of_handler: &Headers| {
-        let Some(parent) = here.as_deref().map(str::as_bytes).or_else(|| of_handler.get(TRACE[0])) else { return };
-        if headers.get(TRACE[0]).is_none()
-            && headers.append(TRACE[0], parent).is_ok()
-            && let Some(state) = of_handler.get(TRACE[1])
-        {
-            // The W3C recommendation allows `tracestate` to be dropped if there is no room for it.
-            let _ = headers.append(TRACE[1], state);
+    if headers.get(TRACE[0]).is_some() {
+        return;
+    }
+    let of_handler = |context: &Context| Some((context.trace()?, spans::trace_state(context.headers())));
+    let (parent, state) = match (spans::place(), CURRENT.try_with(of_handler).ok().flatten()) {
+        // OpenTelemetry drops a state that it cannot parse; other vendors may still want it.
+        (Some((span, own)), Some((request, state))) if own.is_empty() && span.trace_id == request.trace_id => {
+            (span, state)
         }
+        (Some(trace), _) | (None, Some(trace)) => trace,
+        (None, None) => return,
     };
-    if CURRENT.try_with(|context| trace(&context.0.headers)).is_err() {
-        // Outside a handler.
-        trace(&Headers::new());
+    if headers.append(TRACE[0], parent.to_string()).is_ok() && !state.is_empty() {
+        // The W3C recommendation allows `tracestate` to be dropped if there is no room for it.
+        let _ = headers.append(TRACE[1], state);
     }
 }

@@ -31,7 +31,6 @@ use dashmap::DashMap;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::Instrument;
 
 pub(crate) use answering::Answer;
 pub use builder::RouterBuilder;
@@ -282,11 +281,9 @@ impl Router {
         let span = context.trace().map_or_else(tracing::Span::none, |trace| {
             let (peer, channel) = (context.node(), context.channel());
             let trace_id = format_args!("{:032x}", trace.trace_id);
-            let span = tracing::info_span!("handle", %peer, %channel, %trace_id);
-            spans::follow(&span, &trace);
-            span
+            tracing::info_span!("handle", %peer, %channel, %trace_id)
         });
-        guarded::guarded(context.clone().run(handler).instrument(span), note_held).await
+        guarded::guarded(spans::follow(context.clone().run(handler), span, context.headers()), note_held).await
     }
 
     fn note_violation(&self, link: &Link, what: &dyn fmt::Display) {

@@ -1,42 +1,60 @@
 //! Connects `tracing` spans with the trace context of messages, if OpenTelemetry records both (feature
-//! `opentelemetry`). Without the feature this does nothing.
+//! `opentelemetry`). Without the feature, spans and trace contexts know nothing of each other.
 
-use tracing::Span;
+use std::future::Future;
 
-use crate::messaging::TraceParent;
+use tracing::{Instrument, Span};
 
-/// The trace context of the current span, for outgoing requests.
+use crate::messaging::{Headers, TRACE, TraceParent};
+
+/// The trace context of the current span and its `tracestate`, for outgoing requests.
 #[cfg(feature = "opentelemetry")]
-pub(crate) fn place() -> Option<TraceParent> {
+pub(crate) fn place() -> Option<(TraceParent, String)> {
     use opentelemetry::trace::TraceContextExt;
     use tracing_opentelemetry::OpenTelemetrySpanExt;
 
     let context = Span::current().context();
     let span = context.span();
     let place = span.span_context();
-    place.is_valid().then(|| TraceParent {
-        trace_id: u128::from_be_bytes(place.trace_id().to_bytes()),
-        parent_id: u64::from_be_bytes(place.span_id().to_bytes()),
-        flags: place.trace_flags().to_u8(),
+    place.is_valid().then(|| {
+        let parent = TraceParent {
+            trace_id: u128::from_be_bytes(place.trace_id().to_bytes()),
+            parent_id: u64::from_be_bytes(place.span_id().to_bytes()),
+            flags: place.trace_flags().to_u8(),
+        };
+        (parent, place.trace_state().header())
     })
 }
 
 #[cfg(not(feature = "opentelemetry"))]
-pub(crate) const fn place() -> Option<TraceParent> {
+pub(crate) const fn place() -> Option<(TraceParent, String)> {
     None
 }
 
-/// Adds a span to the trace of a received message, as a child of the span that sent it.
+/// Runs a handler in a span, as a child of the span that sent these headers.
 #[cfg(feature = "opentelemetry")]
-pub(crate) fn follow(span: &Span, sender: &TraceParent) {
-    use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState};
+pub(crate) fn follow<F: Future>(handler: F, span: Span, headers: &Headers) -> impl Future<Output = F::Output> {
+    use futures_util::future::Either;
+    use opentelemetry::trace::{FutureExt, SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId};
     use tracing_opentelemetry::OpenTelemetrySpanExt;
 
+    let Ok(Some(sender)) = headers.trace() else { return Either::Left(handler.instrument(span)) };
     let (trace, sent_by) = (TraceId::from(sender.trace_id), SpanId::from(sender.parent_id));
-    let place = SpanContext::new(trace, sent_by, TraceFlags::new(sender.flags), true, TraceState::NONE);
-    // Fails if OpenTelemetry does not record spans here, or not this one.
-    let _ = span.set_parent(opentelemetry::Context::new().with_remote_span_context(place));
+    let state = trace_state(headers).parse().unwrap_or_default();
+    let place = SpanContext::new(trace, sent_by, TraceFlags::new(sender.flags), true, state);
+    let remote = opentelemetry::Context::new().with_remote_span_context(place);
+    // A filter may hide the span from OpenTelemetry. The handler's own spans then find the sender's around them.
+    let _ = span.set_parent(remote.clone());
+    Either::Right(handler.instrument(span).with_context(remote))
 }
 
 #[cfg(not(feature = "opentelemetry"))]
-pub(crate) const fn follow(_span: &Span, _sender: &TraceParent) {}
+pub(crate) fn follow<F: Future>(handler: F, span: Span, _headers: &Headers) -> impl Future<Output = F::Output> {
+    handler.instrument(span)
+}
+
+/// All `tracestate` headers as one list.
+pub(crate) fn trace_state(headers: &Headers) -> String {
+    let states = headers.iter().filter(|(name, _)| *name == TRACE[1]);
+    states.filter_map(|(_, state)| std::str::from_utf8(state).ok()).collect::<Vec<_>>().join(",")
+}
