@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Which crates of the workspace each crate may use.
-const EDGES: [(&str, &[&str]); 18] = [
+const EDGES: [(&str, &[&str]); 19] = [
     ("cluster-sites", &[]),
     ("cluster-types", &[]),
     ("cluster-failure", &["cluster-types"]),
@@ -21,6 +21,7 @@ const EDGES: [(&str, &[&str]); 18] = [
     ("cluster-raft", &["cluster-manager"]),
     ("services", &["cluster-manager", "cluster-grpc"]),
     ("raft_kv", &["cluster-manager", "cluster-raft"]),
+    ("raft_rs", &["cluster-manager"]),
     ("systems", &["cluster-manager"]),
     ("traces", &["cluster-manager"]),
     ("guide", &[]),
