@@ -8,10 +8,11 @@ use crate::shell::output;
 use crate::{Outcome, ci, tests, tidy};
 
 /// Files that tests read from outside their package, and those packages.
-const READ_BY: [(&str, &[&str]); 5] = [
+const READ_BY: [(&str, &[&str]); 6] = [
     ("README.md", &["cluster-manager"]),
     ("compat/", &["cluster-agent", "cluster-manager", "guide", "raft_kv"]),
     ("docs/guide/", &["guide"]),
+    ("docs/guide/from-tonic.md", &["services"]),
     ("docs/operations.md", &["cluster-manager"]),
     ("fuzz/corpus/", &["cluster-gossip", "cluster-pool"]),
 ];

@@ -1,30 +1,23 @@
 //! The calling side: a channel for the clients that tonic generates.
 
 use std::fmt;
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use cluster_manager::pool::link::LinkStream;
-use cluster_manager::pool::transport::{CloseCode, SendHalf};
 use cluster_manager::{Cluster, Headers, MemberInfo, NodeId};
-use futures_util::future::{AbortHandle, Abortable};
-use http_body::Frame;
-use tokio::time::{Instant, Sleep};
+use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tower_service::Service;
 
-use crate::receiving::{Received, Receiving};
-use crate::sending::{self, Unsent};
-use crate::{CHANNEL, metadata, status};
-
-/// How long a call without a deadline waits for a link.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::call::{Unanswered, call};
+use crate::metadata;
+use crate::opening::open;
+use crate::replay::Replay;
 
 /// Selects the members that may be called.
 type Filter = Arc<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
@@ -51,7 +44,7 @@ pub fn channel(cluster: &Cluster, node: &NodeId) -> MemberChannel {
 }
 
 /// A channel to any other live member that `filter` accepts. Each call goes to the next of these members, or to another
-/// one if no link to it can be opened.
+/// one if that member cannot be reached, does not serve gRPC yet, or is shutting down. No call is handled twice.
 #[must_use]
 pub fn channel_to_any(
     cluster: &Cluster,
@@ -87,78 +80,31 @@ impl MemberChannel {
         Ok(chosen)
     }
 
-    /// Opens a stream for a call. A member that cannot be reached has not seen the call, so the next one is tried.
-    async fn open(&self, headers: &Headers, ends: Option<Instant>) -> Result<LinkStream, Status> {
-        let mut last = Status::unavailable("no member was tried");
-        let members = self.members()?;
-        for (tried, node) in members.iter().enumerate() {
-            // Divide the remaining time equally between the remaining members, so that an unreachable one does not use
-            // up the time of the next.
-            let left = u32::try_from(members.len() - tried).unwrap_or(u32::MAX);
-            let share = |ends: Instant| ends.saturating_duration_since(Instant::now()) / left;
-            let timeout = ends.map_or(CONNECT_TIMEOUT, share);
-            match self.cluster.open_stream_with(node, CHANNEL, headers.clone(), ends, timeout).await {
-                Ok(stream) => return Ok(stream),
-                Err(error) => last = status::unopened(&error),
-            }
-        }
-        if ends.is_some_and(|ends| ends <= Instant::now()) {
-            return Err(Status::deadline_exceeded(last.message()));
-        }
-        Err(last)
-    }
-
     async fn call(self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
         let (parts, body) = request.into_parts();
         let ends = timeout(&parts.headers)?.map(|span| Instant::now() + span);
         let mut headers = Headers::new();
         let path = headers.append(metadata::PATH, parts.uri.path());
-        path.map_err(|e| Status::invalid_argument(e.to_string()))?;
+        path.map_err(|e| Status::resource_exhausted(format!("the name of the method cannot be sent: {e}")))?;
         metadata::write(&mut headers, &parts.headers)?;
-        let LinkStream { send, recv } = self.open(&headers, ends).await?;
-
-        let fault = Arc::new(OnceLock::new());
-        let mut sending: Sending = Box::pin(send_body(send, body, Arc::clone(&fault)));
-        // Most requests have been sent completely by now. The rest of a longer one is sent while the response arrives,
-        // whether or not it is being read, and stops with it.
-        let (rest, registration) = AbortHandle::new_pair();
-        if poll_fn(|cx| Poll::Ready(sending.as_mut().poll(cx))).await.is_pending() {
-            let sending = Abortable::new(sending, registration);
-            self.cluster.spawner().spawn(Box::pin(async move { _ = sending.await }));
-        }
-        let sleep = ends.map(|ends| Box::pin(tokio::time::sleep_until(ends)));
-        let mut answer = Answer { receiving: Receiving::new(recv), ends: sleep, fault, sending: rest, over: false };
-        match poll_fn(|cx| answer.poll_received(cx)).await? {
-            Received::Metadata(metadata::HEADERS, headers) => {
-                let mut response = http::Response::new(Body::new(answer));
-                *response.headers_mut() = headers;
-                Ok(response)
+        let mut members = self.members()?;
+        let (mut body, replay) = match members.len() {
+            1 => (Some(body), None),
+            _ => {
+                let replay = Replay::new(body);
+                (replay.again(), Some(replay))
             }
-            other => Err(Status::internal(format!("a response begins with {other:?}"))),
+        };
+        let mut last = Status::unavailable("no member was tried");
+        while let Some(request) = body.filter(|_| !members.is_empty()) {
+            let stream = open(&self.cluster, &mut members, &headers, ends).await?;
+            match call(&*self.cluster.spawner(), stream, request, ends).await {
+                Err(Unanswered { status, refused: true }) => last = status,
+                answered => return answered.map_err(|unanswered| unanswered.status),
+            }
+            body = replay.as_ref().and_then(Replay::again);
         }
-    }
-}
-
-/// A request that is being sent.
-type Sending = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-async fn send_body(mut send: Box<dyn SendHalf>, body: Body, fault: Arc<OnceLock<Status>>) {
-    let mut out = BytesMut::new();
-    let sent = sending::send(&mut *send, &mut out, body).await;
-    let flushed = match sent {
-        // A request has no trailers.
-        Ok(_) => sending::flush(&mut *send, &mut out).await.map_err(Unsent::from),
-        Err(unsent) => Err(unsent),
-    };
-    match flushed {
-        Ok(()) => send.finish(),
-        Err(Unsent::Failed(status)) => {
-            // Only the first error is kept.
-            let _ = fault.set(status);
-            send.reset(CloseCode::CANCELLED);
-        }
-        // The response says why, or it arrived before the whole request was read.
-        Err(Unsent::Unread(_)) => {}
+        Err(last)
     }
 }
 
@@ -173,62 +119,6 @@ impl Service<http::Request<Body>> for MemberChannel {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         Box::pin(self.clone().call(request))
-    }
-}
-
-/// The response to a call. Dropping it before its end cancels the call on the server.
-struct Answer {
-    receiving: Receiving,
-    ends: Option<Pin<Box<Sleep>>>,
-    /// Why the request could not be sent completely.
-    fault: Arc<OnceLock<Status>>,
-    /// Stops sending the rest of the request when the response is dropped.
-    sending: AbortHandle,
-    /// The trailers have arrived, or the call has failed.
-    over: bool,
-}
-
-impl Drop for Answer {
-    fn drop(&mut self) {
-        self.sending.abort();
-    }
-}
-
-impl Answer {
-    fn poll_received(&mut self, cx: &mut Context<'_>) -> Poll<Result<Received, Status>> {
-        if let Poll::Ready(received) = self.receiving.poll_next(cx) {
-            return Poll::Ready(received.map_err(|status| self.fault.get().cloned().unwrap_or(status)));
-        }
-        match &mut self.ends {
-            Some(ends) => {
-                ready!(ends.as_mut().poll(cx));
-                Poll::Ready(Err(Status::deadline_exceeded("there was no answer by the deadline of the call")))
-            }
-            None => Poll::Pending,
-        }
-    }
-}
-
-impl http_body::Body for Answer {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if self.over {
-            return Poll::Ready(None);
-        }
-        let received = ready!(self.poll_received(cx));
-        self.over = !matches!(received, Ok(Received::Messages(_)));
-        Poll::Ready(Some(match received {
-            Ok(Received::Messages(bytes)) => Ok(Frame::data(bytes)),
-            Ok(Received::Metadata(metadata::TRAILERS, trailers)) => Ok(Frame::trailers(trailers)),
-            Ok(other) => Err(Status::internal(format!("a response continues with {other:?}"))),
-            Err(status) => Err(status),
-        }))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.over
     }
 }
 
@@ -248,7 +138,7 @@ fn timeout(headers: &http::HeaderMap) -> Result<Option<Duration>, Status> {
             _ => return None,
         })
     });
-    span.map(Some).ok_or_else(|| Status::invalid_argument(format!("{value:?} is not a valid grpc-timeout")))
+    span.map(Some).ok_or_else(|| Status::internal(format!("{value:?} is not a valid grpc-timeout")))
 }
 
 #[cfg(test)]
@@ -266,7 +156,7 @@ mod tests {
             assert_eq!(read(text).unwrap(), Some(Duration::from_nanos(nanos)), "{text}");
         }
         for wrong in ["", "5", "m", "5x", "-5m", "999999999n", "5ü"] {
-            assert_eq!(read(wrong).unwrap_err().code(), tonic::Code::InvalidArgument, "{wrong}");
+            assert_eq!(read(wrong).unwrap_err().code(), tonic::Code::Internal, "{wrong}");
         }
         assert_eq!(timeout(&http::HeaderMap::new()).unwrap(), None);
     }

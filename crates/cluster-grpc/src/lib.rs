@@ -1,9 +1,12 @@
 //! gRPC between the members of a cluster.
 #![doc = include_str!("../README.md")]
 
+mod call;
 mod client;
 mod metadata;
+mod opening;
 mod receiving;
+mod replay;
 mod sending;
 mod server;
 mod status;

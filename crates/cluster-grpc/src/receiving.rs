@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
-use cluster_manager::pool::transport::RecvHalf;
+use cluster_manager::pool::transport::{CloseCode, RecvHalf, stream_code};
 use http::HeaderMap;
 use tokio_util::io::poll_read_buf;
 use tonic::Status;
@@ -36,11 +36,17 @@ pub(crate) struct Receiving {
     left: usize,
     /// Buffer space to reserve for the next read. Small at first, as most calls are short; it grows for longer ones.
     chunk: usize,
+    refused: bool,
 }
 
 impl Receiving {
     pub(crate) fn new(recv: Box<dyn RecvHalf>) -> Self {
-        Self { recv, read: BytesMut::new(), left: 0, chunk: 1_024 }
+        Self { recv, read: BytesMut::new(), left: 0, chunk: 1_024, refused: false }
+    }
+
+    /// Whether the stream has ended because the peer did not pass it to a service.
+    pub(crate) const fn was_refused(&self) -> bool {
+        self.refused
     }
 
     /// The next bytes, whatever they are; `None` at the end of the stream.
@@ -83,7 +89,10 @@ impl Receiving {
                     let words = "the stream of the call ended before its status came";
                     return Poll::Ready(Err(Status::internal(words)));
                 }
-                Err(error) => return Poll::Ready(Err(status::cut_short(&error))),
+                Err(error) => {
+                    self.refused = matches!(stream_code(&error), Some(CloseCode::UNSUPPORTED | CloseCode::DRAINING));
+                    return Poll::Ready(Err(status::cut_short(&error)));
+                }
             }
         }
     }

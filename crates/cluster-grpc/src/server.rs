@@ -74,7 +74,7 @@ impl Services {
 
     /// As [`with`](Self::with), inside a tower layer, or several in a `ServiceBuilder`. An error of a layer becomes the
     /// status of the call: `DEADLINE_EXCEEDED` for tower's `timeout`, `RESOURCE_EXHAUSTED` for `load_shed`, a [`Status`]
-    /// as it is, and `UNKNOWN` for anything else.
+    /// as it is, and `UNKNOWN` for anything else. An HTTP status such as 401 or 503 becomes the code that tonic makes of it.
     #[must_use]
     pub fn with_layer<S, T, B>(mut self, layer: impl Layer<S, Service = T>, service: S) -> Self
     where
@@ -121,7 +121,7 @@ fn request(context: &Context, path: &str, receiving: Receiving) -> Result<http::
     let mut request = http::Request::new(Body::new(Asked(receiving)));
     *request.method_mut() = http::Method::POST;
     *request.uri_mut() =
-        path.parse().map_err(|e| Status::invalid_argument(format!("{path:?} is not a valid method path: {e}")))?;
+        path.parse().map_err(|e| Status::unimplemented(format!("{path:?} is not a valid method path: {e}")))?;
     *request.headers_mut() = metadata::read(context.headers())?;
     request.extensions_mut().insert(context.clone());
     Ok(request)
@@ -179,27 +179,39 @@ impl Services {
         };
         let (response, panic) = match response {
             Ok(response) => (response, None),
-            Err(panic) => (Status::internal("the service panicked").into_http(), Some(panic)),
+            Err(panic) => (panicked().into_http(), Some(panic)),
         };
-        say(send, response).await.map(|()| panic)
+        Ok(say(send, response).await?.or(panic))
     }
 }
 
-async fn say(send: &mut dyn SendHalf, response: http::Response<Body>) -> Result<(), Unsent> {
+fn panicked() -> Status {
+    Status::internal("the service panicked")
+}
+
+/// Sends a response. If its stream panics, the caller gets an error status, and the panic is returned.
+async fn say(send: &mut dyn SendHalf, response: http::Response<Body>) -> Result<Option<Panic>, Unsent> {
     let (parts, body) = response.into_parts();
     let mut out = BytesMut::new();
     if let Err(status) = metadata::framed(&mut out, metadata::HEADERS, &parts.headers) {
-        return send_status(send, status).await;
+        return send_status(send, status).await.map(|()| None);
     }
-    let trailers = match sending::send(send, &mut out, body).await {
-        Ok(trailers) => trailers,
-        Err(Unsent::Failed(status)) => trailers_of(&status),
-        Err(unread) => return Err(unread),
+    let sent = match parts.status {
+        http::StatusCode::OK => AssertUnwindSafe(sending::send(send, &mut out, body)).catch_unwind().await,
+        // The body is a page for people. A `grpc-status` among the headers comes first for the caller.
+        other => Ok(Err(Unsent::Failed(status::of_http(other)))),
+    };
+    let (trailers, panic) = match sent {
+        Ok(Ok(trailers)) => (trailers, None),
+        Ok(Err(Unsent::Failed(status))) => (trailers_of(&status), None),
+        Ok(Err(unread)) => return Err(unread),
+        Err(panic) => (trailers_of(&panicked()), Some(panic)),
     };
     if let Err(status) = metadata::framed(&mut out, metadata::TRAILERS, &trailers) {
         metadata::framed(&mut out, metadata::TRAILERS, &trailers_of(&status)).map_err(Unsent::Failed)?;
     }
-    Ok(sending::flush(send, &mut out).await?)
+    sending::flush(send, &mut out).await?;
+    Ok(panic)
 }
 
 /// Sends only a status, in place of a response that cannot be sent.
@@ -229,7 +241,7 @@ impl http_body::Body for Asked {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         Poll::Ready(match ready!(self.0.poll_any(cx)) {
             Ok(bytes) => bytes.map(|bytes| Ok(Frame::data(bytes))),
-            Err(error) => Some(Err(status::cut_short(&error))),
+            Err(error) => Some(Err(status::of_request(&error))),
         })
     }
 }

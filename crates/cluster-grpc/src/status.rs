@@ -18,12 +18,35 @@ pub(crate) fn of_layer(error: impl Into<BoxError>) -> Status {
     }
 }
 
+/// The status of a response that a layer has made with only an HTTP status, by gRPC's table:
+/// <https://github.com/grpc/grpc/blob/master/doc/http-grpc-status-mapping.md>.
+pub(crate) fn of_http(status: http::StatusCode) -> Status {
+    let code = match status.as_u16() {
+        400 => Code::Internal,
+        401 => Code::Unauthenticated,
+        403 => Code::PermissionDenied,
+        404 => Code::Unimplemented,
+        429 | 502..=504 => Code::Unavailable,
+        _ => Code::Unknown,
+    };
+    Status::new(code, format!("the server answered with the HTTP status {status}"))
+}
+
+/// What a service reads from a request that ended before it was complete. It is never `CANCELLED`: tonic would turn
+/// that into the regular end of the stream, and the service would take half an upload for a whole one.
+pub(crate) fn of_request(error: &io::Error) -> Status {
+    match transport::stream_code(error) {
+        Some(CloseCode::CANCELLED) => Status::unavailable("the caller has given up the call"),
+        _ => cut_short(error),
+    }
+}
+
 /// The status of a call for which no stream could be opened. Unless it is `Unknown`, nothing was handled, and another
 /// member may be tried.
 pub(crate) fn unopened(error: &MessageError) -> Status {
     let code = match error {
-        MessageError::Peer(PeerError::Busy { .. }) => Code::ResourceExhausted,
-        MessageError::Peer(PeerError::TooLong { .. } | PeerError::Config(_)) => Code::InvalidArgument,
+        MessageError::Peer(PeerError::Busy { .. } | PeerError::TooLong { .. }) => Code::ResourceExhausted,
+        MessageError::Peer(PeerError::Config(_)) => Code::Internal,
         other if other.fate() == Fate::MaybeDelivered => Code::Unknown,
         _ => Code::Unavailable,
     };
@@ -36,7 +59,8 @@ pub(crate) fn cut_short(error: &io::Error) -> Status {
         return Status::unavailable(format!("the link ended before the call did: {error}"));
     };
     let (status, words) = match code {
-        CloseCode::UNSUPPORTED => (Code::Unimplemented, "the peer does not serve gRPC"),
+        // Like a port on which nothing listens yet.
+        CloseCode::UNSUPPORTED => (Code::Unavailable, "the peer does not serve gRPC"),
         // A caller that cancels does not wait for a status: here the member has given the call up, to stop.
         CloseCode::DRAINING | CloseCode::SHUTDOWN | CloseCode::CANCELLED => {
             (Code::Unavailable, "the peer is shutting down")

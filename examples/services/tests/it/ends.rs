@@ -222,7 +222,7 @@ async fn a_call_that_no_node_serves_gets_a_status_that_says_why() {
     assert_eq!(call(&a, "a").await.code(), Code::Unimplemented, "itself it asks as it does others");
     b.router().remove(cluster_grpc::CHANNEL);
     let status = call(&a, "b").await;
-    assert_eq!((status.code(), status.message()), (Code::Unimplemented, "the peer does not serve gRPC"));
+    assert_eq!((status.code(), status.message()), (Code::Unavailable, "the peer does not serve gRPC"));
     // A node that knows no other members.
     let alone = node(&authority, "alone", Services::new()).await;
     let status = EchoClient::new(channel_to_any(&alone, |_| true)).unary_echo(said("x")).await.unwrap_err();
@@ -254,6 +254,27 @@ async fn any_of_several_members_answers() {
     };
     tokio::join!(leaving, calling);
     assert_eq!([who().await, who().await], ["c", "c"]);
+}
+
+/// As in a rolling restart: "b" has joined, but has not called `serve` yet. The next member gets the whole request.
+#[tokio::test]
+async fn a_member_that_does_not_serve_yet_is_passed_over() {
+    let authority = Cluster::local_authority("test").unwrap();
+    let a = node(&authority, "a", Services::new()).await;
+    let (b, c) = (Cluster::local("b", &authority).start().await.unwrap(), node(&authority, "c", services()).await);
+    for other in [&b, &c] {
+        other.join([a.local_addr()]).await.unwrap();
+        meet(&a, other.node().as_str()).await;
+    }
+    let mut client = EchoClient::new(channel_to_any(&a, |_| true));
+    // Each twice, so that one call begins with "b".
+    for (messages, len) in [(1, 1), (1, 1), (1, 2_000_000), (1, 2_000_000), (2_000, 1_000), (2_000, 1_000)] {
+        let words: Vec<String> = (0..messages).map(|number| format!("{number}{}", "x".repeat(len))).collect();
+        let heard = in_time("an answer", client.client_streaming_echo(stream::iter(words.clone()).map(said))).await;
+        assert!(heard.unwrap().into_inner().message == words.join(" "), "{messages} of {len} bytes");
+    }
+    c.router().remove(cluster_grpc::CHANNEL);
+    assert_eq!(client.unary_echo(said("x")).await.unwrap_err().code(), Code::Unavailable);
 }
 
 #[tokio::test]

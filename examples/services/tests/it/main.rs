@@ -1,6 +1,8 @@
 //! The three services between members: every kind of call, every way to end, and a server that is killed and restarted.
 
+mod balance;
 mod calls;
+mod conformance;
 mod ends;
 mod many;
 mod processes;

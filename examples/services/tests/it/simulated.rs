@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use cluster_grpc::{channel, channel_to_any};
 use cluster_manager::NodeId;
-use cluster_testkit::{SimNode, Simulation};
+use cluster_testkit::net::Latency;
+use cluster_testkit::{LinkModel, SimNode, Simulation};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use services::proto::echo::EchoRequest;
 use services::proto::echo::echo_client::EchoClient;
@@ -51,10 +52,8 @@ async fn talk(node: SimNode) -> Result<(), Box<dyn std::error::Error + Send + Sy
                 }
                 node.shared::<Whole>().0.fetch_add(1, Ordering::Relaxed);
             }
-            // The expected status if the other node is unreachable, stops, or takes too long.
+            // The expected status if the other node is unreachable, does not serve yet, stops, or takes too long.
             Err(status) if [Code::Unavailable, Code::DeadlineExceeded].contains(&status.code()) => {}
-            // The other node has started, but does not serve yet.
-            Err(status) if status.code() == Code::Unimplemented => {}
             Err(status) => return Err(format!("{with} says {status}").into()),
         }
     }
@@ -107,5 +106,33 @@ fn one_that_cannot_be_dialled_leaves_time_for_the_next() {
             answers => Err(format!("{answers} answers")),
         })
         .seeds(0..4)
+        .run();
+}
+
+/// A dial takes longer than an equal share of the deadline, but much less than all of it.
+#[test]
+fn a_short_deadline_is_not_used_up_by_many_members() {
+    const NODES: usize = 10;
+    async fn call(node: SimNode) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        let cluster = node.start(node.builder()).await?;
+        cluster_grpc::serve(&cluster, services())?;
+        if node.index() == 0 && cluster.wait_for(NODES).await {
+            let mut request = Request::new(EchoRequest::default());
+            request.set_timeout(S / 10);
+            EchoClient::new(channel_to_any(&cluster, |_| true)).unary_echo(request).await?;
+            node.shared::<Whole>().0.store(cluster.peers().len() as u64, Ordering::Relaxed);
+        }
+        std::future::pending().await
+    }
+    Simulation::new(NODES)
+        .over(LinkModel::lan().with_latency(Latency::Constant(S / 200)))
+        .sharing(Whole::default)
+        .system(call)
+        .then_quiet(5 * S)
+        .at_the_end("a few were dialled", |end| match end.shared::<Whole>().0.load(Ordering::Relaxed) {
+            1..=4 => Ok(()),
+            dialled => Err(format!("{dialled} were")),
+        })
+        .seeds(0..2)
         .run();
 }
