@@ -93,11 +93,26 @@ impl Serialize for RaftId {
 
 impl<'de> Deserialize<'de> for RaftId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match <&str>::deserialize(deserializer) {
-            Ok("") => Ok(Self::default()),
-            Ok(name) => name.parse().map_err(de::Error::custom),
-            Err(error) => Err(error),
-        }
+        deserializer.deserialize_str(Name)
+    }
+}
+
+/// Takes a string whether or not the format can lend it.
+struct Name;
+
+impl de::Visitor<'_> for Name {
+    type Value = RaftId;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the name of a member")
+    }
+
+    fn visit_str<E: de::Error>(self, name: &str) -> Result<RaftId, E> {
+        if name.is_empty() { Ok(RaftId::default()) } else { name.parse().map_err(E::custom) }
+    }
+
+    fn visit_bytes<E: de::Error>(self, name: &[u8]) -> Result<RaftId, E> {
+        self.visit_str(std::str::from_utf8(name).map_err(E::custom)?)
     }
 }
 

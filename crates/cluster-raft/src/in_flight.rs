@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::failed::Failed;
 
-/// How long a heartbeat may take, unless the link ends first.
+/// How long a heartbeat may take, unless the link ends first or openraft waits longer.
 pub(crate) const BEAT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Starts a request that continues even if the returned future is dropped.

@@ -1,6 +1,7 @@
 //! Consensus between the members of a cluster.
 #![doc = include_str!("../README.md")]
 
+mod encoding;
 mod failed;
 mod group;
 mod hearing;
@@ -15,6 +16,7 @@ mod traffic;
 mod transfer;
 mod wire;
 
+pub use encoding::Encoding;
 pub use id::RaftId;
 pub use network::{Network, Target};
 pub use node::{RaftBuilder, RaftNode, StartError, config};

@@ -16,13 +16,16 @@ use openraft::network::{Backoff, RPCOption, RPCTypes};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{LogId, OptionalSend, RaftLogId, RaftNetwork, RaftNetworkFactory, RaftTypeConfig, Snapshot, Vote};
 
+use crate::encoding::{Choice, Format};
 use crate::failed::Failed;
 use crate::group::Group;
 use crate::wire::{self, Appended, Voted};
 use crate::{RaftId, SnapshotData, in_flight, transfer};
 
-/// Delay before an unreachable member is tried again. An attempt costs nothing while the membership considers it gone.
+/// Delay before an unreachable member is tried again. It doubles, because openraft logs several lines for each attempt:
+/// up to openraft's own default, or less if a member that is back would stand for election by then.
 const AGAIN: Duration = Duration::from_millis(100);
+const AGAIN_MAX: Duration = Duration::from_millis(500);
 
 /// How long an append may continue while openraft keeps asking for it, unless the link ends first.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,7 +43,8 @@ where
     type Network = Target;
 
     async fn new_client(&mut self, target: RaftId, _node: &C::Node) -> Target {
-        Target { group: Arc::clone(&self.0), id: target, node: target.node(), append: Mutex::default() }
+        let (group, choice, pause) = (Arc::clone(&self.0), Choice::new(self.0.encoding), transfer::Pause::default());
+        Target { group, id: target, node: target.node(), append: Mutex::default(), choice, pause }
     }
 }
 
@@ -83,6 +87,8 @@ pub struct Target {
     /// An append that takes longer than openraft waits: see [`Append`]. Locked only briefly; the mutex makes this type
     /// `Sync`.
     append: Mutex<Option<Append>>,
+    choice: Choice,
+    pause: transfer::Pause,
 }
 
 impl fmt::Debug for Target {
@@ -134,7 +140,7 @@ impl Target {
 
     /// Starts an append with as many entries as fit, but at least one.
     fn begin<C: RaftTypeConfig<NodeId = RaftId>>(&self, request: &AppendEntriesRequest<C>) -> Result<Append, Failed> {
-        let (body, entries) = wire::append(request)?;
+        let (body, entries) = wire::append(request, self.choice.format())?;
         let last = request.entries.get(entries.saturating_sub(1)).map(|entry| *entry.get_log_id()).unwrap_or_default();
         self.group.traffic.note_append(entries, body.len());
         let asked = Self::ask(Arc::clone(&self.group), self.node()?, body, APPEND_TIMEOUT);
@@ -142,17 +148,43 @@ impl Target {
         Ok(Append { vote: request.vote, previous: request.prev_log_id, last, entries, reply })
     }
 
+    /// Sends the entries, or goes on waiting for the append that has the first of them.
+    async fn append<C: RaftTypeConfig<NodeId = RaftId>>(
+        &self,
+        request: &AppendEntriesRequest<C>,
+        timeout: Duration,
+    ) -> Result<Appended, Failed> {
+        let in_flight = self.append.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let in_flight = in_flight.filter(|append| append.is_part_of(request));
+        let goes_on = in_flight.is_some();
+        let append = in_flight.map_or_else(|| self.begin(request), Ok)?;
+        let part = (append.entries < request.entries.len()).then_some(append.last);
+        // If openraft drops this future, the append is kept for the next call.
+        let mut append = Kept { slot: &self.append, append: Some(append) };
+        let reply = tokio::select! {
+            biased;
+            reply = append.reply() => reply,
+            higher = self.beat(request, timeout), if goes_on => return Ok(Ok(higher)),
+        };
+        append.append = None;
+        Ok(match wire::read(&reply?)? {
+            Ok(AppendEntriesResponse::Success) if part.is_some() => Ok(AppendEntriesResponse::PartialSuccess(part)),
+            reply => reply,
+        })
+    }
+
     /// Sends an append without its entries, to show that the leader is alive.
     async fn heartbeat<C: RaftTypeConfig<NodeId = RaftId>>(
         &self,
         request: &AppendEntriesRequest<C>,
+        timeout: Duration,
     ) -> Result<Appended, Failed> {
         let AppendEntriesRequest { vote, prev_log_id, leader_commit, .. } = request;
         let (vote, prev_log_id, leader_commit) = (*vote, *prev_log_id, *leader_commit);
         let empty = AppendEntriesRequest::<C> { vote, prev_log_id, leader_commit, entries: Vec::new() };
-        let (body, entries) = wire::append(&empty)?;
+        let (body, entries) = wire::append(&empty, Format::Postcard)?;
         self.group.traffic.note_append(entries, body.len());
-        let asked = Self::ask(Arc::clone(&self.group), self.node()?, body, in_flight::BEAT_TIMEOUT);
+        let asked = Self::ask(Arc::clone(&self.group), self.node()?, body, timeout.max(in_flight::BEAT_TIMEOUT));
         let spawner = self.group.cluster()?.spawner();
         in_flight::begin(&*spawner, async move { Ok(wire::read(&asked.await?)?) }).await
     }
@@ -162,8 +194,9 @@ impl Target {
     async fn beat<C: RaftTypeConfig<NodeId = RaftId>>(
         &self,
         request: &AppendEntriesRequest<C>,
+        timeout: Duration,
     ) -> AppendEntriesResponse<RaftId> {
-        match self.heartbeat(request).await {
+        match self.heartbeat(request, timeout).await {
             Ok(Ok(higher @ AppendEntriesResponse::HigherVote(_))) => higher,
             _ => std::future::pending().await,
         }
@@ -219,31 +252,17 @@ where
         let failed = |failed| self.failed::<C, _>(&failed, RPCTypes::AppendEntries, timeout);
         self.group.hearing.may_lead(self.group.id).map_err(|unheard| failed(unheard.into()))?;
         if request.entries.is_empty() {
-            let reply = self.heartbeat(&request).await.map_err(failed)?;
+            let reply = self.heartbeat(&request, timeout).await.map_err(failed)?;
             return self.remote::<C, _, _>(reply);
         }
-        let in_flight = self.append.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let in_flight = in_flight.filter(|append| append.is_part_of(&request));
-        let goes_on = in_flight.is_some();
-        let append = match in_flight {
-            Some(append) => append,
-            None => self.begin(&request).map_err(failed)?,
-        };
-        // If openraft drops this future, the append is kept for the next call.
-        let mut append = Kept { slot: &self.append, append: Some(append) };
-        let reply = tokio::select! {
-            biased;
-            reply = append.reply() => reply,
-            higher = self.beat(&request), if goes_on => return Ok(higher),
-        };
-        let Some(append) = append.append.take() else { return Err(failed(Failed::NoName(self.id))) };
-        let reply: Appended = reply.and_then(|bytes| Ok(wire::read(&bytes)?)).map_err(failed)?;
-        Ok(match self.remote::<C, _, _>(reply)? {
-            AppendEntriesResponse::Success if append.entries < request.entries.len() => {
-                AppendEntriesResponse::PartialSuccess(Some(append.last))
+        loop {
+            match self.append(&request, timeout).await {
+                Ok(reply) => return self.remote::<C, _, _>(reply),
+                Err(error) if !error.is_of_the_format() => return Err(failed(error)),
+                Err(_) if self.choice.fall_back() => {}
+                Err(error) => return Err(failed(Failed::Types(error.into()))),
             }
-            response => response,
-        })
+        }
     }
 
     async fn vote(&mut self, request: VoteRequest<RaftId>, option: RPCOption) -> Rpc<VoteResponse<RaftId>, C> {
@@ -265,15 +284,22 @@ where
         _option: RPCOption,
     ) -> Result<SnapshotResponse<RaftId>, StreamingError<C, Fatal<RaftId>>> {
         let node = self.node().map_err(|failed| Unreachable::new(&failed))?;
-        tokio::select! {
+        let send = async {
+            self.pause.over().await;
+            transfer::send(&self.group, (self.id, &node, &self.choice), vote, snapshot).await
+        };
+        let sent = tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
-            sent = transfer::send(&self.group, (self.id, &node), vote, snapshot) => sent,
-        }
+            sent = send => sent,
+        };
+        self.pause.note(matches!(sent, Err(StreamingError::RemoteError(_))));
+        sent
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(AGAIN))
+        let longest = self.group.election_timeout_min.clamp(AGAIN, AGAIN_MAX);
+        Backoff::new(std::iter::successors(Some(AGAIN), move |delay| Some(longest.min(*delay * 2))))
     }
 }
 

@@ -3,13 +3,14 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster_manager::pool::router::ChannelTaken;
 use cluster_manager::{Channel, Cluster, Events};
-use openraft::error::Fatal;
+use openraft::error::{CheckIsLeaderError, Fatal, RaftError};
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
-use openraft::{Config, Raft, RaftTypeConfig};
+use openraft::{Config, LogId, Raft, RaftTypeConfig};
 
 use crate::group::Group;
 use crate::hearing::Hearing;
@@ -17,7 +18,7 @@ use crate::network::Network;
 use crate::runtime::{Place, Runtime};
 use crate::serving::Serving;
 use crate::traffic::{Traffic, TrafficReport};
-use crate::{RaftId, SnapshotData, succession};
+use crate::{Encoding, RaftId, SnapshotData, succession};
 
 /// Starts this node's part in a Raft group. If a cluster has several groups, each one needs its own channel.
 #[derive(Debug, Clone)]
@@ -27,6 +28,8 @@ pub struct RaftBuilder {
     channel: Channel,
     config: Config,
     snapshot_rate: Option<u64>,
+    encoding: Encoding,
+    early_elections: bool,
 }
 
 /// Why a node could not take part in a group.
@@ -77,7 +80,8 @@ impl From<Fatal<RaftId>> for StartError {
 impl RaftBuilder {
     /// For the group whose members use this channel.
     pub fn new(cluster: &Cluster, channel: Channel) -> Self {
-        Self { cluster: cluster.clone(), channel, config: config(), snapshot_rate: None }
+        let (cluster, encoding) = (cluster.clone(), Encoding::default());
+        Self { cluster, channel, config: config(), snapshot_rate: None, encoding, early_elections: true }
     }
 
     /// Uses these settings instead of [`config`].
@@ -90,6 +94,17 @@ impl RaftBuilder {
         Self { snapshot_rate: Some(bytes_per_second.max(1)), ..self }
     }
 
+    /// How this node encodes the entries that it sends, and the data about members in a snapshot's description.
+    pub fn encoding(self, encoding: Encoding) -> Self {
+        Self { encoding, ..self }
+    }
+
+    /// Whether this node stands for election as soon as the cluster reports that the leader has ended or left, which is
+    /// the default. Turn it off on all nodes if you read under a lease: such a report can be wrong.
+    pub fn early_elections(self, enabled: bool) -> Self {
+        Self { early_elections: enabled, ..self }
+    }
+
     /// Starts Raft with this storage. Requests from other members that arrive earlier are refused, and those members
     /// retry.
     ///
@@ -98,14 +113,14 @@ impl RaftBuilder {
     ///
     /// # Cancel safety
     /// If the future is dropped, everything that it has started ends.
-    pub async fn start<C, L, M>(self, log: L, machine: M) -> Result<RaftNode<C>, StartError>
+    pub async fn start<C, L, M>(self, mut log: L, machine: M) -> Result<RaftNode<C>, StartError>
     where
         C: RaftTypeConfig<NodeId = RaftId, AsyncRuntime = Runtime>,
         C::SnapshotData: SnapshotData,
         L: RaftLogStorage<C>,
         M: RaftStateMachine<C>,
     {
-        let Self { cluster, channel, config, snapshot_rate } = self;
+        let Self { cluster, channel, config, snapshot_rate, encoding, early_elections } = self;
         let config = Arc::new(config.validate()?);
         let (id, traffic) = (RaftId::from(cluster.node()), Arc::new(Traffic::default()));
         let group = Arc::new(Group {
@@ -113,13 +128,22 @@ impl RaftBuilder {
             id,
             channel,
             snapshot_rate,
+            encoding,
+            election_timeout_min: Duration::from_millis(config.election_timeout_min),
             traffic: Arc::clone(&traffic),
             hearing: Hearing::default(),
         });
         // Followers wait for the longest election timeout, and then for a random one. The leader gets as long.
         let election_timeout = Duration::from_millis(config.election_timeout_max + config.election_timeout_min);
-        let start = Raft::new(id, config, Network(Arc::clone(&group)), log, machine);
-        let raft = Place::of(&cluster).run(start).await?;
+        let may_stand = Arc::new(AtomicBool::new(config.enable_elect));
+        // Without its ticks, openraft never stands by itself.
+        let stands_early = (early_elections && config.enable_tick).then(|| Arc::clone(&may_stand));
+        let start = async {
+            let last_at_start = log.get_log_state().await?.last_log_id;
+            let raft = Raft::new(id, config, Network(Arc::clone(&group)), log, machine).await?;
+            Ok::<_, Fatal<RaftId>>((raft, last_at_start))
+        };
+        let (raft, last_at_start) = Place::of(&cluster).run(start).await?;
         let metrics = raft.server_metrics();
         let voters = move || metrics.borrow().membership_config.membership().get_joint_config().clone();
         group.hearing.begin(voters, election_timeout);
@@ -131,16 +155,23 @@ impl RaftBuilder {
             let _ = raft.shutdown().await;
             return Err(taken.into());
         }
-        cluster.spawner().spawn(Box::pin(follow(cluster.subscribe(), raft.clone(), Arc::clone(&group))));
-        Ok(RaftNode { raft, group })
+        cluster.spawner().spawn(Box::pin(follow(cluster.subscribe(), raft.clone(), Arc::clone(&group), stands_early)));
+        Ok(RaftNode { raft, group, may_stand, last_at_start })
     }
 }
 
 /// Holds an election when the leader is gone, and stops Raft when the node ends. Otherwise Raft, which can no longer
 /// reach any member, would hold elections forever.
-async fn follow<C: RaftTypeConfig<NodeId = RaftId>>(mut node: Events, raft: Raft<C>, group: Arc<Group>) {
+async fn follow<C: RaftTypeConfig<NodeId = RaftId>>(
+    mut node: Events,
+    raft: Raft<C>,
+    group: Arc<Group>,
+    stands_early: Option<Arc<AtomicBool>>,
+) {
     while let Some(news) = node.recv().await {
-        if let Some(gone) = succession::ended(&news) {
+        if let Some(gone) = succession::ended(&news)
+            && stands_early.as_ref().is_some_and(|stands| stands.load(Ordering::Relaxed))
+        {
             succession::follow(&raft, &group, gone).await;
         }
     }
@@ -171,7 +202,13 @@ pub fn config() -> Config {
 pub struct RaftNode<C: RaftTypeConfig> {
     raft: Raft<C>,
     group: Arc<Group>,
+    /// Openraft's `enable_elect`, which it does not let others read.
+    may_stand: Arc<AtomicBool>,
+    /// The last entry of the log when this node started.
+    last_at_start: Option<LogId<RaftId>>,
 }
+
+type Checked<T, C> = Result<T, RaftError<RaftId, CheckIsLeaderError<RaftId, <C as RaftTypeConfig>::Node>>>;
 
 impl<C: RaftTypeConfig> fmt::Debug for RaftNode<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -205,6 +242,50 @@ impl<C: RaftTypeConfig<NodeId = RaftId>> RaftNode<C> {
     #[must_use]
     pub fn network(&self) -> Network {
         Network(Arc::clone(&self.group))
+    }
+
+    /// Returns once this node has confirmed that it leads, and has applied all that was acknowledged before the call.
+    ///
+    /// Use this in place of [`Raft::ensure_linearizable`]. A leader that restarts goes on in its old term, and openraft
+    /// then takes the last applied entry for the last committed one. Unless the store has synced either, acknowledged
+    /// writes are invisible until they are committed again. This also waits for that.
+    ///
+    /// # Errors
+    /// This node does not lead, or cannot confirm that it does.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn ensure_linearizable(&self) -> Checked<Option<LogId<RaftId>>, C> {
+        loop {
+            let read = self.raft.ensure_linearizable().await?;
+            // Every entry of a later term is greater, too.
+            if read >= self.last_at_start {
+                return Ok(read);
+            }
+            let mut metrics = self.raft.metrics();
+            let recovered = metrics.wait_for(|now| now.last_applied >= self.last_at_start || !now.state.is_leader());
+            recovered.await.map_err(|_ended| Fatal::Stopped)?;
+        }
+    }
+
+    /// As [`Raft::get_read_log_id`], and right after a restart as well: see
+    /// [`ensure_linearizable`](Self::ensure_linearizable).
+    ///
+    /// # Errors
+    /// This node does not lead, or cannot confirm that it does.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn get_read_log_id(&self) -> Checked<(Option<LogId<RaftId>>, Option<LogId<RaftId>>), C> {
+        let (read, applied) = self.raft.get_read_log_id().await?;
+        Ok((read.max(self.last_at_start), applied))
+    }
+
+    /// Changes whether this node stands for election, after a timeout or early. Openraft's own
+    /// `runtime_config().elect(..)` reaches only the first.
+    pub fn enable_elect(&self, enabled: bool) {
+        self.may_stand.store(enabled, Ordering::Relaxed);
+        self.raft.runtime_config().elect(enabled);
     }
 
     /// What this node has sent and received in the group.

@@ -7,11 +7,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::router::Handled;
-use cluster_manager::pool::{RequestHandler, StreamHandler};
+use cluster_manager::pool::{CloseCode, RequestHandler, StreamHandler};
 use cluster_manager::{Context, HandlerError};
 use openraft::{Raft, RaftTypeConfig};
 use tokio::io::AsyncReadExt;
 
+use crate::encoding::Format;
 use crate::failed::Failed;
 use crate::traffic::Traffic;
 use crate::transfer::{self, Receiver};
@@ -51,14 +52,14 @@ where
         })
     }
 
-    async fn serve(&self, context: &Context, mut stream: LinkStream) -> Result<(), Failed> {
+    async fn serve(&self, context: &Context, stream: &mut LinkStream) -> Result<(), Failed> {
         match stream.read_u8().await? {
-            wire::SNAPSHOT => {
-                let speaker = RaftId::from(context.node());
-                self.snapshots.receive(&self.raft, &self.traffic, stream, speaker).await
+            kind @ (wire::SNAPSHOT | wire::SNAPSHOT_MESSAGE_PACK) => {
+                let format = if kind == wire::SNAPSHOT { Format::Postcard } else { Format::MessagePack };
+                self.snapshots.receive(&self.raft, &self.traffic, (stream, format), RaftId::from(context.node())).await
             }
             wire::REQUEST => {
-                let body = transfer::read_request(&mut stream).await?;
+                let body = transfer::read_request(stream).await?;
                 let reply = self.answer(context, &body).await?;
                 transfer::reply(stream, &reply).await
             }
@@ -84,8 +85,12 @@ where
     C: RaftTypeConfig<NodeId = RaftId>,
     C::SnapshotData: SnapshotData,
 {
-    async fn handle_stream(&self, context: &Context, stream: LinkStream) {
-        if let Err(error) = self.serve(context, stream).await {
+    async fn handle_stream(&self, context: &Context, mut stream: LinkStream) {
+        if let Err(error) = self.serve(context, &mut stream).await {
+            if let Failed::Unreadable(_) = error {
+                stream.recv.stop(CloseCode::PROTOCOL);
+                stream.send.reset(CloseCode::PROTOCOL);
+            }
             tracing::info!(from = %context.node(), %error, "a transfer was interrupted");
         }
     }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_manager::NodeId;
 use cluster_manager::pool::link::LinkStream;
+use cluster_manager::pool::transport::stream_code;
 use openraft::error::{Fatal, NetworkError, RemoteError, StreamingError, Unreachable};
 use openraft::raft::SnapshotResponse;
 use openraft::{ErrorSubject, ErrorVerb, RaftTypeConfig, Snapshot, SnapshotMeta, StorageError, Vote};
@@ -21,6 +22,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt, AsyncWrite, As
 use tokio::time::Instant;
 
 use crate::RaftId;
+use crate::encoding::{Choice, Format};
 use crate::failed::Failed;
 use crate::group::Group;
 use crate::wire::{self, Unreadable};
@@ -66,6 +68,8 @@ enum Begin {
     At(u64),
     /// Not at all: there is a higher vote, so another member leads.
     HigherVote(Vote<RaftId>),
+    /// Not at all: the receiver has no place for the data. It has the bytes of [`End::Failed`].
+    Failed(Box<Fatal<RaftId>>),
 }
 
 /// The outcome of a transfer.
@@ -114,8 +118,8 @@ pub(crate) async fn read_request(stream: &mut LinkStream) -> io::Result<Vec<u8>>
 }
 
 /// Sends the reply to such a request.
-pub(crate) async fn reply(mut stream: LinkStream, reply: &[u8]) -> Result<(), Failed> {
-    write_frame(&mut stream, reply).await?;
+pub(crate) async fn reply(stream: &mut LinkStream, reply: &[u8]) -> Result<(), Failed> {
+    write_frame(stream, reply).await?;
     Ok(stream.shutdown().await?)
 }
 
@@ -134,10 +138,34 @@ async fn push(stream: &mut LinkStream, mut piece: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
+/// Opens the connection, and announces a snapshot on it.
+async fn announce(
+    (group, node): (&Group, &NodeId),
+    offer: &(impl Serialize + Sync),
+    format: Format,
+) -> Result<(LinkStream, Begin), Failed> {
+    let offer = format.write(offer, Vec::new())?;
+    let mut stream = group.cluster()?.open_bulk(node, group.channel, CONNECT).await?;
+    stream.write_u8(if format == Format::Postcard { wire::SNAPSHOT } else { wire::SNAPSHOT_MESSAGE_PACK }).await?;
+    write_frame(&mut stream, &offer).await?;
+    let begin = hear(&mut stream).await?;
+    Ok((stream, begin))
+}
+
+/// Why a write has failed. A receiver that stops reading has sent its reason first.
+async fn unsent(stream: &mut LinkStream, error: io::Error) -> Result<End, Failed> {
+    if stream_code(&error).is_some()
+        && let Ok(Ok(end)) = tokio::time::timeout(STALLED, hear(stream)).await
+    {
+        return Ok(end);
+    }
+    Err(error.into())
+}
+
 /// Sends a snapshot, and waits until it is installed.
 pub(crate) async fn send<C>(
     group: &Group,
-    (id, node): (RaftId, &NodeId),
+    (id, node, choice): (RaftId, &NodeId, &Choice),
     vote: Vote<RaftId>,
     mut snapshot: Snapshot<C>,
 ) -> Result<SnapshotResponse<RaftId>, StreamingError<C, Fatal<RaftId>>>
@@ -149,21 +177,32 @@ where
     let reading =
         |error| StorageError::from_io_error(ErrorSubject::Snapshot(Some(signature.clone())), ErrorVerb::Read, error);
     let broken = |error: Failed| StreamingError::Network(NetworkError::new(&error));
-    let connect = async { group.cluster()?.open_bulk(node, group.channel, CONNECT).await };
-    let mut stream = connect.await.map_err(|error| Unreachable::new(&error))?;
+    #[expect(clippy::result_large_err, reason = "openraft's own error, as its trait wants it")]
+    let ended = |end: Result<End, Failed>| match end.map_err(broken)? {
+        End::Installed(vote) => {
+            group.traffic.note_snapshot_sent();
+            Ok(SnapshotResponse::new(vote))
+        }
+        End::Damaged => Err(broken(Unreadable::Changed.into())),
+        End::Failed(fatal) => Err(RemoteError::new(id, *fatal).into()),
+    };
     let data = &mut *snapshot.snapshot;
     let len = data.seek(SeekFrom::End(0)).await.map_err(reading)?;
     data.rewind().await.map_err(reading)?;
-    let offer = wire::write(&Offer::<C> { vote, meta: snapshot.meta.clone(), len }).map_err(|e| broken(e.into()))?;
-    let begin = async {
-        stream.write_u8(wire::SNAPSHOT).await?;
-        write_frame(&mut stream, &offer).await?;
-        hear::<Begin>(&mut stream).await
+    let offer = Offer::<C> { vote, meta: snapshot.meta.clone(), len };
+    let (mut stream, begin) = loop {
+        match announce((group, node), &offer, choice.format()).await {
+            Ok(announced) => break announced,
+            Err(failed) if !failed.is_of_the_format() => return Err(Unreachable::new(&failed).into()),
+            Err(_) if choice.fall_back() => {}
+            Err(failed) => return Err(Unreachable::new(&Failed::Types(failed.into())).into()),
+        }
     };
-    let start = match begin.await.map_err(broken)? {
+    let start = match begin {
         Begin::At(start) if start <= len => start,
         Begin::At(start) => return Err(broken(Unreadable::Beyond { start, len }.into())),
         Begin::HigherVote(vote) => return Ok(SnapshotResponse::new(vote)),
+        Begin::Failed(fatal) => return ended(Ok(End::Failed(fatal))),
     };
     tracing::info!(to = %id, snapshot = %snapshot.meta.snapshot_id, len, start, "a snapshot is sent");
     let (began, mut hash, mut at) = (Instant::now(), blake3::Hasher::new(), 0);
@@ -177,7 +216,9 @@ where
         // The part that the receiver already has is read as well, because the hash covers the whole snapshot.
         let known = usize::try_from(start.saturating_sub(at)).unwrap_or(usize::MAX).min(piece.len());
         let (sent, read) = tokio::join!(push(&mut stream, &piece[known..]), fill(&mut next, &mut data));
-        sent.map_err(|e| broken(e.into()))?;
+        if let Err(error) = sent {
+            return ended(unsent(&mut stream, error).await);
+        }
         read.map_err(reading)?;
         group.traffic.note_sent(piece.len() - known);
         at += piece.len() as u64;
@@ -187,18 +228,30 @@ where
             tokio::time::sleep_until(began + due).await;
         }
     }
-    let end = async {
-        stream.write_all(hash.finalize().as_bytes()).await?;
-        stream.flush().await?;
+    ended(match push(&mut stream, hash.finalize().as_bytes()).await.and(stream.flush().await) {
         // There is no time limit for the installation: as long as the link lives, so does the member.
-        hear::<End>(&mut stream).await
-    };
-    match end.await.map_err(broken)? {
-        End::Installed(vote) => {
-            group.traffic.note_snapshot_sent();
-            Ok(SnapshotResponse::new(vote))
+        Ok(()) => hear(&mut stream).await,
+        Err(error) => unsent(&mut stream, error).await,
+    })
+}
+
+/// The wait before the next snapshot to a member that could not store the last one. Openraft would send it again at
+/// once, from its first byte.
+#[derive(Debug, Default)]
+pub(crate) struct Pause(Option<(Instant, Duration)>);
+
+impl Pause {
+    const FIRST: Duration = Duration::from_secs(1);
+    const LONGEST: Duration = Duration::from_secs(30);
+
+    pub(crate) async fn over(&self) {
+        if let Some((since, span)) = self.0 {
+            tokio::time::sleep_until(since + span).await;
         }
-        End::Damaged => Err(broken(Unreadable::Changed.into())),
-        End::Failed(fatal) => Err(RemoteError::new(id, *fatal).into()),
+    }
+
+    pub(crate) fn note(&mut self, refused: bool) {
+        let span = self.0.map_or(Self::FIRST, |(_, span)| Self::LONGEST.min(2 * span));
+        self.0 = refused.then(|| (Instant::now(), span));
     }
 }

@@ -4,25 +4,31 @@
 //! |---|---|---|
 //! | 0: append | vote, previous log id, commit, then each entry | [`AppendEntriesResponse`], or why Raft stopped |
 //! | 1: vote | [`VoteRequest`] | [`VoteResponse`], or why Raft stopped |
+//! | 2: append | as 0, with each entry in MessagePack | as for 0 |
 //!
 //! Streams also begin with one byte: 0 is followed by a snapshot (see [`transfer`](crate::transfer)), 1 by a request
-//! that is too long for a message.
+//! that is too long for a message, 2 by a snapshot that is announced in MessagePack. A stream that cannot be read is
+//! ended with the code `PROTOCOL`.
 
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use openraft::{LogId, RaftTypeConfig, Vote};
+use openraft::{LogId, LogIdOptionExt, RaftLogId, RaftTypeConfig, Vote};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::RaftId;
+use crate::encoding::{Format, FormatError};
 
 const APPEND: u8 = 0;
 const VOTE: u8 = 1;
+const APPEND_MESSAGE_PACK: u8 = 2;
 
 /// The first byte of a stream with a snapshot.
 pub(crate) const SNAPSHOT: u8 = 0;
 /// The first byte of a stream with a request.
 pub(crate) const REQUEST: u8 = 1;
+/// The first byte of a stream with a snapshot that is announced in MessagePack.
+pub(crate) const SNAPSHOT_MESSAGE_PACK: u8 = 2;
 
 /// An append takes no more entries after this many bytes. The rest goes with the next one: on a slow link, one large
 /// append would take longer than the group waits for a sign of its leader.
@@ -36,7 +42,7 @@ pub(crate) enum Unreadable {
     #[error("unknown request kind {0}: the sender runs a newer version")]
     UnknownKind(u8),
     #[error("it is damaged, or uses a different type configuration: {0}")]
-    Damaged(#[from] postcard::Error),
+    Damaged(#[from] FormatError),
     #[error("it wants a snapshot of {len} bytes from byte {start} on")]
     Beyond { start: u64, len: u64 },
     #[error("the received snapshot does not match what was sent; restarting the transfer")]
@@ -57,8 +63,9 @@ impl<C: RaftTypeConfig<NodeId = RaftId>> Asked<C> {
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, Unreadable> {
         let (kind, body) = bytes.split_first().ok_or(Unreadable::Empty)?;
         match *kind {
-            APPEND => read_append(body).map(Self::Append),
-            VOTE => Ok(Self::Vote(postcard::from_bytes(body)?)),
+            APPEND => read_append(body, Format::Postcard).map(Self::Append),
+            APPEND_MESSAGE_PACK => read_append(body, Format::MessagePack).map(Self::Append),
+            VOTE => read(body).map(Self::Vote),
             unknown => Err(Unreadable::UnknownKind(unknown)),
         }
     }
@@ -73,14 +80,20 @@ impl<C: RaftTypeConfig<NodeId = RaftId>> Asked<C> {
     }
 }
 
-fn read_append<C: RaftTypeConfig<NodeId = RaftId>>(bytes: &[u8]) -> Result<AppendEntriesRequest<C>, Unreadable> {
+fn read_append<C: RaftTypeConfig<NodeId = RaftId>>(
+    mut bytes: &[u8],
+    format: Format,
+) -> Result<AppendEntriesRequest<C>, Unreadable> {
     type Head = (Vote<RaftId>, Option<LogId<RaftId>>, Option<LogId<RaftId>>);
-    let ((vote, prev_log_id, leader_commit), mut rest): (Head, _) = postcard::take_from_bytes(bytes)?;
+    let (vote, prev_log_id, leader_commit): Head = Format::Postcard.take(&mut bytes)?;
     let mut entries = Vec::new();
-    while !rest.is_empty() {
-        let (entry, left) = postcard::take_from_bytes(rest)?;
+    while !bytes.is_empty() {
+        let entry: C::Entry = format.take(&mut bytes)?;
+        // Postcard reads on in the middle of an entry if the sender's type has other fields.
+        if entry.get_log_id().index.checked_sub(prev_log_id.next_index()) != Some(entries.len() as u64) {
+            return Err(FormatError::Misread.into());
+        }
         entries.push(entry);
-        rest = left;
     }
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
@@ -88,13 +101,14 @@ fn read_append<C: RaftTypeConfig<NodeId = RaftId>>(bytes: &[u8]) -> Result<Appen
 /// Encodes as many entries as fit, but at least one if there are any. Returns how many there are.
 pub(crate) fn append<C: RaftTypeConfig<NodeId = RaftId>>(
     request: &AppendEntriesRequest<C>,
-) -> Result<(Bytes, usize), postcard::Error> {
-    let mut bytes = vec![APPEND];
+    format: Format,
+) -> Result<(Bytes, usize), FormatError> {
+    let mut bytes = vec![if format == Format::Postcard { APPEND } else { APPEND_MESSAGE_PACK }];
     bytes = postcard::to_extend(&(&request.vote, &request.prev_log_id, &request.leader_commit), bytes)?;
     let mut taken = 0;
     for entry in &request.entries {
         let before = bytes.len();
-        bytes = postcard::to_extend(entry, bytes)?;
+        bytes = format.write(entry, bytes)?;
         if taken > 0 && bytes.len() > APPEND_BYTES {
             bytes.truncate(before);
             break;
@@ -104,14 +118,14 @@ pub(crate) fn append<C: RaftTypeConfig<NodeId = RaftId>>(
     Ok((bytes.into(), taken))
 }
 
-pub(crate) fn vote(request: &VoteRequest<RaftId>) -> Result<Bytes, postcard::Error> {
+pub(crate) fn vote(request: &VoteRequest<RaftId>) -> Result<Bytes, FormatError> {
     Ok(postcard::to_extend(request, vec![VOTE])?.into())
 }
 
-pub(crate) fn write(value: &impl Serialize) -> Result<Bytes, postcard::Error> {
+pub(crate) fn write(value: &impl Serialize) -> Result<Bytes, FormatError> {
     Ok(postcard::to_allocvec(value)?.into())
 }
 
 pub(crate) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Unreadable> {
-    Ok(postcard::from_bytes(bytes)?)
+    Ok(postcard::from_bytes(bytes).map_err(FormatError::from)?)
 }

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use cluster_manager::pool::Spawner;
-use cluster_raft::RaftId;
 use cluster_raft::openraft::Raft;
 use cluster_raft::openraft::error::{CheckIsLeaderError, ClientWriteError, ForwardToLeader, RaftError};
+use cluster_raft::{RaftId, RaftNode};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::change::{Batch, Nothing, Outcome, Types, Write};
@@ -64,8 +64,9 @@ impl Writes {
 pub struct Reads(mpsc::Sender<oneshot::Sender<Result<(), Elsewhere>>>);
 
 impl Reads {
-    /// Handles reads until every clone has been dropped.
-    pub fn start(spawner: &Arc<dyn Spawner>, raft: Raft<Types>) -> Self {
+    /// Handles reads until every clone has been dropped. Openraft's own handle would not do: see
+    /// [`RaftNode::ensure_linearizable`].
+    pub fn start(spawner: &Arc<dyn Spawner>, raft: RaftNode<Types>) -> Self {
         let (sender, mut waiting) = mpsc::channel(WAITING);
         spawner.spawn(Box::pin(async move {
             let mut together: Vec<oneshot::Sender<_>> = Vec::new();

@@ -83,10 +83,8 @@ impl Node {
     ) -> Result<Self, Failure> {
         let (log, machine) = store.halves();
         let raft = change(RaftBuilder::new(cluster, GROUP)).start(log, machine.clone()).await?;
-        let (writes, reads) = (
-            Writes::start(&cluster.spawner(), Raft::clone(&raft)),
-            Reads::start(&cluster.spawner(), Raft::clone(&raft)),
-        );
+        let (writes, reads) =
+            (Writes::start(&cluster.spawner(), Raft::clone(&raft)), Reads::start(&cluster.spawner(), raft.clone()));
         let node = Self { raft, machine, writes, reads };
         let served = node.clone();
         cluster.router().answer_limited(AT_ONCE, move |_context: Context, asked: Asked| {

@@ -8,8 +8,9 @@ use openraft::error::{Fatal, RaftError};
 use openraft::{ErrorSubject, ErrorVerb, Raft, RaftTypeConfig, Snapshot, StorageError};
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
-use super::{Begin, End, Offer, PIECE, SnapshotData, hear, write_frame};
+use super::{Begin, End, FRAME_MAX, Offer, PIECE, SnapshotData, read_frame, write_frame};
 use crate::RaftId;
+use crate::encoding::Format;
 use crate::failed::Failed;
 use crate::traffic::Traffic;
 use crate::wire;
@@ -60,18 +61,18 @@ where
         &self,
         raft: &Raft<C>,
         traffic: &Traffic,
-        mut stream: LinkStream,
+        (stream, format): (&mut LinkStream, Format),
         speaker: RaftId,
     ) -> Result<(), Failed> {
-        let offer: Offer<C> = hear(&mut stream).await?;
+        let offer: Offer<C> = format.read(&read_frame(stream, FRAME_MAX).await?).map_err(wire::Unreadable::from)?;
         if offer.vote.leader_id().voted_for() != Some(speaker) {
             return Err(wire::Unreadable::NotItsVote { speaker }.into());
         }
         let held = raft.metrics().borrow().vote;
         if held > offer.vote {
-            return write_frame(&mut stream, &wire::write(&Begin::HigherVote(held))?).await.map_err(Into::into);
+            return write_frame(stream, &wire::write(&Begin::HigherVote(held))?).await.map_err(Into::into);
         }
-        let end = match self.take(raft, traffic, &mut stream, &offer).await {
+        let end = match self.take(raft, traffic, stream, &offer).await {
             Ok(Some(data)) => {
                 let snapshot = Snapshot { meta: offer.meta, snapshot: data };
                 match raft.install_full_snapshot(offer.vote, snapshot).await {
@@ -86,7 +87,10 @@ where
             Err(Stopped::Failed(fatal)) => End::Failed(fatal),
             Err(Stopped::Stream(error)) => return Err(error),
         };
-        write_frame(&mut stream, &wire::write(&end)?).await?;
+        if let End::Failed(error) = &end {
+            tracing::error!(from = %speaker, len = offer.len, %error, "a snapshot cannot be stored");
+        }
+        write_frame(stream, &wire::write(&end)?).await?;
         stream.shutdown().await?;
         Ok(())
     }
@@ -145,6 +149,7 @@ where
         stream.read_exact(&mut hash).await.map_err(|e| Stopped::Stream(e.into()))?;
         let Some(mut part) = kept.part.take() else { return Ok(None) };
         part.data.flush().await.map_err(writing)?;
+        part.data.shutdown().await.map_err(writing)?;
         part.data.rewind().await.map_err(writing)?;
         Ok((part.hash.finalize() == hash).then_some(part.data))
     }

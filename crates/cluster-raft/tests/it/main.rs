@@ -1,6 +1,8 @@
 //! Groups of real nodes over loopback, and over slow networks in the simulated world.
 
+mod contracts;
 mod group;
+mod memory;
 mod slow;
 mod snapshots;
 

@@ -76,6 +76,7 @@ impl RaftLogReader<Types> for Log {
 }
 
 /// The committed index is not saved. The last applied entry is, in the same file, and the leader provides the rest.
+/// A leader that has restarted must commit its log again before it reads; `RaftNode::ensure_linearizable` waits for that.
 impl RaftLogStorage<Types> for Log {
     type LogReader = Self;
 

@@ -42,7 +42,7 @@ pub struct Seen {
 pub struct Machine {
     store: Store,
     seen: broadcast::Sender<Seen>,
-    /// The last snapshot built or received, for members that need one. Locked only briefly.
+    /// The latest snapshot built or received, for members that need one. Locked only briefly.
     snapshot: Arc<Mutex<Option<Made>>>,
 }
 
@@ -74,7 +74,13 @@ impl Machine {
         data: Scratch,
     ) -> Result<Snapshot<Types>, StorageError<RaftId>> {
         let data = Arc::new(data);
-        *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Some((meta.clone(), Arc::clone(&data)));
+        {
+            // A later snapshot may have been installed while this one was built.
+            let mut held = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+            if held.as_ref().is_none_or(|(held, _data)| held.last_log_id <= meta.last_log_id) {
+                *held = Some((meta.clone(), Arc::clone(&data)));
+            }
+        }
         snapshot(meta, &data).await
     }
 }

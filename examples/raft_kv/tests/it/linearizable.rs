@@ -1,14 +1,18 @@
 //! The whole store in the simulated world: whatever happens to its nodes, clients must see a linearizable store.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::pool::ConnectionConfig;
-use cluster_testkit::{SimClient, SimNode, Simulation};
+use cluster_raft::openraft::Raft;
+use cluster_testkit::{Nemesis, SimClient, SimNode, Simulation};
 use raft_kv::Failure;
 use raft_kv::change::{Change, Outcome};
 use raft_kv::client::Client;
 use raft_kv::node::Node;
+use raft_kv::protocol::{Answer, Asked, Operation};
+use tokio::time::Instant;
 
 use crate::disk::{Syncs, store_of};
 use crate::history::{History, Said};
@@ -29,6 +33,18 @@ enum Planted {
     DoubleApplies,
     /// Synced data is not really on the disk.
     LostSyncs,
+    /// A leader that has restarted relies on openraft's own check for its reads.
+    ReadsBeforeRecovery,
+}
+
+/// One clock for the history of all nodes and clients.
+#[derive(Default)]
+struct Clock(OnceLock<Instant>);
+
+impl Clock {
+    fn now(&self) -> Duration {
+        self.0.get_or_init(Instant::now).elapsed()
+    }
 }
 
 /// A node of the store, restarted whenever its disk has failed.
@@ -55,22 +71,22 @@ async fn serve(node: SimNode, planted: Planted) -> Result<(), Failure> {
 }
 
 /// Reads and writes a few keys, until some time after the last fault.
-async fn use_it(client: SimClient, planted: Planted) -> Result<(), Failure> {
+async fn use_it(client: SimClient, planted: Planted, until: Duration) -> Result<(), Failure> {
     let connections = client.connect(ConnectionConfig::new(client.hosts())).await?;
     let (mut draws, tickets) = (client.rng("operations"), client.rng("tickets"));
     let tickets = std::sync::Mutex::new(tickets);
     let store = Client::new(connections, 4 * S, move || tickets.lock().expect("nobody panics").next_u64());
-    let history = client.shared::<History>();
-    while client.now() < 60 * S {
+    let (history, clock) = (client.shared::<History>(), client.shared::<Clock>());
+    while client.now() < until {
         let key = format!("key-{}", draws.below(KEYS));
-        let called = client.now();
+        let called = clock.now();
         if draws.below(2) == 0 {
             let value = match planted {
                 Planted::StaleReads => store.peek(&key).await,
                 _ => store.get(&key).await,
             };
             if let Ok(value) = value {
-                history.note(client.index(), (called, Some(client.now())), &key, Said::Read(value));
+                history.note(client.index(), (called, Some(clock.now())), &key, Said::Read(value));
             }
         } else {
             let value = Bytes::from(draws.below(1 << 32).to_string());
@@ -82,7 +98,7 @@ async fn use_it(client: SimClient, planted: Planted) -> Result<(), Failure> {
             match outcome {
                 Ok(Outcome::Done(before)) => {
                     let said = Said::Written(Some(value), Some(before));
-                    history.note(client.index(), (called, Some(client.now())), &key, said);
+                    history.note(client.index(), (called, Some(clock.now())), &key, said);
                 }
                 Ok(other) => return Err(format!("{other:?} where there is no condition").into()),
                 Err(given_up) if given_up.maybe_done => {
@@ -96,19 +112,24 @@ async fn use_it(client: SimClient, planted: Planted) -> Result<(), Failure> {
     Ok(())
 }
 
-fn world(planted: Planted) -> Simulation {
-    let mut world = Simulation::new(NODES)
+/// Adds the clients, and the checks of what they have seen.
+fn used(world: Simulation, planted: Planted, until: Duration) -> Simulation {
+    let mut world = world
         .sharing(History::default)
-        .system(move |node| serve(node, planted))
+        .sharing(Clock::default)
         .at_the_end("it is one store", |end| end.shared::<History>().check())
         .at_the_end("it was used", |end| match end.shared::<History>().answered() {
             few @ 0..100 => Err(format!("only {few} operations were answered")),
             _ => Ok(()),
         });
     for _ in 0..CLIENTS {
-        world = world.client(move |client| use_it(client, planted));
+        world = world.client(move |client| use_it(client, planted, until));
     }
     world
+}
+
+fn world(planted: Planted) -> Simulation {
+    used(Simulation::new(NODES).system(move |node| serve(node, planted)), planted, 60 * S)
 }
 
 /// Random faults that affect some of the nodes at a time.
@@ -125,6 +146,74 @@ fn power_cuts(planted: Planted) -> Simulation {
         }
     }
     world.then_quiet(30 * S)
+}
+
+/// Reads a key at this node as soon as it can: a client would need longer to find the leader.
+async fn read_at_once(node: &SimNode, serving: &Node, key: String, planted: Planted) {
+    let read = async || {
+        if planted == Planted::ReadsBeforeRecovery {
+            Raft::ensure_linearizable(serving.raft()).await.ok()?;
+            return serving.machine().get(key.clone()).await.ok();
+        }
+        match serving.answer(Asked { operation: Operation::Get(key.clone()), forwarded: true }).await {
+            Ok(Answer::Value(value)) => Some(value),
+            _ => None,
+        }
+    };
+    let (history, clock) = (node.shared::<History>(), node.shared::<Clock>());
+    while serving.status().leader == Some(serving.raft().id()) {
+        let called = clock.now();
+        if let Some(value) = read().await {
+            return history.note(CLIENTS + node.index(), (called, Some(clock.now())), &key, Said::Read(value));
+        }
+        node.sleep(S / 100).await;
+    }
+}
+
+/// A node that serves before it has found the others, and reads every key if it was the leader.
+async fn serve_and_read(node: SimNode, planted: Planted) -> Result<(), Failure> {
+    let cluster = node.start_alone(node.builder())?;
+    let serving = Node::start(&cluster, &store_of(&node, Syncs::Kept).await?).await?;
+    serving.found(&node.names()).await?;
+    let join = async {
+        let seeds: Vec<_> = node.seeds().iter().cloned().chain(cluster.remembered()).collect();
+        if seeds.is_empty() { Ok(()) } else { cluster.join_retrying(seeds).await.map(drop) }
+    };
+    let reads = (0..KEYS).map(|key| read_at_once(&node, &serving, format!("key-{key}"), planted));
+    tokio::join!(join, futures_util::future::join_all(reads)).0?;
+    Err(serving.failed().await.into())
+}
+
+/// All of three nodes lose power at once, three times, and come back in any order.
+fn reads_after_power_cuts(planted: Planted) -> Simulation {
+    let cut = async |nemesis: Nemesis| {
+        let mut draws = nemesis.rng("power");
+        for _ in 0..3 {
+            nemesis.sleep(Duration::from_millis(2_000 + draws.below(1_000))).await;
+            let mut dark = vec![0, 1, 2];
+            for node in &dark {
+                nemesis.crash(*node).await?;
+            }
+            while !dark.is_empty() {
+                nemesis.sleep(Duration::from_millis(draws.below(300))).await;
+                nemesis.start(dark.swap_remove(draws.below(dark.len() as u64) as usize)).await?;
+            }
+        }
+        Ok::<_, Failure>(())
+    };
+    let world = Simulation::new(3).system(move |node| serve_and_read(node, planted));
+    used(world.nemesis(S..13 * S, cut).then_quiet(10 * S), planted, 14 * S)
+}
+
+#[test]
+fn reads_straight_after_a_power_cut_are_up_to_date() {
+    reads_after_power_cuts(Planted::Nothing).named("raft_kv at dawn").seeds(0..2).run();
+}
+
+#[test]
+fn a_read_before_the_leader_has_recovered_is_found() {
+    let how = found(&reads_after_power_cuts(Planted::ReadsBeforeRecovery).named("raft_kv too early").seeds(0..2));
+    assert!(how.contains("it is one store"), "{how}");
 }
 
 #[test]

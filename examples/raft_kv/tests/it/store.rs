@@ -1,9 +1,10 @@
 //! Runs openraft's own test suite on the log and the state machine.
 
 use cluster_raft::RaftId;
-use cluster_raft::openraft::storage::RaftLogStorageExt;
+use cluster_raft::openraft::storage::{RaftLogStorageExt, RaftStateMachine};
 use cluster_raft::openraft::testing::{StoreBuilder, Suite, log_id};
 use cluster_raft::openraft::{Entry, EntryPayload, RaftLogReader, RaftSnapshotBuilder, StorageError};
+use futures_util::FutureExt;
 use raft_kv::change::{Batch, Change, Ticket, Types, Write};
 use raft_kv::store::{Log, Machine, Store};
 use tempfile::TempDir;
@@ -68,4 +69,29 @@ async fn snapshots_are_beside_the_store_and_go_when_nobody_needs_them() {
     std::fs::write(dir.path().join("snapshot-left"), "half of one").expect("written");
     let _store = Store::open(dir.path()).expect("a store");
     assert_eq!(names(), ["store.redb"]);
+}
+
+/// Openraft builds a snapshot in a task of its own, while the state machine may install a later one.
+#[test]
+fn a_snapshot_that_took_long_to_build_does_not_replace_a_later_one() {
+    // With one thread for the disk, its work is done in the order in which it was asked for.
+    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().expect("a runtime");
+    runtime.block_on(async {
+        let blank = |index| Entry { log_id: log_id(1, RaftId::from(1), index), payload: EntryPayload::Blank };
+        let (_dir, _log, mut leader) = OnDisk.build().await.expect("a store");
+        leader.apply([blank(0), blank(1)]).await.expect("applied");
+        let later = leader.build_snapshot().await.expect("built");
+        let (_dir, _log, mut machine) = OnDisk.build().await.expect("a store");
+        machine.apply([blank(0)]).await.expect("applied");
+
+        let (open, gate) = std::sync::mpsc::sync_channel::<()>(0);
+        let busy = tokio::task::spawn_blocking(move || gate.recv());
+        let mut builder = machine.get_snapshot_builder().await;
+        let mut building = Box::pin(builder.build_snapshot());
+        assert!((&mut building).now_or_never().is_none());
+        drop((open, busy));
+        machine.install_snapshot(&later.meta, later.snapshot).await.expect("installed");
+        assert_eq!(building.await.expect("built").meta.last_log_id, Some(blank(0).log_id));
+        assert_eq!(machine.get_current_snapshot().await.expect("read").expect("there is one").meta, later.meta);
+    });
 }

@@ -1,0 +1,216 @@
+//! What openraft promises its users holds over links too: their types, their settings, their snapshot data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Cursor, Read, Seek};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_manager::{Context, HandlerError, request_fn};
+use cluster_raft::openraft::error::{Fatal, StreamingError};
+use cluster_raft::openraft::network::RPCOption;
+use cluster_raft::openraft::raft::{AppendEntriesRequest, VoteRequest};
+use cluster_raft::openraft::testing::log_id;
+use cluster_raft::openraft::{
+    Config, Entry, EntryPayload, Membership, RaftNetwork, RaftNetworkFactory, Snapshot, StoredMembership, Vote,
+};
+use cluster_raft::{Encoding, RaftId, Target, config};
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout};
+
+use crate::memory::{Command, File, Flattened, GROUP, Loose, Member, Meta, Tagged, members};
+use crate::{MESSAGE_LEN_MAX, Settings, TIMEOUT, until};
+
+const MIB: usize = 1024 * 1024;
+
+/// Three voters with this data about each. The first one leads.
+async fn voters(settings: Settings, about: Option<Value>) -> Vec<Member> {
+    let all = members(&["a", "b", "z"], settings).await;
+    let leader = &all[0].raft;
+    let form = async {
+        leader.initialize(BTreeMap::from([(leader.id(), about.clone())])).await.expect("founded");
+        leader.wait(None).applied_index(Some(1), "it leads itself").await.expect("it runs");
+        for other in &all[1..] {
+            leader.add_learner(other.raft.id(), about.clone(), true).await.expect("it learns");
+        }
+        let ids: BTreeSet<RaftId> = all.iter().map(|member| member.raft.id()).collect();
+        leader.change_membership(ids, false).await.expect("all vote");
+    };
+    timeout(TIMEOUT, form).await.expect("a group of three");
+    all
+}
+
+async fn reaches_all(all: &[Member], command: Command) {
+    timeout(TIMEOUT, all[0].raft.client_write(command.clone())).await.expect("committed").expect("written");
+    until("all have it", async || all.iter().all(|member| member.memory.state().commands.last() == Some(&command)))
+        .await;
+}
+
+#[tokio::test]
+async fn entries_that_postcard_cannot_read_reach_all() {
+    let key = || "k".to_owned();
+    for command in [
+        Command::Tagged(Tagged::Put { key: key(), from: [127, 0, 0, 1].into() }),
+        Command::Json(json!({"list": [1, -2.5, null], "map": {}})),
+        Command::Json(json!("x".repeat(MESSAGE_LEN_MAX + 1))),
+        Command::Flattened(Flattened { fields: BTreeMap::from([(key(), 7)]) }),
+        Command::Older { key: key(), ttl: None },
+        Command::Newer { key: key(), ttl: 0 },
+    ] {
+        let all = voters(|builder| builder, None).await;
+        reaches_all(&all, command).await;
+        reaches_all(&all, Command::Plain(1)).await;
+    }
+}
+
+#[tokio::test]
+async fn data_about_members_that_postcard_cannot_read_reaches_all() {
+    reaches_all(&voters(|builder| builder, Some(json!({"zone": "eu"}))).await, Command::Plain(1)).await;
+}
+
+#[test]
+fn an_id_is_read_from_a_reader_and_from_a_value() {
+    let vote = Vote::new(3, "db-1".parse::<RaftId>().expect("a name"));
+    let text = serde_json::to_vec(&vote).expect("written");
+    assert_eq!(serde_json::from_reader::<_, Vote<RaftId>>(&text[..]).expect("read"), vote);
+    assert_eq!(serde_json::from_value::<Vote<RaftId>>(json!(vote)).expect("read"), vote);
+    assert_eq!(serde_json::from_value::<RaftId>(json!("")).expect("read"), RaftId::default());
+    assert!(serde_json::from_value::<RaftId>(json!("not a name")).is_err());
+}
+
+async fn target(from: &Member, to: &Member) -> Target {
+    RaftNetworkFactory::<Loose>::new_client(&mut from.raft.network(), to.raft.id(), &None).await
+}
+
+/// Sends a snapshot of this length, as a leader would.
+async fn send(
+    (from, to): (&Member, &mut Target),
+    len: usize,
+    about: Option<Value>,
+) -> Result<Meta, StreamingError<Loose, Fatal<RaftId>>> {
+    let (leader, last) = (from.raft.id(), Some(log_id(1, from.raft.id(), 5)));
+    let membership = Membership::new(vec![BTreeSet::from([leader])], BTreeMap::from([(leader, about)]));
+    let meta =
+        Meta { last_log_id: last, last_membership: StoredMembership::new(last, membership), snapshot_id: "5".into() };
+    let file = File { bytes: Cursor::new(vec![7; len]), ..File::default() };
+    let snapshot = Snapshot::<Loose> { meta: meta.clone(), snapshot: Box::new(file) };
+    let sent =
+        to.full_snapshot(Vote::new_committed(1, leader), snapshot, std::future::pending(), RPCOption::new(TIMEOUT));
+    timeout(TIMEOUT, sent).await.expect("an end").map(|_installed| meta)
+}
+
+#[tokio::test]
+async fn a_snapshot_with_any_data_about_members_is_installed() {
+    let (all, about) = (members(&["a", "b"], |builder| builder).await, Some(json!({"zone": "eu"})));
+    let sent = send((&all[0], &mut target(&all[0], &all[1]).await), 100, about).await.expect("installed");
+    assert_eq!(all[1].memory.state().installed.take().expect("installed").0, sent);
+}
+
+/// Openraft's own transport does so, and a writer may complete its work only then.
+#[tokio::test]
+async fn received_data_is_shut_down_before_it_is_installed() {
+    let all = members(&["a", "b"], |builder| builder).await;
+    send((&all[0], &mut target(&all[0], &all[1]).await), 100, None).await.expect("installed");
+    let (_meta, file) = all[1].memory.state().installed.take().expect("installed");
+    assert_eq!((file.is_shut_down, file.bytes.position(), file.bytes.into_inner()), (true, 0, vec![7; 100]));
+}
+
+/// The snapshot is longer than the window, so the sender is still writing when the receiver gives up.
+#[tokio::test]
+async fn a_full_disk_at_the_receiver_is_told_on_both_sides_and_not_tried_again_at_once() {
+    let log = Arc::new(tempfile::tempfile().expect("a file"));
+    let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(Arc::clone(&log));
+    let _logging = tracing::subscriber::set_default(subscriber.finish());
+    let all = members(&["a", "b"], |builder| builder).await;
+    let mut b = target(&all[0], &all[1]).await;
+    all[1].memory.state().room = Some(MIB as u64);
+    let began = Instant::now();
+    let error = send((&all[0], &mut b), 80 * MIB, None).await.expect_err("it does not fit");
+    assert!(error.to_string().contains("the disk is full"), "{error}");
+    let mut logged = String::new();
+    (&*log).rewind().and_then(|()| (&*log).read_to_string(&mut logged)).expect("read");
+    assert!(logged.contains("the disk is full"), "{logged}");
+    all[1].memory.state().room = None;
+    send((&all[0], &mut b), 100, None).await.expect("now it fits");
+    assert!(began.elapsed() >= Duration::from_secs(1));
+}
+
+#[tokio::test]
+async fn a_heartbeat_gets_the_time_that_openraft_gives_it() {
+    let all = members(&["a", "b"], |builder| builder).await;
+    all[1].raft.stop().await;
+    let tell_the_time = request_fn(|context: Context, _| async move {
+        Err(HandlerError::rejected(format!("{} minutes", context.time_left().unwrap_or_default().as_secs() / 60)))
+    });
+    all[1].cluster.router().on_request(GROUP, tell_the_time).expect("it is free");
+    let vote = Vote::new_committed(1, all[0].raft.id());
+    let heartbeat = AppendEntriesRequest::<Loose> { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    let reply =
+        target(&all[0], &all[1]).await.append_entries(heartbeat, RPCOption::new(Duration::from_secs(350))).await;
+    let error = reply.expect_err("rejected").to_string();
+    assert!(error.contains("5 minutes"), "{error}");
+}
+
+/// Openraft logs several lines for each attempt. But a member that returns must hear its leader before it stands.
+#[tokio::test]
+async fn an_unreachable_member_is_tried_soon_and_then_less_often() {
+    let all = members(&["a", "b"], |builder| builder).await;
+    let delays: Vec<Duration> = RaftNetwork::<Loose>::backoff(&target(&all[0], &all[1]).await).take(30).collect();
+    assert!(delays[0] <= Duration::from_millis(100) && delays.iter().sum::<Duration>().as_secs() >= 10, "{delays:?}");
+    assert!(delays.iter().all(|delay| delay.as_millis() <= u128::from(config().election_timeout_min)), "{delays:?}");
+}
+
+#[tokio::test]
+async fn a_voter_that_must_not_stand_does_not_stand_early() {
+    fn slow() -> Config {
+        Config { election_timeout_min: 60_000, election_timeout_max: 61_000, ..config() }
+    }
+    let settings: [(Settings, bool); 4] = [
+        (|builder| builder.config(Config { enable_elect: false, ..slow() }), false),
+        (|builder| builder.config(Config { enable_tick: false, ..slow() }), false),
+        (|builder| builder.config(slow()).early_elections(false), false),
+        (|builder| builder.config(slow()), true),
+    ];
+    for (row, (settings, at_run_time)) in settings.into_iter().enumerate() {
+        let all = voters(settings, None).await;
+        reaches_all(&all, Command::Plain(1)).await;
+        all.iter().filter(|_| at_run_time).for_each(|member| member.raft.enable_elect(false));
+        all[0].cluster.shutdown(TIMEOUT).await;
+        let (b, z) = (&all[1], &all[2]);
+        assert!(z.cluster.wait_until(|live| live.len() == 2).await);
+        // Both have heard the news by the time that "z" has answered.
+        let (vote, option) = (VoteRequest::new(Vote::new(0, b.raft.id()), None), RPCOption::new(TIMEOUT));
+        RaftNetwork::<Loose>::vote(&mut target(b, z).await, vote, option).await.expect("answered");
+        for member in [b, z] {
+            assert!(!member.memory.state().chosen.contains(&member.raft.id()), "row {row}");
+        }
+    }
+}
+
+/// Postcard would read these bytes without an error, as other values.
+#[tokio::test]
+async fn message_pack_can_be_chosen_for_types_that_postcard_misreads() {
+    let all = voters(|builder| builder.encoding(Encoding::MessagePack), None).await;
+    reaches_all(&all, Command::Sparse { first: None, second: Some(0) }).await;
+}
+
+/// A node of 0.2.0 refuses with these words, and knows only kind 0.
+#[tokio::test]
+async fn postcard_comes_first_and_a_member_that_reads_neither_format_is_named() {
+    let all = members(&["a", "b"], |builder| builder).await;
+    all[1].raft.stop().await;
+    let (kinds, mut asked) = tokio::sync::mpsc::channel(8);
+    let old = request_fn(move |_context: Context, body: bytes::Bytes| {
+        kinds.try_send(body[0]).expect("there is room");
+        async { Err(HandlerError::rejected("its message cannot be decoded: unknown request kind 2")) }
+    });
+    all[1].cluster.router().on_request(GROUP, old).expect("it is free");
+    let (a, mut b) = (all[0].raft.id(), target(&all[0], &all[1]).await);
+    for _ in 0..2 {
+        let entries = vec![Entry { log_id: log_id(1, a, 0), payload: EntryPayload::Normal(Command::Plain(1)) }];
+        let vote = Vote::new_committed(1, a);
+        let append = AppendEntriesRequest::<Loose> { vote, prev_log_id: None, entries, leader_commit: None };
+        let error = b.append_entries(append, RPCOption::new(TIMEOUT)).await.expect_err("refused").to_string();
+        assert!(error.contains("the types of the two nodes do not fit"), "{error}");
+    }
+    assert_eq!(std::iter::from_fn(|| asked.try_recv().ok()).collect::<Vec<_>>(), [0, 2, 0, 2]);
+}
