@@ -6,15 +6,16 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token};
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
-use crate::descriptors::leave_table;
+use crate::descriptors::{self, leave_table};
+use crate::keepalive;
 use crate::visitors::{Forwarder, Magic, Visitors, Way};
 use crate::wire::{Ends, Keys, QUESTION_LEN};
 
@@ -36,6 +37,8 @@ struct Known {
     /// The answer to each question.
     keys: Mutex<BTreeMap<[u8; 32], [u8; 32]>>,
     over: AtomicBool,
+    kept: AtomicUsize,
+    refused: AtomicU64,
 }
 
 impl std::fmt::Debug for Known {
@@ -68,7 +71,7 @@ impl Acceptor {
     /// # Errors
     /// If the port is taken, or a thread cannot be started.
     pub fn listen(addr: SocketAddr) -> io::Result<Self> {
-        Self::begin(addr, None)
+        Self::begin(addr, None, KEPT_MAX)
     }
 
     /// Like [`listen`](Self::listen), but passes connections that begin with `word` on to another part of this process.
@@ -101,18 +104,21 @@ impl Acceptor {
     /// As for [`listen`](Self::listen), or if no file descriptor is free.
     pub fn listen_with_visitors(addr: SocketAddr, word: Magic) -> io::Result<(Self, Visitors)> {
         let (visitors, way) = Visitors::new(word)?;
-        Ok((Self::begin(addr, Some(way))?, visitors))
+        Ok((Self::begin(addr, Some(way), KEPT_MAX)?, visitors))
     }
 
-    fn begin(addr: SocketAddr, way: Option<Way>) -> io::Result<Self> {
+    fn begin(addr: SocketAddr, way: Option<Way>, kept_max: usize) -> io::Result<Self> {
         let (known, (bound, is_bound)) = (Arc::<Known>::default(), mpsc::sync_channel(1));
         let its_way = way.as_ref().map(Way::shared);
+        let is_shared = descriptors::must_be_shared();
         let keeps = spawn("lifelines", &known, move |known| {
-            leave_table(its_way.as_ref().and_then(Way::number));
+            let inherited = its_way.as_ref().and_then(Way::number);
+            let table = if is_shared { None } else { leave_table(inherited) };
             // Drop this thread's reference to the shared socket before the starting thread drops its own. The last one
             // closes the descriptor, which must happen in the table of all other threads.
             let forwarder = its_way.map(Way::enter).transpose();
-            match forwarder.and_then(|forwarder| Worker::listen(addr, forwarder)) {
+            table.into_iter().for_each(descriptors::OwnTable::close_inherited);
+            match forwarder.and_then(|forwarder| Worker::listen(addr, forwarder, kept_max)) {
                 Ok((kept, addrs)) => {
                     // The starting thread waits for this.
                     let _ = bound.send(Ok(addrs));
@@ -141,12 +147,24 @@ impl Acceptor {
         self.addr
     }
 
+    /// The number of lifelines that others hold to this process.
+    #[must_use]
+    pub fn kept(&self) -> usize {
+        self.known.kept.load(Ordering::Relaxed)
+    }
+
+    /// How many connections were refused or reset since the start, for want of room or of file descriptors.
+    #[must_use]
+    pub fn refused(&self) -> u64 {
+        self.known.refused.load(Ordering::Relaxed)
+    }
+
     /// Allows a peer with these keys to hold a lifeline.
     pub fn admit(&self, keys: &Keys) {
         self.known.keys().insert(keys.question, keys.answer);
     }
 
-    /// Rejects new lifelines with these keys. Existing ones stay open.
+    /// Rejects new lifelines with these keys. Existing ones stay open, until their room is needed.
     pub fn dismiss(&self, keys: &Keys) {
         self.known.keys().remove(&keys.question);
     }
@@ -178,7 +196,11 @@ fn now() -> Instant {
 }
 
 fn listener(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
-    let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
+    let socket = descriptors::raised(Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?);
+    if addr.is_ipv6() {
+        // A system without dual-stack sockets still serves IPv6.
+        let _ = socket.set_only_v6(false);
+    }
     #[cfg(unix)]
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
@@ -202,19 +224,25 @@ struct Worker {
     waker: mio::net::UdpSocket,
     lines: BTreeMap<usize, Line>,
     next: usize,
+    kept_max: usize,
     /// Passes on connections for another part of the process.
     forwarder: Option<Forwarder>,
 }
 
 impl Worker {
     /// Returns the address it listens on, and the one that wakes it.
-    fn listen(addr: SocketAddr, forwarder: Option<Forwarder>) -> io::Result<(Self, (SocketAddr, SocketAddr))> {
+    fn listen(
+        addr: SocketAddr,
+        forwarder: Option<Forwarder>,
+        kept_max: usize,
+    ) -> io::Result<(Self, (SocketAddr, SocketAddr))> {
         let mut listener = mio::net::TcpListener::from_std(listener(addr)?);
-        let mut waker = mio::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into())?;
+        let waker = UdpSocket::from(mio::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into())?);
+        let mut waker = mio::net::UdpSocket::from_std(descriptors::raised(waker.into()).into());
         let (poll, addrs) = (Poll::new()?, (listener.local_addr()?, waker.local_addr()?));
         poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
         poll.registry().register(&mut waker, WAKER, Interest::READABLE)?;
-        Ok((Self { poll, listener, waker, lines: BTreeMap::new(), next: 0, forwarder }, addrs))
+        Ok((Self { poll, listener, waker, lines: BTreeMap::new(), next: 0, kept_max, forwarder }, addrs))
     }
 
     fn run(mut self, known: &Known) {
@@ -226,7 +254,7 @@ impl Worker {
             let ready: Vec<Token> = events.iter().map(mio::event::Event::token).collect();
             for token in ready {
                 if token == LISTENER {
-                    self.accept();
+                    self.accept(known);
                 } else if token == WAKER {
                     // This only wakes the thread; the loop condition checks why.
                     while self.waker.recv(&mut [0]).is_ok() {}
@@ -240,6 +268,7 @@ impl Worker {
             }
             let now = now();
             self.lines.retain(|_, line| line.asks_until.is_none_or(|until| now < until));
+            known.kept.store(self.lines.values().filter(|line| line.asks_until.is_none()).count(), Ordering::Relaxed);
         }
     }
 
@@ -262,9 +291,21 @@ impl Worker {
         Some(is_complete)
     }
 
-    fn accept(&mut self) {
-        while let Ok((mut stream, observer)) = self.listener.accept() {
-            let (Ok(kept), true) = (stream.local_addr(), self.lines.len() < KEPT_MAX) else { continue };
+    fn accept(&mut self, known: &Known) {
+        loop {
+            let (stream, observer) = match self.listener.accept() {
+                Ok(accepted) => accepted,
+                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
+                // Out of file descriptors.
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock && self.make_room(known) => continue,
+                Err(_) => return,
+            };
+            if self.lines.len() >= self.kept_max && !self.make_room(known) {
+                continue;
+            }
+            let stream = descriptors::raised(std::net::TcpStream::from(stream).into());
+            let mut stream = mio::net::TcpStream::from_std(stream.into());
+            let Ok(kept) = keepalive::set((&stream).into()).and_then(|()| stream.local_addr()) else { continue };
             let token = self.next;
             if self.poll.registry().register(&mut stream, Token(token), Interest::READABLE).is_ok() {
                 self.next += 1;
@@ -272,6 +313,17 @@ impl Worker {
                 self.lines.insert(token, Line { stream, ends, question: Vec::new(), asks_until });
             }
         }
+    }
+
+    /// Ends the oldest lifeline whose link is gone. Returns whether there was one.
+    fn make_room(&mut self, known: &Known) -> bool {
+        known.refused.fetch_add(1, Ordering::Relaxed);
+        let keys = known.keys();
+        let question = |line: &Line| Keys::read_question(line.question.as_slice().try_into().ok()?);
+        let oldest = self.lines.iter().find(|(_, line)| question(line).is_some_and(|asked| !keys.contains_key(&asked)));
+        // With a reset: its holder may be alive, and an orderly end would say that this process is not.
+        let reset = oldest.filter(|(_, line)| SockRef::from(&line.stream).set_linger(Some(Duration::ZERO)).is_ok());
+        reset.map(|(token, _)| *token).and_then(|token| self.lines.remove(&token)).is_some()
     }
 }
 
@@ -301,13 +353,4 @@ impl Line {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_keys_of_lifelines_cannot_be_printed() {
-        let known = Known::default();
-        known.keys().insert([171; 32], [171; 32]);
-        assert!(!format!("{known:?}").contains("171"));
-    }
-}
+mod tests;

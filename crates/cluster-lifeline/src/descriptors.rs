@@ -8,6 +8,9 @@
 //!
 //! Such a thread must not handle signals. A signal handler wakes the receiver by writing to a file descriptor. On this
 //! thread, its number refers to another file or to none: the signal would be lost, or the byte would go to a lifeline.
+//!
+//! Code of others may run on it all the same: a profiler's allocator, a panic hook. So the thread keeps its sockets
+//! away from the low numbers that such code has opened, and [`SHARED_VARIABLE`] gives up the table altogether.
 #![cfg_attr(
     target_os = "linux",
     expect(
@@ -16,17 +19,48 @@
     )
 )]
 
+use socket2::Socket;
+
+/// If this variable is set and not empty, the thread shares the files of the process.
+const SHARED_VARIABLE: &str = "CLUSTER_SHARED_DESCRIPTORS";
+
+pub(crate) fn must_be_shared() -> bool {
+    std::env::var_os(SHARED_VARIABLE).is_some_and(|value| !value.is_empty())
+}
+
+/// Moves a socket to a number above those that a process opens at its start, if the limit on descriptors has room.
+pub(crate) fn raised(socket: Socket) -> Socket {
+    #[cfg(target_os = "linux")]
+    if let Ok(high) = rustix::io::fcntl_dupfd_cloexec(&socket, 512) {
+        return high.into();
+    }
+    socket
+}
+
+/// Proof that this thread has its own table, with the descriptor that it has kept from the shared one.
+pub(crate) struct OwnTable(#[cfg(target_os = "linux")] Option<libc::c_uint>);
+
+impl OwnTable {
+    /// Closes that descriptor in this table: the process will use its number for something else.
+    pub(crate) fn close_inherited(self) {
+        #[cfg(target_os = "linux")]
+        if let Some(kept) = self.0 {
+            close(kept, kept, 0);
+        }
+    }
+}
+
 /// Gives this thread its own table, which contains only the three standard streams and `kept`, and blocks signals on
-/// it. Returns whether that worked: it does not on other systems than Linux, or before Linux 5.9. The thread then
+/// it. `None` if that did not work, as on other systems than Linux, or before Linux 5.9. The thread then
 /// shares the files of the process.
 ///
 /// After this call, do not use anything on this thread that holds a file of another thread: its descriptor refers to
 /// another file here, or to none.
 #[cfg(target_os = "linux")]
-pub(crate) fn leave_table(kept: Option<i32>) -> bool {
+pub(crate) fn leave_table(kept: Option<i32>) -> Option<OwnTable> {
     const FIRST: libc::c_uint = 3;
     if !refuse_signals() {
-        return false;
+        return None;
     }
     let kept = kept.and_then(|kept| libc::c_uint::try_from(kept).ok()).filter(|kept| *kept >= FIRST);
     let around = |kept: libc::c_uint| [(FIRST, kept - 1), (kept + 1, libc::c_uint::MAX)];
@@ -38,12 +72,13 @@ pub(crate) fn leave_table(kept: Option<i32>) -> bool {
         .filter(|(first, last)| first <= last)
         .zip(flags)
         .all(|((first, last), flags)| close(first, last, flags))
+        .then_some(OwnTable(kept))
 }
 
 #[cfg(target_os = "linux")]
 fn close(first: libc::c_uint, last: libc::c_uint, flags: libc::c_uint) -> bool {
     // SAFETY: the call takes numbers and no pointers. It copies the table for this thread and closes files only in the
-    // copy, so other owners keep them. The caller is the first code on a newly created thread, and owns no file.
+    // copy, so other owners keep them. The caller is the first code on a newly created thread, and owns none of them.
     let outcome = unsafe { libc::syscall(libc::SYS_close_range, first, last, flags) };
     outcome == 0
 }
@@ -67,6 +102,6 @@ fn refuse_signals() -> bool {
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) const fn leave_table(_kept: Option<i32>) -> bool {
-    false
+pub(crate) const fn leave_table(_kept: Option<i32>) -> Option<OwnTable> {
+    None
 }

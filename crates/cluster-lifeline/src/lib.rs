@@ -3,25 +3,25 @@
 
 mod acceptor;
 mod descriptors;
+mod keepalive;
 #[cfg_attr(not(target_os = "linux"), path = "visitors/elsewhere.rs")]
 mod visitors;
 mod wire;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use cluster_failure::{LifelineEnd, PortProbe};
-use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 pub use acceptor::Acceptor;
 pub use visitors::{Magic, Visitors};
 pub use wire::Keys;
 
-use wire::{ANSWER_LEN, Ends};
+use wire::ANSWER_LEN;
 
 /// Time limit for setting up a lifeline: connection, question and answer.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,8 +30,8 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// seconds before it reports the refusal.
 const PORT_PROBE_TIMEOUT: Duration = Duration::from_millis(if cfg!(windows) { 3_000 } else { 500 });
 
-/// The TCP keep-alive interval. Firewalls and NAT devices forget idle connections, the strictest after two minutes.
-const KEEPALIVE: Duration = Duration::from_secs(100);
+/// Lets the system choose the address that a connection leaves from.
+const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// Why there is no lifeline to a process.
 #[derive(Debug, thiserror::Error)]
@@ -69,16 +69,27 @@ impl Lifeline {
     /// # Cancel safety
     /// Safe: if the future is dropped, the connection is closed.
     pub async fn hold(addr: SocketAddr, keys: &Keys) -> Result<Self, HoldError> {
+        Self::hold_from(ANY, addr, keys).await
+    }
+
+    /// Like [`hold`](Self::hold), from the address `own`, unless that is unspecified or of the other family.
+    ///
+    /// # Errors
+    /// As for [`hold`](Self::hold).
+    ///
+    /// # Cancel safety
+    /// As for [`hold`](Self::hold).
+    pub async fn hold_from(own: IpAddr, addr: SocketAddr, keys: &Keys) -> Result<Self, HoldError> {
         let late = || io::Error::new(io::ErrorKind::TimedOut, "no answer in time");
         let io = |source| HoldError::Io { addr, source };
         let set_up = async {
-            let mut stream = TcpStream::connect(addr).await?;
-            SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
-            let seen_here = Ends { observer: stream.local_addr()?, kept: stream.peer_addr()? };
+            let mut stream = connect(own, addr).await?;
+            keepalive::set((&stream).into())?;
+            let port = stream.local_addr()?.port();
             stream.write_all(&keys.question()).await?;
             let mut answer = [0; ANSWER_LEN];
             stream.read_exact(&mut answer).await?;
-            Ok((stream, keys.read_answer(&answer).map(|seen_there| seen_there == seen_here.canonical())))
+            Ok((stream, keys.read_answer(&answer).map(|seen_there| seen_there.observer.port() == port)))
         };
         match timeout(SETUP_TIMEOUT, set_up).await.unwrap_or_else(|_elapsed| Err(late())).map_err(io)? {
             (stream, Some(is_direct)) => Ok(Self { stream, is_direct }),
@@ -86,8 +97,9 @@ impl Lifeline {
         }
     }
 
-    /// Whether both ends see the same addresses. If not, a device in between terminates the connection, and its failure
-    /// would look like the end of the process. [`ended`](Self::ended) then never returns
+    /// Whether the connection goes from kernel to kernel. Both ends then see the same source port, also through a NAT
+    /// that only changes addresses or the destination port. A proxy opens a connection of its own, from another port,
+    /// and its failure would look like the end of the process: [`ended`](Self::ended) then never returns
     /// [`Closed`](LifelineEnd::Closed).
     #[must_use]
     pub const fn is_direct(&self) -> bool {
@@ -112,9 +124,37 @@ impl Lifeline {
 /// # Cancel safety
 /// Safe.
 pub async fn port_probe(addr: SocketAddr) -> PortProbe {
-    match timeout(PORT_PROBE_TIMEOUT, TcpStream::connect(addr)).await {
+    port_probe_from(ANY, addr).await
+}
+
+/// Like [`port_probe`], from the address `own`, unless that is unspecified or of the other family.
+///
+/// ```
+/// use cluster_failure::PortProbe;
+/// use cluster_lifeline::{Acceptor, port_probe_from};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> std::io::Result<()> {
+/// let acceptor = Acceptor::listen(([127, 0, 0, 1], 0).into())?;
+/// assert_eq!(port_probe_from([127, 0, 0, 1].into(), acceptor.addr()).await, PortProbe::Taken);
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Cancel safety
+/// Safe.
+pub async fn port_probe_from(own: IpAddr, addr: SocketAddr) -> PortProbe {
+    match timeout(PORT_PROBE_TIMEOUT, connect(own, addr)).await {
         Ok(Ok(_taken)) => PortProbe::Taken,
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => PortProbe::Refused,
         Ok(Err(_)) | Err(_) => PortProbe::Unanswered,
     }
+}
+
+async fn connect(own: IpAddr, addr: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if addr.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    if !own.is_unspecified() && own.is_ipv4() == addr.is_ipv4() {
+        socket.bind((own, 0).into())?;
+    }
+    socket.connect(addr).await
 }

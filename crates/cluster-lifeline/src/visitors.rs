@@ -80,7 +80,7 @@ impl Way {
 
     /// Duplicates the descriptor for the current thread.
     pub(crate) fn enter(self) -> io::Result<Forwarder> {
-        Ok(Forwarder { way: self.0.try_clone()?, word: self.1 })
+        Ok(Forwarder { way: crate::descriptors::raised(self.0.try_clone()?.into()).into(), word: self.1 })
     }
 }
 

@@ -57,16 +57,6 @@ fn read_end(bytes: &[u8; END_LEN]) -> SocketAddr {
     SocketAddr::new(IpAddr::V6(ip).to_canonical(), u16::from_be_bytes([port[0], port[1]]))
 }
 
-fn canonical(addr: SocketAddr) -> SocketAddr {
-    read_end(&write_end(addr))
-}
-
-impl Ends {
-    pub(crate) fn canonical(self) -> Self {
-        Self { observer: canonical(self.observer), kept: canonical(self.kept) }
-    }
-}
-
 impl Keys {
     pub(crate) fn question(&self) -> [u8; QUESTION_LEN] {
         let mut bytes = [0; QUESTION_LEN];
@@ -131,7 +121,6 @@ mod tests {
             Ends { observer: "[::ffff:10.0.0.1]:1".parse().unwrap(), kept: "[::ffff:10.0.0.2]:2".parse().unwrap() };
         let plain = Ends { observer: "10.0.0.1:1".parse().unwrap(), kept: "10.0.0.2:2".parse().unwrap() };
         assert_ne!(mapped, plain);
-        assert_eq!(mapped.canonical(), plain);
         assert_eq!(keys().read_answer(&Keys::write_answer(&[2; KEY_LEN], mapped)), Some(plain));
     }
 }

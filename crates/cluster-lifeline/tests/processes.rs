@@ -188,3 +188,19 @@ fn threads_of_lifelines_leave_signals_to_the_others() {
     let handled = [1, 2, 10, 15, 17].into_iter().fold(0_u64, |set, signal| set | 1 << (signal - 1));
     assert!(!blocked.is_empty() && blocked.iter().all(|set| set & handled == handled), "{blocked:x?}");
 }
+
+/// A profiler's allocator also runs on the thread of the lifelines, and writes to the numbers that it has opened.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_sockets_of_lifelines_have_no_low_numbers() {
+    let watched = Watched::start(1);
+    let _lifeline = Lifeline::hold(watched.addr, &KEYS).await.unwrap();
+    let threads = std::fs::read_dir(format!("/proc/{}/task", watched.child.id())).unwrap().flatten();
+    let is_it = |thread: &std::fs::DirEntry| std::fs::read(thread.path().join("comm")).unwrap() == b"lifelines\n";
+    let files = std::fs::read_dir(threads.into_iter().find(is_it).unwrap().path().join("fd")).unwrap().flatten();
+    let sockets =
+        files.filter(|file| std::fs::read_link(file.path()).unwrap().to_string_lossy().starts_with("socket:"));
+    let numbers = sockets.map(|file| file.file_name().to_string_lossy().parse::<u32>().unwrap());
+    let numbers: Vec<u32> = numbers.filter(|number| *number > 2).collect();
+    assert!(numbers.len() == 3 && numbers.iter().all(|number| *number >= 512), "{numbers:?}");
+}
