@@ -28,6 +28,8 @@ mod signed;
 mod source;
 mod standing;
 mod statements;
+mod token;
+mod token_name;
 pub(crate) mod trust;
 mod validity;
 pub(crate) mod verify;
@@ -52,11 +54,15 @@ pub use revocation::{Fingerprint, Revocations, RevocationsError};
 pub use secret::NodeSecret;
 #[cfg(feature = "mock")]
 pub use source::MockCredentialsSource;
-pub use source::{CredentialFiles, CredentialsSource, CredentialsUser, Renewal, RenewalError, RenewalStatus};
+pub use source::{
+    CredentialFiles, CredentialsSource, CredentialsUser, Renewal, RenewalError, RenewalStatus, TokenSource,
+};
 pub(crate) use standing::Shown;
 pub use standing::Standing;
 pub(crate) use statements::encode_chain;
 pub use statements::{Signature, SignatureCheck, Signatures};
+pub use token::{Token, TokenError, Tokens};
+pub(crate) use token_name::TOKEN_SHOWN;
 pub use validity::Validity;
 
 pub use crate::crypto::default_provider;

@@ -11,6 +11,9 @@ use std::path::Path;
 const EXCERPT_LEN_MAX: usize = 80;
 const SECRET_EXCERPT_LEN_MAX: usize = 6;
 
+/// What every token begins with.
+pub const TOKEN_PREFIX: &str = "clt1_";
+
 /// A value that may hold a key. It cannot be printed.
 #[derive(Clone)]
 pub struct Secret<T>(pub(crate) T);
@@ -129,8 +132,22 @@ pub fn may_hold_key(text: &str) -> bool {
         base64 == u32::MAX && upper.count_ones() >= 8 && lower.count_ones() >= 4
     };
     text.contains("PRIVATE KEY-")
+        || text.contains(TOKEN_PREFIX) && without_tokens(text) != text
         || has_head_of_key(text)
         || text.lines().flat_map(|line| line.trim().bytes()).any(is_random)
+}
+
+/// The text without the digits of any token in it, even of one that is cut short.
+#[must_use]
+pub fn without_tokens(text: &str) -> String {
+    let mut parts = text.split(TOKEN_PREFIX);
+    let mut shown = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let rest = part.trim_start_matches(|c: char| c.is_ascii_alphanumeric());
+        let is_token = part.len() - rest.len() > 2 * SECRET_EXCERPT_LEN_MAX;
+        shown.extend([TOKEN_PREFIX, if is_token { "…" } else { "" }, if is_token { rest } else { part }]);
+    }
+    shown
 }
 
 /// Every key in DER begins with a sequence, its length in one to three bytes, and a version. This finds that in base64.

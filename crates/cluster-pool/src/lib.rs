@@ -43,7 +43,7 @@ pub use context::Context;
 pub use hello::{Admission, AdmitAll, Hello, HelloError, Refusal};
 pub use identity::{
     Authority, Credentials, Fingerprint, Identity, IdentityError, NodeSecret, Pki, PkiError, ReloadError, Revocations,
-    Role,
+    Role, Token, TokenError, TokenSource, Tokens,
 };
 pub use link::{Link, LinkStream, RequestError};
 pub use own::Own;

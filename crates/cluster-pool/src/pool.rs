@@ -14,6 +14,7 @@ mod handshake_limits;
 mod heartbeat;
 mod lease;
 mod limits;
+mod looking;
 mod opening;
 mod owned;
 mod reached;

@@ -1,5 +1,6 @@
 //! QUIC: the production transport, based on quinn and rustls. One UDP socket serves outgoing and incoming connections.
 
+mod binding;
 mod config;
 mod connection;
 mod connection_ids;
@@ -32,7 +33,8 @@ pub use socket::{NodeSocket, SocketStats};
 
 use crate::identity::{Credentials, ReloadError, Revocations};
 use crate::spawn::Spawner;
-use crate::transport::{CloseCode, ConnectError, Connection, Incoming, LinkClass, Silence, Transport, TransportDrops};
+use crate::transport::{CloseCode, ConnectError, Connection, Incoming, LinkClass};
+use crate::transport::{Silence, Transport, TransportDrops, Way};
 use connection::{Common, QuicConnection};
 use detour::Detours;
 use dialling::first_answered;
@@ -325,6 +327,17 @@ impl Transport for QuicTransport {
         // Only a transport with a socket of its own can use other means to ask.
         self.receiver.as_ref()?;
         inquiry::why_silent(self.local_addr.ip(), addr).await
+    }
+
+    async fn is_anybody_at(&self, addr: SocketAddr) -> bool {
+        self.answering_way(addr).await.is_some()
+    }
+
+    async fn connect_anew(&self, addr: SocketAddr) -> Result<Arc<dyn Connection>, ConnectError> {
+        match self.answering_way(addr).await.ok_or(ConnectError::NoAnswer { addr })? {
+            Way::OtherPort => self.dial_from_new_port((addr, LinkClass::Control)).await,
+            Way::Usual | Way::Tcp => self.connect(addr, LinkClass::Control).await,
+        }
     }
 
     fn reload(&self, credentials: &Credentials) -> Result<(), ReloadError> {

@@ -307,6 +307,26 @@ pub trait Transport: Send + Sync + fmt::Debug {
     async fn why_silent(&self, _addr: SocketAddr) -> Option<Silence> {
         None
     }
+
+    /// Whether a node may be at an address, found out at a small part of the cost of a dial that is not answered.
+    /// `true` if the transport has no such means.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    async fn is_anybody_at(&self, _addr: SocketAddr) -> bool {
+        true
+    }
+
+    /// Connects as for a control link, but as a new flow, so that a load balancer at `addr` chooses again.
+    ///
+    /// # Errors
+    /// As for [`connect`](Self::connect).
+    ///
+    /// # Cancel safety
+    /// Safe.
+    async fn connect_anew(&self, addr: SocketAddr) -> Result<Arc<dyn Connection>, ConnectError> {
+        self.connect(addr, LinkClass::Control).await
+    }
     /// Uses other credentials from now on and trusts their authorities, in handshakes of both directions. Existing
     /// connections stay.
     ///

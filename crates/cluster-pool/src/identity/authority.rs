@@ -93,6 +93,20 @@ impl Authority {
         Ok(Self { cluster, certificate, issuer: Issuer::new(params, key) })
     }
 
+    /// The authority with this Ed25519 seed. Nothing in its certificate is random or depends on the time, so every
+    /// process makes the same one.
+    pub(super) fn from_seed(cluster: ClusterName, common_name: String, seed: &[u8; 32]) -> Result<Self, PkiError> {
+        // PKCS #8 up to the seed (RFC 8410, 7), and the last second of 9999, which means never (RFC 5280, 4.1.2.5).
+        const ENVELOPE: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+        const ALWAYS: Validity = Validity { from_unix_s: 0, until_unix_s: 253_402_300_799 };
+        let key = KeyPair::from_pkcs8_der_and_sign_algo(&[ENVELOPE, seed].concat().into(), &PKCS_ED25519);
+        let (key, mut params) = (key.map_err(PkiError::issue)?, authority_params(&cluster, ALWAYS)?);
+        params.distinguished_name.push(DnType::CommonName, common_name);
+        params.serial_number = Some(SerialNumber::from_slice(&[1]));
+        let certificate = params.self_signed(&key).map_err(PkiError::issue)?.der().clone();
+        Ok(Self { cluster, certificate, issuer: Issuer::new(params, key) })
+    }
+
     /// Loads an authority from its PKCS #8 key in PEM and its certificate. `certificates` may contain others, too: both
     /// are trusted while an authority is being replaced.
     ///
@@ -163,9 +177,18 @@ impl Authority {
     /// # Errors
     /// The system has no randomness, or the time is out of range.
     pub fn issue_identity(&self, identity: Identity, validity: Validity) -> Result<Credentials, PkiError> {
+        self.issue_named(&identity, validity, Naming::uris())
+    }
+
+    pub(super) fn issue_named(
+        &self,
+        identity: &Identity,
+        validity: Validity,
+        naming: Naming,
+    ) -> Result<Credentials, PkiError> {
         let key = KeyPair::generate_for(&PKCS_ED25519).map_err(PkiError::issue)?;
-        let certificate = self.sign(&identity, &key, validity)?;
+        let certificate = self.sign(identity, &key, validity)?;
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        Ok(Credentials::from_der(vec![certificate], key, vec![self.certificate.clone()], Naming::uris())?)
+        Ok(Credentials::from_der(vec![certificate], key, vec![self.certificate.clone()], naming)?)
     }
 }

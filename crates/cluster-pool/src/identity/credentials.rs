@@ -14,6 +14,7 @@ use super::chains::{Chains, TlsRole};
 use super::facts::{CertificateFacts, build_chain};
 use super::fault::{CredentialsError, fault_of_chain, unsupported_constraints, why_none_fits};
 use super::statements::CHAIN_MAX;
+use super::token_name::TokenName;
 use super::{Fingerprint, Identity, Naming, Role, Validity, encoded};
 use crate::crypto::default_provider;
 use crate::input::Secret;
@@ -165,6 +166,12 @@ impl Credentials {
     #[must_use]
     pub fn authorities(&self) -> &[CertificateDer<'static>] {
         &self.authorities
+    }
+
+    /// The fingerprints of the [tokens](super::Token) whose authorities are trusted.
+    #[must_use]
+    pub fn tokens(&self) -> Vec<String> {
+        self.authorities.iter().filter_map(TokenName::of_authority).map(|name| name.fingerprint).collect()
     }
 
     /// Trusts another authority, in addition to the current ones.

@@ -115,6 +115,14 @@ pub enum PkiError {
     /// A name is invalid.
     #[error(transparent)]
     Name(#[from] cluster_types::IdError),
+    /// The environment does not provide a token, or a name for its holder.
+    #[error("{what} cannot be used: {reason}")]
+    Environment {
+        /// The variable, or the host's name.
+        what: String,
+        /// What is wrong, and what to do.
+        reason: String,
+    },
 }
 
 /// The stem of the authority's files.

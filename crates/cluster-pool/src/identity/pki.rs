@@ -26,8 +26,9 @@ use super::error::RESERVED;
 use super::facts::CertificateFacts;
 use super::files::{Access, file_error, place, place_new, read, remove_abandoned};
 use super::revocation::RevocationFile;
+use super::token_name::TokenName;
 use super::{
-    Credentials, CredentialsError, Identity, Naming, NodeSecret, Role, Validity, cluster_of_authority, encoded,
+    Credentials, CredentialsError, Identity, Naming, NodeSecret, Role, Tokens, Validity, cluster_of_authority, encoded,
 };
 
 /// The directory of the clients' files. Node names cannot contain a `/`, so it clashes with none of their files.
@@ -109,8 +110,30 @@ impl Pki {
     pub fn issue_for(&self, holder: impl Into<Role>, unix_s: u64, lifetime: Duration) -> Result<(), PkiError> {
         let holder = holder.into();
         check_name(&holder)?;
-        let authority = self.authority(&holder)?;
-        let path = |extension| self.path(&holder, extension);
+        self.issue_by(&self.authority(&holder)?, &holder, Validity::lasting(unix_s, lifetime))
+    }
+
+    /// Issues files from a token, for a client or for a node that is not to have it. `ca.crt` is replaced by the
+    /// authorities of all the tokens; nothing in the directory reveals a token.
+    ///
+    /// # Errors
+    /// [`PkiError::AuthorityExists`] if the directory has an authority that is not a token's, or it cannot be written.
+    pub fn issue_from_token(&self, tokens: &Tokens, holder: &Identity, validity: Validity) -> Result<(), PkiError> {
+        check_name(&holder.role)?;
+        match self.authorities() {
+            Err(PkiError::NoAuthority { .. }) => fs::create_dir_all(&self.dir).map_err(|e| file_error(&self.dir, e))?,
+            Ok(all) if all.iter().all(|authority| TokenName::of_authority(authority).is_some()) => {}
+            Ok(_) => return Err(PkiError::AuthorityExists { dir: self.dir.clone() }),
+            Err(error) => return Err(error),
+        }
+        let authorities = tokens.authorities(&holder.cluster)?;
+        let trusted: String = authorities.iter().map(|authority| pem_of(authority.certificate())).collect();
+        place(&self.authority_path("crt"), trusted.as_bytes(), Access::Everybody)?;
+        self.issue_by(&authorities[0], &holder.role, validity)
+    }
+
+    fn issue_by(&self, authority: &Authority, holder: &Role, validity: Validity) -> Result<(), PkiError> {
+        let path = |extension| self.path(holder, extension);
         if matches!(holder, Role::Client(_)) {
             let clients = self.dir.join(CLIENTS);
             fs::create_dir_all(&clients).map_err(|e| file_error(&clients, e))?;
@@ -118,7 +141,7 @@ impl Pki {
         remove_abandoned(&self.dir);
         let key = self.key_at(&path("key"))?;
         let identity = Identity { cluster: authority.cluster().clone(), role: holder.clone() };
-        let certificate = authority.sign(&identity, &key, Validity::lasting(unix_s, lifetime))?;
+        let certificate = authority.sign(&identity, &key, validity)?;
         place(&path("crt"), pem_of(&certificate).as_bytes(), Access::Everybody)?;
         NodeSecret::kept_in(&path("secret")).map(drop)
     }

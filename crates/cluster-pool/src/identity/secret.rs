@@ -51,8 +51,7 @@ impl NodeSecret {
     /// The file cannot be read or written, or contains something else.
     pub fn kept_in(path: &Path) -> Result<Self, PkiError> {
         if !path.exists() {
-            let hex: String = Self::generate()?.0.iter().map(|b| format!("{b:02x}")).collect();
-            place_new(path, hex.as_bytes(), Access::Owner)?;
+            place_new(path, hex(&Self::generate()?.0).as_bytes(), Access::Owner)?;
         }
         let unusable =
             || PkiError::Unusable { path: path.to_owned(), reason: "it must hold 64 hexadecimal digits".into() };
@@ -88,8 +87,12 @@ impl fmt::Debug for NodeSecret {
     }
 }
 
+pub(super) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 pub(super) fn parse_hex(text: &str) -> Option<[u8; 32]> {
-    if text.len() != 64 || !text.is_ascii() {
+    if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;
     }
     let mut bytes = [0; 32];

@@ -1,8 +1,9 @@
-//! Sources of credentials that change while a process runs: files that other programs replace, or a directory whose
-//! authority renews them.
+//! Sources of credentials that change while a process runs: files that other programs replace, a directory whose
+//! authority renews them, or a token.
 
 mod files;
 mod renewal;
+mod token;
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,6 +12,7 @@ use async_trait::async_trait;
 
 pub use files::CredentialFiles;
 pub use renewal::{CredentialsUser, Renewal, RenewalError, RenewalStatus};
+pub use token::TokenSource;
 
 use super::{Credentials, Pki, PkiError, Revocations, Role, in_words};
 

@@ -18,7 +18,7 @@ use crate::input::Secret;
 pub(crate) struct Snapshot {
     pub(crate) certified_key: Secret<Arc<CertifiedKey>>,
     pub(super) naming: Naming,
-    authorities: Vec<CertificateDer<'static>>,
+    pub(super) authorities: Vec<CertificateDer<'static>>,
     /// The chain check under these authorities.
     pub(super) chains: Chains,
     pub(super) revoked: Arc<Revocations>,

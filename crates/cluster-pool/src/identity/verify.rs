@@ -13,6 +13,7 @@ use rustls::{
 };
 
 use super::chains::TlsRole;
+use super::token_name::wrong_token;
 use super::trust::{Snapshot, Trust};
 use super::{Fingerprint, Identity, IdentityError};
 
@@ -25,20 +26,32 @@ pub(crate) struct MemberVerifier {
 
 /// rustls shows a foreign error by its `Debug` output, to the peer, too. For this one, that is the full sentence.
 #[derive(thiserror::Error)]
-#[error(transparent)]
-struct ReadableError(IdentityError);
+#[error("{0}")]
+struct ReadableError(String);
 
 impl std::fmt::Debug for ReadableError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        std::fmt::Display::fmt(&self.0, f)
+        f.write_str(&self.0)
     }
 }
 
-fn refused(error: IdentityError) -> Error {
-    Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(ReadableError(error)))))
+fn refused(error: impl ToString) -> Error {
+    Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(ReadableError(error.to_string())))))
 }
 
 impl Snapshot {
+    /// The chain check. If it fails for a certificate of an unknown token, the error says so.
+    fn check(
+        &self,
+        shows: TlsRole,
+        leaf: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let checked = self.chains.check(shows, leaf, between, now);
+        checked.map_err(|error| wrong_token(leaf, &self.authorities).map_or(error, refused))
+    }
+
     /// The identity in a certificate whose chain was checked. It must be in this node's cluster and not revoked.
     pub(crate) fn identify(&self, own: &Identity, certificate: &CertificateDer<'_>) -> Result<Identity, Error> {
         let identity = self.naming.identify(certificate).map_err(refused)?;
@@ -73,7 +86,7 @@ impl ServerCertVerifier for MemberVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let snapshot = self.trust.current();
-        snapshot.chains.check(TlsRole::Server, end_entity, intermediates, now)?;
+        snapshot.check(TlsRole::Server, end_entity, intermediates, now)?;
         let identity = snapshot.identify(self.trust.own(), end_entity)?;
         if identity.as_node().is_none() {
             return Err(refused(IdentityError::NotAMember { found: identity.uri() }));
@@ -117,7 +130,7 @@ impl ClientCertVerifier for MemberVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let snapshot = self.trust.current();
-        snapshot.chains.check(TlsRole::Client, end_entity, intermediates, now)?;
+        snapshot.check(TlsRole::Client, end_entity, intermediates, now)?;
         snapshot.identify(self.trust.own(), end_entity)?;
         Ok(ClientCertVerified::assertion())
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster_sites::{buggify, reachable, sometimes};
+use futures_util::FutureExt;
 
 use super::event::PoolEvent;
 use super::handshake_limits::HandshakeGuard;
@@ -17,13 +18,13 @@ use super::limits::{Holder, Permit};
 use super::reached::Limit;
 use super::slots::Arriving;
 use super::{Shared, drain};
-use crate::hello::{Admission, Hello, Refusal, greet_as_server};
+use crate::hello::{Admission, Hello, HelloError, Refusal, greet_as_server};
 use crate::identity::Fingerprint;
 use crate::link::credit::STREAMS_AT_FIRST;
 use crate::link::{Kept, Link};
 use crate::planted::Bug;
 use crate::sites;
-use crate::transport::{CloseCode, ConnectionError, Incoming, LinkClass};
+use crate::transport::{CloseCode, Connection, ConnectionError, Incoming, LinkClass};
 pub(super) use install::install;
 use streams::accept_streams;
 
@@ -123,16 +124,18 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, _handshake: HandshakeGua
         let connection = incoming.handshake.await.map_err(|e| super::DialError::from(e).chain())?;
         let certificate = connection.remote_fingerprint();
         let gate = Gate { shared: Arc::clone(&shared), certificate, place: Mutex::default() };
-        let (remote, class) = greet_as_server(&*connection, &shared.hello(), &gate)
-            .await
-            .map_err(|e| super::DialError::from(e).chain())?;
+        let (remote, class) = match greet_as_server(&*connection, &shared.hello(), &gate).await {
+            Ok(greeted) => greeted,
+            Err(HelloError::Frame(_) | HelloError::Connection(_)) if has_turned_back(&*connection) => return Err(None),
+            Err(error) => return Err(Some(super::DialError::from(error).chain())),
+        };
         connection.set_class(shared.settings_for(class));
         if class != LinkClass::Control {
             connection.set_stream_limit(STREAMS_AT_FIRST);
         }
         let place = gate.place.into_inner().unwrap_or_else(PoisonError::into_inner);
         let for_link = shared.for_a_link();
-        Ok::<_, String>((Link::new(shared.new_link_id(), connection, remote, class, false, for_link), place))
+        Ok::<_, Option<String>>((Link::new(shared.new_link_id(), connection, remote, class, false, for_link), place))
     };
     let outcome = tokio::select! {
         biased;
@@ -151,13 +154,20 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, _handshake: HandshakeGua
             };
             install(&shared, link, kept).await;
         }
-        Ok(Err(reason)) => shared
+        Ok(Err(None)) => tracing::debug!(%from, "a peer has only asked who is here, or wanted another node"),
+        Ok(Err(Some(reason))) => shared
             .limited_log
             .say(|held_back| tracing::warn!(%from, %reason, held_back, "an incoming connection failed")),
         Err(_elapsed) => shared.limited_log.say(
             |held_back| tracing::warn!(%from, ?timeout, held_back, "a peer began a handshake and did not finish it"),
         ),
     }
+}
+
+/// Whether the peer has closed the connection in order, after it has read this side's hello.
+fn has_turned_back(connection: &dyn Connection) -> bool {
+    let ended = connection.closed().now_or_never();
+    matches!(ended, Some(ConnectionError::ClosedByPeer { code: CloseCode::DONE | CloseCode::REFUSED }))
 }
 
 /// Refuses every peer while draining, and data connections for which there is no place. Otherwise the owner's admission

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use quinn::{Endpoint, Runtime};
 
@@ -13,9 +14,12 @@ use super::socket::NodeSocket;
 use super::socket::Reply;
 use super::socket::tunnels::{self};
 use super::tasks::Mover;
-use super::{QuicTransport, detour, fault, inquiry};
+use super::{OverTcp, QuicTransport, detour, fault, inquiry};
 use crate::identity::NodeSecret;
-use crate::transport::{ConnectError, Connection, LinkClass};
+use crate::transport::{ConnectError, Connection, LinkClass, Way};
+
+/// How long a short question waits for its answer: a round trip on any path over which a dial can succeed.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl QuicTransport {
     /// Dials from one of this node's ports.
@@ -34,8 +38,29 @@ impl QuicTransport {
         Ok(Arc::new(connection.by(detour)))
     }
 
+    /// By which way a node at `addr` answers, if any does. Sends two packets of 16 bytes, and tries one TCP connection.
+    pub(super) async fn answering_way(&self, addr: SocketAddr) -> Option<Way> {
+        let Some(socket) = self.receiver.as_ref().map(|receiver| &receiver.socket) else { return Some(Way::Usual) };
+        let (own, tcp) = (self.local_addr.ip(), self.common.config.tcp);
+        let reply = socket.expect(addr);
+        let over_udp = async {
+            socket.ask(addr);
+            inquiry::answers_new_port(own, addr).await
+        };
+        let over_tcp = async {
+            tokio::time::sleep(if tcp == OverTcp::Always { Duration::ZERO } else { detour::LATE }).await;
+            tunnels::connect(own, addr).await.is_ok()
+        };
+        tokio::select! {
+            biased;
+            true = over_udp, if tcp != OverTcp::Always => Some(Way::OtherPort),
+            true = over_tcp, if tcp != OverTcp::Never => Some(Way::Tcp),
+            () = tokio::time::sleep(ANSWER_TIMEOUT) => reply.has_come().then_some(Way::Usual),
+        }
+    }
+
     /// Dials from a port that has not been used before.
-    pub(super) async fn dial_elsewhere(&self, reply: &Reply, to: (SocketAddr, LinkClass)) -> Dialled {
+    pub(super) async fn dial_from_new_port(&self, to: (SocketAddr, LinkClass)) -> Dialled {
         let unusable = |reason| ConnectError::BadAddress { addr: to.0, reason };
         // With the node's secret, the usual port would reveal the tokens that reset this port's connections (RFC 9000,
         // 21.11).
@@ -43,7 +68,12 @@ impl QuicTransport {
         let config = (self.common.config.endpoint(&secret), self.common.config.mtu_max);
         let detour = self.detours.open(self.local_addr, config, Arc::clone(&self.tasks) as _);
         let detour = detour.map_err(|e| unusable(e.to_string()))?;
-        let dialled = self.dial(&detour.endpoint, Some(Arc::clone(&detour)), to).await?;
+        self.dial(&detour.endpoint, Some(Arc::clone(&detour)), to).await
+    }
+
+    /// The same, because the usual port has no reply yet.
+    pub(super) async fn dial_elsewhere(&self, reply: &Reply, to: (SocketAddr, LinkClass)) -> Dialled {
+        let dialled = self.dial_from_new_port(to).await?;
         if reply.has_come() {
             // The usual way was only slow, and is nearly there.
             tokio::time::sleep(detour::LATE).await;
@@ -64,7 +94,7 @@ impl QuicTransport {
         let (addr, own) = (to.0, self.local_addr);
         if !socket.tunnels().carry(addr) {
             let connected = async {
-                tunnels::connect(addr).await.map_err(|e| {
+                tunnels::connect(own.ip(), addr).await.map_err(|e| {
                     tracing::debug!(%addr, error = %e, "cannot send packets over TCP");
                     ConnectError::NoAnswer { addr }
                 })
@@ -88,7 +118,7 @@ impl QuicTransport {
                         }
                         inquiry::passes(own.ip(), addr).await;
                     };
-                    let ended = tunnel.run_until(stream, passes).await;
+                    let ended = tunnel.run_until(own.ip(), stream, passes).await;
                     tracing::debug!(%addr, ?ended, "packets no longer go over TCP");
                 }));
             }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use quinn::{ApplicationClose, ConnectionClose};
 
-use crate::identity::date;
+use crate::identity::{TOKEN_SHOWN, date};
 use crate::transport::{CertificateFault, CloseCode, ConnectError, ConnectionError, Side};
 
 /// TLS alerts travel in QUIC as 0x100 + alert (RFC 9001, 4.8).
@@ -100,6 +100,7 @@ fn certificate_fault(alert: u8, detail: &str) -> Option<CertificateFault> {
         51 if detail.contains("BadSignature") => CertificateFault::OtherAuthority,
         116 => CertificateFault::Missing,
         44 => CertificateFault::Revoked,
+        46 if detail.contains(TOKEN_SHOWN) => CertificateFault::OtherToken,
         46 | 49 => CertificateFault::WrongIdentity,
         42 | 43 | 51 => CertificateFault::Invalid,
         _ => return None,

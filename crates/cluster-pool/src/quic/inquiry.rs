@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use quinn::udp::UdpSocketState;
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::UdpSocket;
 use tokio::time::Instant;
 
-use super::question;
+use super::{binding, question};
 use crate::transport::Silence;
 
 /// The packet length that every path must carry, in bytes of UDP payload (RFC 9000, 14.1).
@@ -36,7 +36,7 @@ enum Heard {
 /// machine cannot do it.
 pub(super) async fn why_silent(own: IpAddr, there: SocketAddr) -> Option<Silence> {
     let mut way = Way::to(own, there).ok()?;
-    let (over_tcp, over_udp) = tokio::join!(probe_tcp(there), way.carries(question::LEN_MIN));
+    let (over_tcp, over_udp) = tokio::join!(probe_tcp(own, there), way.carries(question::LEN_MIN));
     Some(match (over_udp, over_tcp) {
         (Heard::Answer, _) => match way.carries(NEEDED).await {
             Heard::Answer => Silence::Busy,
@@ -60,6 +60,12 @@ pub(super) async fn gets_through(own: IpAddr, there: SocketAddr) -> bool {
     }
 }
 
+/// Asks once, from a new port, and waits without a limit for the answer. `false` if there will be none.
+pub(super) async fn answers_new_port(own: IpAddr, there: SocketAddr) -> bool {
+    let Ok(way) = Way::to(own, there) else { return false };
+    way.socket.send(&question::ask(0, question::LEN_MIN)).await.is_ok() && way.hear(0).await == Heard::Answer
+}
+
 /// Waits until packets of full length are answered over UDP.
 pub(super) async fn passes(own: IpAddr, there: SocketAddr) {
     let mut in_a_row = 0;
@@ -69,8 +75,8 @@ pub(super) async fn passes(own: IpAddr, there: SocketAddr) {
     }
 }
 
-async fn probe_tcp(there: SocketAddr) -> Heard {
-    match tokio::time::timeout(TCP, TcpStream::connect(there)).await {
+async fn probe_tcp(own: IpAddr, there: SocketAddr) -> Heard {
+    match tokio::time::timeout(TCP, binding::tcp(own, there)).await {
         Ok(Ok(_taken)) => Heard::Answer,
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Heard::Refusal,
         Ok(Err(_)) | Err(_) => Heard::Nothing,
@@ -157,7 +163,7 @@ mod tests {
         // No test binds a port this low.
         let closed = SocketAddr::from((Ipv4Addr::LOCALHOST, 2));
         let mut way = Way::to(Ipv6Addr::LOCALHOST.into(), closed).unwrap();
-        assert_eq!((probe_tcp(closed).await, way.carries(NEEDED).await), (Heard::Refusal, Heard::Refusal));
+        assert_eq!((probe_tcp(closed.ip(), closed).await, way.carries(NEEDED).await), (Heard::Refusal, Heard::Refusal));
         assert_eq!(way.carries(70_000).await, Heard::Nothing, "too long is not refused");
     }
 

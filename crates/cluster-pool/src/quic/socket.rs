@@ -99,7 +99,7 @@ impl NodeSocket {
     /// # Errors
     /// The system's error.
     pub fn bind(addr: SocketAddr) -> io::Result<Self> {
-        let socket = std::net::UdpSocket::bind(addr)?;
+        let socket = super::binding::udp(addr)?;
         let state = UdpSocketState::new((&socket).into())?;
         buffers::ask_for(&socket, BUFFER_BYTES);
         socket.set_nonblocking(true)?;
@@ -146,6 +146,16 @@ impl NodeSocket {
     /// Starts to watch whether any packet comes from an address.
     pub(super) fn expect(&self, addr: SocketAddr) -> Reply {
         self.replies.expect(addr)
+    }
+
+    /// Sends the shortest path question. [`expect`](Self::expect) tells of the answer.
+    pub(super) fn ask(&self, addr: SocketAddr) {
+        let (destination, contents) = (tunnels::as_known_by(self.local_addr, addr), &question::ask(0, 0)[..]);
+        if let Some(io) = &*self.io() {
+            let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip: None };
+            // What cannot be sent is not answered.
+            let _ = self.state.try_send((&**io).into(), &transmit);
+        }
     }
 
     /// Inspects received packets before QUIC does.

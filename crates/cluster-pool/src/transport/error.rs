@@ -96,6 +96,8 @@ pub enum CertificateFault {
     WrongIdentity,
     /// Anything else.
     Invalid,
+    /// It comes from a token that the other side does not have, or has under another cluster name.
+    OtherToken,
 }
 
 impl fmt::Display for CertificateFault {
@@ -108,6 +110,7 @@ impl fmt::Display for CertificateFault {
             Self::Revoked => "was revoked",
             Self::WrongIdentity => "carries no identity of this cluster",
             Self::Invalid => "is invalid",
+            Self::OtherToken => "comes from a wrong token: give both nodes the same token and cluster name",
         })
     }
 }

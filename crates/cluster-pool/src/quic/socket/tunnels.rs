@@ -35,8 +35,9 @@ const INBOUND_OF_ONE_MAX: usize = 64;
 /// How many addresses of peers that came over TCP are remembered: QUIC connections outlive their tunnels.
 const REMEMBERED: usize = 1_024;
 
-/// The first byte of reserved addresses, which no host has (RFC 1112, 4).
-const NOBODY: u8 = 240;
+/// The first byte of the addresses that stand for such peers. They are multicast addresses, which no packet comes from
+/// (RFC 1112, 7.2).
+const NOBODY: u8 = 224;
 
 /// All tunnels of one socket.
 #[derive(Debug, Clone, Default)]
@@ -70,7 +71,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Converts an address to the socket's form: a dual-stack socket has IPv4 addresses in mapped form.
-fn as_known_by(own: SocketAddr, addr: SocketAddr) -> SocketAddr {
+pub(super) fn as_known_by(own: SocketAddr, addr: SocketAddr) -> SocketAddr {
     match addr.ip() {
         IpAddr::V4(ip) if own.is_ipv6() => SocketAddr::new(ip.to_ipv6_mapped().into(), addr.port()),
         _ => addr,

@@ -2,7 +2,7 @@
 //! preceded by its length, in two bytes.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -106,6 +106,7 @@ impl Tunnel {
     /// sent over UDP once `passes` has completed.
     pub(in super::super::super) async fn run_until(
         &mut self,
+        own: IpAddr,
         stream: TcpStream,
         passes: impl Future<Output = ()>,
     ) -> io::Result<()> {
@@ -117,7 +118,7 @@ impl Tunnel {
                 loop {
                     tokio::time::sleep(ANEW).await;
                     if liveness.is_silent()
-                        && let Ok(Ok(stream)) = tokio::time::timeout(ANEW, connect(addr)).await
+                        && let Ok(Ok(stream)) = tokio::time::timeout(ANEW, connect(own, addr)).await
                     {
                         return stream;
                     }
@@ -140,7 +141,7 @@ impl Tunnel {
                     return read.await;
                 }
             }
-            streams = reconnected(addr).await;
+            streams = reconnected(own, addr).await;
         }
         Err(io::ErrorKind::ConnectionReset.into())
     }
@@ -161,9 +162,9 @@ fn split(stream: TcpStream) -> io::Result<(OwnedReadHalf, OwnedWriteHalf)> {
 }
 
 /// Replaces a connection that has ended: a firewall that restarts forgets them all.
-async fn reconnected(addr: SocketAddr) -> Option<TcpStream> {
+async fn reconnected(own: IpAddr, addr: SocketAddr) -> Option<TcpStream> {
     for _ in 0..TRIES {
-        if let Ok(Ok(stream)) = tokio::time::timeout(ANEW, connect(addr)).await {
+        if let Ok(Ok(stream)) = tokio::time::timeout(ANEW, connect(own, addr)).await {
             return Some(stream);
         }
         tokio::time::sleep(ANEW).await;
@@ -216,9 +217,9 @@ async fn send(
 }
 
 /// Connects to a peer that carries packets over TCP.
-pub(in super::super::super) async fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
+pub(in super::super::super) async fn connect(own: IpAddr, addr: SocketAddr) -> io::Result<TcpStream> {
     let connected = async {
-        let mut stream = TcpStream::connect(addr).await?;
+        let mut stream = crate::quic::binding::tcp(own, addr).await?;
         stream.write_all(&MAGIC).await?;
         read_magic(&mut stream).await?;
         Ok(stream)
