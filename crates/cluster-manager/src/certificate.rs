@@ -113,6 +113,11 @@ impl Certificate {
         self.held().credentials.validity().span()
     }
 
+    /// The fingerprints of the tokens that are accepted.
+    pub(crate) fn tokens(&self) -> Vec<String> {
+        self.held().credentials.tokens()
+    }
+
     pub(crate) fn revocations(&self) -> Revocations {
         self.revoked().all()
     }

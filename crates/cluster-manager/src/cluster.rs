@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use cluster_gossip::{BroadcastError, ForgetError, MemberTable};
-use cluster_pool::identity::{CredentialsSource, Validity};
+use cluster_pool::identity::{CredentialsSource, TokenSource, Validity};
 use cluster_pool::{Authority, CloseCode, Credentials, Lease, Link, LinkClass, PkiError, PoolError, Spawner};
 use cluster_types::{ClusterName, Event, Life, Metadata, MetadataError, NodeId, Subscription};
 use tokio::sync::{Mutex as AsyncMutex, oneshot, watch};
@@ -127,6 +127,29 @@ impl Cluster {
         let (credentials, revoked) = (source.credentials(unix_ms() / 1_000).await?, source.revocations().await?);
         revoked.check(&credentials)?;
         Ok(Self::builder(credentials, profile).renewed_by(source, revoked))
+    }
+
+    /// Builds a node that issues its own certificate from a token. It binds [every interface](crate::address::everywhere)
+    /// and [finds](ClusterBuilder::find_address) the address to advertise. **Whoever has the token can take any name.**
+    ///
+    /// ```no_run
+    /// use cluster_manager::{Cluster, Profile, TokenSource};
+    ///
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let token = TokenSource::from_env()?; // CLUSTER_TOKEN, from `cluster token new`
+    /// let node = Cluster::from_token(token, Profile::Lan).await?;
+    /// let cluster = node.seeds(["db.internal"]).start().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The token cannot be read, or the node has no name and the host's is not a valid one.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn from_token(token: TokenSource, profile: Profile) -> Result<ClusterBuilder, PkiError> {
+        Ok(Self::from_source(Arc::new(token), profile).await?.bind(crate::address::everywhere()).find_address([]))
     }
 
     /// Builds a node for use on one machine: a free port of 127.0.0.1, short timeouts, and credentials from an
@@ -256,7 +279,7 @@ impl Cluster {
     /// about half a minute; those that are away, when they are back. A new process of that name may join.
     ///
     /// # Errors
-    /// The member is not known here, or it takes part or is expected back.
+    /// The member is not known here, not even from the state file, or it takes part or is expected back.
     ///
     /// # Cancel safety
     /// Safe; once the call has reached the node, the member is forgotten.

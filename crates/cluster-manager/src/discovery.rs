@@ -5,10 +5,12 @@
 //! address where no member is known. So a node that starts before the others finds them when they come, and two
 //! clusters that formed separately become one.
 
+mod context;
 #[cfg(feature = "dns")]
 mod dns;
 mod file;
 mod search;
+mod seed_watch;
 mod unknown_addrs;
 
 use std::fmt;
@@ -20,10 +22,11 @@ use cluster_types::{Blame, Blamed};
 use crate::join::{Seed, SeedError};
 
 pub use crate::health::DiscoveryStatus;
+pub(crate) use context::SearchContext;
 #[cfg(feature = "dns")]
 pub use dns::DnsDiscovery;
 pub use file::FileDiscovery;
-pub(crate) use search::{SearchContext, Searches};
+pub(crate) use search::Searches;
 
 /// A source of addresses of other nodes.
 ///

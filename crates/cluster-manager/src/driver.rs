@@ -9,6 +9,7 @@ mod lifeline_set;
 mod links;
 mod log;
 mod reach;
+mod whereabouts;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use cluster_failure::GapRule;
 use cluster_gossip::swim::LeaveProgress;
-use cluster_gossip::{RequestToken, SharedNodeRegistry};
+use cluster_gossip::{ForgetError, RequestToken, SharedNodeRegistry};
 use cluster_pool::{ConnectionPool, Link, PoolEvent, Spawner};
 use cluster_types::{EventKind, Incarnation, Instant, Life, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -36,6 +37,7 @@ pub(crate) use command::{COMMANDS_MAX, Command};
 use lifeline_set::{LifelineSet, Report};
 use log::log;
 use reach::Reach;
+pub(crate) use whereabouts::Whereabouts;
 
 /// The number of answers to this node's requests that may wait for the loop; more wait in their tasks.
 const ANSWERS_MAX: usize = 256;
@@ -110,6 +112,7 @@ pub(crate) struct Driver {
     links: BTreeMap<NodeId, Link>,
     kernels: LifelineSet,
     reach: Reach,
+    pub(crate) whereabouts: Whereabouts,
     tasks: TaskTracker,
     /// The callers that wait for a join; `true` if the join retries until it succeeds.
     joining: Vec<(bool, oneshot::Sender<JoinReport>)>,
@@ -159,6 +162,7 @@ impl Driver {
             links: BTreeMap::new(),
             kernels: LifelineSet::new(lifelines),
             reach: Reach::new(own),
+            whereabouts: Whereabouts::default(),
             tasks: TaskTracker::new(),
             joining: Vec::new(),
             leaving: None,
@@ -275,7 +279,11 @@ impl Driver {
                 let _ = reply.send(self.engine.swim().leave_progress().unwrap_or_default());
             }
             Command::Forget { node, done } => {
-                let outcome = self.engine.forget(now, &node);
+                let was_remembered = self.whereabouts.forget(&node, &mut self.engine);
+                let outcome = match self.engine.forget(now, &node) {
+                    Err(ForgetError::Unknown { .. }) if was_remembered => Ok(()),
+                    outcome => outcome,
+                };
                 // Update the registry first: a caller that is told that the member is forgotten must not find it in any
                 // list.
                 self.dispatch();

@@ -1,6 +1,7 @@
 //! The engine of a node: membership core, link plan and join in one, without I/O. The driver feeds it from real links;
 //! a simulated world feeds the same engine from an event heap.
 
+mod awaited;
 mod features;
 mod joining;
 mod network;
@@ -18,6 +19,7 @@ use cluster_types::{Claim, ClusterName, EventKind, Instant, Metadata, NodeId, Se
 
 pub use output::{DialFailure, Output};
 
+use awaited::Awaited;
 use features::FeatureWatch;
 pub(crate) use features::reported_features;
 
@@ -77,8 +79,8 @@ pub struct Engine {
     has_joined: bool,
     /// The highest number of members that took part at once, including this node.
     most_seen: usize,
-    /// The addresses of members that had left before this node last ended.
-    left_addrs: Vec<SocketAddr>,
+    /// Which seeds this node waits for before it is ready.
+    awaited: Awaited,
     /// When it first tried to join.
     joins_since: Option<Instant>,
     /// Addresses that a discovery found during a join that has no further rounds.
@@ -117,6 +119,7 @@ impl Engine {
         let links = LinkPlan::new(swim.own().node.clone(), seed.derive("links", 0));
         let features = FeatureWatch::new(reported_features(&swim.own().facts), swim.config().budget.total());
         let mut engine = Self {
+            awaited: Awaited::new(swim.own().addr),
             swim,
             links,
             features,
@@ -128,7 +131,6 @@ impl Engine {
             before_join: None,
             has_joined: false,
             most_seen: 1,
-            left_addrs: Vec::new(),
             joins_since: None,
             discovered: Vec::new(),
             is_search: false,
@@ -178,6 +180,7 @@ impl Engine {
             lost_because: lost_members.iter().find_map(|(node, _)| failure(node)),
             links_missing: missing.filter_map(|(node, _)| failure(node)).collect(),
             seeds_failed: if self.is_joining() { self.seeds_failed.clone() } else { Vec::new() },
+            only_itself_at: self.awaited.doubtful(&self.joined_through).filter(|_| !self.has_joined),
             links_wanted: wanted.len(),
             links_up: wanted.iter().filter(|(node, _)| swim.is_linked(node)).count(),
             local_health: swim.local_health().score(),
@@ -322,6 +325,7 @@ impl Engine {
     /// This node's credentials were replaced: it signs with the new ones.
     pub fn resign(&mut self, now: Instant) {
         self.swim.resign(now);
+        self.links.forget_strangers();
         self.drain_swim(now);
     }
 

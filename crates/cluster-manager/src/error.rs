@@ -3,8 +3,9 @@
 use cluster_pool::{BindError, Fate, HandlerError, PeerError, PkiError, Rejected, TypedError};
 use cluster_types::{Blame, Blamed, MetadataError, NodeId};
 
+use crate::address::AddressError;
 use crate::config::InvalidConfig;
-use crate::join::{JoinReport, SeedOutcome};
+use crate::join::{JoinReport, SeedError, SeedOutcome};
 
 /// Why a node did not start. No thread, socket or task is left behind.
 ///
@@ -53,7 +54,13 @@ pub enum StartError {
         /// The address.
         addr: std::net::SocketAddr,
     },
-    /// The state file exists but cannot be read, or cannot be moved out of the way.
+    /// The address to advertise cannot be found out.
+    #[error(transparent)]
+    Address(#[from] AddressError),
+    /// A seed is neither an address nor a name.
+    #[error(transparent)]
+    Seed(#[from] SeedError),
+    /// The state file exists but cannot be read.
     #[error("the state file {} cannot be used: {source}; repair it, or give another path", .path.display())]
     State {
         /// Its path.
@@ -73,7 +80,7 @@ impl Blamed for StartError {
             Self::Pki(e) => e.blame(),
             Self::Metadata(e) => e.blame(),
             Self::Bind(_) | Self::Thread(_) | Self::State { .. } => Blame::EnvironmentFailed,
-            Self::NotANode { .. } | Self::NotDialable { .. } => Blame::CallerMisused,
+            Self::NotANode { .. } | Self::NotDialable { .. } | Self::Address(_) | Self::Seed(_) => Blame::CallerMisused,
         }
     }
 }

@@ -73,6 +73,8 @@ pub struct Health {
     pub lost_because: Option<(NodeId, String)>,
     /// Why the first seeds of the last round failed, while a join is in progress.
     pub seeds_failed: Vec<(String, String)>,
+    /// A seed that seems to be this node itself but may stand for others, while this node has met none.
+    pub only_itself_at: Option<String>,
     /// The new name of a state file that could not be read: the members listed in it are unknown to this node.
     pub state_set_aside: Option<PathBuf>,
     /// The highest number of members that took part at once, including this node.
@@ -97,6 +99,14 @@ pub struct Health {
     pub lifelines: usize,
     /// The number of observed members without one, because TCP does not get through to them.
     pub lifelines_missing: usize,
+    /// The number of observed members whose lifeline goes through a proxy, and so proves no crash.
+    pub lifelines_proxied: usize,
+    /// The number of lifelines that others hold to this node.
+    pub lifelines_kept: usize,
+    /// How many TCP connections were refused or reset for want of room.
+    pub lifelines_refused: u64,
+    /// The address at which this node cannot listen on TCP, and why. It keeps trying.
+    pub tcp_closed: Option<(SocketAddr, String)>,
     /// How much this node trusts its own judgement, from 0 (fully) to 8.
     pub local_health: u8,
     /// How often the loop was held up: by a paused process, a blocked thread, or a busy machine.
@@ -114,6 +124,8 @@ pub struct Health {
     pub certificate_span: Option<Duration>,
     /// The state of the renewal, if the credentials come from a [source](crate::Cluster::from_source).
     pub renewal: Option<RenewalStatus>,
+    /// The fingerprints of the tokens that this node accepts. Whoever has one of them can take any name.
+    pub tokens: Vec<String>,
     /// Revocation lists that are past their next update, in words: this node does not know of later revocations.
     pub outdated_lists: Vec<String>,
     /// Why a revocation list cannot be verified: the certificates on it may still be accepted.
@@ -189,7 +201,7 @@ mod tests {
     fn each_fault_alone_says_what_it_takes_away() {
         assert!(healthy().is_live() && healthy().is_ready() && healthy().problems().is_empty());
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 31] = [
+        let faults: [(&str, Fault); 35] = [
             ("moved", |h| h.address_gone = Some("10.0.0.5".parse().unwrap())),
             ("not all yet", |h| (h.joining, h.expected, h.most_seen) = (true, Some(3), 2)),
             ("wrong address", |h| h.unreached_by = vec![("n2".parse().unwrap(), "10.0.0.9:7000".parse().unwrap())]),
@@ -198,6 +210,10 @@ mod tests {
             ("over tcp", |h| h.detours = vec![("n2".parse().unwrap(), Way::Tcp)]),
             ("throttled", |h| h.withheld = Duration::from_secs(48)),
             ("no tcp", |h| h.lifelines_missing = 2),
+            ("some tcp", |h| (h.lifelines, h.lifelines_missing) = (1, 1)),
+            ("a proxy", |h| h.lifelines_proxied = 2),
+            ("port taken", |h| h.tcp_closed = Some(("10.0.0.5:7000".parse().unwrap(), "Address in use".into()))),
+            ("a mirror", |h| (h.live_others, h.only_itself_at) = (0, Some("db:7946".into()))),
             ("stuck", |h| h.loop_answers = false),
             ("stopped", |h| (h.loop_answers, h.leaving) = (false, true)),
             ("name lost", |h| h.name_lost = true),

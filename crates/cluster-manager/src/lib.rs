@@ -1,6 +1,8 @@
 //! Membership and links, behind one handle.
 #![doc = include_str!("../README.md")]
 
+mod absentees;
+pub mod address;
 mod apart;
 mod certificate;
 mod clock;
@@ -37,6 +39,7 @@ mod standing;
 mod start;
 pub mod state_file;
 pub mod storage;
+mod tcp_port;
 
 pub use cluster::{
     Change, Cluster, ClusterBuilder, Events, MemberInfo, MemberService, Observer, Outcomes, PLACE_KEY, View,
@@ -67,9 +70,9 @@ pub use cluster_pool::{
     Authority, CallError, Channel, ChannelTaken, Compression, ConnectionConfig, ConnectionManager, Context,
     Credentials, Fate, HandlerError, HeaderError, Headers, ItemReceiver, ItemSender, LinkStream, Message,
     MessageHandler, Outcome, Peer, PeerConfig, PeerError, PeerReport, Pki, PkiError, Priority, Received, Reply,
-    Request, RequestHandler, Resolver, Retry, Router, StreamHandler, StreamingCall, SystemResolver, Ticket,
-    TraceParent, TypedError, TypedMessage, TypedRequest, message_fn, request_fn, stream_fn, streaming_fn,
-    typed_message_fn, typed_request_fn,
+    Request, RequestHandler, Resolver, Retry, Router, StreamHandler, StreamingCall, SystemResolver, Ticket, Token,
+    TokenError, TokenSource, Tokens, TraceParent, TypedError, TypedMessage, TypedRequest, message_fn, request_fn,
+    stream_fn, streaming_fn, typed_message_fn, typed_request_fn,
 };
 pub use cluster_types::{
     Accusation, Blame, Blamed, ClusterName, Delivery, Event, EventKind, Evidence, Facts, Feature, Features, Finding,

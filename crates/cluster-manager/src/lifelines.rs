@@ -88,26 +88,6 @@ pub trait Lifelines: Send + Sync + fmt::Debug {
     async fn port_probe(&self, addr: SocketAddr) -> PortProbe;
 }
 
-/// Holds lifelines to others but accepts none, because another process listens on this node's TCP port.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct OthersOnly;
-
-#[async_trait]
-impl Lifelines for OthersOnly {
-    fn admit(&self, _keys: &Keys) {}
-
-    fn dismiss(&self, _keys: &Keys) {}
-
-    async fn hold(&self, addr: SocketAddr, keys: &Keys) -> Result<LifelineEnded, String> {
-        let mut lifeline = Lifeline::hold(addr, keys).await.map_err(|e| e.to_string())?;
-        Ok(Box::pin(async move { lifeline.ended().await }))
-    }
-
-    async fn port_probe(&self, addr: SocketAddr) -> PortProbe {
-        cluster_lifeline::port_probe(addr).await
-    }
-}
-
 /// Lifelines from the kernels, over TCP.
 #[async_trait]
 impl Lifelines for Acceptor {
@@ -120,10 +100,11 @@ impl Lifelines for Acceptor {
     }
 
     async fn hold(&self, addr: SocketAddr, keys: &Keys) -> Result<LifelineEnded, String> {
-        OthersOnly.hold(addr, keys).await
+        let mut lifeline = Lifeline::hold_from(self.addr().ip(), addr, keys).await.map_err(|e| e.to_string())?;
+        Ok(Box::pin(async move { lifeline.ended().await }))
     }
 
     async fn port_probe(&self, addr: SocketAddr) -> PortProbe {
-        OthersOnly.port_probe(addr).await
+        cluster_lifeline::port_probe_from(self.addr().ip(), addr).await
     }
 }

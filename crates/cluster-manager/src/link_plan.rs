@@ -34,6 +34,10 @@ const CROWDED_FACTOR: u32 = 5;
 /// bursts; after a partition, the first dial that succeeds brings news of all of them.
 const LOST_DIALS_APART: Duration = Duration::from_millis(250);
 
+/// How long a failed member is not dialled after a stranger has answered at its address. Each further answer makes it
+/// four times as long: eight dials in three days.
+const STRANGER_PAUSE: Duration = Duration::from_secs(15);
+
 /// How often wanted and actual links are compared while one is missing.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -65,6 +69,8 @@ struct Wait {
     not_before: Instant,
     /// Why the last dial failed.
     failure: Option<SeedFailure>,
+    /// How often a stranger has answered.
+    strangers: u32,
 }
 
 impl LinkPlan {
@@ -137,6 +143,19 @@ impl LinkPlan {
         }
     }
 
+    /// A stranger has answered at the address of a failed member.
+    pub(crate) fn note_stranger(&mut self, now: Instant, node: &NodeId) {
+        if let Some(wait) = self.backoff.get_mut(node) {
+            wait.not_before = now + STRANGER_PAUSE * 4_u32.pow(wait.strangers.min(8));
+            wait.strangers += 1;
+        }
+    }
+
+    /// This node trusts other authorities now, or has another certificate.
+    pub(crate) fn forget_strangers(&mut self) {
+        self.backoff.retain(|_, wait| wait.strangers == 0);
+    }
+
     /// Records why a dial failed.
     pub(crate) fn note_failure(&mut self, node: &NodeId, failure: SeedFailure) {
         if let Some(wait) = self.backoff.get_mut(node) {
@@ -168,7 +187,8 @@ impl LinkPlan {
         let quiet = lost.is_empty() && wanted.iter().all(|(node, _)| self.up.contains(node));
         self.next_look = now + if quiet { QUIET_LOOK_INTERVAL } else { LOOK_INTERVAL };
         let targets: BTreeSet<&NodeId> = lost.iter().chain(wanted).map(|(node, _)| node).collect();
-        self.backoff.retain(|node, _| targets.contains(node));
+        let is_back = |node: &NodeId| wanted.iter().any(|(wanted, _)| wanted == node);
+        self.backoff.retain(|node, wait| targets.contains(node) && !(wait.strangers > 0 && is_back(node)));
         let mut dials = Vec::new();
         // Live members first. Lost ones take at most half of the dials, in the order of their back-off.
         let mut lost: Vec<(Instant, &(NodeId, SocketAddr))> =
@@ -222,164 +242,11 @@ impl LinkPlan {
             backoff: Backoff::new(BackoffConfig::heal(), self.seed.derive(node.as_str(), 0)),
             not_before: now + head_start,
             failure: None,
+            strangers: 0,
         };
         self.backoff.entry(node.clone()).or_insert_with(fresh).not_before
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(ms: u64) -> Instant {
-        Instant::after_origin(Duration::from_millis(ms))
-    }
-
-    fn peers(names: &[&str]) -> Vec<(NodeId, SocketAddr)> {
-        names.iter().map(|n| (n.parse().unwrap(), "10.0.0.1:1".parse().unwrap())).collect()
-    }
-
-    fn plan() -> LinkPlan {
-        LinkPlan::new("m".parse().unwrap(), Seed::new(1))
-    }
-
-    fn dialled(plan: &mut LinkPlan, ms: u64, wanted: &[&str], lost: &[&str]) -> String {
-        let dials = plan.reconcile(at(ms), &peers(wanted), &peers(lost));
-        dials.into_iter().map(|d| d.node.unwrap().to_string()).collect::<Vec<_>>().join(" ")
-    }
-
-    #[test]
-    fn the_smaller_name_dials_first() {
-        let mut plan = plan();
-        assert_eq!(dialled(&mut plan, 0, &["a", "z"], &[]), "z");
-        assert_eq!(plan.next_look(), at(300));
-        assert_eq!(dialled(&mut plan, 299, &["a", "z"], &[]), "");
-        assert_eq!(dialled(&mut plan, 300, &["a", "z"], &[]), "a");
-    }
-
-    #[test]
-    fn a_link_that_is_up_or_coming_is_not_dialled() {
-        let mut plan = plan();
-        plan.note_up(&"y".parse().unwrap());
-        assert_eq!(dialled(&mut plan, 0, &["y", "z"], &[]), "z");
-        assert_eq!(dialled(&mut plan, 1_000, &["y", "z"], &[]), "");
-        plan.note_down(&"y".parse().unwrap());
-        assert_eq!(plan.next_look(), Instant::ORIGIN);
-        assert_eq!(dialled(&mut plan, 2_000, &["y", "z"], &[]), "y");
-    }
-
-    #[test]
-    fn while_nothing_is_missing_it_looks_seldom() {
-        let mut plan = plan();
-        plan.note_up(&"y".parse().unwrap());
-        dialled(&mut plan, 0, &["y"], &[]);
-        assert_eq!(plan.next_look(), at(10_000));
-        dialled(&mut plan, 0, &["y"], &["z"]);
-        assert_eq!(plan.next_look(), at(1_000), "a member is unreachable");
-        plan.note_down(&"y".parse().unwrap());
-        assert_eq!(plan.next_look(), Instant::ORIGIN, "a change is looked at at once");
-    }
-
-    #[test]
-    fn a_failed_dial_waits_and_is_tried_again_for_as_long_as_it_is_wanted() {
-        let mut plan = plan();
-        let z: NodeId = "z".parse().unwrap();
-        let mut now = 0;
-        for failures in 1..=12 {
-            assert_eq!(dialled(&mut plan, now, &[], &["z"]), "z");
-            plan.note_dialled(at(now), &z, false);
-            assert_eq!(dialled(&mut plan, now, &[], &["z"]), "");
-            let nominal = (100u64 << (failures - 1)).min(10_000);
-            assert_eq!(dialled(&mut plan, now + nominal / 2 - 1, &[], &["z"]), "", "equal jitter waits half at least");
-            now += nominal;
-        }
-        assert_eq!(dialled(&mut plan, now, &[], &[]), "", "nobody wants it any more");
-        assert_eq!(dialled(&mut plan, now + 1, &["z"], &[]), "z", "wanted again: no grudge");
-    }
-
-    #[test]
-    fn dials_in_flight_are_bounded() {
-        let mut plan = plan();
-        let names: Vec<String> = (0..100).map(|i| format!("z{i:03}")).collect();
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        assert_eq!(plan.reconcile(at(0), &peers(&names), &[]).len(), DIALS_MAX);
-        plan.note_dialled(at(1), &"z000".parse().unwrap(), true);
-        plan.note_up(&"z000".parse().unwrap());
-        assert_eq!(dialled(&mut plan, 2, &names, &[]), "z032");
-    }
-
-    #[test]
-    fn only_a_rejection_shows_that_a_process_runs() {
-        let (mut plan, z) = (plan(), "z".parse().unwrap());
-        dialled(&mut plan, 0, &["z"], &[]);
-        for (failure, runs) in [(JoinFailure::Silent, false), (JoinFailure::Certificate, true)] {
-            plan.note_failure(&z, SeedFailure { failure, reason: "why".into() });
-            assert_eq!((plan.is_answered(&z), plan.failure(&z)), (runs, Some("why")));
-        }
-    }
-
-    #[test]
-    fn lost_members_are_dialled_four_a_second_and_take_half_of_the_dials() {
-        let mut plan = plan();
-        dialled(&mut plan, 0, &[], &[]);
-        assert_eq!(plan.next_look(), at(10_000));
-        plan.look_soon(at(100));
-        assert_eq!(plan.next_look(), at(120));
-        let names = Vec::from_iter((0..40).map(|i| format!("z{i}")));
-        let lost = peers(&Vec::from_iter(names.iter().map(String::as_str)));
-        let mut dialled_at = Vec::new();
-        while plan.next_look() < at(9_000) {
-            let now = plan.next_look();
-            dialled_at.extend(plan.reconcile(now, &[], &lost).iter().map(|_| now));
-        }
-        let paced = (0..15).map(|turn| at(120 + turn * 250));
-        assert_eq!(dialled_at, Vec::from_iter([at(120)].into_iter().chain(paced)));
-        assert_eq!(dialled(&mut plan, 9_000, &["y"], &["z39"]), "y", "live members have the other half");
-    }
-
-    #[test]
-    fn only_the_first_join_postpones_dials() {
-        let mut plan = plan();
-        plan.wait_until_settled();
-        assert_eq!(plan.next_look(), Instant::ORIGIN);
-        for joined in [200, 5_000] {
-            plan.note_joined(at(joined));
-            plan.look_now();
-            plan.wait_until_settled();
-            assert_eq!(plan.next_look(), at(1_200));
-        }
-        assert_eq!(dialled(&mut plan, 1_200, &["a", "z"], &[]), "z");
-        assert_eq!(dialled(&mut plan, 2_200, &["a", "b"], &[]), "");
-        assert_eq!(dialled(&mut plan, 2_699, &["a", "b"], &[]), "b");
-        assert_eq!(dialled(&mut plan, 2_700, &["a", "b"], &[]), "a");
-    }
-
-    #[test]
-    fn a_member_that_was_just_lost_does_not_queue_behind_those_long_gone() {
-        let mut plan = plan();
-        let mut names = Vec::from_iter((0..100).map(|i| format!("y{i}")));
-        let mut dialled_at = Vec::new();
-        for ms in (0..61_000).step_by(250) {
-            names.extend((ms == 60_000).then(|| "z".to_owned()));
-            let lost = peers(&Vec::from_iter(names.iter().map(String::as_str)));
-            for node in plan.reconcile(at(ms), &[], &lost).into_iter().flat_map(|dial| dial.node) {
-                plan.note_dialled(at(ms), &node, false);
-                dialled_at.extend((node.as_str() == "z").then_some(ms));
-            }
-        }
-        assert!(dialled_at.first().is_some_and(|ms| *ms <= 60_250), "{dialled_at:?}");
-    }
-
-    #[test]
-    fn a_newcomer_that_loses_its_seed_dials_at_once() {
-        let (mut plan, seed) = (plan(), "s".parse().unwrap());
-        plan.note_up(&seed);
-        plan.note_joined(at(100));
-        plan.wait_until_settled();
-        plan.note_down(&seed);
-        plan.wait_until_settled();
-        assert_eq!(plan.next_look(), Instant::ORIGIN);
-        assert_eq!(dialled(&mut plan, 200, &["a", "z"], &[]), "z");
-        assert_eq!(dialled(&mut plan, 500, &["a"], &[]), "a");
-    }
-}
+mod tests;

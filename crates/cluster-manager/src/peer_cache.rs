@@ -1,7 +1,7 @@
 //! Keeps the state file: the last address of every member, even of those that failed or left. After a power cut no
 //! member answers at first, and that is when the file is needed most.
 
-use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,9 +14,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::absentees::{Absentees, boot_ms};
 use crate::error::StartError;
 use crate::planted::Bug;
-use crate::state_file::{Loaded, Remembered, StateFile};
+use crate::state_file::{self, Remembered, Saved, StateFile};
 use crate::storage::Storage;
 
 /// The shortest time between two writes, however much changes.
@@ -30,6 +31,7 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct PeerCache {
     remembered: Vec<Remembered>,
+    absentees: Arc<Absentees>,
     set_aside: Option<PathBuf>,
     /// Asks for one last write.
     finish: CancellationToken,
@@ -50,7 +52,12 @@ struct Writer {
     storage: Arc<dyn Storage>,
     registry: SharedNodeRegistry,
     own: NodeId,
-    loaded: BTreeMap<NodeId, Remembered>,
+    addr: SocketAddr,
+    absentees: Arc<Absentees>,
+    /// When the absentees would have been reaped if they had failed at the start; `None` once that has passed.
+    overdue_at: Option<Instant>,
+    /// Whether a damaged file is still in the way.
+    is_blocked: bool,
     /// The last error: logged once, not for every attempt.
     last_error: Option<String>,
     /// The number of failed writes in a row.
@@ -64,35 +71,54 @@ impl PeerCache {
     pub(crate) fn start(
         (path, bug): (Option<PathBuf>, Option<Bug>),
         storage: Arc<dyn Storage>,
-        (cluster, own): (ClusterName, NodeId),
+        (cluster, own, addr): (ClusterName, NodeId, SocketAddr),
+        reap_after: Duration,
         registry: SharedNodeRegistry,
         spawner: &dyn Spawner,
     ) -> Result<Self, StartError> {
         let (finish, stop, tasks) = (CancellationToken::new(), CancellationToken::new(), TaskTracker::new());
-        let Some(path) = path else { return Ok(Self { remembered: Vec::new(), set_aside: None, finish, stop, tasks }) };
+        let Some(path) = path else {
+            return Ok(Self {
+                remembered: Vec::new(),
+                absentees: Arc::default(),
+                set_aside: None,
+                finish,
+                stop,
+                tasks,
+            });
+        };
         let mut file = StateFile::new(&path, cluster, own.clone());
         file.overwrites_damaged = Bug::OverwriteDamaged.is(bug);
         clear_unfinished(&*storage, &path);
-        let loaded = file.load_from(&*storage).map_err(|source| StartError::State { path: path.clone(), source })?;
-        let mut set_aside = None;
-        let loaded: BTreeMap<NodeId, Remembered> = match loaded {
-            Loaded::Fresh => BTreeMap::new(),
-            Loaded::Peers(peers) => peers.into_iter().map(|peer| (peer.node.clone(), peer)).collect(),
-            Loaded::SetAside { to, reason } => {
-                set_aside = Some(to.clone());
-                cluster_sites::reachable!(crate::sites::STATE_SET_ASIDE);
-                tracing::warn!(file = %path.display(), kept_as = %to.display(), %reason, "state file set aside");
-                BTreeMap::new()
-            }
+        let read = file.read_from(&*storage).map_err(|source| StartError::State { path: path.clone(), source })?;
+        let set_aside = read.as_ref().err().map(|reason| set_aside(&*storage, &path, reason));
+        let state_file::State { addr: former, mut members } = read.ok().flatten().unwrap_or_default();
+        members.retain(|saved| saved.member.node != own);
+        // A member whose address this node has now may well have this node's former one.
+        for saved in members.iter_mut().filter(|saved| saved.member.addr == addr) {
+            saved.member.addr = former.unwrap_or(addr);
+        }
+        let remembered = members.iter().map(|saved| saved.member.clone()).collect();
+        let absentees = Arc::new(Absentees::new(members));
+        let writer = Writer {
+            file,
+            storage,
+            registry,
+            own,
+            addr,
+            absentees: Arc::clone(&absentees),
+            overdue_at: Some(Instant::now() + reap_after),
+            is_blocked: set_aside.as_ref() == Some(&path),
+            last_error: None,
+            failures: 0,
+            bug,
         };
-        let remembered = loaded.values().filter(|peer| peer.node != own).cloned().collect();
-        let writer = Writer { file, storage, registry, own, loaded, last_error: None, failures: 0, bug };
         let (last, end) = (finish.clone(), stop.clone());
         spawner.spawn(Box::pin(tasks.track_future(async move {
             // A stop interrupts the task wherever it is.
             end.run_until_cancelled(writer.keep(last)).await;
         })));
-        Ok(Self { remembered, set_aside, finish, stop, tasks })
+        Ok(Self { remembered, absentees, set_aside, finish, stop, tasks })
     }
 
     /// The new name of a file that could not be read.
@@ -103,6 +129,17 @@ impl PeerCache {
     /// The members that were known when this node last ran.
     pub(crate) fn remembered(&self) -> &[Remembered] {
         &self.remembered
+    }
+
+    /// Those of them that this node has not heard of since.
+    pub(crate) fn absentees(&self) -> Arc<Absentees> {
+        Arc::clone(&self.absentees)
+    }
+
+    /// Those that had not left, and whose last known address is this one.
+    pub(crate) fn last_seen_at(&self, addr: SocketAddr) -> Vec<NodeId> {
+        let there = self.remembered.iter().filter(|peer| !peer.left && peer.addr == addr);
+        there.map(|peer| peer.node.clone()).collect()
     }
 
     /// The addresses of members that had left by then.
@@ -130,49 +167,64 @@ impl Writer {
         let mut due: Option<Instant> = None;
         loop {
             let wake = due.unwrap_or_else(Instant::now);
-            tokio::select! {
+            let overdue_at = self.overdue_at;
+            let changed = tokio::select! {
                 biased;
                 () = finish.cancelled() => return self.save().await,
                 () = tokio::time::sleep_until(wake), if due.is_some() => {
                     self.save().await;
                     due = self.again_in().map(|wait| Instant::now() + wait);
+                    false
                 }
-                delivery = events.recv() => {
-                    let changed = match delivery {
-                        Some(Delivery::Event { event, .. }) => event.kind.member().is_some(),
-                        Some(Delivery::Snapshot { .. } | Delivery::Lagged { .. }) => true,
-                        None => return,
-                    };
-                    if changed {
-                        due = due.or_else(|| Some(Instant::now() + INTERVAL));
-                    }
+                () = tokio::time::sleep_until(overdue_at.unwrap_or(wake)), if overdue_at.is_some() => {
+                    self.overdue_at = None;
+                    true
                 }
+                // A member that had failed before this node heard of it goes without an event.
+                () = self.absentees.forgotten() => true,
+                delivery = events.recv() => match delivery {
+                    Some(Delivery::Event { event, .. }) => event.kind.member().is_some(),
+                    Some(Delivery::Snapshot { .. } | Delivery::Lagged { .. }) => true,
+                    None => return,
+                },
+            };
+            if changed {
+                due = due.or_else(|| Some(Instant::now() + INTERVAL));
             }
         }
     }
 
-    /// Writes all members ever heard of.
+    /// The members that are known now, and the absentees.
+    fn state(&self) -> state_file::State {
+        let table = self.registry.snapshot();
+        let others = || table.iter().filter(|member| *member.node() != self.own);
+        let known_by_ms = others().map(|member| boot_ms(member)).max();
+        let mut members = self.absentees.beside(&table, &self.own, self.overdue_at.is_none());
+        members.extend(others().map(|member| {
+            let (node, left) = (member.node().clone(), member.state() == State::Left);
+            let (addr, also_at) = (member.claim.addr, member.claim.facts.also_at());
+            Saved { member: Remembered { node, addr, also_at, left }, known_by_ms }
+        }));
+        members.sort_by(|a, b| a.member.node.cmp(&b.member.node));
+        state_file::State { addr: Some(self.addr), members }
+    }
+
+    /// A damaged file is never overwritten.
+    async fn write(&mut self) -> io::Result<()> {
+        if self.is_blocked {
+            match self.storage.set_aside(self.file.path()) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => self.is_blocked = false,
+            }
+        }
+        self.file.write_to(&*self.storage, self.state()).await
+    }
+
     async fn save(&mut self) {
         if Bug::DiskErrorEndsMemory.is(self.bug) && self.last_error.is_some() {
             return;
         }
-        let members = self.registry.snapshot();
-        let as_it_is = members.iter().map(|member| {
-            let (node, left) = (member.node().clone(), member.state() == State::Left);
-            let (addr, also_at) = (member.claim.addr, member.claim.facts.also_at());
-            (node.clone(), Remembered { node, addr, also_at, left })
-        });
-        let as_it_is: BTreeMap<_, _> = as_it_is.collect();
-        // Update the loaded members, too, so that the latest address is kept even when the registry forgets them.
-        for peer in self.loaded.values_mut() {
-            if let Some(now) = as_it_is.get(&peer.node) {
-                peer.clone_from(now);
-            }
-        }
-        let mut peers = self.loaded.clone();
-        peers.extend(as_it_is);
-        peers.remove(&self.own);
-        let error = self.file.save_to(&*self.storage, peers.into_values()).await.err().map(|error| error.to_string());
+        let error = self.write().await.err().map(|error| error.to_string());
         cluster_sites::sometimes!(crate::sites::STATE_NOT_WRITTEN, error.is_some());
         if let Some(reason) = error.as_ref().filter(|_| error != self.last_error) {
             tracing::warn!(file = %self.file.path().display(), %reason, "cannot write the state file; retrying");
@@ -186,6 +238,20 @@ impl Writer {
         let doublings = self.failures.checked_sub(1)?;
         Some(INTERVAL.saturating_mul(2_u32.saturating_pow(doublings)).min(RETRY_MAX))
     }
+}
+
+/// Moves a damaged file out of the way, and returns where it is now. On a read-only disk it stays, and the node starts
+/// without it.
+fn set_aside(storage: &dyn Storage, path: &Path, reason: &str) -> PathBuf {
+    cluster_sites::reachable!(crate::sites::STATE_SET_ASIDE);
+    let (file, moved) = (path.display(), storage.set_aside(path));
+    match &moved {
+        Ok(to) => tracing::warn!(%file, kept_as = %to.display(), %reason, "state file set aside"),
+        Err(error) => {
+            tracing::warn!(%file, %reason, %error, "the state file cannot be used or moved: starting without it")
+        }
+    }
+    moved.unwrap_or_else(|_stays| path.to_owned())
 }
 
 /// Removes temporary files of interrupted writes, which would otherwise stay for ever. The node starts even if this

@@ -46,10 +46,38 @@ impl Withheld {
 /// How long the control groups of this process have throttled it since they were created.
 #[cfg(target_os = "linux")]
 pub(crate) fn withheld_by_the_system() -> Duration {
+    /// The quotas are those of the process, whichever node asks.
+    static GROUPS: std::sync::Mutex<Groups> = std::sync::Mutex::new(Groups::new());
+    let mut known = GROUPS.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let read = |file: &String| std::fs::read_to_string(file).ok();
-    // The quota may be set on the group itself or on one above it.
-    files(&groups).iter().filter_map(read).map(|stat| throttled(&stat)).max().unwrap_or_default()
+    let read = |file: String| std::fs::read_to_string(&file).ok().map(|stat| (file, throttled(&stat)));
+    known.add(files(&groups).into_iter().filter_map(read))
+}
+
+/// The quota may be set on a group or on one above it, and each counts from its own creation.
+#[cfg(target_os = "linux")]
+struct Groups {
+    last: std::collections::BTreeMap<String, Duration>,
+    total: Duration,
+}
+
+#[cfg(target_os = "linux")]
+impl Groups {
+    const fn new() -> Self {
+        Self { last: std::collections::BTreeMap::new(), total: Duration::ZERO }
+    }
+
+    /// Adds the most that any group has been throttled since the last reading, and returns the total.
+    fn add(&mut self, readings: impl IntoIterator<Item = (String, Duration)>) -> Duration {
+        let is_first = self.last.is_empty();
+        let growth = |(file, now): (String, Duration)| {
+            // The past of a group that the process was moved to is not its own.
+            let before = self.last.insert(file, now).unwrap_or(if is_first { Duration::ZERO } else { now });
+            now.saturating_sub(before)
+        };
+        self.total += readings.into_iter().map(growth).max().unwrap_or_default();
+        self.total
+    }
 }
 
 /// The `cpu.stat` files of a process's control groups, as `/proc/self/cgroup` names them, and of the groups above them,
@@ -105,6 +133,15 @@ mod tests {
             }
         }
         assert_eq!((looks, withheld.total()), (31, Duration::from_secs(67)));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn old_throttling_of_a_parent_does_not_hide_that_of_the_process() {
+        let mut groups = Groups::new();
+        let mut read =
+            |own| groups.add([("parent", 3_600), ("own", own)].map(|(file, s)| (file.into(), Duration::from_secs(s))));
+        assert_eq!([1, 11, 21].map(|own| read(own).as_secs()), [3_600, 3_610, 3_620]);
     }
 
     #[cfg(target_os = "linux")]

@@ -1,15 +1,13 @@
 //! Starts a node: assembles its parts on a host and runs them on a thread.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cluster_gossip::seal::PROOFS;
 use cluster_gossip::{MemberTable, SharedNodeRegistry, Swim};
-use cluster_lifeline::{Acceptor, Visitors};
 use cluster_pool::identity::{CredentialsSource, Renewal, Signatures};
-use cluster_pool::quic::OVER_TCP_WORD;
 use cluster_pool::{
     ConnectionPool, Credentials, Hello, QuicTransport, Role, Router, Serving, SpannedSpawner, Spawner, StreamServer,
     Transport as _,
@@ -18,21 +16,24 @@ use cluster_types::{Claim, ClusterName, Event, Incarnation, Life, Seed, Subscrip
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::Instrument;
 
+use crate::address::OwnAddrs;
 use crate::certificate::{Certificate, Revoked, Users};
 use crate::clock::Clock;
 use crate::config::ClusterConfig;
 use crate::discovery::{Discovery, SearchContext, Searches};
-use crate::driver::{COMMANDS_MAX, Command, Driver, Ended};
+use crate::driver::{COMMANDS_MAX, Command, Driver, Ended, Whereabouts};
 use crate::engine::Engine;
 use crate::error::StartError;
 use crate::host::Host;
-use crate::lifelines::{OthersOnly, OwnLifelines};
+use crate::join::Seed as JoinSeed;
 use crate::name_guard::NameGuard;
 use crate::peer_cache::PeerCache;
 use crate::peers::{PeerContext, Peers};
 use crate::planted::Bug;
 use crate::seal::CertificateSeal;
 use crate::standing::OwnStanding;
+use crate::state_file::Remembered;
+use crate::tcp_port::TcpPort;
 
 /// What a started node passes to its handle.
 pub(crate) struct Parts {
@@ -59,6 +60,7 @@ pub(crate) struct Handles {
     /// If the credentials come from a source.
     pub(crate) renewal: Option<Renewal>,
     pub(crate) peer_cache: PeerCache,
+    pub(crate) tcp_port: Weak<TcpPort>,
     pub(crate) standing: Arc<OwnStanding>,
     pub(crate) clock: Clock,
     /// The settings that the node was started with.
@@ -74,6 +76,12 @@ pub(crate) struct Options {
     pub(crate) revoked: Revoked,
     pub(crate) source: Option<Arc<dyn CredentialsSource>>,
     pub(crate) state: Option<PathBuf>,
+    /// If the node joins by itself: through these, and through the members in its state file.
+    pub(crate) seeds: Option<Vec<JoinSeed>>,
+    /// The address to advertise, with the bound port, unless the settings name one.
+    pub(crate) found_ip: Option<IpAddr>,
+    /// If the host is this machine.
+    pub(crate) tcp_port: Weak<TcpPort>,
 }
 
 /// Runs the endpoint and the loop on this thread until the node ends.
@@ -90,8 +98,9 @@ pub(crate) fn io_thread(
         Err(error) => return drop(started.send(Err(StartError::Thread(error)))),
     };
     runtime.block_on(async {
-        let host = bind(&config, credentials).map(|host| Host { links, ..host });
-        match host.and_then(|host| assemble(host, config, credentials, options)) {
+        let host = bind(&config, credentials)
+            .map(|(host, tcp_port)| (Host { links, ..host }, Options { tcp_port, ..options }));
+        match host.and_then(|(host, options)| assemble(host, config, credentials, options)) {
             Ok((node, parts)) => match started.send(Ok(parts)) {
                 Ok(()) => node.run().await,
                 // The starter has gone away.
@@ -110,52 +119,30 @@ pub(crate) fn io_thread(
 const PORTS_TRIED: usize = 16;
 
 /// Binds the node's port and returns this machine as its host.
-fn bind(config: &ClusterConfig, credentials: &Credentials) -> Result<Host, StartError> {
+fn bind(config: &ClusterConfig, credentials: &Credentials) -> Result<(Host, Weak<TcpPort>), StartError> {
     let mut tries = if config.bind.port() == 0 { PORTS_TRIED } else { 1 };
     loop {
         tries -= 1;
         let transport = QuicTransport::bind(config.bind, config.quic.clone(), credentials)?;
         let addr = transport.local_addr();
-        let mut visitors = None;
-        let listen = || Acceptor::listen_with_visitors(addr, OVER_TCP_WORD);
-        let lifelines: OwnLifelines = match config.swim.lifelines.then(listen) {
-            None => None,
-            Some(Ok((acceptor, came))) => {
-                visitors = Some(came);
-                Some(Arc::new(acceptor))
-            }
-            Some(Err(_)) if tries > 0 => {
+        let port = config.swim.lifelines.then(|| TcpPort::new(addr));
+        let visitors = match port.as_ref().map(|port| port.listen()).transpose() {
+            Ok(visitors) => visitors,
+            Err(_) if tries > 0 => {
                 transport.release();
                 continue;
             }
-            Some(Err(error)) => {
-                tracing::warn!(%addr, %error, "cannot listen on TCP: a crash of this node will only be detected by timeout");
-                Some(Arc::new(OthersOnly))
+            Err(error) => {
+                tracing::warn!(%addr, %error, "cannot listen on TCP: a crash of this node will only be detected by timeout; retrying");
+                None
             }
         };
         let transport = Arc::new(transport);
         let host = Host::system(Arc::clone(&transport) as _).map_err(StartError::Thread)?;
-        if let Some(visitors) = visitors {
-            host.spawner.spawn(Box::pin(welcome(visitors, Arc::downgrade(&transport))));
-        }
-        return Ok(Host { lifelines, ..host });
-    }
-}
-
-/// The pause after the system failed to accept a TCP connection, for example because it was out of file descriptors.
-const AGAIN: Duration = Duration::from_millis(100);
-
-/// Passes TCP connections to the node's port to the transport, for peers that UDP does not reach. Ends with the thread.
-async fn welcome(visitors: Visitors, transport: Weak<QuicTransport>) {
-    loop {
-        match (visitors.next().await, transport.upgrade()) {
-            (_, None) => return,
-            (Ok(stream), Some(transport)) => transport.take_tcp(stream),
-            (Err(error), _) => {
-                tracing::debug!(%error, "failed to accept a TCP connection");
-                tokio::time::sleep(AGAIN).await;
-            }
-        }
+        let Some(port) = port else { return Ok((host, Weak::new())) };
+        let tcp_port = Arc::downgrade(&port);
+        host.spawner.spawn(Box::pin(TcpPort::serve(tcp_port.clone(), visitors, Arc::downgrade(&transport))));
+        return Ok((Host { lifelines: Some(port), ..host }, tcp_port));
     }
 }
 
@@ -192,7 +179,7 @@ pub(crate) fn assemble(
     host: Host,
     config: ClusterConfig,
     credentials: &Credentials,
-    Options { streams, router, discoveries, revoked, source, state }: Options,
+    Options { streams, router, discoveries, revoked, source, state, seeds, found_ip, tcp_port }: Options,
 ) -> Result<(Node, Parts), StartError> {
     let Host { transport, spawner, links, lifelines, wall_clock, resolver, storage, seed: random } = host;
     let identity = credentials.identity();
@@ -202,7 +189,8 @@ pub(crate) fn assemble(
     let span = tracing::info_span!("node", %node, cluster = %identity.cluster);
     let spanned = |spawner| Arc::new(SpannedSpawner::new(spawner, span.clone())) as Arc<dyn Spawner>;
     let (spawner, links) = (spanned(spawner), links.map(spanned));
-    let addr = config.advertise.unwrap_or_else(|| transport.local_addr());
+    let bound = transport.local_addr();
+    let addr = config.advertise.or_else(|| Some(SocketAddr::new(found_ip?, bound.port()))).unwrap_or(bound);
     let nowhere = |addr: &SocketAddr| addr.ip().is_unspecified() || addr.port() == 0;
     if let Some(addr) = [Some(addr), config.advertise_also].into_iter().flatten().find(nowhere) {
         transport.release();
@@ -222,15 +210,11 @@ pub(crate) fn assemble(
     let registry = SharedNodeRegistry::new(node.clone());
     #[cfg(feature = "planted")]
     let registry = registry.with_bug(config.swim.bug);
-    let names = (identity.cluster.clone(), node.clone());
+    let names = (identity.cluster.clone(), node.clone(), addr);
     let state = state.filter(|_| config.planted() != Some(Bug::RememberNobody));
-    let peer_cache = match PeerCache::start((state, config.planted()), storage, names, registry.clone(), &*spawner) {
-        Ok(peer_cache) => peer_cache,
-        Err(error) => {
-            transport.release();
-            return Err(error);
-        }
-    };
+    let (file, reap_after) = ((state, config.planted()), config.swim.reap_after);
+    let peer_cache = PeerCache::start(file, storage, names, reap_after, registry.clone(), &*spawner);
+    let peer_cache = peer_cache.inspect_err(|_| transport.release())?;
 
     let guard = Arc::new(NameGuard {
         own: node,
@@ -265,7 +249,9 @@ pub(crate) fn assemble(
         clock.now(),
     );
     let mut engine = Engine::over(swim.with_seal(Arc::clone(&seal) as _), Seed::new(random), clock.now());
-    engine.set_left_addrs(peer_cache.left_addrs());
+    let advertised = [Some(addr), config.advertise_also].into_iter().flatten().collect();
+    let own_addrs = OwnAddrs::new(bound, advertised, |ip| clock.has_address(ip));
+    let (whereabouts, watched) = begin_joining(&mut engine, &clock, seeds, (&own_addrs, &peer_cache));
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
     let (name_lost_sender, name_lost) = watch::channel(None);
     let standing = Arc::new(OwnStanding::new(clock.clone()));
@@ -278,6 +264,7 @@ pub(crate) fn assemble(
         receiver,
         name_lost_sender,
     );
+    driver.whereabouts = whereabouts;
     // Publish this node first, so that its handle finds it among the members.
     driver.dispatch();
     let first = registry.subscribe();
@@ -296,7 +283,8 @@ pub(crate) fn assemble(
     });
     let context = SearchContext {
         own: own.clone(),
-        bound: pool.local_addr(),
+        own_addrs,
+        pool: pool.downgrade(),
         registry: registry.clone(),
         resolver,
         commands: commands.downgrade(),
@@ -304,7 +292,7 @@ pub(crate) fn assemble(
         clock: clock.clone(),
         seed: Seed::new(random).derive("searches", 0),
     };
-    let searches = Searches::start(context, discoveries);
+    let searches = Searches::start(context, discoveries, watched);
     let users = Users { pool: pool.downgrade(), signatures, commands: commands.downgrade() };
     let in_use = (credentials.clone(), revoked.by_source.clone());
     let certificate = Arc::new(Certificate::new(credentials.clone(), revoked, Arc::clone(&wall_clock), users));
@@ -324,9 +312,31 @@ pub(crate) fn assemble(
         certificate,
         renewal,
         peer_cache,
+        tcp_port,
         standing,
         clock,
         config,
     };
     Ok((node, Parts { held, events: first, name_lost, release }))
+}
+
+/// Tells the engine whom to wait for, before anyone can ask whether the node is ready. Returns all that the node was
+/// told of, and the part that it keeps looking at: the state file counts only if the node joins by itself.
+fn begin_joining(
+    engine: &mut Engine,
+    clock: &Clock,
+    seeds: Option<Vec<JoinSeed>>,
+    (own, peer_cache): (&OwnAddrs, &PeerCache),
+) -> (Whereabouts, Whereabouts) {
+    engine.set_left_addrs(peer_cache.left_addrs());
+    engine.set_own_addrs(own.clone(), peer_cache.last_seen_at(engine.swim().own().addr));
+    let told = Whereabouts { seeds: Arc::default(), absentees: peer_cache.absentees() };
+    let Some(mut seeds) = seeds else { return (told.clone(), Whereabouts { absentees: Arc::default(), ..told }) };
+    told.seeds.add(seeds.clone());
+    seeds.extend(peer_cache.remembered().iter().flat_map(Remembered::places).map(JoinSeed::Addr));
+    seeds.retain(|seed| !matches!(seed, JoinSeed::Addr(addr) if own.contains(*addr)));
+    if !seeds.is_empty() {
+        engine.join(clock.now(), seeds, true);
+    }
+    (told.clone(), told)
 }

@@ -20,6 +20,8 @@ struct Contents {
     version: u32,
     cluster: String,
     node: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    addr: Option<SocketAddr>,
     peers: Vec<Peer>,
 }
 
@@ -31,6 +33,30 @@ struct Peer {
     also_at: Option<SocketAddr>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     left: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    known_by_ms: Option<u64>,
+}
+
+/// A member with what only the node itself reads of it.
+#[derive(Debug, Clone)]
+pub(crate) struct Saved {
+    pub(crate) member: Remembered,
+    /// The members whose processes started no later than this have known it; in milliseconds since 1970.
+    pub(crate) known_by_ms: Option<u64>,
+}
+
+/// All that a file says.
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    /// The address that the node advertised.
+    pub(crate) addr: Option<SocketAddr>,
+    pub(crate) members: Vec<Saved>,
+}
+
+impl State {
+    fn of(members: impl IntoIterator<Item = Remembered>) -> Self {
+        Self { addr: None, members: members.into_iter().map(|member| Saved { member, known_by_ms: None }).collect() }
+    }
 }
 
 /// A member as saved in the file.
@@ -121,19 +147,24 @@ impl StateFile {
     /// # Errors
     /// As for [`load`](Self::load).
     pub fn load_from(&self, storage: &dyn Storage) -> io::Result<Loaded> {
-        let bytes = match storage.read(&self.path) {
-            Ok(bytes) => bytes,
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Loaded::Fresh),
-            Err(e) => return Err(e),
-        };
-        match self.parse(&bytes) {
-            Ok(peers) => Ok(Loaded::Peers(peers)),
-            Err(_) if self.overwrites_damaged => Ok(Loaded::Fresh),
+        match self.read_from(storage)? {
+            Ok(None) => Ok(Loaded::Fresh),
+            Ok(Some(state)) => Ok(Loaded::Peers(state.members.into_iter().map(|saved| saved.member).collect())),
             Err(reason) => storage.set_aside(&self.path).map(|to| Loaded::SetAside { to, reason }),
         }
     }
 
-    fn parse(&self, bytes: &[u8]) -> Result<Vec<Remembered>, String> {
+    /// Reads the file, if there is one, and changes nothing. The inner error says why it cannot be used.
+    pub(crate) fn read_from(&self, storage: &dyn Storage) -> io::Result<Result<Option<State>, String>> {
+        match storage.read(&self.path).map(|bytes| self.parse(&bytes)) {
+            Ok(Err(_)) if self.overwrites_damaged => Ok(Ok(None)),
+            Ok(parsed) => Ok(parsed.map(Some)),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Ok(None)),
+            Err(e) => Err(e),
+        }
+    }
+
+    fn parse(&self, bytes: &[u8]) -> Result<State, String> {
         let text = input::text(bytes).map_err(|e| format!("it is not a state file: {e}"))?;
         // serde's own words quote the file, which may be a key.
         let wrong =
@@ -149,10 +180,14 @@ impl StateFile {
                 self.node, self.cluster
             ));
         }
-        let named = |Peer { node, addr, also_at, left }| {
-            NodeId::new(&node).map(|node| Remembered { node, addr, also_at, left }).map_err(|e| e.to_string())
+        let named = |Peer { node, addr, also_at, left, known_by_ms }| {
+            let node = NodeId::new(&node).map_err(|e| e.to_string())?;
+            Ok(Saved { member: Remembered { node, addr, also_at, left }, known_by_ms })
         };
-        contents.peers.into_iter().map(named).collect()
+        Ok(State {
+            addr: contents.addr,
+            members: contents.peers.into_iter().map(named).collect::<Result<_, String>>()?,
+        })
     }
 
     /// Replaces the file, on the disk of this machine.
@@ -160,7 +195,7 @@ impl StateFile {
     /// # Errors
     /// The error of the system; the old file then stays.
     pub fn save(&self, peers: impl IntoIterator<Item = Remembered>) -> io::Result<()> {
-        storage::replace_now(&self.path, &self.contents(peers)?)
+        storage::replace_now(&self.path, &self.contents(State::of(peers))?)
     }
 
     /// Replaces the file.
@@ -171,16 +206,24 @@ impl StateFile {
     /// # Cancel safety
     /// Safe: the file has either the old content or the new one.
     pub async fn save_to(&self, storage: &dyn Storage, peers: impl IntoIterator<Item = Remembered>) -> io::Result<()> {
-        let contents = self.contents(peers)?;
-        storage.replace(&self.path, contents).await
+        self.write_to(storage, State::of(peers)).await
     }
 
-    fn contents(&self, peers: impl IntoIterator<Item = Remembered>) -> io::Result<Vec<u8>> {
-        let written =
-            |Remembered { node, addr, also_at, left }: Remembered| Peer { node: node.to_string(), addr, also_at, left };
-        let peers = peers.into_iter().map(written).collect();
+    pub(crate) async fn write_to(&self, storage: &dyn Storage, state: State) -> io::Result<()> {
+        storage.replace(&self.path, self.contents(state)?).await
+    }
+
+    fn contents(&self, State { addr, members }: State) -> io::Result<Vec<u8>> {
+        let written = |Saved { member: Remembered { node, addr, also_at, left }, known_by_ms }| Peer {
+            node: node.to_string(),
+            addr,
+            also_at,
+            left,
+            known_by_ms,
+        };
+        let peers = members.into_iter().map(written).collect();
         let contents =
-            Contents { version: VERSION, cluster: self.cluster.to_string(), node: self.node.to_string(), peers };
+            Contents { version: VERSION, cluster: self.cluster.to_string(), node: self.node.to_string(), addr, peers };
         Ok(serde_json::to_vec_pretty(&contents)?)
     }
 }

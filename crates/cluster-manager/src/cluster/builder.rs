@@ -3,23 +3,27 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use cluster_pool::anywhere::anywhere;
 use cluster_pool::identity::CredentialsSource;
-use cluster_pool::{Credentials, Identity, PkiError, Revocations, Router, RuntimeSpawner, Spawner, StreamServer};
+use cluster_pool::{
+    Credentials, Identity, PkiError, Revocations, Router, RuntimeSpawner, Spawner, StreamServer, SystemResolver,
+};
 use cluster_types::{Facts, Feature, Features, Metadata, MetadataError};
 use tokio::sync::oneshot;
 
 use super::observer;
 use super::weak::{OwnHandle, Served};
 use super::{Cluster, Events, Running};
+use crate::address;
 use crate::certificate::Revoked;
 use crate::config::{ClusterConfig, Profile};
 use crate::discovery::Discovery;
 use crate::error::StartError;
 use crate::host::Host;
 use crate::node_thread::NodeThread;
+use crate::join::{Seed, SeedError};
 use crate::start::{Options, assemble, io_thread};
 
 /// Collects what a node needs to start.
@@ -54,6 +58,9 @@ pub struct ClusterBuilder {
     revoked: Revoked,
     source: Option<Arc<dyn CredentialsSource>>,
     state: Option<PathBuf>,
+    seeds: Option<Result<Vec<Seed>, SeedError>>,
+    /// If the node is to find its address: what to route to, besides the seeds.
+    towards: Option<Vec<Seed>>,
     /// Why the metadata is invalid; reported by the start.
     metadata_error: Option<MetadataError>,
 }
@@ -69,6 +76,8 @@ impl ClusterBuilder {
             revoked: Revoked::default(),
             source: None,
             state: None,
+            seeds: None,
+            towards: None,
             metadata_error: None,
         }
     }
@@ -158,6 +167,23 @@ impl ClusterBuilder {
         self
     }
 
+    /// Joins by itself from the start, through these seeds and the members in its [state file](Self::state), as
+    /// [`Cluster::join_retrying`] does. Each is an address or a name, with the [default port](Seed::DEFAULT_PORT) unless
+    /// it has one. This node may be among them, so all nodes can share one list.
+    #[must_use]
+    pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
+        self.seeds = Some(seeds.into_iter().map(|seed| Seed::with_default_port(&seed.to_string())).collect());
+        self
+    }
+
+    /// If the node is bound to every interface and has no address to advertise, the start finds one: the source of the
+    /// route to a [seed](Self::seeds) or to one of these, or else the machine's only address. No packet is sent to them.
+    #[must_use]
+    pub fn find_address(mut self, towards: impl IntoIterator<Item = Seed>) -> Self {
+        self.towards.get_or_insert_default().extend(towards);
+        self
+    }
+
     /// Saves the addresses of all members in this file; see [`Cluster::remembered`]. A file that is damaged or belongs
     /// to another node is set aside and reported.
     #[must_use]
@@ -181,7 +207,20 @@ impl ClusterBuilder {
 
     /// Checks the settings and returns the parts of the node, with the slot in which its handlers find its handle.
     fn parts(self) -> Result<(Credentials, ClusterConfig, Options, Arc<OwnHandle>), StartError> {
-        let Self { credentials, config, streams, router, discoveries, revoked, source, state, metadata_error } = self;
+        let Self {
+            credentials,
+            config,
+            streams,
+            router,
+            discoveries,
+            revoked,
+            source,
+            state,
+            seeds,
+            metadata_error,
+            ..
+        } = self;
+        let (seeds, found_ip, tcp_port) = (seeds.transpose()?, None, Weak::new());
         metadata_error.map_or(Ok(()), Err)?;
         config.check()?;
         let handle = Arc::new(OwnHandle::new());
@@ -189,7 +228,12 @@ impl ClusterBuilder {
         let router = router.owned_by(Arc::clone(&handle) as _);
         let served = Served { router: router.clone(), handle: Arc::clone(&handle) };
         let streams = streams.unwrap_or_else(|| Arc::new(served));
-        Ok((credentials?, config, Options { streams, router, discoveries, revoked, source, state }, handle))
+        Ok((
+            credentials?,
+            config,
+            Options { streams, router, discoveries, revoked, source, state, seeds, found_ip, tcp_port },
+            handle,
+        ))
     }
 
     /// Starts the node: it binds its port and begins to accept members. It is alone until it joins.
@@ -246,7 +290,12 @@ impl ClusterBuilder {
     }
 
     async fn start_thread(self) -> Result<(Cluster, Events), StartError> {
-        let (credentials, config, options, handle) = self.parts()?;
+        let towards = self.towards.clone();
+        let (credentials, config, mut options, handle) = self.parts()?;
+        if let Some(towards) = towards.filter(|_| config.advertise.is_none() && config.bind.ip().is_unspecified()) {
+            let towards = [options.seeds.clone().unwrap_or_default(), towards].concat();
+            options.found_ip = Some(address::find(config.bind.ip(), &towards, &SystemResolver).await?);
+        }
         // Links with threads of their own do not use this runtime.
         let links = (config.quic.threads == 0).then(|| Arc::new(RuntimeSpawner::current()) as Arc<dyn Spawner>);
         let (started, ready) = oneshot::channel();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_pool::anywhere::anywhere;
 use cluster_pool::identity::Renewal;
 use cluster_pool::{LinkClass, Peer};
-use cluster_types::{Event, NodeId, State};
+use cluster_types::{Event, EventKind, Evidence, NodeId, State};
 use tokio::sync::oneshot;
 
 use super::Cluster;
@@ -46,6 +46,15 @@ impl Cluster {
             link: self.0.pool.current(LinkClass::Control, node).as_ref().map(LinkReport::of),
             peer: self.0.peers.known(node).as_ref().map(Peer::explain),
         })
+    }
+
+    /// The evidence with which a member was last suspected or declared failed here, if it ever was.
+    #[must_use]
+    pub fn evidence(&self, node: &NodeId) -> Option<Evidence> {
+        match self.0.registry.last_verdict(node)?.kind {
+            EventKind::Suspected(_, evidence) | EventKind::Failed(_, evidence) => Some(evidence),
+            _ => None,
+        }
     }
 
     /// The last 1,024 events, oldest first.
@@ -157,17 +166,22 @@ impl Cluster {
             Some(expected) => health.most_seen < expected,
             None => health.joining || (unanswered && health.live_others == 0),
         };
-        Health { joining, expected: self.0.config.expect, readiness: self.0.config.readiness, ..health }
+        let only_itself_at = health.only_itself_at.clone().filter(|_| self.0.config.expect.is_none());
+        Health { joining, only_itself_at, expected: self.0.config.expect, readiness: self.0.config.readiness, ..health }
     }
 
     /// Adds what is known without the membership loop.
-    fn complete_health(&self, health: Health) -> Health {
+    fn complete_health(&self, mut health: Health) -> Health {
+        if let Some(port) = self.0.tcp_port.upgrade() {
+            port.complete(&mut health);
+        }
         let certificate = &self.0.certificate;
         Health {
             discoveries: self.0.searches.statuses(),
             certificate_left: Some(certificate.left()),
             certificate_span: Some(certificate.span()),
             renewal: self.0.renewal.as_ref().map(Renewal::status),
+            tokens: certificate.tokens(),
             outdated_lists: certificate.outdated_lists(),
             unverified_list: certificate.unverified_list(),
             state_set_aside: self.0.peer_cache.set_aside(),

@@ -11,7 +11,8 @@ use crate::state_file::Remembered;
 
 impl Cluster {
     /// Joins through the seeds, trying all at once; returns when the first has accepted this node. Names are resolved
-    /// again in each round. If the node later loses all others, it also tries these seeds again.
+    /// again in each round. After a success, the node looks at these seeds again for as long as it runs, and joins any
+    /// node there that it does not know.
     ///
     /// # Errors
     /// No seed accepted the node: [`JoinError::AllFailed`] lists each seed and the reason.
@@ -23,7 +24,7 @@ impl Cluster {
     }
 
     /// As [`join`](Self::join), but retries for ever, with pauses from 100 ms to 2 s. Each failed round emits one event
-    /// per seed.
+    /// per seed. If all seeds are this node itself, it returns when another node has joined this one.
     ///
     /// # Errors
     /// Only that the node is shutting down.
@@ -49,9 +50,16 @@ impl Cluster {
 
     async fn join_through(&self, seeds: Vec<JoinSeed>, retry: bool) -> Result<JoinReport, JoinError> {
         let (done, report) = oneshot::channel();
-        self.command(Command::Join { seeds, retry, done }).await.ok_or(JoinError::ShuttingDown)?;
+        if retry {
+            self.0.searches.watch(&seeds);
+        }
+        self.command(Command::Join { seeds: seeds.clone(), retry, done }).await.ok_or(JoinError::ShuttingDown)?;
         let report = report.await.map_err(|_dropped| JoinError::ShuttingDown)?;
-        if report.joined() == 0 { Err(JoinError::AllFailed { report }) } else { Ok(report) }
+        if report.joined() == 0 {
+            return Err(JoinError::AllFailed { report });
+        }
+        self.0.searches.watch(&seeds);
+        Ok(report)
     }
 
     /// The addresses of members when this node last ran, from its [state file](crate::ClusterBuilder::state): worth joining

@@ -7,31 +7,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cluster_failure::{Backoff, BackoffConfig, Jitter};
-use cluster_gossip::SharedNodeRegistry;
-use cluster_pool::{Resolver, Spawner};
-use cluster_types::{Claim, Seed as RandomSeed};
+use cluster_types::Seed as RandomSeed;
 use futures_util::FutureExt;
-use futures_util::future::join_all;
-use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::context::{ADDRESSES_MAX, Places, SearchContext};
+use super::seed_watch::SeedWatch;
 use super::unknown_addrs::UnknownAddresses;
 use super::{Discovery, DiscoveryError};
-use crate::clock::Clock;
-use crate::driver::Command;
+use crate::driver::{Command, Whereabouts};
 use crate::health::DiscoveryStatus;
-use crate::join::Seed;
+use crate::join::{Seed, Watched};
 
 /// The timeout of one query.
 const FIND_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The timeout for resolving a name in an answer. It does not affect the other names.
-const NAME_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The number of names that one answer may contain, and of addresses in total.
-const NAMES_MAX: usize = 256;
-const ADDRESSES_MAX: usize = 4_096;
 
 /// The shortest time between two queries.
 const PERIOD_MIN: Duration = Duration::from_millis(100);
@@ -39,25 +29,11 @@ const PERIOD_MIN: Duration = Duration::from_millis(100);
 /// The first pause while the node is alone.
 const ALONE_FIRST: Duration = Duration::from_secs(1);
 
-/// What searches need from the node.
-#[derive(Debug)]
-pub(crate) struct SearchContext {
-    pub(crate) own: Claim,
-    /// The bound address, which may differ from the advertised one.
-    pub(crate) bound: SocketAddr,
-    pub(crate) registry: SharedNodeRegistry,
-    pub(crate) resolver: Arc<dyn Resolver>,
-    /// Weak, so that a search does not keep an abandoned node alive.
-    pub(crate) commands: mpsc::WeakSender<Command>,
-    pub(crate) spawner: Arc<dyn Spawner>,
-    pub(crate) clock: Clock,
-    pub(crate) seed: RandomSeed,
-}
-
 /// The searches of one node. Dropping this ends them.
 #[derive(Debug)]
 pub(crate) struct Searches {
     statuses: Vec<Arc<Mutex<DiscoveryStatus>>>,
+    seeds: Arc<Watched>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -69,8 +45,8 @@ impl Drop for Searches {
 }
 
 impl Searches {
-    /// Starts one search for each discovery.
-    pub(crate) fn start(context: SearchContext, discoveries: Vec<Arc<dyn Discovery>>) -> Self {
+    /// Starts one search for each discovery, and one for the seeds.
+    pub(crate) fn start(context: SearchContext, discoveries: Vec<Arc<dyn Discovery>>, told: Whereabouts) -> Self {
         let (context, stop, tasks) = (Arc::new(context), CancellationToken::new(), TaskTracker::new());
         let begin = |(nth, discovery): (usize, Arc<dyn Discovery>)| {
             let status = DiscoveryStatus { what: discovery.describe(), ..DiscoveryStatus::default() };
@@ -92,7 +68,15 @@ impl Searches {
             status
         };
         let statuses = discoveries.into_iter().enumerate().map(begin).collect();
-        Self { statuses, stop, tasks }
+        let seeds = Arc::clone(&told.seeds);
+        let watch = stop.clone().run_until_cancelled_owned(SeedWatch::new(Arc::clone(&context), told).run());
+        context.spawner.spawn(Box::pin(tasks.track_future(watch.map(drop))));
+        Self { statuses, seeds, stop, tasks }
+    }
+
+    /// Looks at these seeds again from now on.
+    pub(crate) fn watch(&self, seeds: &[Seed]) {
+        self.seeds.add(seeds.iter().cloned());
     }
 
     /// The state of each discovery.
@@ -116,15 +100,6 @@ fn lock(status: &Mutex<DiscoveryStatus>) -> MutexGuard<'_, DiscoveryStatus> {
     status.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The addresses that an answer leads to.
-struct Places {
-    places: BTreeSet<SocketAddr>,
-    /// The number of addresses skipped because there were too many.
-    left_out: u64,
-    /// The error of a name that could not be resolved.
-    doubt: Option<String>,
-}
-
 struct Search {
     context: Arc<SearchContext>,
     discovery: Arc<dyn Discovery>,
@@ -143,7 +118,7 @@ impl Search {
         loop {
             self.look().await;
             let now = self.context.clock.now();
-            let wait = if self.has_peers() {
+            let wait = if self.context.has_peers() {
                 alone.reset();
                 // Random, so that nodes that started together do not query together.
                 period.mul_f64(0.75 + draws.fraction() / 2.0)
@@ -154,20 +129,16 @@ impl Search {
         }
     }
 
-    fn has_peers(&self) -> bool {
-        let members = self.context.registry.snapshot();
-        members.iter().any(|member| member.state().is_live() && *member.node() != self.context.own.node)
-    }
-
     /// Sends one query and handles the answer.
     async fn look(&mut self) {
         let seeds = match self.ask().await {
             Ok(seeds) => seeds,
             Err(error) => return self.note_failure(&error),
         };
-        let Places { places, left_out, doubt } = self.places(seeds).await;
+        let Places { places, left_out, doubt } = self.context.places(seeds).await;
+        let left_out = left_out + self.discovery.take_left_out() as u64;
         let now = self.context.clock.now();
-        let unknown = self.unknown(&places);
+        let unknown = self.context.unknown(&places);
         let offered = self.strangers.pick(now, &unknown);
         let is_complete = doubt.is_none();
         {
@@ -179,20 +150,13 @@ impl Search {
         if !offered.is_empty() {
             tracing::debug!(?offered, "found by a discovery");
             self.offered.extend(&offered);
-            self.send(Command::Discovered { seeds: offered.into_iter().map(Seed::Addr).collect() }).await;
+            self.context.send(Command::Discovered { seeds: offered.into_iter().map(Seed::Addr).collect() }).await;
         }
         let gone: Vec<Seed> = self.offered.difference(&places).copied().map(Seed::Addr).collect();
         // A name that could not be resolved may still stand for them.
         if !gone.is_empty() && (is_complete || gone.len() > ADDRESSES_MAX) {
             self.offered.retain(|addr| places.contains(addr));
-            self.send(Command::Withdrawn { seeds: gone }).await;
-        }
-    }
-
-    async fn send(&self, command: Command) {
-        if let Some(commands) = self.context.commands.upgrade() {
-            // The node may have stopped.
-            let _ = commands.send(command).await;
+            self.context.send(Command::Withdrawn { seeds: gone }).await;
         }
     }
 
@@ -221,41 +185,5 @@ impl Search {
         if is_news {
             tracing::warn!(%error, "discovery failed; retrying");
         }
-    }
-
-    /// Returns all addresses in an answer. All names are resolved at the same time.
-    async fn places(&self, seeds: Vec<Seed>) -> Places {
-        let (mut places, mut names) = (BTreeSet::new(), BTreeSet::new());
-        for seed in seeds {
-            match seed {
-                Seed::Addr(addr) => drop(places.insert(addr)),
-                Seed::Name(name) => drop(names.insert(name)),
-            }
-        }
-        let mut left_out = names.len().saturating_sub(NAMES_MAX) + self.discovery.take_left_out();
-        let resolved = names.into_iter().take(NAMES_MAX).map(|name| async move {
-            let lookup = tokio::time::timeout(NAME_TIMEOUT, self.context.resolver.resolve(&name)).await;
-            let found = lookup.unwrap_or_else(|_elapsed| Err(format!("no answer within {NAME_TIMEOUT:?}")));
-            found.map_err(|reason| format!("{name} cannot be resolved: {reason}"))
-        });
-        let mut doubt = None;
-        for found in join_all(resolved).await {
-            match found {
-                Ok(found) => places.extend(found),
-                Err(reason) => doubt = Some(reason),
-            }
-        }
-        left_out += places.len().saturating_sub(ADDRESSES_MAX);
-        Places { places: places.into_iter().take(ADDRESSES_MAX).collect(), left_out: left_out as u64, doubt }
-    }
-
-    /// Keeps the addresses that belong neither to a live member nor to this node.
-    fn unknown(&self, places: &BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
-        let members = self.context.registry.snapshot();
-        let all_of = |claim: &Claim| [Some(claim.addr), claim.facts.also_at()].into_iter().flatten();
-        let live = members.iter().filter(|member| member.state().is_live()).flat_map(|member| all_of(&member.claim));
-        let mut known: BTreeSet<SocketAddr> = live.chain(all_of(&self.context.own)).collect();
-        known.insert(self.context.bound);
-        places.difference(&known).copied().collect()
     }
 }

@@ -1,7 +1,7 @@
 //! Carries out the engine's outputs.
 
 use cluster_pool::{CloseCode, DialTarget};
-use cluster_types::Claim;
+use cluster_types::{Claim, State};
 
 use super::Driver;
 use super::log::log;
@@ -13,6 +13,12 @@ impl Driver {
     fn is_forgotten(&self, target: &DialTarget) -> bool {
         let held = target.node.as_ref().and_then(|node| self.engine.swim().member(node));
         self.has(Bug::NeverReconnect) && held.is_some_and(|member| !member.state().is_live())
+    }
+
+    /// Whether a dial is one of a failed member.
+    pub(super) fn is_of_failed(&self, target: &DialTarget) -> bool {
+        let member = target.node.as_ref().and_then(|node| self.engine.swim().member(node));
+        member.is_some_and(|member| member.state() == State::Failed)
     }
 
     /// Called before the application learns of a restart, so that what it then sends goes to the new process.
@@ -50,7 +56,10 @@ impl Driver {
                     if let Some(member) = target.node.as_ref().and_then(|node| self.engine.swim().member(node)) {
                         self.pool.set_second_address(member.node(), member.claim.facts.also_at());
                     }
-                    self.pool.dial_control(target);
+                    match self.is_of_failed(&target) {
+                        true => self.pool.dial_control_if_there(target),
+                        false => self.pool.dial_control(target),
+                    }
                 }
                 Output::Publish(statement) => {
                     let claim = statement.claim();
@@ -62,6 +71,7 @@ impl Driver {
                 Output::Forget { node } => {
                     self.pool.set_second_address(&node, None);
                     self.registry.forget(now, &node).iter().for_each(log);
+                    self.whereabouts.forget(&node, &mut self.engine);
                 }
                 Output::OwnChanged { claim, proof } => self.pool.set_hello(|hello| {
                     (hello.incarnation, hello.meta_version) = (claim.incarnation, claim.meta_version);

@@ -41,6 +41,10 @@ impl Driver {
                 {
                     self.handle_link_up(now, link.clone());
                 }
+                if target.node.is_none() {
+                    self.whereabouts.note_dialled(target.addr, &outcome);
+                }
+                let by_stranger = self.is_of_failed(&target) && outcome.as_ref().is_err_and(|error| is_stranger(error));
                 let outcome = match outcome {
                     Ok(link) => self.apart(&link).map_or_else(|| Ok(link.node().clone()), Err),
                     Err(error) => Err(failure(&error)),
@@ -49,6 +53,9 @@ impl Driver {
                     tracing::debug!(addr = %target.addr, ?error, "dial failed");
                 }
                 self.engine.handle_dialled(now, &target, outcome);
+                if let Some(node) = target.node.filter(|_| by_stranger) {
+                    self.engine.note_stranger(now, &node);
+                }
             }
             // A datagram from a former life must not count as one from the present life.
             PoolEvent::Datagram { link, .. } if self.links.get(link.node()).is_none_or(|l| l.life() != link.life()) => {
@@ -114,6 +121,12 @@ impl Driver {
 fn peer_info(link: &Link) -> PeerInfo {
     let Hello { node, life, incarnation, addr, facts, meta_version, proof, .. } = link.remote().clone();
     PeerInfo { node, life, incarnation, addr, meta_version, facts, proof: Proof::from_bytes(&proof) }
+}
+
+/// Whether a node answered that is not the one dialled.
+fn is_stranger(error: &DialError) -> bool {
+    matches!(error, DialError::Hello(HelloError::WrongNode { .. } | HelloError::Myself))
+        || SeedFailure::from(error).failure == JoinFailure::OtherCluster
 }
 
 pub(super) fn failure(error: &Arc<DialError>) -> DialFailure {

@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_pool::DialTarget;
-use cluster_types::{EventKind, Instant, NodeId};
+use cluster_types::{EventKind, Instant, JoinFailure, NodeId};
 
-use super::{Engine, Output};
+use super::{DialFailure, Engine, Output};
+use crate::address::OwnAddrs;
 use crate::join::{Join, JoinStep, Seed as JoinSeed, SeedFailure, SeedOutcome};
 
 /// The number of discovered addresses that may wait for the end of a join.
@@ -24,24 +25,63 @@ const SEEDS_SHOWN: usize = 3;
 /// How often a node that has lost all others tries the addresses where it once joined.
 const LOOK_FOR_CLUSTER: Duration = Duration::from_secs(10);
 
-/// If all known members had left, they get this long to answer; then this node counts as the first one.
+/// If all known members had left, or all seeds seem to be this node, others get this long to answer; then this node counts as the first one.
 const FIRST_AFTER: Duration = Duration::from_secs(10);
 
 impl Engine {
     /// Sets the addresses of members that had left before this node last ended: it tries them, but does not wait for
     /// them.
     pub fn set_left_addrs(&mut self, left_addrs: Vec<SocketAddr>) {
-        self.left_addrs = left_addrs;
+        self.awaited.left_addrs = left_addrs;
+    }
+
+    /// Sets the addresses that are this node's, and the remembered members whose address is one of them.
+    pub(crate) fn set_own_addrs(&mut self, own: OwnAddrs, displaced: Vec<NodeId>) {
+        (self.awaited.own, self.awaited.displaced) = (own, displaced);
+    }
+
+    /// A remembered member is forgotten: this node no longer waits for it, nor for these seeds.
+    pub(crate) fn stop_awaiting(&mut self, node: &NodeId, seeds: &[JoinSeed]) {
+        self.awaited.displaced.retain(|displaced| displaced != node);
+        self.joined_through.retain(|seed| !seeds.contains(seed));
+        self.join.iter_mut().for_each(|join| join.remove(seeds));
+        self.join.take_if(|join| join.will_retry() && join.seeds().is_empty());
     }
 
     /// Whether this node was told of other members and has not found any yet.
     pub(super) fn is_joining(&self) -> bool {
-        if self.has_joined || self.joined_through.is_empty() {
+        if self.has_joined {
             return false;
         }
-        let has_left = |seed: &JoinSeed| matches!(seed, JoinSeed::Addr(addr) if self.left_addrs.contains(addr));
         let waited = self.joins_since.map_or(Duration::ZERO, |since| self.last_turn.since(since));
-        waited < FIRST_AFTER || !self.joined_through.iter().all(has_left)
+        let is_awaited = |seed: &JoinSeed| waited < FIRST_AFTER || !self.awaited.is_optional(seed);
+        !self.awaited.displaced.is_empty() || self.joined_through.iter().any(is_awaited)
+    }
+
+    /// This node itself has answered at a seed's address. Returns the failure to report.
+    pub(super) fn note_myself(&mut self, addr: SocketAddr) -> SeedFailure {
+        let mut seeds = self.join.as_ref().map(|join| join.names_for(addr)).unwrap_or_default();
+        seeds.push(JoinSeed::Addr(addr));
+        if self.awaited.is_only_its(addr) {
+            // This node is no seed for itself: treat it as if it had not been named.
+            self.joined_through.retain(|seed| !seeds.contains(seed));
+            return DialFailure::Myself.into_failure();
+        }
+        self.awaited.note_mirrors(seeds);
+        let reason = "it has led to this node itself, as a load balancer may: other ports are being tried".to_owned();
+        SeedFailure { failure: JoinFailure::Myself, reason }
+    }
+
+    /// A join that can only find this node is over when a member has found this node instead.
+    fn end_join_if_found(&mut self) {
+        let Some(join) = self.join.as_mut().filter(|join| join.will_retry() && self.swim.live_others() > 0) else {
+            return;
+        };
+        if (join.is_parked() || join.seeds().iter().all(|seed| self.awaited.is_doubtful(seed)))
+            && let Some((member, _)) = self.swim.wanted_links().pop()
+        {
+            join.end_with(member);
+        }
     }
 
     /// A node that considers all others failed may be the isolated one, and the others may have moved meanwhile. So it
@@ -151,8 +191,14 @@ impl Engine {
             return;
         }
         let due = self.seeds_to_dial.len().min(SEEDS_AT_ONCE);
-        let dials = self.seeds_to_dial.drain(..due).map(|addr| Output::Dial(DialTarget { addr, node: None }));
-        self.outputs.extend(dials);
+        for addr in self.seeds_to_dial.drain(..due).collect::<Vec<_>>() {
+            if self.awaited.own.contains(addr) {
+                let outcome = Err(self.note_myself(addr));
+                self.join.as_mut().and_then(|join| join.handle_dialled(addr, &outcome));
+            } else {
+                self.outputs.push_back(Output::Dial(DialTarget { addr, node: None }));
+            }
+        }
         self.next_seeds = now + SEEDS_APART;
     }
 
@@ -163,8 +209,9 @@ impl Engine {
     }
 
     pub(super) fn step_join(&mut self, now: Instant) {
+        self.end_join_if_found();
         let Some(join) = &mut self.join else { return };
-        let was_search = self.is_search;
+        let (was_search, retries) = (self.is_search, join.will_retry());
         let report = match join.step(now) {
             JoinStep::Wait => return,
             JoinStep::RoundFailed(report) => {
@@ -202,7 +249,9 @@ impl Engine {
         if was_search && self.has_joined {
             return;
         }
-        for (seed, outcome) in report.seeds {
+        // All nodes may share one list of seeds, so a node's own address in it is no news.
+        let own = SeedOutcome::Failed(DialFailure::Myself.into_failure());
+        for (seed, outcome) in report.seeds.into_iter().filter(|(_, outcome)| !retries || *outcome != own) {
             if let SeedOutcome::Failed(SeedFailure { failure, reason }) = outcome {
                 self.outputs.push_back(Output::Event(EventKind::JoinFailed { seed, failure, reason }));
             }

@@ -10,7 +10,6 @@ use cluster_types::{Incarnation, Instant, Life, NodeId};
 
 use super::Engine;
 use super::output::DialFailure;
-use crate::join::Seed as JoinSeed;
 
 impl Engine {
     /// A control link is up.
@@ -54,18 +53,21 @@ impl Engine {
                 }
             }
             None => {
-                if matches!(outcome, Err(DialFailure::Myself)) {
-                    // This node is no seed for itself: treat it as if it had not been named.
-                    let names = self.join.as_ref().map(|join| join.names_for(target.addr)).unwrap_or_default();
-                    self.joined_through.retain(|seed| *seed != JoinSeed::Addr(target.addr) && !names.contains(seed));
-                }
-                let outcome = outcome.map_err(DialFailure::into_failure);
+                let outcome = outcome.map_err(|failure| match failure {
+                    DialFailure::Myself => self.note_myself(target.addr),
+                    other => other.into_failure(),
+                });
                 if let Some(via) = self.join.as_mut().and_then(|join| join.handle_dialled(target.addr, &outcome)) {
                     self.swim.join(&via);
                 }
             }
         }
         self.drain_swim(now);
+    }
+
+    /// The dial of a failed member that has just ended was answered by another node, or by one of another cluster.
+    pub(crate) fn note_stranger(&mut self, now: Instant, node: &NodeId) {
+        self.links.note_stranger(now, node);
     }
 
     /// The system refused to send to a member.

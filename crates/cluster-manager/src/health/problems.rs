@@ -47,6 +47,9 @@ impl Health {
         let mut problems = present([
             self.leaving.then(|| "the node is leaving".into()),
             self.joining.then(|| self.join_problem()),
+            self.only_itself_at.as_ref().filter(|_| !self.joining).map(|seed| {
+                format!("this node is alone, and its seed {seed} has led to no other: it keeps looking; if there are others, check the seed and the address that this node advertises; if not, expect 1 member")
+            }),
             self.partition_problem(),
             self.state_set_aside.as_ref().filter(|_| self.live_others == 0).map(|kept| {
                 let kept = kept.display();
@@ -117,6 +120,15 @@ impl Health {
         present([
             (self.lifelines == 0 && self.lifelines_missing > 0).then(|| {
                 "no other member is reachable over TCP: crashes take seconds to detect, not milliseconds; allow TCP on the same port as UDP".into()
+            }),
+            (self.lifelines > 0 && self.lifelines_missing > 0).then(|| {
+                format!("TCP does not get through to {} of the observed members: their crashes take seconds to detect, not milliseconds; allow TCP on the same port as UDP", self.lifelines_missing)
+            }),
+            (self.lifelines_proxied > 0).then(|| {
+                format!("a proxy, or a NAT that changes source ports, is on the way to {} of the observed members: their crashes take seconds to detect, not milliseconds; exempt the port from it, or turn lifelines off", self.lifelines_proxied)
+            }),
+            self.tcp_closed.as_ref().map(|(addr, reason)| {
+                format!("this node cannot listen on TCP at {addr}: {reason}; its crash would take seconds to detect, and only UDP reaches it; free the port: the node keeps trying")
             }),
             (down > 0).then(|| {
                 let known = self.links_missing.iter().take(LINKS_SHOWN);

@@ -47,7 +47,9 @@ fn kind(error: &DialError) -> JoinFailure {
         DialError::Connect(ConnectError::Handshake { source, .. })
         | DialError::Hello(HelloError::Connection(source)) => match source {
             ConnectionError::Certificate { fault, .. } => match fault {
-                CertificateFault::OtherAuthority | CertificateFault::WrongIdentity => JoinFailure::OtherCluster,
+                CertificateFault::OtherAuthority | CertificateFault::OtherToken | CertificateFault::WrongIdentity => {
+                    JoinFailure::OtherCluster
+                }
                 CertificateFault::NotYetValid => JoinFailure::Clock,
                 _ => JoinFailure::Certificate,
             },

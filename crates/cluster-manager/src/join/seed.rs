@@ -1,7 +1,7 @@
 //! Seeds: an address to join through, or a name that may resolve to other addresses later.
 
 use std::fmt;
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
 use cluster_pool::input::{excerpt, may_hold_key};
@@ -28,6 +28,27 @@ pub enum Seed {
     Addr(SocketAddr),
     /// A name with a port. It is resolved again in each round, so that a seed that has moved is found.
     Name(String),
+}
+
+impl Seed {
+    /// The port of nodes that are started from a token, and of seeds that are written without one.
+    pub const DEFAULT_PORT: u16 = 7946;
+
+    /// Like [`str::parse`], but an address or name without a port has the [default](Self::DEFAULT_PORT).
+    ///
+    /// # Errors
+    /// The text is neither an address nor a name.
+    pub fn with_default_port(text: &str) -> Result<Self, SeedError> {
+        let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        // Without brackets, the end of an IPv6 address may have been meant as a port.
+        let is_clear = |ip: &IpAddr| ip.is_ipv6() == bare.is_some();
+        match bare.unwrap_or(text).parse::<IpAddr>().ok().filter(is_clear) {
+            Some(ip) => Ok(Self::Addr(SocketAddr::new(ip, Self::DEFAULT_PORT))),
+            // A key or a token is no name: it would be sent to the name servers.
+            None if may_hold_key(text) => text.parse(),
+            None => text.parse().or_else(|error| format!("{text}:{}", Self::DEFAULT_PORT).parse().or(Err(error))),
+        }
+    }
 }
 
 /// A text that is neither an address nor a name with a port.
@@ -112,6 +133,18 @@ mod tests {
         ] {
             let error = wrong.parse::<Seed>().unwrap_err().to_string();
             assert!(error.contains(cause) && error.len() < 300, "{error}");
+        }
+    }
+
+    #[test]
+    fn a_seed_without_a_port_has_the_default_one() {
+        for (short, whole) in
+            [("db", "db:7946"), ("10.0.0.1", "10.0.0.1:7946"), ("[::1]", "[::1]:7946"), ("db:1", "db:1")]
+        {
+            assert_eq!(Seed::with_default_port(short), whole.parse());
+        }
+        for wrong in ["", "db:", "db:0", "fd00::1:7000", "10.0.0.256", "7000", &format!("clt1_{}", "a".repeat(72))] {
+            assert_eq!(Seed::with_default_port(wrong), Err(wrong.parse::<Seed>().unwrap_err()));
         }
     }
 

@@ -112,6 +112,7 @@ pub(super) fn samples(name: &'static str, from: &Sources) -> Vec<Sample> {
         "live" => one(f64::from(u8::from(health.is_live()))),
         "ready" => one(f64::from(u8::from(health.is_ready()))),
         "certificate_seconds" => one(health.certificate_left.unwrap_or_default().as_secs() as f64),
+        "certificate_span_seconds" => one(health.certificate_span.unwrap_or_default().as_secs() as f64),
         "certificate_renewals_total" => one(health.renewal.as_ref().map_or(0, |renewal| renewal.renewed) as f64),
         "certificate_renewal_failures_total" => {
             one(health.renewal.as_ref().map_or(0, |renewal| renewal.failures) as f64)
@@ -123,6 +124,9 @@ pub(super) fn samples(name: &'static str, from: &Sources) -> Vec<Sample> {
         "suspicions_refuted_total" => one(health.stats.refuted as f64),
         "good_standing" => from.good_standing.map_or_else(Vec::new, |good| one(f64::from(u8::from(good)))),
         "lifelines" => one(health.lifelines as f64),
+        "lifelines_proxied" => one(health.lifelines_proxied as f64),
+        "lifelines_kept" => one(health.lifelines_kept as f64),
+        "lifelines_refused_total" => one(health.lifelines_refused as f64),
         "lifelines_ended_total" => one(health.stats.lifelines_ended as f64),
         "death_hints_false_total" => one(health.stats.deaths_refuted as f64),
         "loop_gaps_total" => one(health.gaps as f64),

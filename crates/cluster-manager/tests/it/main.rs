@@ -10,4 +10,5 @@ mod observed;
 mod observers;
 mod refused;
 mod released;
+mod token;
 mod typed;

@@ -1,0 +1,119 @@
+//! Looks at a node's seeds again for as long as it runs. One join is not enough: a seed may return at another address,
+//! and nodes behind a load balancer may each have reached only themselves, or one other.
+//!
+//! An address of a live member costs nothing. Any other is asked who answers there, from a new port each time. If that
+//! is a process that this node does not know, it joins through it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_pool::{ConnectError, DialError, Hello};
+use cluster_types::Instant;
+use futures_util::future::join_all;
+
+use super::context::SearchContext;
+use crate::driver::{Command, Whereabouts};
+use crate::join::Seed;
+
+/// The first pause after a new seed, and the one that it doubles to. With the jitter, a lookup and a handshake, a
+/// change is found within 30 s.
+const PAUSE_FIRST: Duration = Duration::from_millis(250);
+const PAUSE: Duration = Duration::from_secs(12);
+
+/// The number of addresses asked in one look, those that have waited longest first.
+const AT_ONCE: usize = 8;
+
+/// An address that leads into the cluster gets as many handshakes from all members as this many would make.
+const ASKERS: u32 = 8;
+
+/// The longest pause for an address at which a node of another cluster answers, and logs each handshake.
+const STRANGER_PAUSE_MAX: Duration = Duration::from_secs(86_400);
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Asked {
+    /// When it may be asked again.
+    next: Option<Instant>,
+    /// The number of refusals in a row.
+    refusals: u32,
+}
+
+pub(super) struct SeedWatch {
+    context: Arc<SearchContext>,
+    told: Whereabouts,
+    asked: BTreeMap<SocketAddr, Asked>,
+}
+
+impl SeedWatch {
+    pub(super) const fn new(context: Arc<SearchContext>, told: Whereabouts) -> Self {
+        Self { context, told, asked: BTreeMap::new() }
+    }
+
+    pub(super) async fn run(mut self) {
+        let (mut pause, mut draws) = (PAUSE_FIRST, self.context.seed.derive("seed watch", 0).stream());
+        loop {
+            let has_seeds = !self.seeds().is_empty();
+            tokio::select! {
+                biased;
+                () = self.told.seeds.grown() => pause = PAUSE_FIRST,
+                () = tokio::time::sleep(pause.mul_f64(0.75 + draws.fraction() / 2.0)), if has_seeds => {
+                    self.look().await;
+                    pause = (pause * 2).min(PAUSE);
+                }
+            }
+        }
+    }
+
+    fn seeds(&self) -> Vec<Seed> {
+        let mut seeds = self.told.seeds.all();
+        seeds.extend(self.told.absentees.places().into_iter().map(Seed::Addr));
+        seeds
+    }
+
+    async fn look(&mut self) {
+        let unknown = self.context.unknown(&self.context.places(self.seeds()).await.places);
+        let due = self.pick(&unknown);
+        let Some(pool) = self.context.pool.upgrade() else { return };
+        let answers = join_all(due.iter().map(|addr| pool.who_answers(*addr))).await;
+        let mut found = BTreeSet::new();
+        for (addr, answer) in due.into_iter().zip(answers) {
+            let newcomer = answer.as_ref().ok().filter(|hello| !hello.draining && !self.knows(hello));
+            // Its own address first of all: the seed may lead a dial to another node again.
+            found.extend(newcomer.into_iter().flat_map(|hello| [hello.addr, addr]).map(Seed::Addr));
+            self.note(addr, &answer);
+        }
+        if !found.is_empty() {
+            tracing::info!(?found, "a seed leads to a node that is not a member: joining through it");
+            self.context.send(Command::Discovered { seeds: found.into_iter().collect() }).await;
+        }
+    }
+
+    fn pick(&mut self, unknown: &BTreeSet<SocketAddr>) -> Vec<SocketAddr> {
+        self.asked.retain(|addr, _| unknown.contains(addr));
+        let next = |addr: &SocketAddr| self.asked.get(addr).and_then(|asked| asked.next);
+        let now = Some(self.context.clock.now());
+        let mut due: Vec<SocketAddr> = unknown.iter().copied().filter(|addr| next(addr) <= now).collect();
+        due.sort_by_key(next);
+        due.truncate(AT_ONCE);
+        due
+    }
+
+    /// A failed member counts, because its observers dial it.
+    fn knows(&self, hello: &Hello) -> bool {
+        let members = self.context.registry.snapshot();
+        members.member(hello.node.as_str()).is_some_and(|member| member.claim.life == hello.life)
+    }
+
+    fn note(&mut self, addr: SocketAddr, answer: &Result<Hello, DialError>) {
+        let live = self.context.registry.snapshot().iter().filter(|member| member.state().is_live()).count();
+        let asked = self.asked.entry(addr).or_default();
+        let is_refused = matches!(answer, Err(DialError::Connect(ConnectError::Handshake { .. })));
+        asked.refusals = if is_refused { asked.refusals + 1 } else { 0 };
+        let pause = match answer {
+            Ok(_) => PAUSE * (u32::try_from(live).unwrap_or(u32::MAX) / ASKERS),
+            Err(_) => (PAUSE * ((1 << asked.refusals.min(16)) - 1)).min(STRANGER_PAUSE_MAX),
+        };
+        asked.next = Some(self.context.clock.now() + pause);
+    }
+}

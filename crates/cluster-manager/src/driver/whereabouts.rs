@@ -1,0 +1,38 @@
+//! Where the loop has been told that other nodes are, beyond its view: seeds, and members from the state file.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use cluster_pool::{DialError, HelloError, Link};
+use cluster_types::NodeId;
+
+use crate::absentees::Absentees;
+use crate::engine::Engine;
+use crate::join::{Seed, Watched};
+
+/// Both are shared with the task that looks at them again.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Whereabouts {
+    pub(crate) seeds: Arc<Watched>,
+    pub(crate) absentees: Arc<Absentees>,
+}
+
+impl Whereabouts {
+    /// A seed was dialled. If a node answered that has another address, more nodes may be behind this one.
+    pub(super) fn note_dialled(&self, addr: SocketAddr, outcome: &Result<Link, Arc<DialError>>) {
+        let is_translated = match outcome {
+            Ok(link) => link.remote().addr != addr && link.remote().facts.also_at() != Some(addr),
+            Err(error) => matches!(**error, DialError::Hello(HelloError::Myself)),
+        };
+        self.seeds.add(is_translated.then_some(Seed::Addr(addr)));
+    }
+
+    /// Takes a member out of the state file, and stops waiting for it unless it is a seed. Returns whether it was known
+    /// from that file only.
+    pub(super) fn forget(&self, node: &NodeId, engine: &mut Engine) -> bool {
+        let Some(member) = self.absentees.forget(node) else { return false };
+        let places: Vec<Seed> = member.places().map(Seed::Addr).filter(|seed| !self.seeds.contains(seed)).collect();
+        engine.stop_awaiting(node, &places);
+        true
+    }
+}

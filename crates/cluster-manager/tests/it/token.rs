@@ -1,0 +1,36 @@
+//! Nodes that are started from a token, and join by themselves.
+
+use std::time::Duration;
+
+use cluster_manager::pool::Role;
+use cluster_manager::{Cluster, ClusterBuilder, Profile, StartError, Token, TokenSource};
+
+async fn node(name: &str, token: &Token) -> ClusterBuilder {
+    let source = TokenSource::new(token.clone()).holder(Role::Node(name.parse().unwrap()));
+    let node = Cluster::from_token(source, Profile::Local).await.unwrap();
+    assert!(node.settings().bind.ip().is_unspecified() && node.settings().bind.port() == 7946);
+    node.bind("127.0.0.1:0".parse().unwrap())
+}
+
+#[tokio::test]
+async fn a_token_and_a_seed_are_enough() {
+    let token = Token::generate().unwrap();
+    let (a, mut events) = node("a", &token).await.start_subscribed().await.unwrap();
+    let b = node("b", &token).await.seeds([a.local_addr()]).start().await.unwrap();
+    let joined = async {
+        while a.member("b").is_none() {
+            events.recv().await.expect("it runs");
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), joined).await.expect("b joins by itself");
+    assert_eq!((b.cluster_name().as_str(), b.health().await.tokens), ("default", vec![token.fingerprint()]));
+}
+
+#[tokio::test]
+async fn a_node_with_seeds_is_never_ready_before_it_has_joined_and_a_bad_seed_stops_the_start() {
+    let token = Token::generate().unwrap();
+    let waiting = node("a", &token).await.seeds(["127.0.0.1:0"]).start().await.unwrap();
+    assert!(!waiting.health().await.is_ready());
+    let wrong = node("a", &token).await.seeds(["http://db"]).start().await;
+    assert!(matches!(wrong, Err(StartError::Seed(_))), "{wrong:?}");
+}
