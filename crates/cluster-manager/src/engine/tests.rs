@@ -93,10 +93,33 @@ fn a_join_in_flight_ends_with_its_own_seeds() {
 #[test]
 fn finding_oneself_is_finding_nobody() {
     let mut engine = engine();
-    engine.discovered(at(0), vec![JoinSeed::Addr(addr(9))]);
-    assert!(engine.health().joining);
-    fail(&mut engine, at(10), 9, DialFailure::Myself);
+    engine.discovered(at(0), vec![JoinSeed::Addr(addr(1))]);
+    assert_eq!(read(&mut engine).0, [0; 0], "it need not dial itself");
     assert!(!engine.health().joining && engine.health().is_ready());
+}
+
+/// Other nodes may be behind an address that is not this node's.
+#[test]
+fn a_node_that_finds_itself_at_another_address_waits_and_then_says_so() {
+    let mut engine = engine();
+    engine.join(at(0), seeds(&[9]), true);
+    fail(&mut engine, at(10), 9, DialFailure::Myself);
+    assert_eq!(read(&mut engine), (vec![9], vec!["join_failed"]));
+    assert_eq!(dials_of(&mut engine, 9, 1..10), [0; 0], "the same flow would end the same way");
+    assert!(engine.health().joining);
+    engine.handle_timeout(at(10_000));
+    assert!(engine.health().is_ready() && engine.health().problems()[0].contains("its seed 10.0.0.1:9 has led to no"));
+    engine.discovered(at(10_001), seeds(&[8]));
+    assert!(read(&mut engine).0.contains(&8), "a node that was found behind it is joined at once");
+}
+
+#[test]
+fn a_join_through_this_node_itself_is_quiet_and_ends_when_another_joins() {
+    let mut engine = engine();
+    engine.join(at(0), seeds(&[1]), true);
+    assert_eq!(read(&mut engine), (vec![], vec![]));
+    meet_z(&mut engine);
+    assert!(read(&mut engine).1.contains(&"done") && engine.health().problems().is_empty());
 }
 
 /// A mistyped address must not make a healthy node unready.
@@ -116,7 +139,7 @@ fn a_join_that_fails_and_is_not_tried_again_changes_nothing() {
 fn a_name_that_leads_to_this_node_alone_is_nobody() {
     let loopback = |ip: &str| format!("{ip}:9").parse::<SocketAddr>().unwrap();
     for (found, is_first) in
-        [(vec![addr(9)], true), (vec![loopback("[::1]"), loopback("127.0.0.1")], true), (vec![addr(9), addr(8)], false)]
+        [(vec![addr(1)], true), (vec![loopback("[::1]"), loopback("127.0.0.1")], true), (vec![addr(1), addr(8)], false)]
     {
         let mut engine = engine();
         engine.join(at(0), vec!["db:9".parse().unwrap()], true);
