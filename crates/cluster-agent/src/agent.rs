@@ -4,13 +4,14 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::{Cluster, Events, JoinSeed, NodeId, Profile, ShutdownReport, StartError};
+use cluster_manager::{Cluster, Events, NodeId, Profile, ShutdownReport, StartError};
 use tokio::sync::{broadcast, watch};
 
 use crate::admin::{self, Admin, Leave, Listening, Parts};
 use crate::cli::AgentArgs;
+use crate::discover::Discover;
 use crate::events::{Ready, Writer};
-use crate::keys::other_name;
+use crate::keys::{Keys, other_name};
 use crate::settings::Settings;
 use crate::signals::{HangUp, Stop};
 use crate::texts::{self, Heard};
@@ -43,22 +44,13 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
     if let Some(numbers) = numbers {
         servers.push(Admin::start_metrics(numbers, cluster.clone())?);
     }
-    let ready = Ready { node: cluster.node().clone(), bind: cluster.local_addr(), admin, boot: cluster.life().boot() };
+    let (bind, advertise) = (cluster.local_addr(), cluster.advertised_addr());
+    let ready = Ready { node: cluster.node().clone(), bind, advertise, admin, boot: cluster.life().boot() };
     let writer = Writer::start(settings.events, ready, events, heard)
         .map_err(|e| Failure::new(format!("the output thread cannot be started: {e}")))?;
 
     notify::ready();
 
-    let mut seeds = settings.join.clone();
-    seeds.extend(cluster.remembered());
-    seeds.retain(|seed| *seed != JoinSeed::Addr(cluster.advertised_addr()));
-    let joining = async {
-        if !seeds.is_empty() {
-            // Ends once the node has joined or stopped.
-            let _ = cluster.join_retrying(seeds).await;
-        }
-        std::future::pending::<()>().await
-    };
     let mut by_signal = false;
     let outcome = tokio::select! {
         biased;
@@ -69,7 +61,6 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
         Ok(_asked) = asked_to_leave.wait_for(Option::is_some) => Ok(()),
         holder = cluster.name_lost() => Err(name_taken(cluster.node(), holder)),
         () = reload::on(hang_up, &cluster) => Ok(()),
-        () = joining => Ok(()),
         () = notify::feed_watchdog(&cluster) => Ok(()),
         () = cluster.stopped() => Err(ended_by_itself()),
     };
@@ -114,7 +105,16 @@ async fn start(settings: &Settings) -> Result<Started, Failure> {
     }
     let (router, texts) = texts::router()?;
     let heard = texts.subscribe();
-    let builder = builder.config(settings.config.clone()).router(router);
+    let builder = builder.config(settings.config.clone()).router(router).seeds(&settings.join);
+    let builder = match settings.keys {
+        Keys::Token(..) => builder.find_address(settings.discover.iter().filter_map(Discover::towards)),
+        Keys::Directory(_) | Keys::Files(_) => builder,
+    };
+    if matches!(settings.keys, Keys::Token(_, Some(_))) {
+        tracing::warn!(
+            "a token is accepted beside this node's certificate: remove it once every node has a certificate"
+        );
+    }
     let builder = settings.discover.iter().fold(builder, |builder, discover| discover.add_to(builder));
     let builder = match &settings.state {
         Some(path) => builder.state(path),
@@ -122,6 +122,7 @@ async fn start(settings: &Settings) -> Result<Started, Failure> {
     };
     let started = builder.start_subscribed().await.map_err(|e| match e {
         StartError::NotDialable { .. } => Failure::usage(format!("{e}: give it as --advertise IP:PORT")),
+        StartError::Address(_) => Failure::usage(format!("{e}: --advertise IP:PORT, or --bind IP:PORT")),
         other => Failure::from_error(&other),
     });
     let (cluster, events) = started?;

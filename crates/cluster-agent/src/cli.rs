@@ -2,6 +2,7 @@
 
 mod admin;
 mod pki;
+mod token;
 mod variables;
 mod verbs;
 
@@ -10,15 +11,15 @@ use std::path::PathBuf;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
-use cluster_manager::{JoinSeed, NodeId, Profile, Readiness};
+use cluster_manager::{NodeId, Profile, Readiness};
 
-use crate::discover::Discover;
+use crate::discover::{Discover, Seed};
 use crate::keys::KeyArgs;
 use crate::list::{List, Pairs};
 use crate::plain::{plain, shown};
 pub(crate) use admin::{AdminArgs, AdminAt, Role};
-pub(crate) use pki::{PkiCommand, Subject};
-pub(crate) use variables::variable;
+pub(crate) use pki::PkiCommand;
+pub(crate) use token::TokenCommand;
 pub(crate) use verbs::{BroadcastArgs, DebugArgs, ForgetArgs, JoinArgs, LogArgs, MetaArgs, PageArgs, TopArgs};
 
 /// Cluster membership: an agent, and its tools.
@@ -109,6 +110,9 @@ pub(crate) enum Command {
     Page(PageArgs),
     /// Save the state of a cluster to a directory, for troubleshooting. No keys are included.
     Debug(DebugArgs),
+    /// Create the one secret that a cluster needs, and issue certificates from it.
+    #[command(subcommand)]
+    Token(TokenCommand),
     /// Create, sign, show and revoke the keys and certificates of a cluster.
     #[command(subcommand)]
     Pki(PkiCommand),
@@ -132,21 +136,24 @@ pub(crate) enum Command {
 /// Flags override the environment, which overrides the file.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct AgentArgs {
-    /// This node's name: 1 to 64 of a-z A-Z 0-9 . _ - [default with --cert: the name in the certificate]
+    /// This node's name: 1 to 64 of a-z A-Z 0-9 . _ - [default with a token: the host's name; with --cert: the name in
+    /// the certificate]
     #[arg(long, env = "CLUSTER_NAME", value_name = "NAME")]
     pub(crate) name: Option<NodeId>,
-    /// The UDP address to bind; port 0 picks a free port
+    /// The UDP address to bind; port 0 picks a free port [default with a token: port 7946 of every interface]
     #[arg(long, env = "CLUSTER_BIND", value_name = "IP:PORT")]
     pub(crate) bind: Option<SocketAddr>,
-    /// The address that other members dial, if it is not the bound one
+    /// The address that other members dial, if it is not the bound one [default with a token: found by the route to a
+    /// seed]
     #[arg(long, env = "CLUSTER_ADVERTISE", value_name = "IP:PORT")]
     pub(crate) advertise: Option<SocketAddr>,
     /// A second address at which other members reach this node, such as an IPv6 address in addition to an IPv4 one
     #[arg(long, env = "CLUSTER_ADVERTISE_ALSO", value_name = "IP:PORT")]
     pub(crate) advertise_also: Option<SocketAddr>,
-    /// A member to join through; may be repeated, any one is enough. Names are resolved again on every attempt
-    #[arg(long, env = "CLUSTER_JOIN", value_name = "HOST:PORT")]
-    pub(crate) join: Vec<List<JoinSeed>>,
+    /// A member to join through, on port 7946 unless another is given; may be repeated, any one is enough. Looked at
+    /// again for as long as the agent runs
+    #[arg(long, env = "CLUSTER_JOIN", value_name = "HOST[:PORT]")]
+    pub(crate) join: Vec<List<Seed>>,
     /// Where to look for other members, for as long as the agent runs: dns:NAME:PORT, srv:NAME or file:PATH
     #[arg(long, env = "CLUSTER_DISCOVER", value_name = "WHERE")]
     pub(crate) discover: Vec<List<Discover>>,

@@ -22,6 +22,7 @@ use crate::cli::{DoctorArgs, ExplainArgs, HealthArgs, LeaveArgs, MembersArgs, Re
 use crate::doctor::{Examination, Level};
 use crate::plain::{plain, plain_lines};
 use crate::spans::millis;
+use crate::token::CAUTION;
 pub(crate) use agent::Agent;
 use ask::{AdminRequest, Answer};
 pub(crate) use page::page;
@@ -72,6 +73,8 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
         problems: Vec<String>,
         others: usize,
         lost: usize,
+        #[serde(default)]
+        tokens: Vec<String>,
     }
     let path = if args.live { "/healthz" } else { "/readyz" };
     let Answer { status, body } = AdminRequest::get(path).of(agent).await?;
@@ -87,6 +90,7 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
         let others = if response.others == 1 { "other takes" } else { "others take" };
         let mut text = format!("{state}: {} {others} part, {} lost\n", response.others, response.lost);
         response.problems.iter().for_each(|problem| text += &format!("  {}\n", plain(problem)));
+        response.tokens.iter().for_each(|token| text += &format!("token {} is accepted; {CAUTION}\n", plain(token)));
         print(&text)?;
     }
     if status.is_success() { Ok(()) } else { Err(Failure::new(if args.live { "not live" } else { "not ready" })) }

@@ -1,12 +1,24 @@
-//! The values of `--discover`: where to look for other members.
+//! The values of `--join` and `--discover`: where to look for other members.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use async_trait::async_trait;
-use cluster_manager::{ClusterBuilder, Discovery, DiscoveryError, FileDiscovery, JoinSeed};
+use cluster_manager::{ClusterBuilder, Discovery, DiscoveryError, FileDiscovery, JoinSeed, SeedError};
 use serde::Deserialize;
+
+/// A seed, with or without its port.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Seed(pub(crate) JoinSeed);
+
+impl FromStr for Seed {
+    type Err = SeedError;
+
+    fn from_str(text: &str) -> Result<Self, SeedError> {
+        JoinSeed::with_default_port(text).map(Self)
+    }
+}
 
 /// A discovery source, as the user writes it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -58,6 +70,14 @@ impl FromStr for Discover {
             "file" if !rest.is_empty() => Ok(Self::File(rest.into())),
             _ => Err(wrong()),
         }
+    }
+}
+
+impl Discover {
+    /// A place whose route tells this machine's address.
+    pub(crate) fn towards(&self) -> Option<JoinSeed> {
+        let Self::Addresses(name, port) = self else { return None };
+        Some(JoinSeed::Name(format!("{name}:{port}")))
     }
 }
 

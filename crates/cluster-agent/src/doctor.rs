@@ -12,6 +12,7 @@ use cluster_manager::{Channel, Cluster, Context, HandlerError, MessageError, Nod
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 
+use crate::cause;
 use crate::spans::{micros, millis};
 
 pub(crate) use findings::{Finding, Level};
@@ -87,8 +88,8 @@ pub(crate) enum Silence {
     NoAgent,
     /// With the reason.
     Unreachable(String),
-    /// It was declared failed this long ago.
-    Failed(Duration),
+    /// It was declared failed this long ago, for this cause.
+    Failed(Duration, &'static str),
     /// It left for a restart this long ago.
     Away(Duration),
 }
@@ -174,7 +175,7 @@ pub(crate) async fn examine(cluster: &Cluster) -> Examination {
     examinees.extend(others.iter().filter_map(|member| {
         let span = member.state_for.unwrap_or_default();
         let silence = match member.state {
-            State::Failed => Silence::Failed(span),
+            State::Failed => Silence::Failed(span, cause::of(cluster, member)?),
             State::Away => Silence::Away(span),
             _ => return None,
         };

@@ -2,14 +2,16 @@
 //! thread.
 //!
 //! The event bus keeps a bounded number of events. If the thread falls behind, it learns how many it missed, reports
-//! that (`lagged`), and continues from a snapshot. A closed pipe ends the output and nothing else.
+//! that (`lagged`), and continues from a snapshot. A full disk or pipe is a reader that stalls. A closed pipe ends the
+//! output and nothing else.
 
 mod json;
+mod patient;
 #[cfg(test)]
 mod tests;
 mod text;
 
-use std::io::{self, Write};
+use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
@@ -29,6 +31,7 @@ pub(crate) use json::{body, dated, evidence, streamed, streamed_lag, streamed_te
 pub(crate) struct Ready {
     pub(crate) node: NodeId,
     pub(crate) bind: std::net::SocketAddr,
+    pub(crate) advertise: std::net::SocketAddr,
     /// The admin addresses and sockets.
     pub(crate) admin: Vec<String>,
     /// When the process started, since 1970.
@@ -120,10 +123,7 @@ fn write_all(
             EventFormat::Text => text::line(&say),
             EventFormat::None => return Ok(()),
         };
-        let mut stdout = io::stdout().lock();
-        stdout.write_all(line.as_bytes())?;
-        stdout.write_all(b"\n")?;
-        stdout.flush()
+        patient::write(&mut io::stdout().lock(), (line + "\n").as_bytes())
     };
     say(Record::Ready(ready))?;
     let started = tokio::time::Instant::now();

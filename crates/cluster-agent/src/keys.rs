@@ -1,5 +1,5 @@
-//! Where an agent's key and certificate come from: a directory created by `cluster pki`, or the files of another
-//! authority.
+//! Where an agent's key and certificate come from: a token, a directory created by `cluster pki`, or the files of
+//! another authority.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,14 +7,21 @@ use std::sync::Arc;
 use cluster_manager::pool::identity::{CredentialFiles, CredentialsSource, Identity, Naming};
 use cluster_manager::pool::input::may_hold_key;
 use cluster_manager::pool::{Revocations, Role};
-use cluster_manager::{ClusterName, NodeId, Pki};
+use cluster_manager::{ClusterName, NodeId, Pki, TokenSource};
 
 use crate::Failure;
 use crate::list::{self, List};
+use crate::token;
 
 /// The options for keys, from the command line, the environment or the settings file.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct KeyArgs {
+    /// A file with one to three tokens from `cluster token new`, instead of the variable CLUSTER_TOKEN; read again
+    /// while the agent runs. The first signs, and all are accepted
+    #[arg(long, env = "CLUSTER_TOKEN_FILE", value_name = "FILE", help_heading = "Identity")]
+    pub(crate) token_file: Option<PathBuf>,
+    #[arg(skip = token::Variable::read())]
+    pub(crate) token: token::Variable,
     /// The directory with the keys, created by `cluster pki init`
     #[arg(long, env = "CLUSTER_PKI", value_name = "DIR", help_heading = "Identity")]
     pub(crate) pki: Option<PathBuf>,
@@ -34,7 +41,7 @@ pub(crate) struct KeyArgs {
     /// The revoked nodes and clients, one per line: NAME, client/NAME or sha256:FINGERPRINT
     #[arg(long, env = "CLUSTER_REVOKED", value_name = "FILE", help_heading = "Identity")]
     pub(crate) revoked: Option<PathBuf>,
-    /// The cluster's name, if the certificates do not contain it
+    /// The cluster's name, if the certificates do not contain it [default with a token: default]
     #[arg(long, env = "CLUSTER_CLUSTER", value_name = "NAME", help_heading = "Identity")]
     pub(crate) cluster: Option<String>,
     /// How certificates name members: a URI or DNS name with * for the node's name, such as spiffe://example.org/db/*
@@ -53,6 +60,8 @@ pub(crate) enum Keys {
     Directory(Pki),
     /// Files.
     Files(CredentialFiles),
+    /// A token. If there are other keys too, their certificate is presented, and those of the token are accepted.
+    Token(TokenSource, Option<Box<Self>>),
 }
 
 impl KeyArgs {
@@ -69,6 +78,8 @@ impl KeyArgs {
             _ => (self.pki.or(file.pki.clone()), file),
         };
         Self {
+            token: self.token,
+            token_file: self.token_file.or(file.token_file),
             pki,
             cert: self.cert.or(file.cert),
             key: self.key.or(file.key),
@@ -84,6 +95,7 @@ impl KeyArgs {
     /// `secret` is a file that belongs to the agent, next to its state file, if it has one.
     pub(crate) fn keys(self, secret: Option<PathBuf>) -> Result<Keys, Failure> {
         let single = [
+            ("token-file", &self.token_file),
             ("pki", &self.pki),
             ("cert", &self.cert),
             ("key", &self.key),
@@ -92,6 +104,25 @@ impl KeyArgs {
         ];
         single.iter().try_for_each(|(flag, path)| path.iter().try_for_each(|path| refuse_key(flag, path)))?;
         self.crl.iter().flat_map(|list| &list.0).try_for_each(|path| refuse_key("crl", path))?;
+        let Some(token) = self.token()? else { return self.files(secret) };
+        if self.has_certificate() {
+            return Ok(Keys::Token(token, Some(Box::new(self.files(secret)?))));
+        }
+        let token = self.ca.iter().fold(token.named_by(self.naming()?), TokenSource::trusting);
+        let token = list::all(self.crl).into_iter().fold(token, TokenSource::with_revocation_list);
+        Ok(Keys::Token(self.revoked.into_iter().fold(token, TokenSource::with_revoked), None))
+    }
+
+    const fn has_certificate(&self) -> bool {
+        self.pki.is_some() || self.cert.is_some() || self.key.is_some()
+    }
+
+    /// The token, if there is one.
+    pub(crate) fn token(&self) -> Result<Option<TokenSource>, Failure> {
+        token::source(self.token_file.clone(), &self.token, self.has_certificate())
+    }
+
+    fn files(self, secret: Option<PathBuf>) -> Result<Keys, Failure> {
         let (naming, lists) = (self.naming()?, list::all(self.crl).into_iter());
         match (self.pki, self.cert, self.key, self.ca) {
             (Some(dir), None, None, None) => {
@@ -108,7 +139,7 @@ impl KeyArgs {
                 }))
             }
             (None, None, None, None) => Err(Failure::usage(
-                "the node's keys are not configured: give --pki DIR, or --cert, --key and --ca, as flags, in the environment or in the --config file",
+                "the node's keys are not configured: set CLUSTER_TOKEN to what `cluster token new` prints, or give --token-file, --pki DIR, or --cert, --key and --ca, as flags, in the environment or in the --config file",
             )),
             (Some(_), ..) => Err(Failure::usage("give either --pki, or --cert, --key and --ca")),
             (None, ..) => Err(Failure::usage("--cert, --key and --ca belong together: give all three")),
@@ -137,19 +168,34 @@ impl KeyArgs {
 }
 
 impl Keys {
+    /// Those that the certificate comes from.
+    pub(crate) fn presented(self) -> Self {
+        match self {
+            Self::Token(_, Some(other)) => *other,
+            keys => keys,
+        }
+    }
+
     /// The source from which credentials are read again and again. A directory needs to know the node's name.
     pub(crate) fn source(&self, name: Option<&NodeId>) -> Result<Arc<dyn CredentialsSource>, Failure> {
         match (self, name) {
             (Self::Directory(pki), Some(name)) => Ok(pki.clone().source(name)),
             (Self::Directory(_), None) => Err(Failure::missing("name")),
             (Self::Files(files), _) => Ok(Arc::new(files.clone())),
+            (Self::Token(token, Some(other)), _) => Ok(Arc::new(token.clone().beside(other.source(name)?))),
+            (Self::Token(token, None), _) => Ok(Arc::new(name.into_iter().fold(token.clone(), TokenSource::holder))),
         }
     }
 
     /// Whether an agent could start with these keys now, and whom it would refuse. Writes nothing.
     pub(crate) fn check(&self, name: Option<&NodeId>) -> Result<Revocations, Failure> {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let of_token = |e| Failure::in_file("token-file", &Failure::from_error(&e));
         match (self, name) {
+            (Self::Token(token, Some(other)), name) => token.tokens().map_err(of_token).and_then(|_| other.check(name)),
+            (Self::Token(token, None), name) => {
+                name.into_iter().fold(token.clone(), TokenSource::holder).check(now).map_err(of_token)
+            }
             (Self::Directory(pki), name) => {
                 pki.cluster().map_err(|e| Failure::in_file("pki", &Failure::from_error(&e)))?;
                 if let Some(name) = name {

@@ -1,5 +1,6 @@
 //! The one reader of lists in flags, variables and the settings file, and of the blanks and quotes around a value.
 
+use std::ffi::{OsStr, OsString};
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::str::FromStr;
@@ -26,6 +27,15 @@ pub(crate) fn bare(text: &str) -> &str {
     let text = text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
     let within = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote).filter(|inner| !inner.contains(quote));
     within('"').or_else(|| within('\'')).map_or(text, str::trim)
+}
+
+/// The value of a variable as it was meant. One that is set but empty, as Helm and Compose leave them, is not set.
+pub(crate) fn variable(name: &OsStr) -> Option<OsString> {
+    // A byte order mark, or a space before the `=`, becomes part of the name.
+    let misnamed = || std::env::vars_os().find(|(other, _)| other.to_str().map(bare) == name.to_str());
+    let value = std::env::var_os(name).or_else(|| misnamed().map(|(_, value)| value))?;
+    let meant = value.to_str().map_or_else(|| value.clone(), |text| bare(text).into());
+    Some(meant).filter(|meant| !meant.is_empty())
 }
 
 impl<T: FromStr<Err: Display>> FromStr for List<T> {

@@ -14,7 +14,7 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
 use crate::Failure;
-use crate::cli::variable;
+use crate::list::variable;
 use crate::plain::plain;
 
 /// Lines that may wait for a slow reader; further ones are lost.
@@ -23,7 +23,7 @@ const LINES_MAX: usize = 1_024;
 /// Lines lost since the process started.
 static LOST: AtomicU64 = AtomicU64::new(0);
 
-/// How many lines were lost because the reader is too slow.
+/// How many lines were lost because the reader is too slow, or the disk full.
 pub(crate) fn lines_lost() -> u64 {
     LOST.load(Ordering::Relaxed)
 }
@@ -76,8 +76,9 @@ pub(crate) fn start() -> Result<(), Failure> {
     let thread = std::thread::Builder::new().name("log".into()).spawn(move || {
         for job in waiting {
             match job {
-                // If standard error is closed, the error cannot be reported anywhere.
-                Job::Write(line) => drop(io::stderr().write_all(&line)),
+                Job::Write(line) => {
+                    LOST.fetch_add(io::stderr().write_all(&line).is_err().into(), Ordering::Relaxed);
+                }
                 Job::Tell(done) => drop(done.try_send(())),
             }
         }

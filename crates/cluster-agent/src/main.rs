@@ -3,6 +3,7 @@
 
 mod admin;
 mod agent;
+mod cause;
 mod cli;
 mod client;
 mod completions;
@@ -25,6 +26,8 @@ mod settings;
 mod signals;
 mod spans;
 mod texts;
+mod token;
+mod token_command;
 
 use std::error::Error;
 use std::fmt;
@@ -115,6 +118,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Top(args) => ask(args.admin.clone(), async |agent| client::top(agent, args).await),
         Command::Page(args) => ask(args.admin.clone(), async |agent| client::page(agent, args).await),
         Command::Debug(args) => ask(args.admin.clone(), async |agent| client::debug(agent, args).await),
+        Command::Token(command) => done(token_command::run(command)),
         Command::Pki(command) => done(pki::run(command)),
         Command::Config(ConfigCommand::Check { file }) => done(config_check::run(&file)),
         Command::Completions { shell } => done(completions::print(shell)),

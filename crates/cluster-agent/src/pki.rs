@@ -8,7 +8,7 @@ use cluster_manager::pool::identity::CertificateReport;
 use cluster_manager::{NodeId, Pki, PkiError};
 
 use crate::Failure;
-use crate::cli::{PkiCommand, Subject};
+use crate::cli::PkiCommand;
 use crate::keys::KeyArgs;
 use crate::list::List;
 use crate::plain::{plain, plain_lines};
@@ -111,13 +111,6 @@ fn with_plain_fields(report: &CertificateReport) -> CertificateReport {
     report.file = plain(&report.file.to_string_lossy()).into();
     report.names.iter_mut().chain(&mut report.problem).chain([&mut report.issuer]).for_each(|text| *text = plain(text));
     report
-}
-
-impl Subject {
-    fn role(self) -> Result<Role, Failure> {
-        let holder = self.name.map(Role::Node).or_else(|| self.client.map(Role::Client));
-        holder.ok_or_else(|| Failure::usage("give --name or --client"))
-    }
 }
 
 /// The error when an agent finds no keys, with the two commands that create them.

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use cluster_manager::pool::input::cut;
+use cluster_manager::pool::input::{cut, without_tokens};
 
 /// Escapes every control character.
 pub(crate) fn plain(text: &str) -> String {
@@ -27,7 +27,7 @@ pub(crate) fn shown(error: &str) -> String {
         }
         None => cut(error, ERROR_LEN_MAX),
     };
-    plain_lines(&shown)
+    plain_lines(&without_tokens(&shown))
 }
 
 fn escaped(text: &str, keep: impl Fn(char) -> bool) -> String {

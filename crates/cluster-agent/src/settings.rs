@@ -7,12 +7,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use cluster_manager::config::file::{LinkSettings, MembershipSettings, PeerSettings, PoolSettings, Tuning};
-use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Readiness};
+use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Readiness, address};
 use serde::Deserialize;
 
 use crate::Failure;
 use crate::cli::{AdminAt, AgentArgs, EventFormat, Role};
-use crate::discover::Discover;
+use crate::discover::{Discover, Seed};
 use crate::keys::{KeyArgs, Keys, refuse_key};
 use crate::list::{self, List};
 pub(crate) use check::check;
@@ -21,7 +21,7 @@ use file::read;
 /// All settings of an agent, checked.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// If absent, the name comes from the certificate.
+    /// If absent, the name is that in the certificate, or with a token the host's.
     pub(crate) name: Option<NodeId>,
     pub(crate) join: Vec<JoinSeed>,
     pub(crate) discover: Vec<Discover>,
@@ -50,9 +50,11 @@ struct File {
     expect: Option<usize>,
     readiness: Option<Readiness>,
     #[serde(default)]
-    join: List<JoinSeed>,
+    join: List<Seed>,
     #[serde(default)]
     discover: List<Discover>,
+    #[serde(rename = "token-file", alias = "token_file")]
+    token_file: Option<PathBuf>,
     pki: Option<PathBuf>,
     cert: Option<PathBuf>,
     key: Option<PathBuf>,
@@ -99,9 +101,21 @@ impl Settings {
     }
 
     fn merge(args: AgentArgs, file: File) -> Result<Self, Failure> {
-        let File { pki, cert, key, ca, crl, revoked, cluster, identity, client_identity, .. } = file;
+        let File { token_file, pki, cert, key, ca, crl, revoked, cluster, identity, client_identity, .. } = file;
         let (crl, identity, client_identity) = (vec![crl], vec![identity], vec![client_identity]);
-        let filed = KeyArgs { pki, cert, key, ca, crl, revoked, cluster, identity, client_identity };
+        let filed = KeyArgs {
+            token: Default::default(),
+            token_file,
+            pki,
+            cert,
+            key,
+            ca,
+            crl,
+            revoked,
+            cluster,
+            identity,
+            client_identity,
+        };
         let tuning = Tuning { membership: file.membership, links: file.links, pool: file.pool, peers: file.peers };
         let parsed = |what: &str, text: Option<String>| match text {
             Some(text) => text.parse().map(Some).map_err(|e: cluster_manager::IdError| Failure::in_file(what, &e)),
@@ -125,11 +139,17 @@ impl Settings {
         let secret = state.as_ref().map(|state| state.with_extension("secret"));
         let keys = args.keys.over(filed);
         let name = args.name.or(file_name);
-        if name.is_none() && keys.cert.is_none() {
-            return Err(Failure::missing("name"));
+        let has_token = keys.token()?.is_some();
+        if name.is_none() && keys.cert.is_none() && (keys.pki.is_some() || !has_token) {
+            // Without any keys, those are what is missing first.
+            return Err(keys.keys(None).err().unwrap_or_else(|| Failure::missing("name")));
         }
         let mut config = ClusterConfig::new(args.profile.or(file_profile).unwrap_or_default());
-        config.bind = args.bind.or(file.bind).ok_or_else(|| Failure::missing("bind"))?;
+        config.bind = args
+            .bind
+            .or(file.bind)
+            .or_else(|| has_token.then(address::everywhere))
+            .ok_or_else(|| Failure::missing("bind"))?;
         config.advertise = args.advertise.or(file.advertise);
         config.advertise_also = args.advertise_also.or(file.advertise_also);
         config.expect = args.expect.or(file.expect);
@@ -138,10 +158,11 @@ impl Settings {
         let invalid = |e| Failure::usage(format!("the --config file: {e}"));
         tuning.apply(&mut config).map_err(invalid)?;
         config.check().map_err(invalid)?;
+        let join = if args.join.is_empty() { file.join.0 } else { list::all(args.join) };
         Ok(Self {
             name,
             config,
-            join: if args.join.is_empty() { file.join.0 } else { list::all(args.join) },
+            join: join.into_iter().map(|seed| seed.0).collect(),
             discover: if args.discover.is_empty() { file.discover.0 } else { list::all(args.discover) },
             keys: keys.keys(secret)?,
             admin: if args.admin.is_empty() { places } else { list::all(args.admin) },
@@ -207,7 +228,8 @@ mod tests {
     #[test]
     fn errors_name_the_missing_or_invalid_setting() {
         let error = |file: &str| merge(AgentArgs::default(), file).unwrap_err();
-        assert!(error("").starts_with("--name is missing"));
+        assert!(error("").starts_with("the node's keys are not configured: set CLUSTER_TOKEN"));
+        assert!(error("pki = 'x'").starts_with("--name is missing"));
         assert!(error("name = \"a\"").starts_with("--bind is missing"));
         assert!(error("name = \"a b\"").contains("the --config file's name: ' ' at byte 1"));
         assert!(error("profile = \"x\"").contains("use lan, wan or local"));

@@ -78,8 +78,9 @@ const PLACES: [Place; 5] = [
 ];
 
 /// Takes minutes, and is therefore not part of the gate: whole modules, and single tests.
-const LONG: [&str; 4] = [
+const LONG: [&str; 5] = [
     "measured",
+    "two_hundred_pods_that_came_and_went_cost_little_and_a_partition_still_heals",
     "a_full_disk_costs_one_node_until_there_is_room",
     "a_leader_that_stood_still_says_nothing_old",
     "the_group_carries_on_without_a_node_that_is_isolated_deaf_or_mute",

@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Admin, Leave, Shared, Visitor, explained, process};
+use crate::cause;
 use crate::doctor::{self, Examination};
 use crate::echo::Echo;
 use crate::spans::{micros, millis};
@@ -56,7 +57,12 @@ pub(super) async fn page() -> Response {
 }
 
 pub(super) async fn members(State(shared): State<Shared>) -> Json<Vec<Value>> {
-    Json(shared.cluster.members().iter().map(member).collect())
+    let with_cause = |info: &MemberInfo| {
+        let mut member = member(info);
+        member["why"] = cause::of(&shared.cluster, info).into();
+        member
+    };
+    Json(shared.cluster.members().iter().map(with_cause).collect())
 }
 
 pub(super) fn member(info: &MemberInfo) -> Value {
@@ -126,6 +132,7 @@ fn health_response(cluster: &Cluster, healthy: bool, health: &Health, is_known: 
         "links_wanted": health.links_wanted,
         "lifelines": health.lifelines,
         "local_health": health.local_health,
+        "tokens": if is_known { &health.tokens[..] } else { &[] },
     });
     (status, Json(answer)).into_response()
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use super::Socket;
 use crate::Failure;
@@ -22,6 +22,16 @@ pub(crate) enum Listening {
     Socket(Socket),
 }
 
+/// `[::]` means both families, whatever the system's default.
+fn dual_stack(addr: SocketAddr) -> io::Result<TcpListener> {
+    let socket = TcpSocket::new_v6()?;
+    // A system without dual-stack sockets still serves IPv6.
+    let _ = socket2::SockRef::from(&socket).set_only_v6(false);
+    socket.set_reuseaddr(cfg!(unix))?;
+    socket.bind(addr)?;
+    socket.listen(128)
+}
+
 impl Listening {
     /// Binds an address; port 0 picks a free one. Called before the node starts: if it fails, no other member has seen
     /// the node.
@@ -33,7 +43,8 @@ impl Listening {
             _ => "",
         };
         let failed = |e| Failure::new(format!("the {what} address {addr} cannot be bound: {e}{}", hint(&e)));
-        TcpListener::bind(addr).await.map(Self::Address).map_err(failed)
+        let bound = if addr.is_ipv6() { dual_stack(addr) } else { TcpListener::bind(addr).await };
+        bound.map(Self::Address).map_err(failed)
     }
 
     /// Binds the listener for all admin requests.

@@ -36,7 +36,8 @@ pub(super) async fn join(
     if seeds.is_empty() {
         return Err(wrong("no seed was given"));
     }
-    let seeds: Vec<JoinSeed> = seeds.iter().map(|seed| seed.parse()).collect::<Result<_, _>>().map_err(wrong)?;
+    let seeds: Vec<JoinSeed> =
+        seeds.iter().map(|seed| JoinSeed::with_default_port(seed)).collect::<Result<_, _>>().map_err(wrong)?;
     let report = shared.cluster.join(seeds).await.map_err(|e| Refused::new(StatusCode::BAD_GATEWAY, e))?;
     let through = report.seeds.iter().find_map(|(_, outcome)| match outcome {
         SeedOutcome::Joined(node) => Some(node.as_str()),

@@ -3,7 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use cluster_manager::pool::Role;
 use cluster_manager::{ClusterName, NodeId};
+
+use crate::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PkiCommand {
@@ -82,4 +85,11 @@ pub(crate) struct Subject {
     /// The client's name
     #[arg(long, value_name = "NAME")]
     pub(crate) client: Option<NodeId>,
+}
+
+impl Subject {
+    pub(crate) fn role(self) -> Result<Role, Failure> {
+        let holder = self.name.map(Role::Node).or_else(|| self.client.map(Role::Client));
+        holder.ok_or_else(|| Failure::usage("give --name or --client"))
+    }
 }

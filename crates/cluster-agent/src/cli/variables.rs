@@ -1,20 +1,11 @@
 //! Variables as they arrive from env files: empty, with a carriage return, in quotes, with a comment after them.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io::Write;
 
 use cluster_manager::pool::input::may_hold_key;
 
-use crate::list::{Pairs, bare, word};
-
-/// The value of a variable as it was meant. One that is set but empty, as Helm and Compose leave them, is not set.
-pub(crate) fn variable(name: &OsStr) -> Option<OsString> {
-    // A byte order mark, or a space before the `=`, becomes part of the name.
-    let misnamed = || std::env::vars_os().find(|(other, _)| other.to_str().map(bare) == name.to_str());
-    let value = std::env::var_os(name).or_else(|| misnamed().map(|(_, value)| value))?;
-    let meant = value.to_str().map_or_else(|| value.clone(), |text| bare(text).into());
-    Some(meant).filter(|meant| !meant.is_empty())
-}
+use crate::list::{Pairs, variable, word};
 
 /// Prepares a command and its arguments for the variables of this process.
 pub(super) fn applied(command: clap::Command) -> (clap::Command, Vec<OsString>) {

@@ -12,7 +12,7 @@ use crate::list::key_value;
 #[derive(Debug, Clone, Args)]
 pub(crate) struct JoinArgs {
     /// Members to join through; any one is enough
-    #[arg(required = true, value_name = "HOST:PORT")]
+    #[arg(required = true, value_name = "HOST[:PORT]", value_parser = JoinSeed::with_default_port)]
     pub(crate) seeds: Vec<JoinSeed>,
     #[command(flatten)]
     pub(crate) admin: AdminArgs,

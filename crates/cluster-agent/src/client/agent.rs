@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cluster_manager::pool::identity::CredentialsSource;
 use cluster_manager::pool::{ConnectionConfig, ConnectionManager, Role};
 use cluster_manager::{Credentials, Headers};
 use tokio::net::TcpStream;
@@ -110,13 +111,15 @@ impl Agent {
 /// The credentials of the client that asks.
 async fn credentials(args: AdminArgs) -> Result<Credentials, Failure> {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let read = match (args.keys.keys(None)?, args.client) {
+    let read = match (args.keys.keys(None)?.presented(), args.client) {
         (Keys::Directory(pki), Some(client)) => pki.load(Role::Client(client)),
         (Keys::Directory(_), None) => {
             return Err(Failure::usage(
                 "--as is missing: name a client whose certificate was issued with `cluster pki issue --client`",
             ));
         }
+        (Keys::Token(token, _), Some(client)) => token.holder(Role::Client(client)).credentials(now).await,
+        (Keys::Token(..), None) => return Err(Failure::usage("--as is missing: name the client to act as")),
         (keys @ Keys::Files(_), _) => keys.source(None)?.credentials(now).await,
     };
     read.map_err(|e| Failure::from_error(&e))

@@ -17,6 +17,8 @@ pub(super) struct Row {
     for_ms: Option<u64>,
     rtt_us: Option<u64>,
     meta: BTreeMap<String, serde_json::Value>,
+    /// Why it is suspected or has failed.
+    pub(super) why: Option<String>,
 }
 
 pub(super) fn table(body: &[u8]) -> Result<String, Failure> {

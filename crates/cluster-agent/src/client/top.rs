@@ -96,7 +96,12 @@ fn lines(state: &State, mut members: Vec<Row>) -> Vec<String> {
     lines.extend(problems.iter().map(|problem| format!("  {}", plain(problem))));
     lines.push(String::new());
     members.sort_by(|a, b| (urgency(&a.state), &a.node).cmp(&(urgency(&b.state), &b.node)));
-    lines.extend(table::lines(members).iter().map(|line| line.trim_end().to_owned()));
+    let causes: Vec<Option<String>> = [None].into_iter().chain(members.iter().map(|row| row.why.clone())).collect();
+    for (line, why) in table::lines(members).iter().zip(causes) {
+        lines.push(line.trim_end().to_owned());
+        // On a line of its own: a narrow terminal cuts the end of a row.
+        lines.extend(why.map(|why| format!("  {}", plain(&why))));
+    }
     lines
 }
 

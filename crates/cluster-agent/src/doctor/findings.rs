@@ -85,11 +85,11 @@ fn silent(examinees: &[Examinee]) -> Vec<Finding> {
     });
     let gone = examinees.iter().filter_map(|examinee| {
         let (level, what, remedy) = match &examinee.answer {
-            Err(Silence::Failed(span)) => (
+            Err(Silence::Failed(span, cause)) => (
                 Level::Problem,
-                format!("it has failed, {} ago", in_words(*span)),
+                format!("it has failed, {} ago: {cause}", in_words(*span)),
                 format!(
-                    "`cluster explain {0}` says why; restart it, or remove it if it will not return: `cluster forget {0}`",
+                    "`cluster explain {0}` has the evidence; restart it, or remove it if it will not return: `cluster forget {0}`",
                     examinee.node
                 ),
             ),
@@ -329,7 +329,7 @@ mod tests {
             examinee.answer.as_mut().unwrap()
         }
         let troubles: [(&str, Trouble); 15] = [
-            ("failed", |all| all[1].answer = Err(Silence::Failed(Duration::from_millis(72_300)))),
+            ("failed", |all| all[1].answer = Err(Silence::Failed(Duration::from_millis(72_300), "its process ended"))),
             ("away", |all| all[1].answer = Err(Silence::Away(Duration::from_secs(5)))),
             ("silent", |all| all[1].answer = Err(Silence::Unreachable("no reply from b within 1.5s".into()))),
             ("no agent", |all| all[1].answer = Err(Silence::NoAgent)),

@@ -107,9 +107,12 @@ fn ready_line(ready: &Ready) -> String {
         node: &'a str,
         bind: String,
         admin: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        advertise: Option<String>,
     }
     let admin = ready.admin.first().cloned();
-    let line = ReadyLine { event: "ready", node: ready.node.as_str(), bind: ready.bind.to_string(), admin };
+    let advertise = (ready.advertise != ready.bind).then(|| ready.advertise.to_string());
+    let line = ReadyLine { event: "ready", node: ready.node.as_str(), bind: ready.bind.to_string(), admin, advertise };
     serde_json::to_string(&line).unwrap_or_default()
 }
 

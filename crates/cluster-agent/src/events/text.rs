@@ -9,7 +9,8 @@ pub(super) fn line(say: &Record<'_>) -> String {
     match say {
         Record::Ready(ready) => {
             let admin = ready.admin.iter().map(|place| format!(", admin on {}", plain(place))).collect::<String>();
-            format!("{} listens on {}{admin}", ready.node, ready.bind)
+            let found = if ready.advertise == ready.bind { String::new() } else { format!(" as {}", ready.advertise) };
+            format!("{} listens on {}{found}{admin}", ready.node, ready.bind)
         }
         Record::Event { event, .. } => event_line(event),
         Record::Lagged { of, missed, .. } => format!("(too slow: {missed} {of} were missed)"),

@@ -9,26 +9,30 @@ use cluster_manager::{ClusterConfig, Storage, SystemStorage};
 
 use super::{File, Settings, read};
 use crate::cli::{AdminAt, AgentArgs};
-use crate::keys::KeyArgs;
-use crate::{Failure, reload};
+use crate::keys::{KeyArgs, Keys};
+use crate::{Failure, reload, token};
 
 /// Reads and checks a file as an agent would, and returns a summary in one line. Settings that can also come from flags
 /// may be missing.
 pub(crate) fn check(path: &Path) -> Result<String, Failure> {
     let file = read(path)?;
     let unsaid = |key: &str| format!("no {key}");
-    let has_no_keys = file.pki.is_none() && file.cert.is_none() && file.key.is_none() && file.ca.is_none();
-    let missing: Vec<String> =
-        [("name", file.name.is_none() && file.cert.is_none()), ("bind", file.bind.is_none()), ("pki", has_no_keys)]
-            .into_iter()
-            .filter(|(_, missing)| *missing)
-            .map(|(key, _)| unsaid(key))
-            .collect();
+    let token = token::Variable::read();
+    let has_token = file.token_file.is_some() || token::source(None, &token, true)?.is_some();
+    let has_no_keys =
+        !has_token && file.pki.is_none() && file.cert.is_none() && file.key.is_none() && file.ca.is_none();
+    let has_no_name = file.name.is_none() && file.cert.is_none() && (file.pki.is_some() || !has_token);
+    let has_no_bind = file.bind.is_none() && !has_token;
+    let missing: Vec<String> = [("name", has_no_name), ("bind", has_no_bind), ("pki", has_no_keys)]
+        .into_iter()
+        .filter(|(_, missing)| *missing)
+        .map(|(key, _)| unsaid(key))
+        .collect();
     // Placeholders for the values that the command line will provide.
     let args = AgentArgs {
-        name: (file.name.is_none() && file.cert.is_none()).then(|| "unnamed".parse().ok()).flatten(),
-        bind: file.bind.is_none().then(|| SocketAddr::from(([127, 0, 0, 1], 0))),
-        keys: KeyArgs { pki: has_no_keys.then(PathBuf::new), ..KeyArgs::default() },
+        name: has_no_name.then(|| "unnamed".parse().ok()).flatten(),
+        bind: has_no_bind.then(|| SocketAddr::from(([127, 0, 0, 1], 0))),
+        keys: KeyArgs { token, pki: has_no_keys.then(PathBuf::new), ..KeyArgs::default() },
         ..AgentArgs::default()
     };
     let (has_name, without_keys) = (file.name.is_some(), has_no_keys.then(|| revoked_by(&file)));
@@ -46,7 +50,7 @@ pub(crate) fn check(path: &Path) -> Result<String, Failure> {
 
 /// Checks what otherwise only a start would reveal: addresses that this machine does not have, files that cannot be made.
 fn check_places(settings: &Settings) -> Result<(), Failure> {
-    check_own_addresses(&settings.config)?;
+    check_own_addresses(&settings.config, matches!(settings.keys, Keys::Token(..)))?;
     settings.metrics.iter().try_for_each(|addr| check_address("metrics", addr.ip()))?;
     settings.state.iter().try_for_each(|path| check_state(path))?;
     settings.admin.iter().try_for_each(|place| match place {
@@ -73,9 +77,9 @@ fn collide(one: &AdminAt, other: &AdminAt) -> bool {
     }
 }
 
-fn check_own_addresses(config: &ClusterConfig) -> Result<(), Failure> {
+fn check_own_addresses(config: &ClusterConfig, finds_its_own: bool) -> Result<(), Failure> {
     match config.advertise {
-        None if config.bind.ip().is_unspecified() => {
+        None if config.bind.ip().is_unspecified() && !finds_its_own => {
             return Err(Failure::in_file(
                 "bind",
                 &format!("{} cannot be dialled by others: set advertise to a reachable address", config.bind),

@@ -53,6 +53,12 @@ fn parse(bytes: &[u8]) -> Result<File, String> {
                 line(at)
             ));
         }
+        if input::without_tokens(value) != value {
+            return Err(format!(
+                "line {} holds a token: keep it in a file of its own, and give the path as token-file",
+                line(at)
+            ));
+        }
         if is_guessed && !value.is_ascii() {
             return Err(format!(
                 "line {} is not UTF-8, so its characters are not known: save the file as UTF-8",

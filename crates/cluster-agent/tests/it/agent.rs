@@ -59,6 +59,26 @@ pub(crate) fn rest(span: Duration) {
     }
 }
 
+/// Waits until `look` returns `Ok`, and returns how long that took. Its last error says what was seen instead.
+pub(crate) fn within(timeout: Duration, mut look: impl FnMut() -> Result<(), String>) -> Duration {
+    let began = Instant::now();
+    while let Err(seen) = look() {
+        assert!(began.elapsed() < timeout, "not within {timeout:?}: {seen}");
+        rest(Duration::from_millis(50));
+    }
+    began.elapsed()
+}
+
+/// For [`within`]: whether a text has these words.
+pub(crate) fn has(said: String, words: &str) -> Result<(), String> {
+    if said.contains(words) { Ok(()) } else { Err(format!("no {words:?} in {said}")) }
+}
+
+/// A new token, from the command that makes one.
+pub(crate) fn new_token() -> String {
+    text(&cluster(&["token", "new"]).stdout).trim_end().to_owned()
+}
+
 /// Prints a line for the table of `cargo xtask integration`.
 #[expect(clippy::print_stdout, reason = "the output is read from stdout")]
 pub(crate) fn checked(nodes: usize, what: &str) {
@@ -179,6 +199,12 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
+    /// Starts a command that already has all its arguments, and waits for the first line.
+    pub(crate) fn run(name: &str, mut command: Command) -> Self {
+        command.env("CLUSTER_EVENTS", "json").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        Self::new(name, command).ready()
+    }
+
     pub(crate) fn new(name: &str, mut command: Command) -> Self {
         let mut child = command.spawn().expect("the agent starts");
         let json = |line: String| serde_json::from_str(&line).unwrap_or_else(|_| panic!("not JSON: {line}"));

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::agent::{Site, cluster, text};
+use crate::agent::{Agent, Site, TIMEOUT, cluster, has, text, within};
 
 #[test]
 fn a_doctor_hears_everybody_and_says_what_does_not_fit_together() {
@@ -56,4 +56,17 @@ fn a_doctor_tries_every_pair_in_both_directions() {
     agents[1].signal(Signal::STOP);
     let found = text(&cluster(&["doctor", "--pairs", "--admin", &admin]).stdout);
     assert!(found.contains("PROBLEM  n2: not reached from n1, n3\n"), "{found}");
+}
+
+#[test]
+fn top_and_doctor_say_why_a_member_failed() {
+    let mut agents = Site::new("prod").cluster(2, &["--admin", "127.0.0.1:0"]);
+    let ask = |agent: &Agent, args: &[&str]| {
+        text(&cluster(&[args, &["--admin", agent.admin.as_deref().expect("an admin address")]].concat()).stdout)
+    };
+    within(TIMEOUT, || has(ask(&agents[0], &["health", "--json"]), "\"lifelines\":1,"));
+    agents[1].signal(Signal::KILL);
+    agents[0].until_event("failed", "n2");
+    has(ask(&agents[0], &["top", "--once"]), "\n  its process ended\nn1 ").expect("below its row");
+    has(ask(&agents[0], &["doctor"]), " ago: its process ended").expect("in its finding");
 }

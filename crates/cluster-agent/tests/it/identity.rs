@@ -2,6 +2,7 @@
 //! their authorities are replaced, they are revoked, and they expire.
 
 mod load;
+mod token;
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

@@ -10,6 +10,7 @@ mod changes;
 mod commands;
 mod doctor;
 mod exhaustion;
+mod forgetting;
 mod identity;
 mod life;
 #[cfg(target_os = "linux")]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::agent::{Agent, Site, checked, rest};
+use crate::agent::{Agent, Site, checked, cluster_command, new_token, rest};
 
 /// The lines with one event that an agent has written since line `from`.
 fn since(agent: &mut Agent, from: usize, event: &str) -> Vec<Value> {
@@ -196,4 +196,24 @@ fn sixty_four_agents_measured() {
 #[ignore = "takes five minutes"]
 fn certificates_that_end_all_the_time_measured() {
     crate::identity::certificates_of_half_a_minute_for_long();
+}
+
+/// From the start of the process to the first answer that says "ready". The default bind needs networks of its own, so
+/// this leaves out finding the address.
+#[test]
+#[ignore = "a measurement: cargo xtask integration measured"]
+fn a_first_member_with_a_token() {
+    let token = new_token();
+    let start = |_| {
+        let (mut command, began) = (cluster_command(), Instant::now());
+        command
+            .args(["agent", "--name", "n1", "--bind", "127.0.0.1:0", "--admin", "127.0.0.1:0"])
+            .env("CLUSTER_TOKEN", &token);
+        let agent = Agent::run("n1", command);
+        assert_eq!(crate::admin::get(agent.admin.as_deref().expect("an admin address"), "/readyz").0, 200);
+        began.elapsed()
+    };
+    let mut took: Vec<Duration> = (0..21).map(start).collect();
+    took.sort_unstable();
+    checked(1, &format!("a first member with a token is ready after {:.1?}; worst of 21: {:.1?}", took[10], took[20]));
 }

@@ -4,8 +4,13 @@
 //! They run only in network namespaces created for the test, where they can damage nothing: use `cargo xtask
 //! integration network`.
 
+mod churn;
+mod detection;
+mod disks;
+mod joining;
 mod lan;
 mod names;
+mod token;
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};

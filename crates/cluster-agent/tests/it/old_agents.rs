@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use cluster_testkit::lan::Lan;
 use rustix::process::Signal;
 
-use crate::agent::{Site, checked};
+use crate::agent::{Agent, Site, checked, cluster, cluster_command, new_token, text};
 use crate::released::settings::assert_in_effect;
 use crate::released::{RELEASES, current, frozen, lines_of, missing};
 
@@ -71,4 +71,29 @@ fn a_seed_of_0_1_is_reported_as_another_version() {
     let _caller = site.agent("caller", &["--join", &new.bind]);
     new.until_error("version 0.1");
     checked(3, "a node names version 0.1 as the reason, whichever of the two dials");
+}
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn a_node_of_0_2_0_joins_with_a_certificate_issued_from_the_token() {
+    let (_loopback, token) = (Lan::new(0), new_token());
+    let with_token = |args: &[&str]| {
+        let mut command = cluster_command();
+        command.args(args).env("CLUSTER_TOKEN", &token);
+        command
+    };
+    let site = Site { dir: tempfile::tempdir().expect("a temporary directory"), program: agent_of("0.2.0") };
+    assert!(
+        with_token(&["token", "issue", "--name", "old"]).arg(site.pki()).output().expect("it runs").status.success()
+    );
+    let mut new =
+        Agent::run("new", with_token(&["agent", "--name", "new", "--bind", "127.0.0.1:0", "--admin", "127.0.0.1:0"]));
+    let mut old = site.agent("old", &["--join", &new.bind, "--admin", "127.0.0.1:0"]);
+    old.until_event("joined", "new");
+    new.until_event("joined", "old");
+    for (from, to) in [(&old, "new"), (&new, "old")] {
+        let asked = cluster(&["request", to, "well?", "--admin", from.admin.as_deref().expect("an admin address")]);
+        assert_eq!(text(&asked.stdout), "well?\n", "{}", text(&asked.stderr));
+    }
+    checked(2, "0.2.0 joins a cluster of a token with files from `cluster token issue`; requests both ways");
 }

@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::admin::number;
-use crate::agent::{Site, cluster, cluster_command, text};
+use crate::agent::{Site, TIMEOUT, cluster, cluster_command, text, within};
 
 #[test]
 fn lines_are_numbered_without_gaps_and_timed() {
@@ -31,7 +31,7 @@ fn lines_are_numbered_without_gaps_and_timed() {
 }
 
 /// Kills the process even if the test fails.
-struct KilledOnDrop(Child);
+pub(crate) struct KilledOnDrop(pub(crate) Child);
 
 impl Drop for KilledOnDrop {
     fn drop(&mut self) {
@@ -42,11 +42,15 @@ impl Drop for KilledOnDrop {
 
 /// An agent that reports a thousand failed seeds per round, which quickly fills any pipe.
 fn noisy(site: &Site) -> KilledOnDrop {
+    noisy_into(site, Stdio::piped())
+}
+
+fn noisy_into(site: &Site, output: Stdio) -> KilledOnDrop {
     let seeds: Vec<String> = (0..1_000).map(|i| format!("127.0.{}.{}:0", i / 250, i % 250 + 1)).collect();
     let mut command = cluster_command();
     command.args(["agent", "--name", "noisy", "--bind", "127.0.0.1:0", "--events", "json", "--admin", "127.0.0.1:0"]);
     command.arg("--pki").arg(site.pki()).args(["--join", &seeds.join(",")]);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+    command.stdin(Stdio::null()).stdout(output).stderr(Stdio::null());
     KilledOnDrop(command.spawn().expect("the agent starts"))
 }
 
@@ -94,6 +98,25 @@ fn a_stalled_reader_is_told_what_it_missed_and_never_blocks_the_agent() {
     assert!(lagged.is_some_and(|missed| missed > 0), "never lagged");
     child.kill().expect("it can be killed");
     child.wait().expect("it can be waited for");
+}
+
+/// Node.js and some supervisors hand such a pipe to their children.
+#[test]
+fn a_non_blocking_pipe_that_fills_is_a_stalled_reader() {
+    let (site, (reader, writer)) = (Site::new("prod"), std::io::pipe().expect("a pipe"));
+    rustix::io::ioctl_fionbio(&writer, true).expect("it can be made non-blocking");
+    let _child = noisy_into(&site, writer.into());
+    let json =
+        |line: std::io::Result<String>| serde_json::from_str::<Value>(&line.expect("read")).expect("a whole line");
+    let (sender, lines) = std::sync::mpsc::sync_channel(0);
+    std::thread::spawn(move || BufReader::new(reader).lines().try_for_each(|line| sender.send(line).ok()));
+    let next = || json(lines.recv_timeout(TIMEOUT).expect("the output goes on"));
+    let admin = next()["admin"].as_str().expect("an address").to_owned();
+    let happened = || number(&admin, "cluster_events_total{node=\"noisy\",event=\"join_failed\"}").unwrap_or_default();
+    within(TIMEOUT, || if happened() < 2_000.0 { Err("too few events".into()) } else { Ok(()) });
+    let numbered = (1..2_000).map(|seq| (seq, next())).inspect(|(seq, line)| assert_eq!(line["seq"], *seq));
+    let lagged = numbered.map(|(_, line)| line).find(|line| line["event"] == "lagged").expect("it says what it missed");
+    assert!(lagged["missed"].as_u64() > Some(0), "{lagged}");
 }
 
 #[test]

@@ -151,6 +151,8 @@ fn the_status_page_says_how_the_cluster_is() {
     let admin = agents[0].admin.clone().expect("an admin address");
     browser.open(&format!("http://{admin}/"));
     browser.until_headline("3 members");
+    browser.until(".from", "prod, as n1 sees it");
+    browser.until(".table", &agents[1].bind);
     browser.read("document.querySelector('#show-sights').click()");
     browser.until(".matrix", "n3");
     assert_eq!(browser.read(DISAGREEMENTS), "");

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::agent::{Agent, Site, TIMEOUT, rest};
+use crate::admin::{get, number};
+use crate::agent::{Agent, Site, TIMEOUT, has, rest, within};
 
 /// How often a thread that waits for packets checks whether to stop.
 const LOOK: Duration = Duration::from_millis(20);
@@ -139,7 +140,7 @@ fn free_address() -> SocketAddr {
 fn watched_through_a_sidecar() -> (Site, Sidecar, Vec<Agent>, Agent) {
     let (site, back) = (Site::new("prod"), free_address());
     let sidecar = Sidecar::before(back);
-    let mut agents = site.cluster(2, &[]);
+    let mut agents = site.cluster(2, &["--admin", "127.0.0.1:0"]);
     let (front, seed) = (sidecar.front.to_string(), agents[0].bind.clone());
     let behind = site.spawn("behind", &back.to_string(), &["--join", &seed, "--advertise", &front]).ready();
     for agent in &mut agents {
@@ -180,4 +181,29 @@ fn a_proxy_that_dies_takes_nobody_with_it() {
         let accused = ["suspected", "failed"].map(|event| agent.has_said(event));
         assert_eq!(accused, [false; 2], "{}: {:#?}", agent.name, agent.said);
     }
+}
+
+#[test]
+fn a_lifeline_through_a_proxy_is_counted_apart_and_is_a_problem() {
+    let (_site, _sidecar, agents, _behind) = watched_through_a_sidecar();
+    let admin = agents[0].admin.as_deref().expect("an admin address");
+    within(TIMEOUT, || {
+        has(get(admin, "/healthz").1, "a proxy, or a NAT that changes source ports, is on the way to 1 of")
+    });
+    let counts =
+        || ["", "_proxied", "_kept"].map(|which| number(admin, &format!("cluster_lifelines{which}{{node=\"n1\"}}")));
+    within(TIMEOUT, || has(format!("{:?}", counts().map(Option::unwrap_or_default)), "[1.0, 1.0, 2.0]"));
+}
+
+#[test]
+fn a_tcp_port_that_was_taken_is_a_problem_until_it_is_free() {
+    let (site, taken) = (Site::new("prod"), TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let bind = taken.local_addr().expect("an address").to_string();
+    let first = site.spawn("n1", &bind, &["--admin", "127.0.0.1:0"]).ready();
+    let mut second = site.agent("n2", &["--join", &bind, "--admin", "127.0.0.1:0"]);
+    second.until_event("joined", "n1");
+    let health = |agent: &Agent| get(agent.admin.as_deref().expect("an admin address"), "/healthz").1;
+    has(health(&first), &format!("this node cannot listen on TCP at {bind}")).expect("it says so");
+    drop(taken);
+    within(TIMEOUT, || has(health(&first), "\"problems\":[]").and(has(health(&second), "\"lifelines\":1,")));
 }

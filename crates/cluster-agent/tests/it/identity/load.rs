@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crate::admin::http;
-use crate::agent::{Agent, rest};
+use crate::agent::{Agent, TIMEOUT, rest, within};
 
 /// Sends requests from every agent to every other one until it ends.
 pub(super) struct Load {
@@ -49,6 +49,13 @@ impl Load {
     pub(super) fn exclude(&self, name: &str) {
         *self.shared.excluded.lock().expect("no panic") = Some(name.to_owned());
         rest(Duration::from_millis(100));
+    }
+
+    /// Waits until so many more requests have been answered.
+    pub(super) fn pass(&self, count: u64) {
+        let answered = || self.shared.answered.load(Ordering::Relaxed);
+        let enough = answered() + count;
+        within(TIMEOUT, || if answered() < enough { Err(format!("{:?}", self.shared.failures)) } else { Ok(()) });
     }
 
     /// Stops the load and returns the number of requests, all of which must have succeeded.
