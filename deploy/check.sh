@@ -147,7 +147,10 @@ package_works() {
   "$root/usr/bin/cluster" --version && zcat "$root/usr/share/man/man1/cluster-agent.1.gz" | grep -q CLUSTER_ADVERTISE || return
   [ -s "$root/usr/lib/systemd/system/cluster-agent.service" ] && [ -s "$root/usr/share/bash-completion/completions/cluster" ] || return
   in_root --remove cluster-agent && [ ! -e "$root/usr/bin/cluster" ] && [ -e "$root/etc/cluster/agent.env" ] || return
-  in_root --purge cluster-agent && [ ! -e "$root/etc/cluster/agent.env" ]
+  in_root --purge cluster-agent && [ ! -e "$root/etc/cluster/agent.env" ] || return
+  # Beside graphviz, whose program it leaves alone.
+  mkdir -p "$root/usr/bin" && echo graphviz >"$root/usr/bin/cluster" && in_root --install "$package" || return
+  "$root/usr/bin/cluster-fabric" --version && in_root --purge cluster-agent && grep -qx graphviz "$root/usr/bin/cluster"
 }
 
 able "debian: the package is built, installed and removed" "$cluster" dpkg-deb dpkg gzip &&
@@ -163,7 +166,7 @@ make_secret() {
 }
 
 able "kubernetes: the manifests fit the schema" kubernetes-validate &&
-  check "kubernetes: the manifests fit the schema" timeout 60 kubernetes-validate --strict kubernetes/cluster.yaml
+  check "kubernetes: the manifests fit the schema" timeout 60 kubernetes-validate --strict kubernetes/cluster.yaml kubernetes/deployment.yaml
 able "kubernetes: the secret" "$cluster" kubectl && check "kubernetes: the secret" make_secret
 
 # --- Prometheus, Grafana

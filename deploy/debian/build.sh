@@ -11,11 +11,14 @@ package=$(mktemp -d)
 trap 'rm -rf "$package"' EXIT
 chmod 755 "$package"
 
-install -D -m 755 "$binary" "$package/usr/bin/cluster"
-install -D -m 644 systemd/cluster-agent.service "$package/usr/lib/systemd/system/cluster-agent.service"
+# /usr/bin/cluster and its manual page belong to graphviz.
+install -D -m 755 "$binary" "$package/usr/bin/cluster-fabric"
+sed 's,/usr/bin/cluster ,/usr/bin/cluster-fabric ,' systemd/cluster-agent.service |
+  install -D -m 644 /dev/stdin "$package/usr/lib/systemd/system/cluster-agent.service"
 install -D -m 644 systemd/agent.env "$package/etc/cluster/agent.env"
 cat ../LICENSE-MIT ../LICENSE-APACHE | install -D -m 644 /dev/stdin "$package/usr/share/doc/cluster-agent/copyright"
 "$binary" man "$package/usr/share/man/man1"
+mv "$package"/usr/share/man/man1/cluster{,-fabric}.1
 gzip -9 -n "$package"/usr/share/man/man1/*
 mkdir -p "$package/usr/share/bash-completion/completions" "$package/usr/share/zsh/vendor-completions" "$package/usr/share/fish/vendor_completions.d"
 "$binary" completions bash >"$package/usr/share/bash-completion/completions/cluster"
@@ -29,6 +32,10 @@ systemd='[ -d /run/systemd/system ] && [ -z "${DPKG_ROOT:-}" ]'
 printf '#!/bin/sh\nset -e\nif %s; then systemctl daemon-reload; fi\n' "$systemd" | tee "$package/DEBIAN/postinst" >"$package/DEBIAN/postrm"
 # A program that is gone is nobody's member. An upgrade leaves it running until its owner restarts it.
 printf '#!/bin/sh\nset -e\nif [ "$1" = remove ] && %s; then systemctl disable --now cluster-agent; fi\n' "$systemd" >"$package/DEBIAN/prerm"
+# The short name is a link that no package owns: it is made if the name is free, and graphviz may replace it.
+link='"${DPKG_ROOT:-}/usr/bin/cluster"'
+echo "[ -e $link ] || ln -sf cluster-fabric $link" >>"$package/DEBIAN/postinst"
+echo "[ \"\$(readlink $link)\" != cluster-fabric ] || rm $link" >>"$package/DEBIAN/prerm"
 chmod 755 "$package/DEBIAN"/p*
 # What its owner has changed stays through upgrades.
 echo /etc/cluster/agent.env >"$package/DEBIAN/conffiles"
@@ -39,7 +46,6 @@ Architecture: $architecture
 Maintainer: The cluster fabric authors <nobody@localhost>
 Installed-Size: $(du -ks "$package" | cut -f 1)
 Depends: libc6 (>= ${libc#GLIBC_}), libgcc-s1
-Conflicts: graphviz
 Section: net
 Priority: optional
 Description: who is in the cluster and alive

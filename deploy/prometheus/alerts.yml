@@ -4,9 +4,11 @@ groups:
   - name: cluster-page
     rules:
       - alert: ClusterWithoutMajority
+        # Pods that were scaled away may stay `failed`, but they are no longer targets.
         expr: |
           sum by (job) (cluster_ready)
-            <= 0.5 * max by (job) (sum by (job, node) (cluster_members{state!="left"}))
+            <= 0.5 * max by (job) (sum without (state) (cluster_members{state!="left"}))
+          unless sum by (job) (cluster_ready) > 0.5 * count by (job) (up)
         for: 2m
         labels: { severity: page }
         annotations:
@@ -28,10 +30,10 @@ groups:
             cluster's port, they merge without help. Nodes that have never met need `--discover` or `--join`.
 
       - alert: ClusterCertificateExpires
-        # Some certificates last an hour, some a year: the limit is a twentieth of the longest time left in two weeks.
+        # Some certificates last an hour, some a year. Agents of 0.2.0 do not say how long: for them, two weeks tell.
         expr: |
-          min by (job, node) (cluster_certificate_seconds)
-            < 0.05 * max by (job, node) (max_over_time(cluster_certificate_seconds[2w:1h]))
+          cluster_certificate_seconds
+            < 0.05 * (cluster_certificate_span_seconds or max_over_time(cluster_certificate_seconds[2w:1h]))
         for: 1m
         labels: { severity: page }
         annotations:
@@ -74,11 +76,13 @@ groups:
           action: "`cluster health` on the node says why."
 
       - alert: ClusterCertificateNotRenewed
-        # A certificate that never had a week left is short-lived, and is renewed automatically.
+        # A certificate that lasts less than two weeks is renewed automatically.
         expr: |
-          min by (job, node) (cluster_certificate_seconds) < 7 * 86400
-            and max by (job, node) (max_over_time(cluster_certificate_seconds[2w:1h])) > 7 * 86400
-          or sum by (job, node) (increase(cluster_certificate_renewal_failures_total[1h])) > 0
+          cluster_certificate_seconds < 7 * 86400 and (
+            cluster_certificate_span_seconds > 14 * 86400
+            or max_over_time(cluster_certificate_seconds[2w:1h]) > 7 * 86400 unless cluster_certificate_span_seconds
+          )
+          or increase(cluster_certificate_renewal_failures_total[1h]) > 0
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.node }}: its certificate is not renewed"
@@ -88,7 +92,7 @@ groups:
             `cluster pki issue DIR --name {{ $labels.node }}` and copy the new one to the node.
 
       - alert: ClusterMessagesLost
-        expr: sum by (job, node) (rate(cluster_messages_total{outcome=~"dropped|expired|rejected"}[5m])) > 0
+        expr: sum without (outcome) (rate(cluster_messages_total{outcome=~"dropped|expired|rejected"}[5m])) > 0
         for: 10m
         labels: { severity: ticket }
         annotations:

@@ -100,6 +100,52 @@ tests:
           - { labels: 'ALERTS{alertname="ClusterCertificateNotRenewed",alertstate="firing",job="db",node="a",severity="ticket"}', value: 1 }
           - { labels: 'ALERTS{alertname="ClusterCertificateExpires",alertstate="firing",job="db",node="b",severity="page"}', value: 1 }
 
+  - name: a certificate of a year is replaced by those of a day, which are renewed (a) or not (b)
+    interval: 1m
+    input_series:
+      - { series: 'cluster_live{job="db",node="a"}', values: 1x1600 }
+      - { series: 'cluster_certificate_seconds{job="db",node="a"}', values: 31536000-60x119 86400-60x959 86400-60x520 }
+      - { series: 'cluster_certificate_span_seconds{job="db",node="a"}', values: 31536000x119 86400x1480 }
+      - { series: 'cluster_certificate_seconds{job="db",node="b"}', values: 31536000-60x119 86400-60x1440 }
+      - { series: 'cluster_certificate_span_seconds{job="db",node="b"}', values: 31536000x119 86400x1440 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 17h, exp_samples: [] }
+      - expr: ALERTS
+        eval_time: 25h30m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="ClusterCertificateExpires",alertstate="firing",job="db",node="b",severity="page"}', value: 1 }
+
+  - name: half of the pods are scaled away (db), or have crashed (queue)
+    interval: 1m
+    input_series:
+      - { series: 'up{job="db",instance="a"}', values: 1x9 }
+      - { series: 'cluster_live{job="db",instance="a"}', values: 1x9 }
+      - { series: 'cluster_ready{job="db",instance="a"}', values: 1x9 }
+      - { series: 'cluster_members{job="db",instance="a",state="alive"}', values: 1x9 }
+      - { series: 'cluster_members{job="db",instance="a",state="failed"}', values: 1x9 }
+      - { series: 'up{job="queue",instance="a"}', values: 1x9 }
+      - { series: 'up{job="queue",instance="b"}', values: 0x9 }
+      - { series: 'cluster_ready{job="queue",instance="a"}', values: 1x9 }
+      - { series: 'cluster_members{job="queue",instance="a",state="alive"}', values: 1x9 }
+      - { series: 'cluster_members{job="queue",instance="a",state="failed"}', values: 1x9 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 5m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="ClusterWithoutMajority",alertstate="firing",job="queue",severity="page"}', value: 1 }
+
+  - name: the label `node` is the machine, which has both pods
+    interval: 1m
+    input_series:
+      - { series: 'cluster_live{job="db",instance="a",node="m"}', values: 1x9 }
+      - { series: 'cluster_live{job="db",instance="b",node="m"}', values: 1x9 }
+      - { series: 'cluster_ready{job="db",instance="a",node="m"}', values: 1x9 }
+      - { series: 'cluster_ready{job="db",instance="b",node="m"}', values: 1x9 }
+      - { series: 'cluster_members{job="db",instance="a",node="m",state="alive"}', values: 2x9 }
+      - { series: 'cluster_members{job="db",instance="b",node="m",state="alive"}', values: 2x9 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 5m, exp_samples: [] }
+
   - name: a node with every other problem
     interval: 1m
     input_series:
