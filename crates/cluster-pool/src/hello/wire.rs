@@ -74,6 +74,8 @@ pub(super) fn why_unanswered(error: HelloError, connection: &dyn Connection) -> 
         Some(ConnectionError::ClosedByPeer { code: CloseCode::PROTOCOL }) => HelloError::Refused {
             reason: "the caller cannot read this node's hello: it runs version 0.1, or shares no protocol".into(),
         },
+        // The caller has only asked who is here, or wanted another node.
+        Some(ended @ ConnectionError::ClosedByPeer { code: CloseCode::DONE | CloseCode::REFUSED }) => ended.into(),
         _ => error,
     }
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster_sites::{buggify, reachable, sometimes};
-use futures_util::FutureExt;
 
 use super::event::PoolEvent;
 use super::handshake_limits::HandshakeGuard;
@@ -24,7 +23,7 @@ use crate::link::credit::STREAMS_AT_FIRST;
 use crate::link::{Kept, Link};
 use crate::planted::Bug;
 use crate::sites;
-use crate::transport::{CloseCode, Connection, ConnectionError, Incoming, LinkClass};
+use crate::transport::{CloseCode, ConnectionError, Incoming, LinkClass};
 pub(super) use install::install;
 use streams::accept_streams;
 
@@ -126,7 +125,9 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, _handshake: HandshakeGua
         let gate = Gate { shared: Arc::clone(&shared), certificate, place: Mutex::default() };
         let (remote, class) = match greet_as_server(&*connection, &shared.hello(), &gate).await {
             Ok(greeted) => greeted,
-            Err(HelloError::Frame(_) | HelloError::Connection(_)) if has_turned_back(&*connection) => return Err(None),
+            Err(HelloError::Connection(ConnectionError::ClosedByPeer {
+                code: CloseCode::DONE | CloseCode::REFUSED,
+            })) => return Err(None),
             Err(error) => return Err(Some(super::DialError::from(error).chain())),
         };
         connection.set_class(shared.settings_for(class));
@@ -162,12 +163,6 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, _handshake: HandshakeGua
             |held_back| tracing::warn!(%from, ?timeout, held_back, "a peer began a handshake and did not finish it"),
         ),
     }
-}
-
-/// Whether the peer has closed the connection in order, after it has read this side's hello.
-fn has_turned_back(connection: &dyn Connection) -> bool {
-    let ended = connection.closed().now_or_never();
-    matches!(ended, Some(ConnectionError::ClosedByPeer { code: CloseCode::DONE | CloseCode::REFUSED }))
 }
 
 /// Refuses every peer while draining, and data connections for which there is no place. Otherwise the owner's admission
