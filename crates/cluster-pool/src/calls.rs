@@ -26,6 +26,7 @@ use tokio::time::Instant;
 use crate::client::{ConnectionManager, ManagedConnection, Retry, RetryError};
 use crate::context::Context;
 use crate::deadline::after;
+use crate::encoding::Encoding;
 use crate::frame::{FrameBuffer, FrameError};
 use crate::link::LinkStream;
 use crate::messaging::{Channel, Headers, wire};
@@ -43,6 +44,8 @@ pub const ITEM_LEN_MAX: usize = 4 * 1024 * 1024;
 pub trait StreamingCall: Send + 'static {
     /// The call's channel. No other call may use it.
     const CHANNEL: Channel;
+    /// How the items of both sides are encoded. Choose [`Encoding::MessagePack`] if their types may ever change.
+    const ENCODING: Encoding = Encoding::Postcard;
     /// An item that the caller sends.
     type Request: Serialize + DeserializeOwned + Send + 'static;
     /// An item that the handler sends.
@@ -103,6 +106,7 @@ pub struct ItemSender<T> {
     half: Half,
     /// The call's name.
     name: &'static str,
+    encoding: Encoding,
     /// Whether the end of the stream ends the items. If not, the outcome follows them.
     ends_stream: bool,
     of: PhantomData<fn(T)>,
@@ -115,8 +119,8 @@ impl<T> std::fmt::Debug for ItemSender<T> {
 }
 
 impl<T: Serialize> ItemSender<T> {
-    const fn new(half: Half, name: &'static str, ends_stream: bool) -> Self {
-        Self { half, name, ends_stream, of: PhantomData }
+    fn new<C: StreamingCall>(half: Half, ends_stream: bool) -> Self {
+        Self { half, name: C::name(), encoding: C::ENCODING, ends_stream, of: PhantomData }
     }
 
     /// Sends one item. Waits while the other side's receive window is full.
@@ -127,7 +131,7 @@ impl<T: Serialize> ItemSender<T> {
     /// # Cancel safety
     /// Not cancel safe: the item may have been sent in part, and the call cannot be used after that.
     pub async fn send(&mut self, item: &T) -> Result<(), CallError> {
-        let body = encode_named(self.name, item)?;
+        let body = encode_named(self.name, self.encoding, item)?;
         if body.len() > ITEM_LEN_MAX {
             return Err(CallError::TooLong { len: body.len() });
         }
@@ -150,6 +154,7 @@ pub struct ItemReceiver<T> {
     half: Box<dyn RecvHalf>,
     /// The call's name.
     name: &'static str,
+    encoding: Encoding,
     reader: FrameBuffer,
     ends: Option<Instant>,
     /// Whether an outcome follows the items. If not, the end of the stream ends them.
@@ -165,8 +170,9 @@ impl<T> std::fmt::Debug for ItemReceiver<T> {
 }
 
 impl<T: DeserializeOwned> ItemReceiver<T> {
-    fn new(half: Box<dyn RecvHalf>, name: &'static str, ends: Option<Instant>, outcome_due: bool) -> Self {
-        Self { half, name, reader: FrameBuffer::default(), ends, outcome_due, over: false, of: PhantomData }
+    fn new<C: StreamingCall>(half: Box<dyn RecvHalf>, ends: Option<Instant>, outcome_due: bool) -> Self {
+        let (name, encoding) = (C::name(), C::ENCODING);
+        Self { half, name, encoding, reader: FrameBuffer::default(), ends, outcome_due, over: false, of: PhantomData }
     }
 
     /// The next item, or `None` when the call has ended successfully.
@@ -198,7 +204,7 @@ impl<T: DeserializeOwned> ItemReceiver<T> {
                 other => CallError::CutShort(other.to_string()),
             })?;
             match frame {
-                Some((wire::KIND_ITEM, body)) => return Ok(Some(decode_named(self.name, &body)?)),
+                Some((wire::KIND_ITEM, body)) => return Ok(Some(decode_named(self.name, self.encoding, &body)?)),
                 Some((wire::KIND_REFUSAL, body)) if self.outcome_due => {
                     let outcome = wire::read_refusal(body).map_err(|e| CallError::CutShort(e.to_string()))?;
                     return match outcome {
@@ -228,7 +234,7 @@ pub fn begin<C: StreamingCall>(
     LinkStream { send, recv }: LinkStream,
     ends: Option<Instant>,
 ) -> (ItemSender<C::Request>, ItemReceiver<C::Reply>) {
-    (ItemSender::new(Half::new(send), C::name(), true), ItemReceiver::new(recv, C::name(), ends, true))
+    (ItemSender::new::<C>(Half::new(send), true), ItemReceiver::new::<C>(recv, ends, true))
 }
 
 impl Peer {
@@ -336,8 +342,8 @@ where
 {
     stream_fn(move |context: Context, LinkStream { send, recv }| {
         let half = Half::new(send);
-        let requests = ItemReceiver::new(recv, C::name(), None, false);
-        let handled = handle(context, requests, ItemSender::new(half.clone(), C::name(), false));
+        let requests = ItemReceiver::new::<C>(recv, None, false);
+        let handled = handle(context, requests, ItemSender::new::<C>(half.clone(), false));
         async move {
             let outcome = tokio::select! {
                 biased;

@@ -42,6 +42,12 @@ pub fn default_provider() -> Arc<CryptoProvider> {
     };
 }
 
+/// SHA-256, from the library that this build uses.
+#[must_use]
+pub fn sha256(bytes: &[u8]) -> [u8; 32] {
+    digest::digest(&digest::SHA256, bytes).as_ref().try_into().expect("SHA-256 is 32 bytes")
+}
+
 #[cfg(all(test, feature = "fips"))]
 mod tests {
     #[test]

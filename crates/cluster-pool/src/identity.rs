@@ -65,7 +65,7 @@ pub use token::{Token, TokenError, Tokens};
 pub(crate) use token_name::TOKEN_SHOWN;
 pub use validity::Validity;
 
-pub use crate::crypto::default_provider;
+pub use crate::crypto::{default_provider, sha256};
 
 /// The holder's role according to its certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -9,6 +9,7 @@ mod compat;
 pub mod context;
 mod crypto;
 mod deadline;
+pub mod encoding;
 pub mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -40,6 +41,7 @@ pub mod typed;
 pub use calls::{CallError, ItemReceiver, ItemSender, StreamingCall, streaming_fn};
 pub use client::{ClientError, ConnectionConfig, ConnectionManager, ManagedConnection, Policy, Retry};
 pub use context::Context;
+pub use encoding::Encoding;
 pub use hello::{Admission, AdmitAll, Hello, HelloError, Refusal};
 pub use identity::{
     Authority, Credentials, Fingerprint, Identity, IdentityError, NodeSecret, Pki, PkiError, ReloadError, Revocations,

@@ -1,27 +1,30 @@
-//! Typed messages and requests: serde values, encoded with postcard, on the channel that their type names.
+//! Typed messages and requests: serde values, on the channel and in the [`Encoding`] that their type names.
 //!
-//! postcard writes no names and only the lengths that it needs, so both sides must use the same type for a channel.
-//! When a type changes, give it a new channel, or make it an enum and add variants at the end. A receiver that does not
-//! know a variant rejects the message, and the sender is told.
+//! The default, postcard, writes no names, so both sides must have exactly the same type. MessagePack lets a type gain
+//! and lose optional fields between versions.
 //!
 //! The body of a [`TypedMessage`] or [`TypedRequest`] begins with two bytes derived from the type's name. Two programs
 //! that use a channel for different types find out at the first message, instead of reading nonsense.
+
+mod error;
 
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_types::{Blame, Blamed};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::context::Context;
+use crate::encoding::{Encoding, Undecodable};
 use crate::messaging::{Channel, Message, Received, Request};
 use crate::peer::Reply;
 use crate::router::{
     ChannelTaken, HandlerError, MessageHandler, RequestHandler, Router, RouterBuilder, message_fn, request_fn,
 };
+
+pub use error::TypedError;
 
 #[doc(hidden)]
 pub use self::{TypedMessage as Typed, TypedRequest as Ask};
@@ -30,6 +33,8 @@ pub use self::{TypedMessage as Typed, TypedRequest as Ask};
 pub trait TypedMessage: Serialize + DeserializeOwned + Send + 'static {
     /// The channel it is sent to. No other type of message may use it.
     const CHANNEL: Channel;
+    /// How it is encoded. Choose [`Encoding::MessagePack`] if the type may ever change.
+    const ENCODING: Encoding = Encoding::Postcard;
 
     /// The name that both sides use: that of the type, without modules and parameters. If you rename the type, return
     /// the old name here.
@@ -43,6 +48,8 @@ pub trait TypedMessage: Serialize + DeserializeOwned + Send + 'static {
 pub trait TypedRequest: Serialize + DeserializeOwned + Send + 'static {
     /// The channel it is sent to. No other type of request may use it.
     const CHANNEL: Channel;
+    /// How it and its reply are encoded. Choose [`Encoding::MessagePack`] if either type may ever change.
+    const ENCODING: Encoding = Encoding::Postcard;
     /// The type of the reply.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
 
@@ -53,59 +60,20 @@ pub trait TypedRequest: Serialize + DeserializeOwned + Send + 'static {
     }
 }
 
-/// A value that cannot be encoded, or bytes that cannot be decoded.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum TypedError {
-    /// The value cannot be serialized: for example, a sequence whose length is not known in advance.
-    #[error("a {type_name} cannot be serialized: {reason}")]
-    Encode {
-        /// The value's type.
-        type_name: &'static str,
-        /// The error from postcard.
-        reason: String,
-    },
-    /// The other side uses another type for this channel.
-    #[error(
-        "{len} bytes are not a {name}: the sender uses a different type on this channel, or a different name for it"
-    )]
-    OtherType {
-        /// The name of the expected type.
-        name: &'static str,
-        /// The number of bytes received.
-        len: usize,
-    },
-    /// The two sides have different versions of the type.
-    #[error("{len} bytes are not a valid {type_name}: {reason}; do both sides have the same version of it?")]
-    Decode {
-        /// The expected type.
-        type_name: &'static str,
-        /// The number of bytes received.
-        len: usize,
-        /// The error from postcard.
-        reason: String,
-    },
+fn encode<T: Serialize>(encoding: Encoding, value: &T) -> Result<Bytes, TypedError> {
+    encode_after(Vec::new(), encoding, value)
 }
 
-impl Blamed for TypedError {
-    fn blame(&self) -> Blame {
-        match self {
-            Self::Encode { .. } => Blame::CallerMisused,
-            Self::OtherType { .. } | Self::Decode { .. } => Blame::PeerIncompatible,
-        }
-    }
+fn encode_after<T: Serialize>(start: Vec<u8>, encoding: Encoding, value: &T) -> Result<Bytes, TypedError> {
+    let failed = |reason| TypedError::Encode { type_name: name_of::<T>(), reason };
+    encoding.encode(value, start).map(Bytes::from).map_err(failed)
 }
 
-fn encode<T: Serialize>(value: &T) -> Result<Bytes, TypedError> {
-    let encoded = postcard::to_stdvec(value);
-    let failed = |e: postcard::Error| TypedError::Encode { type_name: name_of::<T>(), reason: e.to_string() };
-    encoded.map(Bytes::from).map_err(failed)
-}
-
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TypedError> {
-    let failed = |reason: String| TypedError::Decode { type_name: name_of::<T>(), len: bytes.len(), reason };
-    let (value, rest) = postcard::take_from_bytes(bytes).map_err(|e| failed(e.to_string()))?;
-    if rest.is_empty() { Ok(value) } else { Err(failed(format!("{} bytes are left over", rest.len()))) }
+fn decode<T: DeserializeOwned>(encoding: Encoding, bytes: &[u8]) -> Result<T, TypedError> {
+    encoding.decode(bytes).map_err(|error| match error {
+        Undecodable::Type => TypedError::NeedsSelfDescribing { type_name: name_of::<T>() },
+        Undecodable::Bytes(reason) => TypedError::Decode { type_name: name_of::<T>(), len: bytes.len(), reason },
+    })
 }
 
 /// The two bytes for a name: FNV-1a, folded (<http://www.isthe.com/chongo/tech/comp/fnv/>).
@@ -114,15 +82,24 @@ fn mark(name: &str) -> [u8; 2] {
     ((hash >> 16 ^ hash) as u16).to_le_bytes()
 }
 
-pub(crate) fn encode_named<T: Serialize>(name: &str, value: &T) -> Result<Bytes, TypedError> {
-    let encoded = postcard::to_extend(value, mark(name).to_vec());
-    let failed = |e: postcard::Error| TypedError::Encode { type_name: name_of::<T>(), reason: e.to_string() };
-    encoded.map(Bytes::from).map_err(failed)
+/// The two bytes that a body begins with: inverted for MessagePack, so that neither encoding is read as the other.
+fn mark_in(name: &str, encoding: Encoding) -> [u8; 2] {
+    mark(name).map(|byte| if encoding == Encoding::Postcard { byte } else { !byte })
 }
 
-pub(crate) fn decode_named<T: DeserializeOwned>(name: &'static str, bytes: &[u8]) -> Result<T, TypedError> {
-    match bytes.strip_prefix(&mark(name)) {
-        Some(value) => decode(value),
+pub(crate) fn encode_named<T: Serialize>(name: &str, encoding: Encoding, value: &T) -> Result<Bytes, TypedError> {
+    encode_after(mark_in(name, encoding).to_vec(), encoding, value)
+}
+
+pub(crate) fn decode_named<T: DeserializeOwned>(
+    name: &'static str,
+    encoding: Encoding,
+    bytes: &[u8],
+) -> Result<T, TypedError> {
+    let mark = mark_in(name, encoding);
+    match bytes.strip_prefix(&mark) {
+        Some(value) => decode(encoding, value),
+        None if bytes.starts_with(&mark.map(|byte| !byte)) => Err(TypedError::OtherEncoding { name, encoding }),
         None => Err(TypedError::OtherType { name, len: bytes.len() }),
     }
 }
@@ -142,13 +119,13 @@ pub(crate) fn bare_name_of<T: ?Sized>() -> &'static str {
 }
 
 impl Message {
-    /// A message with a value of any serde type, including types of other crates, for the [handler](typed_message_fn)
+    /// A message with a value in [postcard](Encoding::Postcard), which may be of a type of another crate, for the [handler](typed_message_fn)
     /// of a channel.
     ///
     /// # Errors
     /// The value cannot be encoded.
     pub fn encode<T: Serialize>(channel: Channel, value: &T) -> Result<Self, TypedError> {
-        Ok(Self::new(channel, encode(value)?))
+        Ok(Self::new(channel, encode(Encoding::Postcard, value)?))
     }
 
     /// A typed message with normal priority.
@@ -156,7 +133,7 @@ impl Message {
     /// # Errors
     /// The value cannot be encoded.
     pub fn of<M: TypedMessage>(message: &M) -> Result<Self, TypedError> {
-        Ok(Self::new(M::CHANNEL, encode_named(M::name(), message)?))
+        Ok(Self::new(M::CHANNEL, encode_named(M::name(), M::ENCODING, message)?))
     }
 }
 
@@ -166,18 +143,18 @@ impl Received {
     /// # Errors
     /// The body cannot be decoded. The caller must check that it came on the type's channel.
     pub fn read<M: TypedMessage>(&self) -> Result<M, TypedError> {
-        decode_named(M::name(), &self.body)
+        decode_named(M::name(), M::ENCODING, &self.body)
     }
 }
 
 impl Request {
-    /// A request with a value of any serde type, including types of other crates, for the [handler](typed_request_fn)
+    /// A request with a value in [postcard](Encoding::Postcard), which may be of a type of another crate, for the [handler](typed_request_fn)
     /// of a channel. Read the reply with [`Reply::decode`].
     ///
     /// # Errors
     /// The value cannot be encoded.
     pub fn encode<T: Serialize>(channel: Channel, value: &T, timeout: Duration) -> Result<Self, TypedError> {
-        Ok(Self::new(channel, encode(value)?, timeout))
+        Ok(Self::new(channel, encode(Encoding::Postcard, value)?, timeout))
     }
 }
 
@@ -186,16 +163,16 @@ impl Request {
 /// # Errors
 /// The request cannot be encoded.
 pub fn request_body<R: TypedRequest>(request: &R) -> Result<Bytes, TypedError> {
-    encode_named(R::name(), request)
+    encode_named(R::name(), R::ENCODING, request)
 }
 
 impl Reply {
-    /// Decodes the reply as any serde type.
+    /// Decodes the reply from [postcard](Encoding::Postcard).
     ///
     /// # Errors
     /// The body cannot be decoded.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, TypedError> {
-        decode(&self.body)
+        decode(Encoding::Postcard, &self.body)
     }
 
     /// Decodes the reply to a typed request.
@@ -203,11 +180,11 @@ impl Reply {
     /// # Errors
     /// The body cannot be decoded.
     pub fn read<R: TypedRequest>(&self) -> Result<R::Reply, TypedError> {
-        decode(&self.body)
+        decode(R::ENCODING, &self.body)
     }
 }
 
-/// Makes a function the handler of messages with any serde type, as made by [`Message::encode`], for
+/// Makes a function the handler of messages in postcard, as made by [`Message::encode`], for
 /// [`Router::on_message`]. Messages that cannot be decoded are rejected, and their senders are told.
 pub fn typed_message_fn<M, F, D>(handle: F) -> Arc<dyn MessageHandler>
 where
@@ -215,7 +192,7 @@ where
     F: Fn(Context, M) -> D + Send + Sync + 'static,
     D: Future<Output = Result<(), HandlerError>> + Send + 'static,
 {
-    message_handler(decode, handle)
+    message_handler(|body| decode(Encoding::Postcard, body), handle)
 }
 
 fn message_handler<M, F, D>(read: fn(&[u8]) -> Result<M, TypedError>, handle: F) -> Arc<dyn MessageHandler>
@@ -235,7 +212,7 @@ where
     })
 }
 
-/// The same for requests, as made by [`Request::encode`], with replies of any serde type: for [`Router::on_request`].
+/// The same for requests, as made by [`Request::encode`], with replies in postcard: for [`Router::on_request`].
 pub fn typed_request_fn<R, P, F, D>(handle: F) -> Arc<dyn RequestHandler>
 where
     R: DeserializeOwned + Send + 'static,
@@ -243,10 +220,14 @@ where
     F: Fn(Context, R) -> D + Send + Sync + 'static,
     D: Future<Output = Result<P, HandlerError>> + Send + 'static,
 {
-    request_handler(decode, handle)
+    request_handler(Encoding::Postcard, |body| decode(Encoding::Postcard, body), handle)
 }
 
-fn request_handler<R, P, F, D>(read: fn(&[u8]) -> Result<R, TypedError>, handle: F) -> Arc<dyn RequestHandler>
+fn request_handler<R, P, F, D>(
+    encoding: Encoding,
+    read: fn(&[u8]) -> Result<R, TypedError>,
+    handle: F,
+) -> Arc<dyn RequestHandler>
 where
     R: DeserializeOwned + Send + 'static,
     P: Serialize + Send + 'static,
@@ -260,9 +241,18 @@ where
                 Ok(handling) => handling.await?,
                 Err(unreadable) => return Err(HandlerError::mismatch(unreadable.to_string())),
             };
-            encode(&reply).map_err(|e| HandlerError::failed(e.to_string()))
+            encode(encoding, &reply).map_err(|e| HandlerError::failed(e.to_string()))
         }
     })
+}
+
+fn answerer<R, F, D>(handle: F) -> Arc<dyn RequestHandler>
+where
+    R: TypedRequest,
+    F: Fn(Context, R) -> D + Send + Sync + 'static,
+    D: Future<Output = Result<R::Reply, HandlerError>> + Send + 'static,
+{
+    request_handler(R::ENCODING, |body| decode_named(R::name(), R::ENCODING, body), handle)
 }
 
 impl RouterBuilder {
@@ -274,7 +264,7 @@ impl RouterBuilder {
         F: Fn(Context, M) -> D + Send + Sync + 'static,
         D: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        self.on_message(M::CHANNEL, message_handler(|body| decode_named(M::name(), body), handle))
+        self.on_message(M::CHANNEL, message_handler(|body| decode_named(M::name(), M::ENCODING, body), handle))
     }
 
     /// See [`Router::answer`].
@@ -285,7 +275,7 @@ impl RouterBuilder {
         F: Fn(Context, R) -> D + Send + Sync + 'static,
         D: Future<Output = Result<R::Reply, HandlerError>> + Send + 'static,
     {
-        self.on_request(R::CHANNEL, request_handler(|body| decode_named(R::name(), body), handle))
+        self.on_request(R::CHANNEL, answerer(handle))
     }
 
     /// See [`Router::answer_limited`].
@@ -296,7 +286,7 @@ impl RouterBuilder {
         F: Fn(Context, R) -> D + Send + Sync + 'static,
         D: Future<Output = Result<R::Reply, HandlerError>> + Send + 'static,
     {
-        self.on_request_limited(R::CHANNEL, request_handler(|body| decode_named(R::name(), body), handle), at_once)
+        self.on_request_limited(R::CHANNEL, answerer(handle), at_once)
     }
 }
 
@@ -311,7 +301,7 @@ impl Router {
         F: Fn(Context, M) -> D + Send + Sync + 'static,
         D: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        self.on_message(M::CHANNEL, message_handler(|body| decode_named(M::name(), body), handle))
+        self.on_message(M::CHANNEL, message_handler(|body| decode_named(M::name(), M::ENCODING, body), handle))
     }
 
     /// Answers typed requests from now on, up to 64 at once. Requests that cannot be decoded are rejected with the
@@ -325,7 +315,7 @@ impl Router {
         F: Fn(Context, R) -> D + Send + Sync + 'static,
         D: Future<Output = Result<R::Reply, HandlerError>> + Send + 'static,
     {
-        self.on_request(R::CHANNEL, request_handler(|body| decode_named(R::name(), body), handle))
+        self.on_request(R::CHANNEL, answerer(handle))
     }
 
     /// Like [`answer`](Self::answer), with up to `at_once` requests at a time. More wait, and so do their requesters.
@@ -338,9 +328,11 @@ impl Router {
         F: Fn(Context, R) -> D + Send + Sync + 'static,
         D: Future<Output = Result<R::Reply, HandlerError>> + Send + 'static,
     {
-        self.on_request_limited(R::CHANNEL, request_handler(|body| decode_named(R::name(), body), handle), at_once)
+        self.on_request_limited(R::CHANNEL, answerer(handle), at_once)
     }
 }
 
+#[cfg(test)]
+mod evolving;
 #[cfg(test)]
 mod tests;

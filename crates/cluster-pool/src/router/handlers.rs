@@ -57,6 +57,13 @@ impl HandlerError {
     }
 }
 
+/// For `?` in a handler. It counts as failed, because the handler may have changed something before.
+impl From<std::io::Error> for HandlerError {
+    fn from(error: std::io::Error) -> Self {
+        Self::failed(error.to_string())
+    }
+}
+
 /// The result of a request handler.
 pub type Handled = Result<Bytes, HandlerError>;
 

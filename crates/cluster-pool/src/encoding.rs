@@ -1,0 +1,104 @@
+//! How typed values become bytes, and why that fails.
+
+#[cfg(feature = "protobuf")]
+mod protobuf;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+#[cfg(feature = "protobuf")]
+pub use protobuf::Protobuf;
+
+/// How deeply MessagePack may nest, as for JSON in `serde_json`: deeper input could exhaust the stack.
+const DEPTH_MAX: usize = 128;
+
+/// The encoding of a [typed message](crate::TypedMessage), a [request](crate::TypedRequest) and its reply, or the items
+/// of a [call](crate::StreamingCall). Both sides must use the same one, so choose it before a type's first release.
+///
+/// ```
+/// use cluster_pool::{Channel, Encoding, TypedRequest};
+/// use serde::{Deserialize, Serialize};
+///
+/// #[derive(Serialize, Deserialize)]
+/// struct Search {
+///     text: String,
+///     /// Added later. Older nodes ignore it, and their requests arrive with `None`.
+///     limit: Option<u32>,
+/// }
+///
+/// impl TypedRequest for Search {
+///     const CHANNEL: Channel = Channel(1);
+///     const ENCODING: Encoding = Encoding::MessagePack;
+///     type Reply = Vec<String>;
+/// }
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[non_exhaustive]
+pub enum Encoding {
+    /// [postcard](https://docs.rs/postcard): short and fast, without names. Both sides need the same fields in the same
+    /// order. It cannot carry `serde_json::Value`, nor types with `tag`, `untagged`, `flatten` or
+    /// `skip_serializing_if`.
+    #[default]
+    Postcard,
+    /// [MessagePack](https://docs.rs/rmp-serde) with the names of fields and variants. Unknown fields are ignored, and
+    /// missing ones that are optional or have a `default` are filled in. All of serde's attributes work.
+    MessagePack,
+}
+
+/// Why a value cannot be decoded.
+pub(crate) enum Undecodable {
+    /// The type needs an encoding that describes itself. No bytes would do.
+    Type,
+    /// These bytes do not fit the type.
+    Bytes(String),
+}
+
+impl Encoding {
+    /// Appends a value to `bytes`.
+    pub(crate) fn encode<T: Serialize>(self, value: &T, mut bytes: Vec<u8>) -> Result<Vec<u8>, String> {
+        match self {
+            Self::Postcard => postcard::to_extend(value, bytes).map_err(|error| match error {
+                postcard::Error::SerializeSeqLengthUnknown => {
+                    "postcard must know the length of each map and sequence in \
+                    advance, which `#[serde(flatten)]` prevents: use `Encoding::MessagePack`"
+                        .to_owned()
+                }
+                other => other.to_string(),
+            }),
+            Self::MessagePack => {
+                // Inside `tag`, `untagged` and `flatten`, serde always reads the human-readable form of types that have
+                // two, such as addresses. So that form is written everywhere.
+                let mut writer = rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable();
+                value.serialize(&mut writer).map_err(|error| error.to_string())?;
+                Ok(bytes)
+            }
+        }
+    }
+
+    /// Decodes all of `bytes`.
+    pub(crate) fn decode<T: DeserializeOwned>(self, mut bytes: &[u8]) -> Result<T, Undecodable> {
+        let (value, rest) = match self {
+            Self::Postcard => postcard::take_from_bytes(bytes).map_err(explain)?,
+            Self::MessagePack => {
+                let mut reader = rmp_serde::Deserializer::new(&mut bytes).with_human_readable();
+                reader.set_max_depth(DEPTH_MAX);
+                let value = T::deserialize(&mut reader).map_err(|error| Undecodable::Bytes(error.to_string()))?;
+                (value, bytes)
+            }
+        };
+        if rest.is_empty() { Ok(value) } else { Err(Undecodable::Bytes(format!("{} bytes are left over", rest.len()))) }
+    }
+}
+
+fn explain(error: postcard::Error) -> Undecodable {
+    match error {
+        postcard::Error::WontImplement => Undecodable::Type,
+        // The type's own code refused the value.
+        postcard::Error::SerdeDeCustom => Undecodable::Bytes(error.to_string()),
+        // A reader cannot tell a field that was skipped from one that the sender does not have.
+        other => Undecodable::Bytes(format!(
+            "{other} (postcard fails like this if `skip_serializing_if` left a field out, or if a field was added or \
+             removed; `Encoding::MessagePack` allows both)"
+        )),
+    }
+}
