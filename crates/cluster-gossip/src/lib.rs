@@ -8,6 +8,7 @@ mod digest;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod health;
+pub mod keys;
 pub mod plan;
 #[cfg_attr(not(feature = "planted"), doc(hidden))]
 pub mod planted;

@@ -82,6 +82,6 @@ impl Bug {
 /// Stays in a binary as a symbol if any bug can take effect there: `cargo xtask release symbols` looks for it.
 #[cfg(feature = "planted")]
 #[inline(never)]
-fn take_effect() -> bool {
+pub(crate) fn take_effect() -> bool {
     std::hint::black_box(true)
 }

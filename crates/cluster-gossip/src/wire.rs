@@ -100,12 +100,12 @@ impl<T> Read<T> {
 }
 
 /// Decodes the fields that are known. What follows them is from a later version and ignored.
-fn body<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, WireError> {
+pub(crate) fn body<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, WireError> {
     body_and_rest(bytes).map(|(value, _)| value)
 }
 
 /// As [`body`], with the bytes that follow.
-fn body_and_rest<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), WireError> {
+pub(crate) fn body_and_rest<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), WireError> {
     postcard::take_from_bytes(bytes).map_err(|e| WireError::Body { reason: e.to_string() })
 }
 
@@ -117,12 +117,12 @@ pub(crate) fn bytes_of<T: serde::Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// Appends a value.
-fn put<T: serde::Serialize>(bytes: &mut Vec<u8>, value: &T) {
+pub(crate) fn put<T: serde::Serialize>(bytes: &mut Vec<u8>, value: &T) {
     postcard::to_io(value, bytes).expect("plain data in memory always encodes");
 }
 
 /// Appends what `write` appends, with its length in front.
-fn put_sized(bytes: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn put_sized(bytes: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = bytes.len();
     write(bytes);
     let len = bytes.len() - start;

@@ -47,7 +47,7 @@ const PURE: [(&str, &[&str]); 4] = [
     ("cluster-sites", &[]),
     ("cluster-types", &["thiserror", "tokio", "serde", "smol_str"]),
     ("cluster-failure", &["thiserror", "mockall"]),
-    ("cluster-gossip", &["thiserror", "serde", "postcard", "mockall", "hashbrown", "immutable-chunkmap"]),
+    ("cluster-gossip", &["thiserror", "serde", "postcard", "mockall", "hashbrown", "immutable-chunkmap", "bytes"]),
 ];
 
 /// Findings in the manifests of these packages.

@@ -13,6 +13,7 @@ mod first_release;
 mod gossiping;
 mod hand;
 mod helpers;
+mod keys;
 mod large;
 mod limits;
 mod own;
