@@ -1,5 +1,6 @@
 //! The handle of a node: the API for the application that owns it.
 
+mod asking;
 mod builder;
 mod credentials;
 mod diagnostics;
@@ -26,12 +27,14 @@ use tokio::sync::{Mutex as AsyncMutex, oneshot, watch};
 use crate::clock::unix_ms;
 use crate::config::Profile;
 use crate::driver::Command;
+use crate::keys::Keys;
 use crate::metadata_change::MetadataChange;
 use crate::node_thread::NodeThread;
 use crate::shutdown::ShutdownReport;
 use crate::start::{Handles, Parts};
 use weak::OwnHandle;
 
+pub use asking::Replies;
 pub use builder::ClusterBuilder;
 pub use live::{Change, Watch};
 pub use members::MemberInfo;
@@ -246,6 +249,24 @@ impl Cluster {
         // An error means that the node has stopped.
         let _ = self.command(Command::SetMetadata(MetadataChange::Changed(changes, done))).await;
         outcome.await.unwrap_or(Ok(()))
+    }
+
+    /// As [`change_metadata`](Self::change_metadata), with borrowed texts: `&[("role", Some("db")), ("rack", None)]`.
+    ///
+    /// # Errors
+    /// As for [`change_metadata`](Self::change_metadata).
+    ///
+    /// # Cancel safety
+    /// Safe: the change may have been made.
+    pub async fn edit_metadata(&self, changes: &[(&str, Option<&str>)]) -> Result<(), MetadataError> {
+        let owned: Vec<_> = changes.iter().map(|(key, value)| ((*key).to_owned(), value.map(str::to_owned))).collect();
+        self.change_metadata(owned).await
+    }
+
+    /// The keys of all members: to write this node's own, and to read and watch everyone's.
+    #[must_use]
+    pub fn keys(&self) -> Keys {
+        self.0.keys.clone()
     }
 
     /// Sets whether the application on top of this node is healthy. A process whose application hangs still answers

@@ -27,6 +27,7 @@ use tokio_util::task::TaskTracker;
 use crate::clock::Clock;
 use crate::engine::Engine;
 use crate::join::JoinReport;
+use crate::keys::Keys;
 use crate::lifelines::OwnLifelines;
 use crate::planted::Bug;
 use crate::quota::Withheld;
@@ -109,6 +110,7 @@ pub(crate) struct Driver {
     rival_sender: mpsc::Sender<Rival>,
     /// The certificates that the others have presented.
     seal: Arc<CertificateSeal>,
+    keys: Keys,
     links: BTreeMap<NodeId, Link>,
     kernels: LifelineSet,
     reach: Reach,
@@ -124,7 +126,7 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new(
-        (engine, seal, bug): (Engine, Arc<CertificateSeal>, Option<Bug>),
+        (engine, seal, keys, bug): (Engine, Arc<CertificateSeal>, Keys, Option<Bug>),
         (clock, standing): (Clock, Arc<OwnStanding>),
         (spawner, resolver, lifelines): (Arc<dyn Spawner>, Arc<dyn Resolver>, OwnLifelines),
         registry: SharedNodeRegistry,
@@ -159,6 +161,7 @@ impl Driver {
             rivals,
             rival_sender,
             seal,
+            keys,
             links: BTreeMap::new(),
             kernels: LifelineSet::new(lifelines),
             reach: Reach::new(own),
@@ -224,6 +227,7 @@ impl Driver {
                 break Ended::Abandoned;
             }
         };
+        self.keys.stop();
         self.tasks.close();
         ended
     }
@@ -266,7 +270,10 @@ impl Driver {
                 // The caller may have gone away.
                 let _ = done.send(self.engine.broadcast(now, &payload));
             }
-            Command::Resign => self.engine.resign(now),
+            Command::Resign => {
+                self.engine.resign(now);
+                self.keys.sign_again();
+            }
             Command::SetHealth(healthy) => self.engine.set_application_health(healthy),
             // The caller may have gone away.
             Command::Leave { done, .. } if self.has(Bug::SkipLeave) => drop(done.send(LeaveProgress::default())),

@@ -1,7 +1,7 @@
 //! Why a node did not start, did not join, or did not reach a member.
 
 use cluster_pool::{BindError, Fate, HandlerError, PeerError, PkiError, Rejected, TypedError};
-use cluster_types::{Blame, Blamed, MetadataError, NodeId};
+use cluster_types::{Blame, Blamed, IdError, MetadataError, NodeId};
 
 use crate::address::AddressError;
 use crate::config::InvalidConfig;
@@ -137,6 +137,9 @@ pub enum MessageError {
         /// The name.
         node: NodeId,
     },
+    /// The text is not a valid name. Nothing was sent.
+    #[error(transparent)]
+    InvalidName(#[from] IdError),
     /// The name is this node's own, and a [`Peer`](crate::Peer) was requested. Messages, requests and streams to the
     /// node itself work without one. Nothing was sent.
     #[error("the target is this node, which has no link to itself")]
@@ -170,9 +173,12 @@ impl MessageError {
         match self {
             Self::Peer(error) => error.fate(),
             Self::Unreadable { .. } => Fate::MaybeDelivered,
-            Self::NotAMember { .. } | Self::Myself | Self::ShuttingDown | Self::Rejected(_) | Self::Typed(_) => {
-                Fate::NotSent
-            }
+            Self::NotAMember { .. }
+            | Self::InvalidName(_)
+            | Self::Myself
+            | Self::ShuttingDown
+            | Self::Rejected(_)
+            | Self::Typed(_) => Fate::NotSent,
         }
     }
 }
@@ -212,7 +218,7 @@ impl MessageError {
 impl Blamed for MessageError {
     fn blame(&self) -> Blame {
         match self {
-            Self::NotAMember { .. } | Self::Myself | Self::ShuttingDown => Blame::CallerMisused,
+            Self::NotAMember { .. } | Self::InvalidName(_) | Self::Myself | Self::ShuttingDown => Blame::CallerMisused,
             Self::Rejected(e) => e.blame(),
             Self::Typed(e) | Self::Unreadable { source: e, .. } => e.blame(),
             Self::Peer(e) => e.blame(),
@@ -240,6 +246,12 @@ impl Blamed for JoinError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_handler_passes_an_io_error_on_as_a_failure() {
+        let handler = || -> Result<(), HandlerError> { Ok(Err(std::io::Error::other("the disk is full"))?) };
+        assert_eq!(handler(), Err(HandlerError::failed("the disk is full")));
+    }
 
     #[test]
     fn a_handler_that_passes_an_error_on_does_not_say_that_it_did_nothing() {

@@ -14,6 +14,7 @@ use cluster_pool::Way;
 use cluster_pool::identity::RenewalStatus;
 use cluster_types::NodeId;
 
+use crate::keys::KeyStatus;
 use crate::readiness::Readiness;
 pub use discovery::DiscoveryStatus;
 
@@ -132,6 +133,8 @@ pub struct Health {
     pub unverified_list: Option<String>,
     /// The state of each discovery.
     pub discoveries: Vec<DiscoveryStatus>,
+    /// What it holds of the other members' keys, and whose it lacks.
+    pub keys: KeyStatus,
     /// Counters of the membership core.
     pub stats: SwimStats,
     /// Members that are ignored for a while, because they kept making false claims about others.

@@ -17,6 +17,7 @@ pub mod explain;
 pub mod health;
 pub mod host;
 mod join;
+pub mod keys;
 pub mod lifelines;
 mod link_plan;
 mod metadata_change;
@@ -42,7 +43,7 @@ pub mod storage;
 mod tcp_port;
 
 pub use cluster::{
-    Change, Cluster, ClusterBuilder, Events, MemberInfo, MemberService, Observer, Outcomes, PLACE_KEY, View,
+    Change, Cluster, ClusterBuilder, Events, MemberInfo, MemberService, Observer, Outcomes, PLACE_KEY, Replies, View,
     ViewChanges, Watch, WeakCluster,
 };
 pub use config::{ClusterConfig, InvalidConfig, Profile};
@@ -55,6 +56,7 @@ pub use explain::{ExplainError, Explanation, LinkReport};
 pub use health::Health;
 pub use host::{Host, WallClock};
 pub use join::{JoinReport, Seed as JoinSeed, SeedError, SeedFailure, SeedOutcome};
+pub use keys::{KeyEntry, KeyEvent, KeyObserver, KeyWatch, Keys};
 pub use lifelines::{LifelineEnded, Lifelines};
 pub use metrics::Metrics;
 pub use placement::Placement;
@@ -64,11 +66,12 @@ pub use standing::Standing;
 pub use state_file::StateFile;
 pub use storage::{Storage, SystemStorage};
 
+pub use cluster_gossip::keys::{KeyBatch, KeyChange, KeyError, MemberKeys};
 pub use cluster_gossip::views::{ViewChange, ViewId};
 pub use cluster_gossip::{BroadcastError, ForgetError, Grounds, MemberTable, Probing, SharedNodeRegistry, SwimStats};
 pub use cluster_pool::{
     Authority, CallError, Channel, ChannelTaken, Compression, ConnectionConfig, ConnectionManager, Context,
-    Credentials, Fate, HandlerError, HeaderError, Headers, ItemReceiver, ItemSender, LinkStream, Message,
+    Credentials, Encoding, Fate, HandlerError, HeaderError, Headers, ItemReceiver, ItemSender, LinkStream, Message,
     MessageHandler, Outcome, Peer, PeerConfig, PeerError, PeerReport, Pki, PkiError, Priority, Received, Reply,
     Request, RequestHandler, Resolver, Retry, Router, StreamHandler, StreamingCall, SystemResolver, Ticket, Token,
     TokenError, TokenSource, Tokens, TraceParent, TypedError, TypedMessage, TypedRequest, message_fn, request_fn,

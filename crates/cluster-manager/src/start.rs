@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use cluster_gossip::keys::KEYS;
 use cluster_gossip::seal::PROOFS;
 use cluster_gossip::{MemberTable, SharedNodeRegistry, Swim};
 use cluster_pool::identity::{CredentialsSource, Renewal, Signatures};
@@ -25,6 +26,7 @@ use crate::driver::{COMMANDS_MAX, Command, Driver, Ended, Whereabouts};
 use crate::engine::Engine;
 use crate::error::StartError;
 use crate::host::Host;
+use crate::keys::{KeyContext, Keys};
 use crate::join::Seed as JoinSeed;
 use crate::name_guard::NameGuard;
 use crate::peer_cache::PeerCache;
@@ -55,6 +57,7 @@ pub(crate) struct Handles {
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) spawner: Arc<dyn Spawner>,
     pub(crate) peers: Peers,
+    pub(crate) keys: Keys,
     pub(crate) searches: Searches,
     pub(crate) certificate: Arc<Certificate>,
     /// If the credentials come from a source.
@@ -204,7 +207,7 @@ pub(crate) fn assemble(
         // Unchanged to the byte: a node of a later version may include facts unknown here.
         None => config.facts.clone(),
     };
-    let facts = facts.with_feature(PROOFS);
+    let facts = facts.with_feature(PROOFS).with_feature(KEYS);
     let alive = Claim::alive(node.clone(), life, Incarnation::from_unix_ms(boot), addr);
     let own = Claim { facts: facts.clone(), ..alive };
     let registry = SharedNodeRegistry::new(node.clone());
@@ -255,8 +258,17 @@ pub(crate) fn assemble(
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
     let (name_lost_sender, name_lost) = watch::channel(None);
     let standing = Arc::new(OwnStanding::new(clock.clone()));
+    let keys = Keys::new(KeyContext {
+        own: own.node.clone(),
+        life,
+        seal: Arc::clone(&seal) as _,
+        clock: clock.clone(),
+        registry: registry.clone(),
+        pool: pool.downgrade(),
+        spawner: pool.spawner(),
+    });
     let mut driver = Driver::new(
-        (engine, seal, bug),
+        (engine, seal, keys.clone(), bug),
         (clock.clone(), Arc::clone(&standing)),
         (Arc::clone(&spawner), Arc::clone(&resolver), lifelines),
         registry.clone(),
@@ -308,6 +320,7 @@ pub(crate) fn assemble(
         commands,
         spawner,
         peers,
+        keys,
         searches,
         certificate,
         renewal,

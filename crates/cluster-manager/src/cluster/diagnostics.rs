@@ -184,6 +184,7 @@ impl Cluster {
             tokens: certificate.tokens(),
             outdated_lists: certificate.outdated_lists(),
             unverified_list: certificate.unverified_list(),
+            keys: self.0.keys.status(),
             state_set_aside: self.0.peer_cache.set_aside(),
             ..health
         }

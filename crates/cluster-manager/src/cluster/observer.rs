@@ -5,10 +5,12 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_pool::{
     Channel, ConnectionManager, Context, HandlerError, Headers, ItemReceiver, ItemSender, Router, StreamingCall,
+    stream_fn, streaming_fn,
 };
 use cluster_types::{Facts, Incarnation, Life, Metadata, NodeId, State};
 use futures_util::FutureExt;
@@ -17,9 +19,10 @@ use tokio::time::Instant;
 
 use super::live::{Change, LiveSet};
 use super::{Cluster, MemberInfo};
+use crate::keys::{ObserveKeys, PREFIX_HEADER, send_changes};
 
 /// The channel that serves observers; the application cannot use it.
-const OBSERVE: Channel = Channel(u16::MAX - 1);
+const OBSERVE: Channel = ObserveKeys::CHANNEL;
 
 /// The time between two attempts to reach a node.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -97,7 +100,16 @@ impl Seen {
 
 /// Lets clients and members observe this node's cluster.
 pub(crate) fn serve(router: &Router) {
-    let served = router.on_call::<Observe, _, _>(|context, _, updates| send_updates(context, updates));
+    let members = streaming_fn::<Observe, _, _>(|context, _, updates| send_updates(context, updates));
+    let keys = streaming_fn::<ObserveKeys, _, _>(|context: Context, _, updates| async move {
+        let keys = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this node is shutting down"))?.keys();
+        send_changes(&context, keys.watch(context.headers().text(PREFIX_HEADER).unwrap_or_default()), updates).await
+    });
+    let either = stream_fn(move |context: Context, stream| {
+        let handler = Arc::clone(if context.headers().get(PREFIX_HEADER).is_some() { &keys } else { &members });
+        async move { handler.handle_stream(&context, stream).await }
+    });
+    let served = router.on_stream(OBSERVE, either);
     if let Err(error) = served {
         // Most likely by another node that uses the same router: the handler then finds the right node in its context.
         tracing::debug!(%error, "observers are already being served");

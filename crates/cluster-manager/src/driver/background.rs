@@ -9,6 +9,7 @@ use cluster_types::NodeId;
 use cluster_types::limits::CONTROL_FRAME_LEN_MAX;
 
 use super::Driver;
+use crate::join::Seed;
 
 /// A request to a peer fails if it is not answered within this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,6 +55,7 @@ impl Driver {
         self.spawner.spawn(Box::pin(self.tasks.track_future(async move {
             let found = tokio::time::timeout(LOOKUP_TIMEOUT, resolver.resolve(&name)).await;
             let found = found.unwrap_or_else(|_elapsed| Err(format!("no answer within {LOOKUP_TIMEOUT:?}")));
+            let found = found.map_err(|why| name.parse::<Seed>().map_or_else(|invalid| invalid.to_string(), |_| why));
             // As below.
             let _ = resolved.send((name, found)).await;
         })));

@@ -109,6 +109,9 @@ impl Driver {
             self.reach.note_report(request.link.node(), &request.frame.body);
             return request.answer(reach::KIND, Vec::new());
         }
+        if request.frame.kind == cluster_gossip::keys::KIND {
+            return self.keys.handle_request(request);
+        }
         let peer = peer_info(&request.link);
         let answer = self.engine.handle_request(now, &peer, request.frame.kind, &request.frame.body);
         // A request that cannot be answered is dropped, which resets its stream.

@@ -12,13 +12,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster_gossip::keys::KEYS;
 use cluster_gossip::seal::PROOFS;
 use cluster_types::{EventKind, Facts, Feature, Features, Instant, Member, NodeId};
 
 /// The features of a node as the application sees them. [`PROOFS`] is not among them: if it went off when a member
-/// lacks it, a liar could switch it off.
+/// lacks it, a liar could switch it off. Nor is [`KEYS`], which neighbours use without waiting for others.
 pub(crate) fn reported_features(facts: &Facts) -> Features {
-    facts.features().without(Features::NONE.with(PROOFS))
+    facts.features().without(Features::NONE.with(PROOFS).with(KEYS))
 }
 
 /// One node's view of the features of all members.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cluster_gossip::keys::Lack;
 use cluster_pool::Way;
 
 use super::Health;
@@ -13,6 +14,9 @@ const CERTIFICATE_SOON: Duration = Duration::from_secs(7 * 86_400);
 
 /// The number of missing links that are reported with their reasons.
 const LINKS_SHOWN: usize = 3;
+
+/// The number of members whose missing keys are reported by name.
+const LACKING_SHOWN: usize = 10;
 
 /// More throttling in a minute than this is not just a burst that hit the limit.
 const WITHHELD_MUCH: Duration = Duration::from_secs(6);
@@ -26,9 +30,16 @@ impl Health {
             (false, false) => {
                 vec!["the membership loop did not answer within a second: restart the process if this persists".into()]
             }
-            (true, _) => {
-                [self.fatal(), self.membership(), self.machine(), self.trust(), self.paths(), self.links()].concat()
-            }
+            (true, _) => [
+                self.fatal(),
+                self.membership(),
+                self.machine(),
+                self.trust(),
+                self.paths(),
+                self.links(),
+                self.key_problems(),
+            ]
+            .concat(),
         }
     }
 
@@ -156,6 +167,27 @@ impl Health {
             ),
         });
         unreached.chain(not_reached).chain(detours).collect()
+    }
+
+    /// The members whose keys this node lacks.
+    fn key_problems(&self) -> Vec<String> {
+        let of = |lack: Lack| {
+            let all = Vec::from_iter(self.keys.lacking.iter().filter(|of| of.1 == lack).map(|(node, _)| node.as_str()));
+            let (shown, rest) = all.split_at(all.len().min(LACKING_SHOWN));
+            let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+            (!all.is_empty()).then(|| format!("this node lacks the keys of {}{more}", shown.join(", ")))
+        };
+        let held = self.keys.size;
+        present([
+            of(Lack::NoRoom).map(|what| {
+                format!(
+                    "{what}: they do not fit beside the {held} bytes that it holds; remove keys, or raise its limit"
+                )
+            }),
+            of(Lack::Unverified).map(|what| {
+                format!("{what}: their signatures cannot be verified; check that their certificates are valid here")
+            }),
+        ])
     }
 
     fn certificate_problem(&self) -> Option<String> {

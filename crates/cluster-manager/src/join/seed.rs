@@ -103,6 +103,13 @@ impl From<Seed> for String {
     }
 }
 
+/// For `join(["db.internal:7000"])`. A text that is not a valid seed fails in the join, which says why.
+impl From<&str> for Seed {
+    fn from(text: &str) -> Self {
+        text.parse().unwrap_or_else(|_invalid| Self::Name(text.to_owned()))
+    }
+}
+
 impl From<SocketAddr> for Seed {
     fn from(addr: SocketAddr) -> Self {
         Self::Addr(addr)

@@ -118,6 +118,9 @@ pub(super) fn samples(name: &'static str, from: &Sources) -> Vec<Sample> {
             one(health.renewal.as_ref().map_or(0, |renewal| renewal.failures) as f64)
         }
         "members" => many(from.states.iter().map(|(state, n)| (state.as_str().to_owned(), *n as f64)).collect()),
+        "keys_bytes" => one(health.keys.size as f64),
+        "keys_lacking" => one(health.keys.lacking.len() as f64),
+        "keys_refused_total" => one(health.keys.refused as f64),
         "local_health" => one(f64::from(health.local_health)),
         "probes_total" => one(health.stats.probes as f64),
         "probes_unanswered_total" => one(health.stats.unanswered as f64),

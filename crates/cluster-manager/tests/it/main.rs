@@ -1,8 +1,10 @@
 //! The public API over real QUIC on loopback.
 
+mod asking;
 mod blocked;
 mod discovery;
 mod handle;
+mod keys;
 mod live;
 mod lives;
 mod messages;

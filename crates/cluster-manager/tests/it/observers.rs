@@ -7,12 +7,16 @@ use cluster_manager::{Authority, Change, Cluster, Metadata, Observer};
 use crate::handle::TIMEOUT;
 
 async fn observer(authority: &Authority, hosts: &[&Cluster]) -> Observer {
+    Observer::new(client(authority, hosts).await)
+}
+
+pub(crate) async fn client(authority: &Authority, hosts: &[&Cluster]) -> ConnectionManager {
     let role = Role::Client("balancer".parse().expect("a name"));
     let identity = Identity { cluster: authority.cluster().clone(), role };
     let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
     let credentials = authority.issue_identity(identity, Validity::days(now, 1)).expect("issued");
     let hosts = ConnectionConfig::new(hosts.iter().map(|node| node.local_addr().to_string()));
-    Observer::new(ConnectionManager::start(&credentials, hosts).await.expect("it starts"))
+    ConnectionManager::start(&credentials, hosts).await.expect("it starts")
 }
 
 async fn next(observer: &mut Observer) -> (&'static str, String) {

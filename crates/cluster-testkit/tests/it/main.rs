@@ -7,6 +7,7 @@ mod engine;
 mod events;
 mod interleaved;
 mod kernels;
+mod keys;
 mod leaving;
 mod levels;
 mod liars;

@@ -1,0 +1,185 @@
+//! Member keys: each member writes its own, and every member reads all of them from a local copy.
+
+mod observer;
+mod shared;
+mod task;
+mod watch;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_gossip::keys::{KeyBatch, KeyError, MemberKeys};
+use cluster_pool::InboundRequest;
+use cluster_types::NodeId;
+
+pub use cluster_gossip::keys::{KEY_LEN_MAX, KEY_OVERHEAD, MEMBER_SIZE_MAX, TOTAL_SIZE_MAX, VALUE_LEN_MAX};
+pub use observer::KeyObserver;
+pub(crate) use observer::{ObserveKeys, PREFIX_HEADER, send_changes};
+pub(crate) use shared::KeyContext;
+pub use shared::KeyStatus;
+use shared::Shared;
+pub use watch::{KeyEvent, KeyWatch};
+
+/// The keys of all members, and the way to write this node's own. Cheap to clone; it does not keep the node alive.
+///
+/// A member's keys last as long as its process takes part: they go when it fails, leaves or restarts. Readers see each
+/// batch whole or not at all, and never an earlier version after a later one. They may skip versions.
+///
+/// ```
+/// use cluster_manager::{Cluster, KeyBatch, KeyChange, KeyEntry, KeyError, KeyEvent, KeyWatch, Keys};
+/// use std::time::Duration;
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let authority = Cluster::local_authority("demo")?;
+/// let a = Cluster::local("a", &authority).start().await?;
+/// let keys: Keys = a.keys();
+/// keys.set("shard/7", "primary")?;
+/// keys.set_for("load", "0.4", Duration::from_secs(10))?;
+/// keys.apply(KeyBatch::new().remove("shard/7").set("shard/8", "primary"))?;
+/// assert_eq!(keys.set("", "nothing"), Err(KeyError::EmptyKey));
+///
+/// let b = Cluster::local("b", &authority).start().await?;
+/// b.join([a.local_addr()]).await?;
+/// let mut watch: KeyWatch = b.keys().watch("shard/");
+/// while let Some(event) = watch.next().await {
+///     if let KeyEvent::Changed(KeyChange { node, set, .. }) = event
+///         && set.iter().any(|(key, _)| key == "shard/8")
+///     {
+///         assert_eq!(&node, a.node());
+///         break;
+///     }
+/// }
+/// assert_eq!(b.keys().get("a", "shard/8").expect("it has arrived"), "primary");
+/// let shards: Vec<KeyEntry> = b.keys().scan("shard/");
+/// assert_eq!(shards.len(), 1);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug, Clone)]
+pub struct Keys(Arc<Shared>);
+
+/// One key of one member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyEntry {
+    /// The member that wrote it.
+    pub node: NodeId,
+    /// The key.
+    pub key: String,
+    /// Its value.
+    pub value: Bytes,
+}
+
+impl Keys {
+    pub(crate) fn new(context: KeyContext) -> Self {
+        Self(Arc::new(Shared::new(context)))
+    }
+
+    /// Sets one of this node's keys. It can be read here at once, and spreads in the background.
+    ///
+    /// # Errors
+    /// A limit would be exceeded, or the node has stopped.
+    pub fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<(), KeyError> {
+        self.apply(KeyBatch::new().set(key, value))
+    }
+
+    /// Sets a key, and removes it after `ttl` unless it is set again. This node's clock alone decides. Setting the same
+    /// value again renews the time and sends nothing.
+    ///
+    /// # Errors
+    /// As for [`set`](Self::set).
+    pub fn set_for(&self, key: &str, value: impl AsRef<[u8]>, ttl: Duration) -> Result<(), KeyError> {
+        self.apply(KeyBatch::new().set_for(key, value, ttl))
+    }
+
+    /// Removes one of this node's keys, if it is there.
+    pub fn remove(&self, key: &str) {
+        // It can only fail if the node has stopped, and then the key is gone too.
+        let _ = self.apply(KeyBatch::new().remove(key));
+    }
+
+    /// Makes several changes, which every reader sees together.
+    ///
+    /// # Errors
+    /// As for [`set`](Self::set). None of the changes is made then.
+    pub fn apply(&self, batch: KeyBatch) -> Result<(), KeyError> {
+        self.0.write(|writer, now| writer.apply(now, batch))?;
+        task::wake(&self.0);
+        Ok(())
+    }
+
+    /// The value of a member's key, as far as it has arrived here. To read several keys of one version, use
+    /// [`of`](Self::of).
+    #[must_use]
+    pub fn get(&self, node: impl AsRef<str>, key: &str) -> Option<Bytes> {
+        self.of(node)?.get(key).cloned()
+    }
+
+    /// All keys of a member at their present version; `None` if it never set one, or none has arrived.
+    ///
+    /// ```
+    /// use cluster_manager::{Keys, MemberKeys};
+    ///
+    /// fn is_primary_of_all_its_shards(keys: &Keys, node: &str) -> bool {
+    ///     keys.of(node).is_some_and(|keys: MemberKeys| keys.scan("shard/").all(|(_, role)| role == "primary"))
+    /// }
+    /// ```
+    #[must_use]
+    pub fn of(&self, node: impl AsRef<str>) -> Option<MemberKeys> {
+        let node = node.as_ref();
+        self.0.state().table.get(node).cloned()
+    }
+
+    /// The keys of all members, this node included, that begin with `prefix`: by member, then by key.
+    #[must_use]
+    pub fn scan(&self, prefix: &str) -> Vec<KeyEntry> {
+        let members = Vec::from_iter(self.0.state().table.iter().map(|(node, keys)| (node.clone(), keys.clone())));
+        members.iter().flat_map(|(node, keys)| entries(node, keys, prefix)).collect()
+    }
+
+    /// Follows the keys of all members that begin with `prefix`: first those that are there, then
+    /// [`CaughtUp`](KeyEvent::CaughtUp), then every change.
+    pub fn watch(&self, prefix: &str) -> KeyWatch {
+        let watch = KeyWatch::new(Arc::clone(&self.0), prefix);
+        task::wake(&self.0);
+        watch
+    }
+
+    /// Limits the size of the other members' keys that this node holds; [`TOTAL_SIZE_MAX`] at first. The keys of a
+    /// member that do not fit are left out as a whole, and [`health`](crate::Cluster::health) names it. Keys that are
+    /// held stay until they grow.
+    pub fn set_total_size_max(&self, bytes: usize) {
+        self.0.state().size_max = bytes;
+        self.0.wake.notify_one();
+    }
+
+    pub(crate) fn status(&self) -> KeyStatus {
+        self.0.state().status.clone()
+    }
+
+    /// Passes on a neighbour's message, so that the membership loop spends no time on it.
+    pub(crate) fn handle_request(&self, request: InboundRequest) {
+        self.0.queue(request);
+        task::wake(&self.0);
+    }
+
+    /// Signs the own keys with the credentials that are now in use.
+    pub(crate) fn sign_again(&self) {
+        let renewed = self.0.write(|writer, _| {
+            writer.renew();
+            Ok(())
+        });
+        renewed.into_iter().for_each(|()| self.0.wake.notify_one());
+    }
+
+    /// Drops all keys, and ends the task and the watches.
+    pub(crate) fn stop(&self) {
+        self.0.stop();
+    }
+}
+
+fn entries<'a>(node: &'a NodeId, keys: &'a MemberKeys, prefix: &'a str) -> impl Iterator<Item = KeyEntry> {
+    keys.scan(prefix).map(|(key, value)| KeyEntry { node: node.clone(), key: key.to_owned(), value: value.clone() })
+}

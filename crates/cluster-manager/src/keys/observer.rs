@@ -1,0 +1,249 @@
+//! Member keys for clients that are not members. A node sends what a watch of its own reports; the client trusts it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_gossip::keys::{Cursor, Edit, KEY_LEN_MAX, KeyChange, KeyTable, MemberKeys};
+use cluster_pool::{
+    Channel, ConnectionManager, Context, HandlerError, Headers, ItemReceiver, ItemSender, StreamingCall,
+};
+use cluster_types::{Life, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::watch::{KeyEvent, KeyWatch};
+use super::{KeyEntry, entries};
+
+/// The header of an observer's call that asks for keys instead of members. Its value is the prefix.
+pub(crate) const PREFIX_HEADER: &str = "keys-prefix";
+
+/// The edits in one item: 32 of the longest are half of what an item may have.
+const EDITS_MAX: usize = 32;
+
+/// The time between two attempts to reach a node.
+const AGAIN: Duration = Duration::from_secs(1);
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// It shares the channel of membership's observers, because every other channel is the application's.
+pub(crate) struct ObserveKeys;
+
+impl StreamingCall for ObserveKeys {
+    const CHANNEL: Channel = Channel(u16::MAX - 1);
+    type Request = ();
+    type Reply = Update;
+}
+
+/// What an observer is told. New variants go at the end.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Update {
+    /// Edits that take effect with the next `Version`.
+    Edits(Vec<(String, Option<Bytes>)>),
+    Version(NodeId, Life, u64),
+    Departed(NodeId, Life),
+    CaughtUp,
+}
+
+/// Serves one observer, until it or the node goes.
+pub(crate) async fn send_changes(
+    context: &Context,
+    mut watch: KeyWatch,
+    mut updates: ItemSender<Update>,
+) -> Result<(), HandlerError> {
+    loop {
+        let event = tokio::select! {
+            biased;
+            // The observer switches to another node.
+            () = context.winding_down() => None,
+            event = watch.next() => event,
+        };
+        let last = match event {
+            None => return Ok(()),
+            Some(KeyEvent::CaughtUp) => Update::CaughtUp,
+            Some(KeyEvent::Changed(KeyChange { node, life, departed: true, .. })) => Update::Departed(node, life),
+            Some(KeyEvent::Changed(KeyChange { node, life, version, set, removed, .. })) => {
+                let set = set.into_iter().map(|(key, value)| (key, Some(value)));
+                let edits = Vec::from_iter(set.chain(removed.into_iter().map(|key| (key, None))));
+                for some in edits.chunks(EDITS_MAX) {
+                    updates.send(&Update::Edits(some.to_vec())).await?;
+                }
+                Update::Version(node, life, version)
+            }
+        };
+        updates.send(&last).await?;
+    }
+}
+
+/// Follows the members' keys under a prefix without being a member, with a client's certificate.
+///
+/// When its node ends, it continues with another one and reports the differences. If that node has an earlier version
+/// of a member's keys, the observer keeps the later one.
+///
+/// ```no_run
+/// use cluster_manager::pool::{ConnectionConfig, ConnectionManager};
+/// use cluster_manager::{Credentials, KeyObserver};
+///
+/// # async fn example(credentials: Credentials) -> Result<(), Box<dyn std::error::Error>> {
+/// let hosts = ConnectionManager::start(&credentials, ConnectionConfig::new(["db.internal:7000"])).await?;
+/// let mut observer = KeyObserver::new(hosts, "service/web/");
+/// loop {
+///     observer.next().await;
+///     println!("{} backends", observer.entries().len());
+/// }
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use = "nothing happens unless it is read"]
+pub struct KeyObserver {
+    connections: ConnectionManager,
+    prefix: String,
+    heard: Option<ItemReceiver<Update>>,
+    mirror: Mirror,
+    cursor: Cursor,
+    has_reported_caught_up: bool,
+}
+
+impl KeyObserver {
+    /// Observes through the nodes that `connections` leads to.
+    pub fn new(connections: ConnectionManager, prefix: &str) -> Self {
+        // No key begins with a prefix that is too long, nor with its first 257 characters, which fit into a header.
+        let prefix: String = prefix.chars().take(KEY_LEN_MAX + 1).collect();
+        let (mirror, cursor) = (Mirror::default(), Cursor::new(&prefix));
+        Self { connections, prefix, heard: None, mirror, cursor, has_reported_caught_up: false }
+    }
+
+    /// The next event, as from a [`KeyWatch`]. Waits for as long as no node that has keys can be reached; the keys stay
+    /// as they were meanwhile.
+    ///
+    /// # Cancel safety
+    /// Safe: no change is lost.
+    pub async fn next(&mut self) -> KeyEvent {
+        loop {
+            self.cursor.look(&self.mirror.shown);
+            if let Some(change) = self.cursor.poll_change() {
+                return KeyEvent::Changed(change);
+            }
+            if self.mirror.has_caught_up && !std::mem::replace(&mut self.has_reported_caught_up, true) {
+                return KeyEvent::CaughtUp;
+            }
+            self.hear().await;
+        }
+    }
+
+    /// The keys that have arrived so far: by member, then by key.
+    #[must_use]
+    pub fn entries(&self) -> Vec<KeyEntry> {
+        self.mirror.shown.iter().flat_map(|(node, keys)| entries(node, keys, "")).collect()
+    }
+
+    async fn hear(&mut self) {
+        let Some(heard) = &mut self.heard else { return self.connect().await };
+        match heard.next().await {
+            Ok(Some(update)) => self.mirror.take(update),
+            ended => {
+                tracing::debug!(?ended, "the observed node stopped, its link closed, or its version has no keys");
+                self.heard = None;
+                if !self.mirror.is_told {
+                    tokio::time::sleep(AGAIN).await;
+                }
+            }
+        }
+    }
+
+    async fn connect(&mut self) {
+        let called = async {
+            let mut headers = Headers::new();
+            headers.insert(PREFIX_HEADER, &self.prefix).map_err(|e| e.to_string())?;
+            let connection = self.connections.get_connection().await.map_err(|e| e.to_string())?;
+            connection.open_call::<ObserveKeys>(headers, None, CONNECT_TIMEOUT).await.map_err(|e| e.to_string())
+        };
+        match called.await {
+            Ok((asked, heard)) => {
+                asked.finish();
+                self.heard = Some(heard);
+                self.mirror.begin_anew();
+            }
+            Err(error) => {
+                tracing::debug!(%error, "no node can be observed; retrying");
+                tokio::time::sleep(AGAIN).await;
+            }
+        }
+    }
+}
+
+/// What the nodes have reported, one after the other.
+#[derive(Debug, Default)]
+struct Mirror {
+    shown: KeyTable,
+    /// As the present node has them. Its edits apply to these.
+    reported: BTreeMap<NodeId, MemberKeys>,
+    edits: Vec<Edit>,
+    /// Whether the present node has said anything.
+    is_told: bool,
+    has_caught_up: bool,
+}
+
+impl Mirror {
+    fn begin_anew(&mut self) {
+        (self.reported, self.edits, self.is_told) = (BTreeMap::new(), Vec::new(), false);
+    }
+
+    fn take(&mut self, update: Update) {
+        self.is_told = true;
+        match update {
+            Update::Edits(edits) => self.edits.extend(edits.into_iter().map(|(key, value)| (key.into(), value))),
+            Update::Version(node, life, version) => {
+                let before = self.reported.remove(&node).filter(|keys| keys.life() == life && keys.version() < version);
+                let keys = before.unwrap_or_else(|| MemberKeys::new(life)).edited(version, &self.edits);
+                self.edits.clear();
+                if self.shown.get(node.as_str()).is_none_or(|shown| (shown.life(), shown.version()) < (life, version)) {
+                    self.shown.put(&node, Some(keys.clone()));
+                }
+                self.reported.insert(node, keys);
+            }
+            Update::Departed(node, life) => {
+                self.reported.remove(&node);
+                if self.shown.get(node.as_str()).is_some_and(|shown| shown.life() == life) {
+                    self.shown.put(&node, None);
+                }
+            }
+            Update::CaughtUp => {
+                let is_reported = |node, life| self.reported.get(node).is_some_and(|keys| keys.life() == life);
+                let gone = self.shown.iter().filter(|(node, keys)| !is_reported(*node, keys.life()));
+                let gone: BTreeSet<NodeId> = gone.map(|(node, _)| node.clone()).collect();
+                gone.iter().for_each(|node| self.shown.put(node, None));
+                self.has_caught_up = true;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tell(mirror: &mut Mirror, node: &str, version: u64, edits: &[(&str, Option<&'static str>)]) {
+        mirror.take(Update::Edits(edits.iter().map(|(key, value)| ((*key).into(), value.map(Bytes::from))).collect()));
+        mirror.take(Update::Version(node.parse().unwrap(), Life::from_raw(1), version));
+    }
+
+    fn shown(mirror: &Mirror) -> Vec<String> {
+        let all = mirror.shown.iter().flat_map(|(node, keys)| entries(node, keys, ""));
+        all.map(|entry| format!("{} {}={}", entry.node, entry.key, entry.value.escape_ascii())).collect()
+    }
+
+    #[test]
+    fn a_node_that_lags_takes_nothing_back() {
+        let mut mirror = Mirror::default();
+        tell(&mut mirror, "a", 5, &[("x", Some("5")), ("y", Some("5"))]);
+        tell(&mut mirror, "b", 1, &[("x", Some("1"))]);
+        mirror.begin_anew();
+        tell(&mut mirror, "a", 3, &[("x", Some("3")), ("z", Some("3"))]);
+        mirror.take(Update::CaughtUp);
+        assert_eq!(shown(&mirror), ["a x=5", "a y=5"], "b has gone meanwhile");
+        mirror.take(Update::Edits(vec![("z".into(), None)]));
+        assert_eq!(shown(&mirror), ["a x=5", "a y=5"], "half a change");
+        tell(&mut mirror, "a", 6, &[("x", Some("6"))]);
+        assert_eq!(shown(&mirror), ["a x=6"]);
+    }
+}

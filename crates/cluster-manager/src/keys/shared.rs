@@ -1,0 +1,145 @@
+//! What the handles, the watches and the task of member keys share.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use cluster_gossip::keys::{KeyError, KeyTable, Lack, MESSAGE_LEN_MAX, Replica, TOTAL_SIZE_MAX, Writer};
+use cluster_gossip::{Seal, SharedNodeRegistry};
+use cluster_pool::identity::sha256;
+use cluster_pool::{InboundRequest, Spawner, WeakPool};
+use cluster_types::{Instant, Life, NodeId};
+use tokio::sync::Notify;
+
+use crate::clock::Clock;
+
+/// The messages that may wait for the task. A neighbour has one in flight, so only a seed that hundreds join through at
+/// once gets this many. More are refused, and their senders begin again.
+const REQUESTS_MAX: usize = 256;
+
+/// What a node holds of the other members' keys.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct KeyStatus {
+    /// Their size in bytes.
+    pub size: usize,
+    /// The members whose latest keys it lacks, and why.
+    pub lacking: Vec<(NodeId, Lack)>,
+    /// How many messages about keys could not be read, or had no valid signature.
+    pub refused: u64,
+}
+
+/// The parts of a node that its keys need.
+#[derive(Debug)]
+pub(crate) struct KeyContext {
+    pub(crate) own: NodeId,
+    pub(crate) life: Life,
+    pub(crate) seal: Arc<dyn Seal>,
+    pub(crate) clock: Clock,
+    pub(crate) registry: SharedNodeRegistry,
+    pub(crate) pool: WeakPool,
+    /// That of data links: hashes and signatures must not delay probes.
+    pub(crate) spawner: Arc<dyn Spawner>,
+}
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) context: KeyContext,
+    /// Never locked while anything is hashed or signed.
+    state: Mutex<State>,
+    /// Locked only by the task, before `state`. It is here to outlive a task whose runtime ends.
+    replica: Mutex<Replica>,
+    /// Apart from `state`, so that the membership loop never waits for a writer. Locked only to push or to take.
+    requests: Mutex<Vec<InboundRequest>>,
+    pub(super) is_running: AtomicBool,
+    /// Wakes the task.
+    pub(super) wake: Notify,
+    /// Wakes the watches.
+    pub(super) changed: Notify,
+}
+
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) writer: Writer,
+    pub(super) table: KeyTable,
+    pub(super) size_max: usize,
+    pub(super) status: KeyStatus,
+    /// How many watches were begun, and how many of the first ones have caught up.
+    pub(super) watches: u64,
+    pub(super) caught_up: u64,
+    pub(super) is_stopped: bool,
+}
+
+impl Shared {
+    pub(super) fn new(context: KeyContext) -> Self {
+        let state = State {
+            writer: Writer::new(context.life),
+            table: KeyTable::default(),
+            size_max: TOTAL_SIZE_MAX,
+            status: KeyStatus::default(),
+            watches: 0,
+            caught_up: 0,
+            is_stopped: false,
+        };
+        let replica = Mutex::new(Replica::new(context.own.clone(), Arc::clone(&context.seal), sha256));
+        let (requests, is_running) = (Mutex::default(), AtomicBool::new(false));
+        Self {
+            context,
+            state: Mutex::new(state),
+            replica,
+            requests,
+            is_running,
+            wake: Notify::new(),
+            changed: Notify::new(),
+        }
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn replica(&self) -> MutexGuard<'_, Replica> {
+        self.replica.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lets `change` use the writer, and shows the result to this node's readers.
+    pub(super) fn write<T>(
+        &self,
+        change: impl FnOnce(&mut Writer, Instant) -> Result<T, KeyError>,
+    ) -> Result<T, KeyError> {
+        let mut state = self.state();
+        if state.is_stopped {
+            return Err(KeyError::Stopped);
+        }
+        let before = state.writer.keys().version();
+        let outcome = change(&mut state.writer, self.context.clock.now());
+        if state.writer.keys().version() != before {
+            let keys = state.writer.keys().clone();
+            state.table.put(&self.context.own, Some(keys));
+            drop(state);
+            self.changed.notify_waiters();
+        }
+        outcome
+    }
+
+    /// A request that is dropped fails at its sender.
+    pub(super) fn queue(&self, request: InboundRequest) {
+        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        if requests.len() < REQUESTS_MAX && request.frame.body.len() <= MESSAGE_LEN_MAX {
+            requests.push(request);
+        }
+    }
+
+    pub(super) fn take_requests(&self) -> Vec<InboundRequest> {
+        std::mem::take(&mut self.requests.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn stop(&self) {
+        let mut state = self.state();
+        state.is_stopped = true;
+        let dropped = (std::mem::take(&mut state.table), self.take_requests());
+        drop(state);
+        drop(dropped);
+        self.wake.notify_one();
+        self.changed.notify_waiters();
+    }
+}

@@ -1,0 +1,94 @@
+//! Following the keys under a prefix.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+
+use cluster_gossip::keys::{Cursor, KeyChange};
+use futures_util::stream::{self, Stream};
+
+use super::shared::Shared;
+
+/// What a watch of keys reports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyEvent {
+    /// Keys of one member were set or removed.
+    Changed(KeyChange),
+    /// The changes so far include all that this node held when the watch began and, if it has only just joined, all that
+    /// one of its neighbours held. It comes once. A node without neighbours has caught up at once, so join first.
+    CaughtUp,
+}
+
+/// The keys under a prefix, and every change of them. A slow reader skips to the latest values, and delays nothing.
+/// [`Keys`](super::Keys) has an example.
+#[derive(Debug)]
+#[must_use = "nothing happens unless it is read"]
+pub struct KeyWatch {
+    shared: Arc<Shared>,
+    cursor: Cursor,
+    progress: Progress,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// Its number among the node's watches.
+    Waiting(u64),
+    /// The cursor's last look included everything.
+    Looked,
+    Reported,
+}
+
+impl KeyWatch {
+    pub(super) fn new(shared: Arc<Shared>, prefix: &str) -> Self {
+        let mut state = shared.state();
+        state.watches += 1;
+        let progress = Progress::Waiting(state.watches);
+        drop(state);
+        Self { shared, cursor: Cursor::new(prefix), progress }
+    }
+
+    /// The next event; `None` once the node has stopped.
+    ///
+    /// # Cancel safety
+    /// Safe: no change is lost.
+    pub async fn next(&mut self) -> Option<KeyEvent> {
+        let shared = Arc::clone(&self.shared);
+        loop {
+            let mut changed = pin!(shared.changed.notified());
+            changed.as_mut().enable();
+            if let Some(event) = self.poll_event() {
+                return Some(event);
+            }
+            self.look()?;
+            match self.poll_event() {
+                Some(event) => return Some(event),
+                None => changed.await,
+            }
+        }
+    }
+
+    /// This watch as a stream.
+    #[must_use]
+    pub fn into_stream(self) -> Pin<Box<dyn Stream<Item = KeyEvent> + Send>> {
+        Box::pin(stream::unfold(self, async |mut watch| Some((watch.next().await?, watch))))
+    }
+
+    fn poll_event(&mut self) -> Option<KeyEvent> {
+        let change = self.cursor.poll_change().map(KeyEvent::Changed);
+        if change.is_none() && self.progress == Progress::Looked {
+            self.progress = Progress::Reported;
+            return Some(KeyEvent::CaughtUp);
+        }
+        change
+    }
+
+    /// `None` if the node has stopped.
+    fn look(&mut self) -> Option<()> {
+        let state = Some(self.shared.state()).filter(|state| !state.is_stopped)?;
+        self.cursor.look(&state.table);
+        if matches!(self.progress, Progress::Waiting(number) if number <= state.caught_up) {
+            self.progress = Progress::Looked;
+        }
+        Some(())
+    }
+}
