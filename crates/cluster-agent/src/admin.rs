@@ -5,6 +5,7 @@ mod answers;
 mod bounded;
 mod debug;
 mod explained;
+mod kv;
 mod links;
 mod listening;
 mod process;
@@ -90,11 +91,13 @@ pub(crate) struct Admin {
 
 impl Admin {
     /// All routes.
-    const ROUTES: [&str; 21] = [
+    const ROUTES: [&str; 25] = [
         "GET /",
         "GET /members",
         "GET /explain/NODE",
         "GET /events",
+        "GET /kv",
+        "GET /kv/watch",
         "GET /doctor",
         "GET /doctor/pairs",
         "GET /metrics",
@@ -102,9 +105,11 @@ impl Admin {
         "GET /readyz",
         "POST /send",
         "POST /request",
+        "POST /request/all",
         "POST /join",
         "POST /forget",
         "POST /meta",
+        "POST /kv",
         "POST /broadcast",
         "POST /log",
         "POST /reload",
@@ -185,8 +190,19 @@ impl FromRef<Shared> for Cluster {
 }
 
 /// The routes of [`routes`] that every reader may `GET`.
-pub(crate) const FOR_READERS: [&str; 9] =
-    ["/", "/members", "/explain/{node}", "/events", "/debug/events", "/doctor", "/metrics", "/healthz", "/readyz"];
+pub(crate) const FOR_READERS: [&str; 11] = [
+    "/",
+    "/members",
+    "/explain/{node}",
+    "/events",
+    "/debug/events",
+    "/kv",
+    "/kv/watch",
+    "/doctor",
+    "/metrics",
+    "/healthz",
+    "/readyz",
+];
 
 /// All routes. The caller adds who is asking, as an [`Extension`].
 fn routes() -> Router<Shared> {
@@ -195,11 +211,13 @@ fn routes() -> Router<Shared> {
         .route("/join", post(verbs::join))
         .route("/forget", post(verbs::forget))
         .route("/meta", post(verbs::change_metadata))
+        .route("/kv", post(kv::write))
         .route("/broadcast", post(verbs::broadcast))
         .route("/log", post(verbs::log))
         .route("/reload", post(verbs::reload))
         .route("/leave", post(answers::leave))
-        // It makes every agent open connections.
+        // These make agents open connections to all members.
+        .route("/request/all", post(verbs::request_all))
         .route("/doctor/pairs", get(answers::doctor_with_pairs))
         .route("/debug/settings", get(debug::settings))
         .route("/debug/log", get(debug::recent_log))
@@ -210,6 +228,8 @@ fn routes() -> Router<Shared> {
         .route("/explain/{node}", get(answers::explain))
         .route("/events", get(stream::events))
         .route("/debug/events", get(debug::recent_events))
+        .route("/kv", get(kv::read))
+        .route("/kv/watch", get(kv::watch))
         .route("/doctor", get(answers::doctor))
         // Open to readers, because it only tests whether a member answers.
         .route("/request", post(answers::request))

@@ -1,6 +1,7 @@
 //! The command line and its help.
 
 mod admin;
+mod kv;
 mod pki;
 mod token;
 mod variables;
@@ -18,6 +19,7 @@ use crate::keys::KeyArgs;
 use crate::list::{List, Pairs};
 use crate::plain::{plain, shown};
 pub(crate) use admin::{AdminArgs, AdminAt, Role};
+pub(crate) use kv::{KvCommand, KvGetArgs};
 pub(crate) use pki::PkiCommand;
 pub(crate) use token::TokenCommand;
 pub(crate) use verbs::{BroadcastArgs, DebugArgs, ForgetArgs, JoinArgs, LogArgs, MetaArgs, PageArgs, TopArgs};
@@ -36,8 +38,11 @@ impl Cli {
     pub(crate) fn whole() -> clap::Command {
         let is_of_identity = |arg: &clap::Arg| arg.get_help_heading() == Some("Identity");
         let quiet = |arg: clap::Arg| if is_of_identity(&arg) { arg.hide_short_help(true) } else { arg };
-        Self::command()
-            .mut_subcommands(|command| if command.get_name() == "agent" { command } else { command.mut_args(quiet) })
+        Self::command().mut_subcommands(|command| match command.get_name() {
+            "agent" => command,
+            "kv" => command.mut_subcommands(|command| command.mut_args(quiet)),
+            _ => command.mut_args(quiet),
+        })
     }
 
     /// Parses the command line and the variables.
@@ -96,6 +101,9 @@ pub(crate) enum Command {
     Forget(ForgetArgs),
     /// Change an agent's metadata, and show all of it.
     Meta(MetaArgs),
+    /// Read and watch the keys of all members, and write those of an agent.
+    #[command(subcommand)]
+    Kv(KvCommand),
     /// Send a short text to every member, which prints it among its events. There are no replies.
     Broadcast(BroadcastArgs),
     /// Change what an agent logs, until it stops.
@@ -305,9 +313,14 @@ impl SendPriority {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RequestArgs {
     /// The member to ask
-    pub(crate) node: NodeId,
+    #[arg(required_unless_present = "all")]
+    pub(crate) node: Option<NodeId>,
     /// The text that it sends back
-    pub(crate) text: String,
+    #[arg(required_unless_present = "all")]
+    pub(crate) text: Option<String>,
+    /// Ask every live member to send this text back; fails if one does not
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["node", "text"])]
+    pub(crate) all: Option<String>,
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
     /// How long to wait for the reply

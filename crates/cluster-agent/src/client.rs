@@ -2,6 +2,7 @@
 
 mod agent;
 mod ask;
+mod kv;
 mod page;
 mod table;
 mod top;
@@ -25,6 +26,7 @@ use crate::spans::millis;
 use crate::token::CAUTION;
 pub(crate) use agent::Agent;
 use ask::{AdminRequest, Answer};
+pub(crate) use kv::kv;
 pub(crate) use page::page;
 pub(crate) use top::top;
 pub(crate) use verbs::{broadcast, debug, forget, join, log, meta, reload};
@@ -132,16 +134,40 @@ pub(crate) async fn send(agent: &Agent, args: SendArgs) -> Result<(), Failure> {
 }
 
 pub(crate) async fn request(agent: &Agent, args: RequestArgs) -> Result<(), Failure> {
-    let payload = json!({ "node": args.node.as_str(), "text": args.text, "timeout_ms": millis(args.timeout.into()) });
+    if let Some(text) = args.all {
+        return request_all(agent, &text, args.timeout.into()).await;
+    }
+    let payload = json!({ "node": args.node, "text": args.text, "timeout_ms": millis(args.timeout.into()) });
     let body =
         AdminRequest::post("/request", Some(payload)).with_timeout(args.timeout.into()).of(agent).await?.success()?;
     let response: Value = parsed(&body)?;
     print(&format!("{}\n", plain_lines(response["reply"].as_str().unwrap_or_default())))
 }
 
+/// Succeeds if every member answers.
+async fn request_all(agent: &Agent, text: &str, timeout: Duration) -> Result<(), Failure> {
+    let ask = AdminRequest::post("/request/all", Some(json!({ "text": text, "timeout_ms": millis(timeout) })));
+    let replies: Vec<Value> =
+        parsed(&ask.with_timeout(timeout.saturating_add(DOCTOR_TIMEOUT)).of(agent).await?.success()?)?;
+    for reply in &replies {
+        let [node, text, error] = ["node", "reply", "error"].map(|field| reply[field].as_str().unwrap_or_default());
+        let line = if error.is_empty() { format!("{node}: {text}") } else { format!("{node} did not answer: {error}") };
+        print(&(plain(&line) + "\n"))?;
+    }
+    match replies.iter().filter(|reply| reply["error"].is_string()).count() {
+        0 => Ok(()),
+        silent => Err(Failure::new(format!("{silent} of {} members did not answer", replies.len()))),
+    }
+}
+
 /// Prints events as they arrive, until the agent stops.
 pub(crate) async fn events(agent: &Agent) -> Result<(), Failure> {
-    let mut stream = AdminRequest::get("/events").stream(agent).await?;
+    print_stream(agent, "/events".to_owned()).await
+}
+
+/// Prints the data of server-sent events, a line each.
+async fn print_stream(agent: &Agent, path: String) -> Result<(), Failure> {
+    let mut stream = AdminRequest::get(path).stream(agent).await?;
     let mut waiting = Vec::new();
     while let Some(frame) = stream.body.frame().await {
         let frame = frame.map_err(|e| Failure::new(format!("the agent at {} went away: {e}", agent.at())))?;

@@ -111,6 +111,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Join(args) => ask(args.admin.clone(), async |agent| client::join(agent, args).await),
         Command::Forget(args) => ask(args.admin.clone(), async |agent| client::forget(agent, args).await),
         Command::Meta(args) => ask(args.admin.clone(), async |agent| client::meta(agent, args).await),
+        Command::Kv(command) => ask(command.admin().clone(), async |agent| client::kv(agent, command).await),
         Command::Broadcast(args) => ask(args.admin.clone(), async |agent| client::broadcast(agent, args).await),
         Command::Log(args) => ask(args.admin.clone(), async |agent| client::log(agent, args).await),
         Command::Reload(args) => ask(args, client::reload),

@@ -23,7 +23,7 @@ use crate::spans::{micros, millis};
 use crate::texts::Text;
 
 /// The longest that a caller may wait for the outcome of a text, or for a reply.
-const TIMEOUT_MAX: Duration = Duration::from_secs(600);
+pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 /// An error response: a status and a sentence.
 pub(super) struct Refused(StatusCode, String);

@@ -10,6 +10,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::stream::{self, Stream, StreamExt};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::Shared;
@@ -27,11 +28,7 @@ pub(super) async fn events(
     State(shared): State<Shared>,
     Extension(visitor): Extension<Visitor>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Refused> {
-    let Ok(place) = Arc::clone(&shared.parts.readers).try_acquire_owned() else {
-        let words =
-            format!("{READERS} clients are already streaming events: more would leave no room for other requests");
-        return Err(Refused::new(StatusCode::SERVICE_UNAVAILABLE, words));
-    };
+    let place = admit(&shared)?;
     let boot = shared.cluster.life().boot();
     let (subscription, texts) = (shared.cluster.subscribe(), shared.parts.texts.subscribe());
     let stream = stream::unfold((subscription, texts, place), move |(mut subscription, mut texts, place)| async move {
@@ -53,5 +50,22 @@ pub(super) async fn events(
         };
         Some((Ok(event), (subscription, texts, place)))
     });
-    Ok(Sse::new(stream.take_until(Box::pin(visitor.closing()))).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)))
+    Ok(served(stream, visitor))
+}
+
+/// A place for one more reader of a stream.
+pub(super) fn admit(shared: &Shared) -> Result<OwnedSemaphorePermit, Refused> {
+    Arc::clone(&shared.parts.readers).try_acquire_owned().map_err(|_full| {
+        let words =
+            format!("{READERS} clients are already streaming events: more would leave no room for other requests");
+        Refused::new(StatusCode::SERVICE_UNAVAILABLE, words)
+    })
+}
+
+/// Sends events, with keep-alives, until the visitor's link closes.
+pub(super) fn served(
+    events: impl Stream<Item = Result<Event, Infallible>> + Send + 'static,
+    visitor: Visitor,
+) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
+    Sse::new(events.take_until(Box::pin(visitor.closing()))).keep_alive(KeepAlive::new().interval(KEEP_ALIVE))
 }

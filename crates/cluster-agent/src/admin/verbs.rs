@@ -1,22 +1,25 @@
 //! Requests that change something in a running agent.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use cluster_manager::{ForgetError, JoinSeed, SeedOutcome};
+use futures_util::StreamExt;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::answers::{Answer, Refused, wrong};
+use super::answers::{Answer, Refused, TIMEOUT_MAX, wrong};
 use super::{Shared, answers};
+use crate::echo::Echo;
 use crate::plain::plain;
 use crate::{logging, reload};
 
 /// The body of a request. If it is invalid, the error shows what to send.
-fn json_body<T>(extracted: Result<Json<T>, JsonRejection>, like: &str) -> Answer<T> {
+pub(super) fn json_body<T>(extracted: Result<Json<T>, JsonRejection>, like: &str) -> Answer<T> {
     let Json(body) = extracted.map_err(|e| wrong(format!("{}; send {like}", e.body_text())))?;
     Ok(body)
 }
@@ -100,6 +103,29 @@ pub(super) async fn broadcast(
     let TextBody { text } = json_body(words, r#"{"text": TEXT}"#)?;
     shared.cluster.broadcast(text).await.map_err(wrong)?;
     Ok(StatusCode::ACCEPTED)
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Question {
+    text: String,
+    /// How long each member has, in milliseconds; 5,000 by default.
+    timeout_ms: Option<u64>,
+}
+
+/// Asks every live member to send a text back. Lists them by name, each with its reply or its error.
+pub(super) async fn request_all(
+    State(shared): State<Shared>,
+    question: Result<Json<Question>, JsonRejection>,
+) -> Answer<Json<Vec<Value>>> {
+    let Question { text, timeout_ms } = json_body(question, r#"{"text": TEXT}"#)?;
+    let timeout = Duration::from_millis(timeout_ms.unwrap_or(5_000)).min(TIMEOUT_MAX);
+    let replies: BTreeMap<_, _> = shared.cluster.ask_where(|_| true, &Echo(text), timeout).collect().await;
+    let listed = replies.into_iter().map(|(node, reply)| match reply {
+        Ok(reply) => json!({ "node": node, "reply": reply }),
+        Err(error) => json!({ "node": node, "error": error.to_string() }),
+    });
+    Ok(Json(listed.collect()))
 }
 
 #[derive(Debug, Deserialize)]

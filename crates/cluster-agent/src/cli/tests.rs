@@ -26,6 +26,7 @@ fn help_says_everything() {
         "join",
         "forget",
         "meta",
+        "kv",
         "broadcast",
         "log",
         "leave",

@@ -12,9 +12,12 @@ pub(super) fn applied(command: clap::Command) -> (clap::Command, Vec<OsString>) 
     let mut args: Vec<OsString> = std::env::args_os().collect();
     let command = without_overruled(command, &args);
     // clap takes a variable as it is, so one that needs cleaning is passed as its flag.
-    let flags = args.get(1).and_then(|name| command.find_subcommand(name)).map(|asked| flags_for(asked, &args));
-    if let Some(flags) = flags {
-        args.splice(2..2, flags);
+    let (mut asked, mut at) = (&command, 1);
+    while let Some(below) = args.get(at).and_then(|name| asked.find_subcommand(name)) {
+        (asked, at) = (below, at + 1);
+    }
+    if at > 1 {
+        args.splice(at..at, flags_for(asked, &args));
     }
     (command, args)
 }

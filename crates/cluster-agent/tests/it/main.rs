@@ -12,6 +12,7 @@ mod doctor;
 mod exhaustion;
 mod forgetting;
 mod identity;
+mod kv;
 mod life;
 #[cfg(target_os = "linux")]
 mod measured;

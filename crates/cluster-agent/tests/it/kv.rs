@@ -1,0 +1,52 @@
+//! `cluster kv`, and `cluster request --all`.
+
+use std::process::Stdio;
+
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::agent::{Agent, Site, cluster, cluster_command, text};
+
+#[test]
+fn keys_are_set_read_watched_and_removed_and_all_members_are_asked() {
+    let site = Site::new("prod");
+    let agents = site.cluster(2, &["--profile", "local", "--admin", "127.0.0.1:0"]);
+    let [n1, n2] = [0, 1].map(|i| agents[i].admin.clone().expect("an admin address"));
+    let run = |admin: &str, args: &[&str]| {
+        let output = cluster(&[args, &["--admin", admin]].concat());
+        (output.status.code(), text(&output.stdout) + &text(&output.stderr))
+    };
+    let ok = |output: &str| (Some(0), output.to_owned());
+    assert_eq!(run(&n2, &["kv", "set", "web/a b&c=10.0.0.2:80", "db=x=y"]), ok(""));
+
+    let mut command = cluster_command();
+    command.args(["kv", "watch", "web/a b&", "--admin", &n1]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut watch = Agent::new("watch", command);
+    let first = watch.until("the key", |line| line["event"] == "changed");
+    assert_eq!(
+        (&first["node"], &first["set"]),
+        (&json!("n2"), &json!([{ "key": "web/a b&c", "value": "10.0.0.2:80" }]))
+    );
+    watch.until("the end of what was there", |line| line["event"] == "caught_up");
+    assert_eq!(run(&n1, &["kv", "get"]), ok("n2 db=x=y\nn2 web/a b&c=10.0.0.2:80\n"));
+    assert_eq!(run(&n1, &["kv", "get", "--prefix", "d"]), ok("n2 db=x=y\n"));
+    assert_eq!(run(&n1, &["kv", "get", "db", "--node", "n2"]), ok("x=y\n"));
+    assert_eq!(run(&n1, &["kv", "get", "db", "--node", "n1"]), (Some(1), "error: n1 has no key \"db\"\n".into()));
+    let (code, words) = run(&n2, &["kv", "set", "fine=1", &format!("{}=1", "k".repeat(257))]);
+    assert!(code == Some(1) && words.contains("is 257 bytes long: at most 256"), "{words}");
+    assert_eq!(run(&n2, &["kv", "get", "fine"]).0, Some(1), "nothing of a refused batch is set");
+
+    run(&n2, &["kv", "del", "web/a b&c"]);
+    watch.until("the removal", |line| line["removed"] == json!(["web/a b&c"]) && line["departed"] == false);
+    run(&n2, &["kv", "set", "web/a b&brief=1", "--ttl", "1s"]);
+    watch.until("the expiry", |line| line["removed"] == json!(["web/a b&brief"]));
+
+    assert_eq!(run(&n1, &["request", "--all", "hello"]), ok("n1: hello\nn2: hello\n"));
+    run(&n2, &["kv", "set", "web/a b&last=1"]);
+    watch.until("the last key", |line| line["set"][0]["key"] == "web/a b&last");
+    agents[1].signal(Signal::STOP);
+    let (code, words) = run(&n1, &["request", "--all", "hello", "--timeout", "200ms"]);
+    assert!(code == Some(1) && words.starts_with("n1: hello\nn2 did not answer: "), "{words}");
+    agents[1].signal(Signal::KILL);
+    watch.until("the departure", |line| line["removed"] == json!(["web/a b&last"]) && line["departed"] == true);
+}
