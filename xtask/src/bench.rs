@@ -15,12 +15,17 @@ pub(crate) struct Bench {
     measure: fn(&Path, Option<&str>) -> Outcome,
 }
 
-static BENCHES: [Bench; 7] = [
+static BENCHES: [Bench; 8] = [
     Bench { name: "layer1", parts: &["heartbeat", "phi", "merge_rule", "publish"], measure: layer1 },
     Bench {
         name: "links",
         parts: &["pool", "request", "messages", "bulk", "paths", "tcp", "thread", "latency", "memory", "lock"],
         measure: |root, part| peers(root, &["links"], part),
+    },
+    Bench {
+        name: "keys",
+        parts: &["change", "traffic", "newcomer", "growth", "join"],
+        measure: |root, part| peers(root, &["keys"], part),
     },
     Bench { name: "manager", parts: &WHOLE_NODES, measure: manager },
     Bench { name: "membership", parts: &[], measure: membership },
@@ -122,7 +127,8 @@ mod tests {
     /// The program in bench/peers chooses parts by name, from tables whose rows begin with the name.
     #[test]
     fn parts_are_those_that_the_program_knows() {
-        for (name, file) in [("links", "links.rs"), ("manager", "manager.rs"), ("raft", "raft.rs")] {
+        for (name, file) in [("keys", "keys.rs"), ("links", "links.rs"), ("manager", "manager.rs"), ("raft", "raft.rs")]
+        {
             let path = crate::root().join("bench/peers/src").join(file);
             let text = std::fs::read_to_string(&path).unwrap();
             let rows = text.lines().filter_map(|line| line.trim_start().strip_prefix("(\""));

@@ -46,7 +46,7 @@ pub(crate) enum Task {
     Integration(IntegrationArgs),
     /// Run benchmarks, each next to a baseline
     Bench {
-        /// layer1 (the default), links, manager, membership, raft, sim, or peers (other people's crates), optionally
+        /// layer1 (the default), links, keys, manager, membership, raft, sim, or peers (other people's crates), optionally
         /// followed by one part of it
         what: Vec<String>,
     },

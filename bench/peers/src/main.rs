@@ -2,6 +2,7 @@
 
 mod contender;
 mod foca_node;
+mod keys;
 mod links;
 mod manager;
 mod memberlist;
@@ -41,6 +42,11 @@ enum What {
         #[command(flatten)]
         choice: trials::Choice,
     },
+    /// Member keys: how fast a change spreads, traffic, a newcomer, compared with chitchat; growth, simulated.
+    Keys {
+        /// Only one part: change, traffic, newcomer, growth or join.
+        part: Option<String>,
+    },
     /// Links: a connection from a pool, a request, memory, latency; compared with bb8, deadpool, bare quinn and tonic.
     Links {
         /// Only one part: pool, request, messages, bulk, paths, tcp, thread, latency, memory or lock.
@@ -74,6 +80,7 @@ fn main() {
         What::Lifeguard(choice) => trials::lifeguard::print(&choice),
         What::Crash(choice) => trials::crash::print(&choice),
         What::Rapid { nodes, skip, choice } => trials::rapid::print(nodes as usize, skip, &choice),
+        What::Keys { part } => keys::compare(part.as_deref()),
         What::Links { part } => links::compare(part.as_deref()),
         What::Manager { part, agent } => manager::compare(part.as_deref(), agent.as_deref()),
         What::Raft { part } => raft::compare(part.as_deref()),
