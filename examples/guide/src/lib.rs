@@ -13,6 +13,10 @@ struct AskAndTell;
 struct FollowingMembership;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/member-keys.md")]
+struct MemberKeys;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/who-keeps-what.md")]
 struct WhoKeepsWhat;
 
@@ -31,6 +35,10 @@ struct Certificates;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/the-bad-day.md")]
 struct TheBadDay;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/rolling-upgrades.md")]
+struct RollingUpgrades;
 
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/simulated-world.md")]
