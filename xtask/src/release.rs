@@ -84,9 +84,10 @@ fn systems(root: &Path) -> Outcome {
 /// Also builds the agent with the bugs, to show that they would be found.
 fn symbols(root: &Path) -> Outcome {
     let agent = crate::target(root).join("release/cluster");
-    for (features, expected) in
-        [("cluster-manager/planted", &["cluster_gossip", "cluster_manager", "cluster_pool"][..]), ("", &[])]
-    {
+    for (features, expected) in [
+        ("cluster-manager/planted", &["cluster_failure", "cluster_gossip", "cluster_manager", "cluster_pool"][..]),
+        ("", &[]),
+    ] {
         run(root, "cargo", &["build", "--release", "--quiet", "--package", "cluster-agent", "--features", features])?;
         let symbols = output(root, "nm", &["--demangle", text_of(&agent)?])?;
         let names = symbols.split_whitespace().filter_map(|word| word.split_once("::planted::take_effect"));

@@ -11,8 +11,11 @@ pub mod detector;
 pub mod exit_check;
 pub mod gap;
 pub mod gate;
+pub mod lease;
 mod normal;
 pub mod phi;
+#[doc(hidden)]
+pub mod planted;
 pub mod rtt;
 pub mod standing;
 pub mod suspicion;

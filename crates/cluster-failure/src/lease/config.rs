@@ -1,0 +1,69 @@
+//! The durations of a lease, and the back-off of what is asked again.
+
+use std::time::Duration;
+
+use cluster_types::Instant;
+
+use super::roster::Roster;
+use crate::planted::Bug;
+
+/// The settings of one node's lease. Nodes may differ in them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct LeaseConfig {
+    /// The duration that it asks for. A silent leader is replaced after this long.
+    pub term: Duration,
+    /// How often it renews within that duration. A leader survives a pause of all but one of these intervals.
+    pub renewals: u32,
+    /// The first wait before a claim or a release is sent again. It doubles, up to the time between two renewals.
+    pub retry: Duration,
+    /// A holder leaves one part in this many of each grant unused, for clocks that differ in speed by as much.
+    pub drift_one_in: u32,
+    /// A planted bug.
+    #[doc(hidden)]
+    pub bug: Option<Bug>,
+}
+
+impl LeaseConfig {
+    /// Grants of this duration, renewed eight times, for clocks that differ by up to 1 %.
+    #[must_use]
+    pub fn new(term: Duration) -> Self {
+        Self { term, renewals: 8, retry: (term / 1_000).max(Duration::from_millis(2)), drift_one_in: 100, bug: None }
+    }
+
+    pub(super) fn has(&self, bug: Bug) -> bool {
+        bug.is(self.bug)
+    }
+
+    pub(super) fn renewal(&self) -> Duration {
+        self.term / self.renewals
+    }
+
+    /// How much of a grant its holder may count on.
+    pub(super) fn usable(&self, granted: Duration) -> Duration {
+        if self.has(Bug::IgnoresDrift) { granted } else { granted - granted / self.drift_one_in }
+    }
+
+    /// Until when a majority of the roster lasts, given until when each of some voters does.
+    pub(super) fn majority_until(&self, roster: &Roster, each: impl Iterator<Item = Instant>) -> Instant {
+        let mut each: Vec<Instant> = each.collect();
+        each.sort_unstable_by(|a, b| b.cmp(a));
+        let needed = roster.majority() - usize::from(self.has(Bug::MinorityElects));
+        each.get(needed.saturating_sub(1)).copied().unwrap_or(Instant::ORIGIN)
+    }
+}
+
+/// When something is tried next. At first, at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub(super) struct Retry {
+    pub(super) at: Instant,
+    pause: Duration,
+}
+
+impl Retry {
+    /// Waits twice as long as the last time, within these limits.
+    pub(super) fn put_off(&mut self, now: Instant, least: Duration, most: Duration) {
+        self.pause = (self.pause * 2).max(least).min(most);
+        self.at = now + self.pause;
+    }
+}
