@@ -32,6 +32,7 @@
 //! | `leaving` | leaving |
 //! | `explaining` | what is known about a member, and why |
 //! | `isolation` | hearing no other member at all |
+//! | `newcomers` | which members do not count towards a majority yet |
 //! | `standing` | whether the other members still hear this node |
 //! | `reaping` | members that are gone: reaping, tombstones, merges after a partition |
 
@@ -52,6 +53,7 @@ mod leaving;
 mod links;
 mod lists;
 mod merging;
+mod newcomers;
 mod origins;
 mod output;
 mod prejoined;
@@ -88,6 +90,7 @@ pub use adopting::ZONE_KEY;
 pub use clocks::ClockOffset;
 pub use explaining::{Grounds, Probing};
 pub use leaving::LeaveProgress;
+pub use newcomers::Welcome;
 pub use output::{Output, PeerInfo, RequestToken, SwimStats};
 pub use prejoined::Prejoined;
 pub use reaping::ForgetError;

@@ -6,6 +6,7 @@ mod credentials;
 mod diagnostics;
 mod ending;
 mod joining;
+mod leaders;
 mod live;
 mod members;
 mod messages;
@@ -36,6 +37,7 @@ use weak::OwnHandle;
 
 pub use asking::Replies;
 pub use builder::ClusterBuilder;
+pub use leaders::LeaderWatch;
 pub use live::{Change, Watch};
 pub use members::MemberInfo;
 pub use messages::Outcomes;

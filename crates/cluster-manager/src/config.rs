@@ -9,6 +9,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use cluster_failure::ConfigError;
+use cluster_failure::lease::Roster;
 use cluster_gossip::SwimConfig;
 use cluster_pool::{PeerConfig, PoolConfig, QuicConfig};
 use cluster_types::{Blame, Blamed, Facts, Metadata, MetadataError, Seed};
@@ -139,10 +140,17 @@ pub struct ClusterConfig {
     pub advertise_also: Option<SocketAddr>,
     /// How many members, including this node, must have been present at once before it is
     /// [ready](crate::Health::is_ready). Default: none; the node is ready when another member has accepted it, or if it
-    /// was told of no others. With 1, a node that finds no others starts a cluster of its own.
+    /// was told of no others. With 1, a node that finds no others starts a cluster of its own. Without a
+    /// roster, [standing](crate::Cluster::standing) and [`Readiness::Majority`] need more than half of this many.
     pub expect: Option<usize>,
     /// How much of its cluster the node must reach to stay ready. Default: any other member.
     pub readiness: Readiness,
+    /// The nodes that vote on [leaders](crate::Cluster::lead). With a roster, [standing](crate::Cluster::standing) is a
+    /// lease from them. Default: none, until the first call of `lead`.
+    pub roster: Option<Roster>,
+    /// Whether this voter ends a leader's lease as soon as a kernel reports that its process has ended, instead of after
+    /// P. A device that forges such reports can then cause two leaders. Default: no.
+    pub trust_kernel: bool,
     /// Settings of the membership core.
     pub swim: SwimConfig,
     /// Settings of the transport.
@@ -184,6 +192,8 @@ impl ClusterConfig {
             advertise_also: None,
             expect: None,
             readiness: Readiness::default(),
+            roster: None,
+            trust_kernel: false,
             swim: profile.swim(),
             quic: profile.quic(),
             // A member may talk to every other one; unused connections are closed anyway.

@@ -5,6 +5,7 @@ mod background;
 mod command;
 mod dispatch;
 mod health;
+mod lease_keeper;
 mod lifeline_set;
 mod links;
 mod log;
@@ -35,6 +36,7 @@ use crate::seal::CertificateSeal;
 use crate::standing::OwnStanding;
 use cluster_pool::Resolver;
 pub(crate) use command::{COMMANDS_MAX, Command};
+pub(crate) use lease_keeper::LeaseKeeper;
 use lifeline_set::{LifelineSet, Report};
 use log::log;
 use reach::Reach;
@@ -76,6 +78,7 @@ enum Input {
     Rival(Rival),
     Kernel((NodeId, Life, Report)),
     Reach(reach::Report),
+    Lease(lease_keeper::Input),
     Time,
 }
 
@@ -92,6 +95,7 @@ pub(crate) struct Driver {
     bug: Option<Bug>,
     clock: Clock,
     standing: Arc<OwnStanding>,
+    leases: LeaseKeeper,
     spawner: Arc<dyn Spawner>,
     gap: GapRule,
     /// How often the loop was held up, and for how long in total.
@@ -127,7 +131,7 @@ pub(crate) struct Driver {
 impl Driver {
     pub(crate) fn new(
         (engine, seal, keys, bug): (Engine, Arc<CertificateSeal>, Keys, Option<Bug>),
-        (clock, standing): (Clock, Arc<OwnStanding>),
+        (clock, standing, leases): (Clock, Arc<OwnStanding>, LeaseKeeper),
         (spawner, resolver, lifelines): (Arc<dyn Spawner>, Arc<dyn Resolver>, OwnLifelines),
         registry: SharedNodeRegistry,
         (pool, pool_events): (ConnectionPool, mpsc::Receiver<PoolEvent>),
@@ -146,6 +150,7 @@ impl Driver {
             gap: GapRule::new(clock.now()),
             clock,
             standing,
+            leases,
             spawner,
             gaps: (0, Duration::ZERO),
             withheld: Withheld::default(),
@@ -211,6 +216,7 @@ impl Driver {
                 }
                 Input::Resolved((name, found)) => self.engine.handle_resolved(now, &name, found),
                 Input::Reach(word) => self.reach.note(word),
+                Input::Lease(input) => self.leases.handle(now, input, &mut self.engine),
                 Input::Time => self.engine.set_wall_clock(now, self.clock.unix_ms()),
             }
             // Checked at every turn, so that no flood of inputs can starve the timers.
@@ -219,6 +225,7 @@ impl Driver {
             }
             self.withheld.look(now, || self.clock.withheld());
             self.reach.look_at_own(now, |ip| self.clock.has_address(ip));
+            self.leases.follow(now, &mut self.engine);
             self.standing.follow(now, &mut self.engine);
             self.look_at_lifelines();
             self.report_leave();
@@ -247,6 +254,7 @@ impl Driver {
             Some(rival) = self.rivals.recv() => Input::Rival(rival),
             Some(word) = self.kernels.news.recv() => Input::Kernel(word),
             Some(word) = self.reach.news.recv() => Input::Reach(word),
+            input = self.leases.next_input() => Input::Lease(input),
             () = tokio::time::sleep_until(wake) => Input::Time,
         }
     }

@@ -4,8 +4,10 @@
 mod awaited;
 mod features;
 mod joining;
+mod leases;
 mod network;
 mod output;
+mod standing;
 #[cfg(test)]
 mod tests;
 
@@ -13,15 +15,17 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_gossip::{BroadcastError, ForgetError, Output as SwimOutput, Standing, Swim, SwimConfig};
+use cluster_gossip::{BroadcastError, ForgetError, Output as SwimOutput, Swim, SwimConfig};
 use cluster_pool::DialTarget;
 use cluster_types::{Claim, ClusterName, EventKind, Instant, Metadata, NodeId, Seed};
 
+pub use leases::{LEASES, LeaseSetup};
 pub use output::{DialFailure, Output};
 
 use awaited::Awaited;
 use features::FeatureWatch;
 pub(crate) use features::reported_features;
+use leases::Leases;
 
 use crate::health::Health;
 use crate::join::{Join, Seed as JoinSeed};
@@ -65,6 +69,7 @@ pub struct Engine {
     swim: Swim,
     links: LinkPlan,
     features: FeatureWatch,
+    leases: Leases,
     join: Option<Join>,
     /// The seeds of the last join: where this node looks when it has lost all others.
     joined_through: Vec<JoinSeed>,
@@ -120,6 +125,7 @@ impl Engine {
         let features = FeatureWatch::new(reported_features(&swim.own().facts), swim.config().budget.total());
         let mut engine = Self {
             awaited: Awaited::new(swim.own().addr),
+            leases: Leases::new(now, &swim, LeaseSetup::default()),
             swim,
             links,
             features,
@@ -173,6 +179,8 @@ impl Engine {
             joining: self.is_joining(),
             isolated: swim.is_isolated(self.last_turn),
             missing: swim.missing(),
+            has_majority: self.leases.has_majority(self.last_turn, swim),
+            roster_problems: self.leases.problems(self.last_turn, swim),
             clock_offset: swim.clock_offset(),
             live_others,
             most_seen: self.most_seen,
@@ -223,6 +231,7 @@ impl Engine {
             .next_deadline()
             .min(dials)
             .min(links)
+            .min(self.leases.next_deadline(&self.swim))
             .min(self.look_for_cluster)
             .min(self.features.next_deadline());
         work.min(join.unwrap_or(work))
@@ -301,21 +310,6 @@ impl Engine {
         self.swim.set_application_health(healthy);
     }
 
-    /// This node's standing; not good while the node still looks for the members that it was told of.
-    #[must_use]
-    pub fn standing(&self, now: Instant) -> Standing {
-        match self.swim.standing(now) {
-            Standing::Good { .. } if self.is_joining() => Standing::Isolated { since: Instant::START },
-            standing => standing,
-        }
-    }
-
-    /// Keeps the standing up to date from now on.
-    pub fn keep_standing(&mut self, now: Instant) {
-        self.swim.keep_standing(now);
-        self.drain_swim(now);
-    }
-
     /// Replaces this node's metadata.
     pub fn set_metadata(&mut self, now: Instant, metadata: Metadata) {
         self.swim.set_metadata(now, metadata);
@@ -337,8 +331,9 @@ impl Engine {
                 SwimOutput::Request { to, token, kind, body } => Output::Request { to, token, kind, body },
                 SwimOutput::Publish(statement) => {
                     self.features.note_member(&statement.member);
+                    self.leases.note_statement(now, &statement);
                     // A member's address, and whether it is lost, decide which members to dial.
-                    if self.swim.is_neighbour(statement.member.node()) {
+                    if self.swim.is_neighbour(statement.member.node()) || self.leases.is_peer(statement.member.node()) {
                         self.links.look_now();
                     } else if !statement.member.state().is_live() {
                         self.links.look_soon(now);
@@ -363,6 +358,7 @@ impl Engine {
                 SwimOutput::PortProbe { node, life, addr } => Output::PortProbe { node, life, addr },
                 SwimOutput::NameLost { addr } => {
                     self.join = None;
+                    self.leases.silence();
                     Output::NameLost { addr }
                 }
                 SwimOutput::Joined { via } => {
@@ -377,6 +373,7 @@ impl Engine {
             };
             self.outputs.push_back(output);
         }
+        self.leases.step(now, &self.swim, &mut self.outputs);
         // A node that others have joined has joined, too.
         self.has_joined |= self.swim.live_others() > 0;
         self.most_seen = self.most_seen.max(self.swim.live_others() + 1);
@@ -387,7 +384,7 @@ impl Engine {
             self.links.wait_until_settled();
         }
         if now >= self.links.next_look() && self.swim.leave_progress().is_none() {
-            let dials = self.links.reconcile(now, &self.swim.wanted_links(), &self.swim.lost_members());
+            let dials = self.links.reconcile(now, &self.leases.wanted_links(&self.swim), &self.swim.lost_members());
             self.outputs.extend(dials.into_iter().map(Output::Dial));
         }
     }

@@ -62,6 +62,13 @@ pub struct Health {
     /// The number of members that may be on the other side of a partition: they fell silent, and no majority has
     /// answered since.
     pub missing: usize,
+    /// Whether it is with a majority: of its roster, or of the expected members, or of those before any newcomers.
+    /// `None` if only the numbers of live and missing members decide.
+    pub has_majority: Option<bool>,
+    /// What is wrong with its [roster](crate::Cluster::roster), in words.
+    pub roster_problems: Vec<String>,
+    /// The number of names that it [leads](crate::Cluster::lead).
+    pub names_led: usize,
     /// How much of its cluster it must reach to be ready.
     pub readiness: Readiness,
     /// How far its wall clock is from those of most other members, if by more than a minute.
@@ -164,7 +171,10 @@ impl Health {
     }
 
     const fn reaches_enough(&self) -> bool {
-        self.readiness.is_met(self.isolated, self.live_others, self.missing)
+        match (self.readiness, self.has_majority) {
+            (Readiness::Majority, Some(has_majority)) => has_majority,
+            (policy, _) => policy.is_met(self.isolated, self.live_others, self.missing),
+        }
     }
 }
 

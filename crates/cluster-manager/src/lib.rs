@@ -18,6 +18,7 @@ pub mod health;
 pub mod host;
 mod join;
 pub mod keys;
+mod leading;
 pub mod lifelines;
 mod link_plan;
 mod metadata_change;
@@ -43,8 +44,8 @@ pub mod storage;
 mod tcp_port;
 
 pub use cluster::{
-    Change, Cluster, ClusterBuilder, Events, MemberInfo, MemberService, Observer, Outcomes, PLACE_KEY, Replies, View,
-    ViewChanges, Watch, WeakCluster,
+    Change, Cluster, ClusterBuilder, Events, LeaderWatch, MemberInfo, MemberService, Observer, Outcomes, PLACE_KEY,
+    Replies, View, ViewChanges, Watch, WeakCluster,
 };
 pub use config::{ClusterConfig, InvalidConfig, Profile};
 #[cfg(feature = "dns")]
@@ -57,15 +58,17 @@ pub use health::Health;
 pub use host::{Host, WallClock};
 pub use join::{JoinReport, Seed as JoinSeed, SeedError, SeedFailure, SeedOutcome};
 pub use keys::{KeyEntry, KeyEvent, KeyObserver, KeyWatch, Keys};
+pub use leading::{LeadError, Leader, Term};
 pub use lifelines::{LifelineEnded, Lifelines};
 pub use metrics::Metrics;
-pub use placement::Placement;
+pub use placement::{Placement, PlacementId};
 pub use readiness::Readiness;
 pub use shutdown::{Phase, PhaseReport, ShutdownError, ShutdownReport};
 pub use standing::Standing;
 pub use state_file::StateFile;
 pub use storage::{Storage, SystemStorage};
 
+pub use cluster_failure::lease::{Roster, RosterError};
 pub use cluster_gossip::keys::{KeyBatch, KeyChange, KeyError, MemberKeys};
 pub use cluster_gossip::views::{ViewChange, ViewId};
 pub use cluster_gossip::{BroadcastError, ForgetError, Grounds, MemberTable, Probing, SharedNodeRegistry, SwimStats};

@@ -79,6 +79,7 @@ table! {
     probes_unanswered_total Counter "" "probe rounds with no direct or indirect reply"
     suspicions_refuted_total Counter "" "suspicions of this node that it refuted: others did not hear it for a while"
     good_standing Gauge "" "1 while a majority answers this node, so that nobody has taken over from it; missing where its application never asks"
+    names_led Gauge "" "names for which this node has a valid term"
     lifelines Gauge "" "members with a lifeline, whose kernel would report a crash immediately"
     lifelines_proxied Gauge "" "members whose lifeline goes through a proxy, so that a crash takes seconds to detect"
     lifelines_kept Gauge "" "lifelines that other members hold to this node"

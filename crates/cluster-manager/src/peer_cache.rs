@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_failure::lease::Record;
 use cluster_gossip::SharedNodeRegistry;
 use cluster_pool::Spawner;
 use cluster_types::{ClusterName, Delivery, NodeId, State};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -33,11 +35,21 @@ pub(crate) struct PeerCache {
     remembered: Vec<Remembered>,
     absentees: Arc<Absentees>,
     set_aside: Option<PathBuf>,
+    /// What the former process saved about leases, and the way to save more.
+    lease: (Record, Option<RecordWriter>),
     /// Asks for one last write.
     finish: CancellationToken,
     /// Stops at once, without a write.
     stop: CancellationToken,
     tasks: TaskTracker,
+}
+
+/// Saves the record of the lease in the file, one at a time.
+#[derive(Debug)]
+pub(crate) struct RecordWriter {
+    pub(crate) to_save: mpsc::Sender<Record>,
+    /// Each record again, once it is on disk.
+    pub(crate) saved: mpsc::Receiver<Record>,
 }
 
 impl Drop for PeerCache {
@@ -58,6 +70,10 @@ struct Writer {
     overdue_at: Option<Instant>,
     /// Whether a damaged file is still in the way.
     is_blocked: bool,
+    lease: Record,
+    /// The other ends of the [`RecordWriter`].
+    records: (mpsc::Receiver<Record>, mpsc::Sender<Record>),
+    is_record_awaited: bool,
     /// The last error: logged once, not for every attempt.
     last_error: Option<String>,
     /// The number of failed writes in a row.
@@ -82,6 +98,7 @@ impl PeerCache {
                 remembered: Vec::new(),
                 absentees: Arc::default(),
                 set_aside: None,
+                lease: Default::default(),
                 finish,
                 stop,
                 tasks,
@@ -92,7 +109,7 @@ impl PeerCache {
         clear_unfinished(&*storage, &path);
         let read = file.read_from(&*storage).map_err(|source| StartError::State { path: path.clone(), source })?;
         let set_aside = read.as_ref().err().map(|reason| set_aside(&*storage, &path, reason));
-        let state_file::State { addr: former, mut members } = read.ok().flatten().unwrap_or_default();
+        let state_file::State { addr: former, mut members, lease } = read.ok().flatten().unwrap_or_default();
         members.retain(|saved| saved.member.node != own);
         // A member whose address this node has now may well have this node's former one.
         for saved in members.iter_mut().filter(|saved| saved.member.addr == addr) {
@@ -100,6 +117,7 @@ impl PeerCache {
         }
         let remembered = members.iter().map(|saved| saved.member.clone()).collect();
         let absentees = Arc::new(Absentees::new(members));
+        let ((to_save, wanted), (confirm, saved)) = (mpsc::channel(1), mpsc::channel(1));
         let writer = Writer {
             file,
             storage,
@@ -109,6 +127,9 @@ impl PeerCache {
             absentees: Arc::clone(&absentees),
             overdue_at: Some(Instant::now() + reap_after),
             is_blocked: set_aside.as_ref() == Some(&path),
+            lease: lease.clone(),
+            records: (wanted, confirm),
+            is_record_awaited: false,
             last_error: None,
             failures: 0,
             bug,
@@ -118,7 +139,20 @@ impl PeerCache {
             // A stop interrupts the task wherever it is.
             end.run_until_cancelled(writer.keep(last)).await;
         })));
-        Ok(Self { remembered, absentees, set_aside, finish, stop, tasks })
+        Ok(Self {
+            remembered,
+            absentees,
+            set_aside,
+            lease: (lease, Some(RecordWriter { to_save, saved })),
+            finish,
+            stop,
+            tasks,
+        })
+    }
+
+    /// What the former process saved about leases and, if there is a file, the way to save more.
+    pub(crate) fn take_lease(&mut self) -> (Record, Option<RecordWriter>) {
+        std::mem::take(&mut self.lease)
     }
 
     /// The new name of a file that could not be read.
@@ -176,6 +210,10 @@ impl Writer {
                     due = self.again_in().map(|wait| Instant::now() + wait);
                     false
                 }
+                Some(record) = self.records.0.recv() => {
+                    (self.lease, self.is_record_awaited, due) = (record, true, Some(Instant::now()));
+                    false
+                }
                 () = tokio::time::sleep_until(overdue_at.unwrap_or(wake)), if overdue_at.is_some() => {
                     self.overdue_at = None;
                     true
@@ -206,7 +244,7 @@ impl Writer {
             Saved { member: Remembered { node, addr, also_at, left }, known_by_ms }
         }));
         members.sort_by(|a, b| a.member.node.cmp(&b.member.node));
-        state_file::State { addr: Some(self.addr), members }
+        state_file::State { addr: Some(self.addr), members, lease: self.lease.clone() }
     }
 
     /// A damaged file is never overwritten.
@@ -228,6 +266,10 @@ impl Writer {
         cluster_sites::sometimes!(crate::sites::STATE_NOT_WRITTEN, error.is_some());
         if let Some(reason) = error.as_ref().filter(|_| error != self.last_error) {
             tracing::warn!(file = %self.file.path().display(), %reason, "cannot write the state file; retrying");
+        }
+        if error.is_none() && std::mem::take(&mut self.is_record_awaited) {
+            // The loop may have ended.
+            let _ = self.records.1.try_send(self.lease.clone());
         }
         self.failures = if error.is_some() { self.failures.saturating_add(1) } else { 0 };
         self.last_error = error;

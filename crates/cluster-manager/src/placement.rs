@@ -11,6 +11,7 @@
 //! key's 64-bit FNV-1a hash.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use cluster_types::{NodeId, Seed};
 
@@ -26,6 +27,25 @@ use cluster_types::{NodeId, Seed};
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Placement(Vec<Place>);
+
+/// A hash of everything that decides the owners of keys: members, places, zones and weights.
+///
+/// ```
+/// use cluster_manager::{NodeId, Placement, PlacementId};
+///
+/// let node: NodeId = "a".parse()?;
+/// let id = |weight| -> PlacementId { Placement::from_iter([(node.clone(), String::new(), weight)]).id() };
+/// assert!(id(1) == id(1) && id(1) != id(2));
+/// # Ok::<(), cluster_manager::IdError>(())
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+pub struct PlacementId(u64);
+
+impl fmt::Display for PlacementId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Place {
@@ -58,6 +78,14 @@ impl FromIterator<(String, (NodeId, String, u32))> for Placement {
 }
 
 impl Placement {
+    /// Nodes whose placements have the same id give every key the same owners. Send it with a request, so that the
+    /// receiver can tell whether the two agree.
+    #[must_use]
+    pub fn id(&self) -> PlacementId {
+        let of = |place: &Place| place.draws.derive(place.node.as_str(), place.weight.into()).derive(&place.zone, 0);
+        PlacementId(self.0.iter().map(|place| of(place).get()).fold(0, u64::wrapping_add))
+    }
+
     /// The first owner of a key; `None` if there are no members.
     #[must_use]
     pub fn owner(&self, key: impl AsRef<[u8]>) -> Option<&NodeId> {
@@ -179,6 +207,21 @@ mod tests {
         }
         assert_eq!(Placement::default().owner("x"), None);
         assert_eq!(place(&members(2, |_| ("", 0))).owner("x"), None);
+    }
+
+    #[test]
+    fn the_id_changes_with_all_that_moves_keys_and_not_with_the_order() {
+        let all = members(3, |_| ("z", 1));
+        let replacing = all.iter().cloned().map(|member| (member.0.as_str().replace('2', "9"), member));
+        let ids = [
+            place(&all).id(),
+            place(&all[..2]).id(),
+            place(&members(3, |n| ("z", 1 + u32::from(n == 2)))).id(),
+            place(&members(3, |n| (if n == 2 { "y" } else { "z" }, 1))).id(),
+            replacing.collect::<Placement>().id(),
+        ];
+        assert_eq!(BTreeSet::from(ids).len(), ids.len());
+        assert_eq!(all.iter().rev().cloned().collect::<Placement>().id(), ids[0]);
     }
 
     /// Nodes of two versions must agree, so this must never change. The expected values were computed by another

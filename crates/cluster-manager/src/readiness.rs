@@ -23,7 +23,9 @@ pub enum Readiness {
     /// Any other member. One of only two nodes stays ready without the other: it may well be the survivor.
     #[default]
     Any,
-    /// More than half of the members, including this node. The smaller side of a partition is not ready.
+    /// More than half of the members, including this node. The smaller side of a partition is not ready. For a voter,
+    /// more than half of its [roster](crate::ClusterConfig::roster) must have answered within P. Otherwise the members
+    /// are at least the [expected](crate::ClusterConfig::expect) ones, and newcomers on the smaller side do not count.
     Majority,
     /// None: for nodes that can serve on their own, such as caches.
     Always,

@@ -22,16 +22,18 @@ use crate::certificate::{Certificate, Revoked, Users};
 use crate::clock::Clock;
 use crate::config::ClusterConfig;
 use crate::discovery::{Discovery, SearchContext, Searches};
-use crate::driver::{COMMANDS_MAX, Command, Driver, Ended, Whereabouts};
-use crate::engine::Engine;
+use crate::driver::{COMMANDS_MAX, Command, Driver, Ended, LeaseKeeper, Whereabouts};
+use crate::engine::{Engine, LEASES, LeaseSetup};
 use crate::error::StartError;
 use crate::host::Host;
-use crate::keys::{KeyContext, Keys};
 use crate::join::Seed as JoinSeed;
+use crate::keys::{KeyContext, Keys};
+use crate::leading::Leading;
 use crate::name_guard::NameGuard;
 use crate::peer_cache::PeerCache;
 use crate::peers::{PeerContext, Peers};
 use crate::planted::Bug;
+use crate::readiness::Readiness;
 use crate::seal::CertificateSeal;
 use crate::standing::OwnStanding;
 use crate::state_file::Remembered;
@@ -65,6 +67,7 @@ pub(crate) struct Handles {
     pub(crate) peer_cache: PeerCache,
     pub(crate) tcp_port: Weak<TcpPort>,
     pub(crate) standing: Arc<OwnStanding>,
+    pub(crate) leading: Arc<Leading>,
     pub(crate) clock: Clock,
     /// The settings that the node was started with.
     pub(crate) config: ClusterConfig,
@@ -207,7 +210,7 @@ pub(crate) fn assemble(
         // Unchanged to the byte: a node of a later version may include facts unknown here.
         None => config.facts.clone(),
     };
-    let facts = facts.with_feature(PROOFS).with_feature(KEYS);
+    let facts = facts.with_feature(PROOFS).with_feature(KEYS).with_feature(LEASES);
     let alive = Claim::alive(node.clone(), life, Incarnation::from_unix_ms(boot), addr);
     let own = Claim { facts: facts.clone(), ..alive };
     let registry = SharedNodeRegistry::new(node.clone());
@@ -217,7 +220,7 @@ pub(crate) fn assemble(
     let state = state.filter(|_| config.planted() != Some(Bug::RememberNobody));
     let (file, reap_after) = ((state, config.planted()), config.swim.reap_after);
     let peer_cache = PeerCache::start(file, storage, names, reap_after, registry.clone(), &*spawner);
-    let peer_cache = peer_cache.inspect_err(|_| transport.release())?;
+    let mut peer_cache = peer_cache.inspect_err(|_| transport.release())?;
 
     let guard = Arc::new(NameGuard {
         own: node,
@@ -255,6 +258,11 @@ pub(crate) fn assemble(
     let advertised = [Some(addr), config.advertise_also].into_iter().flatten().collect();
     let own_addrs = OwnAddrs::new(bound, advertised, |ip| clock.has_address(ip));
     let (whereabouts, watched) = begin_joining(&mut engine, &clock, seeds, (&own_addrs, &peer_cache));
+    let (saved, writer) = peer_cache.take_lease();
+    let ClusterConfig { trust_kernel, expect, .. } = config;
+    let (roster, needs_majority) = (config.roster.clone(), config.readiness == Readiness::Majority);
+    let leading = Arc::new(Leading::new(clock.clone(), roster.clone()));
+    engine.set_up_lease(clock.now(), LeaseSetup { saved, roster, trust_kernel, expect, needs_majority, bug: None });
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
     let (name_lost_sender, name_lost) = watch::channel(None);
     let standing = Arc::new(OwnStanding::new(clock.clone()));
@@ -269,7 +277,7 @@ pub(crate) fn assemble(
     });
     let mut driver = Driver::new(
         (engine, seal, keys.clone(), bug),
-        (clock.clone(), Arc::clone(&standing)),
+        (clock.clone(), Arc::clone(&standing), LeaseKeeper::new(Arc::clone(&leading), writer)),
         (Arc::clone(&spawner), Arc::clone(&resolver), lifelines),
         registry.clone(),
         (pool.clone(), events),
@@ -327,6 +335,7 @@ pub(crate) fn assemble(
         peer_cache,
         tcp_port,
         standing,
+        leading,
         clock,
         config,
     };

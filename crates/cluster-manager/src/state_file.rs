@@ -3,15 +3,19 @@
 //! It is written next to its place and renamed, so that a crash leaves the old file or the new one. A file that cannot
 //! be read, or belongs to another cluster or node, is never overwritten: it is renamed and reported.
 
+mod lease;
+
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use cluster_failure::lease::Record;
 use cluster_pool::input;
 use cluster_types::{ClusterName, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::storage::{self, Storage, SystemStorage};
+use lease::SavedLease;
 
 const VERSION: u32 = 1;
 
@@ -23,6 +27,8 @@ struct Contents {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     addr: Option<SocketAddr>,
     peers: Vec<Peer>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lease: Option<SavedLease>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,11 +57,14 @@ pub(crate) struct State {
     /// The address that the node advertised.
     pub(crate) addr: Option<SocketAddr>,
     pub(crate) members: Vec<Saved>,
+    /// What this node has promised as a voter.
+    pub(crate) lease: Record,
 }
 
 impl State {
     fn of(members: impl IntoIterator<Item = Remembered>) -> Self {
-        Self { addr: None, members: members.into_iter().map(|member| Saved { member, known_by_ms: None }).collect() }
+        let members = members.into_iter().map(|member| Saved { member, known_by_ms: None }).collect();
+        Self { members, ..Self::default() }
     }
 }
 
@@ -186,11 +195,12 @@ impl StateFile {
         };
         Ok(State {
             addr: contents.addr,
+            lease: contents.lease.map(SavedLease::into_record).transpose()?.unwrap_or_default(),
             members: contents.peers.into_iter().map(named).collect::<Result<_, String>>()?,
         })
     }
 
-    /// Replaces the file, on the disk of this machine.
+    /// Replaces the file, on the disk of this machine. What a voter has saved in it about leases is lost.
     ///
     /// # Errors
     /// The error of the system; the old file then stays.
@@ -213,7 +223,7 @@ impl StateFile {
         storage.replace(&self.path, self.contents(state)?).await
     }
 
-    fn contents(&self, State { addr, members }: State) -> io::Result<Vec<u8>> {
+    fn contents(&self, State { addr, members, lease }: State) -> io::Result<Vec<u8>> {
         let written = |Saved { member: Remembered { node, addr, also_at, left }, known_by_ms }| Peer {
             node: node.to_string(),
             addr,
@@ -222,8 +232,8 @@ impl StateFile {
             known_by_ms,
         };
         let peers = members.into_iter().map(written).collect();
-        let contents =
-            Contents { version: VERSION, cluster: self.cluster.to_string(), node: self.node.to_string(), addr, peers };
+        let (cluster, node, lease) = (self.cluster.to_string(), self.node.to_string(), SavedLease::of(&lease));
+        let contents = Contents { version: VERSION, cluster, node, addr, peers, lease };
         Ok(serde_json::to_vec_pretty(&contents)?)
     }
 }

@@ -185,7 +185,7 @@ fn full_size() {
     Leases::differing(2).holds("differing rosters");
     Leases::forgetful(3).holds("no disks");
     Leases::five(3).holds("five voters");
-    Leases { window: 2, ..Leases::three(3) }.holds("three voters");
+    Leases::three(3).holds("three voters");
 }
 
 #[test]

@@ -46,6 +46,7 @@ impl Swim {
             // Its silence matters from now on. It counts from the last known sign of life, not from the suspicion.
             known.ensure_contact();
         }
+        self.reputation.note_record(now, &member.claim, before);
         if state == State::Failed {
             self.note_missing(now, &node);
         }

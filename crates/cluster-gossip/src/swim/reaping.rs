@@ -188,9 +188,12 @@ impl Swim {
     pub fn forget(&mut self, now: Instant, node: &NodeId) -> Result<(), ForgetError> {
         let state = if *node == self.own.node { Some(self.own.state) } else { self.view.claim(node).map(|c| c.state) };
         match state {
+            // It was reaped, but still counted against this node's majority.
+            None if self.reputation.forget(node) => Ok(()),
             None => Err(ForgetError::Unknown { node: node.clone() }),
             Some(state) if state.keeps_its_place() => Err(ForgetError::StillThere { node: node.clone(), state }),
             Some(_) => {
+                self.reputation.forget(node);
                 self.reap_member(now, node.clone());
                 self.sync_soon(now);
                 Ok(())

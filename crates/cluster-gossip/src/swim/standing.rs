@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster_failure::{Electorate, STANDING_MARGIN};
-use cluster_types::{Instant, NodeId, State};
+use cluster_types::{Claim, Instant, Member, NodeId, State};
 
 use super::Swim;
+use super::newcomers::{Former, Newcomers, Welcome};
 use crate::planted::Bug;
 use crate::wire::{DatagramKind, Update};
 
@@ -43,9 +44,13 @@ pub(super) struct Reputation {
     answered: BTreeMap<NodeId, Instant>,
     /// The members that accused this node, and when each accusation was last heard.
     accusers: BTreeMap<NodeId, Instant>,
-    /// Members that failed because of silence, until a majority has answered after that; and whether this node has
-    /// ever seen each of them present.
-    missing: BTreeMap<NodeId, bool>,
+    /// Members that failed because of silence, until a majority has answered after that; whether this node has ever
+    /// seen each of them present; and when it failed.
+    missing: BTreeMap<NodeId, (bool, Instant)>,
+    newcomers: Newcomers,
+    /// A majority is one of at least this many members.
+    expected: usize,
+    verdicts_heard: u64,
     /// How many members were in doubt at the last check, and when that number last grew.
     doubted: (usize, Instant),
     /// Since when no member has been in doubt and none has accused this node; not before it joined.
@@ -110,6 +115,25 @@ impl Reputation {
     pub(super) fn note_joined(&mut self) {
         (self.majority_until, self.good_until, self.returns_at) = (Instant::ORIGIN, Instant::ORIGIN, None);
         self.calm_since = None;
+        if self.doubted.0 == 0 {
+            // The members of the cluster that it has joined were there before it.
+            self.newcomers.accept_until(Instant::END);
+        }
+    }
+
+    /// A record is about to be replaced. A new process is a newcomer, unless its name is counted already.
+    pub(super) fn note_record(&mut self, now: Instant, claim: &Claim, before: Option<&Member>) {
+        let is_known = before.is_some_and(|before| before.claim.life == claim.life || before.state().is_live());
+        if !claim.state.is_live() {
+            self.newcomers.remove(&claim.node);
+        } else if !is_known && !self.missing.contains_key(&claim.node) {
+            self.newcomers.insert(now, &claim.node);
+        }
+    }
+
+    /// The operator says that a member will not return. Returns whether it was missing.
+    pub(super) fn forget(&mut self, node: &NodeId) -> bool {
+        self.missing.remove(node).is_some()
     }
 
     /// Records a ping. The same ping may be sent twice.
@@ -150,8 +174,13 @@ impl Swim {
     #[must_use]
     pub fn standing(&self, now: Instant) -> Standing {
         let reputation = &self.reputation;
+        if self.leaving.is_some() {
+            // The others take over as soon as they hear of it.
+            return Standing::Isolated { since: reputation.good_until.min(now) };
+        }
         if reputation.good_until > now {
-            return Standing::Good { until: reputation.good_until, epoch: reputation.epoch };
+            let epoch = reputation.epoch + reputation.verdicts_heard;
+            return Standing::Good { until: reputation.good_until, epoch };
         }
         if reputation.accusers.is_empty() {
             return Standing::Isolated { since: reputation.good_until };
@@ -163,8 +192,36 @@ impl Swim {
     /// answered since. Failures that a kernel confirmed do not count, nor do those from before this node joined.
     #[must_use]
     pub fn missing(&self) -> usize {
-        let is_failed = |node: &NodeId| self.view.get(node).is_some_and(|known| known.state() == State::Failed);
-        self.reputation.missing.iter().filter(|(node, was_present)| **was_present && is_failed(node)).count()
+        let is_failed = |node: &NodeId| self.view.get(node).is_none_or(|known| known.state() == State::Failed);
+        self.reputation.missing.iter().filter(|(node, (was_present, _))| *was_present && is_failed(node)).count()
+    }
+
+    /// From now on, a majority is one of at least this many members, including this node.
+    pub const fn expect(&mut self, members: usize) {
+        self.reputation.expected = members;
+    }
+
+    /// Whether the live members are at most half of the expected ones or, without newcomers, fewer than the missing.
+    #[must_use]
+    pub fn is_outnumbered(&self) -> bool {
+        let Reputation { newcomers, expected, .. } = &self.reputation;
+        2 * (1 + self.view.live()) <= *expected || self.view.live().saturating_sub(newcomers.len()) < self.missing()
+    }
+
+    /// Whether this node counts another one towards its majority.
+    #[must_use]
+    pub fn welcome(&self, node: &NodeId) -> Welcome {
+        match self.view.is_live(node) && !self.reputation.newcomers.contains(node) {
+            _ if self.missing() > 0 => Welcome::Refused,
+            true => Welcome::Counted,
+            false => Welcome::Pending,
+        }
+    }
+
+    /// How often this node has heard that it was declared failed. Each time begins a new epoch.
+    #[must_use]
+    pub const fn verdicts_heard(&self) -> u64 {
+        self.reputation.verdicts_heard
     }
 
     /// Checks which members have answered, and pings more of them if [`keep_standing`](Self::keep_standing) was called.
@@ -185,7 +242,12 @@ impl Swim {
         reputation.asked.retain(|node, _| is_there(node));
         reputation.answered.retain(|node, _| is_there(node));
         reputation.accusers.retain(|_, at| now.since(*at) < budget.total());
-        reputation.missing.retain(|node, _| view.get(node).is_some_and(|known| known.state() == State::Failed));
+        // A record that is gone long before its time was forgotten by an operator. Time alone makes no majority.
+        let was_reaped = |since: Instant| now.since(since) >= self.config.reap_after / 2;
+        reputation.missing.retain(|node, (was_present, since)| match view.get(node) {
+            Some(known) => known.state() == State::Failed,
+            None => *was_present && was_reaped(*since),
+        });
         let doubted = self.suspects.len() + reputation.missing.len();
         if doubted > reputation.doubted.0 {
             reputation.doubted.1 = now;
@@ -196,6 +258,13 @@ impl Swim {
         let all = self.circle(now, observers, Instant::ORIGIN);
         let asked_anew = self.circle(now, observers, self.reputation.counts_since);
         let (until, confirmed) = (budget.good_until(&all, now), budget.good_until(&asked_anew, now));
+        let former = self.accept_newcomers(now, observers);
+        let limited = |until: Option<Instant>, since| until.zip(former).filter(|(_, at)| *at >= since);
+        let limited = |until, since| limited(until, since).map(|(until, at)| until.min(at + budget.standing_term()));
+        let confirmed = limited(confirmed, self.reputation.counts_since).filter(|until| *until > now);
+        // A node that does not keep its standing asks too rarely to be held to it.
+        let is_kept = self.reputation.next_look.is_some();
+        let until = if is_kept { limited(until, Instant::ORIGIN).filter(|until| *until > now) } else { until };
         // A node that was always alone has no absence to recover from.
         let returns_after = if all.needed() == 0 { Duration::ZERO } else { budget.total() + budget.period() };
         self.reputation.settle(now, until, confirmed, returns_after);
@@ -203,7 +272,28 @@ impl Swim {
             // The news missed meanwhile is fetched from one member after another.
             self.timers.next_sync = self.timers.next_sync.min(now + budget.period());
         }
-        all.needed()
+        if self.reputation.newcomers.len() > 0 { observers.len() } else { all.needed() }
+    }
+
+    /// Lets the newcomers count that a majority of the former members has outlasted. Returns when that majority was last
+    /// there, or the end of time if that sets no limit.
+    fn accept_newcomers(&mut self, now: Instant, observers: &[NodeId]) -> Option<Instant> {
+        let Reputation { newcomers, answered, .. } = &self.reputation;
+        if newcomers.len() == 0 {
+            return Some(Instant::END);
+        }
+        let is_former = |node: &&NodeId| !newcomers.contains(node);
+        let is_whole = observers.len() >= self.view.live();
+        let answers = observers.iter().filter(is_former).filter_map(|node| answered.get(node).copied());
+        let former = Former {
+            live: self.view.live().saturating_sub(newcomers.len()),
+            suspected: self.suspects.iter().filter(is_former).count(),
+            missing: self.missing(),
+            answered: is_whole.then(|| answers.collect()),
+        };
+        let at = former.majority_at(now, self.config.budget.total() * 2)?;
+        self.reputation.newcomers.accept_until(at);
+        Some(if is_whole && self.reputation.newcomers.len() > 0 { at } else { Instant::END })
     }
 
     /// The evidence for this node. Only answers to pings sent since `counts_since` count.
@@ -216,11 +306,12 @@ impl Swim {
             let at = if is_asked { reputation.answered.get(node).copied() } else { Some(now) };
             at.filter(|at| *at >= counts_since).unwrap_or(Instant::ORIGIN)
         };
+        let missing = if self.config.has(Bug::ForgetsTheMissing) { 0 } else { reputation.missing.len() };
         Electorate {
             answered: observers.iter().map(answered).collect(),
             others: self.view.live(),
             suspected: self.suspects.len(),
-            missing: if self.config.has(Bug::ForgetsTheMissing) { 0 } else { reputation.missing.len() },
+            missing: missing.max(reputation.expected.saturating_sub(1 + self.view.live())),
             quiet_for: now.since(reputation.doubted.1),
             accusers: reputation.accusers.len(),
         }
@@ -257,6 +348,10 @@ impl Swim {
         if !is_accusation || (claim.incarnation < self.own.incarnation && by != from) {
             return;
         }
+        if claim.state == State::Failed && claim.incarnation >= self.own.incarnation {
+            // Another node may have taken over, even if this one noticed nothing: a paused virtual machine does not.
+            self.reputation.verdicts_heard += 1;
+        }
         let accusers = &mut self.reputation.accusers;
         if accusers.len() < self.config.observers * 2 || accusers.contains_key(by) {
             accusers.insert(by.clone(), now);
@@ -271,7 +366,7 @@ impl Swim {
         let is_dead = self.view.get(node).is_some_and(|known| self.ended_at(node, known).is_some());
         if !is_dead {
             let was_present = self.view.get(node).is_some_and(|known| known.state().keeps_its_place());
-            *self.reputation.missing.entry(node.clone()).or_default() |= was_present;
+            self.reputation.missing.entry(node.clone()).or_insert((false, now)).0 |= was_present;
             // This gives members that know better the time to say so.
             self.reputation.counts_since = now + self.config.gossip_interval / 2;
             self.reputation.good_until = self.reputation.good_until.min(now);

@@ -113,3 +113,15 @@ fn a_verdict_by_silence_suspends_standing_until_a_majority_has_answered_again() 
     hand.record(20, others);
     assert_eq!((good(&hand).map(|now| now.1), hand.swim.missing()), (Some(epoch), 0));
 }
+
+/// As after a pause of its virtual machine, the node has noticed nothing itself.
+#[test]
+fn hearing_its_own_verdict_begins_a_new_epoch() {
+    let mut hand = keeping(10_000);
+    let epoch = good(&hand).unwrap().1;
+    let verdict = state(hand.swim.own().clone(), State::Failed);
+    hand.hear("a", std::slice::from_ref(&verdict));
+    hand.hear("b", &[verdict]);
+    hand.record(1_000, &PEERS);
+    assert_eq!(good(&hand).unwrap().1, epoch + 1, "once, for the verdict that it had not refuted yet");
+}

@@ -22,8 +22,8 @@ use crate::config::{ClusterConfig, Profile};
 use crate::discovery::Discovery;
 use crate::error::StartError;
 use crate::host::Host;
-use crate::node_thread::NodeThread;
 use crate::join::{Seed, SeedError};
+use crate::node_thread::NodeThread;
 use crate::start::{Options, assemble, io_thread};
 
 /// Collects what a node needs to start.

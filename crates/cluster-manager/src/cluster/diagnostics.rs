@@ -73,29 +73,26 @@ impl Cluster {
     /// To answer on behalf of the cluster, from a lease or a cache, first read what you will answer with, *then* call
     /// this, and answer only if the standing [is good](Standing::is_good): no other node had taken over by that moment.
     ///
-    /// A node is in good standing while a majority answers it. A silent node is declared failed P after its last sign
-    /// of life at the earliest (6.3 s in `lan`; see [`PauseBudget`](crate::failure::PauseBudget)), so an answer counts
-    /// for less than that: less by a probe period, because accusers may have heard the node that much earlier than the
-    /// members that answer (1 s), by a margin of 500 ms, and by the drift between two clocks (0.1 %). That leaves 4.8
-    /// s. All times count from when the node asked, on a clock that keeps running while the process is stopped or the
-    /// machine is suspended: a node that wakes up gets the right answer before it has exchanged a packet.
+    /// **With a [roster](ClusterConfig::roster)** this is a lease from a majority of the voters: of two nodes in good
+    /// standing, neither leaves the other out of its view, whatever is cut, restarted or joined. Only voters are ever
+    /// good. After a voter was killed, the others are not good for up to P (6.3 s in `lan`), unless they
+    /// [trust the kernel](ClusterConfig::trust_kernel).
     ///
-    /// * Of two nodes in good standing, neither considers the other failed. So act only on verdicts of a node in good
-    ///   standing. After a node has declared a silent member failed, its standing is not good for 100 ms and a round
-    ///   trip, until a majority has answered without contradicting it. Deaths that a kernel has reported cost nothing.
-    /// * A node that was away for more than half a second, or has just joined, is in good standing P and a period after
-    ///   a majority answers, because an isolated node may not know yet that it is back. This begins another
-    ///   [epoch](Standing::Good::epoch).
-    /// * A majority is counted among the members that were there before. The survivor of two nodes, and the smaller
-    ///   side of a partition, are not in good standing until the others are back, have left, or are reported dead by
-    ///   their kernels.
-    /// * **This is advice, not a lease.** Both sides of a partition can count a majority if a node restarts or joins
-    ///   on the smaller side, or if members change sides; and a node that shuts down stays good for a moment after
-    ///   the others have taken over. Where that must never happen, use consensus (`cluster-raft`).
+    /// **Without one** it is advice, because each node counts its majority among the members that it knows: both sides
+    /// of a partition can be good if members change sides or all nodes of one side restart, unless
+    /// [`expect`](ClusterConfig::expect) is the cluster's size. An answer counts for 4.8 s in `lan`. A node that was away
+    /// or has just joined is good P and a period after a majority answers. Members that fell silent count against the
+    /// smaller side until they are back or [forgotten](Self::forget), and newcomers there do not count for it.
     ///
-    /// Costs a few atomic loads while the standing is good. The first call makes the node ask the others often enough
-    /// (at most three small datagrams a second). Call it once when the node has started: the standing is good P and a
-    /// period after that.
+    /// * A node that leaves is not good.
+    /// * The [epoch](Standing::Good::epoch) changes when the node was without a majority, or hears that it was declared
+    ///   failed.
+    /// * Time counts from when the node asked, on a clock that runs while the process is stopped or the machine is
+    ///   suspended. A hypervisor that freezes that clock goes unnoticed, and so does a kernel's report that is forged.
+    /// * It cannot guard a write, which may come after a pause: use [`lead`](Self::lead) and its token.
+    ///
+    /// Costs a few atomic loads while the standing is good. The first call makes the node ask the others often enough:
+    /// call it once when the node has started.
     #[must_use]
     pub fn standing(&self) -> Standing {
         self.0.standing.read()
@@ -185,6 +182,7 @@ impl Cluster {
             outdated_lists: certificate.outdated_lists(),
             unverified_list: certificate.unverified_list(),
             keys: self.0.keys.status(),
+            names_led: self.0.leading.names_led(),
             state_set_aside: self.0.peer_cache.set_aside(),
             ..health
         }

@@ -36,6 +36,9 @@ async fn flush(peer: &Peer) {
     }
 }
 
+/// How long the voters get to confirm that this node's names are free. After that, the lease runs out by itself.
+const RELEASE_TIMEOUT: Duration = Duration::from_millis(250);
+
 impl Cluster {
     /// Leaves the cluster and ends everything, in six phases within `timeout`, plus up to 0.6 s for closing, which is
     /// always granted. A second call waits for the first and returns its report.
@@ -43,6 +46,9 @@ impl Cluster {
     /// Running handlers and open streams have all of `timeout` but its last half second, and senders learn the outcomes.
     /// Queued messages go out first; what a handler sends to others after that is refused as `ShuttingDown`.
     /// A stream that should not take so long can follow [`Context::winding_down`](cluster_pool::Context::winding_down).
+    ///
+    /// First, the jobs that this node [leads](Self::lead) get up to half of `timeout` to end, and their names are handed
+    /// over. So do not call this within such a job.
     ///
     /// # Cancel safety
     /// Not safe: if the future is dropped half way, the rest is done when the handle is dropped.
@@ -78,6 +84,11 @@ impl Cluster {
     async fn run_phases(&self, timeout: Duration, back_within: Option<Duration>) -> ShutdownReport {
         // More than a year counts as a year, because some clocks would overflow.
         let deadline = Moment::now() + timeout.min(Duration::from_secs(365 * 24 * 60 * 60));
+        self.0.leading.stop();
+        // A job that does not end keeps its name until the lease has run out.
+        let half = deadline.saturating_duration_since(Moment::now()) / 2;
+        let _ = tokio::time::timeout(half, self.0.leading.resigned()).await;
+        let _ = tokio::time::timeout(RELEASE_TIMEOUT.min(half / 2), self.0.leading.released()).await;
         // Before the others learn that this node leaves: the state file must keep the members that are there now.
         self.0.peer_cache.finish();
         let mut report = ShutdownReport::default();

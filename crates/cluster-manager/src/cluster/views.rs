@@ -17,7 +17,8 @@ const WINDOW: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct View {
-    /// The same on all nodes that see the same processes.
+    /// The same on all nodes that see the same processes. They may still place keys differently: compare
+    /// [`Placement::id`](crate::Placement::id) for that.
     pub id: ViewId,
     /// The members that are alive, suspected or away, by name, including this node.
     pub members: Vec<MemberInfo>,
@@ -41,7 +42,7 @@ pub struct View {
 /// let ViewChange { joined, view, .. } = changes.next().await.ok_or("the node has ended")?;
 /// assert_eq!(joined, [b.node().clone()]);
 ///
-/// // Both nodes see the same members, so they would place keys in the same way.
+/// // Both nodes see the same processes.
 /// b.wait_for(2).await;
 /// let View { id, .. } = b.view();
 /// assert!(id == view && id != alone);

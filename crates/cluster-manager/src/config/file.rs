@@ -30,6 +30,10 @@ pub struct FileSettings {
     pub expect: Option<usize>,
     /// See [`ClusterConfig::readiness`].
     pub readiness: Option<Readiness>,
+    /// See [`ClusterConfig::roster`].
+    pub roster: Option<Vec<String>>,
+    /// See [`ClusterConfig::trust_kernel`].
+    pub trust_kernel: bool,
     /// The node's metadata.
     pub meta: BTreeMap<String, String>,
     /// `[membership]`
@@ -376,6 +380,9 @@ impl ClusterConfig {
         config.bind = file.bind.unwrap_or(config.bind);
         config.readiness = file.readiness.unwrap_or_default();
         (config.advertise, config.advertise_also, config.expect) = (file.advertise, file.advertise_also, file.expect);
+        let roster = file.roster.map(cluster_failure::lease::Roster::new).transpose();
+        config.roster = roster.map_err(|e| FileError::Syntax(format!("roster: {e}")))?;
+        config.trust_kernel = file.trust_kernel;
         let wrong = |e: cluster_types::MetadataError| FileError::Syntax(format!("meta: {e}"));
         config.set_metadata(file.meta).map_err(wrong)?;
         let FileSettings { membership, links, pool, peers, .. } = file;

@@ -15,6 +15,7 @@ impl Engine {
     /// A control link is up.
     pub fn handle_link_up(&mut self, now: Instant, peer: PeerInfo) {
         self.links.note_up(&peer.node);
+        self.leases.handle_link_up(now, &peer);
         self.swim.handle_link_up(now, peer);
         self.drain_swim(now);
     }
@@ -92,7 +93,9 @@ impl Engine {
 
     /// A datagram came over a control link.
     pub fn handle_datagram(&mut self, now: Instant, from: &NodeId, bytes: &[u8]) {
-        self.swim.handle_datagram(now, from, bytes);
+        if !self.leases.handle_datagram(now, (from, bytes), &self.swim, &mut self.outputs) {
+            self.swim.handle_datagram(now, from, bytes);
+        }
         self.drain_swim(now);
     }
 

@@ -70,6 +70,7 @@ impl Health {
             }),
             (!self.application_healthy).then(|| "the application says that it is unhealthy: see its log".into()),
         ]);
+        problems.extend(self.roster_problems.iter().cloned());
         let failing = self.discoveries.iter().filter_map(|discovery| discovery.last_error.as_ref());
         problems.extend(failing.map(|error| format!("discovery is failing: {error}; check its name or path")));
         problems
@@ -89,6 +90,7 @@ impl Health {
     fn partition_problem(&self) -> Option<String> {
         let what = match (self.isolated, self.reaches_enough()) {
             (true, _) => "this node is isolated, it hears no other member".to_owned(),
+            (false, false) if self.missing == 0 => "this node is in a minority of its roster or its cluster".to_owned(),
             (false, false) => format!("this node is in a minority, {} members are missing", self.missing),
             (false, true) => return None,
         };

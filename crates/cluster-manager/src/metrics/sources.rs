@@ -126,6 +126,7 @@ pub(super) fn samples(name: &'static str, from: &Sources) -> Vec<Sample> {
         "probes_unanswered_total" => one(health.stats.unanswered as f64),
         "suspicions_refuted_total" => one(health.stats.refuted as f64),
         "good_standing" => from.good_standing.map_or_else(Vec::new, |good| one(f64::from(u8::from(good)))),
+        "names_led" => one(health.names_led as f64),
         "lifelines" => one(health.lifelines as f64),
         "lifelines_proxied" => one(health.lifelines_proxied as f64),
         "lifelines_kept" => one(health.lifelines_kept as f64),

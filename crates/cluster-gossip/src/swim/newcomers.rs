@@ -1,0 +1,71 @@
+//! Processes that have just arrived do not count towards a majority until a majority of the members before them has
+//! answered. Otherwise the smaller side of a partition could outgrow the larger one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster_types::{Instant, NodeId};
+
+/// Whether a node counts another one towards its majority.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Welcome {
+    /// It does.
+    Counted,
+    /// Not yet.
+    Pending,
+    /// It misses members and has no majority without them, so it may be on the smaller side of a partition.
+    Refused,
+}
+
+/// The newcomers, and when each was met.
+#[derive(Debug, Default)]
+pub(super) struct Newcomers(BTreeMap<NodeId, Instant>);
+
+/// What is known of the members that were there before the newcomers.
+#[derive(Debug)]
+pub(super) struct Former {
+    /// The other live ones.
+    pub(super) live: usize,
+    pub(super) suspected: usize,
+    pub(super) missing: usize,
+    /// When the last question was sent that each has answered; `None` in a cluster that is too large to ask all.
+    pub(super) answered: Option<Vec<Instant>>,
+}
+
+impl Former {
+    /// When a majority of them is last known to have been there. Any that fall silent are suspected within `noticed`.
+    pub(super) fn majority_at(self, now: Instant, noticed: Duration) -> Option<Instant> {
+        let needed = (self.live + self.missing).div_ceil(2);
+        match self.answered {
+            _ if needed == 0 => Some(now),
+            Some(mut answered) => {
+                answered.sort_unstable_by(|a, b| b.cmp(a));
+                answered.get(needed - 1).copied()
+            }
+            None => (self.live.saturating_sub(self.suspected) >= needed).then(|| now - noticed),
+        }
+    }
+}
+
+impl Newcomers {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn contains(&self, node: &NodeId) -> bool {
+        self.0.contains_key(node)
+    }
+
+    pub(super) fn insert(&mut self, now: Instant, node: &NodeId) {
+        self.0.insert(node.clone(), now);
+    }
+
+    pub(super) fn remove(&mut self, node: &NodeId) {
+        self.0.remove(node);
+    }
+
+    /// Those that were met by this time count from now on.
+    pub(super) fn accept_until(&mut self, at: Instant) {
+        self.0.retain(|_, met| *met > at);
+    }
+}

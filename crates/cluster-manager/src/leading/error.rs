@@ -1,0 +1,44 @@
+//! Why a node cannot lead a name.
+
+use cluster_failure::lease::{NAME_LEN_MAX, NAMES_MAX, Roster};
+use cluster_types::{Blame, Blamed, NodeId};
+
+/// Why [`Cluster::lead`](crate::Cluster::lead) has ended without a result of its job. No job runs any more.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum LeadError {
+    /// The name is empty, too long, or has a control character.
+    #[error("{name:?} cannot be led: a name has 1 to {NAME_LEN_MAX} bytes and no control characters")]
+    Name {
+        /// The beginning of the name.
+        name: String,
+    },
+    /// Only voters can lead.
+    #[error("the roster {roster} lacks this node, {node}: add it, or lead on one of the voters")]
+    NotAVoter {
+        /// This node.
+        node: NodeId,
+        /// The roster.
+        roster: Roster,
+    },
+    /// A node has one roster for all names.
+    #[error("the roster {given} is not this node's, which is {own}: use that, or change it with `set_roster`")]
+    OtherRoster {
+        /// The roster of the call.
+        given: Roster,
+        /// The roster that the node was given before.
+        own: Roster,
+    },
+    /// The node campaigns for too many names already.
+    #[error("this node campaigns for {NAMES_MAX} names, the most that it can: let one name stand for several jobs")]
+    TooManyNames,
+    /// The node shuts down, or has ended.
+    #[error("the node has stopped")]
+    Stopped,
+}
+
+impl Blamed for LeadError {
+    fn blame(&self) -> Blame {
+        Blame::CallerMisused
+    }
+}
