@@ -8,6 +8,7 @@ mod explained;
 mod kv;
 mod links;
 mod listening;
+mod locks;
 mod process;
 #[cfg_attr(not(unix), path = "admin/socket/elsewhere.rs")]
 mod socket;
@@ -58,6 +59,8 @@ pub(crate) struct Parts {
     settings: Arc<Settings>,
     /// Permits for readers of events.
     readers: Arc<Semaphore>,
+    /// Permits for holders of locks.
+    locks: Arc<Semaphore>,
 }
 
 impl Parts {
@@ -66,7 +69,8 @@ impl Parts {
         texts: broadcast::Sender<Arc<Heard>>,
         settings: Arc<Settings>,
     ) -> Self {
-        Self { leave, texts, settings, readers: Arc::new(Semaphore::new(stream::READERS)) }
+        let [readers, locks] = [stream::READERS, locks::LOCKS].map(|permits| Arc::new(Semaphore::new(permits)));
+        Self { leave, texts, settings, readers, locks }
     }
 
     fn of(self, cluster: Cluster) -> Shared {
@@ -98,6 +102,7 @@ impl Admin {
         "GET /events",
         "GET /kv",
         "GET /kv/watch",
+        "GET /leaders",
         "GET /doctor",
         "GET /doctor/pairs",
         "GET /metrics",
@@ -111,6 +116,9 @@ impl Admin {
         "POST /meta",
         "POST /kv",
         "POST /broadcast",
+        "POST /lock",
+        "POST /lock/left",
+        "POST /roster",
         "POST /log",
         "POST /reload",
         "POST /leave",
@@ -190,7 +198,7 @@ impl FromRef<Shared> for Cluster {
 }
 
 /// The routes of [`routes`] that every reader may `GET`.
-pub(crate) const FOR_READERS: [&str; 11] = [
+pub(crate) const FOR_READERS: [&str; 12] = [
     "/",
     "/members",
     "/explain/{node}",
@@ -198,6 +206,7 @@ pub(crate) const FOR_READERS: [&str; 11] = [
     "/debug/events",
     "/kv",
     "/kv/watch",
+    "/leaders",
     "/doctor",
     "/metrics",
     "/healthz",
@@ -213,6 +222,9 @@ fn routes() -> Router<Shared> {
         .route("/meta", post(verbs::change_metadata))
         .route("/kv", post(kv::write))
         .route("/broadcast", post(verbs::broadcast))
+        .route("/lock", post(locks::lock))
+        .route("/lock/left", post(locks::left))
+        .route("/roster", post(locks::set_roster))
         .route("/log", post(verbs::log))
         .route("/reload", post(verbs::reload))
         .route("/leave", post(answers::leave))
@@ -230,6 +242,7 @@ fn routes() -> Router<Shared> {
         .route("/debug/events", get(debug::recent_events))
         .route("/kv", get(kv::read))
         .route("/kv/watch", get(kv::watch))
+        .route("/leaders", get(locks::leaders))
         .route("/doctor", get(answers::doctor))
         // Open to readers, because it only tests whether a member answers.
         .route("/request", post(answers::request))

@@ -2,6 +2,7 @@
 
 mod admin;
 mod kv;
+mod locks;
 mod pki;
 mod token;
 mod variables;
@@ -19,6 +20,7 @@ use crate::keys::KeyArgs;
 use crate::list::{List, Pairs};
 use crate::plain::{plain, shown};
 pub(crate) use admin::{AdminArgs, AdminAt, Role};
+pub(crate) use locks::{LockArgs, RosterArgs};
 pub(crate) use kv::{KvCommand, KvGetArgs};
 pub(crate) use pki::PkiCommand;
 pub(crate) use token::TokenCommand;
@@ -106,6 +108,12 @@ pub(crate) enum Command {
     Kv(KvCommand),
     /// Send a short text to every member, which prints it among its events. There are no replies.
     Broadcast(BroadcastArgs),
+    /// Wait until the agent leads a name, and run a command for as long as it does. Exits with the command's code.
+    Lock(LockArgs),
+    /// List the names that have a leader, as a voter knows them.
+    Leaders(MembersArgs),
+    /// Give an agent another roster, until it stops.
+    Roster(RosterArgs),
     /// Change what an agent logs, until it stops.
     Log(LogArgs),
     /// Make an agent reload its keys, certificates and revocations now, as SIGHUP does.
@@ -173,6 +181,13 @@ pub(crate) struct AgentArgs {
     /// [default: any]
     #[arg(long, env = "CLUSTER_READINESS", value_name = "POLICY")]
     pub(crate) readiness: Option<Readiness>,
+    /// The agents that vote on locks, usually three or five; the same on each of them. Readiness by majority counts them
+    #[arg(long, env = "CLUSTER_ROSTER", value_name = "NAMES")]
+    pub(crate) roster: Vec<List<NodeId>>,
+    /// Free an agent's locks as soon as a kernel reports that its process has ended; a forged report gives a lock two
+    /// holders [default: false]
+    #[arg(long, env = "CLUSTER_TRUST_KERNEL", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub(crate) trust_kernel: Option<bool>,
     /// Answer admin commands and serve the status page here: on a loopback address, on a socket that only this user can
     /// open, or both
     #[arg(long, env = "CLUSTER_ADMIN", value_name = "IP:PORT|PATH")]

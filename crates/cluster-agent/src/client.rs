@@ -3,6 +3,7 @@
 mod agent;
 mod ask;
 mod kv;
+mod lock;
 mod page;
 mod table;
 mod top;
@@ -27,6 +28,7 @@ use crate::token::CAUTION;
 pub(crate) use agent::Agent;
 use ask::{AdminRequest, Answer};
 pub(crate) use kv::kv;
+pub(crate) use lock::{become_command, leaders, lock, roster};
 pub(crate) use page::page;
 pub(crate) use top::top;
 pub(crate) use verbs::{broadcast, debug, forget, join, log, meta, reload};

@@ -86,8 +86,10 @@ impl fmt::Display for Failure {
 
 #[expect(clippy::print_stderr, reason = "the one place that tells people why a command failed")]
 fn main() -> ExitCode {
-    let cli = Cli::from_command_line();
-    let outcome = logging::start().and_then(|()| run(cli.command));
+    let outcome = client::become_command().and_then(|()| {
+        let cli = Cli::from_command_line();
+        logging::start().and_then(|()| run(cli.command))
+    });
     logging::finish();
     match outcome {
         Ok(code) => code,
@@ -113,6 +115,9 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Meta(args) => ask(args.admin.clone(), async |agent| client::meta(agent, args).await),
         Command::Kv(command) => ask(command.admin().clone(), async |agent| client::kv(agent, command).await),
         Command::Broadcast(args) => ask(args.admin.clone(), async |agent| client::broadcast(agent, args).await),
+        Command::Lock(args) => ask(args.admin.clone(), async |agent| client::lock(agent, args).await),
+        Command::Leaders(args) => ask(args.admin.clone(), async |agent| client::leaders(agent, args).await),
+        Command::Roster(args) => ask(args.admin.clone(), async |agent| client::roster(agent, args).await),
         Command::Log(args) => ask(args.admin.clone(), async |agent| client::log(agent, args).await),
         Command::Reload(args) => ask(args, client::reload),
         Command::Leave(args) => ask(args.admin.clone(), async |agent| client::leave(agent, args).await),

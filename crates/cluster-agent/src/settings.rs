@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use cluster_manager::config::file::{LinkSettings, MembershipSettings, PeerSettings, PoolSettings, Tuning};
-use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Readiness, address};
+use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Readiness, Roster, address};
 use serde::Deserialize;
 
 use crate::Failure;
@@ -49,6 +49,9 @@ struct File {
     advertise_also: Option<SocketAddr>,
     expect: Option<usize>,
     readiness: Option<Readiness>,
+    roster: Option<List<NodeId>>,
+    #[serde(rename = "trust-kernel", alias = "trust_kernel")]
+    trust_kernel: Option<bool>,
     #[serde(default)]
     join: List<Seed>,
     #[serde(default)]
@@ -154,6 +157,10 @@ impl Settings {
         config.advertise_also = args.advertise_also.or(file.advertise_also);
         config.expect = args.expect.or(file.expect);
         config.readiness = args.readiness.or(file.readiness).unwrap_or_default();
+        let voters = if args.roster.is_empty() { file.roster.map(|list| list.0) } else { Some(list::all(args.roster)) };
+        let roster = voters.map(|voters| Roster::new(voters.iter().map(NodeId::as_str)));
+        config.roster = roster.transpose().map_err(|e| Failure::usage(format!("--roster: {e}")))?;
+        config.trust_kernel = args.trust_kernel.or(file.trust_kernel).unwrap_or_default();
         config.set_metadata(metadata).map_err(|e| Failure::usage(format!("the metadata (--meta, --zone): {e}")))?;
         let invalid = |e| Failure::usage(format!("the --config file: {e}"));
         tuning.apply(&mut config).map_err(invalid)?;

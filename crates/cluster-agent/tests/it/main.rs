@@ -15,6 +15,7 @@ mod identity;
 mod kv;
 mod life;
 #[cfg(target_os = "linux")]
+mod locks;
 mod measured;
 mod network;
 #[cfg(target_os = "linux")]

@@ -1,0 +1,85 @@
+//! `cluster lock` between agents as processes.
+
+use std::process::Stdio;
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::agent::{Agent, Site, cluster, cluster_command, text};
+
+const VOTERS: [&str; 6] = ["--profile", "local", "--admin", "127.0.0.1:0", "--roster", "n1,n2,n3"];
+
+/// Reports its token and SIGTERM as lines of JSON. Its output is open for as long as it or its child runs.
+const JOB: &str = r#"trap 'echo "{\"event\": \"term\"}"; exit' TERM
+echo "{\"event\": \"held\", \"token\": $CLUSTER_LOCK_TOKEN}"; sleep 100 & wait"#;
+
+fn admin(agent: &Agent) -> &str {
+    agent.admin.as_deref().expect("an admin address")
+}
+
+fn lock(agent: &Agent, script: &str) -> Agent {
+    let mut command = cluster_command();
+    command.args(["lock", "job", "--admin", admin(agent), "--", "sh", "-c", script]);
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    Agent::new(&format!("lock at {}", agent.name), command)
+}
+
+fn token(lock: &mut Agent) -> u64 {
+    lock.until("held", |line| line["event"] == "held")["token"].as_u64().expect("a token")
+}
+
+#[test]
+fn a_command_runs_at_one_agent_at_a_time() {
+    let site = Site::new("demo");
+    let agents = site.cluster(3, &VOTERS);
+    let run = |at: usize, rest: &[&str]| cluster(&[&["lock", "job", "--admin", admin(&agents[at])], rest].concat());
+    assert_eq!(run(0, &["--", "sh", "-c", "exit 7"]).status.code(), Some(7));
+    assert!(text(&run(0, &["--", "/no/such/program"]).stderr).contains("cannot run /no/such/program"));
+
+    let mut first = lock(&agents[0], JOB);
+    let first_token = token(&mut first);
+    for at in [0, 1] {
+        let refused = run(at, &["--timeout", "300ms", "--", "true"]);
+        assert!(text(&refused.stderr).contains("was not acquired in time"), "{refused:?}");
+    }
+    let listed: Value =
+        serde_json::from_slice(&cluster(&["leaders", "--json", "--admin", admin(&agents[0])]).stdout).unwrap();
+    assert_eq!(listed["leaders"], serde_json::json!([{ "name": "job", "node": "n1", "token": first_token }]));
+
+    // An agent that hangs cannot say that the term is over.
+    let mut second = lock(&agents[1], JOB);
+    agents[0].signal(Signal::STOP);
+    let second_token = token(&mut second);
+    assert!(second_token > first_token);
+    let (code, _, errors) = first.wait();
+    assert!(code == Some(1) && errors.contains("was lost, and the command was killed"), "{errors}");
+    agents[0].signal(Signal::CONT);
+
+    let mut third = lock(&agents[2], r#"echo "{\"event\": \"held\", \"token\": $CLUSTER_LOCK_TOKEN}"; exec sleep 100"#);
+    agents[1].signal(Signal::TERM);
+    assert!(token(&mut third) > second_token);
+    let (code, said, errors) = second.wait();
+    assert!(said.iter().any(|line| line["event"] == "term"), "{said:?}");
+    assert!(code == Some(1) && errors.contains("was given up"), "{errors}");
+
+    // The wait ends when the command has closed its output, too.
+    third.signal(if cfg!(target_os = "linux") { Signal::KILL } else { Signal::TERM });
+    third.wait();
+    assert!(run(0, &["--timeout", "20s", "--", "true"]).status.success());
+}
+
+#[test]
+fn a_lock_needs_a_roster_with_its_agent_and_a_valid_name() {
+    let site = Site::new("demo");
+    let agent = site.agent("n1", &VOTERS[..4]);
+    let ask = |args: &[&str]| cluster(&[&args[..2], &["--admin", admin(&agent)], &args[2..]].concat());
+    let error = |args: &[&str]| text(&ask(args).stderr);
+    assert!(error(&["lock", "job", "--", "true"]).contains("start it with --roster"));
+    assert!(error(&["roster", ","]).contains("the roster is empty"));
+    assert!(ask(&["roster", "n2,n3"]).status.success());
+    assert!(error(&["lock", "job", "--", "true"]).contains("the roster n2,n3 lacks this node"));
+    assert!(text(&ask(&["health", "--live"]).stdout).contains("voter n2 is not a member of this cluster"));
+    assert!(ask(&["roster", "n1"]).status.success());
+    assert!(error(&["lock", "", "--", "true"]).contains("a name has 1 to 128 bytes"));
+    assert!(ask(&["lock", "job", "--timeout", "20s", "--", "true"]).status.success());
+}
