@@ -6,7 +6,7 @@ use crate::Outcome;
 use crate::shell::run as run_visibly;
 
 /// The runner's subcommands, apart from scenarios.
-const RUNNER_WORDS: [&str; 15] = [
+const RUNNER_WORDS: [&str; 16] = [
     "planted",
     "speed",
     "membership",
@@ -16,6 +16,7 @@ const RUNNER_WORDS: [&str; 15] = [
     "liars",
     "returns",
     "standings",
+    "leaders",
     "list",
     "replay",
     "shrink",

@@ -114,6 +114,19 @@ enum What {
         #[arg(long, default_value_t = 1)]
         base: u64,
     },
+    /// Plays every short schedule of cuts, kills, restarts, joins, leaves and pauses: never two leaders, and never two
+    /// nodes in good standing of which one leaves the other out.
+    Leaders {
+        /// The largest cluster.
+        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(2..=7))]
+        nodes_max: u8,
+        /// The most steps in a schedule.
+        #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=4))]
+        steps: u8,
+        /// The nodes have no roster, and expect the cluster's first size: shows where standing is only advice.
+        #[arg(long)]
+        no_roster: bool,
+    },
     /// Checks that no node in good standing is declared failed by another one in good standing.
     Standings {
         /// How many clusters.
@@ -164,6 +177,9 @@ fn main() -> ExitCode {
         What::Memory => measurements::memory(),
         What::Liars { seeds, base, plant } => measurements::liars(cli.jobs, *base, *seeds, plant.as_deref()),
         What::Returns { seeds, base } => measurements::returns(cli.jobs, *base, *seeds),
+        What::Leaders { nodes_max, steps, no_roster } => {
+            measurements::leaders(cli.jobs, (*nodes_max).into(), (*steps).into(), !*no_roster)
+        }
         What::Standings { seeds, base, overlap, plant } => {
             measurements::standings(cli.jobs, *base, *seeds, *overlap, plant.as_deref())
         }

@@ -3,6 +3,7 @@
 mod batch;
 mod decide;
 mod joins;
+mod leaders;
 mod liars;
 mod membership;
 mod metadata;
@@ -19,6 +20,7 @@ use cluster_gossip::SwimConfig;
 use cluster_testkit::{EngineWorld, WorldConfig};
 
 pub(crate) use decide::decide;
+pub(crate) use leaders::leaders;
 pub(crate) use liars::liars;
 pub(crate) use membership::{Part, membership};
 pub(crate) use returns::returns;

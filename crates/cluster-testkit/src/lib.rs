@@ -9,6 +9,7 @@ pub mod judge;
 mod killable;
 pub mod lan;
 pub mod later;
+pub mod leaders;
 pub mod liars;
 pub mod links;
 pub mod memory;

@@ -1,6 +1,7 @@
 //! Joins and searches of one engine, stepped by hand.
 
 use super::*;
+use cluster_gossip::Standing;
 use cluster_gossip::wire::{DatagramKind, DatagramWriter, Update};
 use cluster_types::{Incarnation, Life};
 

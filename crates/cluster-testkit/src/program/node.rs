@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -28,6 +29,27 @@ pub struct SimNode {
     pub(crate) tasks: Gate,
     pub(crate) exposed: Values,
     pub(crate) streams: Option<Arc<dyn cluster_pool::StreamServer>>,
+}
+
+/// How long a task stays at a pause point.
+pub(crate) const PAUSE_POINT: Duration = Duration::from_millis(10);
+
+/// The number of a process's tasks that are at a pause point.
+#[derive(Debug, Default)]
+struct AtPausePoint(AtomicUsize);
+
+impl AtPausePoint {
+    /// Counts a task for as long as the result lives.
+    fn enter(&self) -> impl Drop + '_ {
+        struct Entered<'a>(&'a AtomicUsize);
+        impl Drop for Entered<'_> {
+            fn drop(&mut self) {
+                self.0.fetch_sub(1, Ordering::Relaxed);
+            }
+        }
+        self.0.fetch_add(1, Ordering::Relaxed);
+        Entered(&self.0)
+    }
 }
 
 /// Why a simulated node did not start.
@@ -154,6 +176,22 @@ impl SimNode {
     /// Waits in virtual time.
     pub async fn sleep(&self, span: Duration) {
         tokio::time::sleep(span).await;
+    }
+
+    /// Marks a place where the process may be paused, such as between a check and a write. A simulated pause begins only
+    /// while tasks wait, so this waits 10 ms, in which [`pause_at_point`](crate::Nemesis::pause_at_point) or a scheduled
+    /// pause can strike.
+    pub async fn pause_point(&self) {
+        let tasks = self.exposed::<AtPausePoint>().or_else(|| {
+            self.expose(AtPausePoint::default());
+            self.exposed()
+        });
+        let _entered = tasks.as_deref().map(AtPausePoint::enter);
+        tokio::time::sleep(PAUSE_POINT).await;
+    }
+
+    pub(crate) fn is_at_pause_point(&self) -> bool {
+        self.exposed::<AtPausePoint>().is_some_and(|tasks| tasks.0.load(Ordering::Relaxed) > 0)
     }
 
     /// Makes a value of this process visible to invariants and the nemesis, until the process ends. There is one value

@@ -165,6 +165,26 @@ impl Nemesis {
         self.act(Act::Pause(node)).await
     }
 
+    /// Waits until a process is at a [pause point](SimNode::pause_point), pauses it there, and returns its number.
+    /// Resume it before calling this again.
+    ///
+    /// # Errors
+    /// As for [`act`](Self::act).
+    pub async fn pause_at_point(&self) -> Result<usize, String> {
+        let there = || self.nodes().into_iter().find(SimNode::is_at_pause_point).map(|node| node.index());
+        loop {
+            if let Some(node) = there() {
+                self.pause(node).await?;
+                // An act takes effect with the next step of the world, and the process may have gone on by then.
+                if there() == Some(node) {
+                    return Ok(node);
+                }
+                self.resume(node).await?;
+            }
+            self.sleep(crate::program::node::PAUSE_POINT / 3).await;
+        }
+    }
+
     /// Resumes a paused process.
     ///
     /// # Errors

@@ -11,6 +11,7 @@ mod event_queue;
 mod exchange;
 mod forgery;
 mod kernel;
+mod leases;
 mod liar;
 mod links;
 mod node;
@@ -39,6 +40,7 @@ use carry::Alarm;
 use event_queue::EventQueue;
 use exchange::Exchange;
 use kernel::Kernels;
+use leases::Leases;
 use liar::Liar;
 use links::Numbers;
 use node::Node;
@@ -160,6 +162,7 @@ pub struct EngineWorld {
     agenda: EventQueue<SimEvent>,
     paths: Paths,
     kernels: Kernels,
+    leases: Leases,
     /// What waits on clogged paths: sender, receiver, length, and the event on arrival.
     clogged: Vec<(usize, usize, usize, SimEvent)>,
     exchanges: BTreeMap<u64, Exchange>,
@@ -188,6 +191,7 @@ impl EngineWorld {
             numbers: Numbers::default(),
             agenda: EventQueue::default(),
             kernels: Kernels::default(),
+            leases: Leases::default(),
             clogged: Vec::new(),
             exchanges: BTreeMap::new(),
             next_exchange: 0,
@@ -213,13 +217,20 @@ impl EngineWorld {
     /// Advances virtual time by `span`.
     pub fn run_for(&mut self, span: Duration) {
         let until = self.now + span;
-        while let Some((at, sim_event)) = self.agenda.pop_until(until) {
-            self.now = self.now.max(at);
-            let before = self.traffic.payload;
-            self.apply_event(sim_event);
-            self.note_payload(self.traffic.payload - before);
-        }
-        self.now = until;
+        while self.run_one(until) {}
+    }
+
+    /// Handles the next event if there is one by `until`, and otherwise advances the time to that.
+    pub(crate) fn run_one(&mut self, until: Instant) -> bool {
+        let Some((at, sim_event)) = self.agenda.pop_until(until) else {
+            self.now = until;
+            return false;
+        };
+        self.now = self.now.max(at);
+        let before = self.traffic.payload;
+        self.apply_event(sim_event);
+        self.note_payload(self.traffic.payload - before);
+        true
     }
 
     fn note_payload(&mut self, bytes: u64) {

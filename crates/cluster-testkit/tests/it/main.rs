@@ -4,13 +4,16 @@ mod breaker;
 mod clients;
 mod clocks;
 mod engine;
+mod enumeration;
 mod events;
 mod interleaved;
 mod kernels;
 mod keys;
+mod leaders;
 mod leaving;
 mod levels;
 mod liars;
+mod majorities;
 mod metadata;
 #[cfg(feature = "mocks")]
 mod mocked;

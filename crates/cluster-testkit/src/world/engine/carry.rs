@@ -189,6 +189,7 @@ impl EngineWorld {
 
     /// Carries out everything that a node's engine requests, and schedules its next turn.
     pub(super) fn dispatch(&mut self, i: usize) {
+        self.leases.save(self.now, i, &mut self.nodes[i].engine);
         while let Some(output) = self.nodes[i].engine.poll_output() {
             self.carry_out(i, output);
         }

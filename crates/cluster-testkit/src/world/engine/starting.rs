@@ -61,6 +61,7 @@ impl EngineWorld {
         let number = self.numbers.give(&name);
         let mut node = Node::new((name, number), (Engine::over(swim, seed, now), seal), registry, now);
         node.began = began;
+        self.leases.set_up(now, i, &mut node.engine);
         self.by_addr.insert(addr, i);
         self.lives.resize_with(self.lives.len().max(i + 1), Vec::new);
         self.lives[i].push(life);

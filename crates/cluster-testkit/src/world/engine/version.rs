@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_gossip::seal::PROOFS;
+use cluster_manager::engine::LEASES;
 use cluster_types::{Facts, Features};
 
 use super::EngineWorld;
@@ -18,7 +19,7 @@ pub(super) struct Versions {
 
 impl Versions {
     pub(super) fn facts_of(&self, node: usize) -> Facts {
-        self.facts.get(&node).cloned().unwrap_or_else(|| Facts::NONE.with_feature(PROOFS))
+        self.facts.get(&node).cloned().unwrap_or_else(|| Facts::NONE.with_feature(PROOFS).with_feature(LEASES))
     }
 
     pub(super) fn is_later(&self, node: usize) -> bool {
