@@ -21,6 +21,10 @@ struct MemberKeys;
 struct WhoKeepsWhat;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/one-leader.md")]
+struct OneLeader;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/streams.md")]
 struct Streams;
 

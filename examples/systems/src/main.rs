@@ -5,20 +5,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::Cluster;
+use cluster_manager::{Cluster, Roster};
 use systems::Failure;
 use systems::cache::Cache;
 use systems::pubsub::PubSub;
 use systems::scheduler::Scheduler;
 use tokio::task::JoinSet;
 
-const NODES: usize = 3;
+const NAMES: [&str; 3] = ["a", "b", "c"];
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
     let authority = Cluster::local_authority("demo")?;
     let mut nodes: Vec<Cluster> = Vec::new();
-    for name in ["a", "b", "c"] {
+    for name in NAMES {
         let node = Cluster::local(name, &authority).start().await?;
         if let Some(first) = nodes.first() {
             node.join([first.local_addr()]).await?;
@@ -26,7 +26,7 @@ async fn main() -> Result<(), Failure> {
         nodes.push(node);
     }
     for node in &nodes {
-        node.wait_for(NODES).await;
+        node.wait_for(NAMES.len()).await;
     }
 
     let make = |key: &str| key.to_uppercase();
@@ -45,9 +45,10 @@ async fn main() -> Result<(), Failure> {
     println!("waiting a few seconds for a leader");
     let (mut running, (led, mut leads)) = (JoinSet::new(), tokio::sync::mpsc::channel(1));
     for node in &nodes {
-        let (scheduler, led, name) = (Scheduler::start(node.clone(), NODES)?, led.clone(), node.node().clone());
+        let scheduler = Scheduler::new(node.clone(), Roster::new(NAMES)?);
+        let (led, name) = (led.clone(), node.node().clone());
         // Fails if the receiver is gone or has not read the last name, and needs no more.
-        running.spawn(async move { scheduler.run(|| drop(led.try_send(name.clone()))).await });
+        running.spawn(async move { scheduler.run(|_term| drop(led.try_send(name.clone()))).await });
     }
     println!("{:?} runs the job", leads.recv().await);
     for node in nodes {

@@ -1,43 +1,38 @@
-//! Sequence numbers, each given out only once: every key has one member that assigns its numbers.
+//! Sequence numbers, each given out only once: the leader assigns them, and saves each one to a shared store.
 //!
-//! That member keeps the last number in memory and saves each one to a shared store that supports neither
-//! compare-and-swap nor locks. So two members that both consider themselves responsible would assign the same number
-//! twice: one that was isolated or paused, and the one that took over. To prevent this, a member checks its
-//! [standing](Cluster::standing) with the others before it returns a number: while that is good, no other member has
-//! taken over.
+//! The leader keeps the last number in memory. It can be paused after it has checked its term and before its write
+//! arrives, for long enough that another node takes over and gives the same number. No check before or after the write
+//! helps, because the late write would still set the store back. So each access carries the [token](Term::token) of its
+//! term, and the store refuses a token lower than the highest that it has seen.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::{Channel, Cluster, Events, Standing, TypedRequest};
+use cluster_manager::{Channel, Cluster, LeadError, Roster, Term, TypedRequest};
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
 
 use crate::Failure;
 
+const NAME: &str = "sequences";
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What outlives the members: the last number of each key.
+/// The store has seen a higher token: another node has taken over.
+#[derive(Debug, Clone, Copy)]
+pub struct Fenced;
+
+/// What outlives the members: the last number of each key. Each call compares its token with the highest so far, and
+/// records it, in one step with the access. In SQL, that is `UPDATE .. SET token = $1 .. WHERE token <= $1`.
 pub trait Store: Send + Sync {
-    /// The last number that was assigned; initially 0.
-    fn load(&self, key: &str) -> u64;
-    /// Saves a number just before it is assigned.
-    fn save(&self, key: &str, number: u64);
+    /// The last number that was assigned; initially 0. It fences too, or a late write could follow it.
+    fn load<'a>(&'a self, token: u64, key: &'a str) -> BoxFuture<'a, Result<u64, Fenced>>;
+    /// Saves a number before it is assigned.
+    fn save<'a>(&'a self, token: u64, key: &'a str, number: u64) -> BoxFuture<'a, Result<(), Fenced>>;
 }
 
-/// Identifies the period since which this member can rely on its memory; `None` while it cannot.
-pub type Epoch = fn(&Cluster) -> Option<u64>;
-
-/// The epoch of this member's good standing with the others.
-fn epoch(cluster: &Cluster) -> Option<u64> {
-    match cluster.standing() {
-        Standing::Good { epoch, .. } => Some(epoch),
-        _ => None,
-    }
-}
-
-/// Asks for the next number of a key. The reply is `None` if the member that is asked is not responsible, or not sure
-/// that it is.
+/// Asks for the next number of a key. The reply is `None` if the member that is asked does not lead.
 #[derive(Debug, Serialize, Deserialize)]
 struct Next(String);
 
@@ -46,75 +41,65 @@ impl TypedRequest for Next {
     type Reply = Option<u64>;
 }
 
-/// The last number of each key that this member has assigned since the last change in membership.
+/// The last number of each key that this member has assigned in the term with this token.
+#[derive(Default)]
 struct Known {
+    token: u64,
     numbers: BTreeMap<String, u64>,
-    epoch: u64,
-    changes: Events,
 }
 
-/// One member's part of the system. Cheap to clone.
-#[derive(Clone)]
+/// One voter's part of the system. Cheap to clone.
+#[derive(Debug, Clone)]
 pub struct Sequences {
     cluster: Cluster,
 }
 
-impl std::fmt::Debug for Sequences {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Sequences").field("node", self.cluster.node()).finish()
-    }
-}
-
 impl Sequences {
-    /// Starts assigning numbers.
+    /// Starts answering requests for numbers.
     ///
     /// # Errors
     /// The node already has a handler on this channel.
     pub fn start(cluster: Cluster, store: Arc<dyn Store>) -> Result<Self, Failure> {
-        Self::start_trusting(cluster, store, epoch)
-    }
-
-    /// Like [`start`](Self::start), with another way to decide whether this member can rely on its memory.
-    ///
-    /// # Errors
-    /// As [`start`](Self::start).
-    pub fn start_trusting(cluster: Cluster, store: Arc<dyn Store>, epoch: Epoch) -> Result<Self, Failure> {
-        // The first call makes the node start asking the others about its standing.
-        epoch(&cluster);
-        let known = Mutex::new(Known { numbers: BTreeMap::new(), epoch: 0, changes: cluster.subscribe() });
+        let known = Arc::new(Mutex::new(Known::default()));
         cluster.router().answer(move |context, Next(key)| {
-            let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
-            let number = Cluster::of(&context).and_then(|cluster| known.next(&cluster, &*store, epoch, key));
-            std::future::ready(Ok(number))
+            let (cluster, known, store) = (Cluster::of(&context), Arc::clone(&known), Arc::clone(&store));
+            async move {
+                // One number at a time, so that the writes arrive in order.
+                let mut known = known.lock().await;
+                let Some(term) = cluster.and_then(|cluster| cluster.term_of(NAME)) else { return Ok(None) };
+                Ok(known.next(&term, &*store, key).await.ok())
+            }
         })?;
         Ok(Self { cluster })
     }
 
-    /// The next number of a key, from the member responsible for it. `None` if that member cannot be reached or is not
-    /// sure. Numbers may be skipped.
+    /// Offers to lead, for as long as the node runs, and returns why it no longer does.
+    pub async fn campaign(&self, roster: &Roster) -> LeadError {
+        let Err(error) =
+            self.cluster.lead(NAME, roster, |_term| std::future::pending::<std::convert::Infallible>()).await;
+        error
+    }
+
+    /// The next number of a key. `None` if there is no leader, or it cannot be reached. Numbers may be skipped.
     pub async fn next(&self, key: &str) -> Option<u64> {
-        let owner = self.cluster.placement(|_| 1).owner(key)?.clone();
-        self.cluster.ask(&owner, &Next(key.to_owned()), TIMEOUT).await.ok().flatten()
+        let leader = self.cluster.leader_of(NAME)?;
+        self.cluster.ask(&leader.node, &Next(key.to_owned()), TIMEOUT).await.ok().flatten()
     }
 }
 
 impl Known {
-    fn next(&mut self, cluster: &Cluster, store: &dyn Store, epoch: Epoch, key: String) -> Option<u64> {
-        let is_mine = cluster.placement(|_| 1).owner(&key) == Some(cluster.node());
-        let now = epoch(cluster)?;
-        // A member that joined, left or took over may have assigned numbers.
-        let has_changed = std::iter::from_fn(|| self.changes.try_recv().ok()).count() > 0;
-        if has_changed || self.epoch != now {
-            self.numbers.clear();
-            self.epoch = now;
+    async fn next(&mut self, term: &Term, store: &dyn Store, key: String) -> Result<u64, Fenced> {
+        if self.token != term.token() {
+            // Another node may have led in between.
+            *self = Self { token: term.token(), numbers: BTreeMap::new() };
         }
-        if !is_mine {
-            return None;
-        }
-        let last = self.numbers.entry(key.clone()).or_insert_with(|| store.load(&key));
-        *last += 1;
-        store.save(&key, *last);
-        // Checked last, because the process may have been paused in between.
-        (epoch(cluster) == Some(now)).then_some(*last)
+        let number = 1 + match self.numbers.get(&key) {
+            Some(last) => *last,
+            None => store.load(self.token, &key).await?,
+        };
+        // Before the write, which may take effect even if this future is dropped.
+        self.numbers.insert(key.clone(), number);
+        store.save(self.token, &key, number).await?;
+        Ok(number)
     }
 }

@@ -8,4 +8,12 @@ mod sequences;
 
 use std::time::Duration;
 
+use cluster_manager::Roster;
+use cluster_testkit::SimNode;
+
 const S: Duration = Duration::from_secs(1);
+
+/// All machines of the world vote.
+fn roster_of(node: &SimNode) -> Roster {
+    Roster::new(node.names().iter().map(|name| name.as_str())).unwrap()
+}

@@ -6,7 +6,7 @@ use cluster_testkit::{SimNode, Simulation};
 use systems::Failure;
 use systems::scheduler::Scheduler;
 
-use crate::S;
+use crate::{S, roster_of};
 
 const NODES: usize = 5;
 
@@ -15,13 +15,13 @@ const NODES: usize = 5;
 struct Done(AtomicU64);
 
 async fn schedule(node: SimNode) -> Result<(), Failure> {
-    let scheduler = Scheduler::start(node.start(node.builder()).await?, NODES)?;
+    let scheduler = Scheduler::new(node.start(node.builder()).await?, roster_of(&node));
     node.expose(scheduler.clone());
     let done = node.shared::<Done>();
-    let job = || {
+    let job = |_: &cluster_manager::Term| {
         done.0.fetch_add(1, Ordering::Relaxed);
     };
-    scheduler.run(job).await;
+    scheduler.run(job).await?;
     Ok(())
 }
 
