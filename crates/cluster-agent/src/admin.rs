@@ -95,7 +95,7 @@ pub(crate) struct Admin {
 
 impl Admin {
     /// All routes.
-    const ROUTES: [&str; 25] = [
+    const ROUTES: [&str; 29] = [
         "GET /",
         "GET /members",
         "GET /explain/NODE",
