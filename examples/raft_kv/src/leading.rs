@@ -64,14 +64,32 @@ impl Writes {
 pub struct Reads(mpsc::Sender<oneshot::Sender<Result<(), Elsewhere>>>);
 
 impl Reads {
-    /// Handles reads until every clone has been dropped. Openraft's own handle would not do: see
-    /// [`RaftNode::ensure_linearizable`].
-    pub fn start(spawner: &Arc<dyn Spawner>, raft: RaftNode<Types>) -> Self {
+    /// Handles reads until every clone has been dropped.
+    pub fn start_on(spawner: &Arc<dyn Spawner>, raft: RaftNode<Types>) -> Self {
+        Self::confirmed_by(spawner, move || {
+            let raft = raft.clone();
+            async move { raft.ensure_linearizable().await.map(drop).map_err(not_leading) }
+        })
+    }
+
+    /// Like [`start_on`](Self::start_on), with openraft's own handle.
+    #[deprecated(note = "a leader that has restarted can read an old state: use `start_on`")]
+    pub fn start(spawner: &Arc<dyn Spawner>, raft: Raft<Types>) -> Self {
+        Self::confirmed_by(spawner, move || {
+            let raft = raft.clone();
+            async move { raft.ensure_linearizable().await.map(drop).map_err(not_leading) }
+        })
+    }
+
+    fn confirmed_by<F>(spawner: &Arc<dyn Spawner>, confirm: impl Fn() -> F + Send + 'static) -> Self
+    where
+        F: Future<Output = Result<(), Elsewhere>> + Send,
+    {
         let (sender, mut waiting) = mpsc::channel(WAITING);
         spawner.spawn(Box::pin(async move {
             let mut together: Vec<oneshot::Sender<_>> = Vec::new();
             while waiting.recv_many(&mut together, WAITING).await > 0 {
-                let leads = raft.ensure_linearizable().await.map(drop).map_err(not_leading);
+                let leads = confirm().await;
                 for reader in together.drain(..) {
                     // The reader may have gone away.
                     let _ = reader.send(leads.clone());

@@ -84,7 +84,7 @@ impl Node {
         let (log, machine) = store.halves();
         let raft = change(RaftBuilder::new(cluster, GROUP)).start(log, machine.clone()).await?;
         let (writes, reads) =
-            (Writes::start(&cluster.spawner(), Raft::clone(&raft)), Reads::start(&cluster.spawner(), raft.clone()));
+            (Writes::start(&cluster.spawner(), Raft::clone(&raft)), Reads::start_on(&cluster.spawner(), raft.clone()));
         let node = Self { raft, machine, writes, reads };
         let served = node.clone();
         cluster.router().answer_limited(AT_ONCE, move |_context: Context, asked: Asked| {
