@@ -202,6 +202,16 @@ impl Target {
         }
     }
 
+    /// Openraft sends no heartbeats while it waits for a snapshot, and the member would stand for election.
+    async fn keep_beating<C: RaftTypeConfig<NodeId = RaftId>>(&self, vote: Vote<RaftId>) {
+        let empty = AppendEntriesRequest::<C> { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() };
+        let pause = self.group.election_timeout_min / 3;
+        loop {
+            // The snapshot that follows learns of a higher vote.
+            let _ = tokio::join!(self.heartbeat(&empty, pause), tokio::time::sleep(pause));
+        }
+    }
+
     fn failed<C, E>(
         &self,
         failed: &Failed,
@@ -285,7 +295,11 @@ where
     ) -> Result<SnapshotResponse<RaftId>, StreamingError<C, Fatal<RaftId>>> {
         let node = self.node().map_err(|failed| Unreachable::new(&failed))?;
         let send = async {
-            self.pause.over().await;
+            tokio::select! {
+                biased;
+                () = self.pause.over() => {}
+                () = self.keep_beating::<C>(vote) => {}
+            }
             transfer::send(&self.group, (self.id, &node, &self.choice), vote, snapshot).await
         };
         let sent = tokio::select! {

@@ -135,9 +135,9 @@ impl RaftBuilder {
         });
         // Followers wait for the longest election timeout, and then for a random one. The leader gets as long.
         let election_timeout = Duration::from_millis(config.election_timeout_max + config.election_timeout_min);
-        let may_stand = Arc::new(AtomicBool::new(config.enable_elect));
         // Without its ticks, openraft never stands by itself.
-        let stands_early = (early_elections && config.enable_tick).then(|| Arc::clone(&may_stand));
+        let may_stand = Arc::new(AtomicBool::new(config.enable_elect && config.enable_tick));
+        let stands_early = early_elections.then(|| Arc::clone(&may_stand));
         let start = async {
             let last_at_start = log.get_log_state().await?.last_log_id;
             let raft = Raft::new(id, config, Network(Arc::clone(&group)), log, machine).await?;
