@@ -23,7 +23,10 @@ pub(crate) fn wrapper(root: &Path) -> Option<(&'static str, PathBuf)> {
 fn cargo(root: &Path, variables: &[String], command: &[&str], args: &[&str]) -> Outcome {
     let wrapper = wrapper(root).map(|(name, path)| format!("{name}={}", path.display()));
     let variables: Vec<&str> = variables.iter().chain(&wrapper).map(String::as_str).collect();
-    run(root, "env", &[&variables[..], &["cargo"], command, &["--workspace"], &FEATURES[..], args].concat())
+    // The `protoc` that raft-rs brings does not run on Apple silicon.
+    let lacks_protoc = cfg!(all(target_os = "macos", target_arch = "aarch64")) && std::env::var_os("PROTOC").is_none();
+    let packages: &[&str] = if lacks_protoc { &["--workspace", "--exclude", "raft_rs"] } else { &["--workspace"] };
+    run(root, "env", &[&variables[..], &["cargo"], command, packages, &FEATURES[..], args].concat())
 }
 
 /// Everything that needs no privileges: unit tests, integration tests on loopback, and doctests.
