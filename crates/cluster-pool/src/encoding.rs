@@ -4,7 +4,7 @@
 mod protobuf;
 
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 #[cfg(feature = "protobuf")]
 pub use protobuf::Protobuf;
@@ -80,8 +80,12 @@ impl Encoding {
         let (value, rest) = match self {
             Self::Postcard => postcard::take_from_bytes(bytes).map_err(explain)?,
             Self::MessagePack => {
+                // The reader does not count the depth of enums, so a first pass sees them as the maps that they are.
+                let mut probe = rmp_serde::Deserializer::from_read_ref(bytes);
+                probe.set_max_depth(DEPTH_MAX);
+                <IgnoredAny as serde::Deserialize>::deserialize(&mut probe)
+                    .map_err(|error| Undecodable::Bytes(error.to_string()))?;
                 let mut reader = rmp_serde::Deserializer::new(&mut bytes).with_human_readable();
-                reader.set_max_depth(DEPTH_MAX);
                 let value = T::deserialize(&mut reader).map_err(|error| Undecodable::Bytes(error.to_string()))?;
                 (value, bytes)
             }
@@ -100,5 +104,24 @@ fn explain(error: postcard::Error) -> Undecodable {
             "{other} (postcard fails like this if `skip_serializing_if` left a field out, or if a field was added or \
              removed; `Encoding::MessagePack` allows both)"
         )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, PartialEq, serde::Deserialize)]
+    enum Tree {
+        Leaf,
+        In(Box<Self>),
+    }
+
+    #[test]
+    fn deeply_nested_enums_are_refused_without_using_up_the_stack() {
+        let nested = |depth: usize| [b"\x81\xa2In".repeat(depth), b"\xa4Leaf".to_vec()].concat();
+        assert_eq!(Encoding::MessagePack.decode(&nested(1)).ok(), Some(Tree::In(Box::new(Tree::Leaf))));
+        let refused = Encoding::MessagePack.decode::<Tree>(&nested(200_000));
+        assert!(matches!(refused, Err(Undecodable::Bytes(why)) if why.contains("depth")));
     }
 }

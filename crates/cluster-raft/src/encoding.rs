@@ -71,8 +71,11 @@ impl Format {
             *bytes = rest;
             return Ok(value);
         }
+        // The reader does not count the depth of enums, so a first pass sees them as the maps that they are.
+        let mut probe = rmp_serde::Deserializer::from_read_ref(*bytes);
+        probe.set_max_depth(DEPTH_MAX);
+        <serde::de::IgnoredAny as serde::Deserialize>::deserialize(&mut probe)?;
         let mut reader = rmp_serde::Deserializer::new(bytes).with_human_readable();
-        reader.set_max_depth(DEPTH_MAX);
         Ok(T::deserialize(&mut reader)?)
     }
 
