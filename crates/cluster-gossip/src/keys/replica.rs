@@ -120,7 +120,9 @@ impl Replica {
         let Message { number, items } = Message::decode(bytes).inspect_err(|_| self.refused += 1)?;
         if let Some(neighbour) = self.neighbours.get_mut(peer).filter(|neighbour| neighbour.heard < number) {
             neighbour.heard = number;
-            items.into_iter().for_each(|item| self.handle_item(now, peer, item));
+            // A restart is costly, and an honest one begins its message.
+            let items = items.into_iter().enumerate().filter(|(at, item)| *at == 0 || !matches!(item, Item::Restart));
+            items.for_each(|(_, item)| self.handle_item(now, peer, item));
         }
         Ok(())
     }
@@ -209,6 +211,7 @@ impl Replica {
                 self.update(now, &node, |this, source| {
                     // The writer itself is the best source, but not worth giving up a transfer for.
                     let is_direct = *peer == node && offer.life == source.life && source.peer.as_ref() != Some(peer);
+                    let is_direct = is_direct && this.lacking.get(&node) != Some(&Lack::Unverified);
                     if is_direct && this.progress(&node, source) == 0 && this.store.has_room(&node, offer.size) {
                         this.subscribe(&node, source, peer);
                     }

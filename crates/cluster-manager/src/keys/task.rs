@@ -112,7 +112,7 @@ impl Task {
         }
         if links_changed {
             let links = Vec::from_iter(pool.links(LinkClass::Control).into_iter().filter(has_keys));
-            let gone = replica.neighbours().filter(|peer| pool.current(LinkClass::Control, peer).is_none());
+            let gone = replica.neighbours().filter(|peer| links.iter().all(|link| link.node() != *peer));
             Vec::from_iter(gone.cloned()).iter().for_each(|peer| replica.handle_link_down(now, peer));
             links.iter().for_each(|link| replica.handle_link_up(now, link.node(), link.life()));
         }
