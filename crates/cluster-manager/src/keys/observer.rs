@@ -23,6 +23,9 @@ const EDITS_MAX: usize = 32;
 /// The time between two attempts to reach a node.
 const AGAIN: Duration = Duration::from_secs(1);
 
+/// How many departed members' versions are remembered.
+const DEPARTED_MAX: usize = 4_096;
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// It shares the channel of membership's observers, because every other channel is the application's.
@@ -139,7 +142,15 @@ impl KeyObserver {
     async fn hear(&mut self) {
         let Some(heard) = &mut self.heard else { return self.connect().await };
         match heard.next().await {
-            Ok(Some(update)) => self.mirror.take(update),
+            Ok(Some(update)) => {
+                let is_catching_up = matches!(update, Update::CaughtUp);
+                self.mirror.take(update);
+                // The node reports nothing for a version that leaves the prefix as it was. Ask again for all of it.
+                if is_catching_up && self.mirror.is_ahead() {
+                    self.heard = None;
+                    tokio::time::sleep(AGAIN).await;
+                }
+            }
             ended => {
                 tracing::debug!(?ended, "the observed node stopped, its link closed, or its version has no keys");
                 self.heard = None;
@@ -177,6 +188,8 @@ struct Mirror {
     shown: KeyTable,
     /// As the present node has them. Its edits apply to these.
     reported: BTreeMap<NodeId, MemberKeys>,
+    /// The latest version that was shown of each member, also of one that has departed since.
+    floors: BTreeMap<NodeId, (Life, u64)>,
     edits: Vec<Edit>,
     /// Whether the present node has said anything.
     is_told: bool,
@@ -188,6 +201,18 @@ impl Mirror {
         (self.reported, self.edits, self.is_told) = (BTreeMap::new(), Vec::new(), false);
     }
 
+    /// Whether it shows a later version than the present node has.
+    fn is_ahead(&self) -> bool {
+        self.reported.iter().any(|(node, keys)| self.floors.get(node) > Some(&(keys.life(), keys.version())))
+    }
+
+    fn raise_floor(&mut self, node: &NodeId, floor: (Life, u64)) {
+        if self.floors.len() > self.reported.len() + DEPARTED_MAX {
+            self.floors.retain(|node, _| self.shown.get(node.as_str()).is_some());
+        }
+        self.floors.insert(node.clone(), floor);
+    }
+
     fn take(&mut self, update: Update) {
         self.is_told = true;
         match update {
@@ -196,8 +221,10 @@ impl Mirror {
                 let before = self.reported.remove(&node).filter(|keys| keys.life() == life && keys.version() < version);
                 let keys = before.unwrap_or_else(|| MemberKeys::new(life)).edited(version, &self.edits);
                 self.edits.clear();
-                if self.shown.get(node.as_str()).is_none_or(|shown| (shown.life(), shown.version()) < (life, version)) {
+                let (floor, is_shown) = (self.floors.get(&node), self.shown.get(node.as_str()).is_some());
+                if floor < Some(&(life, version)) || (floor == Some(&(life, version)) && !is_shown) {
                     self.shown.put(&node, Some(keys.clone()));
+                    self.raise_floor(&node, (life, version));
                 }
                 self.reported.insert(node, keys);
             }
@@ -245,5 +272,17 @@ mod tests {
         assert_eq!(shown(&mirror), ["a x=5", "a y=5"], "half a change");
         tell(&mut mirror, "a", 6, &[("x", Some("6"))]);
         assert_eq!(shown(&mirror), ["a x=6"]);
+    }
+
+    #[test]
+    fn a_member_that_returns_does_not_return_with_older_keys() {
+        let mut mirror = Mirror::default();
+        tell(&mut mirror, "a", 5, &[("x", Some("5"))]);
+        mirror.take(Update::Departed("a".parse().unwrap(), Life::from_raw(1)));
+        mirror.begin_anew();
+        tell(&mut mirror, "a", 3, &[("x", Some("3"))]);
+        assert!(shown(&mirror).is_empty() && mirror.is_ahead());
+        tell(&mut mirror, "a", 5, &[("x", Some("5"))]);
+        assert!(shown(&mirror) == ["a x=5"] && !mirror.is_ahead());
     }
 }
