@@ -20,6 +20,8 @@ use super::verbs::json_body;
 use super::visitor::Visitor;
 use super::{Shared, stream};
 
+const READ_MAX: usize = 32 << 20;
+
 /// The keys that match all parameters: by member, then by key.
 pub(super) async fn read(State(shared): State<Shared>, uri: Uri) -> Answer<Json<Vec<Value>>> {
     let [node, key, prefix, limit] = parameters(&uri, ["node", "key", "prefix", "limit"])?;
@@ -29,12 +31,17 @@ pub(super) async fn read(State(shared): State<Shared>, uri: Uri) -> Answer<Json<
         None => shared.cluster.members().into_iter().map(|member| member.node).collect(),
     };
     let (keys, prefix) = (shared.cluster.keys(), prefix.unwrap_or_default());
-    let mut entries = Vec::new();
+    let (mut entries, mut size) = (Vec::new(), 0);
     for (node, keys) in nodes.iter().filter_map(|node| Some((node, keys.of(node)?))) {
         let matching = keys.scan(&prefix).filter(|(found, _)| key.as_ref().is_none_or(|key| key == found));
-        let room = limit - entries.len();
-        entries
-            .extend(matching.take(room).map(|(key, value)| entry(json!({ "node": node.as_str(), "key": key }), value)));
+        for (key, value) in matching.take(limit - entries.len()) {
+            // An entry takes far more memory as JSON than its bytes.
+            size += key.len() + value.len() + 256;
+            if size > READ_MAX {
+                return Err(wrong("more than 32 MiB of keys match: narrow them with node, prefix or limit"));
+            }
+            entries.push(entry(json!({ "node": node.as_str(), "key": key }), value));
+        }
     }
     Ok(Json(entries))
 }
