@@ -37,6 +37,10 @@ pub(super) async fn lock(
     body: Result<Json<LockBody>, JsonRejection>,
 ) -> Answer<Sse<impl Stream<Item = Result<Event, Infallible>>>> {
     let LockBody { name } = json_body(body, r#"{"name": NAME}"#)?;
+    if matches!(visitor, Visitor::Client(..)) {
+        let words = "a lock would pass on before a command on another machine had ended: ask the agent on this machine";
+        return Err(Refused::new(StatusCode::CONFLICT, words));
+    }
     let no_roster = "the agent has no roster: start it with --roster, and the names of the agents that vote";
     let roster = shared.cluster.roster().ok_or_else(|| Refused::new(StatusCode::CONFLICT, no_roster))?;
     let Ok(place) = Arc::clone(&shared.parts.locks).try_acquire_owned() else {

@@ -18,7 +18,7 @@ use super::{Agent, parsed, print};
 use crate::Failure;
 use crate::cli::{LockArgs, MembersArgs, RosterArgs};
 use crate::plain::plain;
-use crate::signals::Stop;
+use crate::signals::{HangUp, Stop};
 use job::Job;
 pub(crate) use job::become_command;
 
@@ -45,6 +45,7 @@ pub(crate) async fn lock(agent: &Agent, args: LockArgs) -> Result<ExitCode, Fail
     if deadline <= Instant::now() {
         return Err(failed("was lost before the command could start: try again"));
     }
+    let mut hang_up = HangUp::listen()?;
     let mut job = Job::start(&args.command, name, token)?;
     let renewal =
         |deadline: Instant| Box::pin(valid_until(agent, name, token, (deadline - Instant::now()) / QUESTIONS));
@@ -65,6 +66,7 @@ pub(crate) async fn lock(agent: &Agent, args: LockArgs) -> Result<ExitCode, Fail
                 None => break "its term is over, or the agent has ended",
             },
             () = stop.asked() => job.ask_to_end(),
+            () = hang_up.next() => job.ask_to_end(),
             until = &mut renewed => {
                 // After a question that failed, the last answer still holds.
                 deadline = until.unwrap_or(deadline);

@@ -36,6 +36,9 @@ fn a_command_runs_at_one_agent_at_a_time() {
     assert_eq!(run(0, &["--", "sh", "-c", "exit 7"]).status.code(), Some(7));
     assert!(text(&run(0, &["--", "/no/such/program"]).stderr).contains("cannot run /no/such/program"));
 
+    // The wait ends when the child that was left behind has closed its output.
+    assert_eq!(lock(&agents[0], "sleep 1000 & exit 3").wait().0, Some(3));
+
     let mut first = lock(&agents[0], JOB);
     let first_token = token(&mut first);
     for at in [0, 1] {

@@ -48,10 +48,8 @@ impl Job {
     /// Waits for its end, and returns its exit code. Cancel safe.
     pub(super) async fn ended(&mut self) -> Result<ExitCode, Failure> {
         let status = self.child.wait().await.map_err(|e| Failure::new(format!("cannot wait for the command: {e}")))?;
-        if self.is_asked_to_end {
-            // What it has started must not go on without the lock.
-            self.signal(true);
-        }
+        // What it has started must not go on without the lock.
+        self.signal(true);
         Ok(code_of(status))
     }
 
