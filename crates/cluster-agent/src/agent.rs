@@ -112,7 +112,7 @@ async fn start(settings: &Settings) -> Result<Started, Failure> {
     };
     if matches!(settings.keys, Keys::Token(_, Some(_))) {
         tracing::warn!(
-            "a token is accepted beside this node's certificate: remove it once every node has a certificate"
+            "a token is accepted beside this node's certificate: restart without it once every node has one"
         );
     }
     let builder = settings.discover.iter().fold(builder, |builder, discover| discover.add_to(builder));

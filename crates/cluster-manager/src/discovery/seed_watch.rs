@@ -71,6 +71,12 @@ impl SeedWatch {
         seeds
     }
 
+    /// A seed that refuses this node may be mended at any time. A stranger at an absent member's address stays one.
+    fn pause_max(&self, addr: SocketAddr) -> Duration {
+        let is_remembered = self.told.absentees.places().contains(&addr);
+        if is_remembered && !self.told.seeds.all().contains(&Seed::Addr(addr)) { STRANGER_PAUSE_MAX } else { PAUSE }
+    }
+
     async fn look(&mut self) {
         let unknown = self.context.unknown(&self.context.places(self.seeds()).await.places);
         let due = self.pick(&unknown);
@@ -107,12 +113,13 @@ impl SeedWatch {
 
     fn note(&mut self, addr: SocketAddr, answer: &Result<Hello, DialError>) {
         let live = self.context.registry.snapshot().iter().filter(|member| member.state().is_live()).count();
+        let pause_max = self.pause_max(addr);
         let asked = self.asked.entry(addr).or_default();
         let is_refused = matches!(answer, Err(DialError::Connect(ConnectError::Handshake { .. })));
         asked.refusals = if is_refused { asked.refusals + 1 } else { 0 };
         let pause = match answer {
             Ok(_) => PAUSE * (u32::try_from(live).unwrap_or(u32::MAX) / ASKERS),
-            Err(_) => (PAUSE * ((1 << asked.refusals.min(16)) - 1)).min(STRANGER_PAUSE_MAX),
+            Err(_) => (PAUSE * ((1 << asked.refusals.min(16)) - 1)).min(pause_max),
         };
         asked.next = Some(self.context.clock.now() + pause);
     }

@@ -31,7 +31,7 @@ impl Awaited {
 
     /// Whether no other node can answer at an address where this one has.
     pub(super) fn is_only_its(&self, addr: SocketAddr) -> bool {
-        self.own.contains(addr) || self.own.is_advertised(addr) || addr.ip().is_loopback()
+        self.own.contains(addr) || addr.ip().is_loopback()
     }
 
     pub(super) fn note_mirrors(&mut self, seeds: Vec<Seed>) {

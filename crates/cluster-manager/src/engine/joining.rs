@@ -215,6 +215,11 @@ impl Engine {
         let report = match join.step(now) {
             JoinStep::Wait => return,
             JoinStep::RoundFailed(report) => {
+                if join.is_parked() {
+                    // A name with several addresses, all of them this node's.
+                    let names = join.seeds().iter().filter(|seed| matches!(seed, JoinSeed::Name(_)));
+                    self.awaited.note_mirrors(names.cloned().collect());
+                }
                 self.outputs.push_back(Output::RoundFailed(report.clone()));
                 report
             }

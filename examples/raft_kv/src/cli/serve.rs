@@ -19,15 +19,11 @@ pub(super) async fn run(settings: Serve) -> Result<(), Failure> {
     let credentials = Pki::new(pki).load_or_issue(&name, UNIX_EPOCH.elapsed()?.as_secs())?;
     let store = Store::open(&data)?;
     let builder = Cluster::builder(credentials, Profile::Lan).bind(bind).state(data.join("members.json"));
-    let cluster = builder.start().await?;
+    let cluster = builder.seeds(&join).start().await?;
     let node = Node::start(&cluster, &store).await?;
     // The node also serves if no one reads this line.
     let _ = say!("{name} serves at {}", cluster.local_addr());
-    let seeds: Vec<_> = join.into_iter().chain(cluster.remembered()).collect();
     let serve = async {
-        if !seeds.is_empty() {
-            cluster.join_retrying(seeds).await?;
-        }
         if !voters.is_empty() {
             node.found(&voters).await?;
         }
