@@ -96,7 +96,8 @@ impl Charter {
 
     pub(super) fn handle_status(&mut self, from: &NodeId, status: Status) {
         // A bystander does not take up an era: it would carry it to voters that have begun anew.
-        let takes_part = |era: &&Era| self.wish.is_some() || self.record.era.is_some() || era.roster.contains(&self.own);
+        let takes_part =
+            |era: &&Era| self.wish.is_some() || self.record.era.is_some() || era.roster.contains(&self.own);
         if let Some(theirs) = status.era.as_ref().filter(takes_part) {
             match &mut self.record.era {
                 Some(era) if is_same(Some(era), Some(theirs)) => era.longest = era.longest.max(theirs.longest),
