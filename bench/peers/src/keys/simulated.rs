@@ -21,7 +21,7 @@ const NODES_PER_WRITER: usize = 50;
 
 pub(super) fn print() {
     println!("\nSimulated; one node in {NODES_PER_WRITER} writes, values of 100 B. A copy is one key at one reader");
-    for (nodes, keys) in [(100, 20), (100, 200), (100, 2_000), (1_000, 20), (1_000, 200)] {
+    for (nodes, keys) in [(100, 20), (100, 200), (100, 2_000), (1_000, 20)] {
         println!("  {nodes:>5} nodes, {keys:>4} keys: {}", measure(nodes, keys));
     }
 }
