@@ -36,13 +36,10 @@ pub(crate) fn compare(part: Option<&str>) {
 /// Measures ours, chitchat at its default interval, and chitchat at a fast one.
 fn each(title: &str, fast: Duration, measure: impl AsyncFn(&mut dyn System) -> String) {
     println!("\n{title}");
-    let fast_name = format!("chitchat, {fast:?}");
-    let systems: [(&str, Box<dyn System>); 3] = [
-        ("ours", Box::new(Ours::new())),
-        ("chitchat, 1 s", Box::new(Chitchat::new(S))),
-        (&fast_name, Box::new(Chitchat::new(fast))),
-    ];
-    for (name, mut system) in systems {
+    let names = ["ours", "chitchat, 1 s", &format!("chitchat, {fast:?}")];
+    let systems: [Box<dyn System>; 3] =
+        [Box::new(Ours::new()), Box::new(Chitchat::new(S)), Box::new(Chitchat::new(fast))];
+    for (name, mut system) in names.into_iter().zip(systems) {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {
             println!("  {name:<16} {}", measure(&mut *system).await);
