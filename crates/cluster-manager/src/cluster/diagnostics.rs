@@ -93,6 +93,15 @@ impl Cluster {
     ///
     /// Costs a few atomic loads while the standing is good. The first call makes the node ask the others often enough:
     /// call it once when the node has started.
+    ///
+    /// ```
+    /// use cluster_manager::{Cluster, Standing};
+    ///
+    /// // A value that was cached in some epoch, if no other node can have taken over since.
+    /// fn answer(cluster: &Cluster, value: u32, cached_in: u64) -> Option<u32> {
+    ///     matches!(cluster.standing(), Standing::Good { epoch, .. } if epoch == cached_in).then_some(value)
+    /// }
+    /// ```
     #[must_use]
     pub fn standing(&self) -> Standing {
         self.0.standing.read()

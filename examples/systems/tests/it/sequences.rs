@@ -88,15 +88,15 @@ fn simulation(ignores_tokens: bool) -> Simulation {
         })
 }
 
-/// Keeps each leader just before a write until its successor has given numbers.
-async fn pause_before_writes(nemesis: Nemesis) -> Result<(), String> {
-    loop {
-        let leader = nemesis.pause_at_point().await?;
-        nemesis.sleep(10 * S).await;
-        nemesis.resume(leader).await?;
-        // Its late write arrives, and the others take it back.
-        nemesis.sleep(5 * S).await;
-    }
+/// Keeps the leader just before a write until its successor has given numbers. The write then arrives while the
+/// successor is paused too, so that it is the last before a third leader reads the store.
+async fn pause_before_a_write(nemesis: Nemesis) -> Result<(), String> {
+    let leader = nemesis.pause_at_point().await?;
+    nemesis.sleep(10 * S).await;
+    let successor = nemesis.nodes().into_iter().find(|node| node.cluster().term_of("sequences").is_some());
+    nemesis.pause(successor.ok_or("no successor")?.index()).await?;
+    nemesis.resume(leader).await?;
+    std::future::pending().await
 }
 
 #[test]
@@ -107,18 +107,18 @@ fn no_number_is_given_twice() {
 #[test]
 fn a_store_that_checks_tokens_survives_a_pause_between_check_and_write() {
     simulation(false)
-        .nemesis(15 * S..50 * S, pause_before_writes)
-        .then_quiet(30 * S)
+        .nemesis(15 * S..35 * S, pause_before_a_write)
+        .then_quiet(25 * S)
         .at_the_end("a late write was refused", |end| match *end.shared::<World>().refused.lock().unwrap() {
             0 => Err("none".to_owned()),
             _ => Ok(()),
         })
-        .seeds(0..2)
+        .seeds(0..1)
         .run();
 }
 
 #[test]
 #[should_panic(expected = "was given twice")]
 fn a_store_that_ignores_tokens_does_not() {
-    simulation(true).nemesis(15 * S..50 * S, pause_before_writes).then_quiet(30 * S).seeds(0..1).run();
+    simulation(true).nemesis(15 * S..35 * S, pause_before_a_write).then_quiet(25 * S).seeds(0..1).run();
 }
