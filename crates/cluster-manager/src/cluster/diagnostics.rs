@@ -79,8 +79,8 @@ impl Cluster {
     /// [trust the kernel](ClusterConfig::trust_kernel).
     ///
     /// **Without one** it is advice, because each node counts its majority among the members that it knows: both sides
-    /// of a partition can be good if members change sides or all nodes of one side restart, unless
-    /// [`expect`](ClusterConfig::expect) is the cluster's size. An answer counts for 4.8 s in `lan`. A node that was away
+    /// of a partition can be good if members change sides or all nodes of one side restart, once more nodes run
+    /// than [`expect`](ClusterConfig::expect) says. An answer counts for 4.8 s in `lan`. A node that was away
     /// or has just joined is good P and a period after a majority answers. Members that fell silent count against the
     /// smaller side until they are back or [forgotten](Self::forget), and newcomers there do not count for it.
     ///
