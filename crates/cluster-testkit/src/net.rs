@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use cluster_types::Seed;
 use quinn::udp::EcnCodepoint;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub use fault::PathFault;
@@ -115,7 +115,7 @@ pub struct SimNet {
     /// Notified when a packet is due earlier than the next one so far.
     earlier: Arc<Notify>,
     /// Incremented whenever a process may have ended, or its end is forged.
-    ends: Arc<watch::Sender<u64>>,
+    ends: Arc<Notify>,
 }
 
 impl fmt::Debug for SimNet {

@@ -10,7 +10,6 @@ use async_trait::async_trait;
 use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_lifeline::Keys;
 use cluster_manager::{LifelineEnded, Lifelines};
-use tokio::sync::watch;
 
 use super::{Net, SimNet};
 
@@ -26,6 +25,7 @@ pub(super) struct Forged {
     /// The number of the forged end, and whether it was orderly.
     ends: BTreeMap<(usize, usize), (u64, bool)>,
     refused: BTreeSet<(usize, usize)>,
+    count: u64,
 }
 
 impl Forged {
@@ -69,9 +69,10 @@ impl SimNet {
     /// Forges the end of a machine's lifelines at these hosts. If `refused`, new connections are refused, too, until
     /// [`heal`](Self::heal).
     pub(crate) fn forge(&self, at: &[usize], about: usize, orderly: bool, refused: bool) {
-        let next = *self.ends.borrow() + 1;
         let pairs = || at.iter().filter(|host| **host != about).map(|host| (*host, about));
         let mut net = self.lock();
+        net.forged.count += 1;
+        let next = net.forged.count;
         net.forged.ends.extend(pairs().map(|pair| (pair, (next, orderly))));
         net.forged.refused.extend(pairs().filter(|_| refused));
         drop(net);
@@ -80,7 +81,8 @@ impl SimNet {
 
     /// Wakes all holders of lifelines to check them, because a process has ended or its end was forged.
     pub(super) fn note_ends(&self) {
-        self.ends.send_modify(|ends| *ends += 1);
+        // A `watch` would wake them in a random order.
+        self.ends.notify_waiters();
     }
 }
 
@@ -96,11 +98,9 @@ impl SimLifelines {
         Some(if *orderly { LifelineEnd::Closed } else { LifelineEnd::Broken })
     }
 
-    async fn ended(self, addr: SocketAddr, process: (usize, u64), mut ends: watch::Receiver<u64>) -> LifelineEnd {
-        let since = *ends.borrow();
+    async fn ended(self, addr: SocketAddr, process: (usize, u64), since: u64) -> LifelineEnd {
         loop {
-            // Marks earlier ends as seen; they are checked right below.
-            ends.borrow_and_update();
+            let next_end = self.net.ends.notified();
             if let Some(end) = self.end_of(addr, process, since) {
                 loop {
                     let way = self.net.lock().way(process.0, self.host);
@@ -110,10 +110,7 @@ impl SimLifelines {
                     }
                 }
             }
-            if ends.changed().await.is_err() {
-                // The world has ended.
-                std::future::pending::<()>().await;
-            }
+            next_end.await;
         }
     }
 }
@@ -126,14 +123,14 @@ impl Lifelines for SimLifelines {
     fn dismiss(&self, _keys: &Keys) {}
 
     async fn hold(&self, addr: SocketAddr, _keys: &Keys) -> Result<LifelineEnded, String> {
-        let (process, ends) = {
+        let (process, since) = {
             let net = self.net.lock();
             let process = net.process_at(addr).filter(|(there, _)| {
                 net.way(self.host, *there).is_some() && !net.forged.refused.contains(&(self.host, *there))
             });
-            (process.ok_or("nobody answers")?, self.net.ends.subscribe())
+            (process.ok_or("nobody answers")?, net.forged.count)
         };
-        Ok(Box::pin(self.clone().ended(addr, process, ends)))
+        Ok(Box::pin(self.clone().ended(addr, process, since)))
     }
 
     async fn port_probe(&self, addr: SocketAddr) -> PortProbe {
