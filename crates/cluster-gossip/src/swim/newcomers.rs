@@ -19,7 +19,11 @@ pub enum Welcome {
 
 /// The newcomers, and when each was met.
 #[derive(Debug, Default)]
-pub(super) struct Newcomers(BTreeMap<NodeId, Instant>);
+pub(super) struct Newcomers {
+    met: BTreeMap<NodeId, Instant>,
+    /// Whether there are members before them. A node that is alone counts whoever it meets.
+    has_former: bool,
+}
 
 /// What is known of the members that were there before the newcomers.
 #[derive(Debug)]
@@ -49,23 +53,29 @@ impl Former {
 
 impl Newcomers {
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.met.len()
     }
 
     pub(super) fn contains(&self, node: &NodeId) -> bool {
-        self.0.contains_key(node)
+        self.met.contains_key(node)
     }
 
     pub(super) fn insert(&mut self, now: Instant, node: &NodeId) {
-        self.0.insert(node.clone(), now);
+        if self.has_former {
+            self.met.insert(node.clone(), now);
+        }
+    }
+
+    pub(super) const fn set_has_former(&mut self, has_former: bool) {
+        self.has_former = has_former;
     }
 
     pub(super) fn remove(&mut self, node: &NodeId) {
-        self.0.remove(node);
+        self.met.remove(node);
     }
 
     /// Those that were met by this time count from now on.
     pub(super) fn accept_until(&mut self, at: Instant) {
-        self.0.retain(|_, met| *met > at);
+        self.met.retain(|_, met| *met > at);
     }
 }

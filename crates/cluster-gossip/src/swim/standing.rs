@@ -278,6 +278,7 @@ impl Swim {
     /// Lets the newcomers count that a majority of the former members has outlasted. Returns when that majority was last
     /// there, or the end of time if that sets no limit.
     fn accept_newcomers(&mut self, now: Instant, observers: &[NodeId]) -> Option<Instant> {
+        self.reputation.newcomers.set_has_former(self.view.live() + self.missing() > 0);
         let Reputation { newcomers, answered, .. } = &self.reputation;
         if newcomers.len() == 0 {
             return Some(Instant::END);
