@@ -141,9 +141,12 @@ impl Candidate {
         if has_dropped {
             self.campaigns.values_mut().for_each(|campaign| campaign.note_dropped(from));
         }
+        // A rival may have a longer term than this node, and ask less often.
+        let slowest =
+            LeaseConfig { term: self.era.as_ref().map_or(self.config.term, |era| era.longest), ..self.config };
         for (claim, vote) in &ack.votes {
             if let Some(campaign) = self.campaigns.get_mut(&claim.name)
-                && campaign.handle_vote(now, from, (claim, *vote), &self.config)
+                && campaign.handle_vote(now, from, (claim, *vote), &slowest)
             {
                 give_up(&mut self.lines, &claim.name, campaign);
             }
@@ -182,6 +185,7 @@ impl Candidate {
     pub(super) fn ask(&mut self, now: Instant, mut send: impl FnMut(&NodeId, Ask)) -> Instant {
         let Some(era) = &self.era else { return Instant::END };
         let (config, mut next) = (&self.config, Instant::END);
+        let granted = LeaseConfig { term: config.term.min(era.longest), ..*config };
         for (voter, line) in &mut self.lines {
             // A silent voter is sent no claims, so the releases that wait for it cannot pile up.
             let is_granting = line.until() > now;
@@ -193,10 +197,10 @@ impl Candidate {
                 let (mut page, releases) = line.begin_page(now, config);
                 let claims = self.campaigns.iter_mut().filter_map(|(name, campaign)| {
                     let is_sent = claim_at(campaign).is_some_and(|at| at <= now) && page.takes(name);
-                    is_sent.then(|| campaign.claim(now, name, voter, config))?
+                    is_sent.then(|| campaign.claim(now, name, voter, &granted))?
                 });
                 let claims = claims.collect();
-                line.note_asked(now, &page, config.term.min(era.longest) / config.renewals);
+                line.note_asked(now, &page, granted.renewal());
                 self.stamp = self.stamp.next(now);
                 let (life, stamp, leaves_out) = (self.life, self.stamp, self.leaves_out.0);
                 send(voter, Ask { life, stamp, era: era.id(), term: config.term, leaves_out, claims, releases });
