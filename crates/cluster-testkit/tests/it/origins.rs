@@ -171,5 +171,8 @@ fn complete_nodes_announce_that_they_demand_proofs() {
     assert!(world.run_until(secs(30), StackWorld::is_converged).is_some());
     let reports = world.reports();
     let announced = reports.iter().filter_map(|r| r.kind.member()).map(|member| member.claim.facts.features());
-    assert_eq!(announced.take(6).collect::<Vec<_>>(), [PROOFS.with(cluster_manager::engine::LEASES); 6]);
+    assert_eq!(
+        announced.take(6).collect::<Vec<_>>(),
+        [PROOFS.with(cluster_manager::engine::LEASES).with(cluster_gossip::keys::KEYS); 6]
+    );
 }
