@@ -34,7 +34,7 @@ static BENCHES: [Bench; 8] = [
     Bench { name: "sim", parts: &["targets", "stack", "engine"], measure: worlds },
 ];
 
-const WHOLE_NODES: [&str; 7] = ["request", "grpc", "services", "tower", "load", "life", "agents"];
+const WHOLE_NODES: [&str; 8] = ["request", "grpc", "services", "tower", "load", "saturated", "life", "agents"];
 
 /// Comparisons with other people's crates.
 const OTHERS: [&str; 4] = ["crash", "lifeguard", "rapid", "ping"];
