@@ -12,15 +12,6 @@ use crate::engine::Engine;
 
 /// Whether a node can be sure that no other node has taken over from it. See
 /// [`Cluster::standing`](crate::Cluster::standing).
-///
-/// ```
-/// use cluster_manager::{Cluster, Standing};
-///
-/// /// Whether a cache that was filled in an epoch may still be read.
-/// fn is_current(cluster: &Cluster, filled_in: u64) -> bool {
-///     matches!(cluster.standing(), Standing::Good { epoch, .. } if epoch == filled_in)
-/// }
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Standing {
