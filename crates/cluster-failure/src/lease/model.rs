@@ -175,6 +175,14 @@ fn voters_without_disks_and_with_mixed_profiles_never_elect_two() {
 }
 
 #[test]
+fn rivals_with_mixed_profiles_do_not_keep_step_for_ever() {
+    let mut model = Leases::forgetful(3);
+    model.kinds.retain(|kind| matches!(kind, Fault::Delay | Fault::Drift(_)));
+    model.setup.second = roster("abc");
+    model.holds("delays and drift");
+}
+
+#[test]
 fn nodes_whose_rosters_differ_never_elect_two() {
     Leases::differing(1).holds("differing rosters");
 }
