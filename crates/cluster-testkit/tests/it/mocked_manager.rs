@@ -218,10 +218,12 @@ async fn a_shutdown_of_a_node_that_does_not_turn_ends_at_its_limits() {
     assert!(!health.loop_answers && !health.is_live(), "it does not answer, and that is said: {health}");
     let began = Instant::now();
     let report = node.shutdown(TIMEOUT).await;
-    assert!(began.elapsed() <= Duration::from_secs(8), "{report}");
+    assert!(began.elapsed() <= TIMEOUT + Duration::from_millis(600), "{report}");
     let cut: Vec<Phase> = report.phases.iter().filter(|phase| !phase.ok).map(|phase| phase.phase).collect();
     assert_eq!(cut, [Phase::Leave, Phase::Gossip, Phase::Connections], "{report}");
-    let limits = [5_100, 750, 0, 2_500, 0, 0].map(Duration::from_millis);
+    // Handlers get what the phases before have left, and closing gets its 0.6 s.
+    let left = u64::try_from(TIMEOUT.as_millis()).unwrap() - 5_100 - 750 + 600;
+    let limits = [5_100, 750, 0, left, 0, 0].map(Duration::from_millis);
     for (phase, limit) in report.phases.iter().zip(limits) {
         assert!(phase.took <= limit, "{report}");
     }
