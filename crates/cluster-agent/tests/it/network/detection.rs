@@ -55,7 +55,13 @@ fn tcp_leaves_from_the_bound_address_and_both_ends_of_a_lifeline_keep_alive() {
     (1..=2).for_each(|i| lan.until_lifelines(i, 1));
     let open = shell(1, "ss -Htno state established not dst 127.0.0.1");
     assert!(open.lines().count() >= 3 && !open.contains("10.77.0."), "two lifelines, and packets: {open}");
-    assert_eq!(open.matches("timer:(keepalive").count(), 2, "the lifeline from here, and the one to here: {open}");
+    // While data is under way, `ss` shows another timer.
+    crate::saved::eventually("the lifeline from here and every connection to here keep alive", || {
+        let to_here = shell(1, "ss -Htno state established src 10.77.9.1:7000");
+        let from_here = shell(1, "ss -Htno state established dst 10.77.9.2:7000");
+        let kept = |open: &str| open.matches("timer:(keepalive").count();
+        kept(&from_here) == 1 && kept(&to_here) >= 1 && kept(&to_here) == to_here.trim().lines().count()
+    });
     checked(2, "lifelines and packets over TCP leave from the bound address; both ends of a lifeline keep alive");
 }
 
