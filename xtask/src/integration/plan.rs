@@ -154,7 +154,8 @@ fn module(test: &str) -> &str {
 
 fn wanted(stage: &str, test: &str, ignored: &[String], args: &IntegrationArgs) -> bool {
     // `cargo xtask test` runs the tests that are not ignored.
-    let in_share = !args.quick || ignored.iter().any(|name| name == test) && !LONG.contains(&module(test));
+    let is_long = test.split("::").any(|part| LONG.contains(&part));
+    let in_share = !args.quick || ignored.iter().any(|name| name == test) && !is_long;
     let full = format!("{stage}::{test}");
     in_share && (args.filter.is_empty() || args.filter.iter().any(|part| full.contains(part.as_str())))
 }
