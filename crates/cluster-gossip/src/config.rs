@@ -34,6 +34,9 @@ pub struct SwimConfig {
     /// that its process has ended. 10 ms in `lan` and `local`, 150 ms in `wan`; four round trips to these observers if
     /// that is longer. Members that are merely silent are not affected.
     pub death_grace: Duration,
+    /// Whether a node that hears no member declares all of them failed after the pause budget, and so owns every key.
+    /// Default no: it has one vote, which takes six pause budgets unless there is only one other member.
+    pub go_on_alone: bool,
     /// Observers of each member. Default 10; in smaller clusters, all other nodes.
     pub observers: usize,
     /// Which members each node probes. Default [`PlanKind::Rings`].
@@ -122,6 +125,7 @@ impl SwimConfig {
             sync_interval: Duration::from_secs(30),
             lifelines: true,
             death_grace: Duration::from_millis(death_grace_ms),
+            go_on_alone: false,
             observers: OBSERVERS,
             plan: PlanKind::Rings,
             reap_after: Duration::from_secs(72 * 60 * 60),

@@ -27,7 +27,7 @@ cluster_sites::sites! {
     // swim/isolation.rs
     TAKEN_BACK: Reachable "an isolated node hears a known peer and retracts what it concluded in isolation";
     // swim/judging.rs
-    VERDICT_BELIEVED_LATER: Reachable "a doubted verdict is accepted because it was not refuted";
+    VERDICT_BELIEVED_LATER: Sometimes "a doubted verdict is accepted because it was not refuted";
     VERDICTS_WAIT: Reachable "a verdict is deferred because this node was paused";
     VERDICT_DELAYED: Sometimes "a node that may be unhealthy itself delays its verdict";
     VERDICT_WAITS: Reachable "a verdict that is due waits for its subject's answer";

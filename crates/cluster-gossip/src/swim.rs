@@ -41,6 +41,7 @@ mod bodies;
 mod certificates;
 mod clocks;
 mod dissemination;
+mod dossier;
 mod doubting;
 mod exchange;
 mod exits;
@@ -63,6 +64,7 @@ mod refutation;
 mod relaying;
 mod round;
 mod signs;
+mod solitude;
 mod standing;
 mod strangers;
 mod suspicion;
@@ -104,10 +106,10 @@ use clocks::WallClock;
 use dissemination::{Corrections, Urgency};
 use exchange::Pending;
 use exits::Deaths;
-use isolation::Isolation;
 use leaving::Leave;
 use refutation::Rivals;
 use round::Rounds;
+use solitude::Solitude;
 use standing::Reputation;
 use strangers::Strangers;
 use timers::Timers;
@@ -155,7 +157,7 @@ pub struct Swim {
     silent_helpers: BTreeMap<NodeId, usize>,
     health: LocalHealth,
     deaths: Deaths,
-    isolation: Isolation,
+    solitude: Solitude,
     reputation: Reputation,
 
     // Dissemination.
@@ -213,6 +215,7 @@ impl Swim {
         let mut draws = seed.derive("swim", 0).stream();
         let mut swim = Self {
             timers: Timers::new(now, &config, &mut draws),
+            solitude: Solitude::new(now, config.budget),
             config,
             own,
             own_metadata: metadata,
@@ -227,7 +230,6 @@ impl Swim {
             trust: Trust::default(),
             strangers: Strangers::default(),
             silent_helpers: BTreeMap::new(),
-            isolation: Isolation::new(now),
             deaths: Deaths::default(),
             reputation: Reputation::default(),
             unreachable: BTreeSet::new(),

@@ -122,6 +122,12 @@ impl LinkPlan {
         self.backoff.remove(node);
     }
 
+    /// This node was cut off, so its failed dials say nothing about their targets.
+    pub(crate) fn start_over(&mut self) {
+        self.backoff.retain(|_, wait| wait.strangers > 0);
+        self.look_now();
+    }
+
     pub(crate) fn note_down(&mut self, node: &NodeId) {
         self.up.remove(node);
         if self.up.is_empty() && self.settled_at.is_some() {

@@ -5,6 +5,7 @@ mod evidence;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::feature::Feature;
 use crate::id::NodeId;
@@ -196,10 +197,23 @@ pub enum EventKind {
         /// The reason as text, with advice.
         reason: String,
     },
+    /// This node hears no member, so what it knows of them may be outdated. It is reported once, and is over with the
+    /// next `Alive`.
+    Isolated {
+        /// For how long it has heard none.
+        silence: Duration,
+    },
 }
 
 impl EventKind {
     /// The names of all kinds.
+    pub const NAMES: &[&str] = &{
+        let mut names = ["isolated"; Self::WORDS.len() + 1];
+        names.split_at_mut(Self::WORDS.len()).0.copy_from_slice(&Self::WORDS);
+        names
+    };
+
+    /// The names of the first twenty kinds. [`NAMES`](Self::NAMES) has all.
     pub const WORDS: [&str; 20] = [
         "joined",
         "alive",
@@ -247,6 +261,7 @@ impl EventKind {
             Self::FeatureOn { .. } => "feature_on",
             Self::FeatureOff { .. } => "feature_off",
             Self::JoinFailed { .. } => "join_failed",
+            Self::Isolated { .. } => "isolated",
         }
     }
 
@@ -347,8 +362,9 @@ mod tests {
             EventKind::FeatureOn { feature: Feature::application(3).unwrap() },
             EventKind::FeatureOff { feature: Feature::application(3).unwrap(), node: member.node().clone() },
             EventKind::JoinFailed { seed: reason(), failure: JoinFailure::Silent, reason: reason() },
+            EventKind::Isolated { silence: Duration::ZERO },
         ];
-        assert_eq!(kinds.each_ref().map(EventKind::as_str), EventKind::WORDS);
+        assert_eq!(kinds.each_ref().map(EventKind::as_str), EventKind::NAMES);
         let mut table = String::new();
         for kind in &kinds {
             let (node, incarnation) = (kind.node().map_or("-", |n| n.as_str()), kind.incarnation());

@@ -145,6 +145,7 @@ fn details(kind: &EventKind) -> Value {
         EventKind::LinkDown { reason, .. } => json!({ "reason": reason }),
         EventKind::Broadcast { payload, .. } => json!({ "text": String::from_utf8_lossy(payload) }),
         EventKind::Merged { members } => json!({ "members": members }),
+        EventKind::Isolated { silence } => json!({ "silence_ms": millis(*silence) }),
         EventKind::Conflict { addr, reason, .. } => json!({ "addr": addr, "reason": reason }),
         EventKind::FeatureOn { feature } | EventKind::FeatureOff { feature, .. } => {
             json!({ "feature": feature.to_string() })

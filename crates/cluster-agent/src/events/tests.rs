@@ -65,10 +65,11 @@ fn every_event_has_a_sentence_and_an_object() {
         EventKind::FeatureOn { feature },
         EventKind::FeatureOff { feature, node: node("b") },
         EventKind::JoinFailed { seed: "db:7946".into(), failure: JoinFailure::Silent, reason: "no answer".into() },
+        EventKind::Isolated { silence: Duration::from_millis(4_200) },
     ];
     let mut words = Vec::from_iter(kinds.iter().map(EventKind::as_str));
     words.dedup();
-    assert_eq!(words, EventKind::WORDS);
+    assert_eq!(words, EventKind::NAMES);
     let lines = kinds.map(|kind| both(&Record::Event { seq: 4, event: &Event { at: Instant::START + AT, kind } }));
     insta::assert_snapshot!(lines.concat());
 }

@@ -49,6 +49,7 @@ fn event_line(event: &Event) -> String {
         EventKind::Broadcast { payload, .. } => format!("says to all: {}", plain(&String::from_utf8_lossy(payload))),
         EventKind::Merged { members: 1 } => "1 member is back after a partition".into(),
         EventKind::Merged { members } => format!("{members} members are back after a partition"),
+        EventKind::Isolated { silence } => format!("this node has heard no member for {:.1} s", silence.as_secs_f64()),
         EventKind::Conflict { reason, .. } => format!("CONFLICT: {}", plain(reason)),
         EventKind::FeatureOn { feature } => format!("every member supports {feature}: it is ON"),
         EventKind::FeatureOff { feature, .. } => format!("does not support {feature}: it is OFF"),

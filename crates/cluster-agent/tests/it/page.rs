@@ -206,7 +206,7 @@ fn the_page_fits_a_phone_and_finds_one_disagreement_among_a_thousand() {
 #[test]
 fn the_page_listens_to_every_kind_of_event() {
     let listed = PAGE.split("const EVENTS = [").nth(1).and_then(|rest| rest.split(']').next()).expect("the list");
-    for word in cluster_manager::EventKind::WORDS {
+    for word in cluster_manager::EventKind::NAMES {
         assert!(listed.contains(&format!("{word:?}")), "{word}");
     }
 }

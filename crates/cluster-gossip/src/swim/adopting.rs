@@ -99,7 +99,12 @@ impl Swim {
             if same_life.is_none() {
                 contact.beats = None;
                 contact.unhealthy = false;
+                contact.finding = None;
             }
+        }
+        if same_life.is_none() {
+            // What a kernel says about the former process must not count against this one.
+            self.deaths.void(node);
         }
         if new_incarnation || state != State::Suspect {
             self.queue.remove_votes(node);
@@ -108,7 +113,7 @@ impl Swim {
 
     /// Probes a member while it is live, and stops waiting for it when it is not.
     fn replan(&mut self, now: Instant, node: &NodeId, state: State, zone: &str) {
-        self.plan.set_impaired(now, node, state == State::Suspect);
+        self.plan.set_impaired(now, node, state == State::Suspect && !self.solitude.is_unshared(node));
         if state.is_live() {
             if !(self.config.has(Bug::RingMissesMember) && node.as_str().ends_with(['0', '2', '4', '6', '8'])) {
                 self.plan.insert(now, node, zone);
@@ -162,11 +167,11 @@ impl Swim {
         }
         let Some(known) = self.view.get(node) else { return };
         // A failed stranger is listed, so that it can be forgotten; but not on a verdict that may be taken back.
-        if self.strangers.hides(node) && (known.state().keeps_its_place() || self.isolation.has_concluded(node)) {
+        if self.strangers.hides(node) && (known.state().keeps_its_place() || self.solitude.is_unshared(node)) {
             return;
         }
         let evidence = match known.state() {
-            State::Suspect | State::Failed => evidence.or_else(|| Some(self.evidence(now, node, known))),
+            State::Suspect | State::Failed => evidence.or_else(|| Some(self.dossier(now, node)?.evidence())),
             State::Alive | State::Away | State::Left => None,
         };
         let statement = Statement { member: Arc::clone(&known.member), evidence, withdraws };

@@ -63,7 +63,7 @@ impl Swim {
     pub(super) fn send(&mut self, now: Instant, to: &NodeId, kind: DatagramKind, seq: u64, target: Option<&NodeId>) {
         match kind {
             // The ping of a deaf node is no sign of life, so its answer promises nothing about a verdict.
-            DatagramKind::Ping if self.hears_nobody(now) => self.reputation.note_asked(now, to, NO_PING),
+            DatagramKind::Ping if self.solitude.is_deaf(now) => self.reputation.note_asked(now, to, NO_PING),
             DatagramKind::Ping if self.links.contains_key(to) => self.reputation.note_asked(now, to, seq),
             _ => {}
         }
@@ -143,7 +143,7 @@ impl Swim {
             DatagramKind::Leave => DatagramWriter::leave(seq, self.own.facts.returns_within()),
             kind => DatagramWriter::new(kind, seq, target),
         };
-        let writer = if self.hears_nobody(now) { writer.deaf() } else { writer };
+        let writer = if self.solitude.is_deaf(now) { writer.deaf() } else { writer };
         if self.user_broadcasts.is_empty() {
             return writer;
         }
@@ -197,7 +197,7 @@ impl Swim {
 
     fn accusation_of(&self, now: Instant, node: &NodeId) -> Option<Update> {
         let claim = self.view.claim(node)?;
-        if self.isolation.has_concluded(node) {
+        if self.solitude.is_unshared(node) {
             return None;
         }
         match claim.state {
@@ -237,7 +237,7 @@ impl Swim {
 
     /// The record of a member as an update, with its signature if it made the claim itself.
     pub(super) fn update_of(&self, node: &NodeId) -> Option<Update> {
-        self.view.get(node).map(MemberRecord::word)
+        self.view.get(node).filter(|_| !self.solitude.is_unshared(node)).map(MemberRecord::word)
     }
 
     /// A member is alive. If it had been suspected for long, verdicts on it may be moments away, and the refutation has to

@@ -5,8 +5,7 @@ use std::time::Duration;
 use cluster_types::{Claim, Instant, Member, NodeId, State};
 
 use super::Swim;
-use super::suspicion::{Sign, Suspicion, VoteRecord};
-use super::view::MemberRecord;
+use super::suspicion::{Sign, VoteRecord};
 use crate::wire::Vote;
 
 /// The member that reports a verdict.
@@ -37,26 +36,17 @@ impl Swim {
         if claim.state != State::Failed || !same_process {
             return false;
         }
-        if vote.is_some() {
-            // It comes with the reason, so this node judges for itself.
-            return true;
-        }
-        let Some(record) = self.view.get(&claim.node) else { return true };
-        let is_recent = |sign: Instant| sign + self.config.budget.total() > now;
-        let heard_lately = self.first_hand_sign(&claim.node, record).is_some_and(is_recent);
-        let long_suspect = known.state() == State::Suspect && known.since + teller.time_to_refute <= now;
-        let confirmed = record.contact().map(|contact| &contact.suspicion).is_some_and(|suspicion| {
-            let latest = self.signs_by_others(suspicion, teller.node).max();
-            suspicion.verdict_by.iter().any(|other| other != teller.node) || latest.is_some_and(|sign| !is_recent(sign))
-        });
-        heard_lately || !long_suspect || !confirmed
+        // With a vote, it comes with the reason, so this node judges for itself.
+        let believes = |dossier: super::dossier::Dossier<'_>| dossier.believes(teller.node, teller.time_to_refute);
+        vote.is_some() || !self.dossier(now, &claim.node).is_some_and(believes)
     }
 
     /// `teller` says that a member has failed, but this node has no reason to think so. It believes this unless the
     /// member refutes it in time. If nothing confirms the verdict, that time is much longer.
     pub(super) fn doubt_verdict(&mut self, now: Instant, incoming: &Claim, teller: Teller<'_>) {
         let (time, alone) = (teller.time_to_refute, self.config.budget.total() * 6);
-        let is_backed = self.backs_verdict(now, &incoming.node, teller);
+        let is_backed =
+            self.dossier(now, &incoming.node).is_some_and(|it| it.backs(teller.node, teller.time_to_refute));
         let Some(known) = self.view.get_mut(&incoming.node) else { return };
         let held = known.claim();
         if (held.state, held.life, held.incarnation) == (State::Suspect, incoming.life, incoming.incarnation) {
@@ -76,6 +66,7 @@ impl Swim {
             let is_confirmed = is_backed || suspicion.verdict_by.len() >= 2;
             let at = *suspicion.began.get_or_insert(now) + if is_confirmed { time } else { alone };
             suspicion.believed_at = Some(suspicion.believed_at.map_or(at, |known| known.min(at)));
+            suspicion.look_at = Instant::ORIGIN;
             self.timers.next_judgement = self.timers.next_judgement.min(at);
             self.judge_soon(now);
             if !is_confirmed {
@@ -83,19 +74,5 @@ impl Swim {
                 self.sync_soon(now);
             }
         }
-    }
-
-    /// Whether a suspect has had time to refute, and an accuser other than `teller` has not heard it for the pause
-    /// budget. The teller's verdict then only waits until the later signs of life are that old too.
-    fn backs_verdict(&self, now: Instant, subject: &NodeId, teller: Teller<'_>) -> bool {
-        let known = self.view.get(subject).filter(|known| known.member.since + teller.time_to_refute <= now);
-        let Some(contact) = known.and_then(MemberRecord::contact) else { return false };
-        self.signs_by_others(&contact.suspicion, teller.node).any(|sign| sign + self.config.budget.total() <= now)
-    }
-
-    /// When each accuser other than `teller` last heard the suspect.
-    fn signs_by_others(&self, suspicion: &Suspicion, teller: &NodeId) -> impl Iterator<Item = Instant> {
-        let others = suspicion.votes.iter().filter(move |(accuser, _)| *accuser != teller);
-        others.map(|(accuser, vote)| self.counted_sign(suspicion, accuser, vote))
     }
 }

@@ -260,6 +260,8 @@ impl Swim {
     fn digest(&self) -> Digest {
         let mut digest = self.view.digest().clone();
         digest.add(&self.own);
+        // Left out, so that a comparison brings what the peer knows of them.
+        self.solitude.unshared().filter_map(|node| self.view.claim(node)).for_each(|claim| digest.subtract(claim));
         if self.config.has(Bug::RootsNeverMatch) {
             digest.add(&self.own);
         }

@@ -7,24 +7,21 @@
 //! during a grace period after the second. A single one, whatever it says, only makes an ordinary suspicion. Everything
 //! else waits for the pause budget, in `judging`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_failure::{ExitCheck, LifelineEnd, PortProbe};
 use cluster_types::{Claim, Finding, Instant, Life, NodeId, State};
 
 use super::dissemination::Urgency;
-use super::suspicion::{Helpers, Suspicion};
+use super::dossier::WITNESSES;
+use super::suspicion::Helpers;
 use super::view::MemberRecord;
 use super::{Output, Swim};
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
 use crate::seal::Proof;
 use crate::wire::{DatagramKind, Vote};
-
-/// How many accusers that cite a kernel make a verdict, if there are that many observers.
-const WITNESSES: usize = 2;
 
 /// How soon the next gossip tick comes after the end of a process. The pause then doubles with each tick, up to the
 /// usual one, so that members that missed the first messages do not wait longer than the verdict took.
@@ -167,7 +164,7 @@ impl Swim {
             self.view.get(subject).and_then(MemberRecord::contact).map_or(0, |contact| contact.suspicion.ended.len());
         self.queue.push(Rank::Membership, news);
         let urgency = match *accuser == self.own.node {
-            true if self.announces_exit_of(subject) => Urgency::Everybody,
+            true if self.dossier(now, subject).is_some_and(|it| it.announces_exit()) => Urgency::Everybody,
             // A single vote is sent with the next tick, and so are votes beyond those that a verdict needs.
             _ if known == WITNESSES => Urgency::Soon,
             _ => Urgency::None,
@@ -187,70 +184,18 @@ impl Swim {
         }
     }
 
-    /// Whether this node sends its vote on the end of `subject` to all linked members. All observers learn of the end
-    /// within the same millisecond, and two votes are enough. So only the first three observers do it, and the first
-    /// observer on another machine. The other votes travel from member to member, and are only needed if those few
-    /// cannot speak.
-    fn announces_exit_of(&self, subject: &NodeId) -> bool {
-        let observers = self.plan.observers_of(subject);
-        let first = observers.first().and_then(|node| self.host_of(node));
-        let elsewhere = observers.iter().find(|node| self.host_of(node) != first);
-        observers.iter().take(WITNESSES + 1).chain(elsewhere).any(|node| *node == self.own.node)
-    }
-
-    fn host_of(&self, node: &NodeId) -> Option<IpAddr> {
-        let claim = if *node == self.own.node { Some(&self.own) } else { self.view.claim(node) };
-        claim.map(|claim| claim.addr.ip())
-    }
-
-    /// When a suspect is declared failed because its process has ended, if nothing more is heard. `None` if too few
-    /// observers say so, or if this node has heard it since.
-    pub(super) fn ended_at(&self, subject: &NodeId, known: &MemberRecord) -> Option<Instant> {
-        let suspicion = &known.contact()?.suspicion;
-        let witnesses = self.witnesses(subject, suspicion)?;
-        let since = witnesses.iter().filter_map(|node| suspicion.ended.get(*node)).max()?;
-        if known.last_sign() > *since {
-            // What this node hears itself outweighs all of them.
-            return None;
-        }
-        // The suspect is told of the first vote and may answer. It has four round trips, as measured by its accusers.
-        let waited = witnesses.iter().filter_map(|node| suspicion.votes.get(*node)).map(|record| record.unanswered);
-        let grace = self.config.death_grace.max(waited.max()? * 2).min(self.config.budget.total());
-        Some((*since + grace).max(self.timers.judge_after))
-    }
-
-    /// The first observers whose votes on the end of a process are enough for a verdict: two, on different machines if
-    /// the observers have more than one; or one, if there is only one observer.
-    fn witnesses<'a>(&self, subject: &NodeId, suspicion: &'a Suspicion) -> Option<Vec<&'a NodeId>> {
-        if suspicion.ended.is_empty() {
-            return None;
-        }
-        let observers = self.plan.observers_of(subject);
-        let mut reports: Vec<(Instant, &NodeId)> = suspicion.ended.iter().map(|(node, since)| (*since, node)).collect();
-        reports.retain(|(_, node)| observers.contains(node));
-        reports.sort_unstable();
-        let (_, first) = *reports.first()?;
-        if observers.len() == 1 || self.config.has(Bug::OneKernelConvicts) {
-            return Some(vec![first]);
-        }
-        let hosts: BTreeSet<IpAddr> = observers.iter().filter_map(|node| self.host_of(node)).collect();
-        let is_another = |node: &NodeId| hosts.len() < WITNESSES || self.host_of(node) != self.host_of(first);
-        let (_, second) = reports.into_iter().skip(1).find(|(_, node)| is_another(node))?;
-        Some(vec![first, second])
-    }
-
     /// Whether enough observers have said that a suspect's process has ended, so that another vote makes no difference.
-    pub(super) fn knows_end_of(&self, subject: &Claim) -> bool {
+    pub(super) fn knows_end_of(&self, now: Instant, subject: &Claim) -> bool {
         let known = self.view.get(&subject.node).filter(|known| known.state() == State::Suspect);
         let known = known
             .filter(|known| (known.claim().life, known.claim().incarnation) == (subject.life, subject.incarnation));
-        known.is_some_and(|known| self.ended_at(&subject.node, known).is_some())
+        known.is_some() && self.dossier(now, &subject.node).is_some_and(|it| it.ended_at().is_some())
     }
 
     /// The votes behind a verdict, so that nodes that have not heard them can reach it as well.
     pub(super) fn witness_votes(&self, now: Instant, subject: &NodeId) -> Vec<(Vote, Option<Proof>)> {
         let Some(contact) = self.view.get(subject).and_then(MemberRecord::contact) else { return Vec::new() };
-        let witnesses = self.witnesses(subject, &contact.suspicion).unwrap_or_default();
+        let witnesses = self.dossier(now, subject).and_then(|it| it.witnesses()).unwrap_or_default();
         let words = witnesses.into_iter().filter_map(|accuser| contact.suspicion.vote_of(accuser, now));
         words.filter(|(vote, proof)| vote.accuser == self.own.node || self.can_relay(proof.as_ref())).collect()
     }

@@ -82,8 +82,8 @@ pub struct Grounds {
     pub votes: Vec<Vote>,
     /// How soon it is declared failed if the evidence stays the same, while it is suspected.
     pub fails_in: Option<Duration>,
-    /// How little this node trusts its own judgement, from 0 (it trusts it fully) to 8. Verdicts wait one probe period
-    /// for each point.
+    /// How little this node trusts its own judgement, from 0 (it trusts it fully) to 8. A verdict that lacks votes
+    /// waits six pause budgets more for each point.
     pub local_health: u8,
     /// How soon it is forgotten, if it is away, failed or left.
     pub forgotten_in: Option<Duration>,
@@ -117,6 +117,7 @@ impl Swim {
         let contact = known.and_then(MemberRecord::contact);
         let suspect = known.filter(|known| known.state() == State::Suspect);
         let votes = contact.filter(|_| suspect.is_some()).map(|contact| contact.suspicion.votes(now));
+        let dossier = suspect.and_then(|_| self.dossier(now, node));
         Grounds {
             member: Arc::clone(member),
             held_for: now.since(member.since),
@@ -130,9 +131,9 @@ impl Swim {
             clock_offset: if known.is_some() { self.clock_offset_of(node) } else { self.clock_offset() },
             unreachable: self.unreachable.contains(node),
             probing: self.rounds.values().filter(|round| round.target == *node).map(|round| round.probing()).max(),
-            evidence: suspect.map(|known| self.evidence(now, node, known)),
+            evidence: dossier.as_ref().map(super::dossier::Dossier::evidence),
             votes: votes.unwrap_or_default(),
-            fails_in: suspect.and_then(|known| self.verdict_at(now, node, known)).map(|at| at.since(now)),
+            fails_in: dossier.and_then(|dossier| dossier.due()).map(|due| due.at.since(now)),
             local_health: self.health.score(),
             forgotten_in: self.reap_at(node).map(|at| at.since(now)),
         }

@@ -88,7 +88,7 @@ impl Swim {
         let Stage::Indirect(Indirect { asked, dialled: None, .. }) = &round.stage else { return BTreeSet::new() };
         let target = &round.target;
         let path_failed = round.sent || round.why == Cause::LinkLost || self.unreachable.contains(target);
-        let wider_trouble = round.why == Cause::Sweep || self.suspects.len() >= SEVERAL || self.hears_nobody(now);
+        let wider_trouble = round.why == Cause::Sweep || self.suspects.len() >= SEVERAL || self.solitude.is_deaf(now);
         if !path_failed || wider_trouble || self.suspects.contains(target) {
             return BTreeSet::new();
         }
@@ -292,6 +292,7 @@ impl Swim {
     }
 
     fn note_indirect_sign(&mut self, now: Instant, target: &NodeId) {
+        self.withdraw(now, target);
         if let Some(known) = self.view.get_mut(target) {
             let contact = known.ensure_contact();
             contact.last_sign = contact.last_sign.max(now);

@@ -14,8 +14,11 @@ impl Swim {
         if peer.node == self.own.node {
             return;
         }
-        self.note_heard_from(now, &peer.node, Some(peer.life));
         self.links.insert(peer.node.clone(), peer.clone());
+        if self.view.claim(&peer.node).is_some_and(|claim| claim.life == peer.life) {
+            self.withdraw(now, &peer.node);
+        }
+        self.note_heard_from(now, &peer.node);
         self.unreachable.remove(&peer.node);
         self.greet(now, &peer);
         self.note_sign(now, &peer.node);

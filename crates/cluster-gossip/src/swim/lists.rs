@@ -68,7 +68,11 @@ impl Swim {
             if bucket == own_bucket && lacks(&self.own) {
                 entries.push(self.own_entry());
             }
-            for known in self.view.in_bucket(bucket).filter(|known| lacks(known.claim())) {
+            for known in self
+                .view
+                .in_bucket(bucket)
+                .filter(|known| lacks(known.claim()) && !self.solitude.is_unshared(known.member.node()))
+            {
                 entries.push(self.entry_of(now, known));
             }
             if !forgotten.is_empty() {
@@ -130,7 +134,9 @@ impl Swim {
             return Some(Entry { metadata, ..self.own_entry() });
         }
         // The entry tells the asking node that there is proof of the member.
-        let known = self.view.get(node).filter(|known| known.member.metadata_arrived && !self.strangers.has(node))?;
+        let known = self.view.get(node).filter(|known| {
+            known.member.metadata_arrived && !self.strangers.has(node) && !self.solitude.is_unshared(node)
+        })?;
         let accused = matches!(known.state(), State::Suspect | State::Failed);
         let update = match &known.proof {
             // The member's own claim: the asking node may have missed it.

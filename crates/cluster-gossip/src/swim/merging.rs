@@ -82,6 +82,7 @@ impl Swim {
     fn merge_entry(&mut self, now: Instant, entry: Entry, from: &NodeId, arrival: Arrival) {
         let Entry { update: Update { claim, vote, proof }, metadata, gone_for } = entry;
         let first_hand = self.is_from_subject(from, &claim);
+        self.weigh_doubt(now, &claim, arrival);
         let known = self.view.get(&claim.node).map(|known| Arc::clone(&known.member));
         let claim = self.share_facts(claim, known.as_deref());
         let claim = if known.is_none() && self.config.has(Bug::WrongAddress) { moved(claim) } else { claim };
@@ -111,9 +112,10 @@ impl Swim {
             wins || (self.config.has(Bug::AcceptEqualIncarnation) && is_equally_recent(&claim, known.as_deref()));
         sometimes!(sites::OLD_NEWS, !wins);
         // The evidence for a failure is cleared together with the suspicion, so collect it first.
-        let held = self.view.get(&node).filter(|_| wins && incoming.state == State::Failed);
-        let evidence = held.map(|known| self.evidence(now, &node, known));
+        let held = self.dossier(now, &node).filter(|_| wins && incoming.state == State::Failed);
+        let evidence = held.map(|dossier| dossier.evidence());
         if wins {
+            self.solitude.release(&node);
             let is_self_declared = claim.state.is_self_declared();
             match arrival {
                 Arrival::Single | Arrival::List => self.adopt(now, claim, known.as_deref()),

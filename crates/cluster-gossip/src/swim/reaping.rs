@@ -176,6 +176,7 @@ impl Swim {
             self.tombstones.unconfirmed.extend(is_unconfirmed.then(|| node.clone()));
             self.user_broadcasts.forget(&node);
             self.strangers.forget(&node);
+            self.solitude.release(&node);
             self.emit(Output::Forget { node });
         }
     }

@@ -62,7 +62,7 @@ impl Swim {
 
     /// Whether the votes that were passed on are enough for the earliest verdict, with `spare` votes to spare.
     fn has_relayed_quorum(&self, now: Instant, suspect: &NodeId, spare: usize) -> bool {
-        let Some(case) = self.view.get(suspect).and_then(|known| self.case(now, suspect, known)) else { return false };
+        let Some(case) = self.dossier(now, suspect).and_then(|it| it.case()) else { return false };
         let observers = self.plan.observers_of(suspect);
         let relayed = self.relayed_votes(suspect).filter(|(accuser, _)| observers.contains(accuser)).count();
         self.config.budget.has_quorum(&Case { explicit_votes: relayed.saturating_sub(spare), ..case })

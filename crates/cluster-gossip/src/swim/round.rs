@@ -143,6 +143,11 @@ impl Rounds {
         Some(self.open.remove(at).1)
     }
 
+    /// Ends the rounds about a member that this node runs on its own behalf.
+    pub(super) fn remove_own_about(&mut self, target: &NodeId) {
+        self.open.retain(|(_, round)| round.target != *target || matches!(round.stage, Stage::Helping { .. }));
+    }
+
     pub(super) fn clear(&mut self) {
         self.open.clear();
     }

@@ -18,7 +18,7 @@ impl Swim {
             return self.note_sign(now, node);
         }
         reachable!(sites::DEAF_MEMBER_HEARD);
-        self.note_heard_from(now, node, self.links.get(node).map(|peer| peer.life));
+        self.note_heard_from(now, node);
         if let Some(known) = self.view.get_mut(node) {
             known.ensure_contact().deaf = true;
         }
@@ -33,7 +33,10 @@ impl Swim {
     /// silence that this node's own accusation counts, here and wherever the accusation is known.
     pub(super) fn note_sign(&mut self, now: Instant, node: &NodeId) {
         let life = self.links.get(node).map(|peer| peer.life);
-        self.note_heard_from(now, node, life);
+        if life.is_none() || life == self.view.claim(node).map(|claim| claim.life) {
+            self.withdraw(now, node);
+        }
+        self.note_heard_from(now, node);
         if let Some(known) = self.view.get_mut(node) {
             let contact = known.ensure_contact();
             contact.last_sign = contact.last_sign.max(now);

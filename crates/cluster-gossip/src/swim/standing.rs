@@ -302,7 +302,8 @@ impl Swim {
         let reputation = &self.reputation;
         // In a large cluster, the observers are only asked if `keep_standing` was called. Otherwise, what counts is how
         // many members are in doubt.
-        let is_asked = reputation.next_look.is_some() || observers.len() >= self.view.live();
+        let is_asked =
+            reputation.next_look.is_some() || observers.len() >= self.view.live() || self.solitude.is_deaf(now);
         let answered = |node: &NodeId| {
             let at = if is_asked { reputation.answered.get(node).copied() } else { Some(now) };
             at.filter(|at| *at >= counts_since).unwrap_or(Instant::ORIGIN)
@@ -364,7 +365,7 @@ impl Swim {
     /// A member is about to be declared failed. Unless its kernel confirmed this, it may just as well be this node that
     /// is isolated, until a majority answers.
     pub(super) fn note_missing(&mut self, now: Instant, node: &NodeId) {
-        let is_dead = self.view.get(node).is_some_and(|known| self.ended_at(node, known).is_some());
+        let is_dead = self.dossier(now, node).is_some_and(|it| it.ended_at().is_some());
         if !is_dead {
             let was_present = self.view.get(node).is_some_and(|known| known.state().keeps_its_place());
             self.reputation.missing.entry(node.clone()).or_insert((false, now)).0 |= was_present;

@@ -152,6 +152,8 @@ pub(super) struct Suspicion {
     pub(super) look_at: Instant,
     /// When this node last asked the suspect itself whether it is alive.
     pub(super) asked_at: Option<Instant>,
+    /// Whether this node has tried a new link to the suspect.
+    pub(super) is_dialled: bool,
     /// When this node heard the first accusation.
     pub(super) began: Option<Instant>,
     /// Up to two nodes that say that the member has failed, which this node doubts.
@@ -163,6 +165,19 @@ pub(super) struct Suspicion {
     /// The accusers whose votes this node has not passed on, because others were enough.
     pub(super) withheld: BTreeSet<NodeId>,
 }
+
+/// The suspicion of a member that nobody accuses.
+pub(super) static NO_SUSPICION: Suspicion = Suspicion {
+    votes: BTreeMap::new(),
+    look_at: Instant::ORIGIN,
+    asked_at: None,
+    is_dialled: false,
+    began: None,
+    verdict_by: Vec::new(),
+    believed_at: None,
+    ended: BTreeMap::new(),
+    withheld: BTreeSet::new(),
+};
 
 /// How an incoming accusation compares with what is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -72,7 +72,7 @@ impl Swim {
             .min(self.timers.next_sync)
             .min(self.timers.next_judgement);
         let fixed = fixed.min(self.reputation.next_look()).min(self.bodies.next_deadline());
-        let fixed = fixed.min(self.strangers.next_deadline());
+        let fixed = fixed.min(self.strangers.next_deadline()).min(self.solitude.report_at());
         let rounds = self.rounds.next_deadline().unwrap_or(Instant::END);
         fixed.min(rounds).min(self.deaths.next_deadline()).min(self.merge_at().unwrap_or(Instant::END))
     }
@@ -95,6 +95,7 @@ impl Swim {
             } else if now >= self.reputation.next_look() {
                 self.look_at_standing(now);
             }
+            self.report_isolation(now);
             self.report_merge(now);
             self.look_for_bodies(now);
             if now >= self.strangers.next_deadline()
@@ -122,9 +123,6 @@ impl Swim {
         self.timers.next_upkeep = now + self.config.budget.period();
         self.check_heartbeats(now);
         self.keep_in_touch(now);
-        self.sweep_if_alone(now);
-        self.suspect_all_if_alone(now);
-        self.announce_if_due(now);
         self.repeat_unconfirmed_votes(now);
         self.reap(now);
         self.fail_overdue_away(now);
@@ -151,12 +149,7 @@ impl Swim {
             return self.accuse_all(now, gap);
         }
         self.health.note_late();
-        self.isolation.shift(now, gap);
-        self.excuse(now, gap);
-    }
-
-    /// For `gap`, until now, this node was unable to judge others.
-    pub(super) fn excuse(&mut self, now: Instant, gap: Duration) {
+        self.solitude.shift(now, gap);
         self.timers.excused_until = now;
         sometimes!(sites::GAP_MOVES_ROUNDS, !self.rounds.is_empty());
         self.rounds.shift(now, gap, self.config.probe_timeout_min);

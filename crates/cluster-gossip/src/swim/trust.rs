@@ -164,12 +164,12 @@ impl Swim {
     }
 
     /// `from` shows a signed claim that is older than the unconfirmed record of `node`. Either the record was made up,
-    /// or `from` is behind: a signature does not show that its claim is the latest. Returns whether another sender has
-    /// done the same.
+    /// or `from` is behind: a signature does not show that its claim is the latest. Returns whether another sender did
+    /// the same half of P ago or earlier: by then, old gossip has died down.
     fn is_contested_twice(&mut self, now: Instant, node: &NodeId, from: &NodeId) -> bool {
         self.sync_soon(now);
-        let (first, _) = self.trust.contested.entry(node.clone()).or_insert_with(|| (from.clone(), now));
-        first != from
+        let (first, since) = self.trust.contested.entry(node.clone()).or_insert_with(|| (from.clone(), now));
+        first != from && now.since(*since) >= self.config.budget.total() / 2
     }
 
     /// Corrects a peer that says more about a member than the member itself has said, if the member's own claim is
@@ -236,7 +236,7 @@ impl Swim {
         if self.holds_vote(claim, vote) {
             return Some(entry);
         }
-        if vote.ended && self.knows_end_of(claim) {
+        if vote.ended && self.knows_end_of(now, claim) {
             // All observers say so at almost the same moment, and checking every signature would take longer than the
             // verdict.
             return None;

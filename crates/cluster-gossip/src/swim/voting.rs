@@ -47,11 +47,13 @@ impl Swim {
         let sign = Sign::own(self.own.life, silent_since);
         let record = VoteRecord { helpers, ended, ..VoteRecord::own(now, sign, silent_since, first) };
         // If no member at all was heard since, this node may be deaf. It is not if a kernel has answered it.
-        let quiet = !ended && self.isolation.is_since(unanswered_since);
-        if quiet {
-            self.isolation.save_prior(&before.claim);
-        }
+        let quiet = !ended && self.solitude.last_heard() <= unanswered_since;
+        // What it has concluded alone takes more than a missing link to be shared.
+        let shares = self.solitude.is_unshared(target) && (ended || (!quiet && self.links.contains_key(target)));
         if before.state() == State::Alive {
+            if quiet {
+                self.solitude.keep(target);
+            }
             let claim = Claim { state: State::Suspect, ..before.claim.clone() };
             self.adopt(now, claim, Some(&before));
         }
@@ -61,12 +63,15 @@ impl Swim {
         if before.state() == State::Alive {
             self.publish(now, target);
         }
+        if shares {
+            self.share(now, target);
+        }
         if is_first && !ended {
             // Does the process hang, or is the machine lost? The kernel may answer every observer that the process did
             // not answer.
             self.check_exit(now, target, Duration::ZERO);
         }
-        if before.state() == State::Alive && !quiet {
+        if shares || (before.state() == State::Alive && !quiet) {
             // The suspect is told first, because only it can refute the accusation.
             self.gossip_to(now, target);
         }
@@ -141,7 +146,7 @@ impl Swim {
     }
 
     fn enter(&mut self, now: Instant, subject: &NodeId, accuser: NodeId, record: VoteRecord) {
-        let (unanswered_since, ended) = (record.unanswered_since(), record.ended);
+        let ended = record.ended;
         let Some(known) = self.view.get_mut(subject) else {
             return;
         };
@@ -167,7 +172,7 @@ impl Swim {
             if ended {
                 self.timers.next_judgement = self.timers.next_judgement.min(now);
                 self.gossip_exit(now, subject, &accuser);
-            } else if accuser == self.own.node && self.isolation.is_since(unanswered_since) {
+            } else if self.solitude.is_unshared(subject) {
                 // This node may be deaf, so it keeps its vote to itself.
             } else if is_first || heard == Heard::Renewed {
                 self.gossip_vote(subject, &accuser);
@@ -212,7 +217,7 @@ impl Swim {
             waited >= every && waited % every.max(1) < budget.period().as_nanos()
         };
         let unconfirmed = |suspect: &&NodeId| {
-            let is_announced = !self.isolation.has_concluded(suspect);
+            let is_announced = !self.solitude.is_unshared(suspect);
             let contact = self.view.get(suspect).and_then(MemberRecord::contact);
             is_announced
                 && contact.is_some_and(|contact| {

@@ -109,6 +109,8 @@ heading! {
         /// The field of the same name.
         death_grace: Span => |config, v| config.death_grace = v.into();
         /// The field of the same name.
+        go_on_alone: bool => |config, v| config.go_on_alone = v;
+        /// The field of the same name.
         reap_after: Span => |config, v| config.reap_after = v.into();
     }
 }

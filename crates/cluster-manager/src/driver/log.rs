@@ -24,6 +24,7 @@ pub(super) fn log(kind: &EventKind) {
         EventKind::FeatureOn { feature } | EventKind::FeatureOff { feature, .. } => {
             tracing::info!(target: TARGET, event, subject, %feature);
         }
+        EventKind::Isolated { silence } => tracing::warn!(target: TARGET, event, ?silence),
         EventKind::Conflict { reason, addr, .. } => {
             tracing::error!(target: TARGET, event, subject, incarnation, %addr, %reason);
         }

@@ -84,10 +84,11 @@ impl Engine {
         }
     }
 
-    /// A node that considers all others failed may be the isolated one, and the others may have moved meanwhile. So it
+    /// A node that hears no member may be the one that is cut off, and the others may have moved meanwhile. So it
     /// dials their last addresses, and also tries the seeds through which it once joined.
     pub(super) fn look_for_cluster(&mut self, now: Instant) {
-        let alone = self.swim.live_others() == 0 && !self.swim.lost_members().is_empty();
+        let has_lost_all = self.swim.live_others() == 0 && !self.swim.lost_members().is_empty();
+        let alone = has_lost_all || self.swim.is_isolated(now);
         let can_look = !self.joined_through.is_empty() && self.join.is_none() && self.swim.leave_progress().is_none();
         if !alone || !can_look {
             self.look_for_cluster = Instant::END;

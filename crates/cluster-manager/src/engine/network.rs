@@ -14,6 +14,9 @@ use super::output::DialFailure;
 impl Engine {
     /// A control link is up.
     pub fn handle_link_up(&mut self, now: Instant, peer: PeerInfo) {
+        if self.swim.is_isolated(now) {
+            self.links.start_over();
+        }
         self.links.note_up(&peer.node);
         self.leases.handle_link_up(now, &peer);
         self.swim.handle_link_up(now, peer);
@@ -36,9 +39,9 @@ impl Engine {
     /// A dial ended, with the peer that answered or with a reason.
     pub fn handle_dialled(&mut self, now: Instant, target: &DialTarget, outcome: Result<NodeId, DialFailure>) {
         if let Err(DialFailure::NameTaken { holder }) = outcome {
-            // That is only the peer's word, so this node checks it by itself; a newcomer yields to the process that it
-            // finds there.
-            self.swim.find_rival(now, holder, !self.has_joined);
+            // That is only the peer's word, so this node checks it by itself. If no member talks to it, the cluster has
+            // chosen the process that it finds there.
+            self.swim.find_rival(now, holder, !self.has_joined || self.swim.is_isolated(now));
         }
         match &target.node {
             Some(node) => {

@@ -145,10 +145,10 @@ pub(super) fn samples(name: &'static str, from: &Sources) -> Vec<Sample> {
         "members_over_limit_total" => one(health.stats.over_limit as f64),
         "datagrams_dropped_total" => one(from.datagrams_dropped as f64),
         // Every series starts at 0: if a series began with its first event, that event would not count as an increase.
-        "events_total" => by(&EventKind::WORDS.map(|word| {
+        "events_total" => by(&Vec::from_iter(EventKind::NAMES.iter().map(|&word| {
             let counted = from.events.iter().find(|(kind, _)| *kind == word);
             (word, counted.map_or(0, |(_, n)| *n))
-        })),
+        }))),
         "events_dropped_total" => one(from.events_dropped as f64),
         "handshakes_refused_total" => one(from.handshakes_refused as f64),
         "limits_reached_total" => by(&limits_reached(from)),
