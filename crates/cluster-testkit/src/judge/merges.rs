@@ -46,7 +46,13 @@ fn check_pair(
         return;
     }
     let held = story.held(a, b, by);
-    if held != Some(State::Alive) {
+    // Nobody looks for a member that has left: its next process has to reach a seed first.
+    let has_left = story.held(a, b, since) == Some(State::Left);
+    // Another fault may have caused a new suspicion by then.
+    let changes = story.changes(a, b, since, by).iter().map(|held| held.state);
+    let was_alive = changes.chain([story.held(a, b, since)]).any(|held| held == Some(State::Alive));
+    let is_alive = held == Some(State::Alive) || (held == Some(State::Suspect) && was_alive);
+    if !is_alive && !has_left {
         let what = format!("node {a} still sees {b} as {held:?} {within} ms after contact was restored at {since} ms");
         findings.add(Finding::new("a returning node is seen alive in time", what).at(by).by(a).about(b));
     }
