@@ -6,7 +6,7 @@ use crate::Outcome;
 use crate::shell::run as run_visibly;
 
 /// The runner's subcommands, apart from scenarios.
-const RUNNER_WORDS: [&str; 16] = [
+const RUNNER_WORDS: [&str; 17] = [
     "planted",
     "speed",
     "membership",
@@ -17,6 +17,7 @@ const RUNNER_WORDS: [&str; 16] = [
     "returns",
     "standings",
     "leaders",
+    "verdicts",
     "list",
     "replay",
     "shrink",

@@ -114,6 +114,15 @@ enum What {
         #[arg(long, default_value_t = 1)]
         base: u64,
     },
+    /// Plays every short schedule of faults with lifelines: every verdict is true by the packets that were read.
+    Verdicts {
+        /// The size of the largest cluster; the smallest has two nodes.
+        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(2..=7))]
+        nodes_max: u8,
+        /// The length of the longest schedule.
+        #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=4))]
+        steps: u8,
+    },
     /// Plays every short schedule of cuts, kills, restarts, joins, leaves and pauses: never two leaders, and never two
     /// nodes in good standing of which one leaves the other out.
     Leaders {
@@ -177,6 +186,7 @@ fn main() -> ExitCode {
         What::Memory => measurements::memory(),
         What::Liars { seeds, base, plant } => measurements::liars(cli.jobs, *base, *seeds, plant.as_deref()),
         What::Returns { seeds, base } => measurements::returns(cli.jobs, *base, *seeds),
+        What::Verdicts { nodes_max, steps } => measurements::verdicts(cli.jobs, (*nodes_max).into(), (*steps).into()),
         What::Leaders { nodes_max, steps, no_roster } => {
             measurements::leaders(cli.jobs, (*nodes_max).into(), (*steps).into(), !*no_roster)
         }

@@ -9,6 +9,7 @@ mod membership;
 mod metadata;
 mod returns;
 mod standings;
+mod verdicts;
 mod views;
 mod worst;
 
@@ -25,6 +26,7 @@ pub(crate) use liars::liars;
 pub(crate) use membership::{Part, membership};
 pub(crate) use returns::returns;
 pub(crate) use standings::standings;
+pub(crate) use verdicts::verdicts;
 
 /// Resident memory of this process, in bytes; 0 if the system does not report it.
 fn resident() -> u64 {

@@ -4,6 +4,7 @@ pub(crate) mod disk;
 pub(crate) mod gate;
 pub(crate) mod machine;
 pub(crate) mod stops;
+pub(crate) mod tap;
 
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //!
 //! The schedule says which processes were running or stopped and which paths were open (`truth`). From this follows
 //! which nodes could hear each other, and when (`reach`). The reports of the nodes (`history`, `links`) are checked
-//! against it, with one check per promise.
+//! against it, with one check per promise. The `oracle` goes by the packets that were really read instead.
 
 mod checks;
 mod deliveries;
@@ -12,6 +12,8 @@ mod history;
 mod links;
 mod locks;
 mod merges;
+mod oracle;
+mod packets;
 mod reach;
 mod span;
 mod truth;

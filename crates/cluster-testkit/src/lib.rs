@@ -32,6 +32,8 @@ pub mod simulation;
 pub mod standings;
 mod subscriber;
 pub mod trace;
+#[doc(hidden)]
+pub mod verdicts;
 pub mod world;
 
 /// Used by this crate's macros.

@@ -1,6 +1,7 @@
 //! The names and addresses of the nodes in a world, and the events that they report.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use cluster_types::{ClusterName, EventKind, Instant, NodeId};
 
@@ -13,6 +14,24 @@ pub struct Reported {
     pub by: usize,
     /// The event.
     pub kind: EventKind,
+}
+
+/// A packet of membership that a node has read: a datagram, or part of a hello, a request or an answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Packet {
+    /// When it was read, in milliseconds since the start of the run.
+    pub at_ms: u64,
+    /// The sender.
+    pub from: usize,
+    /// The reader.
+    pub to: usize,
+}
+
+impl Packet {
+    pub(crate) fn new(at: Duration, from: usize, to: usize) -> Self {
+        Self { at_ms: u64::try_from(at.as_millis()).unwrap_or(u64::MAX), from, to }
+    }
 }
 
 /// The wall clock at the start of a world. Any day will do.

@@ -185,6 +185,11 @@ impl SimNet {
         self.lock().nat.rebind(addr);
     }
 
+    /// Gives a socket's answers another source port, for each peer until that peer dials it again.
+    pub fn forget_flows(&self, addr: SocketAddr) {
+        self.lock().nat.forget_flows(addr);
+    }
+
     /// Makes all paths follow `model`, except those with a rule of their own.
     pub fn set_model(&self, model: LinkModel) {
         self.lock().model = Arc::new(model);

@@ -130,6 +130,7 @@ pub(crate) fn note_sites(reports: &[Reported]) {
                 sometimes!(refuted, "a suspicion is refuted");
                 sometimes!(!refuted, "a member that had failed or left is back");
             }
+            EventKind::Isolated { .. } => reachable!("a node hears no member"),
             EventKind::Left(_) => reachable!("a member leaves"),
             EventKind::Merged { members } => sometimes!(*members > 1, "several members return in one merge"),
             EventKind::HealthCheckFailed { .. } => reachable!("a member is overdue"),
@@ -139,6 +140,9 @@ pub(crate) fn note_sites(reports: &[Reported]) {
         }
     }
 }
+
+/// The packets of a longer run would fill the memory.
+const RECORDED_MAX_MS: u64 = 3_600_000;
 
 /// Plays a scenario in a new world that the caller created, and runs all checks.
 #[must_use]
@@ -155,6 +159,9 @@ pub fn play(scenario: &Scenario, mut stage: impl World) -> Outcome {
             span: Duration::ZERO,
             left_out: 0,
         };
+    }
+    if scenario.until_ms <= RECORDED_MAX_MS {
+        stage.record_packets();
     }
     // The judge sees only the acts that this world can perform.
     let mut played = Scenario { steps: Vec::new(), ..scenario.clone() };

@@ -12,7 +12,7 @@ use cluster_gossip::swim::ZONE_KEY;
 use cluster_types::{Claim, Incarnation, Instant, Life, Member, Metadata, State};
 
 pub(crate) use crate::naming::{ORIGIN_UNIX_MS, addr_of, cluster_name};
-pub use crate::naming::{Reported, index_of, name_of};
+pub use crate::naming::{Packet, Reported, index_of, name_of};
 pub(crate) use crate::subscriber::Subscriber;
 
 use crate::scenario::Act;
@@ -72,6 +72,12 @@ pub trait World {
     fn now(&self) -> Instant;
     /// Everything reported so far, in order.
     fn reports(&self) -> Vec<Reported>;
+    /// Makes the world record the packets of membership. Call it before the first node starts.
+    fn record_packets(&mut self) {}
+    /// These packets, in order; `None` if they are not recorded.
+    fn recorded_packets(&self) -> Option<Vec<Packet>> {
+        None
+    }
     /// The state of node `j` as node `i` sees it; `None` if `i` does not know `j` or is not running.
     fn state(&self, i: usize, j: usize) -> Option<State>;
     /// What node `i` knows about node `j` (or states about itself, if they are the same); `None` if it knows nothing or

@@ -16,6 +16,7 @@ use tokio::time::Instant as Moment;
 
 use super::disk::{STATE_FILE, SimDisk};
 use super::gate::Gate;
+use super::tap::{Packets, Tap};
 use super::{Lives, SimWallClock, Values};
 use crate::Trace;
 use crate::later::LaterTransport;
@@ -83,6 +84,8 @@ pub(crate) struct Witness {
     pub(crate) reports: Reports,
     pub(crate) starts: Starts,
     pub(crate) trace: Trace,
+    /// `None` if the packets of membership are not recorded.
+    pub(crate) packets: Option<Packets>,
     pub(crate) troubles: ProblemLog,
     /// Called with the name of each event.
     pub(crate) counted: Arc<dyn Fn(&'static str) + Send + Sync>,
@@ -117,7 +120,10 @@ impl Machine {
         quic.unix_time = Some(Arc::clone(&self.unix_time));
         let socket = Arc::new(self.net.bind(self.index, self.addr));
         let transport = QuicTransport::over(socket, Arc::new(self.node.clone()), quic, &self.credentials)?;
-        let transport: Arc<dyn Transport> = Arc::new(transport);
+        let mut transport: Arc<dyn Transport> = Arc::new(transport);
+        if let Some(packets) = self.witness.packets.clone() {
+            transport = Tap { packets, origin: self.witness.origin, node: self.index }.on(transport);
+        }
         let host = Host {
             links: None,
             lifelines: self.config.swim.lifelines.then(|| Arc::new(self.net.lifelines(self.index)) as _),

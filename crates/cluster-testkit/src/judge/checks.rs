@@ -9,6 +9,8 @@ use super::finding::{Finding, Findings};
 use super::history::{ByPair, History, ms, short, subject};
 use super::links::Links;
 use super::locks::Locks;
+use super::oracle::Oracle;
+use super::packets::Packets;
 use super::reach::Reach;
 use super::truth::Truth;
 use super::verdicts::Verdicts;
@@ -50,7 +52,11 @@ pub(crate) fn check_all(scenario: &Scenario, stage: &impl World, pause_budget: D
     let (reach, story) = (Reach::of(&truth), History::of(&truth, stage, &reports));
     let (links, by_pair) = (Links::of(&truth, &reports), ByPair::of(&reports));
     let pause_budget = u64::try_from(pause_budget.as_millis()).unwrap_or(u64::MAX);
-    let verdicts = Verdicts::new(&truth, &reach, (&story, &links), pause_budget);
+    let packets = stage.recorded_packets().map(|packets| Packets::of(&packets));
+    if let Some(packets) = &packets {
+        Oracle { truth: &truth, story: &story, packets, pause_budget }.check(&reports, &mut findings);
+    }
+    let verdicts = Verdicts::new(&truth, &reach, (&story, &links, packets.as_ref()), pause_budget);
     verdicts.check(&reports, &mut findings);
     verdicts.deaths_are_known(&mut findings);
     merges::check(&truth, &reach, &story, &reports, &mut findings);

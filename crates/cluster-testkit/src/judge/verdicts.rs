@@ -8,11 +8,12 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 
-use cluster_types::EventKind;
+use cluster_types::{EventKind, Incarnation};
 
 use super::finding::{Finding, Findings};
 use super::history::{History, ms, short, subject};
 use super::links::Links;
+use super::packets::Packets;
 use super::reach::Reach;
 use super::span::Span;
 use super::truth::{Process, Truth};
@@ -22,9 +23,6 @@ use crate::world::Reported;
 /// How long a verdict may still follow after two nodes can hear each other again: the time for the first probe and for
 /// its result to spread.
 const FRESH_MS: u64 = 2_000;
-
-/// A node that cannot be heard may be given up by the nodes it hears this much before the pause budget is over.
-const GIVES_UP_EARLIER_MS: u64 = 1_300;
 
 /// The most observers that a member has.
 const TURNS_MAX: u64 = 10;
@@ -41,6 +39,7 @@ pub(super) struct Verdicts<'a> {
     linked: Option<Reach<'a>>,
     pub(super) story: &'a History,
     pub(super) links: &'a Links,
+    packets: Option<&'a Packets>,
     /// The pause budget P in milliseconds.
     pub(super) pause_budget: u64,
     up: RefCell<HashMap<usize, std::rc::Rc<[Span]>>>,
@@ -66,18 +65,19 @@ fn by_kernels(process: Process, at: u64, observers: usize) -> Result<(), (&'stat
     if process.ran.to <= at || observers <= 1 { Ok(()) } else { Err(("no running process is declared dead", why())) }
 }
 
-/// The allowed verdicts: for each subject and the start of its process, who declared it failed, and when.
-type Allowed = BTreeMap<(usize, u64), Vec<(usize, u64)>>;
+/// The allowed verdicts: for each subject and incarnation, who declared it failed, and when. A refuted verdict is about
+/// a former incarnation, and excuses no later one.
+type Allowed = BTreeMap<(usize, Incarnation), Vec<(usize, u64)>>;
 
 impl<'a> Verdicts<'a> {
     pub(super) fn new(
         truth: &'a Truth,
         reach: &'a Reach<'a>,
-        (story, links): (&'a History, &'a Links),
+        (story, links, packets): (&'a History, &'a Links, Option<&'a Packets>),
         pause_budget: u64,
     ) -> Self {
         let linked = truth.cuts.iter().any(|cut| cut.locked.is_some()).then(|| Reach::of_links(truth));
-        Self { truth, reach, linked, story, links, pause_budget, up: RefCell::default() }
+        Self { truth, reach, linked, story, links, packets, pause_budget, up: RefCell::default() }
     }
 
     fn linked(&self) -> &Reach<'a> {
@@ -92,15 +92,16 @@ impl<'a> Verdicts<'a> {
             };
             let (by, at) = (reported.by, ms(reported));
             let Some(process) = self.story.process(self.truth, about, member.claim.life, at) else { continue };
+            let former = allowed.entry((about, member.claim.incarnation)).or_default();
             let verdict = match evidence.finding {
                 _ if process.back_by.is_some_and(|promised| promised <= at) => Ok(()),
                 Some(cluster_types::Finding::ProcessEnded) => {
                     by_kernels(process, at, self.story.members(by, at, about).0)
                 }
-                _ => self.judge(by, about, process, at, &allowed),
+                _ => self.judge(by, about, process, at, former),
             };
             match verdict {
-                Ok(()) => allowed.entry((about, process.ran.from)).or_default().push((by, at)),
+                Ok(()) => former.push((by, at)),
                 Err((check, why)) => {
                     let what = format!(
                         "at {:.3} s node {by} declares {about} failed: {why}: {}",
@@ -119,7 +120,7 @@ impl<'a> Verdicts<'a> {
         about: usize,
         process: Process,
         at: u64,
-        allowed: &Allowed,
+        allowed: &[(usize, u64)],
     ) -> Result<(), (&'static str, String)> {
         let together = self.links.in_contact_since(self.linked(), by, about, at).filter(|_| process.ran.contains(at));
         let together = together.map(|since| since.max(process.ran.from));
@@ -130,18 +131,15 @@ impl<'a> Verdicts<'a> {
         }
         // Members may have returned to the node's view after the verdict, within the same millisecond. And the node may
         // still act on what was true just before it came back into contact.
-        let moments = [Some(at), at.checked_sub(1), together, self.heard_nobody_until(by, at)];
+        let moments = [Some(at), at.checked_sub(1), together];
         let known = moments.into_iter().flatten().flat_map(|moment| {
             [true, false].map(|with_suspects| self.known(by, about, process, moment, with_suspects))
         });
-        let of_another = |verdicts: &Vec<(usize, u64)>| {
-            verdicts
-                .iter()
-                .any(|(other, then)| self.linked().arrival(*other, *then, by).is_some_and(|heard| heard <= at))
-        };
+        let has_arrived =
+            |(other, then): &(usize, u64)| self.linked().arrival(*other, *then, by).is_some_and(|heard| heard <= at);
         let known: Vec<Known> = known.collect();
         let by_votes = known.iter().any(|known| votes::allow(known, self.pause_budget));
-        if by_votes || allowed.get(&(about, process.ran.from)).is_some_and(of_another) {
+        if by_votes || allowed.iter().any(has_arrived) {
             return Ok(());
         }
         Err(("a verdict has the votes that it needs", format!("the evidence available was {:?}", known[0])))
@@ -159,25 +157,19 @@ impl<'a> Verdicts<'a> {
                 speak.push(voter);
             }
         }
-        let last = silences.iter().filter(|silence| !silence.booted).map(|silence| silence.lost).max().unwrap_or(at);
+        let unheard_for = silences.iter().map(|silence| self.unheard_for(silence, about, at)).min().unwrap_or(0);
         let since = |silence: &Silence| self.reported_since(silence, &silences, at).unwrap_or(silence.since);
         let mut silences: Vec<u64> = silences.iter().map(|silence| at - since(silence)).collect();
         silences.sort_unstable_by(|a, b| b.cmp(a));
         let silent = suspected.iter().filter(|node| !speak.contains(node)).count();
-        let turns_lost = self.turns_lost(about, process, last);
-        Known { silences, suspected: silent, members, turns_lost, alone_for: self.alone_for(by, at) }
+        Known { silences, suspected: silent, members, unheard_for }
     }
 
-    fn alone_for(&self, node: usize, at: u64) -> u64 {
-        self.linked().alone_for(node, at, self.pause_budget.saturating_sub(GIVES_UP_EARLIER_MS))
-    }
-
-    /// The last moment at which a node could hear no other, if it has only just got a path to one. A node that is just
-    /// back has heard no other yet.
-    fn heard_nobody_until(&self, node: usize, at: u64) -> Option<u64> {
-        let others = (0..self.truth.nodes()).filter(|other| *other != node);
-        let since = others.filter_map(|other| self.reach.hear_each_other_since(node, other, at)).min()?;
-        Some(since.saturating_sub(1)).filter(|before| at - before <= FRESH_MS && self.alone_for(node, *before) > 0)
+    /// For how long a voter has read no packet of the subject, apart from any after its silence.
+    fn unheard_for(&self, silence: &Silence, about: usize, at: u64) -> u64 {
+        let Some(packets) = self.packets else { return 0 };
+        let times = packets.read_since(silence.voter, about, 0);
+        at - times[..times.partition_point(|read| *read <= silence.lost.min(at))].last().unwrap_or(&0)
     }
 
     /// A voter that has booted since takes over the silence that it was told of, and no more.
@@ -187,19 +179,6 @@ impl<'a> Verdicts<'a> {
             !other.booted && arrives_at.is_some_and(|arrives_at| arrives_at <= at)
         };
         all.iter().filter(|_| own.booted).filter(could_have_arrived).map(|other| other.since).min()
-    }
-
-    /// The number of observers that had already lost a process when the last of them lost it. The turns in which they
-    /// would have heard it passed without a sign of life.
-    fn turns_lost(&self, about: usize, process: Process, last: u64) -> u64 {
-        let before = last.saturating_sub(1);
-        // Only direct contact counts. Helpers are asked after a probe has failed, and the answer that they bring may be
-        // too late to count.
-        let hears = |observer| {
-            process.ran.contains(before) && self.reach.hear_each_other_since(observer, about, before).is_some()
-        };
-        let observers = (0..self.truth.nodes()).filter(|&node| node != about && self.truth.is_up(node, last));
-        (observers.filter(|&observer| !hears(observer)).count() as u64).min(TURNS_MAX)
     }
 
     /// Since when a voter has heard nothing of a process, as far as the judge could know. The vote must have reached
@@ -301,7 +280,12 @@ impl<'a> Verdicts<'a> {
             };
             let members = nodes.clone().filter(|node| lately(*node)).count();
             let all_others = nodes.clone().all(|node| node == gone || settled(node) || died_with_it(node));
-            let by_all = after == MANY_KNOWN_AFTER_MS && all_others;
+            // The last of several has one vote, which counts from the last death.
+            let is_last = others.len() == 1 && members > 1;
+            if is_last && !all_others {
+                return None;
+            }
+            let by_all = after == MANY_KNOWN_AFTER_MS && all_others && !is_last;
             if by_all || votes::multiple(members, others.len()) <= times {
                 let knows = |held: &super::history::Belief| {
                     let life = held.life.and_then(|life| self.story.process(self.truth, gone, life, held.at));

@@ -8,14 +8,6 @@ const OBSERVERS_MAX: usize = 10;
 /// subject right before it fell silent, and the time that a waking process gets.
 const EARLIER_MS: u64 = 1_300;
 
-/// The length of an observer's turn. If an observer probes in vain in its turn, the last sign of life that anyone has
-/// is that much older.
-const TURN_MS: u64 = 1_000;
-
-/// A node that hears no other probes all its peers only after this time. So it may have last heard them this much
-/// before its paths were cut.
-const SWEEP_MS: u64 = 2_000;
-
 /// What the node that judges could know.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Known {
@@ -25,10 +17,8 @@ pub(super) struct Known {
     pub(super) suspected: usize,
     /// Members that the judge considers live, without the subject.
     pub(super) members: usize,
-    /// Observers that could no longer hear the subject while others still could: their turns to probe it were lost.
-    pub(super) turns_lost: u64,
-    /// For how long the judge has heard no other node, in milliseconds.
-    pub(super) alone_for: u64,
+    /// For how long none of the voters has read a packet of the subject, in milliseconds.
+    pub(super) unheard_for: u64,
 }
 
 /// The number of votes that a verdict needs after P, 2 P and 6 P.
@@ -47,13 +37,12 @@ const fn needed(members: usize) -> [(u64, usize); 3] {
 /// Whether a verdict may fall. `pause_budget` is P in milliseconds.
 pub(super) fn allow(known: &Known, pause_budget: u64) -> bool {
     needed(known.members).into_iter().any(|(times, needed)| {
-        let least = (times * pause_budget).saturating_sub(EARLIER_MS + known.turns_lost * TURN_MS);
+        let span = times * pause_budget;
+        let least = if known.unheard_for >= span { 0 } else { span - EARLIER_MS };
         let explicit = known.silences.iter().filter(|silence| **silence >= least).count();
         // A suspected member may be silent for the same reason as the subject, so it counts only beside two votes.
         let silent = if explicit >= 2 { known.suspected } else { 0 };
-        // A node that has heard no other for as long as a verdict takes has no other votes to wait for.
-        let alone = times == 1 && known.alone_for + SWEEP_MS + EARLIER_MS >= pause_budget;
-        explicit > 0 && (alone || explicit + silent >= needed)
+        explicit > 0 && explicit + silent >= needed
     })
 }
 
@@ -69,7 +58,7 @@ mod tests {
     const P: u64 = 6_300;
 
     fn known(silences: &[u64], suspected: usize, members: usize) -> Known {
-        Known { silences: silences.to_vec(), suspected, members, turns_lost: 0, alone_for: 0 }
+        Known { silences: silences.to_vec(), suspected, members, unheard_for: 0 }
     }
 
     /// The table of votes, worked out by hand: for each number of members without the subject, the votes needed after
@@ -90,21 +79,15 @@ mod tests {
     }
 
     #[test]
-    fn the_last_sign_is_older_by_each_turn_that_was_lost() {
-        let lost = |turns_lost, silence| allow(&Known { turns_lost, ..known(&[silence; 3], 0, 4) }, P);
-        assert!(!lost(0, P - 2_300) && lost(1, P - 2_300) && !lost(1, P - 2_301) && lost(2, P - 3_300));
+    fn a_shorter_cut_is_enough_only_if_no_voter_has_read_a_packet_for_p() {
+        let unheard = |unheard_for| allow(&Known { unheard_for, ..known(&[P - 2_300; 3], 0, 4) }, P);
+        assert!(unheard(P) && !unheard(P - 1));
     }
 
     #[test]
     fn suspected_members_count_towards_a_verdict_only_alongside_two_voters() {
         assert!(allow(&known(&[P; 2], 5, 10), P));
         assert!(!allow(&known(&[P; 1], 9, 10), P));
-    }
-
-    #[test]
-    fn an_isolated_judge_needs_no_other_vote() {
-        let alone = |alone_for, silence| allow(&Known { alone_for, ..known(&[silence], 3, 10) }, P);
-        assert!(alone(3_000, P - 1_300) && !alone(2_999, P) && !alone(P, P - 1_301) && !alone(0, P));
     }
 
     #[test]

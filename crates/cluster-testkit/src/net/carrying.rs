@@ -9,6 +9,9 @@ use crate::{always, reachable, sometimes};
 /// which. Packets damaged after it are simply dropped.
 const PROTECTED_HEADER: usize = 64;
 
+/// The bit that marks the packets of a handshake (RFC 9000, 17.2).
+const LONG_HEADER: u8 = 0x80;
+
 /// The byte to damage.
 const fn damaged_byte(drawn: usize, len: usize) -> usize {
     if drawn >= PROTECTED_HEADER {
@@ -89,6 +92,9 @@ impl Net {
             return;
         };
         to.into_iter().for_each(|bound| self.nat.note_arrival(packet.from, packet.to, bound));
+        if packet.bytes.first().is_some_and(|first| first & LONG_HEADER != 0) {
+            self.nat.note_handshake(packet.from, packet.to);
+        }
         if port.inbox_bytes + packet.bytes.len() > INBOX_BYTES {
             self.stats.overflowed += 1;
             return;

@@ -6,7 +6,7 @@
 //! the peer used. So links that the host has dialled move to the new address with its next packet, and packets to the
 //! old one are lost.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// A host's address as seen from outside.
@@ -27,6 +27,8 @@ pub(super) struct Translations {
     inner: HashMap<SocketAddr, SocketAddr>,
     /// Outer addresses that were forgotten.
     former: HashMap<SocketAddr, SocketAddr>,
+    /// Hosts whose answers come from another port, and the peers that have begun a handshake with each since.
+    misrouted: HashMap<SocketAddr, HashSet<SocketAddr>>,
 }
 
 impl Translations {
@@ -43,6 +45,16 @@ impl Translations {
         self.outer.insert(bound, Outer { times, addr, reached_at: HashMap::new() });
     }
 
+    /// Forgets that peers have dialled a host. Its answers to each come from another port until that peer dials again.
+    pub(super) fn forget_flows(&mut self, bound: SocketAddr) {
+        self.misrouted.insert(bound, HashSet::new());
+    }
+
+    /// Records that a packet of a handshake has reached a host.
+    pub(super) fn note_handshake(&mut self, from: SocketAddr, bound: SocketAddr) {
+        self.misrouted.get_mut(&bound).into_iter().for_each(|dialled| _ = dialled.insert(from));
+    }
+
     /// The bound address that packets to `to` reach: `to` itself if it is not translated, or `None` if the NAT has
     /// forgotten it.
     pub(super) fn inner(&self, to: SocketAddr) -> Option<SocketAddr> {
@@ -55,6 +67,9 @@ impl Translations {
 
     /// The apparent source address of a packet from one bound address to another.
     pub(super) fn source(&self, from: SocketAddr, to: SocketAddr) -> SocketAddr {
+        if self.misrouted.get(&from).is_some_and(|dialled| !dialled.contains(&to)) {
+            return outer_addr(from, 1);
+        }
         self.outer.get(&from).map_or(from, |outer| *outer.reached_at.get(&to).unwrap_or(&outer.addr))
     }
 

@@ -33,7 +33,7 @@ pub struct Entry {
     l1_runs_max: u64,
     /// Whether the engine alone (L0) can run it in a useful way.
     pub at_l0: bool,
-    /// Some seeds break promises, for the reasons in docs/limitations.md. It runs only if selected by name.
+    /// Whether some seeds are known to break promises, so that it runs only if selected by name.
     pub filed: bool,
     expand: fn(&mut Draws) -> Scenario,
 }
@@ -81,10 +81,6 @@ const fn stack_only(name: &'static str, about: &'static str, expand: fn(&mut Dra
     Entry { at_l0: false, ..small(name, about, expand) }
 }
 
-const fn filed(entry: Entry) -> Entry {
-    Entry { filed: true, ..entry }
-}
-
 /// All scenarios.
 pub const CATALOGUE: &[Entry] = &[
     small("cold-start-3", "three nodes start within half a second", |d| starts::cold(d, 3)),
@@ -103,7 +99,11 @@ pub const CATALOGUE: &[Entry] = &[
     small("killed", "one is killed, and its kernel reports it", kernels::killed),
     small("killed-or-stopped", "some are killed and some are stopped for less than P", kernels::killed_or_stopped),
     many("forged-ends", "all nodes are told that a running process has ended", kernels::forged_ends),
-    many("forged-of-stopped", "a stopped process is reported to have ended", kernels::forged_of_stopped),
+    many(
+        "forged-of-stopped",
+        "a process is stopped: all see its lifelines end, or one is also refused",
+        kernels::forged_of_stopped,
+    ),
     small("quick-restart", "a node dies and is back after 200 ms", ends::quick_restart),
     small("lost-state", "a node dies, loses its disk, and is back", ends::lost_state),
     small("heir", "a node with a different name takes the place of one that died", ends::heir),
@@ -151,9 +151,9 @@ pub const CATALOGUE: &[Entry] = &[
     ),
     stack_only("everything", "everything at once, with packet loss and duplication, then quiet", processes::everything),
     small("swarm", "a random mix of thirty-two fault families, several at once, on a busy cluster", swarms::few_nodes),
-    filed(large("swarm-25", "the same on twenty-five nodes", swarms::many_nodes)),
+    large("swarm-25", "the same on twenty-five nodes", swarms::many_nodes),
     small("pair-cut", "one path between two nodes is dead for a minute", network::pair_cut),
-    filed(small("ring", "each hears its two neighbours only", network::ring)),
+    small("ring", "each hears its two neighbours only", network::ring),
     small("zone-away", "one zone of three is cut off from the others", network::zone_away),
     small("clogged", "packets to one node are held for three seconds, then all arrive", network::clogged),
     stack_only("narrow", "long packets vanish on some paths", network::narrow),

@@ -24,8 +24,11 @@ const CHOSEN: u64 = 4;
 /// half a second.
 const GAP_MS: u64 = 8_000;
 
-/// The longest duration of a fault.
+/// The longest duration of most faults.
 const SPAN_MAX_MS: u64 = 12_000;
+
+/// In one of so many seeds, the faults of one family may last longer.
+const LASTING: u64 = 3;
 
 /// A path that may lose, duplicate, reorder and damage packets. The rate of each is drawn.
 pub(super) fn links(draws: &mut Draws) -> LinkModel {
@@ -39,7 +42,17 @@ pub(super) fn links(draws: &mut Draws) -> LinkModel {
 }
 
 /// Adds faults within a time span. At its end everything is healed.
-pub(super) fn faults(mut scenario: Scenario, seed: Seed, during: Range<Duration>) -> Scenario {
+pub(super) fn faults(scenario: Scenario, seed: Seed, during: Range<Duration>) -> Scenario {
+    faults_up_to(scenario, seed, during, SPAN_MAX_MS)
+}
+
+/// As [`faults`], but in some seeds those of one family last up to `lasting_max_ms`.
+pub(super) fn faults_up_to(
+    mut scenario: Scenario,
+    seed: Seed,
+    during: Range<Duration>,
+    lasting_max_ms: u64,
+) -> Scenario {
     let nodes = scenario.nodes();
     if nodes < 2 {
         return scenario;
@@ -51,11 +64,13 @@ pub(super) fn faults(mut scenario: Scenario, seed: Seed, during: Range<Duration>
     }
     let mut cluster = Cluster::of(nodes);
     scenario.names |= chosen.contains(&Family::Names);
+    let lasting = chosen.get(seed.derive("lasting", 0).below(0, chosen.len() as u64 * LASTING) as usize).copied();
     for family in chosen {
+        let span_max = if lasting == Some(family) { lasting_max_ms } else { SPAN_MAX_MS };
         let mut draws = seed.derive("family", family as u64).stream();
         let mut at = during.start + ms(draws.below(GAP_MS));
         loop {
-            let span = family.lasts(ms(200 + draws.below(SPAN_MAX_MS)));
+            let span = family.lasts(ms(200 + draws.below(span_max)));
             if at + span >= during.end {
                 break;
             }

@@ -35,7 +35,7 @@ use cluster_types::{Claim, Incarnation, Instant, Life, Member, NodeId, Seed, Sta
 
 use crate::net::LinkModel;
 use crate::world::hashing::OwnKeys;
-use crate::world::{Reported, Subscriber, addr_of};
+use crate::world::{Packet, Reported, Subscriber, addr_of};
 use carry::Alarm;
 use event_queue::EventQueue;
 use exchange::Exchange;
@@ -172,6 +172,7 @@ pub struct EngineWorld {
     versions: Versions,
     liar: Option<Liar>,
     trace: Vec<Reported>,
+    packets: Option<Vec<Packet>>,
 }
 
 impl EngineWorld {
@@ -200,6 +201,7 @@ impl EngineWorld {
             versions: Versions::default(),
             liar: None,
             trace: Vec::new(),
+            packets: None,
         }
     }
 

@@ -36,6 +36,7 @@ use tokio::time::Instant as Moment;
 
 use crate::host::gate::Gate;
 use crate::host::machine::{Reports, Starts};
+use crate::host::tap::Packets;
 use crate::host::{SimHost, Values};
 use crate::net::{Guard, LinkModel, SimNet};
 use crate::panics::ProblemLog;
@@ -132,6 +133,7 @@ pub struct StackWorld {
     faults: BTreeMap<u32, Guard>,
     trace: Trace,
     reports: Reports,
+    recorded: Option<Packets>,
     transfers: Transfers,
     games: Games,
     ledger: Ledger,
@@ -209,6 +211,7 @@ impl StackWorld {
             faults: BTreeMap::new(),
             trace,
             reports,
+            recorded: None,
             transfers,
             games: Games::default(),
             ledger: Ledger::default(),

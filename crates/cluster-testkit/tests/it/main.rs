@@ -7,6 +7,7 @@ mod engine;
 mod enumeration;
 mod events;
 mod interleaved;
+mod isolation;
 mod kernels;
 mod keys;
 mod leaders;

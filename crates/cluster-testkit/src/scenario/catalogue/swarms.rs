@@ -9,10 +9,14 @@ use super::{few, secs, settled};
 /// Enough time for the slowest promise: the reconnector's back-off, then the exchange of member lists.
 const QUIET: std::time::Duration = secs(60);
 
+/// Ten pause budgets: a single vote takes six.
+const LASTING_MAX_MS: u64 = 63_000;
+
 fn over(draws: &mut Draws, nodes: usize) -> Scenario {
     let begin = settled(draws);
     let scenario = Scenario::new("").cluster(nodes);
-    swarm::faults(scenario, Seed::new(draws.below(u64::MAX)), begin..begin + secs(80)).then_quiet(QUIET)
+    swarm::faults_up_to(scenario, Seed::new(draws.below(u64::MAX)), begin..begin + secs(80), LASTING_MAX_MS)
+        .then_quiet(QUIET)
 }
 
 pub(super) fn few_nodes(draws: &mut Draws) -> Scenario {

@@ -7,7 +7,7 @@ use cluster_types::{Instant, Life, State};
 
 use super::EngineWorld;
 use crate::scenario::Act;
-use crate::world::{Reported, View, World, metadata};
+use crate::world::{Packet, Reported, View, World, metadata};
 
 impl World for EngineWorld {
     fn act(&mut self, act: &Act) -> bool {
@@ -64,6 +64,14 @@ impl World for EngineWorld {
 
     fn reports(&self) -> Vec<Reported> {
         self.trace().to_vec()
+    }
+
+    fn record_packets(&mut self) {
+        self.packets = Some(Vec::new());
+    }
+
+    fn recorded_packets(&self) -> Option<Vec<Packet>> {
+        self.packets.clone()
     }
 
     fn state(&self, i: usize, j: usize) -> Option<State> {

@@ -10,7 +10,7 @@ use cluster_types::{EventKind, Instant, NodeId, State};
 use super::links::LinkEnd;
 use super::path::Fate;
 use super::{EngineWorld, IDLE_TIMEOUT, LinkKey, SimEvent};
-use crate::world::Reported;
+use crate::world::{Packet, Reported};
 
 /// When a node's loop turns next. Stored apart from the node, so that a postponed turn need not touch the node.
 #[derive(Debug, Clone, Copy, Default)]
@@ -143,6 +143,7 @@ impl EngineWorld {
     pub(super) fn raise_link(&mut self, i: usize, peer: PeerInfo, at: usize) {
         let now = self.now;
         let number = self.numbers.give(&peer.node);
+        self.record_packet(at, i);
         // Both sides have seen each other's certificate in the handshake.
         let shown = self.nodes[at].seal.shown();
         cluster_gossip::Seal::learn(&*self.nodes[i].seal, &shown);
@@ -168,12 +169,19 @@ impl EngineWorld {
     /// sender hears from the receiver, too.
     pub(super) fn note_heard(&mut self, i: usize, from: usize) {
         let now = self.now;
+        self.record_packet(from, i);
         let acknowledged = self.paths.is_open(i, from);
         // A node exchanges nothing with itself.
         let Ok([here, there]) = self.nodes.get_disjoint_mut([i, from]) else { return };
         here.note_heard(there.number, now);
         if acknowledged {
             there.note_heard(here.number, now);
+        }
+    }
+
+    fn record_packet(&mut self, from: usize, to: usize) {
+        if let Some(packets) = &mut self.packets {
+            packets.push(Packet::new(self.now.since_origin(), from, to));
         }
     }
 

@@ -1,12 +1,14 @@
 //! Plays scenarios in the stack world.
 
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use cluster_types::{Instant, Life, State};
 
 use super::StackWorld;
+use crate::host::tap::Packets;
 use crate::scenario::Act;
-use crate::world::{Reported, Undelivered, View, World, metadata};
+use crate::world::{Packet, Reported, Undelivered, View, World, metadata};
 
 impl World for StackWorld {
     fn act(&mut self, act: &Act) -> bool {
@@ -58,6 +60,14 @@ impl World for StackWorld {
 
     fn reports(&self) -> Vec<Reported> {
         Self::reports(self)
+    }
+
+    fn record_packets(&mut self) {
+        self.recorded = Some(Packets::default());
+    }
+
+    fn recorded_packets(&self) -> Option<Vec<Packet>> {
+        Some(self.recorded.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
     fn state(&self, i: usize, j: usize) -> Option<State> {

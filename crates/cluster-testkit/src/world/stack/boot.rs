@@ -44,14 +44,25 @@ impl StackWorld {
             let left = self.reap(place);
             self.note_leak(place, left);
         }
-        self.add_host(addr);
+        self.add_host(name_of(i), addr);
+        self.start_with(i, self.seeds_of(seeds));
+    }
+
+    /// Starts node `i`, which must be the next number, under the name of another node, which may still run: a scheduler
+    /// replaces a pod that it cannot reach.
+    ///
+    /// # Panics
+    /// If `i` is not the next number.
+    pub fn start_replacement(&mut self, i: usize, of: usize, seeds: &[usize]) {
+        assert_eq!(i, self.hosts.len(), "a newcomer must take the next number");
+        self.add_host(self.hosts[of].name.clone(), addr_of(i));
         self.start_with(i, self.seeds_of(seeds));
     }
 
     pub(super) fn start_with(&mut self, i: usize, seeds: Vec<JoinSeed>) {
         self.note(&format!("start {i} through {seeds:?}"));
         if i == self.hosts.len() {
-            self.add_host(addr_of(i));
+            self.add_host(name_of(i), addr_of(i));
         } else if self.hosts.get(i).is_some_and(|host| host.stopping) {
             let left = self.reap(i);
             self.note_leak(i, left);
@@ -159,9 +170,8 @@ impl StackWorld {
             .with_secret(NodeSecret::from_bytes(secret))
     }
 
-    fn add_host(&mut self, addr: SocketAddr) {
+    fn add_host(&mut self, name: NodeId, addr: SocketAddr) {
         let i = self.hosts.len();
-        let name = name_of(i);
         let credentials = self.issue(&name, Validity::days(ORIGIN_UNIX_MS / 1_000, 30));
         self.hosts.push(SimHost {
             name,
@@ -217,6 +227,7 @@ impl StackWorld {
                 reports: Arc::clone(&self.reports),
                 starts: Arc::clone(&self.starts),
                 trace: self.trace.clone(),
+                packets: self.recorded.clone(),
                 troubles: self.troubles.clone(),
                 counted: Arc::new(move |word| counts.note_event(run, word)),
             },

@@ -19,6 +19,12 @@ impl StackWorld {
         self.net.rebind(self.hosts[i].addr);
     }
 
+    /// A NAT forgets the links to a node: its answers come from another port, until the peer dials it again.
+    pub fn forget_flows(&mut self, i: usize) {
+        self.note(&format!("forget the flows of {i}"));
+        self.net.forget_flows(self.hosts[i].addr);
+    }
+
     /// Cuts every path between the two groups, in both directions.
     pub fn partition(&mut self, left: &[usize], right: &[usize]) {
         self.cut_one_way(left, right);

@@ -1,0 +1,129 @@
+//! Whether the reports are true, going by the packets that were really read. It knows nothing of votes and observers.
+
+use std::collections::HashMap;
+
+use cluster_types::{Accusation, Claim, EventKind, State};
+
+use super::finding::{Finding, Findings};
+use super::history::{History, ms, short, subject};
+use super::packets::Packets;
+use super::truth::{Process, Truth};
+use crate::world::Reported;
+
+pub(super) const HEARD: &str = "nobody is declared failed whom a majority has heard";
+pub(super) const KNOWN: &str = "a death is known to every node that reaches a majority";
+pub(super) const SIGN: &str = "nobody is reported alive without a sign";
+
+/// No node exchanges packets with most of a large cluster. There, a majority is one of this many nodes.
+const MAJORITY_OF_MAX: usize = 11;
+
+/// The time that news takes to cross a cluster over the longest simulated paths.
+const NEWS_MS: u64 = 500;
+
+/// Within this many pause budgets, a death is known.
+const KNOWN_WITHIN: u64 = 3;
+
+#[derive(Debug)]
+pub(super) struct Oracle<'a> {
+    pub(super) truth: &'a Truth,
+    pub(super) story: &'a History,
+    pub(super) packets: &'a Packets,
+    /// P in milliseconds.
+    pub(super) pause_budget: u64,
+}
+
+impl Oracle<'_> {
+    pub(super) fn check(&self, reports: &[Reported], findings: &mut Findings) {
+        // By reporter and subject: the claim that is in doubt, and since when.
+        let mut doubted: HashMap<(usize, usize), (&Claim, u64)> = HashMap::new();
+        for reported in reports {
+            let (Some(member), Some(about)) = (reported.kind.member(), subject(reported)) else { continue };
+            let (by, at, claim) = (reported.by, ms(reported), &member.claim);
+            let is_same = |(held, _): &(&Claim, u64)| (held.life, held.incarnation) == (claim.life, claim.incarnation);
+            let since = doubted.get(&(by, about)).copied().filter(is_same).map(|(_, since)| since);
+            let broken = match &reported.kind {
+                EventKind::Suspected(..) | EventKind::Failed(..) => {
+                    doubted.insert((by, about), (claim, since.unwrap_or(at)));
+                    self.was_heard(reported, about, claim).then_some(HEARD)
+                }
+                // Another life or incarnation is the member's own word.
+                EventKind::Alive(_) | EventKind::Joined(_) => {
+                    doubted.remove(&(by, about));
+                    let is_revived = matches!(reported.kind, EventKind::Alive(_));
+                    since.filter(|since| is_revived && !self.had_sign(by, about, (*since, at))).map(|_| SIGN)
+                }
+                _ => None,
+            };
+            if let Some(check) = broken {
+                let what = format!("at {at} ms node {by}: {}", short(&reported.kind));
+                findings.add(Finding::new(check, what).at(at).by(by).about(about));
+            }
+        }
+        for gone in 0..self.truth.nodes() {
+            let dead = self.truth.processes(gone).iter().filter(|process| !process.left);
+            dead.for_each(|process| self.check_death(gone, process, findings));
+        }
+    }
+
+    /// When a node had exchanged packets with a majority of all nodes so far, counting from `since`, if it had by `until`.
+    fn reached_majority(&self, node: usize, (since, until): (u64, u64)) -> Option<u64> {
+        let has_started = |node: &usize| self.truth.processes(*node).first().is_some_and(|p| p.ran.from <= until);
+        let nodes = (0..self.truth.nodes()).filter(has_started).count().min(MAJORITY_OF_MAX);
+        self.packets.exchanged_with(node, nodes / 2, since).filter(|at| *at <= until)
+    }
+
+    /// Whether this is a verdict by silence on a process that exchanged packets with a majority within P, by a node that
+    /// reached a majority after that.
+    fn was_heard(&self, verdict: &Reported, about: usize, claim: &Claim) -> bool {
+        let EventKind::Failed(_, evidence) = &verdict.kind else { return false };
+        let at = ms(verdict);
+        let Some(process) = self.story.process(self.truth, about, claim.life, at) else { return false };
+        let by_kernel = evidence.finding == Some(cluster_types::Finding::ProcessEnded);
+        let within = ((at + 1).saturating_sub(self.pause_budget).max(process.ran.from), at.min(process.ran.to));
+        !by_kernel
+            && evidence.accusation != Accusation::NotBack
+            && self
+                .reached_majority(about, within)
+                .is_some_and(|heard| self.reached_majority(verdict.by, (heard + NEWS_MS, at)).is_some())
+    }
+
+    /// Whether a node read a packet in this time from the member itself, or from a node that held it alive.
+    fn had_sign(&self, by: usize, about: usize, (since, until): (u64, u64)) -> bool {
+        self.packets.senders(by).any(|sender| {
+            let mut read = self.packets.read_since(by, sender, since).iter().take_while(|at| **at <= until);
+            // What it held when it sent the packet.
+            let vouches = |at: u64| {
+                let sent = at.saturating_sub(NEWS_MS);
+                let since_then = self.story.changes(sender, about, sent, at).iter().map(|belief| belief.state);
+                since_then.chain([self.story.held(sender, about, sent)]).any(|state| state == Some(State::Alive))
+            };
+            // A helper passes on the answer that it has just got.
+            let has_heard = |at: u64| {
+                let heard = self.packets.read_since(sender, about, at.saturating_sub(NEWS_MS)).first();
+                heard.is_some_and(|heard| *heard <= at)
+            };
+            read.any(|at| sender == about || vouches(*at) || has_heard(*at))
+        })
+    }
+
+    /// A node that runs, and reaches a majority in every pause budget, comes to know that a process has died.
+    fn check_death(&self, gone: usize, process: &Process, findings: &mut Findings) {
+        let (died, budget) = (process.ran.to, self.pause_budget);
+        let by = died.saturating_add(KNOWN_WITHIN * budget);
+        if by > self.truth.until {
+            return;
+        }
+        for node in (0..self.truth.nodes()).filter(|node| *node != gone) {
+            let holds_live = |at: u64| {
+                let held = self.story.last(node, gone, at).filter(|held| held.state.is_some_and(State::is_live));
+                held.and_then(|held| self.story.process(self.truth, gone, held.life?, at)).as_ref() == Some(process)
+            };
+            let is_in_touch = |n| self.reached_majority(node, (died + n * budget, died + (n + 1) * budget)).is_some();
+            let is_unaware = holds_live(died) && holds_live(by);
+            if is_unaware && self.truth.is_up_between(node, died, by) && (0..KNOWN_WITHIN).all(is_in_touch) {
+                let what = format!("node {node} is still unaware {} ms after {gone} died at {died} ms", by - died);
+                findings.add(Finding::new(KNOWN, what).at(by).by(node).about(gone));
+            }
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! All short schedules of faults as scenarios, for the judge and its oracle.
+
+use std::time::Duration;
+
+use crate::leaders::{Schedule, Step};
+use crate::scenario::{Act, Scenario};
+
+/// The time between two steps: less than a verdict takes, and ten pause budgets.
+pub const PACES: [Duration; 2] = [Duration::from_millis(3_300), Duration::from_secs(63)];
+
+/// When the first step is taken.
+const SETTLED: Duration = Duration::from_secs(10);
+
+/// A pause lasts until the next step, and longer than the pause budget.
+const PAUSE_MIN: Duration = Duration::from_secs(7);
+
+/// The time after the last heal: the last of several nodes takes six pause budgets for its verdicts.
+const QUIET: Duration = Duration::from_secs(60);
+
+/// The steps of a schedule, `pace` apart, with lifelines. In the end every path is open.
+#[must_use]
+pub fn scenario(schedule: &Schedule, pace: Duration) -> Scenario {
+    // For each node, the first node on whose side of every cut it is.
+    let joins = schedule.steps.iter().filter_map(|step| if let Step::Join(via) = step { Some(*via) } else { None });
+    let sides: Vec<usize> = (0..schedule.nodes).chain(joins).collect();
+    let mut scenario = Scenario { lifelines: true, ..Scenario::new("schedule") }.cluster(schedule.nodes);
+    let (mut runs, mut at) = (vec![true; schedule.nodes], SETTLED);
+    for step in &schedule.steps {
+        scenario = match *step {
+            Step::Cut(nodes) => {
+                let (them, others) = (0..sides.len()).partition(|node| nodes >> sides[*node] & 1 == 1);
+                scenario.at(at, Act::Heal).at(at, Act::Split(them, others))
+            }
+            Step::Heal => scenario.at(at, Act::Heal),
+            Step::Kill(node) | Step::Leave(node) => {
+                runs[node] = false;
+                let end = if *step == Step::Kill(node) { Act::Crash(node) } else { Act::Leave(node) };
+                scenario.at(at, Act::Resume(node)).at(at, end)
+            }
+            Step::Restart(node) => {
+                let ran = std::mem::replace(&mut runs[node], true);
+                let seeds = (0..schedule.nodes).filter(|seed| *seed != node).collect();
+                if ran { scenario.at(at, Act::Crash(node)) } else { scenario }.at(at, Act::Start { node, seeds })
+            }
+            Step::Join(via) => {
+                let (node, seeds) = (scenario.nodes(), [via].into_iter().chain(0..schedule.nodes).collect());
+                scenario.at(at, Act::Start { node, seeds })
+            }
+            Step::Pause(node) => scenario.at(at, Act::Pause(node)).at(at + pace.max(PAUSE_MIN), Act::Resume(node)),
+        };
+        at += pace;
+    }
+    scenario.at(at + PAUSE_MIN, Act::Heal).then_quiet(QUIET)
+}
