@@ -6,80 +6,42 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | `inbound` | decoding what arrives from the network |
-//! | `timers` | what is due when; a loop that was late or stopped |
-//! | `view` | the record of each member |
-//! | `links` | control links: wanted, up, down |
-//! | `merging` | merging incoming updates into the view |
-//! | `adopting` | changing the record of a member, and publishing the change |
-//! | `signs` | what counts as a sign of life |
-//! | `probing` | probe rounds, and their direct stage |
-//! | `indirect` | probing through helpers, and helping |
-//! | `clocks` | wall clocks that disagree |
-//! | `voting` | suspicions and votes |
-//! | `relaying` | which votes are passed on |
-//! | `judging` | verdicts |
-//! | `doubting` | the verdicts of other members |
-//! | `exits` | what kernels report about processes |
-//! | `dissemination` | what each datagram carries, the gossip tick, urgent news |
-//! | `exchange` | joining, comparing views, fetching metadata |
-//! | `lists` | lists of members, in pages |
-//! | `trust` | which statements are believed, and from which members |
-//! | `certificates` | statements that wait for the certificate of their signer |
-//! | `strangers` | members of which there is no proof |
-//! | `origins` | whether a user broadcast is from the member that it names |
-//! | `refutation` | claims about this node: refuting them, and detecting a second process with its name |
-//! | `leaving` | leaving |
-//! | `explaining` | what is known about a member, and why |
-//! | `isolation` | hearing no other member at all |
-//! | `newcomers` | which members do not count towards a majority yet |
+//! | `inbound`, `timeouts` | the inputs: what arrives from the network, and what is due |
+//! | `probe` | whether a member answers |
+//! | `verdict` | votes, and when they make a member `failed` |
+//! | `trust` | what is believed from whom |
+//! | `spread` | gossip, and comparing views |
+//! | `members` | how records change: merging, leaving, reaping |
 //! | `standing` | whether the other members still hear this node |
-//! | `reaping` | members that are gone: reaping, tombstones, merges after a partition |
+//! | `known` | the state that all of these read |
+//! | `explaining` | what is known about a member, and why |
+//!
+//! Decisions are made by parts that cannot reach the whole, such as `Dossier`, `Facts` and `Solitude`. The methods of
+//! [`Swim`] carry them out, and call each other in one direction: from the inputs down to sending.
 
-mod adopting;
-mod bodies;
-mod certificates;
-mod clocks;
-mod dissemination;
-mod dossier;
-mod doubting;
-mod exchange;
-mod exits;
 mod explaining;
 mod inbound;
-mod indirect;
-mod isolation;
-mod judging;
-mod leaving;
-mod links;
-mod lists;
-mod merging;
-mod newcomers;
-mod origins;
+mod known;
+mod lending;
+mod members;
+mod outbox;
 mod output;
+mod own;
 mod prejoined;
-mod probing;
-mod reaping;
-mod refutation;
-mod relaying;
-mod round;
-mod signs;
-mod solitude;
+mod probe;
+mod spread;
 mod standing;
-mod strangers;
-mod suspicion;
+mod timeouts;
 mod timers;
 mod trust;
-mod view;
-mod voting;
+mod verdict;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster_failure::LocalHealth;
 use cluster_types::seed::Draws;
 use cluster_types::{Claim, ClusterName, Instant, Member, Metadata, NodeId, Seed};
-use reaping::{Merge, Tombstones};
 
 use crate::broadcast::{BroadcastQueue, News, Rank};
 use crate::config::{PlanKind, SwimConfig};
@@ -88,36 +50,39 @@ use crate::planted::Bug;
 use crate::seal::{NoSeal, Proof, Seal};
 use crate::user_broadcasts::UserBroadcasts;
 
-pub use adopting::ZONE_KEY;
-pub use clocks::ClockOffset;
-pub use explaining::{Grounds, Probing};
-pub use leaving::LeaveProgress;
-pub use newcomers::Welcome;
+pub use explaining::Grounds;
+pub use members::adopting::ZONE_KEY;
+pub use members::leave::LeaveProgress;
+pub use members::reaping::ForgetError;
 pub use output::{Output, PeerInfo, RequestToken, SwimStats};
 pub use prejoined::Prejoined;
-pub use reaping::ForgetError;
-pub use standing::Standing;
+pub use probe::round::Probing;
+pub use standing::newcomers::Welcome;
+pub use standing::reputation::Standing;
+pub use trust::clocks::ClockOffset;
 
 #[doc(hidden)]
 pub use {LeaveProgress as FarewellProgress, Prejoined as Acquainted};
 
-use bodies::Bodies;
-use clocks::WallClock;
-use dissemination::{Corrections, Urgency};
-use exchange::Pending;
-use exits::Deaths;
-use leaving::Leave;
-use refutation::Rivals;
-use round::Rounds;
-use solitude::Solitude;
-use standing::Reputation;
-use strangers::Strangers;
+use known::exits::Exits;
+use known::links::Links;
+use known::solitude::Solitude;
+use known::strangers::Strangers;
+use known::tombstones::Tombstones;
+use known::view::View;
+use members::bodies::Bodies;
+use members::leave::Leave;
+use members::reaping::Merge;
+use outbox::Outbox;
+use probe::round::Rounds;
+use spread::corrections::Corrections;
+use spread::pace::Pace;
+use standing::reputation::Reputation;
 use timers::Timers;
-use trust::Trust;
-use view::View;
-
-/// How many outputs an empty queue keeps room for.
-const OUTPUTS_KEPT: usize = 64;
+use trust::clocks::WallClock;
+use trust::ledger::Ledger;
+use trust::parked::Parked;
+use trust::rivals::Rivals;
 
 /// The membership core of one node.
 #[derive(Debug)]
@@ -136,17 +101,17 @@ pub struct Swim {
 
     // What it knows of the others.
     view: View,
-    suspects: BTreeSet<NodeId>,
     /// Members that are away for a moment, and when each is due back.
     expected: BTreeMap<NodeId, Instant>,
     tombstones: Tombstones,
     bodies: Bodies,
-    merge: Option<Merge>,
+    merge: Merge,
 
     // What it believes.
     /// Signs for this node and checks the signatures of others.
     seal: Arc<dyn Seal>,
-    trust: Trust,
+    ledger: Ledger,
+    parked: Parked,
     strangers: Strangers,
 
     // Failure detection.
@@ -156,7 +121,7 @@ pub struct Swim {
     /// own health: the helper was not at fault.
     silent_helpers: BTreeMap<NodeId, usize>,
     health: LocalHealth,
-    deaths: Deaths,
+    exits: Exits,
     solitude: Solitude,
     reputation: Reputation,
 
@@ -164,16 +129,12 @@ pub struct Swim {
     queue: BroadcastQueue,
     user_broadcasts: UserBroadcasts,
     corrections: Corrections,
-    urgency: Urgency,
+    pace: Pace,
 
     // Input and output.
-    links: BTreeMap<NodeId, PeerInfo>,
-    /// Members that could not be dialled and have had no link since.
-    unreachable: BTreeSet<NodeId>,
-    requests: BTreeMap<RequestToken, Pending>,
-    next_token: u64,
+    links: Links,
     timers: Timers,
-    outputs: VecDeque<Output>,
+    outbox: Outbox,
     draws: Draws,
     stats: SwimStats,
 }
@@ -216,38 +177,35 @@ impl Swim {
         let mut swim = Self {
             timers: Timers::new(now, &config, &mut draws),
             solitude: Solitude::new(now, config.budget),
+            ledger: Ledger::new(config.budget.total()),
+            bodies: Bodies::new(config.probe_timeout),
+            pace: Pace::new(now, config.gossip_interval),
             config,
             own,
             own_metadata: metadata,
             wall_clock: WallClock::new(origin_unix_ms),
             view: View::new(seed.derive("view", 0)),
             tombstones: Tombstones::default(),
-            merge: None,
+            merge: Merge::default(),
             corrections: Corrections::default(),
             app_healthy: true,
             seal: Arc::new(NoSeal),
             own_proof: None,
-            trust: Trust::default(),
+            parked: Parked::default(),
             strangers: Strangers::default(),
             silent_helpers: BTreeMap::new(),
-            deaths: Deaths::default(),
+            exits: Exits::default(),
             reputation: Reputation::default(),
-            unreachable: BTreeSet::new(),
-            suspects: BTreeSet::new(),
-            links: BTreeMap::new(),
+            links: Links::default(),
             plan,
             queue: BroadcastQueue::default(),
             user_broadcasts: UserBroadcasts::default(),
-            urgency: Urgency::None,
             health: LocalHealth::default(),
             rounds: Rounds::default(),
-            requests: BTreeMap::new(),
-            next_token: 1,
             rivals: Rivals::default(),
-            bodies: Bodies::default(),
             leaving: None,
             expected: BTreeMap::new(),
-            outputs: VecDeque::new(),
+            outbox: Outbox::default(),
             draws,
             stats: SwimStats::default(),
         };
@@ -316,11 +274,7 @@ impl Swim {
 
     /// The next output to act on, or `None` if there are none left.
     pub fn poll_output(&mut self) -> Option<Output> {
-        if self.outputs.is_empty() {
-            // A page of members is thousands of outputs at once.
-            self.outputs.shrink_to(OUTPUTS_KEPT);
-        }
-        self.outputs.pop_front()
+        self.outbox.poll()
     }
 
     /// Replaces this node's metadata and announces the change.
@@ -346,9 +300,5 @@ impl Swim {
     /// carry this flag.
     pub fn set_application_health(&mut self, healthy: bool) {
         self.app_healthy = healthy;
-    }
-
-    fn emit(&mut self, output: Output) {
-        self.outputs.push_back(output);
     }
 }

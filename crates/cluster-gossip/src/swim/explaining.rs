@@ -6,8 +6,11 @@ use std::time::Duration;
 use cluster_types::{Evidence, Instant, Member, NodeId, State};
 
 use super::Swim;
-use super::clocks::ClockOffset;
-use super::view::MemberRecord;
+use super::known::view::MemberRecord;
+use super::members::reaping::reap_at;
+use super::probe::round::Probing;
+use super::trust::clocks::ClockOffset;
+use super::verdict::dossier::Dossier;
 use crate::wire::Vote;
 
 /// What the core knows about one member. Durations are as of the moment of the call.
@@ -89,17 +92,6 @@ pub struct Grounds {
     pub forgotten_in: Option<Duration>,
 }
 
-/// How a member is being probed, ordered by how much that says about it, least first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Probing {
-    /// On behalf of another observer.
-    Helping,
-    /// Directly.
-    Direct,
-    /// Through other observers, and over a stream.
-    Indirect,
-}
-
 impl Swim {
     /// What this node knows about a member or about itself, and why. `None` if it does not know the node.
     #[must_use]
@@ -122,20 +114,20 @@ impl Swim {
             member: Arc::clone(member),
             held_for: now.since(member.since),
             observers: self.plan.observers_of(node),
-            linked: self.links.contains_key(node),
+            linked: self.links.has(node),
             last_sign: contact.map(|contact| now.since(contact.last_sign)),
             rtt: contact.and_then(|contact| contact.rtt.smoothed()),
             phi_milli: contact.and_then(|contact| contact.beats.as_ref()).map(|beats| beats.phi_milli(now)),
             unhealthy: contact.is_some_and(|contact| contact.unhealthy),
-            deaf: self.is_deaf(node),
+            deaf: contact.is_some_and(|contact| contact.deaf),
             clock_offset: if known.is_some() { self.clock_offset_of(node) } else { self.clock_offset() },
-            unreachable: self.unreachable.contains(node),
+            unreachable: self.links.is_unreachable(node),
             probing: self.rounds.values().filter(|round| round.target == *node).map(|round| round.probing()).max(),
-            evidence: dossier.as_ref().map(super::dossier::Dossier::evidence),
+            evidence: dossier.as_ref().map(Dossier::evidence),
             votes: votes.unwrap_or_default(),
             fails_in: dossier.and_then(|dossier| dossier.due()).map(|due| due.at.since(now)),
             local_health: self.health.score(),
-            forgotten_in: self.reap_at(node).map(|at| at.since(now)),
+            forgotten_in: reap_at(&self.view, &self.config, node).map(|at| at.since(now)),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Input from the network: it is decoded, counted if it is invalid, and passed on to the module in charge.
 
+use std::time::Duration;
+
 use cluster_sites::reachable;
 use cluster_types::{Instant, NodeId};
 
@@ -45,7 +47,8 @@ impl Swim {
         let answer = match Request::decode(kind, body) {
             Ok(Read { value: request, skipped }) => {
                 self.stats.unknown += skipped;
-                self.note_packet(now, &peer.node, self.is_deaf(&peer.node));
+                let is_deaf = self.view.contact(&peer.node).is_some_and(|contact| contact.deaf);
+                self.note_packet(now, &peer.node, is_deaf);
                 self.answer(now, peer, request)
             }
             Err(error) => {
@@ -72,7 +75,7 @@ impl Swim {
 
     /// Handles the outcome of a request by this node: the answer, or the reason why there is none.
     pub fn handle_answer(&mut self, now: Instant, token: RequestToken, outcome: Result<(u16, Vec<u8>), String>) {
-        let Some(pending) = self.requests.remove(&token) else {
+        let Some(pending) = self.outbox.take_pending(token) else {
             return;
         };
         let answer = outcome.and_then(|(kind, body)| match Answer::decode(kind, &body) {
@@ -88,5 +91,30 @@ impl Swim {
         });
         self.conclude(now, pending, answer);
         self.flush(now);
+    }
+
+    /// Handles the part of a datagram that is not gossip.
+    fn handle_message(
+        &mut self,
+        now: Instant,
+        from: &NodeId,
+        kind: DatagramKind,
+        (seq, span): (u64, Option<Duration>),
+        target: Option<NodeId>,
+    ) {
+        match kind {
+            DatagramKind::Ping => self.send(now, from, DatagramKind::Ack, seq, None),
+            // Any packet from the target ends its rounds: see `close_rounds`.
+            DatagramKind::Ack | DatagramKind::Gossip => {}
+            DatagramKind::PingReq => {
+                if let Some(target) = target {
+                    self.help(now, from, seq, &target);
+                }
+            }
+            DatagramKind::Relayed => self.handle_relayed(now, seq, from),
+            DatagramKind::Nack => self.handle_nack(seq, from),
+            DatagramKind::Leave => self.handle_leave(now, from, seq, span),
+            DatagramKind::LeaveAck => self.leaving.iter_mut().for_each(|leave| leave.note_acked(from)),
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster_types::{Claim, ClusterName, Instant, Member, Metadata, NodeId, Seed};
 
 use super::Swim;
-use super::view::View;
+use super::known::view::View;
 use crate::PlanKind;
 use crate::config::SwimConfig;
 use crate::plan::{ProbePlan, RingPlan, RoundRobinPlan};

@@ -1,0 +1,116 @@
+//! What this node knows of each member, in the form in which it tells others. Unshared conclusions are left out.
+
+use cluster_types::{Claim, Instant, NodeId, State};
+
+use super::exits::Exits;
+use super::solitude::Solitude;
+use super::suspicion::{Sign, VoteRecord};
+use super::tombstones::Tombstones;
+use super::view::{MemberRecord, View};
+use crate::seal::Proof;
+use crate::wire::{Update, Vote};
+
+/// How an update arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    /// In a datagram, a hello or a request.
+    Single,
+    /// In a list of members.
+    List,
+    /// In a long list. Its changes are not gossiped one by one; comparing views passes them on. Otherwise a thousand
+    /// members that have just met would gossip about each other for a minute.
+    Bulk,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Records<'a> {
+    pub(crate) now: Instant,
+    pub(crate) own: &'a Claim,
+    pub(crate) own_proof: Option<&'a Proof>,
+    pub(crate) view: &'a View,
+    pub(crate) tombstones: &'a Tombstones,
+    pub(crate) solitude: &'a Solitude,
+    pub(crate) exits: &'a Exits,
+    /// Whether members demand signatures.
+    pub(crate) is_sealed: bool,
+}
+
+impl<'a> Records<'a> {
+    /// This node's own claim.
+    pub(crate) fn own_update(&self) -> Update {
+        Update { claim: self.own.clone(), vote: None, proof: self.own_proof.cloned() }
+    }
+
+    /// The record of a member, unless it is an unshared conclusion.
+    pub(crate) fn shared(&self, node: &NodeId) -> Option<&'a MemberRecord> {
+        self.view.get(node).filter(|_| !self.solitude.is_unshared(node))
+    }
+
+    /// The claim in the record or the tombstone of a member.
+    pub(crate) fn held(&self, node: &NodeId) -> Option<&'a Claim> {
+        self.view.claim(node).or_else(|| self.tombstones.get(node))
+    }
+
+    /// What is known about a member, to correct a node that sent outdated news of it.
+    pub(crate) fn last_known(&self, node: &NodeId) -> Option<Update> {
+        if *node == self.own.node {
+            return Some(self.own_update());
+        }
+        self.shared(node).map(MemberRecord::word).or_else(|| self.tombstones.get(node).cloned().map(Update::unproven))
+    }
+
+    /// A record as an update. A suspicion has one vote if there is any, preferably this node's own.
+    pub(crate) fn update_of(&self, known: &MemberRecord) -> Update {
+        if known.state() != State::Suspect {
+            return known.word();
+        }
+        let any_vote = || {
+            let suspicion = &known.contact()?.suspicion;
+            let (first, _) = suspicion.votes.iter().find(|(_, record)| self.can_relay(record.proof.as_ref()))?;
+            suspicion.vote_of(&self.own.node, self.now).or_else(|| suspicion.vote_of(first, self.now))
+        };
+        let (vote, proof) = any_vote().map_or((None, None), |(vote, proof)| (Some(vote), proof));
+        Update { claim: known.claim().clone(), vote, proof }
+    }
+
+    /// What a member must hear in order to refute it: that it is suspected, or believed to be gone.
+    pub(crate) fn accusation_of(&self, node: &NodeId) -> Option<Update> {
+        self.shared(node).filter(|known| known.state() != State::Alive).map(|known| self.update_of(known))
+    }
+
+    /// A vote in wire form, if it is still known and its recipient would believe it. This node may send its own vote
+    /// unsigned, over its own link.
+    pub(crate) fn vote_of(&self, subject: &NodeId, accuser: &NodeId) -> Option<(Vote, Option<Proof>)> {
+        let held = self.view.suspicion(subject).and_then(|suspicion| suspicion.vote_of(accuser, self.now));
+        let vote = held.or_else(|| self.exits.witness(subject, accuser));
+        vote.filter(|(vote, proof)| vote.accuser == self.own.node || self.can_relay(proof.as_ref()))
+    }
+
+    /// Whether others would believe a vote that this node passes on.
+    pub(crate) const fn can_relay(&self, proof: Option<&Proof>) -> bool {
+        proof.is_some() || !self.is_sealed
+    }
+
+    /// Whether a vote is known already, so that checking its signature would not help.
+    pub(crate) fn holds_vote(&self, subject: &Claim, vote: &Vote) -> bool {
+        let Vote { accuser, life, sign_ms, ended, .. } = vote;
+        let Some(known) = self.view.get(&subject.node) else { return false };
+        let same = (known.claim().life, known.claim().incarnation) == (subject.life, subject.incarnation);
+        let held = known.contact().and_then(|contact| contact.suspicion.votes.get(accuser));
+        let is_same = |held: &VoteRecord| held.sign == Sign { life: *life, ms: *sign_ms } && held.ended == *ended;
+        // The subject may have been declared failed on the strength of this vote meanwhile.
+        let is_witness = || {
+            let witness = self.exits.witness(&subject.node, accuser);
+            witness.is_some_and(|(held, _)| held.ended == *ended && (held.life, held.sign_ms) == (*life, *sign_ms))
+        };
+        same && held.map_or_else(is_witness, is_same)
+    }
+
+    /// Whether the record or tombstone of a member goes beyond its own claim `incoming`, and there is no proof that the
+    /// member ever said so.
+    pub(crate) fn is_hearsay(&self, incoming: &Claim) -> bool {
+        let held = self.view.get(&incoming.node).filter(|held| held.is_unconfirmed()).map(MemberRecord::claim);
+        let held = held.or_else(|| self.tombstones.unconfirmed(&incoming.node));
+        held.is_some_and(|held| held.life == incoming.life && held.incarnation > incoming.incarnation)
+    }
+}

@@ -1,0 +1,131 @@
+//! How alone this node is, and what it has concluded while it heard nobody.
+//!
+//! Such a node cannot tell whether the others are gone or it is cut off. So its conclusions are *unshared*: its
+//! application sees them, but no other member does, and they need no refutation to be withdrawn.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cluster_failure::PauseBudget;
+use cluster_types::{Instant, NodeId};
+
+/// How alone a node is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Company {
+    /// It has heard a member within two periods.
+    Heard,
+    /// It has not. It says so in its datagrams, and counts no vote but its own.
+    Deaf,
+    /// Nor within half the pause budget and a period. It tells its application.
+    Isolated,
+}
+
+/// What the first packet after a silence calls for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Return {
+    /// This node was deaf: what it has counted meanwhile says nothing about the others.
+    FromDeafness,
+    /// It has unshared conclusions from a short silence.
+    WithDoubts,
+}
+
+#[derive(Debug)]
+pub(crate) struct Solitude {
+    budget: PauseBudget,
+    last_heard: Instant,
+    /// When it last ceased to be deaf.
+    returned_at: Option<Instant>,
+    is_reported: bool,
+    unshared: BTreeSet<NodeId>,
+    /// When these become conclusions like any other. `None` until a member is heard after the latest of them.
+    share_at: Option<Instant>,
+}
+
+impl Solitude {
+    pub(crate) const fn new(now: Instant, budget: PauseBudget) -> Self {
+        let unshared = BTreeSet::new();
+        Self { budget, last_heard: now, returned_at: None, is_reported: false, unshared, share_at: None }
+    }
+
+    pub(crate) fn company(&self, now: Instant) -> Company {
+        if now >= self.isolated_at() {
+            Company::Isolated
+        } else if now >= self.last_heard + self.budget.period() * 2 {
+            Company::Deaf
+        } else {
+            Company::Heard
+        }
+    }
+
+    pub(crate) fn is_deaf(&self, now: Instant) -> bool {
+        self.company(now) >= Company::Deaf
+    }
+
+    fn isolated_at(&self) -> Instant {
+        self.last_heard + self.budget.total() / 2 + self.budget.period()
+    }
+
+    pub(crate) const fn last_heard(&self) -> Instant {
+        self.last_heard
+    }
+
+    pub(crate) const fn returned_at(&self) -> Option<Instant> {
+        self.returned_at
+    }
+
+    /// When [`poll_report`](Self::poll_report) has something to say, unless a member is heard.
+    pub(crate) fn report_at(&self) -> Instant {
+        if self.is_reported { Instant::END } else { self.isolated_at() }
+    }
+
+    /// The length of the silence, once when it has become an isolation.
+    pub(crate) fn poll_report(&mut self, now: Instant) -> Option<Duration> {
+        let is_due = now >= self.report_at();
+        self.is_reported |= is_due;
+        is_due.then(|| now.since(self.last_heard))
+    }
+
+    /// A node was heard. Without members, there was nobody to miss.
+    pub(crate) fn note_heard(&mut self, now: Instant, has_members: bool) -> Option<Return> {
+        let was_deaf = has_members && self.is_deaf(now);
+        (self.last_heard, self.is_reported) = (now, false);
+        if !was_deaf && (self.unshared.is_empty() || self.share_at.is_some()) {
+            return None;
+        }
+        self.share_at = Some(now + self.budget.total());
+        if was_deaf {
+            self.returned_at = Some(now);
+        }
+        Some(if was_deaf { Return::FromDeafness } else { Return::WithDoubts })
+    }
+
+    /// This node was stopped for `gap`.
+    pub(crate) fn shift(&mut self, now: Instant, gap: Duration) {
+        self.last_heard = (self.last_heard + gap).min(now);
+        self.share_at = self.share_at.map(|at| at + gap);
+    }
+
+    /// The record of a member is about to become a conclusion that this node keeps to itself.
+    pub(crate) fn keep(&mut self, node: &NodeId) {
+        self.unshared.insert(node.clone());
+        self.share_at = None;
+    }
+
+    /// The record of a member is no longer such a conclusion. Returns whether it was.
+    pub(crate) fn release(&mut self, node: &NodeId) -> bool {
+        self.unshared.remove(node)
+    }
+
+    pub(crate) fn is_unshared(&self, node: &NodeId) -> bool {
+        self.unshared.contains(node)
+    }
+
+    pub(crate) fn unshared(&self) -> impl Iterator<Item = &NodeId> {
+        self.unshared.iter()
+    }
+
+    /// Whether the other members have had the pause budget to contradict the unshared conclusions.
+    pub(crate) fn is_time_to_share(&self, now: Instant) -> bool {
+        self.share_at.is_some_and(|at| now >= at)
+    }
+}

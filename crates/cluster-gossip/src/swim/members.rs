@@ -1,0 +1,8 @@
+//! How the records of members change: by merging, leaving and reaping.
+
+pub(super) mod adopting;
+pub(super) mod bodies;
+pub(super) mod leave;
+mod leaving;
+mod merging;
+pub(super) mod reaping;

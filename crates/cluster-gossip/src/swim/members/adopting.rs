@@ -1,0 +1,184 @@
+//! Changing the record of a member: what follows from the change, how it is gossiped, and how it is published.
+
+use std::sync::Arc;
+
+use cluster_sites::{reachable, sometimes};
+use cluster_types::{Claim, Evidence, Instant, Member, Metadata, NodeId, State};
+
+use crate::broadcast::{News, Rank};
+use crate::config::SwimConfig;
+use crate::planted::Bug;
+use crate::registry::Statement;
+use crate::sites;
+use crate::swim::spread::pace::Urgency;
+use crate::swim::{Output, Swim};
+
+/// The metadata key that names a failure domain.
+pub const ZONE_KEY: &str = "zone";
+
+impl Swim {
+    /// Replaces the record `before` with a claim that supersedes it, and gossips the change.
+    pub(crate) fn adopt(&mut self, now: Instant, claim: Claim, before: Option<&Member>) {
+        let (node, state) = (claim.node.clone(), claim.state);
+        self.adopt_quietly(now, claim, before);
+        // A suspicion is gossiped as its votes.
+        if state != State::Suspect {
+            self.queue.push(if state.is_leave() { Rank::Leave } else { Rank::Membership }, News::Claim(node));
+        }
+        // If it had been suspected for long, verdicts may be moments away, and the refutation has to overtake them.
+        let is_late = |before: &Member| now.since(before.since) >= self.config.budget.total() / 4;
+        if state == State::Alive && before.is_some_and(|before| before.state() == State::Suspect && is_late(before)) {
+            self.pace.hurry(Urgency::Repeat);
+            self.pace.speed_up(now);
+        }
+    }
+
+    /// As [`adopt`](Self::adopt), but the change is not queued for gossip.
+    pub(crate) fn adopt_quietly(&mut self, now: Instant, claim: Claim, before: Option<&Member>) {
+        self.pace.hurry(urgency_of(&self.config, before.map(Member::state), claim.state));
+        self.set_record(now, claim, before);
+    }
+
+    /// Replaces a record, and everything that depends on it.
+    pub(crate) fn set_record(&mut self, now: Instant, claim: Claim, before: Option<&Member>) {
+        let node = claim.node.clone();
+        let (state, life, version) = (claim.state, claim.life, claim.meta_version);
+        let same_life = before.filter(|before| before.claim.life == life);
+        let since = same_life.filter(|before| before.state() == state).map_or(now, |before| before.since);
+        let mut member = Member::new(claim, since);
+        if let Some(before) = same_life {
+            member.metadata = before.metadata.clone();
+            member.metadata_arrived = before.metadata_arrived && before.claim.meta_version == version;
+        }
+        let zone = member.metadata.value(ZONE_KEY).unwrap_or_default().to_owned();
+        if let Some(known) = self.view.get_mut(&node).filter(|_| state == State::Suspect) {
+            // Its silence matters from now on. It counts from the last known sign of life, not from the suspicion.
+            known.ensure_contact();
+        }
+        self.reputation.note_record(now, &member.claim, before);
+        // Unless its kernel confirmed a verdict, it may just as well be this node that is isolated.
+        if state == State::Failed && self.dossier(now, &node).and_then(|it| it.ended_at()).is_none() {
+            let was_present = before.is_some_and(|before| before.state().keeps_its_place());
+            self.reputation.note_missing(now, &node, was_present, self.config.gossip_interval / 2);
+        }
+        let member = Arc::new(member);
+        self.view.set(Arc::clone(&member), now + self.config.reap_after);
+        self.update_evidence(now, &member.claim, before);
+        if state == State::Suspect {
+            self.queue.remove(&News::Claim(node.clone()));
+            self.timers.judge_soon(now);
+        }
+        self.replan(now, &node, state, &zone);
+        match state {
+            State::Away => {
+                self.expected.insert(node.clone(), now + member.claim.facts.returns_within().unwrap_or_default())
+            }
+            _ => self.expected.remove(&node),
+        };
+        if state == State::Failed && self.links.has(&node) {
+            self.outbox.emit(Output::Disconnect { node: node.clone() });
+        }
+        if state == State::Alive && same_life.is_some_and(|before| before.state() == State::Failed) {
+            reachable!(sites::MERGED);
+            self.merge.note_return(now);
+        }
+    }
+
+    /// Drops the evidence that the new claim makes obsolete. A refutation also counts as a sign of life.
+    fn update_evidence(&mut self, now: Instant, after: &Claim, before: Option<&Member>) {
+        let (node, state, incarnation) = (&after.node, after.state, after.incarnation);
+        let same_life = before.filter(|before| before.claim.life == after.life);
+        let new_incarnation = before.is_some_and(|before| before.claim.incarnation != incarnation);
+        sometimes!(
+            sites::REFUTATION_BELIEVED,
+            new_incarnation
+                && state == State::Alive
+                && same_life.is_some_and(|before| before.state() == State::Suspect)
+        );
+        if let Some(contact) = self.view.contact_mut(node) {
+            if before.is_some_and(|before| before.claim.incarnation < incarnation) && state == State::Alive {
+                contact.note_refutation(now, self.config.budget.period());
+            }
+            if new_incarnation || state != State::Suspect {
+                contact.suspicion.clear();
+            }
+            if same_life.is_none() {
+                contact.beats = None;
+                contact.unhealthy = false;
+                contact.finding = None;
+            }
+        }
+        if same_life.is_none() {
+            // What a kernel says about the former process must not count against this one.
+            self.exits.void(node);
+        }
+        if new_incarnation || state != State::Suspect {
+            self.queue.remove_votes(node);
+        }
+    }
+
+    /// Probes a member while it is live, and stops waiting for it when it is not.
+    fn replan(&mut self, now: Instant, node: &NodeId, state: State, zone: &str) {
+        self.plan.set_impaired(now, node, state == State::Suspect && !self.solitude.is_unshared(node));
+        if state.is_live() {
+            if !(self.config.has(Bug::RingMissesMember) && node.as_str().ends_with(['0', '2', '4', '6', '8'])) {
+                self.plan.insert(now, node, zone);
+            }
+        } else {
+            self.plan.remove(now, node);
+            self.links.forget_failed_dial(node);
+            self.silent_helpers.remove(node);
+            self.forget_rounds(now, node);
+            self.exits.void(node);
+            // Members that have left or died will not acknowledge anything.
+            if let Some(leave) = &mut self.leaving {
+                if state.is_leave() { leave.note_acked(node) } else { leave.waive(node) }
+            }
+        }
+    }
+
+    /// Stores a member's metadata; returns whether it was missing.
+    pub(crate) fn hold_metadata(&mut self, now: Instant, node: &NodeId, metadata: Metadata) -> bool {
+        let Some(known) = self.view.get(node).filter(|known| known.lacks_metadata()) else { return false };
+        let zone = metadata.value(ZONE_KEY).unwrap_or_default().to_owned();
+        let member = Member::clone(&known.member).with_metadata(metadata);
+        self.view.set(Arc::new(member), now + self.config.reap_after);
+        self.plan.insert(now, node, &zone);
+        self.bodies.ask_soon(now, &self.view);
+        true
+    }
+
+    /// Publishes the record of a member to the registry.
+    pub(crate) fn publish(&mut self, now: Instant, node: &NodeId) {
+        self.state_publicly(now, node, None, false);
+    }
+
+    /// `withdraws` if the record takes back something that this node has published before.
+    pub(crate) fn state_publicly(&mut self, now: Instant, node: &NodeId, evidence: Option<Evidence>, withdraws: bool) {
+        if self.bodies.is_unintroduced(now, node, &self.view) {
+            return;
+        }
+        let Some(known) = self.view.get(node) else { return };
+        // A failed stranger is listed, so that it can be forgotten; but not on a verdict that may be taken back.
+        if self.strangers.hides(node) && (known.state().keeps_its_place() || self.solitude.is_unshared(node)) {
+            return;
+        }
+        let evidence = match known.state() {
+            State::Suspect | State::Failed => evidence.or_else(|| Some(self.dossier(now, node)?.evidence())),
+            State::Alive | State::Away | State::Left => None,
+        };
+        let statement = Statement { member: Arc::clone(&known.member), evidence, withdraws };
+        self.outbox.emit(Output::Publish(statement));
+    }
+}
+
+/// Whether the news of a change can wait for the tick.
+fn urgency_of(config: &SwimConfig, before: Option<State>, after: State) -> Urgency {
+    match (before, after) {
+        (_, State::Away | State::Left) if config.has(Bug::StarvedLeave) => Urgency::NextTick,
+        (_, State::Away | State::Left) => Urgency::AllLinks,
+        (_, State::Failed)
+        | (None | Some(State::Suspect | State::Away | State::Failed | State::Left), State::Alive) => Urgency::Fanout,
+        _ => Urgency::NextTick,
+    }
+}

@@ -1,0 +1,274 @@
+//! Merging incoming updates into the view.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_sites::{reachable, sometimes};
+use cluster_types::limits::MEMBERS_MAX;
+use cluster_types::{Claim, Instant, Member, NodeId, State};
+
+use super::reaping::retention;
+use crate::broadcast::{News, Rank};
+use crate::planted::Bug;
+use crate::seal::{Proof, same_statement};
+use crate::sites;
+use crate::swim::known::records::Arrival;
+use crate::swim::spread::pace::Urgency;
+use crate::swim::trust::parked::Waiting;
+use crate::swim::verdict::doubting::Teller;
+use crate::swim::{PeerInfo, Swim};
+use crate::wire::{Entry, Update, Vote};
+
+/// Whether an outdated update shows that its sender still acts on a mistake: it believes that a member is alive which
+/// is gone, or repeats an accusation that was refuted.
+fn is_old_news(incoming: &Claim, held: &Claim) -> bool {
+    let revives = incoming.state.is_live() && !held.state.is_live();
+    let accuses = !incoming.state.is_self_declared() && held.state.is_live();
+    held.supersedes(incoming) && (revives || (accuses && incoming.incarnation < held.incarnation))
+}
+
+/// Only for the planted bug.
+fn moved(mut claim: Claim) -> Claim {
+    if claim.node.as_str().ends_with('1') {
+        claim.addr.set_port(claim.addr.port() + 1);
+    }
+    claim
+}
+
+/// Only for the planted bug.
+fn is_equally_recent(incoming: &Claim, held: Option<&Member>) -> bool {
+    held.is_some_and(|held| held.claim.incarnation == incoming.incarnation && held.state() != incoming.state)
+}
+
+impl Swim {
+    /// Merges one update from `from`.
+    pub(crate) fn learn(&mut self, now: Instant, update: Update, from: &NodeId) {
+        self.learn_entry(now, Entry { update, metadata: None, gone_for: Duration::ZERO }, from, Arrival::Single);
+    }
+
+    pub(crate) fn learn_entry(&mut self, now: Instant, entry: Entry, from: &NodeId, arrival: Arrival) {
+        if entry.update.claim.node == self.own.node {
+            self.note_accused(now, &entry.update, from);
+            return self.handle_own_claim(now, &entry.update.claim, from);
+        }
+        if !self.is_plausible(now, &entry.update.claim) {
+            reachable!(sites::IMPLAUSIBLE);
+            self.stats.implausible += 1;
+            return self.blame(now, from);
+        }
+        if let Some(entry) = self.vet(now, entry, from) {
+            self.merge_entry(now, entry, from, arrival);
+        }
+    }
+
+    /// Merges an entry that is believed.
+    fn merge_entry(&mut self, now: Instant, entry: Entry, from: &NodeId, arrival: Arrival) {
+        let Entry { update: Update { claim, vote, proof }, metadata, gone_for } = entry;
+        let first_hand = self.links.is_from_subject(from, &claim);
+        self.weigh_doubt(now, &claim, arrival);
+        let known = self.view.get(&claim.node).map(|known| Arc::clone(&known.member));
+        let claim = self.share_facts(claim, known.as_deref());
+        let claim = if known.is_none() && self.config.has(Bug::WrongAddress) { moved(claim) } else { claim };
+        // A member that still takes part here must first be declared gone.
+        let takes_part = known.as_deref().is_some_and(|known| known.state().keeps_its_place());
+        if gone_for >= retention(&self.config, claim.state) && !takes_part {
+            return self.forget_with_others(now, &claim);
+        }
+        if known.is_none() && self.outweighs_hearsay(now, &claim, proof.is_some(), from) {
+            self.tombstones.remove(&claim.node);
+        }
+        if known.is_none() && !self.may_enter(now, &claim, from) {
+            return;
+        }
+        let teller = Teller::new(from, arrival, self.config.budget.total());
+        let doubtful =
+            known.as_deref().is_some_and(|known| self.is_doubtful(now, &claim, vote.as_ref(), known, teller));
+        if doubtful {
+            reachable!(sites::VERDICT_DOUBTED);
+        }
+        let claim = if doubtful { Claim { state: State::Suspect, ..claim } } else { claim };
+        let (node, incoming) = (claim.node.clone(), claim.clone());
+        let wins = known.as_ref().is_none_or(|known| claim.supersedes(&known.claim));
+        let withdraws = !wins && self.outweighs_hearsay(now, &claim, proof.is_some(), from);
+        let wins = wins || withdraws;
+        let wins =
+            wins || (self.config.has(Bug::AcceptEqualIncarnation) && is_equally_recent(&claim, known.as_deref()));
+        sometimes!(sites::OLD_NEWS, !wins);
+        // The evidence for a failure is cleared together with the suspicion, so collect it first.
+        let held = self.dossier(now, &node).filter(|_| wins && incoming.state == State::Failed);
+        let evidence = held.map(|dossier| dossier.evidence());
+        if wins {
+            self.solitude.release(&node);
+            let is_self_declared = claim.state.is_self_declared();
+            match arrival {
+                Arrival::Single | Arrival::List => self.adopt(now, claim, known.as_deref()),
+                Arrival::Bulk => self.adopt_quietly(now, claim, known.as_deref()),
+            }
+            if let Some(known) = self.view.get_mut(&node).filter(|_| is_self_declared) {
+                (known.proof, known.first_hand) = (proof.clone(), first_hand);
+            }
+            self.view.forget_by(&node, now + self.config.reap_after - gone_for);
+        } else if self.is_recorded(&incoming) {
+            self.confirm_claim(&node, proof.clone(), first_hand);
+        } else if known.as_ref().is_some_and(|known| is_old_news(&incoming, &known.claim)) {
+            self.corrections.owe(from, &node);
+            self.check_disputed_life(now, &incoming, from);
+        }
+        let shown = self.look_for_proof(now, &node, known.is_none());
+        if doubtful {
+            self.doubt_verdict(now, &incoming, teller);
+            // A leaving node does not wait for members that may be dead.
+            self.leaving.iter_mut().for_each(|leave| leave.waive(&node));
+        }
+        let can_relay_vote = vote.is_some() && self.records(now).can_relay(proof.as_ref());
+        if wins && incoming.state == State::Suspect && !can_relay_vote {
+            // There is no vote, or none that can be passed on. Gossip the suspicion itself, so that the member's
+            // observers probe it and the member hears of it.
+            self.queue.push(Rank::Membership, News::Claim(node.clone()));
+            self.pace.hurry(Urgency::Fanout);
+        }
+        let Some(current) = self.view.claim(&node) else { return };
+        let (life, incarnation, version, state) =
+            (current.life, current.incarnation, current.meta_version, current.state);
+        let of_this_incarnation = (incoming.life, incoming.incarnation) == (life, incarnation);
+        if incoming.state == State::Suspect && state == State::Suspect && of_this_incarnation {
+            if let Some(vote) = vote {
+                if known.is_none() && !self.config.has(Bug::NewcomerPutsOff) {
+                    self.take_sign_of(now, &node, &vote);
+                }
+                self.handle_vote(now, &node, (vote, proof), from);
+            }
+            self.second(now, &node);
+            if wins {
+                self.probe_accused(now, &node);
+            }
+        }
+        // Metadata belongs to the version with which it was sent, and to no other.
+        let of_this_version = (incoming.life, incoming.meta_version) == (life, version);
+        let held = metadata.is_some_and(|metadata| of_this_version && self.hold_metadata(now, &node, metadata));
+        if wins && self.view.lacking().contains(&node) {
+            self.bodies.note_announced(now, &node, from, known.is_none());
+        }
+        if wins || held || shown {
+            self.state_publicly(now, &node, evidence, withdraws);
+        }
+    }
+
+    /// Finds out whether the record of a member is a stranger's. Returns whether the member was hidden until now.
+    fn look_for_proof(&mut self, now: Instant, node: &NodeId, is_new: bool) -> bool {
+        let lacks_proof = self.strangers.has(node) || (is_new && self.demands_proofs());
+        if !lacks_proof {
+            return false;
+        }
+        self.view.get(node).is_some_and(|known| self.strangers.handle_record(now, known, self.links.get(node), is_new))
+    }
+
+    /// Whether a member's own claim is the one that is recorded.
+    fn is_recorded(&self, incoming: &Claim) -> bool {
+        let own_update = incoming.state.is_self_declared();
+        own_update && self.view.claim(&incoming.node).is_some_and(|held| same_statement(held, incoming))
+    }
+
+    /// A recorded claim arrived again: signed, or from the member itself.
+    fn confirm_claim(&mut self, node: &NodeId, proof: Option<Proof>, first_hand: bool) {
+        if let Some(known) = self.view.get_mut(node) {
+            known.first_hand |= first_hand;
+            if known.proof.is_none() {
+                known.proof = proof;
+            }
+        }
+    }
+
+    /// Reuses facts that are in memory already: except during an upgrade, all nodes of a cluster state the same facts.
+    fn share_facts(&self, claim: Claim, known: Option<&Member>) -> Claim {
+        let held = known.map(|known| &known.claim.facts).into_iter().chain([&self.own.facts]);
+        let same = held.into_iter().find(|facts| **facts == claim.facts).cloned();
+        Claim { facts: same.unwrap_or(claim.facts), ..claim }
+    }
+
+    /// A member is first heard of as a suspect. This node has never heard it, so its last sign of life is the one that
+    /// the accuser reports. If the time of this news counted instead, the verdict would come later, both here and,
+    /// through this node's vote, everywhere else.
+    fn take_sign_of(&mut self, now: Instant, node: &NodeId, vote: &Vote) {
+        if let Some(known) = self.view.get_mut(node) {
+            known.ensure_contact().last_sign = now - vote.age - vote.silence;
+        }
+    }
+
+    /// Whether an unknown node is added. It is not if it was reaped and this is outdated news of it, nor if the view is
+    /// full. Dead members make room for live ones.
+    fn may_enter(&mut self, now: Instant, claim: &Claim, from: &NodeId) -> bool {
+        if self.tombstones.get(&claim.node).is_some_and(|last| !claim.state.is_live() || !claim.supersedes(last)) {
+            reachable!(sites::TOMBSTONE_REJECTS);
+            if claim.state == State::Alive {
+                self.corrections.owe(from, &claim.node);
+            }
+            return false;
+        }
+        let has_room = self.view.len() < MEMBERS_MAX || (claim.state.is_live() && self.reap_oldest(now));
+        if !has_room {
+            self.stats.over_limit += 1;
+            return false;
+        }
+        self.tombstones.remove(&claim.node);
+        true
+    }
+
+    fn is_plausible(&self, now: Instant, claim: &Claim) -> bool {
+        // This node may not have heard what another life of the member announced.
+        let same_life = self.view.claim(&claim.node).filter(|known| known.life == claim.life);
+        let announced = same_life.map(|known| known.incarnation);
+        let accusation = claim.state != State::Alive;
+        // With signatures, an accusation that goes beyond the member's own claim is not accepted anyway, and its sender
+        // may know a later claim.
+        let accusation = accusation && !self.seal.is_demanded();
+        claim.incarnation.is_plausible(self.wall_clock.latest_unix_ms(now))
+            && !(accusation && announced.is_some_and(|own| !claim.incarnation.is_plausible_accusation(own)))
+    }
+
+    /// A link to a known member came up. What its hello says counts as the member's own claim.
+    pub(crate) fn greet(&mut self, now: Instant, peer: &PeerInfo) {
+        let Some(known) = self.view.claim(&peer.node).or_else(|| self.tombstones.get(&peer.node)) else {
+            return;
+        };
+        let (state, life) = (known.state, known.life);
+        self.learn(now, Update { claim: peer.claim(), vote: None, proof: peer.proof.clone() }, &peer.node);
+        if life != peer.life || !state.is_live() {
+            // It may know nothing of this node, or believe what one part of the cluster believed while it was away.
+            self.sync_with(now, &peer.node);
+        }
+    }
+
+    /// Certificates have arrived: statements that waited for them are checked again.
+    pub(crate) fn learn_certificates(&mut self, now: Instant, certificates: &[Vec<u8>]) {
+        let learnt = certificates.iter().filter(|certificate| self.seal.learn(certificate)).count();
+        if learnt == 0 {
+            return;
+        }
+        for (waiting, from) in self.parked.take(now) {
+            let entry = match waiting {
+                Waiting::Entry(entry) => entry,
+                Waiting::Broadcast(broadcast, proof) => {
+                    self.handle_broadcast(now, broadcast, Some(proof), &from);
+                    continue;
+                }
+            };
+            // A member's own claim was believed before, but gossiped without its signature. Now that the signature is
+            // verified, the claim is gossiped again.
+            let node = Some(entry.update.claim.node.clone()).filter(|node| *node == from);
+            self.learn_entry(now, entry, &from, Arrival::Single);
+            let proven = |node: &NodeId| self.view.get(node).is_some_and(|known| known.proof.is_some());
+            if let Some(node) = node.filter(proven) {
+                self.queue.push(Rank::Membership, News::Claim(node));
+                self.pace.hurry(Urgency::Fanout);
+            }
+        }
+    }
+
+    /// Whether a member's own claim, signed or over its own link, replaces a record that came from others and that the
+    /// member has never confirmed.
+    fn outweighs_hearsay(&self, now: Instant, claim: &Claim, is_proven: bool, from: &NodeId) -> bool {
+        let demanded = self.seal.is_demanded() && claim.state == State::Alive;
+        demanded && self.records(now).is_hearsay(claim) && (is_proven || self.links.is_from_subject(from, claim))
+    }
+}

@@ -1,0 +1,175 @@
+//! Members that are gone: how long they are remembered, what remains of them, and merges after a partition.
+//!
+//! A member that failed or left stays in the view for a while, so that its return is recognised and its end can be
+//! explained. Then it is *reaped*: the view forgets it, and a tombstone keeps just enough to recognise outdated news of
+//! it from nodes that were away.
+
+use std::time::Duration;
+
+use cluster_types::{Blame, Blamed, Claim, Instant, NodeId, State};
+
+use crate::config::SwimConfig;
+use crate::swim::known::view::{MemberRecord, View};
+use crate::swim::{Output, Swim};
+
+/// How long a member that left is remembered at most. No node waits for it, and where names change with every
+/// deployment, three days of them would fill the view.
+const LEFT_KEPT: Duration = Duration::from_secs(60 * 60);
+
+/// Failed members that return within this time of each other belong to the same merge.
+const MERGE_WINDOW: Duration = Duration::from_secs(1);
+
+/// Why a member cannot be forgotten before its time.
+///
+/// ```
+/// use cluster_gossip::swim::Prejoined;
+/// use cluster_gossip::{ForgetError, SwimConfig};
+/// use cluster_types::{Claim, Incarnation, Instant, Life, Seed, State};
+///
+/// let (boot_ms, now) = (1_795_000_000_000, Instant::ORIGIN);
+/// let alive = |name: &str, port| {
+///     let addr = std::net::SocketAddr::from(([10, 0, 0, 1], port));
+///     Claim::alive(name.parse().expect("a name"), Life::new(boot_ms, 1), Incarnation::from_unix_ms(boot_ms), addr)
+/// };
+/// let claims = [alive("a", 1), alive("b", 2), Claim { state: State::Left, ..alive("c", 3) }];
+/// let all = Prejoined::new(SwimConfig::lan(), &"demo".parse()?, &claims, Seed::new(1), now);
+/// let mut swim = all.core_of(claims[0].clone(), boot_ms, Seed::new(1), now);
+///
+/// // b takes part. c has left, and can be forgotten once.
+/// let [_, b, c] = claims.map(|claim| claim.node);
+/// assert!(matches!(swim.forget(now, &b), Err(ForgetError::StillThere { state: State::Alive, .. })));
+/// assert_eq!(swim.forget(now, &c), Ok(()));
+/// assert!(matches!(swim.forget(now, &c), Err(ForgetError::Unknown { .. })));
+/// # Ok::<(), cluster_types::IdError>(())
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ForgetError {
+    /// The node never joined, or was forgotten already.
+    #[error("{node} is not known here: it never joined, or is forgotten already")]
+    Unknown {
+        /// Its name.
+        node: NodeId,
+    },
+    /// The node takes part, or is expected back.
+    #[error("{node} is {state}: only members that have failed or left can be forgotten")]
+    StillThere {
+        /// Its name.
+        node: NodeId,
+        /// Its state.
+        state: State,
+    },
+}
+
+impl Blamed for ForgetError {
+    fn blame(&self) -> Blame {
+        Blame::CallerMisused
+    }
+}
+
+/// Failed members that have just come back in the same life, so the network was at fault.
+#[derive(Debug, Default)]
+pub(crate) struct Merge {
+    members: usize,
+    until: Option<Instant>,
+}
+
+impl Merge {
+    pub(crate) fn note_return(&mut self, now: Instant) {
+        (self.members, self.until) = (self.members + 1, Some(now + MERGE_WINDOW));
+    }
+
+    pub(crate) fn next_deadline(&self) -> Instant {
+        self.until.unwrap_or(Instant::END)
+    }
+
+    /// How many members have come back, once no more follow.
+    pub(crate) fn poll(&mut self, now: Instant) -> Option<usize> {
+        self.until.take_if(|until| now >= *until).map(|_| std::mem::take(&mut self.members))
+    }
+}
+
+impl Swim {
+    /// Forgets members that have been gone for long enough.
+    pub(crate) fn reap(&mut self, now: Instant) {
+        let is_due = |node: &&NodeId| reap_at(&self.view, &self.config, node).is_some_and(|at| now >= at);
+        let due: Vec<NodeId> = self.view.gone().keys().filter(is_due).cloned().collect();
+        due.into_iter().for_each(|node| self.reap_member(now, node));
+    }
+
+    /// Makes room in a full view by forgetting the member that left first or, if none has left, the one that failed
+    /// first: a failed one may only be behind a partition. Returns whether there was one.
+    pub(crate) fn reap_oldest(&mut self, now: Instant) -> bool {
+        let dead = self.view.gone().iter().filter(|(node, _)| !self.expected.contains_key(*node));
+        let has_failed = |node| self.view.claim(node).is_some_and(|claim| claim.state == State::Failed);
+        let Some(oldest) = dead.min_by_key(|(node, at)| (has_failed(*node), **at)).map(|(node, _)| node.clone()) else {
+            return false;
+        };
+        self.reap_member(now, oldest);
+        true
+    }
+
+    /// Forgets a member and keeps its last claim as a tombstone.
+    fn reap_member(&mut self, now: Instant, node: NodeId) {
+        self.queue.remove(&crate::broadcast::News::Claim(node.clone()));
+        let is_unconfirmed = self.view.get(&node).is_some_and(MemberRecord::is_unconfirmed);
+        if let Some(member) = self.view.remove(&node) {
+            self.tombstones.bury(now, member.claim.clone(), is_unconfirmed);
+            self.user_broadcasts.forget(&node);
+            self.strangers.forget(&node);
+            self.solitude.release(&node);
+            self.outbox.emit(Output::Forget { node });
+        }
+    }
+
+    /// Forgets a member before its time, because it will not return. The other nodes learn of this when views are
+    /// compared, and forget it as well, unless they have newer information. A new process with the same name can join.
+    ///
+    /// # Errors
+    /// Fails if the member is not known here, or has neither failed nor left.
+    pub fn forget(&mut self, now: Instant, node: &NodeId) -> Result<(), ForgetError> {
+        let state = if *node == self.own.node { Some(self.own.state) } else { self.view.claim(node).map(|c| c.state) };
+        match state {
+            // It was reaped, but still counted against this node's majority.
+            None if self.reputation.forget(node) => Ok(()),
+            None => Err(ForgetError::Unknown { node: node.clone() }),
+            Some(state) if state.keeps_its_place() => Err(ForgetError::StillThere { node: node.clone(), state }),
+            Some(_) => {
+                self.reputation.forget(node);
+                self.reap_member(now, node.clone());
+                self.timers.sync_soon(now, &mut self.draws);
+                Ok(())
+            }
+        }
+    }
+
+    /// Other nodes have forgotten a member. This node follows, unless it knows something newer.
+    pub(crate) fn forget_with_others(&mut self, now: Instant, incoming: &Claim) {
+        let is_gone = |held: &&Claim| !held.state.keeps_its_place() && !held.supersedes(incoming);
+        if self.view.claim(&incoming.node).is_some_and(|held| is_gone(&held)) {
+            self.reap_member(now, incoming.node.clone());
+            self.timers.sync_soon(now, &mut self.draws);
+        }
+    }
+
+    /// The failed members that this node would observe if they were alive. A few nodes try to reconnect to each of
+    /// them, not all nodes.
+    #[must_use]
+    pub fn lost_members(&self) -> Vec<(NodeId, std::net::SocketAddr)> {
+        let failed = self.view.gone().keys().filter_map(|node| self.view.claim(node));
+        let failed = failed.filter(|claim| claim.state == State::Failed);
+        let mine = failed.filter(|claim| self.plan.observers_of(&claim.node).contains(&self.own.node));
+        mine.map(|claim| (claim.node.clone(), claim.addr)).collect()
+    }
+}
+
+/// How long a member that is gone in this way is remembered.
+pub(crate) fn retention(config: &SwimConfig, state: State) -> Duration {
+    if state == State::Left { config.reap_after.min(LEFT_KEPT) } else { config.reap_after }
+}
+
+/// When a member is forgotten, if it is gone.
+pub(crate) fn reap_at(view: &View, config: &SwimConfig, node: &NodeId) -> Option<Instant> {
+    let earlier = config.reap_after - retention(config, view.get(node)?.state());
+    Some(*view.gone().get(node)? - earlier)
+}

@@ -1,0 +1,8 @@
+//! Finding out whether a member answers. Probes lead to signs of life and to votes, never to a verdict.
+
+mod direct;
+mod helping;
+mod indirect;
+mod linking;
+pub(super) mod round;
+mod signs;

@@ -1,0 +1,173 @@
+//! Probe rounds. This node first probes the target directly. If there is no answer, it asks all other observers of the
+//! target to probe it, and tries a stream at the same time. If there is still no answer, it accuses the target.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_sites::{buggify, sometimes};
+use cluster_types::{EventKind, HealthFault, Instant, NodeId};
+
+use super::round::{Cause, Round, Stage};
+use crate::health::Heartbeat;
+use crate::sites;
+use crate::swim::{Output, Swim};
+use crate::wire::DatagramKind;
+
+impl Swim {
+    /// Probes every subject whose turn it is.
+    pub(crate) fn take_turns(&mut self, now: Instant) {
+        while let Some(target) = self.plan.take_turn(now) {
+            self.stats.probes += 1;
+            self.start_round(now, &target, Cause::Turn);
+        }
+    }
+
+    /// Starts a round on this node's own behalf, unless one is in flight.
+    pub(crate) fn start_round(&mut self, now: Instant, target: &NodeId, why: Cause) {
+        let own = |round: &Round| round.target == *target && !matches!(round.stage, Stage::Helping { .. });
+        if self.rounds.values().any(own) {
+            sometimes!(sites::CROSSING_UNHEARD, why == Cause::Overdue);
+            return;
+        }
+        let timeout = self.probe_timeout(target);
+        let timeout = if buggify!(sites::SHORT_TIMEOUT) { timeout / 4 } else { timeout };
+        let contact = self.view.contact(target);
+        let rtt = contact.and_then(|contact| contact.rtt.smoothed()).unwrap_or_default().min(timeout);
+        // The answer to the repeated ping needs a round trip, too.
+        let deadline = now + (timeout + rtt).min(self.health.stretch(self.config.probe_timeout));
+        let stage = Stage::Direct { deadline, again: Some(now + (timeout + rtt) / 2) };
+        self.open_round(now, target, stage, why);
+    }
+
+    pub(crate) fn open_round(&mut self, now: Instant, target: &NodeId, stage: Stage, why: Cause) {
+        let Some(known) = self.view.get_mut(target) else { return };
+        known.ensure_contact();
+        let seq = self.rounds.next_seq();
+        let sent = self.links.has(target);
+        self.rounds.insert(seq, Round { target: target.clone(), started: now, pinged: now, sent, why, stage });
+        if sent {
+            self.send(now, target, DatagramKind::Ping, seq, None);
+        }
+    }
+
+    /// The timeout that the measured round trip allows, stretched by local health.
+    pub(crate) fn probe_timeout(&self, target: &NodeId) -> Duration {
+        let (floor, ceiling) = (self.config.probe_timeout_min, self.config.probe_timeout);
+        let contact = self.view.contact(target);
+        let adapted = contact.map_or(ceiling, |contact| contact.rtt.timeout(floor, ceiling));
+        self.health.stretch(adapted)
+    }
+
+    /// A link is up: sends the pings that were waiting for it.
+    pub(crate) fn send_waiting_pings(&mut self, now: Instant, node: &NodeId) {
+        let mut waiting = Vec::new();
+        for (seq, round) in self.rounds.iter_mut().filter(|(_, round)| round.target == *node && !round.sent) {
+            round.sent = true;
+            round.pinged = now;
+            waiting.push(seq);
+        }
+        for seq in waiting {
+            self.send(now, node, DatagramKind::Ping, seq, None);
+        }
+    }
+
+    /// Handles an acknowledgement. It yields a round-trip sample if possible, and says when the subject wants this node
+    /// to probe it again and whether its application is healthy.
+    pub(crate) fn handle_ack(
+        &mut self,
+        now: Instant,
+        from: &NodeId,
+        seq: u64,
+        turn: Option<Duration>,
+        unhealthy: bool,
+    ) {
+        if let Some(turn_in) = turn {
+            self.plan.note_given_turn(now, from, turn_in);
+        }
+        self.reputation.note_answered(from, seq);
+        if self.reputation.awaits_answers(now) {
+            self.judge_standing(now, false);
+        }
+        let round = self.rounds.get(seq).filter(|round| round.target == *from);
+        let answered = round.map(|round| (round.sample(now), round.is_scheduled(), self.plan.spacing(from)));
+        let Some(known) = self.view.get_mut(from) else { return };
+        let contact = known.ensure_contact();
+        if let Some((sample, scheduled, spacing)) = answered {
+            sample.into_iter().for_each(|sample| contact.rtt.note_sample(sample));
+            match spacing {
+                Some(spacing) if scheduled => {
+                    let beats = contact.beats.get_or_insert_with(|| Heartbeat::new(spacing, now));
+                    beats.beat_of(now, spacing);
+                    self.timers.beats_quiet_until = self.timers.beats_quiet_until.min(beats.quiet_until());
+                }
+                Some(_) => {}
+                // This node does not probe it on a schedule.
+                None => contact.beats = None,
+            }
+        }
+        let news = unhealthy && !contact.unhealthy;
+        contact.unhealthy = unhealthy;
+        if news {
+            let member = Arc::clone(&known.member);
+            self.outbox.emit(Output::Event(EventKind::HealthCheckFailed { member, fault: HealthFault::Unhealthy }));
+        }
+    }
+
+    /// Checks the rhythm of every subject. An overdue subject is probed out of turn, and suspected only if neither this
+    /// node nor a helper gets an answer.
+    pub(crate) fn check_heartbeats(&mut self, now: Instant) {
+        if now < self.timers.beats_quiet_until {
+            return;
+        }
+        self.timers.beats_quiet_until = Instant::END;
+        for subject in self.plan.neighbours() {
+            let Some(known) = self.view.get_mut(&subject) else { continue };
+            let member = Arc::clone(&known.member);
+            let Some(beats) = known.contact_mut().and_then(|contact| contact.beats.as_mut()) else { continue };
+            self.timers.beats_quiet_until = self.timers.beats_quiet_until.min(beats.quiet_until());
+            if self.plan.spacing(&subject).is_none() {
+                continue;
+            }
+            let Some(phi_milli) = beats.crossing(now) else { continue };
+            let fault = HealthFault::Overdue { phi_milli };
+            self.outbox.emit(Output::Event(EventKind::HealthCheckFailed { member, fault }));
+            self.start_round(now, &subject, Cause::Overdue);
+        }
+    }
+
+    /// Another node accuses a subject of this node, so it is probed now rather than at its turn. This collects the
+    /// votes of its observers within one round, although most of them are not linked to each other. An answer refutes
+    /// the accusation at once.
+    pub(crate) fn probe_accused(&mut self, now: Instant, subject: &NodeId) {
+        let contact = self.view.contact(subject);
+        let settled =
+            contact.is_some_and(|contact| contact.suspicion.accuses(&self.own.node) || contact.missed_since.is_some());
+        if !settled && self.plan.spacing(subject).is_some() && self.leaving.is_none() {
+            self.start_round(now, subject, Cause::Turn);
+        }
+    }
+
+    /// An authenticated packet arrived from `node`, which answers every round about it.
+    pub(crate) fn close_rounds(&mut self, now: Instant, node: &NodeId) {
+        for seq in self.rounds.numbers(|round| round.target == *node && round.sent) {
+            let Some(round) = self.rounds.remove(seq) else {
+                continue;
+            };
+            match round.stage {
+                Stage::Direct { .. } if round.why != Cause::Sweep => self.health.note_success(),
+                Stage::Direct { .. } | Stage::Indirect(_) => {}
+                Stage::Helping { asker, seq, .. } => self.send(now, &asker, DatagramKind::Relayed, seq, None),
+            }
+        }
+    }
+
+    /// Ends the rounds about a node that is no longer a member.
+    pub(crate) fn forget_rounds(&mut self, now: Instant, node: &NodeId) {
+        for seq in self.rounds.numbers(|round| round.target == *node) {
+            // The asker must not blame itself for the silence.
+            if let Some(Round { stage: Stage::Helping { asker, seq, .. }, .. }) = self.rounds.remove(seq) {
+                self.send(now, &asker, DatagramKind::Nack, seq, None);
+            }
+        }
+    }
+}

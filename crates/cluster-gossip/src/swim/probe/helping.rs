@@ -1,0 +1,119 @@
+//! Probing on behalf of others, and what a helper's answer is worth.
+//!
+//! A helper could lie, and hide a death for ever. So its word alone counts only for a short time. If no other helper
+//! hears the member then, it is suspected, and proves with a signed refutation that it lives.
+
+use std::time::Duration;
+
+use cluster_sites::reachable;
+use cluster_types::{Instant, NodeId, State};
+
+use super::indirect::HELPERS_MIN;
+use super::round::{Cause, Indirect, Round, Stage};
+use crate::sites;
+use crate::swim::known::view::MemberRecord;
+use crate::swim::{Output, Swim};
+use crate::wire::DatagramKind;
+
+/// How soon a member that answers others, but not this node, is probed again; and after how long the link to it is
+/// given up. Its path has died, although both ends are alive.
+const APART_AGAIN: Duration = Duration::from_secs(1);
+const APART: Duration = Duration::from_secs(3);
+
+impl Swim {
+    /// Probes the target on behalf of `asker`. The result is sent before the asker's own deadline, so that a nack
+    /// arrives in time to say "I am healthy, the target is not".
+    pub(crate) fn help(&mut self, now: Instant, asker: &NodeId, seq: u64, target: &NodeId) {
+        if *target == self.own.node || self.leaving.is_some() {
+            return;
+        }
+        if !self.view.is_live(target) {
+            reachable!(sites::NOBODY_TO_ASK);
+            // The target is not alive as far as this node knows. Say so at once, so that the asker does not blame
+            // itself.
+            return self.send(now, asker, DatagramKind::Nack, seq, None);
+        }
+        if self.has_refuted_lately(now, target) {
+            // The asker may have missed the refutation, and be about to declare the target failed.
+            self.corrections.owe(asker, target);
+        }
+        let timeout = self.probe_timeout(target).min(self.config.probe_timeout.mul_f64(0.8));
+        let stage = Stage::Helping { deadline: now + timeout, asker: asker.clone(), seq };
+        self.open_round(now, target, stage, Cause::Helping);
+    }
+
+    fn has_refuted_lately(&self, now: Instant, node: &NodeId) -> bool {
+        let alive = self.view.get(node).filter(|known| known.state() == State::Alive);
+        let refuted_at = alive.and_then(MemberRecord::contact).and_then(|contact| contact.refuted_at);
+        refuted_at.is_some_and(|at| now.since(at) < self.config.budget.total())
+    }
+
+    /// A helper says that the target has answered it.
+    pub(crate) fn handle_relayed(&mut self, now: Instant, seq: u64, helper: &NodeId) {
+        let healthy_deadline = (now + self.config.probe_timeout).max(self.timers.backlog_read_at());
+        let Some(Round { stage: Stage::Indirect(indirect), target, started, .. }) = self.rounds.get_mut(seq) else {
+            return;
+        };
+        let (target, began, asked) = (target.clone(), *started, indirect.asked);
+        if !indirect.silent.remove(helper) {
+            return;
+        }
+        // This node evidently hears its helpers, so it need not wait longer for the others than a healthy node would.
+        indirect.deadline = indirect.deadline.min(healthy_deadline);
+        // If the target is a suspect, this helper may be the only way for it to hear of that.
+        self.send_accusation(now, helper, &target);
+        if self.believes_helper(now, helper, (&target, began), asked) {
+            reachable!(sites::ANSWERED_THROUGH_ANOTHER);
+            self.rounds.remove(seq);
+            self.withdraw(now, &target);
+            self.view.get_mut(&target).into_iter().for_each(|known| known.ensure_contact().note_indirect_sign(now));
+            self.note_bad_path(now, &target, began);
+        } else if let Some(Round { stage: Stage::Indirect(indirect), .. }) = self.rounds.get(seq) {
+            // Either the helper lies or the other answers were lost, so they get a second chance.
+            for other in indirect.silent.clone() {
+                self.send(now, &other, DatagramKind::PingReq, seq, Some(&target));
+            }
+            self.send(now, &target, DatagramKind::Ping, seq, None);
+        }
+    }
+
+    /// Whether one of `asked` helpers is believed. It is if another has said the same before it. If there are too few to
+    /// contradict it, it is believed unless the target has failed to refute a suspicion. Otherwise it is believed for a
+    /// while, but not about a suspect.
+    fn believes_helper(
+        &mut self,
+        now: Instant,
+        helper: &NodeId,
+        (target, began): (&NodeId, Instant),
+        asked: usize,
+    ) -> bool {
+        let Some(known) = self.view.get_mut(target) else { return false };
+        let is_suspect = known.state() == State::Suspect;
+        let is_unrefuted = is_suspect && known.member.since + self.config.budget.total() / 2 <= now;
+        let until = known.ensure_contact().note_vouched(helper, began, self.config.budget.period());
+        until.is_none_or(|until| if asked < HELPERS_MIN { !is_unrefuted } else { now < until && !is_suspect })
+    }
+
+    /// Others hear a member that this node is linked to but does not hear. If that happens a few times in a row, the
+    /// path is at fault and not packet loss.
+    fn note_bad_path(&mut self, now: Instant, target: &NodeId, began: Instant) {
+        if !self.links.has(target) {
+            return;
+        }
+        let Some(contact) = self.view.contact_mut(target) else { return };
+        let since = *contact.bad_path_since.get_or_insert(began);
+        if now.since(since) >= APART {
+            reachable!(sites::PATH_DIED);
+            contact.bad_path_since = None;
+            self.outbox.emit(Output::Disconnect { node: target.clone() });
+        } else {
+            self.plan.note_given_turn(now, target, APART_AGAIN);
+        }
+    }
+
+    pub(crate) fn handle_nack(&mut self, seq: u64, from: &NodeId) {
+        if let Some(Round { stage: Stage::Indirect(Indirect { nacks, silent, .. }), .. }) = self.rounds.get_mut(seq) {
+            *nacks += usize::from(silent.remove(from));
+        }
+    }
+}

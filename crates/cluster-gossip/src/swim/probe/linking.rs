@@ -1,0 +1,90 @@
+//! Control links: which ones are wanted, and what follows when one comes up or goes down.
+
+use std::net::SocketAddr;
+
+use cluster_types::{Instant, Life, NodeId};
+
+use super::round::Cause;
+use crate::swim::known::suspicion::Helpers;
+use crate::swim::{PeerInfo, Swim};
+
+impl Swim {
+    /// Handles a control link that came up or was replaced by a better one.
+    pub fn handle_link_up(&mut self, now: Instant, peer: PeerInfo) {
+        if peer.node == self.own.node {
+            return;
+        }
+        self.links.insert(peer.clone());
+        if self.view.claim(&peer.node).is_some_and(|claim| claim.life == peer.life) {
+            self.withdraw(now, &peer.node);
+        }
+        self.note_heard_from(now, &peer.node);
+        self.greet(now, &peer);
+        self.note_sign(now, &peer.node);
+        self.send_waiting_pings(now, &peer.node);
+        self.send_waiting_ping_reqs(now, &peer.node);
+        self.timers.sync_soon(now, &mut self.draws);
+        self.bodies.ask_soon(now, &self.view);
+        self.strangers.ask_soon(now);
+        self.settle_plan(now);
+        self.flush(now);
+    }
+
+    /// Handles the end of the control link to a peer's process.
+    pub fn handle_link_down(&mut self, now: Instant, node: &NodeId, life: Life) {
+        if !self.links.remove(node, life) {
+            return;
+        }
+        self.ledger.handle_link_down(node);
+        self.strangers.handle_link_down(node);
+        self.leaving.iter_mut().for_each(|leave| leave.waive(node));
+        let live = self.view.is_live(node);
+        // A link that is not needed, for example one that was used to join, ends by itself. That says nothing about the
+        // peer.
+        if live && self.leaving.is_none() && self.plan.is_neighbour(node) {
+            // This is not a verdict but a reason to probe the member now rather than at its next turn.
+            self.start_round(now, node, Cause::LinkLost);
+        }
+        self.flush(now);
+    }
+
+    /// Handles a failed attempt to dial a member. Until a link comes up, this counts as an unanswered probe, and if a
+    /// probe was waiting for the link, from the start of that probe.
+    pub fn handle_unreachable(&mut self, now: Instant, node: &NodeId) {
+        let is_wanted = self.view.is_live(node) && self.plan.is_neighbour(node) && self.leaving.is_none();
+        if !is_wanted || self.links.has(node) {
+            return;
+        }
+        self.links.note_failed_dial(node);
+        if let Some(since) = self.view.contact_mut(node).and_then(|contact| contact.waiting_since.take()) {
+            self.accuse(now, node, since, Helpers::default());
+        }
+        self.start_round(now, node, Cause::Turn);
+        self.flush(now);
+    }
+
+    /// The members to keep control links to, with their addresses: this node's neighbours in the monitoring graph.
+    #[must_use]
+    pub fn wanted_links(&self) -> Vec<(NodeId, SocketAddr)> {
+        let neighbours = self.plan.neighbours();
+        neighbours.into_iter().filter_map(|node| self.view.claim(&node).map(|claim| (node, claim.addr))).collect()
+    }
+
+    /// Whether this node observes a member or is observed by it.
+    #[must_use]
+    pub fn is_neighbour(&self, node: &NodeId) -> bool {
+        self.plan.is_neighbour(node)
+    }
+
+    /// Whether this node probes a member on a schedule, and may vote on it.
+    #[must_use]
+    pub fn observes(&self, node: &NodeId) -> bool {
+        self.plan.spacing(node).is_some()
+    }
+
+    /// Whether there is a control link to a member.
+    #[must_use]
+    pub fn is_linked(&self, node: &NodeId) -> bool {
+        self.links.has(node)
+    }
+}

@@ -1,0 +1,199 @@
+//! Exchanges on streams: joining, comparing whole views, fetching metadata.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cluster_sites::{buggify, reachable, sometimes};
+use cluster_types::{Instant, NodeId};
+
+use super::lists::{ALL_BUCKETS, Claims, Page, claims_of};
+use crate::sites;
+use crate::swim::known::records::Arrival;
+use crate::swim::outbox::{Comparison, Pending, Purpose};
+use crate::swim::{Output, PeerInfo, Swim};
+use crate::wire::exchange::{CERTIFICATES_MAX, WHOLE_MAX};
+use crate::wire::{Answer, Entry, Request, Update};
+
+impl Swim {
+    /// Asks a linked member to let this node in. The outcome is [`Output::Joined`] or [`Output::JoinFailed`].
+    pub fn join(&mut self, via: &NodeId) {
+        // The metadata is included whatever its length: the member that admits this node is to know all of it.
+        let metadata = (!self.own_metadata.is_empty()).then(|| self.own_metadata.clone());
+        let update = Update { claim: self.own.clone(), vote: None, proof: self.own_proof.clone() };
+        self.outbox.request_as(
+            via,
+            &Request::Join(Entry { update, metadata, gone_for: Duration::ZERO }),
+            Purpose::Join,
+        );
+    }
+
+    /// The answer to a request; `None` if the request is invalid.
+    pub(crate) fn answer(&mut self, now: Instant, peer: &PeerInfo, request: Request) -> Option<Answer> {
+        match request {
+            Request::Join(entry) => {
+                if entry.update.claim.node != peer.node || entry.update.claim.life != peer.life {
+                    self.stats.malformed += 1;
+                    return None;
+                }
+                self.learn_entry(now, entry, &peer.node, Arrival::Single);
+                let page = self.lists(now).page_for_newcomer();
+                if page.next.is_some() && self.links.has(&peer.node) {
+                    self.strangers.note_paging(&peer.node);
+                }
+                Some(page.into_answer())
+            }
+            Request::Sync { root } if root == self.lists(now).digest().root() => Some(Answer::Same),
+            Request::Sync { .. } if self.view.len() <= WHOLE_MAX && !buggify!(sites::BUCKETS_EVEN_IF_SMALL) => {
+                Some(self.lists(now).page_of(ALL_BUCKETS).into_answer())
+            }
+            Request::Sync { .. } => {
+                sometimes!(sites::COMPARED_BY_BUCKETS, self.view.len() > WHOLE_MAX);
+                Some(Answer::Buckets(self.lists(now).digest().buckets().to_vec()))
+            }
+            Request::Compare { buckets, entries } => {
+                let theirs = claims_of(&entries);
+                self.learn_comparing(now, entries, &peer.node, false);
+                // Computed after merging: some of what was learnt may be about this node, and its response to that must
+                // go back.
+                let mut page = self.lists(now).lacking_in(&theirs, buckets.into_iter());
+                if self.strangers.is_paging(&peer.node) {
+                    self.strangers.leave_out(&mut page.entries);
+                }
+                Some(page.into_answer())
+            }
+            Request::Push(entries) => {
+                let forgotten = self.lists(now).forgotten_of(entries.iter().map(|entry| &entry.update.claim));
+                self.learn_comparing(now, entries, &peer.node, false);
+                Some(if forgotten.is_empty() { Answer::Same } else { Answer::Entries(forgotten) })
+            }
+            Request::Probe => Some(Answer::Here),
+            Request::Metadata(nodes) => Some(Answer::Entries(self.lists(now).full_entries(&nodes))),
+            Request::Certificates(tags) => {
+                let held = tags.iter().take(CERTIFICATES_MAX).filter_map(|tag| self.seal.certificate(*tag));
+                Some(Answer::Certificates(held.collect()))
+            }
+        }
+    }
+
+    /// Handles the answer to a request, or its failure.
+    pub(crate) fn conclude(&mut self, now: Instant, pending: Pending, answer: Result<Answer, String>) {
+        let Pending { to, what } = pending;
+        match (what, answer) {
+            (Purpose::Join, answer) => match answer.and_then(Page::from_answer) {
+                Ok(page) => self.enter_cluster(now, &to, page),
+                Err(reason) => self.outbox.emit(join_failed(to, reason)),
+            },
+            (Purpose::Compare(comparison), answer) => match answer.and_then(Page::from_answer) {
+                Ok(page) => self.merge_page(now, &to, comparison, page),
+                Err(reason) if comparison.joins => self.outbox.emit(join_failed(to, reason)),
+                Err(_) => {}
+            },
+            (Purpose::Sync, Ok(Answer::Entries(entries))) => {
+                let theirs = claims_of(&entries);
+                self.learn_comparing(now, entries, &to, false);
+                self.push_lacking(now, &to, &theirs, ALL_BUCKETS);
+            }
+            (Purpose::Sync, Ok(Answer::Buckets(theirs))) => {
+                let own = self.lists(now).digest();
+                let pairs = ALL_BUCKETS.zip(own.buckets().iter().zip(&theirs));
+                let differing = pairs.filter(|(_, (own, theirs))| own != theirs).map(|(bucket, _)| bucket);
+                self.compare(now, &to, differing.collect(), false);
+            }
+            (Purpose::Metadata, Ok(Answer::Entries(entries))) => {
+                let shown = self.strangers.handle_answer(now, &to, &entries, &self.view);
+                self.learn_all(now, entries, &to, false);
+                shown.iter().for_each(|node| self.publish(now, node));
+            }
+            (Purpose::Other, Ok(Answer::Entries(entries))) => self.learn_all(now, entries, &to, false),
+            (Purpose::Other, Ok(Answer::Certificates(held))) => self.learn_certificates(now, &held),
+            // The answer to a probe has served as a sign of life. A failed exchange is repeated at its next regular
+            // time.
+            (Purpose::Sync | Purpose::Metadata | Purpose::Other, _) => {}
+        }
+    }
+
+    /// A member has let this node in, and sent the first page of its view.
+    fn enter_cluster(&mut self, now: Instant, via: &NodeId, Page { entries, next }: Page) {
+        let theirs = claims_of(&entries);
+        self.reputation.note_joined();
+        self.learn_all(now, entries, via, true);
+        let mut listed: BTreeSet<u8> = ALL_BUCKETS.collect();
+        let rest = split_at(&mut listed, next);
+        // This node may bring a cluster of its own, whose members the other side has never heard of.
+        self.push_lacking(now, via, &theirs, listed.into_iter());
+        self.compare(now, via, rest, true);
+    }
+
+    /// The two views may differ in these buckets. This node sends what it knows about the members in them, and receives
+    /// what is newer on the other side.
+    fn compare(&mut self, now: Instant, to: &NodeId, mut buckets: BTreeSet<u8>, joins: bool) {
+        if !buckets.is_empty() {
+            let Page { entries, next } = self.lists(now).page_of(buckets.iter().copied());
+            let later = split_at(&mut buckets, next);
+            let what = Purpose::Compare(Comparison { asked: buckets.clone(), later, joins });
+            self.outbox.request_as(to, &Request::Compare { buckets, entries }, what);
+        } else if joins {
+            // A node that has just joined should find every member that it was told of.
+            self.bodies.take_unintroduced(Instant::END).iter().for_each(|node| self.publish(now, node));
+            self.outbox.emit(Output::Joined { via: to.clone() });
+        }
+    }
+
+    /// Merges one page of a comparison, and asks for the next.
+    fn merge_page(&mut self, now: Instant, to: &NodeId, comparison: Comparison, Page { entries, next }: Page) {
+        let forgotten = self.lists(now).forgotten_of(entries.iter().map(|entry| &entry.update.claim));
+        self.learn_comparing(now, entries, to, comparison.joins);
+        if !forgotten.is_empty() {
+            self.outbox.request(to, &Request::Push(forgotten));
+        }
+        let Comparison { mut asked, mut later, joins } = comparison;
+        // Whatever the peer says, each page completes a bucket, so the comparison ends.
+        asked.pop_first();
+        later.extend(split_at(&mut asked, next));
+        self.compare(now, to, later, joins);
+    }
+
+    /// Merges the result of a comparison. Where two views differ, a third may differ as well, so another comparison
+    /// follows soon. (Not if the difference could not be merged.)
+    fn learn_comparing(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId, joins: bool) {
+        let before = self.lists(now).digest();
+        self.learn_all(now, entries, from, joins);
+        if self.lists(now).digest() != before {
+            self.timers.sync_soon(now, &mut self.draws);
+        }
+    }
+
+    /// `joins` if the entries are a page of the list of this node's seed.
+    fn learn_all(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId, joins: bool) {
+        let arrival = if entries.len() > WHOLE_MAX { Arrival::Bulk } else { Arrival::List };
+        for entry in entries {
+            let listed = joins.then(|| entry.update.claim.clone());
+            self.learn_entry(now, entry, from, arrival);
+            if let Some(claim) = listed.filter(|claim| self.strangers.handle_listed(from, claim, &self.view)) {
+                self.publish(now, &claim.node);
+            }
+        }
+        // Most of a list is news to this node only. The tick gossips the rest.
+        self.pace.relax();
+    }
+
+    /// Sends the author of `theirs` what it does not know of these buckets. If that is more than a page, the comparison
+    /// that follows every change finds the rest.
+    fn push_lacking(&mut self, now: Instant, to: &NodeId, theirs: &Claims, buckets: impl Iterator<Item = u8>) {
+        let lacking = self.lists(now).lacking_in(theirs, buckets).entries;
+        if !lacking.is_empty() {
+            reachable!(sites::PUSHED_BACK);
+            self.outbox.request(to, &Request::Push(lacking));
+        }
+    }
+}
+
+fn join_failed(via: NodeId, reason: String) -> Output {
+    reachable!(sites::JOIN_EXCHANGE_FAILED);
+    Output::JoinFailed { via, reason }
+}
+
+/// Takes the buckets from `next` on.
+fn split_at(buckets: &mut BTreeSet<u8>, next: Option<u8>) -> BTreeSet<u8> {
+    next.map(|next| buckets.split_off(&next)).unwrap_or_default()
+}

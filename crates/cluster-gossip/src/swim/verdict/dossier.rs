@@ -1,0 +1,268 @@
+//! When a suspect is declared failed, and why: a pure function of what this node knows.
+
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use cluster_failure::{Case, VoteRule};
+use cluster_types::{Accusation, Claim, Evidence, Finding, Instant, NodeId, State};
+
+use crate::config::SwimConfig;
+use crate::plan::ProbePlan;
+use crate::planted::Bug;
+use crate::swim::known::solitude::Solitude;
+use crate::swim::known::suspicion::{NO_SUSPICION, Suspicion, VoteRecord};
+use crate::swim::known::view::{MemberRecord, View};
+
+/// How many accusers that cite a kernel make a verdict, if there are that many observers.
+pub(crate) const WITNESSES: usize = 2;
+
+/// Why a suspect is declared failed. Of two reasons that are due together, the first counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reason {
+    /// Its kernel has told enough observers that its process has ended.
+    Kernel,
+    /// Other members have declared it failed.
+    Reported,
+    /// Its accusers have not heard it for long enough.
+    Votes,
+    /// This node has heard no member at all for long enough.
+    Alone,
+}
+
+/// The earliest verdict, if nothing more is heard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Due {
+    pub(crate) at: Instant,
+    pub(crate) reason: Reason,
+}
+
+/// The node that judges.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Judge<'a> {
+    pub(crate) now: Instant,
+    pub(crate) own: &'a Claim,
+    pub(crate) config: &'a SwimConfig,
+    pub(crate) view: &'a View,
+    pub(crate) plan: &'a dyn ProbePlan,
+    pub(crate) solitude: &'a Solitude,
+    /// Its local health score.
+    pub(crate) health: u8,
+    /// When it has read what arrived while it was stopped.
+    pub(crate) awake_at: Instant,
+}
+
+/// What the judge knows about one member.
+#[derive(Debug)]
+pub(crate) struct Dossier<'a> {
+    judge: Judge<'a>,
+    known: &'a MemberRecord,
+    suspicion: &'a Suspicion,
+    is_linked: bool,
+    /// Finding them takes microseconds, and not every question needs them.
+    observers: OnceCell<Vec<NodeId>>,
+}
+
+impl<'a> Dossier<'a> {
+    pub(crate) fn new(judge: Judge<'a>, known: &'a MemberRecord, is_linked: bool) -> Self {
+        let suspicion = known.contact().map_or(&NO_SUSPICION, |contact| &contact.suspicion);
+        Self { judge, known, suspicion, is_linked, observers: OnceCell::new() }
+    }
+
+    /// The earliest verdict and its reason; `None` if the evidence leads to none.
+    pub(crate) fn due(&self) -> Option<Due> {
+        let Judge { now, solitude, awake_at, .. } = self.judge;
+        let due = |at: Option<Instant>, reason| at.map(|at| Due { at: at.max(awake_at), reason });
+        let by_silence = if solitude.is_deaf(now) {
+            due(self.alone_at(), Reason::Alone)
+        } else if solitude.is_unshared(self.known.member.node()) {
+            None
+        } else {
+            due(self.reported_at(), Reason::Reported).into_iter().chain(due(self.voted_at(), Reason::Votes)).min()
+        };
+        due(self.ended_at(), Reason::Kernel).into_iter().chain(by_silence).min()
+    }
+
+    /// When the kernel's word counts: after a grace period, in which the suspect may answer the first vote.
+    pub(crate) fn ended_at(&self) -> Option<Instant> {
+        let witnesses = self.witnesses()?;
+        let since = witnesses.iter().filter_map(|node| self.suspicion.ended.get(*node)).max()?;
+        // Four round trips, as measured by its accusers.
+        let waited = witnesses.iter().filter_map(|node| self.suspicion.votes.get(*node)).map(|vote| vote.unanswered);
+        let grace = self.judge.config.death_grace.max(waited.max()? * 2).min(self.pause_budget());
+        // What this node hears itself outweighs all of them.
+        (self.known.last_sign() <= *since).then(|| *since + grace)
+    }
+
+    /// The first observers whose votes on the end of a process are enough for a verdict: two, on different machines if
+    /// the observers have more than one; or one, if there is only one observer.
+    pub(crate) fn witnesses(&self) -> Option<Vec<&'a NodeId>> {
+        let reports = self.suspicion.ended.iter().filter(|(node, _)| self.observers().contains(node));
+        let mut reports: Vec<(Instant, &NodeId)> = reports.map(|(node, since)| (*since, node)).collect();
+        reports.sort_unstable();
+        let (_, first) = *reports.first()?;
+        if self.observers().len() == 1 || self.judge.config.has(Bug::OneKernelConvicts) {
+            return Some(vec![first]);
+        }
+        let hosts: BTreeSet<IpAddr> = self.observers().iter().filter_map(|node| self.host_of(node)).collect();
+        let is_another = |node: &NodeId| hosts.len() < WITNESSES || self.host_of(node) != self.host_of(first);
+        let (_, second) = reports.into_iter().skip(1).find(|(_, node)| is_another(node))?;
+        Some(vec![first, second])
+    }
+
+    /// Whether this node sends its vote on the end of the process to all linked members. All observers learn of the end
+    /// within the same millisecond, so the first three and the first on another machine are enough.
+    pub(crate) fn announces_exit(&self) -> bool {
+        let observers = self.observers();
+        let first = observers.first().and_then(|node| self.host_of(node));
+        let elsewhere = observers.iter().find(|node| self.host_of(node) != first);
+        observers.iter().take(WITNESSES + 1).chain(elsewhere).any(|node| *node == self.judge.own.node)
+    }
+
+    fn host_of(&self, node: &NodeId) -> Option<IpAddr> {
+        let Judge { own, view, .. } = self.judge;
+        if *node == own.node { Some(own) } else { view.claim(node) }.map(|claim| claim.addr.ip())
+    }
+
+    /// When the verdict of others is believed: not within P of any known sign of life.
+    fn reported_at(&self) -> Option<Instant> {
+        let at = self.suspicion.believed_at?;
+        let last_sign = self.signs_but(&self.judge.own.node).chain(self.first_hand_sign()).max();
+        Some(last_sign.map_or(at, |sign| at.max(sign + self.pause_budget())).max(self.caught_up_at()))
+    }
+
+    fn voted_at(&self) -> Option<Instant> {
+        Some(self.deadline(&self.case()?).max(self.caught_up_at()))
+    }
+
+    /// A node that hears nobody has one vote, which counts from the last member that it heard.
+    fn alone_at(&self) -> Option<Instant> {
+        let (case, since) = (self.case()?, self.judge.solitude.last_heard());
+        let (last_sign, alone) = (case.last_sign.max(since), self.judge.config.go_on_alone);
+        Some(self.deadline(&Case { last_sign, explicit_votes: 1, impaired_observers: 0, alone, ..case }))
+    }
+
+    /// The table of votes, but not before the suspect has had half of P to refute. Where votes are lacking, this node may
+    /// be the one at fault: as in Lifeguard, each point of its local health score adds the whole wait once more.
+    fn deadline(&self, case: &Case) -> Instant {
+        let config = self.judge.config;
+        let budget =
+            if config.has(Bug::OneVoteConvicts) { config.budget.with_votes(VoteRule::One) } else { config.budget };
+        let doubt = if budget.has_votes(case) { 0 } else { u32::from(self.judge.health) };
+        let early = Duration::from_secs(if config.has(Bug::VerdictBeforeP) { 2 } else { 0 });
+        let refutable_until = self.suspicion.began.map_or(Instant::ORIGIN, |began| began + self.pause_budget() / 2);
+        (budget.deadline(case) + self.pause_budget() * 6 * doubt - early).max(refutable_until)
+    }
+
+    /// A node that was deaf has missed refutations, and gives them half of P to arrive.
+    fn caught_up_at(&self) -> Instant {
+        self.judge.solitude.returned_at().map_or(Instant::ORIGIN, |at| at + self.pause_budget() / 2)
+    }
+
+    /// What the table of votes needs to know; `None` if no vote is known.
+    pub(crate) fn case(&self) -> Option<Case> {
+        let Judge { view, solitude, config, .. } = self.judge;
+        let votes = &self.suspicion.votes;
+        let last_voter = votes.iter().map(|(accuser, vote)| self.counted_sign(accuser, vote)).max()?;
+        let last_sign = last_voter.max(self.known.last_sign());
+        // A probe that stayed unanswered before the last sign of life does not belong to this silence.
+        let unanswered = votes.iter().map(|(accuser, vote)| self.capped(vote.unanswered_since(), accuser, vote));
+        let is_impaired = |node: &&NodeId| view.is_suspect(node) && !solitude.is_unshared(node);
+        let (voters, others): (Vec<_>, Vec<_>) = self.observers().iter().partition(|node| votes.contains_key(*node));
+        Some(Case {
+            last_sign,
+            first_unanswered: unanswered.filter(|since| *since >= last_sign).min().unwrap_or(last_sign),
+            explicit_votes: voters.len(),
+            impaired_observers: others.into_iter().filter(is_impaired).count(),
+            observers: self.observers().len().min(config.observers),
+            alone: false,
+        })
+    }
+
+    /// The sign of life from which a vote counts. A reported silence begins at most P before the first accusation.
+    fn counted_sign(&self, accuser: &NodeId, vote: &VoteRecord) -> Instant {
+        let sign = self.capped(vote.silent_since(), accuser, vote);
+        let began = self.suspicion.began.filter(|_| *accuser != self.judge.own.node);
+        began.map_or(sign, |began| sign.max(began - self.pause_budget()))
+    }
+
+    /// Caps a time that another accuser reports at half a period after the first accusation, or after its own if it has
+    /// returned since. So no accuser can put a verdict off again and again.
+    fn capped(&self, reported: Instant, accuser: &NodeId, vote: &VoteRecord) -> Instant {
+        let Judge { own, view, config, .. } = self.judge;
+        let began = self.suspicion.began.filter(|began| reported > *began && *accuser != own.node);
+        let Some(began) = began else { return reported };
+        let is_back = view.get(accuser).is_some_and(|known| known.member.since > began);
+        let since = if is_back { vote.accuses_since.max(began) } else { began };
+        reported.min(since + config.budget.period() / 2)
+    }
+
+    /// When each accuser but one last heard the suspect.
+    fn signs_but(&self, but: &NodeId) -> impl Iterator<Item = Instant> {
+        let others = self.suspicion.votes.iter().filter(move |(accuser, _)| *accuser != but);
+        others.map(|(accuser, vote)| self.counted_sign(accuser, vote))
+    }
+
+    /// The last sign of life; `None` if this node only knows the member from gossip.
+    fn first_hand_sign(&self) -> Option<Instant> {
+        let was_heard = self.known.contact().is_some_and(|contact| contact.was_heard);
+        (was_heard || self.is_linked).then(|| self.known.last_sign())
+    }
+
+    /// Whether a reported verdict is believed at once: the member has had its time to refute, this node has not heard it
+    /// within P, and a second member says the same or all other accusers have not heard it either.
+    pub(crate) fn believes(&self, reporter: &NodeId, time_to_refute: Duration) -> bool {
+        let is_old = |sign: Instant| sign + self.pause_budget() <= self.judge.now;
+        let is_second = self.suspicion.verdict_by.iter().any(|other| other != reporter);
+        self.known.state() == State::Suspect
+            && self.known.member.since + time_to_refute <= self.judge.now
+            && self.first_hand_sign().is_none_or(is_old)
+            && (is_second || self.signs_but(reporter).max().is_some_and(is_old))
+    }
+
+    /// Whether the member has had its time to refute, and one accuser but the reporter has not heard it for P. The
+    /// reported verdict then only waits until the later signs of life are that old too.
+    pub(crate) fn backs(&self, reporter: &NodeId, time_to_refute: Duration) -> bool {
+        let now = self.judge.now;
+        self.known.member.since + time_to_refute <= now
+            && self.signs_but(reporter).any(|sign| sign + self.pause_budget() <= now)
+    }
+
+    /// All evidence against the member, for events.
+    pub(crate) fn evidence(&self) -> Evidence {
+        let Judge { now, config, .. } = self.judge;
+        let (votes, contact) = (&self.suspicion.votes, self.known.contact());
+        let own = votes.get(&self.judge.own.node);
+        let last_sign = votes.values().map(VoteRecord::silent_since).fold(self.known.last_sign(), Instant::max);
+        let needed = config.budget.votes().needed(self.observers().len().min(config.observers));
+        let helpers = own.map(|vote| vote.helpers).unwrap_or_default();
+        let ended = (!self.suspicion.ended.is_empty()).then_some(Finding::ProcessEnded);
+        Evidence {
+            accusation: match own {
+                Some(vote) if vote.ended => Accusation::ProcessEnded,
+                Some(vote) if vote.helpers.overdue => Accusation::Phi,
+                Some(_) => Accusation::ProbeUnanswered,
+                None => Accusation::Gossip,
+            },
+            accusers: votes.keys().cloned().collect(),
+            votes_needed: u8::try_from(needed.short).unwrap_or(u8::MAX),
+            silence: now.since(last_sign),
+            unanswered_for: own.map(|vote| now.since(vote.unanswered_since())),
+            helpers_asked: helpers.asked,
+            helpers_agreed: helpers.agreed,
+            rtt: contact.and_then(|contact| contact.rtt.smoothed()),
+            local_health: self.judge.health,
+            send_refused: contact.is_some_and(|contact| contact.refusals > 0),
+            finding: ended.or_else(|| contact?.finding),
+        }
+    }
+
+    pub(crate) fn observers(&self) -> &[NodeId] {
+        self.observers.get_or_init(|| self.judge.plan.observers_of(self.known.member.node()))
+    }
+
+    fn pause_budget(&self) -> Duration {
+        self.judge.config.budget.total()
+    }
+}

@@ -1,0 +1,114 @@
+//! What a node does while it hears no member, and when it hears one again.
+
+use std::sync::Arc;
+
+use cluster_sites::reachable;
+use cluster_types::{Claim, EventKind, Instant, NodeId, State};
+
+use crate::sites;
+use crate::swim::known::links::any_of;
+use crate::swim::known::records::Arrival;
+use crate::swim::known::solitude::{Company, Return};
+use crate::swim::probe::round::Cause;
+use crate::swim::{Output, Swim};
+
+impl Swim {
+    /// Whether this node has lost contact with all others: it has heard none of them for half the pause budget and a
+    /// period (4.15 s in `lan`), or has declared them all failed, one of them at least by silence.
+    #[must_use]
+    pub fn is_isolated(&self, now: Instant) -> bool {
+        match self.view.live() {
+            0 => self.missing() > 0,
+            _ => self.solitude.company(now) == Company::Isolated,
+        }
+    }
+
+    /// Done once a period. With few members left, their turns are seconds apart, and those of suspects are lost: the
+    /// node must not take that for its own isolation.
+    pub(crate) fn keep_in_touch(&mut self, now: Instant) {
+        if self.solitude.is_deaf(now) {
+            return self.links.live(&self.view).iter().for_each(|node| self.start_round(now, node, Cause::Sweep));
+        }
+        if !self.view.suspects().is_empty() && now.since(self.solitude.last_heard()) >= self.config.budget.period() / 2
+        {
+            let mut healthy = self.links.live(&self.view);
+            healthy.retain(|node| !self.view.is_suspect(node));
+            if let Some(node) = any_of(&healthy, &mut self.draws) {
+                self.start_round(now, &node, Cause::Sweep);
+            }
+        }
+        let unshared: Vec<NodeId> = self.solitude.unshared().cloned().collect();
+        if self.solitude.is_time_to_share(now) {
+            unshared.iter().for_each(|node| self.share(now, node));
+        } else if self.check_doubts(now) {
+            self.sync_with_any(now);
+        }
+    }
+
+    /// Probes the linked members about which this node has concluded something alone. Returns whether there are others.
+    fn check_doubts(&mut self, now: Instant) -> bool {
+        let (linked, others): (Vec<NodeId>, Vec<NodeId>) =
+            self.solitude.unshared().cloned().partition(|node| self.links.has(node));
+        linked.iter().for_each(|node| self.start_round(now, node, Cause::Sweep));
+        !others.is_empty()
+    }
+
+    pub(crate) fn report_isolation(&mut self, now: Instant) {
+        if let Some(silence) = self.solitude.poll_report(now).filter(|_| self.view.live() > 0) {
+            self.outbox.emit(Output::Event(EventKind::Isolated { silence }));
+        }
+    }
+
+    /// A packet has come from a node.
+    pub(crate) fn note_heard_from(&mut self, now: Instant, from: &NodeId) {
+        let Some(back) = self.solitude.note_heard(now, self.view.len() > 0) else { return };
+        if back == Return::FromDeafness {
+            // Probes and dials that no member could answer say nothing about their targets.
+            self.rounds.remove_own();
+            self.links.forget_failed_dials();
+            for known in self.view.iter_mut() {
+                let is_unshared = self.solitude.is_unshared(known.member.node());
+                let Some(contact) = known.contact_mut() else { continue };
+                (contact.waiting_since, contact.missed_since) = (None, None);
+                if is_unshared {
+                    contact.suspicion.clear();
+                }
+            }
+            self.sync_with(now, from);
+        }
+        // Its answer shows that this node hears while the probes below are out.
+        self.ping(now, from);
+        self.check_doubts(now);
+    }
+
+    /// A peer has stated a claim. If it accuses a member that this node has accused alone, the accusation is a common one
+    /// from now on. If it lists that member as alive, that counts unless this node can ask the member itself.
+    pub(crate) fn weigh_doubt(&mut self, now: Instant, claim: &Claim, arrival: Arrival) {
+        let node = &claim.node;
+        let held = self.view.claim(node).filter(|held| held.life == claim.life && self.solitude.is_unshared(node));
+        let Some(held) = held else { return };
+        match claim.state {
+            State::Alive if arrival != Arrival::Single && !self.links.has(node) && !claim.supersedes(held) => {
+                self.withdraw(now, node);
+            }
+            State::Suspect | State::Failed if claim.incarnation == held.incarnation && claim.state >= held.state => {
+                self.share(now, node);
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes back what this node has concluded alone about a member, if anything.
+    pub(crate) fn withdraw(&mut self, now: Instant, node: &NodeId) {
+        if !self.solitude.release(node) {
+            return;
+        }
+        let Some(member) = self.view.get(node).map(|known| Arc::clone(&known.member)) else { return };
+        reachable!(sites::TAKEN_BACK);
+        self.set_record(now, Claim { state: State::Alive, ..member.claim.clone() }, Some(&member));
+        self.links.forget_failed_dial(node);
+        self.rounds.remove_own_about(node);
+        self.strangers.ask_soon(now);
+        self.state_publicly(now, node, None, true);
+    }
+}

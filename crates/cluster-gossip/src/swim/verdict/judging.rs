@@ -1,0 +1,130 @@
+//! Verdicts. Every member judges for itself, from all votes that it has heard.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_sites::{reachable, sometimes};
+use cluster_types::{Claim, Instant, NodeId, State};
+
+use super::dossier::{Due, Reason, WITNESSES};
+use crate::broadcast::{News, Rank};
+use crate::planted::Bug;
+use crate::sites;
+use crate::swim::known::suspicion::Helpers;
+use crate::swim::spread::pace::Urgency;
+use crate::swim::{Output, Swim};
+use crate::wire::Vote;
+
+/// How often each suspect is judged in any case: its observers and this node's health may change without any news.
+const JUDGE_AGAIN: Duration = Duration::from_millis(250);
+
+impl Swim {
+    /// Declares every suspect failed whose time is over.
+    pub(crate) fn pronounce_verdicts(&mut self, now: Instant) {
+        self.timers.next_judgement = Instant::END;
+        if now < self.timers.judge_after && !self.view.suspects().is_empty() {
+            reachable!(sites::VERDICTS_WAIT);
+            self.timers.next_judgement = self.timers.judge_after;
+            return;
+        }
+        for suspect in self.view.suspects().iter().cloned().collect::<Vec<_>>() {
+            let known = self.view.get_mut(&suspect).filter(|known| known.state() == State::Suspect);
+            let Some(mut look_at) = known.map(|known| known.ensure_contact().suspicion.look_at) else { continue };
+            if now >= look_at {
+                let Some(again) = self.judge(now, &suspect) else { continue };
+                look_at = again;
+                self.view
+                    .get_mut(&suspect)
+                    .into_iter()
+                    .for_each(|known| known.ensure_contact().suspicion.look_at = again);
+                self.release_withheld_votes(now, &suspect);
+            }
+            self.timers.judge_by(look_at);
+        }
+    }
+
+    /// Declares a suspect failed, or returns when to judge it again.
+    fn judge(&mut self, now: Instant, suspect: &NodeId) -> Option<Instant> {
+        let Some(Due { at, reason }) = self.dossier(now, suspect)?.due() else { return Some(now + JUDGE_AGAIN) };
+        if matches!(reason, Reason::Votes | Reason::Alone)
+            && let Some(wait) = self.ask_suspect(now, suspect, at)
+        {
+            reachable!(sites::VERDICT_WAITS);
+            return Some(now + wait);
+        }
+        sometimes!(sites::VERDICT_DELAYED, now < at && self.health.score() > 0);
+        if now < at {
+            return Some(at.min(now + JUDGE_AGAIN));
+        }
+        sometimes!(sites::VERDICT_BELIEVED_LATER, reason == Reason::Reported);
+        match reason {
+            Reason::Kernel => self.declare_ended(now, suspect),
+            Reason::Reported | Reason::Votes => self.declare_failed(now, suspect),
+            // The others are as silent as this suspect, although it is not for this node to probe them.
+            Reason::Alone => {
+                let live = self.view.iter().filter(|known| known.state().is_live());
+                for node in live.map(|known| known.member.node().clone()).collect::<Vec<_>>() {
+                    self.accuse(now, &node, self.solitude.last_heard(), Helpers::default());
+                    self.solitude.keep(&node);
+                    self.declare_failed(now, &node);
+                }
+            }
+        }
+        None
+    }
+
+    /// Asks a linked suspect once per period whether it is alive: the refutation may have been lost, and every datagram
+    /// tells the suspect what it is accused of. Returns how long a verdict that is due must wait for the answer.
+    fn ask_suspect(&mut self, now: Instant, suspect: &NodeId, due: Instant) -> Option<Duration> {
+        if !self.links.has(suspect) || self.config.has(Bug::VerdictBeforeP) {
+            return None;
+        }
+        let (answers_within, budget) = (self.config.probe_timeout, self.config.budget);
+        let known = self.view.get_mut(suspect)?;
+        let addr = known.claim().addr;
+        let suspicion = &mut known.ensure_contact().suspicion;
+        // The link may be what has died, as when a NAT gives the answers another source port.
+        if now + budget.total() / 4 >= due && suspicion.accuses(&self.own.node) && !suspicion.is_dialled {
+            suspicion.is_dialled = true;
+            self.outbox.emit(Output::Dial { node: suspect.clone(), addr });
+        }
+        let waited = suspicion.asked_at.map_or(Duration::MAX, |asked_at| now.since(asked_at));
+        let (is_due, in_time) = (due <= now, now + answers_within <= due);
+        let asks = if is_due { waited >= budget.period() * 2 } else { waited >= budget.period() && in_time };
+        if asks {
+            suspicion.asked_at = Some(now);
+            self.ping(now, suspect);
+            return is_due.then_some(answers_within);
+        }
+        (is_due && waited < answers_within).then(|| answers_within - waited)
+    }
+
+    fn declare_failed(&mut self, now: Instant, suspect: &NodeId) {
+        let Some(before) = self.member(suspect).map(Arc::clone) else { return };
+        let evidence = self.dossier(now, suspect).map(|dossier| dossier.evidence());
+        let claim = Claim { state: State::Failed, ..before.claim.clone() };
+        if self.solitude.is_unshared(suspect) {
+            self.adopt_quietly(now, claim, Some(&before));
+        } else {
+            self.adopt(now, claim, Some(&before));
+            // The other members judge for themselves.
+            self.pace.hurry(Urgency::Fanout);
+        }
+        self.state_publicly(now, suspect, evidence, false);
+    }
+
+    /// The verdict is gossiped in the form of the votes behind it, so that each node can reach it by itself.
+    fn declare_ended(&mut self, now: Instant, suspect: &NodeId) {
+        let (witnesses, records) = (self.dossier(now, suspect).and_then(|it| it.witnesses()), self.records(now));
+        let votes = Vec::from_iter(witnesses.into_iter().flatten().filter_map(|node| records.vote_of(suspect, node)));
+        let news = |(vote, _): &(Vote, _)| News::Vote { subject: suspect.clone(), accuser: vote.accuser.clone() };
+        let times_sent = votes.iter().map(|vote| self.queue.times_sent(&news(vote))).min().unwrap_or(0);
+        self.declare_failed(now, suspect);
+        if votes.len() >= WITNESSES {
+            self.queue.remove(&News::Claim(suspect.clone()));
+            votes.iter().for_each(|vote| self.queue.push_sent(Rank::Membership, news(vote), times_sent));
+            self.exits.keep_witnesses(suspect, votes);
+            self.pace.hurry(Urgency::Repeat);
+        }
+    }
+}

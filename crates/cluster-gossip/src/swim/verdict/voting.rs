@@ -1,0 +1,233 @@
+//! Suspicions: which members accuse which, and since when. Every member whose probes stayed unanswered has a vote,
+//! which is gossiped to all members.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_sites::{reachable, sometimes};
+use cluster_types::{Claim, Instant, NodeId, State};
+
+use super::dossier::WITNESSES;
+use crate::broadcast::{News, Rank};
+use crate::seal::statement_of_vote;
+use crate::sites;
+use crate::swim::known::suspicion::{Heard, Helpers, Sign, Suspicion, VoteRecord};
+use crate::swim::spread::pace::Urgency;
+use crate::swim::{Output, Swim};
+use crate::wire::DatagramKind;
+
+impl Swim {
+    /// Accuses `target`, which has not answered this node's probes since `unanswered_since`.
+    pub(crate) fn accuse(&mut self, now: Instant, target: &NodeId, unanswered_since: Instant, helpers: Helpers) {
+        self.accuse_because(now, target, unanswered_since, helpers, false);
+    }
+
+    /// As [`accuse`](Self::accuse). `ended` if there is more than silence: the kernel there says that the process has
+    /// ended.
+    pub(crate) fn accuse_because(
+        &mut self,
+        now: Instant,
+        target: &NodeId,
+        unanswered_since: Instant,
+        helpers: Helpers,
+        ended: bool,
+    ) {
+        let Some(known) = self.view.get(target) else {
+            return;
+        };
+        let before = Arc::clone(&known.member);
+        let silent_since = known.last_sign();
+        sometimes!(sites::HEARD_MEANWHILE, before.state().is_live() && silent_since > unanswered_since);
+        if !before.state().is_live() || silent_since > unanswered_since {
+            return;
+        }
+        let former = known.contact().and_then(|contact| contact.suspicion.votes.get(&self.own.node));
+        let is_first = former.is_none();
+        let first = former.map_or(unanswered_since, |record| record.unanswered_since().min(unanswered_since));
+        let sign = Sign::own(self.own.life, silent_since);
+        let record = VoteRecord { helpers, ended, ..VoteRecord::own(now, sign, silent_since, first) };
+        // If no member at all was heard since, this node may be deaf. It is not if a kernel has answered it.
+        let quiet = !ended && self.solitude.last_heard() <= unanswered_since;
+        // What it has concluded alone takes more than a missing link to be shared.
+        let shares = self.solitude.is_unshared(target) && (ended || (!quiet && self.links.has(target)));
+        if before.state() == State::Alive {
+            if quiet {
+                self.solitude.keep(target);
+            }
+            let claim = Claim { state: State::Suspect, ..before.claim.clone() };
+            self.adopt(now, claim, Some(&before));
+        }
+        let own = self.own.node.clone();
+        self.enter_vote(now, target, own, record);
+        self.sign_accusation(target);
+        if before.state() == State::Alive {
+            self.publish(now, target);
+        }
+        if shares {
+            self.share(now, target);
+        }
+        if is_first && !ended {
+            // Does the process hang, or is the machine lost? The kernel may answer every observer that the process did
+            // not answer.
+            self.check_exit(now, target, Duration::ZERO);
+        }
+        if shares || (before.state() == State::Alive && !quiet) {
+            // The suspect is told first, because only it can refute the accusation.
+            self.send(now, target, DatagramKind::Gossip, 0, None);
+        }
+    }
+
+    /// Signs this node's own accusation, if it is not signed yet.
+    pub(crate) fn sign_accusation(&mut self, subject: &NodeId) {
+        let Some(known) = self.view.get(subject) else { return };
+        let own = &self.own.node;
+        let vote = known.contact().and_then(|contact| contact.suspicion.vote_of(own, Instant::ORIGIN));
+        let Some((vote, None)) = vote else { return };
+        let proof = self.seal.sign(&statement_of_vote(known.claim(), &vote));
+        if let Some(record) =
+            self.view.get_mut(subject).and_then(|known| known.ensure_contact().suspicion.votes.get_mut(own))
+        {
+            record.proof = proof;
+        }
+    }
+
+    /// Joins another node's suspicion, if a probe by this node on behalf of others has been unanswered since the last
+    /// sign of life.
+    pub(crate) fn second(&mut self, now: Instant, subject: &NodeId) {
+        let missed = self.view.contact(subject).and_then(|contact| contact.missed_since);
+        if let Some(missed_since) = missed {
+            reachable!(sites::SECONDED);
+            self.accuse(now, subject, missed_since, Helpers::default());
+        }
+    }
+
+    /// A probe on behalf of another node was not answered.
+    pub(crate) fn note_missed(&mut self, now: Instant, target: &NodeId, since: Instant) {
+        if !self.plan.observers_of(target).contains(&self.own.node) {
+            return;
+        }
+        let Some(known) = self.view.get_mut(target).filter(|known| known.last_sign() <= since) else { return };
+        known.ensure_contact().missed_since.get_or_insert(since);
+        if known.state() == State::Suspect {
+            self.second(now, target);
+        }
+    }
+
+    pub(crate) fn enter_vote(&mut self, now: Instant, subject: &NodeId, accuser: NodeId, record: VoteRecord) {
+        let ended = record.ended;
+        let Some(known) = self.view.get_mut(subject) else {
+            return;
+        };
+        let votes_max = self.config.observers * 2;
+        let suspicion = &mut known.ensure_contact().suspicion;
+        let room = suspicion.votes.len() < votes_max || accuser == self.own.node;
+        if !room && !suspicion.accuses(&accuser) {
+            self.stats.votes_over_limit += 1;
+            return;
+        }
+        let is_first = suspicion.votes.is_empty();
+        let heard = suspicion.enter(now, accuser.clone(), record);
+        if heard == Heard::New && !is_first && !ended && accuser != self.own.node {
+            // Until `relay_vote` finds that the others need it.
+            suspicion.withheld.insert(accuser.clone());
+        }
+        sometimes!(sites::LATE_VOTE, heard == Heard::Known && accuser != self.own.node);
+        if heard == Heard::Renewed {
+            reachable!(sites::ACCUSER_HEARD_AGAIN);
+        }
+        if heard != Heard::Known {
+            self.timers.judge_soon(now);
+            if ended {
+                self.timers.judge_by(now);
+                self.gossip_exit(now, subject, &accuser);
+            } else if self.solitude.is_unshared(subject) {
+                // This node may be deaf, so it keeps its vote to itself.
+            } else if is_first || heard == Heard::Renewed {
+                self.gossip_vote(Rank::Membership, subject, &accuser);
+            } else if accuser == self.own.node {
+                self.gossip_vote(Rank::Confirmation, subject, &accuser);
+            }
+        }
+    }
+
+    /// Gossips a vote, both at once and with the ticks.
+    pub(crate) fn gossip_vote(&mut self, rank: Rank, subject: &NodeId, accuser: &NodeId) {
+        if let Some(contact) = self.view.contact_mut(subject) {
+            contact.suspicion.withheld.remove(accuser);
+        }
+        let news = News::Vote { subject: subject.clone(), accuser: accuser.clone() };
+        self.queue.push(rank, news);
+        self.pace.hurry(Urgency::Fanout);
+    }
+
+    /// Repeats accusations that only this node makes, twice in each pause budget. The members that were told may all
+    /// have been behind a path that was cut, so that none could refute them.
+    pub(crate) fn repeat_unconfirmed_votes(&mut self, now: Instant) {
+        let (own, budget) = (self.own.node.clone(), &self.config.budget);
+        let is_due = |began: Instant| {
+            let (waited, every) = (now.since(began).as_nanos(), budget.total().as_nanos() / 2);
+            waited >= every && waited % every.max(1) < budget.period().as_nanos()
+        };
+        let unconfirmed = |suspect: &&NodeId| {
+            let is_announced = !self.solitude.is_unshared(suspect);
+            let contact = self.view.contact(suspect);
+            is_announced
+                && contact.is_some_and(|contact| {
+                    let Suspicion { votes, began, .. } = &contact.suspicion;
+                    votes.len() == 1 && votes.contains_key(&own) && began.is_some_and(is_due)
+                })
+        };
+        let unconfirmed: Vec<NodeId> = self.view.suspects().iter().filter(unconfirmed).cloned().collect();
+        for suspect in &unconfirmed {
+            reachable!(sites::ACCUSED_AGAIN);
+            self.gossip_vote(Rank::Membership, suspect, &own);
+        }
+    }
+
+    /// Asks the kernel of a member's machine whether the process is still there.
+    pub(crate) fn check_exit(&mut self, now: Instant, node: &NodeId, timeout: Duration) {
+        if self.config.lifelines && self.exits.begin(now, node, timeout) {
+            self.port_probe(node);
+        }
+    }
+
+    pub(crate) fn port_probe(&mut self, node: &NodeId) {
+        if let Some(claim) = self.view.claim(node) {
+            let port_probe = Output::PortProbe { node: node.clone(), life: claim.life, addr: claim.addr };
+            self.outbox.emit(port_probe);
+        }
+    }
+
+    /// Gossips a vote that cites a kernel. This node's own vote goes to all linked members, if this node is one of
+    /// those that do this. The votes of others go to a few members, as far as they are needed.
+    fn gossip_exit(&mut self, now: Instant, subject: &NodeId, accuser: &NodeId) {
+        let news = News::Vote { subject: subject.clone(), accuser: accuser.clone() };
+        let known = self.view.suspicion(subject).map_or(0, |suspicion| suspicion.ended.len());
+        self.queue.push(Rank::Membership, news);
+        let urgency = match *accuser == self.own.node {
+            true if self.dossier(now, subject).is_some_and(|it| it.announces_exit()) => Urgency::AllLinks,
+            // A single vote is sent with the next tick, and so are votes beyond those that a verdict needs.
+            _ if known == WITNESSES => Urgency::Repeat,
+            _ => Urgency::NextTick,
+        };
+        self.pace.hurry(urgency);
+        self.pace.speed_up(now);
+    }
+
+    /// Makes what this node has concluded alone about a member a conclusion like any other.
+    pub(crate) fn share(&mut self, now: Instant, node: &NodeId) {
+        if !self.solitude.release(node) || !self.view.is_suspect(node) {
+            return;
+        }
+        self.plan.set_impaired(now, node, true);
+        self.timers.judge_soon(now);
+        let own = self.own.node.clone();
+        if self.view.has_vote(node, &own) {
+            self.gossip_vote(Rank::Membership, node, &own);
+        } else {
+            self.queue.push(Rank::Membership, News::Claim(node.clone()));
+            self.pace.hurry(Urgency::Fanout);
+        }
+        self.probe_accused(now, node);
+    }
+}
