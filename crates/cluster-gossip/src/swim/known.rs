@@ -1,5 +1,6 @@
 //! What this node knows. Each part has private state, and none sends anything or changes another.
 
+pub(super) mod contact;
 pub(super) mod exits;
 pub(super) mod links;
 pub(super) mod records;

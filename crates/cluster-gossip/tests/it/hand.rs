@@ -52,9 +52,14 @@ impl Hand {
 
     /// As [`sealed`](Self::sealed), with another name.
     pub(crate) fn named(own: &str, peers: &[&str], seal: Arc<dyn Seal>) -> Self {
+        Self::configured(own, peers, seal, SwimConfig::lan())
+    }
+
+    /// As [`named`](Self::named), with other settings.
+    pub(crate) fn configured(own: &str, peers: &[&str], seal: Arc<dyn Seal>, config: SwimConfig) -> Self {
         let cluster = "test".parse().expect("a name");
         let now = Instant::ORIGIN;
-        let swim = Swim::new(SwimConfig::lan(), &cluster, alive(own), Metadata::default(), BOOT_MS, Seed::new(5), now);
+        let swim = Swim::new(config, &cluster, alive(own), Metadata::default(), BOOT_MS, Seed::new(5), now);
         let swim = swim.with_seal(seal);
         let mut hand = Self { swim, now, outputs: Vec::new() };
         for peer in peers {

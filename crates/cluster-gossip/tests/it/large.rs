@@ -132,14 +132,12 @@ fn trouble_with_a_member_that_is_no_neighbour_starts_no_probe_and_leaves_no_stat
 }
 
 #[test]
-fn an_isolated_node_suspects_distant_members_after_half_of_p_and_takes_it_back() {
-    with_node(|hand, x, others| {
+fn an_isolated_node_concludes_nothing_about_distant_members() {
+    with_node(|hand, x, _| {
         let far = &strangers(hand, x)[0];
         let log = hand.record(7_500, &[]);
-        assert!(log.became(far, State::Suspect).is_some_and(|at| (3_150..4_150).contains(&at)));
-        assert_eq!((hand.state_of(far), log.datagrams(|_, sent| !sent.updates.is_empty())), (State::Failed, vec![]));
-        hand.hear(others[0], &[]);
-        assert_eq!(hand.state_of(far), State::Alive);
+        assert!(hand.swim.is_isolated(hand.now));
+        assert_eq!((hand.state_of(far), log.datagrams(|_, sent| !sent.updates.is_empty())), (State::Alive, vec![]));
     });
 }
 

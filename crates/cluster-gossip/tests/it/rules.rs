@@ -147,6 +147,7 @@ fn a_verdict_about_a_recently_heard_member_is_treated_as_a_suspicion() {
 #[test]
 fn a_member_that_failed_hears_of_it_whenever_it_speaks() {
     let mut hand = Hand::with(&["a", "b", "x"]);
+    ["a", "b"].iter().for_each(|voter| hand.handle_vote(voter, alive("x"), voter, ms(0)));
     hand.pass(ms(45_000), &["a", "b"]);
     assert_eq!(published_state(&mut hand, "x"), Some(State::Failed));
     hand.receive("x", DatagramKind::Ping, 9, None, &[]);

@@ -1,8 +1,8 @@
 //! Hearing no other member at all: what a node concludes, whom it tells, and what it withdraws.
 
-use cluster_gossip::Output;
 use cluster_gossip::wire::Datagram;
 use cluster_gossip::wire::DatagramKind::{Gossip, Ping};
+use cluster_gossip::{NoSeal, Output, SwimConfig};
 use cluster_types::{Claim, Life, State};
 
 use crate::hand::{BOOT_MS, Hand, alive, ms, node};
@@ -45,10 +45,21 @@ fn alone_for(hand: &mut Hand, span: u64) {
     }
 }
 
-/// There are no other votes to wait for, and the verdict takes as long as always.
+/// It has one vote, like any other accuser.
 #[test]
-fn the_last_one_knows_of_the_end_of_all_others_after_p() {
+fn the_last_one_keeps_its_suspects_for_6p_at_least() {
     let mut hand = met();
+    alone_for(&mut hand, 36_000);
+    assert_eq!(states(&hand), [State::Suspect; 5]);
+}
+
+#[test]
+fn the_last_one_knows_of_the_end_of_all_others_after_p_if_it_is_to_go_on_alone() {
+    let mut config = SwimConfig::lan();
+    config.go_on_alone = true;
+    let mut hand = Hand::configured("m", &ALL, std::sync::Arc::new(NoSeal), config);
+    hand.pass(ms(5_000), &ALL);
+    hand.read();
     alone_for(&mut hand, 5_000);
     assert_eq!(states(&hand), [State::Suspect; 5], "suspected, and no more: a pause of five seconds is forgiven");
     alone_for(&mut hand, 4_800);
@@ -106,7 +117,8 @@ fn suspicions_from_isolation_are_gossiped_if_a_new_probe_goes_unanswered() {
     hand.receive("a", Ping, 9, None, &[]);
     hand.pass(ms(1_400), &["a"]);
     assert!(hand.sent().iter().all(|(_, datagram)| !accuses(datagram)), "not at once");
-    hand.pass(ms(2_000), &["a"]);
+    // Its local health is poor by now, so its probes take their time. After P it shares in any case.
+    hand.pass(ms(6_300), &["a"]);
     let told = hand.sent();
     for name in ["b", "c", "d", "x"] {
         let about = |(to, datagram): &&(String, Datagram)| {
@@ -117,24 +129,17 @@ fn suspicions_from_isolation_are_gossiped_if_a_new_probe_goes_unanswered() {
     assert_eq!(hand.swim.member(&node("a")).expect("a member").state(), State::Alive);
 }
 
-/// The member that answers was restarted, so the others are really gone.
+/// That the member that answers was restarted says nothing about the others.
 #[test]
-fn a_new_process_of_a_dead_member_takes_nothing_back() {
+fn a_new_process_of_a_member_is_told_of_no_verdict() {
     let mut hand = met();
     alone_for(&mut hand, 12_000);
     let again = Claim { life: Life::new(BOOT_MS + 60_000, 8), ..crate::hand::raised(alive("a"), 60_000) };
     hand.swim.handle_link_up(hand.now, cluster_gossip::PeerInfo::from(&again));
     hand.pass(ms(2_000), &["a"]);
-    let states = states(&hand);
-    assert_eq!(states[0], State::Alive, "a");
-    assert_eq!(states[1..], [State::Failed; 4]);
-    let told = hand.sent();
-    for name in ["b", "c", "d", "x"] {
-        let about = |datagram: &Datagram| {
-            datagram.updates.iter().any(|u| u.claim.node == node(name) && u.claim.state == State::Failed)
-        };
-        assert!(told.iter().any(|(to, datagram)| to == "a" && about(datagram)), "it hears of {name}");
-    }
+    assert_eq!(states(&hand), [State::Alive, State::Suspect, State::Suspect, State::Suspect, State::Suspect]);
+    let updates: Vec<_> = hand.sent().into_iter().flat_map(|(_, datagram)| datagram.updates).collect();
+    assert!(updates.iter().all(|update| update.claim.state != State::Failed), "{updates:?}");
 }
 
 /// With few members left, turns are seconds apart, so the node probes all linked members before it assumes the worst.

@@ -281,6 +281,9 @@ fn a_claim_by_the_subject_overrides_an_unproven_one_with_a_higher_incarnation() 
             (0..2).for_each(|_| tell(&mut hand, "c", word(alive("y"))));
             assert_ne!(held(&hand, "y").unwrap().1, alive("y").incarnation, "one sender may just be behind");
             tell(&mut hand, "b", word(alive("y")));
+            assert_ne!(held(&hand, "y").unwrap().1, alive("y").incarnation, "old gossip may still go round");
+            hand.now += ms(3_150);
+            tell(&mut hand, "b", word(alive("y")));
         }
         assert_eq!(held(&hand, "y"), Some((State::Alive, alive("y").incarnation)));
         let taken_back = |output: &cluster_gossip::Output| match output {

@@ -50,8 +50,8 @@ fn only_an_accuser_that_was_away_can_have_heard_the_suspect_much_later() {
 }
 
 #[test]
-fn each_point_of_local_health_delays_a_verdict_that_lacks_votes_by_a_period() {
-    for (voters, due) in [(2, 36_800 + 2_000), (3, 5_300)] {
+fn each_point_of_local_health_delays_a_verdict_that_lacks_votes_by_the_whole_wait() {
+    for (voters, due) in [(2, 36_800 + 2 * 37_800), (3, 5_300)] {
         let mut hand = long_silent();
         (0..2).for_each(|n| hand.hear("a", &[raised(state(alive("m"), State::Suspect), n)]));
         OTHERS[..voters].iter().for_each(|voter| hand.handle_vote(voter, alive("x"), voter, ms(1_000)));
@@ -93,6 +93,17 @@ fn one_old_vote_does_not_confirm_a_verdict_against_a_later_sign_in_another() {
         hand.hear("a", &[state(alive("x"), State::Failed)]);
         assert_eq!(hand.state_of("x"), expected);
     }
+}
+
+/// Both may come from the small side of a partition that has just ended.
+#[test]
+fn two_verdicts_do_not_outweigh_a_later_sign_in_a_vote() {
+    let mut hand = long_silent();
+    hand.handle_vote("c", alive("x"), "c", ms(0));
+    wait(&mut hand, 4_000);
+    ["a", "b"].iter().for_each(|teller| hand.hear(teller, &[state(alive("x"), State::Failed)]));
+    assert_eq!(hand.state_of("x"), State::Suspect);
+    assert_eq!(hand.record(3_000, &OTHERS).became("x", State::Failed), Some(6_300 - 4_000));
 }
 
 #[test]

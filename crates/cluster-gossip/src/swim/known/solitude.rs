@@ -85,11 +85,11 @@ impl Solitude {
         is_due.then(|| now.since(self.last_heard))
     }
 
-    /// A node was heard. Without members, there was nobody to miss.
-    pub(crate) fn note_heard(&mut self, now: Instant, has_members: bool) -> Option<Return> {
-        let was_deaf = has_members && self.is_deaf(now);
+    /// A node was heard. A silence in which this node has concluded nothing calls for nothing.
+    pub(crate) fn note_heard(&mut self, now: Instant) -> Option<Return> {
+        let was_deaf = self.is_deaf(now);
         (self.last_heard, self.is_reported) = (now, false);
-        if !was_deaf && (self.unshared.is_empty() || self.share_at.is_some()) {
+        if self.unshared.is_empty() || (!was_deaf && self.share_at.is_some()) {
             return None;
         }
         self.share_at = Some(now + self.budget.total());

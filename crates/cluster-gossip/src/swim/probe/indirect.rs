@@ -172,7 +172,7 @@ impl Swim {
     /// stand-ins, would take as long as the pause budget.
     fn observers_are_scarce(&self, target: &NodeId) -> bool {
         let observers = self.plan.observers_of(target);
-        let suspected = observers.iter().filter(|observer| self.view.is_suspect(*observer)).count();
+        let suspected = observers.iter().filter(|observer| self.view.is_suspect(observer)).count();
         suspected * 3 > observers.len()
     }
 

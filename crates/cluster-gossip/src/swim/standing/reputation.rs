@@ -344,7 +344,7 @@ impl Reputation {
         // The answer to the last ping may still be in flight.
         let on_its_way = self.counts_since.max(now - config.probe_timeout_min);
         let asked_lately = |node: &NodeId| self.asked.get(node).is_some_and(|(_, at)| *at >= on_its_way);
-        let wanted = wanted.into_iter().filter(|node| links.has(*node) && !asked_lately(node));
+        let wanted = wanted.into_iter().filter(|node| links.has(node) && !asked_lately(node));
         wanted.cloned().collect()
     }
 }

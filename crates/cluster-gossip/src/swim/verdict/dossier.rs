@@ -211,14 +211,14 @@ impl<'a> Dossier<'a> {
     }
 
     /// Whether a reported verdict is believed at once: the member has had its time to refute, this node has not heard it
-    /// within P, and a second member says the same or all other accusers have not heard it either.
+    /// within P, and neither have the other accusers. If there are none, a second member must say the same.
     pub(crate) fn believes(&self, reporter: &NodeId, time_to_refute: Duration) -> bool {
         let is_old = |sign: Instant| sign + self.pause_budget() <= self.judge.now;
         let is_second = self.suspicion.verdict_by.iter().any(|other| other != reporter);
         self.known.state() == State::Suspect
             && self.known.member.since + time_to_refute <= self.judge.now
             && self.first_hand_sign().is_none_or(is_old)
-            && (is_second || self.signs_but(reporter).max().is_some_and(is_old))
+            && self.signs_but(reporter).max().map_or(is_second, is_old)
     }
 
     /// Whether the member has had its time to refute, and one accuser but the reporter has not heard it for P. The

@@ -61,7 +61,7 @@ impl Swim {
 
     /// A packet has come from a node.
     pub(crate) fn note_heard_from(&mut self, now: Instant, from: &NodeId) {
-        let Some(back) = self.solitude.note_heard(now, self.view.len() > 0) else { return };
+        let Some(back) = self.solitude.note_heard(now) else { return };
         if back == Return::FromDeafness {
             // Probes and dials that no member could answer say nothing about their targets.
             self.rounds.remove_own();

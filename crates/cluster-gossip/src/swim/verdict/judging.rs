@@ -46,8 +46,10 @@ impl Swim {
     /// Declares a suspect failed, or returns when to judge it again.
     fn judge(&mut self, now: Instant, suspect: &NodeId) -> Option<Instant> {
         let Some(Due { at, reason }) = self.dossier(now, suspect)?.due() else { return Some(now + JUDGE_AGAIN) };
-        if matches!(reason, Reason::Votes | Reason::Alone)
+        if reason != Reason::Kernel
             && let Some(wait) = self.ask_suspect(now, suspect, at)
+            // Those who report a verdict have waited for an answer already.
+            && reason != Reason::Reported
         {
             reachable!(sites::VERDICT_WAITS);
             return Some(now + wait);

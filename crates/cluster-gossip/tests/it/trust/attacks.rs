@@ -13,6 +13,7 @@ fn a_tombstone_that_a_liar_has_raised_does_not_keep_a_member_out() {
         hand.swim.forget(hand.now, &node("x")).unwrap();
         for sender in ["b", "c"] {
             tell(&mut hand, sender, if is_signed { word(alive("x")) } else { Update::unproven(alive("x")) });
+            hand.now += ms(3_150);
         }
         assert_eq!(held(&hand, "x"), is_back.then_some((State::Alive, alive("x").incarnation)), "{raise} {is_signed}");
     }
