@@ -384,6 +384,9 @@ impl Engine {
             self.links.wait_until_settled();
         }
         if now >= self.links.next_look() && self.swim.leave_progress().is_none() {
+            if self.swim.is_isolated(now) {
+                self.links.hurry(now);
+            }
             let dials = self.links.reconcile(now, &self.leases.wanted_links(&self.swim), &self.swim.lost_members());
             self.outputs.extend(dials.into_iter().map(Output::Dial));
         }

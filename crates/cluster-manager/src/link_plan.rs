@@ -122,10 +122,11 @@ impl LinkPlan {
         self.backoff.remove(node);
     }
 
-    /// This node was cut off, so its failed dials say nothing about their targets.
-    pub(crate) fn start_over(&mut self) {
-        self.backoff.retain(|_, wait| wait.strangers > 0);
-        self.look_now();
+    /// This node hears nobody, so its failed dials say little about their targets: no back-off outlasts the next look.
+    pub(crate) fn hurry(&mut self, now: Instant) {
+        for wait in self.backoff.values_mut().filter(|wait| wait.strangers == 0) {
+            wait.not_before = wait.not_before.min(now + LOOK_INTERVAL);
+        }
     }
 
     pub(crate) fn note_down(&mut self, node: &NodeId) {

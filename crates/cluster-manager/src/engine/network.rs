@@ -14,9 +14,6 @@ use super::output::DialFailure;
 impl Engine {
     /// A control link is up.
     pub fn handle_link_up(&mut self, now: Instant, peer: PeerInfo) {
-        if self.swim.is_isolated(now) {
-            self.links.start_over();
-        }
         self.links.note_up(&peer.node);
         self.leases.handle_link_up(now, &peer);
         self.swim.handle_link_up(now, peer);
