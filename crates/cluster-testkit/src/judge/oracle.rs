@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use cluster_types::{Accusation, Claim, EventKind, State};
+use cluster_types::{Claim, EventKind, State};
 
 use super::finding::{Finding, Findings};
 use super::history::{History, ms, short, subject};
@@ -14,10 +14,16 @@ pub(super) const HEARD: &str = "nobody is declared failed whom a majority has he
 pub(super) const KNOWN: &str = "a death is known to every node that reaches a majority";
 pub(super) const SIGN: &str = "nobody is reported alive without a sign";
 
-/// No node exchanges packets with most of a large cluster. There, a majority is one of this many nodes.
-const MAJORITY_OF_MAX: usize = 11;
+/// No node exchanges packets with most of a large cluster. There, so many others count as a majority.
+const OTHERS_MAX: usize = 12;
 
-/// The time that news takes to cross a cluster over the longest simulated paths.
+/// The pause that `lan` tolerates. The rest of P is the time between two probes, and for waking up.
+const PAUSE_MS: u64 = 5_000;
+
+/// A node reaches a majority if it has exchanged packets with one within this time.
+const LATELY_MS: u64 = 2_000;
+
+/// The time that a packet takes over the longest simulated paths.
 const NEWS_MS: u64 = 500;
 
 /// Within this many pause budgets, a death is known.
@@ -68,23 +74,22 @@ impl Oracle<'_> {
     /// When a node had exchanged packets with a majority of all nodes so far, counting from `since`, if it had by `until`.
     fn reached_majority(&self, node: usize, (since, until): (u64, u64)) -> Option<u64> {
         let has_started = |node: &usize| self.truth.processes(*node).first().is_some_and(|p| p.ran.from <= until);
-        let nodes = (0..self.truth.nodes()).filter(has_started).count().min(MAJORITY_OF_MAX);
-        self.packets.exchanged_with(node, nodes / 2, since).filter(|at| *at <= until)
+        let nodes = (0..self.truth.nodes()).filter(has_started).count();
+        self.packets.exchanged_with(node, (nodes / 2).min(OTHERS_MAX), since).filter(|at| *at <= until)
     }
 
-    /// Whether this is a verdict by silence on a process that exchanged packets with a majority within P, by a node that
-    /// reached a majority after that.
+    /// Whether this is a verdict by silence on a living process that has exchanged packets with a majority within the
+    /// tolerated pause, by a node that reaches a majority: it did so after that, and did again just now.
     fn was_heard(&self, verdict: &Reported, about: usize, claim: &Claim) -> bool {
         let EventKind::Failed(_, evidence) = &verdict.kind else { return false };
         let at = ms(verdict);
-        let Some(process) = self.story.process(self.truth, about, claim.life, at) else { return false };
-        let by_kernel = evidence.finding == Some(cluster_types::Finding::ProcessEnded);
-        let within = ((at + 1).saturating_sub(self.pause_budget).max(process.ran.from), at.min(process.ran.to));
-        !by_kernel
-            && evidence.accusation != Accusation::NotBack
-            && self
-                .reached_majority(about, within)
-                .is_some_and(|heard| self.reached_majority(verdict.by, (heard + NEWS_MS, at)).is_some())
+        let process = self.story.process(self.truth, about, claim.life, at);
+        let Some(process) = process.filter(|process| process.ran.contains(at)) else { return false };
+        let (since, lately) = (at.saturating_sub(PAUSE_MS).max(process.ran.from), at.saturating_sub(LATELY_MS));
+        let reaches = |within| self.reached_majority(verdict.by, within).is_some();
+        evidence.finding != Some(cluster_types::Finding::ProcessEnded)
+            && self.reached_majority(about, (since, at)).is_some_and(|heard| reaches((heard, lately)))
+            && reaches((lately, at))
     }
 
     /// Whether a node read a packet in this time from the member itself, or from a node that held it alive.

@@ -1,5 +1,6 @@
 //! Each check gets a run that it must object to, and the same run without the fault.
 
+mod oracle;
 mod votes;
 
 use std::time::Duration;

@@ -8,7 +8,7 @@ use cluster_types::{Accusation, Claim, Evidence, Instant, Life, Member};
 
 use super::super::*;
 use crate::scenario::Act;
-use crate::world::{View, name_of};
+use crate::world::{Packet, View, name_of};
 
 /// A world whose run is over, as described by a test.
 #[derive(Default)]
@@ -19,6 +19,7 @@ pub(super) struct ScriptedWorld {
     pub(super) loose: Vec<String>,
     pub(super) views: BTreeMap<(usize, usize), View>,
     pub(super) subscribers: Vec<String>,
+    pub(super) packets: Option<Vec<Packet>>,
 }
 
 impl World for ScriptedWorld {
@@ -31,6 +32,9 @@ impl World for ScriptedWorld {
     }
     fn reports(&self) -> Vec<Reported> {
         self.reports.clone()
+    }
+    fn recorded_packets(&self) -> Option<Vec<Packet>> {
+        self.packets.clone()
     }
     fn state(&self, i: usize, j: usize) -> Option<State> {
         self.states.get(&(i, j)).copied()
@@ -96,6 +100,14 @@ impl ScriptedWorld {
 
     pub(super) fn say(&mut self, at: Duration, by: usize, kind: EventKind) {
         self.reports.push(Reported { at: Instant::after_origin(at), by, kind });
+    }
+
+    /// Every 100 ms of the first minute, a packet goes from each node to each other one where `passes(at, from, to)`.
+    pub(super) fn talking(mut self, nodes: usize, passes: impl Fn(u64, usize, usize) -> bool) -> Self {
+        let pairs = |at_ms| (0..nodes).flat_map(move |from| (0..nodes).map(move |to| Packet { at_ms, from, to }));
+        let all = (0..60_000).step_by(100).flat_map(pairs).filter(|packet| packet.from != packet.to);
+        self.packets = Some(all.filter(|packet| passes(packet.at_ms, packet.from, packet.to)).collect());
+        self
     }
 
     /// Makes a node declare another one failed and take it back.

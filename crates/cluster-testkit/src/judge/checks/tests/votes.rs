@@ -20,25 +20,12 @@ fn a_wrong_verdict_is_found_even_while_a_third_node_is_partitioned() {
     assert_eq!(checks(&healed, &told), [ANSWERED], "who comes back convinces nobody");
 }
 
-/// A node that is isolated from all others has one vote against each and no others to wait for, so P is enough. If it
-/// still hears a node that has not accused anyone, P is not enough.
+/// A node that is isolated from all others has one vote against each.
 #[test]
-fn a_verdict_of_one_who_is_alone_needs_p_and_of_one_who_is_not_long() {
+fn a_verdict_of_one_who_is_alone_needs_six_times_p() {
     let cut = |until| cluster(5).at(s(20), Act::Split(vec![0], vec![1, 2, 3, 4])).at(s(until), Act::Heal);
-    assert!(checks(&cut(29), &ScriptedWorld::of(5).wrong(s(28), 0, 3)).is_empty());
-    assert_eq!(checks(&cut(25), &ScriptedWorld::of(5).wrong(s(24), 0, 3)), [VOTES], "four seconds are not P");
-    // At the moment of the heal it has not heard any node yet.
-    let at = |ms| ScriptedWorld::of(5).wrong(Duration::from_millis(ms), 0, 3);
-    assert!(checks(&cut(26), &at(26_050)).is_empty());
-    assert_eq!(checks(&cut(24), &at(24_050)), [VOTES]);
-    let mute = Act::Cut { from: vec![0], to: vec![1, 2, 3, 4] };
-    let one_ear =
-        cluster(5).at(s(20), mute).at(s(20), Act::Cut { from: vec![2, 3, 4], to: vec![0] }).at(s(30), Act::Heal);
-    assert_eq!(
-        checks(&one_ear, &ScriptedWorld::of(5).wrong(s(27), 0, 3)),
-        [VOTES],
-        "it hears 1, which has not given it up yet"
-    );
+    assert!(checks(&cut(59), &ScriptedWorld::of(5).wrong(s(58), 0, 3)).is_empty());
+    assert_eq!(checks(&cut(56), &ScriptedWorld::of(5).wrong(s(55), 0, 3)), [VOTES], "35 seconds are not 6 P");
     // The others are four nodes that agree, so P is enough.
     assert!(checks(&cut(29), &ScriptedWorld::of(5).wrong(s(28), 1, 0)).is_empty());
     assert_eq!(checks(&cut(24), &ScriptedWorld::of(5).wrong(s(23), 1, 0)), [VOTES], "three seconds are not");
@@ -91,13 +78,26 @@ fn a_node_paused_when_the_subject_fell_silent_excuses_no_early_verdict() {
     assert_eq!(early(&scenario, 0, 2, 23_500), 1, "three and a half seconds");
 }
 
-/// An observer that was isolated when the subject fell silent had a turn without hearing it, so the last sign of life
-/// may be a second older.
+/// The subject is gone for four seconds only. But its turns were lost, and no voter has read a packet of it for longer.
 #[test]
-fn a_turn_of_an_isolated_observer_makes_the_last_sign_older() {
-    let scenario = cluster(3).at(s(16), Act::Split(vec![1], vec![0, 2])).at(s(20), Act::Crash(2)).at(s(21), Act::Heal);
-    assert_eq!(early(&scenario, 0, 2, 24_100), 0);
-    assert_eq!(early(&scenario, 0, 2, 23_900), 1);
+fn a_silence_counts_from_the_last_packet_that_a_voter_has_read() {
+    let scenario = cluster(3).at(s(20), Act::Crash(2));
+    let is_early = |last_packet_ms| {
+        let mut told = ScriptedWorld::three().talking(3, |at, from, _| from != 2 || at <= last_packet_ms);
+        told.say(s(24), 0, failed(2));
+        checks(&scenario, &told).contains(&VOTES)
+    };
+    assert_eq!([is_early(17_700), is_early(17_800)], [false, true]);
+}
+
+/// 0 was cut off long ago, and has refuted the verdict. Now it pauses for three seconds.
+#[test]
+fn a_refuted_verdict_excuses_no_later_one() {
+    let scenario = cluster(3).at(s(20), Act::Pause(0)).at(s(29), Act::Resume(0)).at(s(60), Act::Pause(0));
+    let mut told = ScriptedWorld::three().wrong(s(28), 1, 0);
+    let evidence = cluster_types::Evidence::bare(Accusation::Gossip);
+    told.say(s(63), 2, EventKind::Failed(member(0, State::Failed, 2), evidence));
+    assert!(checks(&scenario.at(s(64), Act::Resume(0)), &told).contains(&VOTES));
 }
 
 /// Only the node with the expired certificate is excused, and only for missing new links.
