@@ -16,7 +16,8 @@ use super::{Revocations, Validity, signed};
 
 /// The role in which a peer presents a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TlsRole {
+#[doc(hidden)]
+pub enum TlsRole {
     /// The side that was dialled.
     Server,
     /// The side that dials.

@@ -28,7 +28,7 @@ const KEY_LEN_MAX: usize = 600;
 /// else:
 ///
 /// ```no_run
-/// use cluster_pool::{Credentials, identity::Naming};
+/// use cluster_identity::{Credentials, Naming};
 ///
 /// let naming = Naming::of("prod".parse()?).members("spiffe://example.org/ns/db/pod/*")?;
 /// let read = |name: &str| std::fs::read(format!("/run/spire/{name}.pem"));
@@ -158,7 +158,8 @@ impl Credentials {
         &self.certified_key.0
     }
 
-    pub(crate) const fn provider(&self) -> &Arc<CryptoProvider> {
+    #[doc(hidden)]
+    pub const fn provider(&self) -> &Arc<CryptoProvider> {
         &self.provider
     }
 
@@ -250,7 +251,8 @@ impl Credentials {
         }
     }
 
-    pub(crate) const fn secret(&self) -> &NodeSecret {
+    #[doc(hidden)]
+    pub const fn secret(&self) -> &NodeSecret {
         &self.secret
     }
 }

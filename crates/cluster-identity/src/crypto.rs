@@ -12,12 +12,10 @@ use aws_lc_rs as library;
 use ring as library;
 use rustls::crypto::CryptoProvider;
 
-pub(crate) use library::{digest, hkdf, hmac};
+pub use library::{digest, hkdf, hmac};
 
 #[cfg(not(any(feature = "ring", feature = "aws-lc-rs", feature = "fips")))]
-compile_error!(
-    "cluster-pool needs a crypto provider: enable one of its features `ring` (the default), `aws-lc-rs` or `fips`"
-);
+compile_error!("a crypto provider is needed: enable one of the features `ring` (the default), `aws-lc-rs` or `fips`");
 
 /// The cryptography that this build uses unless the caller provides another.
 #[must_use]

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use cluster_types::{Blame, Blamed, NodeId};
 
-use crate::identity::{CredentialsError, Identity, IdentityError, Revocations, in_words};
+use crate::{CredentialsError, Identity, IdentityError, Revocations, in_words};
 
 /// Why keys or certificates could not be made or loaded. Existing files are unchanged.
 ///
 /// ```
-/// use cluster_pool::{Pki, PkiError};
+/// use cluster_identity::{Pki, PkiError};
 /// use cluster_types::NodeId;
 ///
 /// let (now, home) = (std::time::UNIX_EPOCH.elapsed()?.as_secs(), tempfile::tempdir()?);
@@ -104,7 +104,7 @@ pub enum PkiError {
         /// Whose list it is, what is wrong, and what to do.
         reason: String,
     },
-    /// Some files of a [source](crate::identity::CredentialsSource) of revocations cannot be used.
+    /// Some files of a [source](crate::CredentialsSource) of revocations cannot be used.
     #[error("{}", Vec::from_iter(faults.iter().map(|fault| in_words(fault))).join("; "))]
     PartlyRead {
         /// What the other files revoke.

@@ -4,6 +4,7 @@
 //! `cluster://<cluster>/client/<name>` may open links, but never appears in membership. `cluster://<cluster>` is in the
 //! authority's own certificate, so that a directory with an authority tells which cluster it is for. For certificates
 //! of other authorities there is [`Naming`].
+#![doc = include_str!("../README.md")]
 
 mod armour;
 #[doc(hidden)]
@@ -11,12 +12,17 @@ pub mod authority;
 mod chains;
 #[doc(hidden)]
 pub mod credentials;
+#[doc(hidden)]
+pub mod crypto;
 mod encoded;
 mod error;
 mod facts;
 mod fault;
 mod files;
-pub(crate) mod fuzzing;
+#[doc(hidden)]
+pub mod fuzzing;
+#[doc(hidden)]
+pub mod input;
 mod naming;
 #[doc(hidden)]
 pub mod pki;
@@ -30,9 +36,11 @@ mod standing;
 mod statements;
 mod token;
 mod token_name;
-pub(crate) mod trust;
+#[doc(hidden)]
+pub mod trust;
 mod validity;
-pub(crate) mod verify;
+#[doc(hidden)]
+pub mod verify;
 
 use std::fmt;
 
@@ -40,13 +48,15 @@ use cluster_types::{ClusterName, IdError, NodeId};
 use rustls::pki_types::CertificateDer;
 
 pub use authority::Authority;
-pub(crate) use chains::TlsRole;
+#[doc(hidden)]
+pub use chains::TlsRole;
 pub use credentials::Credentials;
 pub use encoded::EncodingError;
 pub use error::PkiError;
 pub use facts::CertificateFacts;
 pub use fault::CredentialsError;
-pub(crate) use fault::{date, in_words};
+#[doc(hidden)]
+pub use fault::{date, in_words};
 pub use naming::{Naming, NamingError};
 pub use pki::{CertificateReport, Pki};
 pub use reload::ReloadError;
@@ -54,18 +64,21 @@ pub use revocation::{Fingerprint, Revocations, RevocationsError};
 pub use secret::NodeSecret;
 #[cfg(feature = "mock")]
 pub use source::MockCredentialsSource;
-pub use source::{
-    CredentialFiles, CredentialsSource, CredentialsUser, Renewal, RenewalError, RenewalStatus, TokenSource,
-};
-pub(crate) use standing::Shown;
+pub use source::{CredentialFiles, CredentialsSource, TokenSource};
+#[doc(hidden)]
+pub use standing::Shown;
 pub use standing::Standing;
-pub(crate) use statements::encode_chain;
+#[doc(hidden)]
+pub use statements::encode_chain;
 pub use statements::{Signature, SignatureCheck, Signatures};
 pub use token::{Token, TokenError, Tokens};
-pub(crate) use token_name::TOKEN_SHOWN;
+#[doc(hidden)]
+pub use token_name::TOKEN_SHOWN;
 pub use validity::Validity;
 
-pub use crate::crypto::{default_provider, sha256};
+pub use crate::crypto::default_provider;
+#[doc(hidden)]
+pub use crate::crypto::sha256;
 
 /// The holder's role according to its certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -173,7 +186,7 @@ pub fn cluster_of_authority(certificate: &CertificateDer<'_>) -> Result<ClusterN
 /// Why a certificate carries no usable identity.
 ///
 /// ```
-/// use cluster_pool::{Identity, IdentityError};
+/// use cluster_identity::{Identity, IdentityError};
 ///
 /// let error = Identity::parse_uri("https://demo/db-1").unwrap_err();
 /// assert!(matches!(error, IdentityError::Malformed { why: "it does not begin with cluster://", .. }));

@@ -16,7 +16,7 @@ use super::{Identity, IdentityError, Role};
 /// client. For an authority with other names, set patterns in which a `*` stands for the name:
 ///
 /// ```
-/// use cluster_pool::identity::Naming;
+/// use cluster_identity::Naming;
 ///
 /// let spire = Naming::of("prod".parse()?).members("spiffe://example.org/ns/db/pod/*")?;
 /// let vault = Naming::of("prod".parse()?).members("*.db.example.org")?.clients("*.apps.example.org")?;

@@ -5,24 +5,6 @@ use cluster_types::{Blame, Blamed};
 use super::Identity;
 
 /// Why new credentials were not accepted. The previous ones stay in use.
-///
-/// ```
-/// use cluster_pool::identity::Validity;
-/// use cluster_pool::{Authority, QuicConfig, QuicTransport, ReloadError, Transport};
-///
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let now = std::time::UNIX_EPOCH.elapsed()?.as_secs();
-/// let authority = Authority::generate("demo".parse()?, now)?;
-/// let issue = |name: &str| authority.issue(&name.parse()?, Validity::days(now, 1));
-/// let transport = QuicTransport::bind("127.0.0.1:0".parse()?, QuicConfig::default(), &issue("a")?)?;
-///
-/// // A new certificate of the same node is in use at once. A node cannot become another node.
-/// transport.reload(&issue("a")?)?;
-/// assert!(matches!(transport.reload(&issue("b")?), Err(ReloadError::OtherIdentity { .. })));
-/// # Ok(())
-/// # }
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReloadError {

@@ -25,8 +25,7 @@ use crate::input;
 /// The SHA-256 of a certificate's bytes, which identifies one certificate and not its holder.
 ///
 /// ```
-/// use cluster_pool::identity::Validity;
-/// use cluster_pool::{Authority, Fingerprint, Revocations};
+/// use cluster_identity::{Authority, Fingerprint, Revocations, Validity};
 ///
 /// // The key of db-3 was stolen. The node has a new key now, and keeps its name.
 /// let now = 1_795_000_000;
@@ -106,7 +105,7 @@ const LISTS_MIB_MAX: u64 = 64;
 /// key](Fingerprint::of_key). Text after a `#` is a comment.
 ///
 /// ```
-/// use cluster_pool::identity::Revocations;
+/// use cluster_identity::Revocations;
 ///
 /// let revoked: Revocations = "db-3  # stolen on Monday\nclient/loader\n".parse().unwrap();
 /// assert_eq!(revoked.len(), 2);
@@ -198,7 +197,8 @@ impl Revocations {
     }
 
     /// Adds what `former` revokes: while a file cannot be read, nobody knows which of that it still holds.
-    pub(super) fn keep(&mut self, former: &Self) {
+    #[doc(hidden)]
+    pub fn keep(&mut self, former: &Self) {
         let lists =
             former.lists.iter().filter(|old| !self.lists.iter().any(|new| new.includes(old))).cloned().collect();
         *self = std::mem::take(self).and(Self { lists, ..former.clone() });

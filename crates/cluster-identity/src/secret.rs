@@ -11,8 +11,7 @@ use crate::crypto::hmac;
 /// from them, which is how a restarted node tells its peers within a round trip that their old connections are gone.
 ///
 /// ```
-/// use cluster_pool::identity::Validity;
-/// use cluster_pool::{Authority, NodeSecret};
+/// use cluster_identity::{Authority, NodeSecret, Validity};
 ///
 /// let (now, home) = (std::time::UNIX_EPOCH.elapsed()?.as_secs(), tempfile::tempdir()?);
 /// let path = home.path().join("a.secret");
@@ -66,7 +65,7 @@ impl NodeSecret {
     pub fn kept_in_or_new(path: &Path) -> Result<Self, PkiError> {
         match Self::kept_in(path) {
             Err(PkiError::File { source, .. }) if !path.exists() => {
-                tracing::debug!(path = %path.display(), reason = %source, "the secret cannot be stored: peers will take longer to notice a restart");
+                tracing::debug!(target: "cluster_pool::identity::secret", path = %path.display(), reason = %source, "the secret cannot be stored: peers will take longer to notice a restart");
                 Self::generate()
             }
             other => other,
@@ -74,7 +73,8 @@ impl NodeSecret {
     }
 
     /// Derives a key for one purpose: the HMAC-SHA256 of the purpose under the secret.
-    pub(crate) fn derive(&self, purpose: &str) -> [u8; 32] {
+    #[doc(hidden)]
+    pub fn derive(&self, purpose: &str) -> [u8; 32] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
         let tag = hmac::sign(&key, purpose.as_bytes());
         tag.as_ref().try_into().expect("HMAC-SHA256 is 32 bytes")

@@ -2,7 +2,6 @@
 //! authority renews them, or a token.
 
 mod files;
-mod renewal;
 mod token;
 
 use std::fmt;
@@ -11,7 +10,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use async_trait::async_trait;
 
 pub use files::CredentialFiles;
-pub use renewal::{CredentialsUser, Renewal, RenewalError, RenewalStatus};
 pub use token::TokenSource;
 
 use super::{Credentials, Pki, PkiError, Revocations, Role, in_words};
@@ -71,7 +69,7 @@ impl CredentialsSource for PkiSource {
         let obstacle = obstacle.map(|error| in_words(&error));
         let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(reason) = obstacle.as_ref().filter(|reason| last_warning.as_ref() != Some(reason)) {
-            tracing::warn!(%reason, "the authority's key is present, but issuing a new certificate failed: using the existing one");
+            tracing::warn!(target: "cluster_pool::identity::source", %reason, "the authority's key is present, but issuing a new certificate failed: using the existing one");
         }
         *last_warning = obstacle;
         Ok(credentials)

@@ -26,7 +26,8 @@ pub enum Standing {
 
 /// The certificates that the two sides of a connection presented.
 #[derive(Debug)]
-pub(crate) struct Shown {
+#[doc(hidden)]
+pub struct Shown {
     identity: Identity,
     chain: Vec<CertificateDer<'static>>,
     shows: TlsRole,
@@ -49,7 +50,7 @@ struct Found {
 
 impl Shown {
     /// Records a handshake that was accepted at the time `at`.
-    pub(crate) fn new(
+    pub fn new(
         trust: &Trust,
         shows: TlsRole,
         (identity, chain): (Identity, Vec<CertificateDer<'static>>),
@@ -62,7 +63,7 @@ impl Shown {
     }
 
     /// The state of the certificates at `now`.
-    pub(crate) fn standing(&self, trust: &Trust, now: UnixTime) -> Standing {
+    pub fn standing(&self, trust: &Trust, now: UnixTime) -> Standing {
         let snapshot = trust.current();
         let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
         let end = match *found {
@@ -94,12 +95,12 @@ impl Shown {
     }
 
     /// The certificates that the peer presented.
-    pub(crate) fn chain(&self) -> &[CertificateDer<'static>] {
+    pub fn chain(&self) -> &[CertificateDer<'static>] {
         &self.chain
     }
 
     /// The peer's identity at the handshake.
-    pub(crate) const fn identity(&self) -> &Identity {
+    pub const fn identity(&self) -> &Identity {
         &self.identity
     }
 }

@@ -233,7 +233,8 @@ fn tag_of(certificate: &CertificateDer<'_>) -> u64 {
 /// Encodes a certificate and its intermediate certificates: each is preceded by its length in four bytes,
 /// little-endian.
 #[must_use]
-pub(crate) fn encode_chain(chain: &[CertificateDer<'_>]) -> Vec<u8> {
+#[doc(hidden)]
+pub fn encode_chain(chain: &[CertificateDer<'_>]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for certificate in chain {
         let len = u32::try_from(certificate.len()).unwrap_or(u32::MAX);
@@ -259,8 +260,8 @@ fn decode_chain(mut bytes: &[u8]) -> Option<Vec<CertificateDer<'_>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::Validity;
-    use crate::identity::{Authority, Role};
+    use crate::Validity;
+    use crate::{Authority, Role};
 
     const NOW: u64 = 1_795_000_000;
 

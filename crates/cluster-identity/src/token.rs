@@ -22,7 +22,7 @@ const TOKENS_MAX: usize = 3;
 /// The secret of a cluster. **Whoever has it can take any name**, that of a member or of a client.
 ///
 /// ```
-/// use cluster_pool::{Token, TokenError, Tokens};
+/// use cluster_identity::{Token, TokenError, Tokens};
 ///
 /// let (old, new) = (Token::generate()?, Token::generate()?);
 /// // During a rotation: the first one signs, and both are accepted.

@@ -9,7 +9,8 @@ use super::facts::CertificateFacts;
 use super::{Identity, cluster_of_authority};
 
 /// How the refusal of a token begins. The peer reads it, too.
-pub(crate) const TOKEN_SHOWN: &str = "shown: token ";
+#[doc(hidden)]
+pub const TOKEN_SHOWN: &str = "shown: token ";
 
 /// The common name of the authority of the token with this fingerprint.
 pub(super) fn common_name(fingerprint: &str) -> String {

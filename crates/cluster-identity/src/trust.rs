@@ -15,7 +15,7 @@ use crate::input::Secret;
 
 /// The settings for one handshake.
 #[derive(Debug, Clone)]
-pub(crate) struct Snapshot {
+pub struct Snapshot {
     pub(crate) certified_key: Secret<Arc<CertifiedKey>>,
     pub(super) naming: Naming,
     pub(super) authorities: Vec<CertificateDer<'static>>,
@@ -29,7 +29,7 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(crate) const fn version(&self) -> u64 {
+    pub const fn version(&self) -> u64 {
         self.version
     }
 
@@ -46,7 +46,7 @@ impl Snapshot {
 
 /// The current snapshot.
 #[derive(Debug)]
-pub(crate) struct Trust {
+pub struct Trust {
     own: Identity,
     provider: Arc<CryptoProvider>,
     /// Locked to copy or replace the `Arc`, never across an await.
@@ -54,7 +54,7 @@ pub(crate) struct Trust {
 }
 
 impl Trust {
-    pub(crate) fn new(credentials: &Credentials) -> Result<Self, String> {
+    pub fn new(credentials: &Credentials) -> Result<Self, String> {
         let provider = Arc::clone(credentials.provider());
         let current = Snapshot {
             certified_key: Secret(Arc::clone(credentials.certified_key())),
@@ -68,20 +68,20 @@ impl Trust {
         Ok(Self { own: credentials.identity().clone(), provider, current: RwLock::new(Arc::new(current)) })
     }
 
-    pub(crate) fn current(&self) -> Arc<Snapshot> {
+    pub fn current(&self) -> Arc<Snapshot> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(crate) const fn own(&self) -> &Identity {
+    pub const fn own(&self) -> &Identity {
         &self.own
     }
 
-    pub(crate) const fn provider(&self) -> &Arc<CryptoProvider> {
+    pub const fn provider(&self) -> &Arc<CryptoProvider> {
         &self.provider
     }
 
     /// Switches to other credentials of the same holder.
-    pub(crate) fn reload(&self, credentials: &Credentials) -> Result<(), ReloadError> {
+    pub fn reload(&self, credentials: &Credentials) -> Result<(), ReloadError> {
         if *credentials.identity() != self.own {
             let (own, found) = (Box::new(self.own.clone()), Box::new(credentials.identity().clone()));
             return Err(ReloadError::OtherIdentity { own, found });
@@ -105,7 +105,7 @@ impl Trust {
         Ok(())
     }
 
-    pub(crate) fn revoke(&self, revoked: Arc<Revocations>) {
+    pub fn revoke(&self, revoked: Arc<Revocations>) {
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         let chains = current.chains.with_revoked(&revoked);
         *current = Arc::new(Snapshot { revoked, chains, version: current.version + 1, ..Snapshot::clone(&current) });
@@ -114,7 +114,7 @@ impl Trust {
 
 /// Presents the current certificate, on either side of a handshake.
 #[derive(Debug)]
-pub(crate) struct OwnCertificate(pub(crate) Arc<Trust>);
+pub struct OwnCertificate(pub Arc<Trust>);
 
 impl ResolvesClientCert for OwnCertificate {
     fn resolve(&self, _hints: &[&[u8]], _schemes: &[rustls::SignatureScheme]) -> Option<Arc<CertifiedKey>> {

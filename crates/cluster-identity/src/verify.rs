@@ -19,7 +19,7 @@ use super::{Fingerprint, Identity, IdentityError};
 
 /// Accepts every valid certificate of one cluster, on either side of a handshake.
 #[derive(Debug)]
-pub(crate) struct MemberVerifier {
+pub struct MemberVerifier {
     trust: Arc<Trust>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -53,7 +53,7 @@ impl Snapshot {
     }
 
     /// The identity in a certificate whose chain was checked. It must be in this node's cluster and not revoked.
-    pub(crate) fn identify(&self, own: &Identity, certificate: &CertificateDer<'_>) -> Result<Identity, Error> {
+    pub fn identify(&self, own: &Identity, certificate: &CertificateDer<'_>) -> Result<Identity, Error> {
         let identity = self.naming.identify(certificate).map_err(refused)?;
         if identity.cluster != own.cluster {
             return Err(refused(IdentityError::OtherCluster { ours: own.cluster.clone(), theirs: identity.cluster }));
@@ -66,7 +66,7 @@ impl Snapshot {
 }
 
 impl MemberVerifier {
-    pub(crate) fn new(trust: Arc<Trust>) -> Self {
+    pub fn new(trust: Arc<Trust>) -> Self {
         let algorithms = trust.provider().signature_verification_algorithms;
         Self { trust, algorithms }
     }

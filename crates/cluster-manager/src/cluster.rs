@@ -13,6 +13,8 @@ mod messages;
 mod observer;
 mod seats;
 mod service;
+#[doc(hidden)]
+pub mod shutdown;
 mod views;
 mod weak;
 

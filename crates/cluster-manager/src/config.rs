@@ -1,6 +1,7 @@
 //! The settings of a node: profiles, validation, and the file format.
 
 pub mod file;
+pub mod readiness;
 mod units;
 
 use std::fmt;

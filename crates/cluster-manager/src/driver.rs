@@ -9,7 +9,10 @@ mod lease_keeper;
 mod lifeline_set;
 mod links;
 mod log;
+pub(crate) mod metadata_change;
 mod reach;
+pub(crate) mod seal;
+pub(crate) mod standing;
 mod whereabouts;
 
 use std::collections::BTreeMap;

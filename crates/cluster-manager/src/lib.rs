@@ -1,11 +1,6 @@
 //! Membership and links, behind one handle.
 #![doc = include_str!("../README.md")]
 
-mod absentees;
-pub mod address;
-mod apart;
-mod certificate;
-mod clock;
 pub mod cluster;
 mod compat;
 pub mod config;
@@ -13,35 +8,32 @@ pub mod discovery;
 mod driver;
 pub mod engine;
 mod error;
-pub mod explain;
-pub mod health;
-pub mod host;
-mod join;
-pub mod keys;
-mod leading;
-pub mod lifelines;
-mod link_plan;
-mod metadata_change;
-pub mod metrics;
-mod name_guard;
-mod node_thread;
-mod peer_cache;
-mod peers;
-mod placement;
+mod joining;
+mod machine;
 #[cfg_attr(not(feature = "planted"), doc(hidden))]
 pub mod planted;
-mod quota;
-pub mod readiness;
-mod seal;
-#[doc(hidden)]
-pub mod shutdown;
+mod report;
+mod services;
 #[doc(hidden)]
 pub mod sites;
-mod standing;
 mod start;
-pub mod state_file;
-pub mod storage;
-mod tcp_port;
+mod state;
+
+// A module within a group is named by its short path, inside this crate and outside.
+#[doc(hidden)]
+pub use cluster::shutdown;
+pub use config::readiness;
+use driver::{metadata_change, seal, standing};
+pub use joining::address;
+use joining::{apart, join, link_plan, name_guard};
+use machine::{clock, quota};
+pub use machine::{host, lifelines, storage};
+pub use report::{explain, health, metrics};
+pub use services::keys;
+use services::{leading, peers, placement};
+use start::{certificate, node_thread, tcp_port};
+pub use state::state_file;
+use state::{absentees, peer_cache};
 
 pub use cluster::{
     Change, Cluster, ClusterBuilder, Events, LeaderWatch, MemberInfo, MemberService, Observer, Outcomes, PLACE_KEY,

@@ -1,5 +1,9 @@
 //! Starts a node: assembles its parts on a host and runs them on a thread.
 
+pub(crate) mod certificate;
+pub(crate) mod node_thread;
+pub(crate) mod tcp_port;
+
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};

@@ -2,11 +2,11 @@
 //! corpus as an ordinary test.
 
 use bytes::{Bytes, BytesMut};
+pub use cluster_identity::fuzzing::files;
 use cluster_types::Facts;
 use cluster_types::envelope::HEADER_LEN;
 
 use crate::frame::FrameBuffer;
-pub use crate::identity::fuzzing::files;
 use crate::messaging::{packing, wire};
 use crate::read_budget::MESSAGE_LEN_MAX;
 

@@ -1,42 +1,46 @@
 //! Links between the nodes of a cluster.
 #![doc = include_str!("../README.md")]
 
-#[doc(hidden)]
-pub mod anywhere;
-pub mod calls;
-pub mod client;
 mod compat;
-pub mod context;
-mod crypto;
-mod deadline;
-pub mod encoding;
-pub mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
-pub mod hello;
-pub mod identity;
-#[doc(hidden)]
-pub mod input;
 mod latest;
 mod limited_log;
-pub mod link;
-mod messaging;
-mod own;
-pub mod peer;
+mod links;
 #[cfg_attr(not(feature = "planted"), doc(hidden))]
 pub mod planted;
-pub mod pool;
-pub mod quic;
-mod read_budget;
-pub mod resolver;
-pub mod router;
-pub mod service;
+mod renewal;
+mod rpc;
 #[doc(hidden)]
 pub mod sites;
-mod spans;
-pub mod spawn;
-pub mod transport;
-pub mod typed;
+
+// A module within a group is named by its short path, inside this crate and outside.
+pub use links::{frame, hello, link, pool, resolver};
+use links::{messaging, read_budget};
+#[doc(hidden)]
+pub use rpc::anywhere;
+pub use rpc::{calls, client, context, encoding, peer, router, service, typed};
+use rpc::{deadline, own, spans};
+
+#[doc(hidden)]
+pub use cluster_identity::input;
+pub use cluster_transport::{quic, spawn, transport};
+
+/// Who a node is: all of `cluster-identity`, and the task that renews credentials.
+pub mod identity {
+    #[cfg(feature = "mock")]
+    pub use cluster_identity::MockCredentialsSource;
+    pub use cluster_identity::{
+        Authority, CertificateFacts, CertificateReport, CredentialFiles, Credentials, CredentialsError,
+        CredentialsSource, EncodingError, Fingerprint, Identity, IdentityError, Naming, NamingError, NodeSecret, Pki,
+        PkiError, ReloadError, Revocations, RevocationsError, Role, Signature, SignatureCheck, Signatures, Standing,
+        Token, TokenError, TokenSource, Tokens, Validity, default_provider,
+    };
+    #[doc(hidden)]
+    pub use cluster_identity::{authority, credentials, pki, revocation, sha256};
+
+    pub use crate::renewal::{CredentialsUser, Renewal, RenewalError, RenewalStatus};
+}
 
 pub use calls::{CallError, ItemReceiver, ItemSender, StreamingCall, streaming_fn};
 pub use client::{ClientError, ConnectionConfig, ConnectionManager, ManagedConnection, Policy, Retry};

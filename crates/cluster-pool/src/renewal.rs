@@ -3,13 +3,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use cluster_identity::{Credentials, CredentialsSource, PkiError, ReloadError, Revocations, Validity, date, in_words};
 use cluster_types::{Blame, Blamed};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::CredentialsSource;
-use crate::identity::{Credentials, PkiError, ReloadError, Revocations, Validity, date, in_words};
 use crate::spawn::Spawner;
 
 /// The interval between checks: a renewed certificate is in use within a minute.
@@ -230,7 +229,7 @@ impl Watch {
             return Ok(false);
         }
         self.user.reload(&read).map_err(|e| e.to_string())?;
-        tracing::info!(until = %date(read.validity().until_unix_s), "a new certificate is in use");
+        tracing::info!(target: "cluster_pool::identity::source::renewal", until = %date(read.validity().until_unix_s), "a new certificate is in use");
         lock(&self.status).renewed += 1;
         self.credentials = read;
         Ok(true)
@@ -241,7 +240,7 @@ impl Watch {
         let mut status = lock(&self.status);
         status.failures += 1;
         if status.last_error.as_ref() != Some(&reason) {
-            tracing::error!(%reason, "the credentials cannot be renewed: the previous ones stay in use");
+            tracing::error!(target: "cluster_pool::identity::source::renewal", %reason, "the credentials cannot be renewed: the previous ones stay in use");
             status.last_error = Some(reason);
         }
     }

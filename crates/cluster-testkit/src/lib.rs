@@ -2,37 +2,43 @@
 #![doc = include_str!("../README.md")]
 
 pub mod assertions;
+mod campaigns;
 mod compat;
-pub mod conformance;
+mod fixtures;
 mod host;
 pub mod judge;
-mod killable;
-pub mod lan;
 pub mod later;
-pub mod leaders;
-pub mod liars;
-pub mod links;
-pub mod memory;
-#[cfg(feature = "mocks")]
-pub mod mocks;
 mod naming;
 pub mod net;
 mod panics;
-pub mod paths;
 pub mod picture;
-#[cfg(feature = "planted")]
-pub mod planted;
 pub mod play;
 mod program;
-pub mod relay;
-pub mod returns;
+mod real;
 pub mod scenario;
 pub mod shrink;
 pub mod simulation;
-pub mod standings;
 mod subscriber;
 pub mod trace;
 pub mod world;
+
+// A module within a group is named by its short path, inside this crate and outside.
+#[doc(hidden)]
+pub use campaigns::leaders;
+#[doc(hidden)]
+pub use campaigns::liars;
+#[cfg(feature = "planted")]
+#[doc(hidden)]
+pub use campaigns::planted;
+#[doc(hidden)]
+pub use campaigns::returns;
+#[doc(hidden)]
+pub use campaigns::standings;
+use fixtures::killable;
+#[cfg(feature = "mocks")]
+pub use fixtures::mocks;
+pub use fixtures::{conformance, links, memory};
+pub use real::{lan, paths, relay};
 
 /// Used by this crate's macros.
 #[doc(hidden)]

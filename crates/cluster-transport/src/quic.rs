@@ -11,6 +11,8 @@ mod inquiry;
 mod question;
 mod receiver;
 mod socket;
+#[doc(hidden)]
+pub mod streams;
 mod tasks;
 mod threads;
 mod tls;
@@ -25,13 +27,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use cluster_identity::{Credentials, ReloadError, Revocations};
 use quinn::{AsyncUdpSocket, Endpoint, Runtime, VarInt};
 
 pub use config::{Congestion, OverTcp, QuicConfig, UnixTime};
 pub use socket::tunnels::MAGIC as OVER_TCP_WORD;
 pub use socket::{NodeSocket, SocketStats};
 
-use crate::identity::{Credentials, ReloadError, Revocations};
 use crate::spawn::Spawner;
 use crate::transport::{CloseCode, ConnectError, Connection, Incoming, LinkClass};
 use crate::transport::{Silence, Transport, TransportDrops, Way};
@@ -80,34 +82,7 @@ fn bind_hint(error: &io::Error) -> String {
     }
 }
 
-/// A QUIC endpoint.
-///
-/// ```
-/// use cluster_pool::identity::Validity;
-/// use cluster_pool::{Authority, BindError, Incoming, LinkClass, QuicConfig, QuicTransport, Transport};
-///
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let now = std::time::UNIX_EPOCH.elapsed()?.as_secs();
-/// let authority = Authority::generate("demo".parse()?, now)?;
-/// let a = authority.issue(&"a".parse()?, Validity::days(now, 1))?;
-/// let b = authority.issue(&"b".parse()?, Validity::days(now, 1))?;
-/// let dialler = QuicTransport::bind("127.0.0.1:0".parse()?, QuicConfig::default(), &a)?;
-/// let acceptor = QuicTransport::bind("127.0.0.1:0".parse()?, QuicConfig::default(), &b)?;
-///
-/// let accept = async {
-///     let Incoming { handshake, .. } = acceptor.accept().await.expect("it is open");
-///     handshake.await
-/// };
-/// let (dialled, accepted) = tokio::join!(dialler.connect(acceptor.local_addr(), LinkClass::Data), accept);
-/// assert_eq!(dialled?.remote_identity().uri(), "cluster://demo/b");
-/// assert_eq!(accepted?.remote_identity().uri(), "cluster://demo/a");
-///
-/// let taken = QuicTransport::bind(acceptor.local_addr(), QuicConfig::default(), &b);
-/// assert!(matches!(taken, Err(BindError::Socket { .. })), "the port is in use");
-/// # Ok(())
-/// # }
-/// ```
+/// A QUIC endpoint. The [crate's page](crate) has an example.
 #[derive(Debug)]
 pub struct QuicTransport {
     endpoint: Endpoint,
@@ -217,7 +192,7 @@ impl QuicTransport {
         self.tasks.spawn(Box::pin(async move {
             let Ok((stream, from)) = tunnels::greet(stream).await else { return };
             let Some(mut tunnel) = tunnels.open_for(own, from) else {
-                return tracing::warn!(%from, "too many peers are connecting over TCP: rejected one");
+                return tracing::warn!(target: "cluster_pool::quic", %from, "too many peers are connecting over TCP: rejected one");
             };
             let addr = tunnel.addr();
             let ended = tokio::select! {
@@ -225,7 +200,7 @@ impl QuicTransport {
                 // No certificate is needed to connect, but one is needed to stay.
                 () = common.wait_unused(addr) => Ok(()),
             };
-            tracing::debug!(%from, ?ended, "a peer's packets no longer arrive over TCP");
+            tracing::debug!(target: "cluster_pool::quic", %from, ?ended, "a peer's packets no longer arrive over TCP");
         }));
     }
 }
@@ -385,7 +360,7 @@ impl Transport for QuicTransport {
         let left = self.tasks.end();
         // One of them is the endpoint's own task.
         if left > 1 {
-            tracing::debug!(left = left - 1, "connections that did not end by themselves were dropped");
+            tracing::debug!(target: "cluster_pool::quic", left = left - 1, "connections that did not end by themselves were dropped");
         }
         if let Some(receiver) = &self.receiver {
             receiver.socket.release();

@@ -16,7 +16,7 @@ pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// Runs the tasks of one node.
 ///
 /// ```
-/// use cluster_pool::{RuntimeSpawner, SpannedSpawner, Spawner, Task};
+/// use cluster_transport::{RuntimeSpawner, SpannedSpawner, Spawner, Task};
 /// use std::sync::Arc;
 /// use std::sync::atomic::{AtomicUsize, Ordering};
 ///
@@ -75,13 +75,14 @@ impl Spawner for SpannedSpawner {
 /// Runs tasks on a runtime whose owner may end it too early. Tasks that have not begun by then run on the home spawner
 /// instead.
 #[derive(Debug, Clone)]
-pub(crate) struct FallbackSpawner {
+#[doc(hidden)]
+pub struct FallbackSpawner {
     there: Arc<dyn Spawner>,
     home: Arc<dyn Spawner>,
 }
 
 impl FallbackSpawner {
-    pub(crate) const fn new(there: Arc<dyn Spawner>, home: Arc<dyn Spawner>) -> Self {
+    pub const fn new(there: Arc<dyn Spawner>, home: Arc<dyn Spawner>) -> Self {
         Self { there, home }
     }
 }

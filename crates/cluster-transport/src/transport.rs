@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster_identity::{Credentials, Fingerprint, Identity, Revocations, Standing};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use code::CloseCode;
@@ -26,11 +27,10 @@ pub use error::{CertificateFault, ConnectError, ConnectionError, Side, StreamEnd
 pub use silence::Silence;
 pub use way::Way;
 
-use crate::identity::{Credentials, Fingerprint, Identity, Revocations, Standing};
 use crate::spawn::Spawner;
 
 #[doc(hidden)]
-pub use crate::identity::ReloadError;
+pub use cluster_identity::ReloadError;
 
 /// The purpose of a connection. Probes must never share a congestion window with user data, and small requests must not
 /// share flow-control credit with large transfers.
@@ -59,7 +59,8 @@ impl LinkClass {
     }
 
     /// Whether all users of the peer share it.
-    pub(crate) const fn is_shared(self) -> bool {
+    #[doc(hidden)]
+    pub const fn is_shared(self) -> bool {
         matches!(self, Self::Control | Self::Data)
     }
 }
@@ -140,7 +141,7 @@ impl PathStats {
 /// An authenticated connection to one peer.
 ///
 /// ```
-/// use cluster_pool::{Connection, Way};
+/// use cluster_transport::{Connection, Way};
 ///
 /// /// Whether it had to take another way than others do, as around a firewall.
 /// fn takes_a_detour(connection: &dyn Connection) -> bool {
@@ -155,7 +156,7 @@ pub trait Connection: Send + Sync + fmt::Debug {
     /// The fingerprint of the peer's certificate.
     fn remote_fingerprint(&self) -> Fingerprint;
     /// The peer's certificate with the chain between it and its authority, in the form that
-    /// [`Signatures::learn`](crate::identity::Signatures::learn) takes. Empty if the transport knows none.
+    /// [`Signatures::learn`](cluster_identity::Signatures::learn) takes. Empty if the transport knows none.
     fn remote_certificate(&self) -> Vec<u8>;
     /// A secret that only the two ends of the connection can derive, for the use named by the label. `None` if the
     /// transport has no secrets.
@@ -329,6 +330,24 @@ pub trait Transport: Send + Sync + fmt::Debug {
     }
     /// Uses other credentials from now on and trusts their authorities, in handshakes of both directions. Existing
     /// connections stay.
+    ///
+    /// ```
+    /// use cluster_identity::{Authority, ReloadError, Validity};
+    /// use cluster_transport::{QuicConfig, QuicTransport, Transport};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let now = std::time::UNIX_EPOCH.elapsed()?.as_secs();
+    /// let authority = Authority::generate("demo".parse()?, now)?;
+    /// let issue = |name: &str| authority.issue(&name.parse()?, Validity::days(now, 1));
+    /// let transport = QuicTransport::bind("127.0.0.1:0".parse()?, QuicConfig::default(), &issue("a")?)?;
+    ///
+    /// // A new certificate of the same node is in use at once. A node cannot become another node.
+    /// transport.reload(&issue("a")?)?;
+    /// assert!(matches!(transport.reload(&issue("b")?), Err(ReloadError::OtherIdentity { .. })));
+    /// # Ok(())
+    /// # }
+    /// ```
     ///
     /// # Errors
     /// The credentials are for another identity or cannot be used. Nothing changes.

@@ -11,10 +11,10 @@ use rustls::{CertificateError, Error};
 use serde::Serialize;
 
 use super::{CLIENTS, Pki};
-use crate::identity::chains::{Chains, TlsRole};
-use crate::identity::error::RESERVED;
-use crate::identity::files::{file_error, read};
-use crate::identity::{CertificateFacts, Fingerprint, PkiError, Role, date, default_provider, encoded, in_words};
+use crate::chains::{Chains, TlsRole};
+use crate::error::RESERVED;
+use crate::files::{file_error, read};
+use crate::{CertificateFacts, Fingerprint, PkiError, Role, date, default_provider, encoded, in_words};
 
 /// One certificate and its state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

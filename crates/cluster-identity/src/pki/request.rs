@@ -13,8 +13,8 @@ use x509_cert::request::{CertReq, ExtensionReq};
 
 use super::{CLIENTS, Pki, check_name, pem_of};
 use crate::crypto::default_provider;
-use crate::identity::files::{Access, file_error, place, read};
-use crate::identity::{Identity, PkiError, Role, Validity, authority, encoded};
+use crate::files::{Access, file_error, place, read};
+use crate::{Identity, PkiError, Role, Validity, authority, encoded};
 
 impl Pki {
     /// Creates a key if there is none, and a signing request with the names that this directory's certificates use.

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::Pki;
-use crate::identity::files::{Access, file_error, place, read, read_text};
-use crate::identity::revocation::{Known, Reading, RevocationFile};
-use crate::identity::{PkiError, Revocations, Role, default_provider, encoded};
+use crate::files::{Access, file_error, place, read, read_text};
+use crate::revocation::{Known, Reading, RevocationFile};
+use crate::{PkiError, Revocations, Role, default_provider, encoded};
 
 /// The file of revoked members, clients and certificates, and the file with the authorities' revocation lists.
 const REVOKED: &str = "revoked";
@@ -37,7 +37,7 @@ impl Pki {
         self.reading().whole()
     }
 
-    pub(in crate::identity) fn reading(&self) -> Reading {
+    pub(crate) fn reading(&self) -> Reading {
         let (path, none) = (self.dir.join(LISTS), Revocations::none());
         let lists = is_there(&path).and_then(|is_there| if is_there { none.with_lists_in(&path) } else { Ok(none) });
         let added = self.revoked.iter().chain(&self.lists).map(RevocationFile::read);

@@ -17,8 +17,8 @@ use x509_cert::crl::CertificateList;
 use x509_cert::der::{Decode, Tag};
 
 use super::Revocations;
-use crate::identity::signed::{ALGORITHMS, Signed, Signer};
-use crate::identity::{CertificateFacts, Credentials, PkiError, date, encoded};
+use crate::signed::{ALGORITHMS, Signed, Signer};
+use crate::{CertificateFacts, Credentials, PkiError, date, encoded};
 
 /// The most serial numbers of one list that are put into words.
 const SERIALS_MAX: usize = 100;
@@ -170,11 +170,11 @@ fn unreadable(der: &[u8], error: &webpki::Error) -> String {
 }
 
 /// The certificates that a node has, to verify lists with.
-pub(in crate::identity) struct Known<'a> {
-    pub(in crate::identity) trusted: &'a [CertificateDer<'static>],
+pub(crate) struct Known<'a> {
+    pub(crate) trusted: &'a [CertificateDer<'static>],
     /// These count if they lead to a trusted one.
-    pub(in crate::identity) others: &'a [CertificateDer<'static>],
-    pub(in crate::identity) algorithms: &'a WebPkiSupportedAlgorithms,
+    pub(crate) others: &'a [CertificateDer<'static>],
+    pub(crate) algorithms: &'a WebPkiSupportedAlgorithms,
 }
 
 impl<'a> Known<'a> {
@@ -216,13 +216,14 @@ impl Revocations {
         self.check_with(&Known::to(credentials))
     }
 
-    pub(in crate::identity) fn check_with(&self, known: &Known<'_>) -> Result<(), PkiError> {
+    pub(crate) fn check_with(&self, known: &Known<'_>) -> Result<(), PkiError> {
         self.lists.iter().try_for_each(|list| list.verify(known).map_err(|why| list.error(why)))
     }
 
     /// Marks the lists that are verified, now or in `former`. If one is not, returns why, and keeps the former lists of
     /// the authorities that have no verified one now: a wrong file must not let anyone back in.
-    pub(in crate::identity) fn succeed(&mut self, former: &Self, credentials: &Credentials) -> Result<(), PkiError> {
+    #[doc(hidden)]
+    pub fn succeed(&mut self, former: &Self, credentials: &Credentials) -> Result<(), PkiError> {
         let former = || former.lists.iter().filter(|list| list.was_verified());
         let mut outcome = Ok(());
         for list in &self.lists {
@@ -245,12 +246,13 @@ impl Revocations {
     }
 
     /// Whether the same lists are verified: a list revokes more once it is.
-    pub(in crate::identity) fn is_verified_as(&self, other: &Self) -> bool {
+    #[doc(hidden)]
+    pub fn is_verified_as(&self, other: &Self) -> bool {
         self.lists.iter().map(List::was_verified).eq(other.lists.iter().map(List::was_verified))
     }
 
     /// Whether a list names a certificate that the key `issuer` has signed.
-    pub(in crate::identity) fn lists_name(
+    pub(crate) fn lists_name(
         &self,
         certificate: &Cert<'_>,
         issuer: &SubjectPublicKeyInfoDer<'_>,

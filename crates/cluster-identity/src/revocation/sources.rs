@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Revocations;
-use crate::identity::PkiError;
+use crate::PkiError;
 
 /// A file of entries or of authorities' lists.
 #[derive(Debug, Clone)]
-pub(in crate::identity) struct RevocationFile {
+pub(crate) struct RevocationFile {
     path: PathBuf,
     reader: fn(Revocations, &Path) -> Result<Revocations, PkiError>,
     /// What a pipe has said. A second read would find it empty, or wait for ever.
@@ -16,15 +16,15 @@ pub(in crate::identity) struct RevocationFile {
 }
 
 impl RevocationFile {
-    pub(in crate::identity) fn of_entries(path: PathBuf) -> Self {
+    pub(crate) fn of_entries(path: PathBuf) -> Self {
         Self { path, reader: Revocations::with_entries_in, piped: Arc::default() }
     }
 
-    pub(in crate::identity) fn of_lists(path: PathBuf) -> Self {
+    pub(crate) fn of_lists(path: PathBuf) -> Self {
         Self { path, reader: Revocations::with_lists_in, piped: Arc::default() }
     }
 
-    pub(in crate::identity) fn read(&self) -> Result<Revocations, PkiError> {
+    pub(crate) fn read(&self) -> Result<Revocations, PkiError> {
         let read = || (self.reader)(Revocations::none(), &self.path);
         if !self.path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
             return read();
@@ -37,7 +37,7 @@ impl RevocationFile {
 
 /// What the readable files revoke, and the faults of the others.
 #[derive(Default)]
-pub(in crate::identity) struct Reading {
+pub(crate) struct Reading {
     read: Revocations,
     faults: Vec<PkiError>,
 }
@@ -57,12 +57,12 @@ impl FromIterator<Result<Revocations, PkiError>> for Reading {
 
 impl Reading {
     /// All revocations, or the first fault.
-    pub(in crate::identity) fn whole(self) -> Result<Revocations, PkiError> {
+    pub(crate) fn whole(self) -> Result<Revocations, PkiError> {
         self.faults.into_iter().next().map_or(Ok(self.read), Err)
     }
 
     /// All revocations, or an error that carries those of the readable files.
-    pub(in crate::identity) fn whole_or_part(self) -> Result<Revocations, PkiError> {
+    pub(crate) fn whole_or_part(self) -> Result<Revocations, PkiError> {
         match self.faults.len() {
             0 => Ok(self.read),
             1 if self.read.is_empty() => self.whole(),

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use async_trait::async_trait;
 
 use super::{CredentialsSource, apart};
-use crate::identity::files::read;
-use crate::identity::revocation::{Reading, RevocationFile};
-use crate::identity::{Credentials, CredentialsError, Identity, Naming, NodeSecret, PkiError, Revocations};
+use crate::files::read;
+use crate::revocation::{Reading, RevocationFile};
+use crate::{Credentials, CredentialsError, Identity, Naming, NodeSecret, PkiError, Revocations};
 
 /// The files with a certificate, its key and the trusted authorities, and how the certificate names its holder. These
 /// files are never written.

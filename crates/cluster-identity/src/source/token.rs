@@ -8,11 +8,11 @@ use cluster_types::{ClusterName, NodeId};
 use rustls::pki_types::CertificateDer;
 
 use super::{CredentialsSource, apart};
-use crate::identity::facts::CertificateFacts;
-use crate::identity::files::{read, read_text};
-use crate::identity::revocation::{Reading, RevocationFile};
-use crate::identity::{Credentials, CredentialsError, Identity, Naming, PkiError, Revocations, Role};
-use crate::identity::{TokenError, Tokens, Validity, encoded};
+use crate::facts::CertificateFacts;
+use crate::files::{read, read_text};
+use crate::revocation::{Reading, RevocationFile};
+use crate::{Credentials, CredentialsError, Identity, Naming, PkiError, Revocations, Role};
+use crate::{TokenError, Tokens, Validity, encoded};
 
 /// A certificate is valid from a day ago, and renewed with a third of this left: so clocks may be a day apart.
 const LIFETIME_DAYS: u32 = 3;
@@ -24,8 +24,8 @@ const CLUSTER: &str = "default";
 /// is a node with the host's name, in the cluster `default`.
 ///
 /// ```
-/// use cluster_pool::identity::CredentialsSource;
-/// use cluster_pool::{Role, Token, TokenSource};
+/// use cluster_identity::CredentialsSource;
+/// use cluster_identity::{Role, Token, TokenSource};
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -160,6 +160,6 @@ impl CredentialsUser for Certificate {
 
     fn revoke(&self, revoked: Revocations) {
         let ended = self.change(|held| held.by_source = revoked);
-        tracing::warn!(ended, "the revocation list has changed");
+        tracing::warn!(target: "cluster_manager::certificate", ended, "the revocation list has changed");
     }
 }

@@ -265,7 +265,7 @@ impl Writer {
         let error = self.write().await.err().map(|error| error.to_string());
         cluster_sites::sometimes!(crate::sites::STATE_NOT_WRITTEN, error.is_some());
         if let Some(reason) = error.as_ref().filter(|_| error != self.last_error) {
-            tracing::warn!(file = %self.file.path().display(), %reason, "cannot write the state file; retrying");
+            tracing::warn!(target: "cluster_manager::peer_cache", file = %self.file.path().display(), %reason, "cannot write the state file; retrying");
         }
         if error.is_none() && std::mem::take(&mut self.is_record_awaited) {
             // The loop may have ended.
@@ -288,9 +288,11 @@ fn set_aside(storage: &dyn Storage, path: &Path, reason: &str) -> PathBuf {
     cluster_sites::reachable!(crate::sites::STATE_SET_ASIDE);
     let (file, moved) = (path.display(), storage.set_aside(path));
     match &moved {
-        Ok(to) => tracing::warn!(%file, kept_as = %to.display(), %reason, "state file set aside"),
+        Ok(to) => {
+            tracing::warn!(target: "cluster_manager::peer_cache", %file, kept_as = %to.display(), %reason, "state file set aside")
+        }
         Err(error) => {
-            tracing::warn!(%file, %reason, %error, "the state file cannot be used or moved: starting without it")
+            tracing::warn!(target: "cluster_manager::peer_cache", %file, %reason, %error, "the state file cannot be used or moved: starting without it")
         }
     }
     moved.unwrap_or_else(|_stays| path.to_owned())
@@ -302,7 +304,11 @@ fn clear_unfinished(storage: &dyn Storage, path: &Path) {
     let file = path.display();
     match storage.remove_unfinished(path) {
         Ok(0) => {}
-        Ok(count) => tracing::info!(%file, count, "removed leftovers of interrupted state file writes"),
-        Err(reason) => tracing::warn!(%file, %reason, "cannot remove leftovers of interrupted state file writes"),
+        Ok(count) => {
+            tracing::info!(target: "cluster_manager::peer_cache", %file, count, "removed leftovers of interrupted state file writes")
+        }
+        Err(reason) => {
+            tracing::warn!(target: "cluster_manager::peer_cache", %file, %reason, "cannot remove leftovers of interrupted state file writes")
+        }
     }
 }

@@ -371,7 +371,7 @@ impl ConnectionManager {
             return Err(ClientError::NothingFound { failures });
         }
         for failure in &failures {
-            tracing::warn!(%failure, "a host cannot be looked up");
+            tracing::warn!(target: "cluster_pool::client", %failure, "a host cannot be looked up");
         }
         inner.hosts.replace(found, &unknown);
         *looked_up = Some(after(Moment::now(), inner.config.resolve_interval));

@@ -254,7 +254,7 @@ impl Router {
 
     fn note_panic(&self, context: &Context, panicked: &str) {
         add(&self.0.counters.panics);
-        tracing::error!(peer = %context.node(), channel = %context.channel(), %panicked, "a handler panicked");
+        tracing::error!(target: "cluster_pool::router", peer = %context.node(), channel = %context.channel(), %panicked, "a handler panicked");
     }
 
     fn is_too_long(&self, body: &Bytes) -> bool {
@@ -273,7 +273,7 @@ impl Router {
             add(&self.0.counters.blocked);
             let (peer, channel) = (context.node(), context.channel());
             self.0.blocked_log.say(|held_back| {
-                tracing::warn!(%peer, %channel, ?held, held_back, "a handler blocked its thread, delaying other tasks");
+                tracing::warn!(target: "cluster_pool::router", %peer, %channel, ?held, held_back, "a handler blocked its thread, delaying other tasks");
             });
         };
         let _ending = context.ending();
@@ -281,7 +281,7 @@ impl Router {
         let span = context.trace().map_or_else(tracing::Span::none, |trace| {
             let (peer, channel) = (context.node(), context.channel());
             let trace_id = format_args!("{:032x}", trace.trace_id);
-            tracing::info_span!("handle", %peer, %channel, %trace_id)
+            tracing::info_span!(target: "cluster_pool::router", "handle", %peer, %channel, %trace_id)
         });
         guarded::guarded(spans::follow(context.clone().run(handler), span, context.headers()), note_held).await
     }
@@ -289,7 +289,7 @@ impl Router {
     fn note_violation(&self, link: &Link, what: &dyn fmt::Display) {
         add(&self.0.counters.violations);
         let emit = |held_back| {
-            tracing::warn!(peer = %link.node(), %what, held_back, "a peer sent something that is not understood");
+            tracing::warn!(target: "cluster_pool::router", peer = %link.node(), %what, held_back, "a peer sent something that is not understood");
         };
         self.0.violation_log.say(emit);
     }

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_failure::ConfigError;
+use cluster_identity::NodeSecret;
+use cluster_identity::crypto::{hkdf, hmac};
 use quinn::{ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt};
 use quinn_proto::congestion::{BbrConfig, ControllerFactory, CubicConfig};
 
 use super::connection_ids::{ConnectionIds, first_of_dial};
 use super::tls::Tls;
 use super::window::{DATAGRAMS_WAITING, FlooredConfig};
-use crate::crypto::{hkdf, hmac};
-use crate::identity::NodeSecret;
-use crate::link::credit::{STREAMS_AT_FIRST, STREAMS_RESERVED};
+use crate::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
 use crate::transport::LinkClass;
 
 /// The UDP payload that fits an Ethernet frame with IPv6.
@@ -84,7 +84,7 @@ pub enum OverTcp {
 /// Settings of a QUIC endpoint.
 ///
 /// ```
-/// use cluster_pool::{Congestion, OverTcp, QuicConfig};
+/// use cluster_transport::{Congestion, OverTcp, QuicConfig};
 ///
 /// // For long paths, through networks that let no UDP pass.
 /// let config = QuicConfig { congestion: Congestion::Bbr, tcp: OverTcp::Always, ..QuicConfig::default() };

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster_identity::{Fingerprint, Identity, Role, Shown, Standing, TlsRole, encode_chain};
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{SendDatagramError, VarInt};
 use rustls::pki_types::CertificateDer;
@@ -21,7 +22,6 @@ use super::socket::tunnels::Tunnels;
 use super::tasks::Mover;
 use super::tls::{Judge, alpn_of};
 use super::window;
-use crate::identity::{Fingerprint, Identity, Role, Shown, Standing, TlsRole, encode_chain};
 use crate::spawn::Spawner;
 use crate::transport::{
     BiStream, CertificateFault, CloseCode, ConnectError, Connection, ConnectionError, LinkClass, PathStats, RecvHalf,
@@ -230,7 +230,7 @@ impl Connection for QuicConnection {
             Ok(()) => self.note_dropped(u64::from(crowded)),
             Err(SendDatagramError::ConnectionLost(e)) => return Err(self.error(e)),
             Err(dropped) => {
-                tracing::debug!(peer = %self.shown.identity(), reason = %dropped, "datagram dropped");
+                tracing::debug!(target: "cluster_pool::quic::connection", peer = %self.shown.identity(), reason = %dropped, "datagram dropped");
                 self.note_dropped(1);
             }
         }

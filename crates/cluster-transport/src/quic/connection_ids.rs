@@ -6,9 +6,8 @@
 //! bytes, quinn would derive meaningless keys from the id, and random bits would decide whether the packet looks like a
 //! new connection, which happens one time in four.
 
+use cluster_identity::crypto::hmac;
 use quinn_proto::{ConnectionId, ConnectionIdGenerator, InvalidCid};
-
-use crate::crypto::hmac;
 
 /// The part that distinguishes ids: an encrypted counter, so that none repeats among 16 million.
 ///

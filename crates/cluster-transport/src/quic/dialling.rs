@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cluster_identity::NodeSecret;
 use quinn::{Endpoint, Runtime};
 
 use super::connection::QuicConnection;
@@ -15,7 +16,6 @@ use super::socket::Reply;
 use super::socket::tunnels::{self};
 use super::tasks::Mover;
 use super::{OverTcp, QuicTransport, detour, fault, inquiry};
-use crate::identity::NodeSecret;
 use crate::transport::{ConnectError, Connection, LinkClass, Way};
 
 /// How long a short question waits for its answer: a round trip on any path over which a dial can succeed.
@@ -78,7 +78,7 @@ impl QuicTransport {
             // The usual way was only slow, and is nearly there.
             tokio::time::sleep(detour::LATE).await;
         } else if self.detours.note(to.0) {
-            tracing::warn!(addr = %to.0, port = self.local_addr.port(), "the peer's replies reach another local port but not this node's: a NAT mapping is stale, or one of several paths is dead");
+            tracing::warn!(target: "cluster_pool::quic::dialling", addr = %to.0, port = self.local_addr.port(), "the peer's replies reach another local port but not this node's: a NAT mapping is stale, or one of several paths is dead");
         }
         Ok(dialled)
     }
@@ -95,7 +95,7 @@ impl QuicTransport {
         if !socket.tunnels().carry(addr) {
             let connected = async {
                 tunnels::connect(own.ip(), addr).await.map_err(|e| {
-                    tracing::debug!(%addr, error = %e, "cannot send packets over TCP");
+                    tracing::debug!(target: "cluster_pool::quic::dialling", %addr, error = %e, "cannot send packets over TCP");
                     ConnectError::NoAnswer { addr }
                 })
             };
@@ -109,7 +109,7 @@ impl QuicTransport {
             if let Some(mut tunnel) = socket.tunnels().open(own, addr) {
                 let is_forced = usual.is_none();
                 if !is_forced {
-                    tracing::warn!(%addr, "UDP does not get through to the peer: packets go over TCP until it does");
+                    tracing::warn!(target: "cluster_pool::quic::dialling", %addr, "UDP does not get through to the peer: packets go over TCP until it does");
                 }
                 self.tasks.spawn(Box::pin(async move {
                     let passes = async {
@@ -119,7 +119,7 @@ impl QuicTransport {
                         inquiry::passes(own.ip(), addr).await;
                     };
                     let ended = tunnel.run_until(own.ip(), stream, passes).await;
-                    tracing::debug!(%addr, ?ended, "packets no longer go over TCP");
+                    tracing::debug!(target: "cluster_pool::quic::dialling", %addr, ?ended, "packets no longer go over TCP");
                 }));
             }
         }

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
+use cluster_identity::{TOKEN_SHOWN, date};
 use quinn::{ApplicationClose, ConnectionClose};
 
-use crate::identity::{TOKEN_SHOWN, date};
 use crate::transport::{CertificateFault, CloseCode, ConnectError, ConnectionError, Side};
 
 /// TLS alerts travel in QUIC as 0x100 + alert (RFC 9001, 4.8).

@@ -263,7 +263,7 @@ impl NodeSocket {
                     // every connection.
                     Err(error) => {
                         self.stats.recv_errors.fetch_add(1, Ordering::Relaxed);
-                        tracing::warn!(%error, "the socket cannot be read on another runtime");
+                        tracing::warn!(target: "cluster_pool::quic::socket", %error, "the socket cannot be read on another runtime");
                         Poll::Pending
                     }
                 };
@@ -276,7 +276,7 @@ impl NodeSocket {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                 Err(e) => {
                     self.stats.recv_errors.fetch_add(1, Ordering::Relaxed);
-                    tracing::debug!(error = %e, "reading packets failed");
+                    tracing::debug!(target: "cluster_pool::quic::socket", error = %e, "reading packets failed");
                 }
             }
         }
@@ -313,7 +313,7 @@ impl AsyncUdpSocket for NodeSocket {
                 if is_refusal(&e) {
                     self.note_refused(transmit.destination);
                 }
-                tracing::debug!(to = %transmit.destination, error = %e, "packet not sent");
+                tracing::debug!(target: "cluster_pool::quic::socket", to = %transmit.destination, error = %e, "packet not sent");
                 Ok(())
             }
             other => other,

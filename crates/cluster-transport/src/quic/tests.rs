@@ -2,12 +2,12 @@
 
 use std::future::poll_fn;
 
+use cluster_identity::{Authority, Fingerprint, Validity};
 use futures_util::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::identity::{Authority, Fingerprint, Validity};
 use crate::transport::{ConnectionError, StreamPriority, Way, stream_code};
 
 type Connections = (Arc<dyn Connection>, Arc<dyn Connection>);

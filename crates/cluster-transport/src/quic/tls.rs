@@ -4,6 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_identity::trust::{OwnCertificate, Trust};
+use cluster_identity::verify::MemberVerifier;
+use cluster_identity::{Credentials, Identity, Role, Shown, Standing, TlsRole};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
@@ -11,10 +14,6 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 use rustls::{ClientConfig, KeyLogFile, ServerConfig};
-
-use crate::identity::trust::{OwnCertificate, Trust};
-use crate::identity::verify::MemberVerifier;
-use crate::identity::{Credentials, Identity, Role, Shown, Standing, TlsRole};
 
 /// The ALPN protocol with which members dial.
 const MEMBER_ALPN: &[u8] = b"cluster/1";
@@ -153,7 +152,7 @@ mod tests {
     use rustls::{HandshakeKind, NamedGroup};
 
     use super::*;
-    use crate::identity::Authority;
+    use cluster_identity::Authority;
 
     /// Sends what one side has to say with its current keys. Returns whether it continues with new ones.
     fn say(from: &mut Connection, to: &mut Connection, keys: &mut Space) -> bool {
@@ -174,7 +173,7 @@ mod tests {
     fn a_handshake_takes_one_round_trip_and_the_cheapest_of_the_safe_keys() {
         let now = Duration::from_secs(1_800_000_000);
         let authority = Authority::generate("prod".parse().unwrap(), now.as_secs()).unwrap();
-        let validity = crate::identity::Validity::days(now.as_secs(), 1);
+        let validity = cluster_identity::Validity::days(now.as_secs(), 1);
         let credentials = authority.issue(&"a".parse().unwrap(), validity).unwrap();
         let trust = Arc::new(Trust::new(&credentials).unwrap());
         let verifier = Arc::new(MemberVerifier::new(Arc::clone(&trust)));

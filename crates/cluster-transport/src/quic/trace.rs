@@ -16,7 +16,9 @@ impl QuicConfig {
         let Some(dir) = &self.qlog else { return };
         match begin(dir, what) {
             Ok(stream) => drop(transport.qlog_stream(stream)),
-            Err(error) => tracing::warn!(dir = %dir.display(), %error, "a connection is not traced"),
+            Err(error) => {
+                tracing::warn!(target: "cluster_pool::quic::trace", dir = %dir.display(), %error, "a connection is not traced")
+            }
         }
     }
 

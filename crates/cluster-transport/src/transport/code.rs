@@ -6,8 +6,8 @@ use std::fmt;
 /// protocol; applications make theirs with [`application`](Self::application).
 ///
 /// ```
-/// use cluster_pool::CloseCode;
-/// use cluster_pool::transport::{StreamEnded, stream_code};
+/// use cluster_transport::CloseCode;
+/// use cluster_transport::transport::{StreamEnded, stream_code};
 ///
 /// const SOLD_OUT: CloseCode = CloseCode::application(7);
 ///

@@ -118,7 +118,7 @@ impl fmt::Display for CertificateFault {
 /// Why a connection could not be made.
 ///
 /// ```
-/// use cluster_pool::{CertificateFault, ConnectError, ConnectionError, Side};
+/// use cluster_transport::{CertificateFault, ConnectError, ConnectionError, Side};
 ///
 /// /// Whether this node needs another certificate.
 /// fn wants_renewal(error: &ConnectError) -> bool {

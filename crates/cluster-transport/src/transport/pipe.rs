@@ -254,7 +254,8 @@ impl Drop for PipeRecv {
 }
 
 /// The two ends of a stream: each receives what the other sends.
-pub(crate) fn pair() -> (BiStream, BiStream) {
+#[doc(hidden)]
+pub fn pair() -> (BiStream, BiStream) {
     let (there, back) = (Pipe::default(), Pipe::default());
     let end = |says: &Pipe, hears: &Pipe| {
         let send: Box<dyn SendHalf> = Box::new(PipeSend::new(says.clone(), None, None));

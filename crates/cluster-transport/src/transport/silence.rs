@@ -5,7 +5,7 @@ use std::fmt;
 /// Why a dial was not answered, as far as further checks could tell.
 ///
 /// ```
-/// use cluster_pool::Silence;
+/// use cluster_transport::Silence;
 ///
 /// // The word is for programs; the sentence says what to do.
 /// let narrow = Silence::Narrow { carries: 1_172 };

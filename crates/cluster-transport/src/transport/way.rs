@@ -2,15 +2,13 @@
 
 /// The route that packets take.
 ///
-/// ```no_run
-/// use cluster_pool::{ConnectionPool, LinkClass, PathStats, Way};
+/// ```
+/// use cluster_transport::{Connection, PathStats, Way};
 ///
-/// /// Prints the peers that are not reached over UDP from the usual port.
-/// fn print_detours(pool: &ConnectionPool) {
-///     for link in pool.links(LinkClass::Data).iter().filter(|link| link.way() != Way::Usual) {
-///         let PathStats { sent, lost, .. } = link.path().unwrap_or_default();
-///         println!("{} by {}: {lost} of {sent} packets are lost", link.node(), link.way().as_str());
-///     }
+/// /// Describes a connection that does not go over UDP from the usual port.
+/// fn detour(connection: &dyn Connection) -> Option<String> {
+///     let (way, PathStats { sent, lost, .. }) = (connection.way(), connection.path().unwrap_or_default());
+///     (way != Way::Usual).then(|| format!("by {}: {lost} of {sent} packets are lost", way.as_str()))
 /// }
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]

@@ -200,7 +200,7 @@ fn loop_metrics_are_omitted_while_the_loop_is_unresponsive() {
 /// The documentation of the metrics names each of them.
 #[test]
 fn the_operators_page_explains_every_number() {
-    let page = include_str!("../../../../docs/operations.md");
+    let page = include_str!("../../../../../docs/operations.md");
     let missing: Vec<&str> =
         TABLE.iter().map(|row| row.name).filter(|name| !page.contains(&format!("`{name}`"))).collect();
     assert!(missing.is_empty(), "docs/operations.md says nothing of {missing:?}");

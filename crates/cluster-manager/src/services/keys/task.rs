@@ -144,7 +144,7 @@ impl Task {
             Ok(writer.poll_publish(now))
         });
         if due.ok()?.is_some_and(|keys| !replica.publish(now, &keys)) {
-            tracing::debug!("this node's keys cannot be signed; trying again");
+            tracing::debug!(target: "cluster_manager::keys::task", "this node's keys cannot be signed; trying again");
             self.shared.state().writer.renew();
         }
         Some(self.shared.state().writer.next_deadline().unwrap_or(Instant::END))
@@ -188,7 +188,9 @@ fn handle_request(replica: &mut Replica, pool: &ConnectionPool, now: Instant, re
     replica.handle_link_up(now, peer, life);
     match replica.handle_message(now, peer, &request.frame.body) {
         Ok(()) => request.answer(KIND, Vec::new()),
-        Err(error) => tracing::debug!(%peer, %error, "a message about keys cannot be read"),
+        Err(error) => {
+            tracing::debug!(target: "cluster_manager::keys::task", %peer, %error, "a message about keys cannot be read")
+        }
     }
 }
 

@@ -11,16 +11,9 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::Link;
+pub(crate) use crate::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
 use crate::read_budget::SHORT;
 use crate::transport::LinkClass;
-
-/// Streams that the peer may have open on a new link. Each permitted stream costs 0.3 KiB per pair of connections up
-/// front, so there are more only once three quarters of these are in use.
-pub(crate) const STREAMS_AT_FIRST: u32 = 64;
-
-/// Streams that the peer may then have open besides those of handlers. quinn announces freed streams only when they are
-/// an eighth of the limit, which leaves 87: for [`REQUEST_STREAMS`], three lanes of messages and one of requests.
-pub(crate) const STREAMS_RESERVED: u32 = 100;
 
 /// Requests with a stream of their own.
 const REQUEST_STREAMS: usize = 80;

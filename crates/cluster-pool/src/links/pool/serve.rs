@@ -55,7 +55,7 @@ pub(super) async fn accept_loop(shared: Arc<Shared>) {
                 shared.refused_handshakes.fetch_add(1, Ordering::Relaxed);
                 shared
                     .limited_log
-                    .say(|held_back| tracing::warn!(%from, held_back, "too many handshakes at once: refused"));
+                    .say(|held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, held_back, "too many handshakes at once: refused"));
                 (incoming.refuse)();
             }
         }
@@ -155,12 +155,12 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, _handshake: HandshakeGua
             };
             install(&shared, link, kept).await;
         }
-        Ok(Err(None)) => tracing::debug!(%from, "a peer has only asked who is here, or wanted another node"),
+        Ok(Err(None)) => tracing::debug!(target: "cluster_pool::pool::serve", %from, "a peer has only asked who is here, or wanted another node"),
         Ok(Err(Some(reason))) => shared
             .limited_log
-            .say(|held_back| tracing::warn!(%from, %reason, held_back, "an incoming connection failed")),
+            .say(|held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, %reason, held_back, "an incoming connection failed")),
         Err(_elapsed) => shared.limited_log.say(
-            |held_back| tracing::warn!(%from, ?timeout, held_back, "a peer began a handshake and did not finish it"),
+            |held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, ?timeout, held_back, "a peer began a handshake and did not finish it"),
         ),
     }
 }
@@ -301,7 +301,7 @@ pub(super) async fn run_link(running: Running) {
     // Counted before the link is removed: otherwise its numbers would be missing in between.
     shared.counters.note_end(&link);
     let was_current = shared.slots(link.class()).remove(&link, shared.config.has(Bug::EndHitsSuccessor));
-    tracing::debug!(?link, reason = %ended, "link ended");
+    tracing::debug!(target: "cluster_pool::pool::serve", ?link, reason = %ended, "link ended");
     if was_current && link.class() == LinkClass::Control {
         let leaving = ended == ConnectionError::ClosedByPeer { code: CloseCode::SHUTDOWN };
         if buggify!(sites::END_TOLD_LATE) {

@@ -51,10 +51,11 @@ fn look_at(shared: &Arc<Shared>, link: Link, ending: &mut BTreeSet<LinkId>) {
         Standing::Expired(_) => "expired",
         Standing::Untrusted => "issued by an authority that is no longer trusted",
         Standing::Revoked => return link.close(CloseCode::REVOKED),
+        _ => "no longer accepted",
     };
     if ending.insert(link.id()) {
         reachable!(sites::CERTIFICATE_OVER);
-        tracing::info!(peer = %link.node(), class = link.class().as_str(), reason, "renewing a link: its certificates are no longer valid");
+        tracing::info!(target: "cluster_pool::pool::standing", peer = %link.node(), class = link.class().as_str(), reason, "renewing a link: its certificates are no longer valid");
         shared.spawn(end(Arc::clone(shared), link));
     }
 }
@@ -83,6 +84,8 @@ async fn succeed(shared: &Arc<Shared>, link: &Link) {
     let target = DialTarget { addr: link.remote().addr, node: Some(link.node().clone()) };
     match dial::attempt(shared, LinkClass::Control, &target).await {
         Ok(successor) => drop(serve::install(shared, successor, None).await),
-        Err(error) => tracing::debug!(peer = %link.node(), error = %error.chain(), "a link could not be replaced"),
+        Err(error) => {
+            tracing::debug!(target: "cluster_pool::pool::standing", peer = %link.node(), error = %error.chain(), "a link could not be replaced")
+        }
     }
 }

@@ -197,7 +197,7 @@ impl<'a> Session<'a> {
     /// The receiver ended one lane, or the link is over, which `turn` notices next.
     fn lose_lane(&mut self, priority: Priority, error: &FrameError, link: &Link) {
         let code = if let FrameError::Io(e) = error { stream_code(e) } else { None };
-        tracing::debug!(peer = %self.shared.node, lane = label_of(priority), %error, "a lane ended");
+        tracing::debug!(target: "cluster_pool::peer::session", peer = %self.shared.node, lane = label_of(priority), %error, "a lane ended");
         let Some(lane) = self.lanes[priority.index()].take() else { return };
         let (writing, in_flight) = lane.give_up();
         if code == Some(CloseCode::DRAINING) {

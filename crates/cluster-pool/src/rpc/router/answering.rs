@@ -75,7 +75,7 @@ impl Router {
             Ok(Ok(Ok(reply))) if reply.len() > max => {
                 add(&counters.replies_too_long);
                 let words = format!("{} bytes, but at most {max} can be sent", reply.len());
-                tracing::warn!(peer = %context.node(), %channel, "a reply is too long: {words}");
+                tracing::warn!(target: "cluster_pool::router::answering", peer = %context.node(), %channel, "a reply is too long: {words}");
                 Answer::Refusal(CloseCode::REPLY_TOO_LARGE, words)
             }
             Ok(Ok(Ok(reply))) => Answer::Reply(reply),

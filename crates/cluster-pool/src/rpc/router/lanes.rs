@@ -103,7 +103,7 @@ impl Serving<'_> {
                     }
                     // Given up by the sender, or the link has ended.
                     Err(FrameError::Io(error)) => {
-                        tracing::debug!(peer = %self.link.node(), code = ?stream_code(&error), %error, "a lane ended");
+                        tracing::debug!(target: "cluster_pool::router::lanes", peer = %self.link.node(), code = ?stream_code(&error), %error, "a lane ended");
                         return;
                     }
                     Err(error) => {
@@ -144,7 +144,7 @@ impl Serving<'_> {
         self.unreported += 1;
         if self.settling.is_new(self.number) {
             add(&self.router.0.counters.refused);
-            tracing::debug!(peer = %self.link.node(), "a message exceeds this node's size limit");
+            tracing::debug!(target: "cluster_pool::router::lanes", peer = %self.link.node(), "a message exceeds this node's size limit");
             self.settling.settle(self.number, CloseCode::TOO_LARGE);
         }
     }

@@ -17,6 +17,7 @@ pub(super) fn ask_for(socket: &UdpSocket, bytes: usize) {
         static SAID: Once = Once::new();
         SAID.call_once(|| {
             tracing::warn!(
+                target: "cluster_pool::quic::socket::buffers",
                 granted,
                 wanted = bytes,
                 "the system allows a receive buffer that is too small for a burst of packets: raise net.core.rmem_max"

@@ -40,7 +40,9 @@ impl Link {
         match ended.await {
             Ok(()) => {}
             Err(FrameError::Io(error)) => lane.code = stream_code(&error),
-            Err(error) => tracing::warn!(peer = %self.node(), %error, "cannot decode a reply on the request lane"),
+            Err(error) => {
+                tracing::warn!(target: "cluster_pool::link::requests::drive", peer = %self.node(), %error, "cannot decode a reply on the request lane")
+            }
         }
     }
 }

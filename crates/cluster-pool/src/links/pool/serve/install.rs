@@ -36,7 +36,7 @@ async fn end_if_silent(shared: Arc<Shared>, link: Link) {
 }
 
 /// Puts a link into its slot, where a place may have been kept for it, and starts its task. Returns the link to use.
-pub(in crate::pool) async fn install(shared: &Arc<Shared>, link: Link, kept: Option<Arriving>) -> Link {
+pub(in crate::links::pool) async fn install(shared: &Arc<Shared>, link: Link, kept: Option<Arriving>) -> Link {
     let own = shared.hello().node;
     if !link.class().is_shared() || link.remote().client {
         // Unshared links take no slot, nor do those of clients, which are never dialled.

@@ -127,14 +127,14 @@ impl Tunnel {
             let (read, write) = split(stream)?;
             let mut read = std::pin::pin!(receive(&self.all, self.addr, read, &self.liveness));
             tokio::select! {
-                ended = &mut read => tracing::debug!(%addr, ?ended, "a connection that carried packets has ended"),
-                ended = send(&mut self.packets, write, &self.liveness) => tracing::debug!(%addr, ?ended, "a connection that carried packets has ended"),
+                ended = &mut read => tracing::debug!(target: "cluster_pool::quic::socket::tunnels::carrying", %addr, ?ended, "a connection that carried packets has ended"),
+                ended = send(&mut self.packets, write, &self.liveness) => tracing::debug!(target: "cluster_pool::quic::socket::tunnels::carrying", %addr, ?ended, "a connection that carried packets has ended"),
                 another = anew => {
                     streams = Some(another);
                     continue;
                 }
                 () = &mut passes => {
-                    tracing::info!(%addr, "UDP gets through again");
+                    tracing::info!(target: "cluster_pool::quic::socket::tunnels::carrying", %addr, "UDP gets through again");
                     self.packets.close();
                     self.all.leave(self.addr);
                     // The other side may still send packets here.

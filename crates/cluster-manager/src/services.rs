@@ -1,0 +1,6 @@
+//! What a node offers its application beside membership: peers, member keys, leaders and key placement.
+
+pub mod keys;
+pub(crate) mod leading;
+pub(crate) mod peers;
+pub(crate) mod placement;

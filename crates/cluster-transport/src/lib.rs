@@ -1,0 +1,13 @@
+//! Authenticated connections between nodes: the interface below every link, and QUIC.
+#![doc = include_str!("../README.md")]
+
+pub mod quic;
+pub mod spawn;
+pub mod transport;
+
+pub use quic::{BindError, Congestion, OverTcp, QuicConfig, QuicTransport};
+pub use spawn::{RuntimeSpawner, SpannedSpawner, Spawner, Task};
+pub use transport::{
+    CertificateFault, CloseCode, ConnectError, Connection, ConnectionError, Incoming, LinkClass, PathStats, Side,
+    Silence, StreamPriority, Transport, Way,
+};
