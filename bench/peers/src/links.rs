@@ -13,6 +13,7 @@ mod memory;
 mod open_loop;
 mod paths;
 mod pools;
+mod transfer;
 mod waiting;
 
 use std::future::Future;

@@ -23,8 +23,8 @@ use cluster_types::seed::Draws;
 
 use crate::world::{Machine, Output, Outputs};
 use awareness::Awareness;
-use members::{Members, State};
-use message::{COMPOUND_EACH, COMPOUND_HEAD, CRC, Entry, Message, Rumour, compound_len};
+use members::Members;
+use message::{COMPOUND_EACH, COMPOUND_HEAD, CRC, Entry, Message, Rumour, State, compound_len};
 use probe::{Probe, Relay};
 use queue::Queue;
 use suspicion::Suspicion;

@@ -17,7 +17,7 @@ use quinn::{ClientConfig, Endpoint, ServerConfig, TransportConfig};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use super::Ask;
-use super::paths::{Counted, Going};
+use super::transfer::{Counted, Going};
 
 /// An echo, and everything that keeps it running.
 pub(crate) struct Echo {
@@ -77,7 +77,7 @@ pub(crate) fn tls() -> (Arc<rustls::ServerConfig>, Arc<rustls::ClientConfig>) {
 }
 
 /// One stream of bare quinn between two addresses, with the same flow-control credit as our large transfers.
-pub(super) fn over_path(counted: Counted, near_at: SocketAddr, far_at: SocketAddr) -> super::paths::Ends {
+pub(super) fn over_path(counted: Counted, near_at: SocketAddr, far_at: SocketAddr) -> super::transfer::Ends {
     let (mut server, mut client) = ends();
     let mut config = TransportConfig::default();
     config.stream_receive_window((32u32 << 20).into()).receive_window((32u32 << 20).into()).send_window(100 << 20);

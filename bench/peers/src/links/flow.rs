@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::Flavour;
 use super::echo::{self, Node, Over, Pair};
 use super::measure::{Sample, alternate};
-use super::paths::{Counted, Ends, Going};
+use super::transfer::{Counted, Ends, Going};
 
 const WORDS: Channel = Channel(2);
 const BULK: Channel = Channel(3);

@@ -23,7 +23,7 @@ use tower_service::Service;
 
 use super::Ask;
 use super::echo::Echo;
-use super::paths::{Counted, Ends, Going};
+use super::transfer::{Counted, Ends, Going};
 
 const ECHO: &str = "/bench.Echo/Echo";
 const STREAM: &str = "/bench.Echo/Stream";

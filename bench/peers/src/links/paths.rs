@@ -3,11 +3,9 @@
 
 mod wire;
 
-use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
@@ -17,6 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::Flavour;
+use super::transfer::{Counted, Ends, Going};
 use super::{echo, flow, grpc};
 use wire::{End, Path, enter, join};
 
@@ -41,12 +40,6 @@ fn at(end: End) -> SocketAddr {
     SocketAddr::from((end.ip(), PORT))
 }
 
-/// How many bytes the receiver has read.
-pub(super) type Counted = Arc<AtomicU64>;
-/// Runs until it is dropped; created on the thread where it runs.
-pub(super) type Going = Pin<Box<dyn Future<Output = ()>>>;
-/// The two ends of a transfer. The far end comes first, because it must be ready before the other one.
-pub(super) type Ends = [Box<dyn FnOnce() -> Going + Send>; 2];
 type Make = fn(Counted) -> Ends;
 
 /// Contenders over TCP are named with the system's congestion control. Not every system permits `cubic` in a namespace;

@@ -5,14 +5,7 @@ use std::time::Duration;
 use cluster_types::seed::Draws;
 
 use super::GOSSIP_TO_THE_DEAD;
-use super::message::Entry;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum State {
-    Alive,
-    Suspect,
-    Dead,
-}
+use super::message::{Entry, State};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Member {

@@ -1,7 +1,12 @@
 //! The messages and their lengths: one byte for the kind, then a MessagePack map from field names to values. An address
 //! has four bytes; a node's name is a letter and its number.
 
-use super::members::State;
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum State {
+    Alive,
+    Suspect,
+    Dead,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rumour {

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use super::members::State;
-use super::message::{CRC, Message, Rumour};
+use super::message::{CRC, Message, Rumour, State};
 use super::{Memberlist, PROBE_INTERVAL, Timer, send_raw};
 use crate::world::{Output, Outputs};
 

@@ -35,7 +35,10 @@ pub(crate) fn run(settings: Settings) {
         let store = Store::open(&settings.dir.join(name(settings.place).as_str())).expect("a store");
         match settings.between {
             Between::Links => serve(&settings, &store).await,
-            Between::Tonic => over_tonic::serve(&settings.dir, settings.place, &settings.addrs, &store).await,
+            Between::Tonic => {
+                let ids = Vec::from_iter((0..settings.addrs.len()).map(|place| (&name(place)).into()));
+                over_tonic::serve(&settings.dir, settings.place, &ids, &settings.addrs, &store).await;
+            }
         }
     });
 }

@@ -33,7 +33,6 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity, Server, 
 use tonic::{Request, Response, Status};
 use tower_service::Service;
 
-use super::node::name;
 use crate::links::grpc::AsItIs;
 
 const APPEND: &str = "/raft.Store/Append";
@@ -175,8 +174,7 @@ impl Service<http::Request<Body>> for Serving {
 }
 
 /// Serves until the process ends.
-pub(super) async fn serve(dir: &Path, place: usize, addrs: &[SocketAddr], store: &Store) {
-    let ids: Vec<RaftId> = (0..addrs.len()).map(|place| RaftId::from(&name(place))).collect();
+pub(super) async fn serve(dir: &Path, place: usize, ids: &[RaftId], addrs: &[SocketAddr], store: &Store) {
     let network = Network(ids.iter().copied().zip(addrs.iter().map(|addr| channel(dir, *addr))).collect());
     let (log, machine) = store.halves();
     let config = Arc::new(cluster_raft::config().validate().expect("settings"));
