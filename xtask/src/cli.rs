@@ -67,7 +67,7 @@ pub(crate) enum Task {
     FlakeHunt(FlakeHuntArgs),
     /// Measure line coverage with cargo-llvm-cov: it must exceed 90 % for the links, and 85 % in total
     Coverage {
-        /// Only cluster-pool, with the tests that are about links
+        /// Only identity, transport and pool, with the tests that are about links
         #[arg(long)]
         links: bool,
     },
@@ -167,7 +167,7 @@ pub(crate) struct FlakeHuntArgs {
     /// Rounds of all other tests
     #[arg(long, value_name = "N", default_value_t = 3)]
     pub(crate) others: u32,
-    /// Stop after this long, and report what was not run
+    /// Stop after this long, and fail if rounds are left
     #[arg(long, value_name = "TIME", default_value = "2h", value_parser = humantime::parse_duration)]
     pub(crate) within: Duration,
 }

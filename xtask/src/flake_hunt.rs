@@ -1,6 +1,7 @@
 //! Runs the same tests repeatedly, at rest and with every core busy, and names those that fail now and then.
 
 use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -21,102 +22,59 @@ pub(crate) fn run(root: &Path, args: &FlakeHuntArgs) -> Outcome {
         return Err("cargo-nextest is not installed: `cargo install cargo-nextest --locked`".into());
     }
     let started = Instant::now();
-    let mut hunt = Hunt::default();
     let others = format!("not ({REAL_TIME})");
-    // The short part comes first, so that even an interrupted hunt has run everything once.
-    let parts = [("others", args.others, others.as_str()), ("real time", args.real_time, REAL_TIME)];
-    for (name, rounds, filter) in parts {
-        for round in 0..rounds {
-            if started.elapsed() > args.within {
-                hunt.left_out.push(format!("{} of {rounds} rounds of {name}", rounds - round));
-                break;
-            }
-            // Every second round runs under load.
-            if let Err(why) = hunt.round(root, name, filter, round % 2 == 1) {
-                // Reports what was found before.
-                let _found = hunt.report(started.elapsed());
-                return Err(why);
-            }
-        }
-    }
-    hunt.report(started.elapsed())
-}
-
-#[derive(Debug, Default)]
-struct Hunt {
-    rounds: u32,
-    tests: u64,
-    /// How often each test failed, at rest and under load.
-    failed: BTreeMap<String, [u32; 2]>,
-    left_out: Vec<String>,
-}
-
-impl Hunt {
-    fn round(&mut self, root: &Path, name: &str, filter: &str, loaded: bool) -> Outcome {
-        let started = Instant::now();
-        let load = loaded.then(Load::start);
-        let base = ["nextest", "run", "--workspace", "--no-fail-fast", "--status-level", "fail"];
-        let rest = ["--final-status-level", "fail", "--color", "never", "-E", filter];
-        let mut command = shell::command("cargo");
-        command.args([&base[..], &FEATURES, &rest].concat()).current_dir(root).stdin(Stdio::null());
-        let output = command.output().map_err(|e| format!("cargo cannot be started: {e}"))?;
-        drop(load);
-        let told = String::from_utf8_lossy(&output.stderr);
-        let (ran, failed) = read(&told);
-        if ran == 0 || (failed.is_empty() && !output.status.success()) {
-            return Err(format!("no tests were run ({}):\n{told}", output.status));
-        }
-        self.rounds += 1;
-        self.tests += ran;
-        let took = humantime::format_duration(Duration::from_secs(started.elapsed().as_secs()));
-        let how = if loaded { "every core busy" } else { "at rest" };
-        println!("round {:>2}  {name:<9}  {how:<15}  {ran:>4} tests  {:>2} failed  {took}", self.rounds, failed.len());
-        if !failed.is_empty() {
-            println!("{told}");
-        }
-        for test in failed {
-            self.failed.entry(test).or_default()[usize::from(loaded)] += 1;
-        }
-        Ok(())
-    }
-
-    fn report(&self, took: Duration) -> Outcome {
-        let took = humantime::format_duration(Duration::from_secs(took.as_secs()));
-        println!("\n{} rounds, {} runs of tests, {took}", self.rounds, self.tests);
-        for left_out in &self.left_out {
-            println!("not run: {left_out}");
-        }
-        for (test, [rest, load]) in &self.failed {
-            println!("{test}: failed {rest} times at rest, {load} times with every core busy");
-        }
-        match (self.failed.len(), self.left_out.is_empty()) {
-            (0, true) => Ok(()),
-            (0, false) => Err("time was up before every round was run".into()),
-            (tests, _) => Err(format!("{tests} tests failed intermittently")),
-        }
-    }
-}
-
-/// The number of tests that ran, and the names of those that failed.
-fn read(told: &str) -> (u64, Vec<String>) {
-    let summary = told.lines().find_map(|line| line.split_once("Summary [")?.1.split_once("] "));
-    let ran = summary.and_then(|(_, rest)| rest.split([' ', '/']).next()?.parse().ok()).unwrap_or(0);
-    let words = ["FAIL", "XFAIL", "TIMEOUT", "ABORT", "SIG", "LEAK-FAIL", "TRY"];
-    let failed = told.lines().filter_map(|line| {
-        let (word, rest) = line.trim().split_once(" [")?;
-        words.iter().any(|known| word.starts_with(known)).then(|| name_in(rest)).flatten()
+    // How often each test failed, at rest and under load.
+    let mut failed = BTreeMap::<String, [u32; 2]>::new();
+    // The short part comes first, so that even an interrupted hunt has run most tests.
+    let parts = [(args.others, others.as_str()), (args.real_time, REAL_TIME)];
+    let halves =
+        parts.into_iter().flat_map(|(rounds, filter)| [(rounds.div_ceil(2), filter, 0), (rounds / 2, filter, 1)]);
+    let outcome = halves.filter(|(rounds, ..)| *rounds > 0).try_for_each(|(rounds, filter, loaded)| {
+        let _load = (loaded == 1).then(Load::start);
+        let left = args.within.saturating_sub(started.elapsed());
+        stress(root, filter, rounds, left, |test| failed.entry(test).or_default()[loaded] += 1)
     });
-    let mut failed: Vec<String> = failed.collect();
-    failed.sort();
-    failed.dedup();
-    (ran, failed)
+    for (test, [rest, load]) in &failed {
+        println!("{test}: failed {rest} times at rest, {load} times with every core busy");
+    }
+    if failed.is_empty() { outcome } else { Err(format!("{} tests failed intermittently", failed.len())) }
 }
 
-/// The name follows the time in brackets and, if present, the count in parentheses.
-fn name_in(rest: &str) -> Option<String> {
-    let after = rest.split_once("] ")?.1.trim();
-    let name = if after.starts_with('(') { after.split_once(") ")?.1 } else { after };
-    Some(name.trim().to_owned())
+/// The status of `timeout` when it had to interrupt its command.
+const TIME_IS_UP: i32 = 124;
+
+/// Lets nextest repeat the tests, and reports each failure. They are read from its output, because its exit status
+/// tells only of the last round.
+fn stress(root: &Path, filter: &str, rounds: u32, within: Duration, mut failed: impl FnMut(String)) -> Outcome {
+    let (seconds, rounds) = (within.as_secs().max(1).to_string(), rounds.to_string());
+    let mut command = shell::command("timeout");
+    command.args(["--foreground", "--signal=INT", &seconds, "cargo", "nextest", "run", "--workspace"]).args(FEATURES);
+    command.args(["--stress-count", &rounds, "--filterset", filter, "--no-fail-fast", "--color=never"]);
+    command.args(["--status-level=fail", "--final-status-level=none"]);
+    let started = command.current_dir(root).stdin(Stdio::null()).stderr(Stdio::piped()).spawn();
+    let mut child = started.map_err(|e| format!("`timeout` cannot be started: {e}"))?;
+    let mut has_failures = false;
+    for line in BufReader::new(child.stderr.take().expect("it is piped")).split(b'\n').map_while(Result::ok) {
+        let line = String::from_utf8_lossy(&line);
+        println!("{line}");
+        if let Some(test) = failure_in(&line) {
+            has_failures = true;
+            failed(test.to_owned());
+        }
+    }
+    match child.wait().map_err(|e| format!("nextest: {e}"))? {
+        status if status.code() == Some(TIME_IS_UP) => Err("time was up before every round was run".into()),
+        status if status.success() || has_failures => Ok(()),
+        status => Err(format!("nextest ran no tests ({status}); it needs a version with `--stress-count`")),
+    }
+}
+
+/// The test that a line such as `FAIL [0.1s] [2/3] (1/105) crate test` reports. One that was interrupted did not fail.
+fn failure_in(line: &str) -> Option<&str> {
+    let (word, rest) = line.trim().split_once(" [")?;
+    let is_failure =
+        ["FAIL", "XFAIL", "TIMEOUT", "ABORT", "SIG", "LEAK-FAIL"].iter().any(|known| word.starts_with(known));
+    (is_failure && word != "SIGINT").then(|| rest.rsplit([']', ')']).next().unwrap_or(rest).trim())
 }
 
 /// Keeps a thread busy on every core until it is dropped.
@@ -157,22 +115,16 @@ mod tests {
 
     #[test]
     fn what_failed_is_read_from_what_the_runner_says() {
-        let told = "\
-        FAIL [   0.014s] (1/105) cluster-pool::it strangers::rejected\n\
-     TIMEOUT [ 120.0s] cluster-agent::it life::meet\n\
- FAIL + LEAK [   1.0s] cluster-pool::it a\n\
-    SIGSEGV [   1.0s] (  9/105) cluster-pool b\n\
-     Summary [  19.521s] 105 tests run: 103 passed, 1 failed, 1 timed out, 0 skipped\n\
-        FAIL [   0.014s] (1/105) cluster-pool::it strangers::rejected\n";
-        let failed = [
-            "cluster-agent::it life::meet",
-            "cluster-pool b",
-            "cluster-pool::it a",
-            "cluster-pool::it strangers::rejected",
-        ];
-        let failed = failed.map(str::to_owned);
-        assert_eq!(read(told), (105, failed.to_vec()));
-        assert_eq!(read("     Summary [  19.5s] 99/105 tests run: 99 passed"), (99, vec![]));
-        assert_eq!(read("error: could not compile"), (0, vec![]));
+        for (line, test) in [
+            ("        FAIL [   0.139s] [2/3] (2/2) a bad", Some("a bad")),
+            ("     TIMEOUT [ 120.0s] cluster-agent::it life::meet", Some("cluster-agent::it life::meet")),
+            (" FAIL + LEAK [   1.0s] [1/3] cluster-pool::it a", Some("cluster-pool::it a")),
+            ("    SIGSEGV [   1.0s] [1/3] (  9/105) cluster-pool b", Some("cluster-pool b")),
+            ("     SIGINT [   1.0s] [1/3] (  9/105) cluster-pool b", None),
+            (" Stress test [   0.140s] iteration 2/3: 2 tests run: 1 passed, 1 failed, 0 skipped", None),
+            ("error: could not compile", None),
+        ] {
+            assert_eq!(failure_in(line), test, "{line}");
+        }
     }
 }
