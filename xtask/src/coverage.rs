@@ -6,15 +6,19 @@ use crate::Outcome;
 use crate::shell::{has_cargo_command, run};
 use crate::tests::FEATURES;
 
-/// Files of tests, and all packages but `cluster-pool`.
-const NOT_LINKS: &str = "tests\\.rs$|crates/cluster-[^p]|examples/|xtask/";
+/// Files of tests, and all packages but those of [`LINKS`].
+const NOT_LINKS: &str = "tests\\.rs$|crates/cluster-([^ipt]|types|testkit)|examples/|xtask/";
 
-/// The tests of the pool, and those of the testkit that are about links.
-const OF_LINKS: [&str; 4] = [
-    "--package=cluster-pool",
+const LINKS: [&str; 3] = ["--package=cluster-identity", "--package=cluster-transport", "--package=cluster-pool"];
+
+/// The tests of these, and those of the testkit that are about links.
+const OF_LINKS: [&str; 6] = [
+    LINKS[0],
+    LINKS[1],
+    LINKS[2],
     "--package=cluster-testkit",
     "--features=cluster-testkit/planted,cluster-pool/lz4,cluster-pool/zstd",
-    "--filterset=package(cluster-pool) | binary(loopback) | binary(paths) | test(/^(storm|clients|transports|breaker|silence)::/)",
+    "--filterset=package(/^cluster-(identity|transport|pool)$/) | binary(loopback) | binary(paths) | test(/^(storm|clients|transports|breaker|silence)::/)",
 ];
 
 pub(crate) fn run_all(root: &Path, only_links: bool) -> Outcome {
@@ -28,6 +32,6 @@ pub(crate) fn run_all(root: &Path, only_links: bool) -> Outcome {
     let tests: &[&str] = if only_links { &OF_LINKS } else { &["--workspace", FEATURES[0], FEATURES[1]] };
     run(root, "cargo", &[&["llvm-cov", "nextest", "--no-report"], tests].concat())?;
     let report = |args: &[&str]| run(root, "cargo", &[&["llvm-cov", "report", "--summary-only"], args].concat());
-    report(&["--package=cluster-pool", "--ignore-filename-regex", NOT_LINKS, "--fail-under-lines", "90"])?;
+    report(&[&LINKS[..], &["--ignore-filename-regex", NOT_LINKS, "--fail-under-lines", "90"]].concat())?;
     if only_links { Ok(()) } else { report(&["--fail-under-lines", "85"]) }
 }

@@ -9,13 +9,17 @@ use crate::shell::{output, run};
 
 /// The crates and arguments to build with. Crates that support another cryptography library are built with all features
 /// except that one: the validated library needs CMake and Go, and `cargo xtask crypto` tests it.
-const ALONE: [(&str, &[&str]); 16] = [
+const ALONE: [(&str, &[&str]); 20] = [
     ("cluster-sites", &["--all-features"]),
     ("cluster-types", &[]),
     ("cluster-failure", &[]),
     ("cluster-failure", &["--all-features"]),
     ("cluster-gossip", &[]),
     ("cluster-gossip", &["--all-features"]),
+    ("cluster-identity", &[]),
+    ("cluster-identity", &["--features", "mock"]),
+    ("cluster-transport", &[]),
+    ("cluster-transport", &["--features", "mock,qlog"]),
     ("cluster-pool", &[]),
     ("cluster-pool", &["--features", "mock,qlog,planted"]),
     ("cluster-manager", &[]),
@@ -29,13 +33,13 @@ const ALONE: [(&str, &[&str]); 16] = [
 ];
 
 pub(crate) fn run_all(root: &Path, cold: bool) -> Outcome {
-    let mut table = format!("{:<16} {:<15} {:>6}\n", "CRATE", "FEATURES", "CRATES");
+    let mut table = format!("{:<17} {:<15} {:>6}\n", "CRATE", "FEATURES", "CRATES");
     for (package, features) in ALONE {
         let of = ["--quiet", "--package", package];
         run(root, "cargo", &[&["check"], &of[..], features].concat())?;
         let count = count(root, package, features)?;
         let features = if features.is_empty() { "default" } else { "more" };
-        table += &format!("{package:<16} {features:<15} {count:>6}\n");
+        table += &format!("{package:<17} {features:<15} {count:>6}\n");
     }
     print!("\n{table}");
     if cold {

@@ -70,7 +70,8 @@ pub(crate) fn fresh(root: &Path) -> Outcome {
 }
 
 /// The packages through which certificates and packets pass.
-const ON_CRYPTO: [&str; 3] = ["cluster-pool", "cluster-manager", "cluster-agent"];
+const ON_CRYPTO: [&str; 5] =
+    ["cluster-identity", "cluster-transport", "cluster-pool", "cluster-manager", "cluster-agent"];
 
 /// Runs the tests of everything that uses cryptography with another library, in a separate target directory, so that
 /// the build with ring is kept.

@@ -2,31 +2,35 @@
 //!
 //! A module counts together with the files below it. These may use their parent: that is how Rust spreads one type over
 //! several files. Only paths are followed, so a method call on that type, or a name that the parent re-exports, is no
-//! edge.
+//! edge. A module that the root imports from its group, as in `pub use links::pool`, counts as that of the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::code::tokens::{Token, tokens};
+use proc_macro2::TokenTree;
+
+use super::code;
 use super::files::Source;
 
 /// Which of the modules with one parent uses which others.
 type Uses = BTreeMap<String, BTreeSet<String>>;
 
 /// The path of a module or an item, beginning with its crate.
-type Place<'a> = Vec<&'a str>;
+type Place = Vec<String>;
 
 /// A finding for each cycle.
 pub(super) fn check(sources: &[Source]) -> Vec<String> {
     let mut parents: BTreeMap<String, Uses> = BTreeMap::new();
+    let modules: BTreeSet<Place> = sources.iter().filter_map(|source| place(&source.path)).collect();
     for Source { path, text } in sources {
         let Some(module) = place(path) else { continue };
         // Unit tests may use any module.
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         for item in used(&module, code) {
+            let item = in_its_group(item, &modules);
             let Some(fork) = module.iter().zip(&item).position(|(a, b)| a != b) else { continue };
             let siblings = parents.entry(module[..fork].join("::")).or_default();
-            siblings.entry(module[fork].to_owned()).or_default().insert(item[fork].to_owned());
+            siblings.entry(module[fork].clone()).or_default().insert(item[fork].clone());
         }
     }
     let mut findings = BTreeSet::new();
@@ -41,46 +45,67 @@ pub(super) fn check(sources: &[Source]) -> Vec<String> {
 }
 
 /// The module in a file; `None` for tests, and for the root of a crate.
-fn place(path: &Path) -> Option<Place<'_>> {
-    let parts: Place<'_> = path.iter().filter_map(|part| Some(part.to_str()?.trim_end_matches(".rs"))).collect();
+fn place(path: &Path) -> Option<Place> {
+    let parts: Vec<&str> = path.iter().filter_map(|part| Some(part.to_str()?.trim_end_matches(".rs"))).collect();
     let ["crates", name, "src", modules @ ..] = &parts[..] else { return None };
-    (!modules.contains(&"tests") && !matches!(modules, ["lib" | "main"])).then(|| [&[*name], modules].concat())
+    let place = [name].into_iter().chain(modules).map(|part| (*part).to_owned());
+    (!modules.contains(&"tests") && !matches!(modules, ["lib" | "main"])).then(|| place.collect())
+}
+
+/// Inserts the group into a path that begins with the short name of a module.
+fn in_its_group(mut item: Place, modules: &BTreeSet<Place>) -> Place {
+    let Some(short) = item.get(..2).filter(|short| !modules.contains(*short)) else { return item };
+    let is_it = |module: &&Place| matches!(&module[..], [of, _, name] if *of == short[0] && *name == short[1]);
+    if let Some(module) = modules.iter().find(is_it) {
+        item.insert(1, module[1].clone());
+    }
+    item
 }
 
 /// Everything that a module names by a path that begins with `crate` or `super`.
-fn used<'a>(module: &Place<'a>, code: &'a str) -> Vec<Place<'a>> {
-    let (tokens, mut found) = (tokens(code), Vec::new());
-    let mut rest = &tokens[..];
-    while let [first, others @ ..] = rest {
-        rest = match first {
-            Token::Word("crate" | "super") => read_path(rest, module.clone(), &mut found),
-            _ => others,
-        };
-    }
+fn used(module: &Place, text: &str) -> Vec<Place> {
+    let mut found = Vec::new();
+    // Comments would become attributes, which take most of the time.
+    let text = Vec::from_iter(text.lines().filter(|line| !line.trim_start().starts_with("//"))).join("\n");
+    code::each_level(code::tokens(&text), &mut |mut rest| {
+        while let [first, others @ ..] = rest {
+            rest = match first {
+                TokenTree::Ident(word) if word == "crate" || word == "super" => {
+                    read_path(rest, module.clone(), &mut found)
+                }
+                _ => others,
+            };
+        }
+    });
     found
 }
 
 /// Reads one path, which may branch in braces. Returns the tokens after it.
-fn read_path<'t, 'a>(tokens: &'t [Token<'a>], mut place: Place<'a>, found: &mut Vec<Place<'a>>) -> &'t [Token<'a>] {
+fn read_path<'t>(tokens: &'t [TokenTree], mut place: Place, found: &mut Vec<Place>) -> &'t [TokenTree] {
     let [first, rest @ ..] = tokens else { return tokens };
     match first {
-        Token::Word("crate") => place.truncate(1),
-        Token::Word("super") => drop(place.pop()),
-        Token::Word(name) => place.push(name),
-        Token::Mark('{') => {
-            let mut rest = rest;
-            while !matches!(rest, [] | [Token::Mark('}'), ..]) {
-                rest = read_path(rest, place.clone(), found);
+        TokenTree::Ident(word) if word == "crate" => place.truncate(1),
+        TokenTree::Ident(word) if word == "super" => drop(place.pop()),
+        TokenTree::Ident(name) => place.push(name.to_string()),
+        TokenTree::Group(branches) => {
+            let branches = Vec::from_iter(branches.stream());
+            let mut left = &branches[..];
+            while !left.is_empty() {
+                left = read_path(left, place.clone(), found);
             }
-            return rest.get(1..).unwrap_or_default();
+            return rest;
         }
         _ => return rest,
     }
-    if let [Token::Mark(':'), Token::Mark(':'), rest @ ..] = rest {
-        return read_path(rest, place, found);
+    match rest {
+        [TokenTree::Punct(a), TokenTree::Punct(b), rest @ ..] if [a.as_char(), b.as_char()] == [':'; 2] => {
+            read_path(rest, place, found)
+        }
+        _ => {
+            found.push(place);
+            rest
+        }
     }
-    found.push(place);
-    rest
 }
 
 /// Whether one module uses another, directly or through others.
@@ -138,5 +163,16 @@ mod tests {
         ];
         assert_eq!(check(&sources[..3]), Vec::<String>::new());
         assert_eq!(check(&sources), ["x::m has a module cycle: a, b, c"]);
+    }
+
+    #[test]
+    fn a_short_path_leads_into_its_group() {
+        let sources = [
+            source("crates/x/src/low.rs", "mod a; mod b;"),
+            source("crates/x/src/low/a.rs", "fn f() { m!(crate::b::B) }"),
+            source("crates/x/src/low/b.rs", "use crate::{a, high};"),
+            source("crates/x/src/high.rs", "use crate::a::A;"),
+        ];
+        assert_eq!(check(&sources), ["x has a module cycle: high, low", "x::low has a module cycle: a, b"]);
     }
 }

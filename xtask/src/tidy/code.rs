@@ -1,8 +1,29 @@
-//! Reads Rust code as far as tidy needs it: tokens, the items that they form, and the items' attributes.
-//!
-//! Text search is not enough: it also finds names in comments, in strings and in macro patterns. A full parser is not
-//! needed: brackets and a few keywords are enough to recognise functions, modules and their attributes.
+//! Reads Rust code with `syn`. Text search is not enough: it also finds names in comments, strings and macro patterns.
 
 pub(super) mod attributes;
 pub(super) mod items;
-pub(super) mod tokens;
+
+use proc_macro2::{TokenStream, TokenTree};
+
+/// The tokens of a text; none if it is not Rust, which the compiler reports.
+pub(super) fn tokens(text: &str) -> TokenStream {
+    text.parse().unwrap_or_default()
+}
+
+/// Calls `look` with the tokens of each level of brackets, also within macros, which `syn` leaves unparsed.
+pub(super) fn each_level(tokens: TokenStream, look: &mut impl FnMut(&[TokenTree])) {
+    let level = Vec::from_iter(tokens);
+    look(&level);
+    for token in level {
+        if let TokenTree::Group(group) = token {
+            each_level(group.stream(), look);
+        }
+    }
+}
+
+/// Whether any `N` tokens in a row satisfy the predicate.
+pub(super) fn has<const N: usize>(text: &str, is_it: impl Fn(&[TokenTree]) -> bool) -> bool {
+    let mut found = false;
+    each_level(tokens(text), &mut |level| found |= level.windows(N).any(&is_it));
+    found
+}

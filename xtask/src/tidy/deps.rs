@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Which crates of the workspace each crate may use.
-const EDGES: [(&str, &[&str]); 19] = [
+const EDGES: [(&str, &[&str]); 21] = [
     ("cluster-sites", &[]),
     ("cluster-types", &[]),
     ("cluster-failure", &["cluster-types"]),
-    ("cluster-pool", &["cluster-sites", "cluster-types", "cluster-failure"]),
+    ("cluster-identity", &["cluster-types"]),
+    ("cluster-transport", &["cluster-types", "cluster-failure", "cluster-identity"]),
+    ("cluster-pool", &["cluster-sites", "cluster-types", "cluster-failure", "cluster-identity", "cluster-transport"]),
     ("cluster-gossip", &["cluster-sites", "cluster-types", "cluster-failure"]),
     ("cluster-lifeline", &["cluster-failure"]),
     (

@@ -13,6 +13,9 @@ pub(super) fn check(root: &Path) -> Result<Vec<String>, String> {
     files_in(root, &mut files).map_err(|e| format!("{}: {e}", root.display()))?;
     let mut shown = BTreeSet::new();
     let mut roots = Vec::new();
+    // A module is no export of its own, also where the root imports it from a group.
+    let modules = files.iter().filter(|path| path.starts_with(root.join("crates")));
+    let modules: BTreeSet<(String, String)> = modules.filter_map(|path| module_of(root, path)).collect();
     for path in files {
         let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
         let is_example = path.components().any(|part| part.as_os_str() == "examples");
@@ -29,9 +32,17 @@ pub(super) fn check(root: &Path) -> Result<Vec<String>, String> {
     roots.sort();
     let unshown = |(name, exported): &(String, Vec<String>)| {
         let missing = exported.iter().filter(|export| !shown.contains(*export));
+        let missing = missing.filter(|export| !modules.contains(&(name.clone(), (*export).clone())));
         missing.map(|export| format!("{name} exports {export}, which no example shows")).collect::<Vec<_>>()
     };
     Ok(roots.iter().flat_map(unshown).collect())
+}
+
+/// The crate and the name of a module in `crates/CRATE/src/GROUP/NAME.rs`.
+fn module_of(root: &Path, path: &Path) -> Option<(String, String)> {
+    let parts: Vec<&str> = path.strip_prefix(root).ok()?.iter().filter_map(|part| part.to_str()).collect();
+    let ["crates", name, "src", _, file] = parts[..] else { return None };
+    Some((name.to_owned(), file.strip_suffix(".rs")?.to_owned()))
 }
 
 fn files_in(dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use super::code::attributes::Marks;
 use super::code::items::{Kind, items};
-use super::code::tokens::{Token, tokens};
 use super::files::Source;
 use super::workspace::Features;
 
@@ -36,14 +35,12 @@ impl Test {
     }
 }
 
-/// All tests, and the names of all functions.
+/// All tests.
 #[derive(Debug)]
 pub(super) struct TestList {
     tests: Vec<Test>,
     /// The indices of the tests with a given name.
     by_name: BTreeMap<String, Vec<usize>>,
-    /// The names of all functions, tests or not.
-    functions: BTreeSet<String>,
 }
 
 impl TestList {
@@ -60,7 +57,6 @@ impl TestList {
                 reader.read(&root, &source.path, beside, &[], None);
             }
         }
-        let functions = sources.iter().flat_map(|source| functions(&source.text)).collect();
         let tests: Vec<Test> = reader.found.into_iter().collect();
         let mut by_name = BTreeMap::<String, Vec<usize>>::new();
         for (at, test) in tests.iter().enumerate() {
@@ -68,7 +64,7 @@ impl TestList {
                 by_name.entry(name).or_default().push(at);
             }
         }
-        Self { tests, by_name, functions }
+        Self { tests, by_name }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Test> {
@@ -85,20 +81,6 @@ impl TestList {
         let names = test.names();
         names.iter().find(|name| self.named(name).len() == 1).or(names.last()).cloned().unwrap_or_default()
     }
-
-    /// Whether any function has this name, test or not.
-    pub(super) fn has_function(&self, name: &str) -> bool {
-        self.functions.contains(name)
-    }
-}
-
-fn functions(text: &str) -> Vec<String> {
-    let tokens = tokens(text);
-    let named = tokens.windows(2).filter_map(|pair| match pair {
-        [Token::Word("fn"), Token::Word(name)] => Some((*name).to_owned()),
-        _ => None,
-    });
-    named.collect()
 }
 
 /// The root file of a target.
@@ -137,18 +119,18 @@ struct Reader<'a> {
 impl Reader<'_> {
     /// Reads a file and its modules. `folder` contains the modules, `modules` is the path so far, and `left_out` is the
     /// unmet condition for building it.
-    fn read(&mut self, root: &Root, file: &Path, folder: &Path, modules: &[&str], left_out: Option<&str>) {
-        let Some(text) = self.texts.get(file).copied() else { return };
+    fn read(&mut self, root: &Root, file: &Path, folder: &Path, modules: &[String], left_out: Option<&str>) {
+        // Most files hold neither a test nor a module, and need no parsing.
+        let may_matter = |text: &&str| ["test", "mod "].iter().any(|word| text.contains(word));
+        let Some(text) = self.texts.get(file).copied().filter(may_matter) else { return };
         let none = BTreeSet::new();
         let features = self.features.get(&root.package).unwrap_or(&none);
-        let tokens = tokens(text);
-        for item in items(&tokens) {
+        for item in items(text) {
             let marks = Marks::of(&item.attributes, features);
             let left_out = left_out.or(marks.left_out.as_deref());
-            let path = [modules, &item.modules, &[item.name]].concat();
+            let path = [modules, &item.path].concat();
             if item.kind == Kind::File {
-                let below: PathBuf = item.modules.iter().fold(folder.to_path_buf(), |at, module| at.join(module));
-                let below = below.join(item.name);
+                let below = folder.join(PathBuf::from_iter(&item.path));
                 for file in [below.with_extension("rs"), below.join("mod.rs")] {
                     self.read(root, &file, &below, &path, left_out);
                 }
@@ -212,7 +194,6 @@ mod tests {
                 "xtask seven",
             ]
         );
-        assert!(list.has_function("helper") && list.has_function("stray") && !list.has_function("nine"));
     }
 
     #[test]

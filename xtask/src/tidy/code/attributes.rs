@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::items::Attribute;
-use super::tokens::{Token, group};
+use syn::punctuated::Punctuated;
+use syn::{Attribute, Expr, ExprLit, Lit, Meta, MetaList, Token};
 
 /// What is known about a function from its attributes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -17,93 +17,76 @@ pub(crate) struct Marks {
 
 impl Marks {
     /// For a crate that is built with these features.
-    pub(crate) fn of(attributes: &[Attribute<'_, '_>], features: &BTreeSet<String>) -> Self {
+    pub(crate) fn of(attributes: &[Attribute], features: &BTreeSet<String>) -> Self {
         let mut marks = Self::default();
-        for attribute in attributes {
-            marks.read(attribute, features);
-        }
+        attributes.iter().for_each(|attribute| marks.read(&attribute.meta, features));
         marks
     }
 
-    fn read(&mut self, attribute: Attribute<'_, '_>, features: &BTreeSet<String>) {
-        match attribute {
-            [Token::Word("cfg"), Token::Mark('('), condition @ .., Token::Mark(')')] => {
-                if !holds(condition, features) {
-                    self.left_out.get_or_insert_with(|| written(condition));
+    fn read(&mut self, meta: &Meta, features: &BTreeSet<String>) {
+        match (name(meta).as_str(), meta) {
+            ("cfg" | "cfg_attr", Meta::List(list)) => match &parts(list)[..] {
+                [condition, given @ ..] if holds(condition, features) => {
+                    given.iter().for_each(|meta| self.read(meta, features));
                 }
-            }
-            [Token::Word("cfg_attr"), Token::Mark('('), within @ .., Token::Mark(')')] => {
-                let parts = split(within);
-                if parts.first().is_some_and(|condition| holds(condition, features)) {
-                    parts[1..].iter().for_each(|part| self.read(part, features));
-                }
-            }
-            [Token::Word("ignore"), Token::Mark('='), Token::Text(why)] => self.ignored = Some((*why).to_owned()),
-            [Token::Word("ignore"), ..] => self.ignored = Some(String::new()),
-            // `test`, `tokio::test(start_paused = true)`.
-            _ => {
-                let path = attribute.iter().take_while(|t| matches!(t, Token::Word(_) | Token::Mark(':')));
-                self.is_test |= path.last() == Some(&Token::Word("test"));
-            }
+                [condition] => drop(self.left_out.get_or_insert_with(|| written(condition))),
+                _ => {}
+            },
+            ("ignore", _) => self.ignored = Some(value(meta)),
+            ("test", _) => self.is_test = true,
+            _ => {}
         }
     }
 }
 
 /// Whether a condition holds where the gate runs its tests. Unknown conditions do not.
-fn holds(condition: &[Token<'_>], features: &BTreeSet<String>) -> bool {
-    match condition {
-        [Token::Word("test" | "unix" | "debug_assertions")] => true,
-        [Token::Word("target_os"), Token::Mark('='), Token::Text(system)] => *system == "linux",
-        [Token::Word("feature"), Token::Mark('='), Token::Text(feature)] => features.contains(*feature),
-        [Token::Word("not"), Token::Mark('('), within @ .., Token::Mark(')')] => !holds(within, features),
-        [Token::Word("all"), Token::Mark('('), within @ .., Token::Mark(')')] => {
-            split(within).iter().all(|part| holds(part, features))
-        }
-        [Token::Word("any"), Token::Mark('('), within @ .., Token::Mark(')')] => {
-            split(within).iter().any(|part| holds(part, features))
-        }
+fn holds(condition: &Meta, features: &BTreeSet<String>) -> bool {
+    let each = |list| parts(list).into_iter().map(|part| holds(&part, features));
+    match (name(condition).as_str(), condition) {
+        ("test" | "unix" | "debug_assertions", _) => true,
+        ("target_os", _) => value(condition) == "linux",
+        ("feature", _) => features.contains(&value(condition)),
+        ("not", Meta::List(list)) => !each(list).any(|holds| holds),
+        ("all", Meta::List(list)) => each(list).all(|holds| holds),
+        ("any", Meta::List(list)) => each(list).any(|holds| holds),
         _ => false,
     }
 }
 
-/// Splits tokens at the commas.
-fn split<'t, 'a>(tokens: &'t [Token<'a>]) -> Vec<&'t [Token<'a>]> {
-    let (mut parts, mut begin, mut at) = (Vec::new(), 0, 0);
-    while at < tokens.len() {
-        if tokens[at] == Token::Mark(',') {
-            parts.push(&tokens[begin..at]);
-            begin = at + 1;
-        }
-        at += group(&tokens[at..]);
-    }
-    parts.push(&tokens[begin..]);
-    parts.retain(|part| !part.is_empty());
-    parts
+/// The last word of its path: `test` for `tokio::test(start_paused = true)`.
+fn name(meta: &Meta) -> String {
+    meta.path().segments.last().map(|segment| segment.ident.to_string()).unwrap_or_default()
 }
 
-/// A condition in readable form.
-fn written(condition: &[Token<'_>]) -> String {
-    let write = |token: &Token<'_>| match token {
-        Token::Word(word) => (*word).to_owned(),
-        Token::Text(said) => format!("{said:?}"),
-        Token::Mark('=') => " = ".to_owned(),
-        Token::Mark(',') => ", ".to_owned(),
-        Token::Mark(mark) => mark.to_string(),
-    };
-    condition.iter().map(write).collect()
+/// The text in `name = "text"`; otherwise empty.
+fn value(meta: &Meta) -> String {
+    match meta.require_name_value().map(|pair| &pair.value) {
+        Ok(Expr::Lit(ExprLit { lit: Lit::Str(text), .. })) => text.value(),
+        _ => String::new(),
+    }
+}
+
+fn parts(list: &MetaList) -> Vec<Meta> {
+    list.parse_args_with(Punctuated::<Meta, Token![,]>::parse_terminated).into_iter().flatten().collect()
+}
+
+fn written(meta: &Meta) -> String {
+    match meta {
+        Meta::Path(_) => name(meta),
+        Meta::NameValue(_) => format!("{} = {:?}", name(meta), value(meta)),
+        Meta::List(list) => format!("{}({})", name(meta), Vec::from_iter(parts(list).iter().map(written)).join(", ")),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::items::items;
-    use super::super::tokens::tokens;
     use super::*;
 
     /// The marks of a function with these attributes.
     fn marks(attributes: &str) -> Marks {
         let text = format!("{attributes} fn f() {{}}");
-        let tokens = tokens(&text);
-        Marks::of(&items(&tokens)[0].attributes, &BTreeSet::from(["on".to_owned()]))
+        Marks::of(&items(&text)[0].attributes, &BTreeSet::from(["on".to_owned()]))
     }
 
     #[test]

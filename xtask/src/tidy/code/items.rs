@@ -1,19 +1,15 @@
 //! The functions of a file and the modules that it declares in other files, each with all attributes that apply to it.
 
-use super::tokens::{Token, group};
-
-/// The tokens between the brackets of an attribute.
-pub(crate) type Attribute<'t, 'a> = &'t [Token<'a>];
+use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
+use syn::Attribute;
 
 /// A function, or a module in a file of its own.
-#[derive(Debug, Clone)]
-pub(crate) struct Item<'t, 'a> {
+pub(crate) struct Item {
     pub(crate) kind: Kind,
-    /// The inline modules that contain it, from the outside in.
-    pub(crate) modules: Vec<&'a str>,
-    pub(crate) name: &'a str,
+    /// The inline modules that contain it, from the outside in, and then its name.
+    pub(crate) path: Vec<String>,
     /// Its own attributes, and those of the modules and of the file that contain it.
-    pub(crate) attributes: Vec<Attribute<'t, 'a>>,
+    pub(crate) attributes: Vec<Attribute>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,116 +18,76 @@ pub(crate) enum Kind {
     File,
 }
 
-/// The start of a macro whose functions are tests.
-const PROPERTIES: [Token<'static>; 2] = [Token::Word("proptest"), Token::Mark('!')];
-
-/// All items of a file. Ignores function bodies, `impl` blocks and macros, except for `proptest! { .. }`, which creates
-/// tests.
-pub(crate) fn items<'t, 'a>(tokens: &'t [Token<'a>]) -> Vec<Item<'t, 'a>> {
+/// All items of a file; none if it is not Rust. Ignores function bodies, `impl` blocks and macros, except for
+/// `proptest! { .. }`, which creates tests.
+pub(crate) fn items(text: &str) -> Vec<Item> {
     let mut found = Vec::new();
-    walk(tokens, &[], &[], &mut found);
+    read(super::tokens(text), &[], &[], &mut found);
     found
 }
 
-fn walk<'t, 'a>(
-    mut tokens: &'t [Token<'a>],
-    modules: &[&'a str],
-    outer: &[Attribute<'t, 'a>],
-    found: &mut Vec<Item<'t, 'a>>,
-) {
-    let mut outer = outer.to_vec();
-    let mut own = Vec::new();
-    while !tokens.is_empty() {
-        match tokens {
-            [Token::Mark('#'), Token::Mark('!'), attribute @ ..] => tokens = cut(attribute, &mut outer),
-            [Token::Mark('#'), attribute @ ..] => tokens = cut(attribute, &mut own),
-            _ => {
-                let part = Part::of(tokens);
-                let attributes = [&outer[..], &own].concat();
-                own.clear();
-                tokens = part.rest;
-                part.look(modules, attributes, found);
+fn read(tokens: TokenStream, modules: &[String], outer: &[Attribute], found: &mut Vec<Item>) {
+    if let Ok(file) = syn::parse2::<syn::File>(outline(tokens)) {
+        walk(file.items, modules, &[outer, &file.attrs].concat(), found);
+    }
+}
+
+fn walk(items: Vec<syn::Item>, modules: &[String], outer: &[Attribute], found: &mut Vec<Item>) {
+    let below = |name: &syn::Ident| [modules, &[name.to_string()]].concat();
+    let with = |own: &[Attribute]| [outer, own].concat();
+    for item in items {
+        match item {
+            syn::Item::Fn(function) => {
+                let (path, attributes) = (below(&function.sig.ident), with(&function.attrs));
+                found.push(Item { kind: Kind::Function, path, attributes });
             }
+            syn::Item::Mod(syn::ItemMod { ident, attrs, content, .. }) => match content {
+                Some((_, items)) => walk(items, &below(&ident), &with(&attrs), found),
+                None => found.push(Item { kind: Kind::File, path: below(&ident), attributes: with(&attrs) }),
+            },
+            syn::Item::Macro(call) => read(call.mac.tokens, modules, &with(&call.attrs), found),
+            _ => {}
         }
     }
 }
 
-/// Adds the next attribute to the others, and returns the tokens after it.
-fn cut<'t, 'a>(tokens: &'t [Token<'a>], attributes: &mut Vec<Attribute<'t, 'a>>) -> &'t [Token<'a>] {
-    let (attribute, rest) = tokens.split_at(group(tokens));
-    if let [Token::Mark('['), within @ .., Token::Mark(']')] = attribute {
-        attributes.push(within);
-    }
-    rest
-}
-
-/// An item up to its body or semicolon, and what follows it.
-#[derive(Debug)]
-struct Part<'t, 'a> {
-    /// Without the contents of brackets.
-    head: Vec<Token<'a>>,
-    body: Option<&'t [Token<'a>]>,
-    rest: &'t [Token<'a>],
-}
-
-impl<'t, 'a> Part<'t, 'a> {
-    fn of(tokens: &'t [Token<'a>]) -> Self {
-        let mut head = Vec::new();
-        let mut at = 0;
-        while let Some(token) = tokens.get(at) {
-            match token {
-                Token::Mark(';') => return Self { head, body: None, rest: &tokens[at + 1..] },
-                Token::Mark('{') => {
-                    let (body, rest) = tokens[at..].split_at(group(&tokens[at..]));
-                    let body = if let [_, within @ .., Token::Mark('}')] = body { within } else { body };
-                    return Self { head, body: Some(body), rest };
-                }
-                Token::Mark('(' | '[') => at += group(&tokens[at..]),
-                other => {
-                    head.push(*other);
-                    at += 1;
-                }
+/// Empties parameters and bodies, but for those of modules and of `proptest!`. The parameters of a property are not
+/// Rust, and parsing all bodies would make tidy slow.
+fn outline(tokens: TokenStream) -> TokenStream {
+    let mut kept: Vec<TokenTree> = Vec::new();
+    for token in tokens {
+        let TokenTree::Group(group) = &token else {
+            kept.push(token);
+            continue;
+        };
+        let within = match (group.delimiter(), &kept[..]) {
+            (Delimiter::Brace, [.., TokenTree::Ident(word), _]) if word == "mod" => outline(group.stream()),
+            (Delimiter::Brace, [.., TokenTree::Ident(word), _]) if word == "proptest" => group.stream(),
+            (Delimiter::Brace, _) => TokenStream::new(),
+            (Delimiter::Parenthesis, [.., TokenTree::Ident(word), _]) if word == "fn" => TokenStream::new(),
+            (Delimiter::Parenthesis | Delimiter::Bracket, [.., TokenTree::Ident(_), TokenTree::Punct(mark)])
+                if mark.as_char() == '!' =>
+            {
+                TokenStream::new()
             }
-        }
-        Self { head, body: None, rest: &[] }
+            _ => group.stream(),
+        };
+        kept.push(Group::new(group.delimiter(), within).into());
     }
-
-    fn look(&self, modules: &[&'a str], attributes: Vec<Attribute<'t, 'a>>, found: &mut Vec<Item<'t, 'a>>) {
-        if let Some(name) = self.word_after("fn") {
-            found.push(Item { kind: Kind::Function, modules: modules.to_vec(), name, attributes });
-            return;
-        }
-        match (self.word_after("mod"), self.body) {
-            (Some(name), None) => {
-                found.push(Item { kind: Kind::File, modules: modules.to_vec(), name, attributes });
-            }
-            (Some(name), Some(body)) => walk(body, &[modules, &[name]].concat(), &attributes, found),
-            (None, Some(body)) if self.head.ends_with(&PROPERTIES) => walk(body, modules, &attributes, found),
-            (None, _) => {}
-        }
-    }
-
-    fn word_after(&self, keyword: &str) -> Option<&'a str> {
-        self.head.windows(2).find_map(|pair| match pair {
-            [Token::Word(word), Token::Word(name)] if *word == keyword => Some(*name),
-            _ => None,
-        })
-    }
+    kept.into_iter().collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::tokens::tokens;
     use super::*;
 
     /// One line per item: its path, `;` if it is a file, and the number of attributes that apply to it.
     fn read(text: &str) -> Vec<String> {
-        let tokens = tokens(text);
-        let show = |item: &Item<'_, '_>| {
-            let path = [&item.modules[..], &[item.name]].concat().join("::");
+        let show = |item: &Item| {
+            let path = item.path.join("::");
             format!("{path}{} {}", if item.kind == Kind::File { ";" } else { "" }, item.attributes.len())
         };
-        items(&tokens).iter().map(show).collect()
+        items(text).iter().map(show).collect()
     }
 
     #[test]
@@ -148,7 +104,7 @@ mod tests {
                 async fn two() { if true { 1 } else { 2 } }
                 mod deeper { mod file; }
             }
-            fn three();";
+            fn three() {}";
         assert_eq!(read(text), ["far; 1", "one 1", "tests::two 3", "tests::deeper::file; 2", "three 1"]);
     }
 
@@ -179,13 +135,13 @@ mod tests {
                 fn helper() {}
             }
             fn last() {}";
-        assert_eq!(read(text), ["holds 2", "helper 1", "last 0"]);
+        assert_eq!(read(text), ["holds 3", "helper 1", "last 0"]);
     }
 
     #[test]
-    fn what_is_cut_off_ends() {
-        assert_eq!(read("fn a() { ( } #[x"), ["a 0"]);
-        assert_eq!(read("} ) fn b() {}"), ["b 0"]);
-        assert_eq!(read("mod nothing {} mod file; #"), ["file; 0"]);
+    fn what_is_not_rust_has_no_items() {
+        for text in ["fn a() { ( } #[x", "} ) fn b() {}", "mod file; #"] {
+            assert_eq!(read(text), [""; 0]);
+        }
     }
 }

@@ -4,8 +4,9 @@
 use std::iter::once;
 
 use clap::Parser;
+use proc_macro2::TokenTree;
 
-use super::super::code::tokens::{Token, tokens};
+use super::super::code;
 use super::super::files::Source;
 use super::super::test_list::{Test, TestList};
 use crate::cli::{Cli, Task};
@@ -62,10 +63,13 @@ fn full_name(test: &Test) -> Option<String> {
 
 /// The catalogue defines scenarios as `("name", "what happens in it", ..)`.
 fn is_scenario(name: &str, sources: &[Source]) -> bool {
-    let is_entry = |three: &[Token<'_>]| match three {
-        [Token::Text(said), Token::Mark(','), Token::Text(_)] => *said == name,
+    let quoted = format!("{name:?}");
+    let is_entry = |three: &[TokenTree]| match three {
+        [TokenTree::Literal(first), TokenTree::Punct(_), TokenTree::Literal(second)] => {
+            first.to_string() == quoted && second.to_string().starts_with('"')
+        }
         _ => false,
     };
-    let catalogue = sources.iter().filter(|source| source.path.starts_with(SCENARIOS));
-    catalogue.map(|source| tokens(&source.text)).any(|tokens| tokens.windows(3).any(is_entry))
+    let mut catalogue = sources.iter().filter(|source| source.path.starts_with(SCENARIOS));
+    catalogue.any(|source| source.text.contains(&quoted) && code::has::<3>(&source.text, is_entry))
 }

@@ -2,6 +2,9 @@
 
 use std::path::{Component, Path};
 
+use proc_macro2::TokenTree;
+
+use super::super::code;
 use super::super::files::Source;
 use super::super::test_list::{Test, TestList};
 use super::commands;
@@ -47,15 +50,24 @@ impl Evidence<'_> {
     fn no_test(&self, name: &str) -> String {
         let own = name.rsplit("::").next().unwrap_or_default();
         let elsewhere = self.tests.named(own);
+        let is_function = |two: &[TokenTree]| matches!(two, [TokenTree::Ident(word), TokenTree::Ident(name)] if word == "fn" && name == own);
         if !elsewhere.is_empty() {
             format!("is not there: write {}", self.written(&elsewhere))
-        } else if self.tests.has_function(own) {
+        } else if own.is_empty() {
+            "does not exist".into()
+        } else if self.mentioning(own).any(|text| code::has::<2>(text, is_function)) {
             "is a function, but not a test that runs".into()
-        } else if !own.is_empty() && self.sources.iter().any(|source| source.text.contains(&format!("fn {own}("))) {
+        } else if self.mentioning(own).any(|text| text.contains(&format!("fn {own}("))) {
             "appears only in a comment or a string".into()
         } else {
             "does not exist".into()
         }
+    }
+
+    /// The sources that may have a function of this name.
+    fn mentioning(&self, name: &str) -> impl Iterator<Item = &str> {
+        let head = format!("fn {name}");
+        self.sources.iter().map(|source| source.text.as_str()).filter(move |text| text.contains(&head))
     }
 
     fn written(&self, tests: &[&Test]) -> String {
