@@ -7,7 +7,6 @@ use cluster_pool::router::RouterStats;
 use cluster_pool::{LinkClass, PoolStats};
 use cluster_types::{NodeId, State};
 
-use super::sources::*;
 use super::*;
 use crate::health::Health;
 
@@ -180,6 +179,30 @@ fn each_drop_with_a_number_of_its_own_is_read_from_it() {
         assert_eq!(metrics.value(name, label), Some(value), "{name} {label}");
     }
 }
+
+/// Metrics that only the membership loop knows.
+const OF_THE_LOOP: [&str; 20] = [
+    "cluster_isolated",
+    "cluster_clock_offset_seconds",
+    "cluster_local_health",
+    "cluster_probes_total",
+    "cluster_probes_unanswered_total",
+    "cluster_suspicions_refuted_total",
+    "cluster_lifelines_ended_total",
+    "cluster_death_hints_false_total",
+    "cluster_loop_gaps_total",
+    "cluster_loop_gap_seconds_total",
+    "cluster_cpu_withheld_seconds_total",
+    "cluster_gossip_malformed_total",
+    "cluster_gossip_unknown_total",
+    "cluster_claims_implausible_total",
+    "cluster_claims_forged_total",
+    "cluster_claims_unproven_total",
+    "cluster_claims_muted_total",
+    "cluster_members_over_limit_total",
+    "cluster_links_wanted",
+    "cluster_links_up",
+];
 
 /// A loop that does not answer makes no counter fall.
 #[test]
