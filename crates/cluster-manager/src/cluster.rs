@@ -89,6 +89,25 @@ impl std::ops::Deref for Inner {
 
 /// A node of a cluster. Cheap to clone; clones are the same node.
 ///
+/// | To talk to a member | bytes | typed | you get |
+/// |---|---|---|---|
+/// | a message | [`send`](Self::send) | [`tell`](Self::tell) | a ticket for its outcome |
+/// | a request | [`request`](Self::request); with headers, [`call`](Self::call) | [`ask`](Self::ask) | the reply |
+/// | a stream | [`open_stream`](Self::open_stream), [`open_stream_with`](Self::open_stream_with) | [`open_call`](Self::open_call) | both directions |
+/// | a large transfer | [`open_bulk`](Self::open_bulk) | | a stream on a connection of its own |
+/// | many members | [`send_to_all`](Self::send_to_all), [`send_to`](Self::send_to) | [`ask_where`](Self::ask_where) | an outcome or a reply for each |
+/// | all members, by gossip | [`broadcast`](Self::broadcast) | | no outcome |
+/// | a handle to keep | [`peer`](Self::peer); for tower, [`service`](Self::service); the bare [`link`](Self::link) | | |
+///
+/// | To follow members | use |
+/// |---|---|
+/// | who is there now | [`live_members`](Self::live_members), [`members`](Self::members), [`member`](Self::member) |
+/// | each change of the live set | [`watch`](Self::watch), [`watch_where`](Self::watch_where) |
+/// | changes in batches, with an id for each view | [`view_changes`](Self::view_changes) |
+/// | every event, with its evidence | [`subscribe`](Self::subscribe); as a stream, [`events`](Self::events) |
+/// | wait for a number or a condition | [`wait_for`](Self::wait_for), [`wait_until`](Self::wait_until) |
+/// | from a process that is no member | [`Observer`] |
+///
 /// Dropping the last clone without [`shutdown`](Self::shutdown) also ends the node: it tells the others that it
 /// leaves, and aborts its handlers. That takes up to half a second. The end of the tokio runtime waits for it, for at
 /// most a second, so returning from `main` is enough; outside a runtime, the drop itself waits. `std::process::exit`

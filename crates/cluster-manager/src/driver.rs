@@ -121,7 +121,7 @@ pub(crate) struct Driver {
     links: BTreeMap<NodeId, Link>,
     kernels: LifelineSet,
     reach: Reach,
-    pub(crate) whereabouts: Whereabouts,
+    whereabouts: Whereabouts,
     tasks: TaskTracker,
     /// The callers that wait for a join; `true` if the join retries until it succeeds.
     joining: Vec<(bool, oneshot::Sender<JoinReport>)>,
@@ -131,53 +131,65 @@ pub(crate) struct Driver {
     abandoned_until: Option<Instant>,
 }
 
+/// What the loop is given at the start.
+pub(crate) struct DriverContext {
+    pub(crate) engine: Engine,
+    pub(crate) bug: Option<Bug>,
+    pub(crate) clock: Clock,
+    pub(crate) standing: Arc<OwnStanding>,
+    pub(crate) leases: LeaseKeeper,
+    pub(crate) spawner: Arc<dyn Spawner>,
+    pub(crate) registry: SharedNodeRegistry,
+    pub(crate) pool: ConnectionPool,
+    pub(crate) pool_events: mpsc::Receiver<PoolEvent>,
+    pub(crate) commands: mpsc::Receiver<Command>,
+    pub(crate) resolver: Arc<dyn Resolver>,
+    pub(crate) seal: Arc<CertificateSeal>,
+    pub(crate) keys: Keys,
+    pub(crate) lifelines: OwnLifelines,
+    pub(crate) whereabouts: Whereabouts,
+    pub(crate) name_lost: watch::Sender<Option<SocketAddr>>,
+}
+
 impl Driver {
-    pub(crate) fn new(
-        (engine, seal, keys, bug): (Engine, Arc<CertificateSeal>, Keys, Option<Bug>),
-        (clock, standing, leases): (Clock, Arc<OwnStanding>, LeaseKeeper),
-        (spawner, resolver, lifelines): (Arc<dyn Spawner>, Arc<dyn Resolver>, OwnLifelines),
-        registry: SharedNodeRegistry,
-        (pool, pool_events): (ConnectionPool, mpsc::Receiver<PoolEvent>),
-        commands: mpsc::Receiver<Command>,
-        name_lost: watch::Sender<Option<SocketAddr>>,
-    ) -> Self {
+    pub(crate) fn new(context: DriverContext) -> Self {
         let (answer_sender, answers) = mpsc::channel(ANSWERS_MAX);
         let (resolved_sender, resolved) = mpsc::channel(LOOKUPS_MAX);
         let (rival_sender, rivals) = mpsc::channel(RIVALS_MAX);
-        let claim = engine.swim().own();
+        let claim = context.engine.swim().own();
         let given = [Some(claim.addr), claim.facts.also_at()].into_iter().flatten().map(|addr| addr.ip()).collect();
-        let own = vec![vec![pool.local_addr().ip()], given];
+        let own = vec![vec![context.pool.local_addr().ip()], given];
         Self {
-            engine,
-            bug,
-            gap: GapRule::new(clock.now()),
-            clock,
-            standing,
-            leases,
-            spawner,
+            engine: context.engine,
+            bug: context.bug,
+            gap: GapRule::new(context.clock.now()),
+            clock: context.clock,
+            standing: context.standing,
+            leases: context.leases,
+            spawner: context.spawner,
             gaps: (0, Duration::ZERO),
             withheld: Withheld::default(),
-            registry,
-            pool,
-            pool_events,
-            commands,
+            registry: context.registry,
+            pool: context.pool,
+            pool_events: context.pool_events,
+            commands: context.commands,
             answers,
             answer_sender,
-            resolver,
+            resolver: context.resolver,
             resolved,
             resolved_sender,
             rivals,
             rival_sender,
-            seal,
-            keys,
+            seal: context.seal,
+            keys: context.keys,
             links: BTreeMap::new(),
-            kernels: LifelineSet::new(lifelines),
+            kernels: LifelineSet::new(context.lifelines),
             reach: Reach::new(own),
-            whereabouts: Whereabouts::default(),
+            whereabouts: context.whereabouts,
             tasks: TaskTracker::new(),
             joining: Vec::new(),
             leaving: None,
-            name_lost,
+            name_lost: context.name_lost,
             abandoned_until: None,
         }
     }

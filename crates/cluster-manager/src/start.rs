@@ -1,47 +1,37 @@
 //! Starts a node: assembles its parts on a host and runs them on a thread.
 
+mod assembly;
 pub(crate) mod certificate;
 pub(crate) mod node_thread;
 pub(crate) mod tcp_port;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cluster_gossip::keys::KEYS;
-use cluster_gossip::seal::PROOFS;
-use cluster_gossip::{MemberTable, SharedNodeRegistry, Swim};
-use cluster_pool::identity::{CredentialsSource, Renewal, Signatures};
-use cluster_pool::{
-    ConnectionPool, Credentials, Hello, QuicTransport, Role, Router, Serving, SpannedSpawner, Spawner, StreamServer,
-    Transport as _,
-};
-use cluster_types::{Claim, ClusterName, Event, Incarnation, Life, Seed, Subscription};
+use cluster_gossip::{MemberTable, SharedNodeRegistry};
+use cluster_pool::identity::{CredentialsSource, Renewal};
+use cluster_pool::{ConnectionPool, Credentials, QuicTransport, Role, Router, Spawner, StreamServer, Transport as _};
+use cluster_types::{Claim, ClusterName, Event, Subscription};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::Instrument;
 
-use crate::address::OwnAddrs;
 use crate::certificate::{Certificate, Revoked, Users};
 use crate::clock::Clock;
 use crate::config::ClusterConfig;
-use crate::discovery::{Discovery, SearchContext, Searches};
-use crate::driver::{COMMANDS_MAX, Command, Driver, Ended, LeaseKeeper, Whereabouts};
-use crate::engine::{Engine, LEASES, LeaseSetup};
+use crate::discovery::{Discovery, Searches};
+use crate::driver::{COMMANDS_MAX, Command, Driver, DriverContext, Ended};
 use crate::error::StartError;
 use crate::host::Host;
 use crate::join::Seed as JoinSeed;
-use crate::keys::{KeyContext, Keys};
+use crate::keys::Keys;
 use crate::leading::Leading;
-use crate::name_guard::NameGuard;
 use crate::peer_cache::PeerCache;
-use crate::peers::{PeerContext, Peers};
-use crate::planted::Bug;
-use crate::readiness::Readiness;
-use crate::seal::CertificateSeal;
+use crate::peers::Peers;
 use crate::standing::OwnStanding;
-use crate::state_file::Remembered;
 use crate::tcp_port::TcpPort;
+use assembly::Assembly;
 
 /// What a started node passes to its handle.
 pub(crate) struct Parts {
@@ -189,141 +179,53 @@ pub(crate) fn assemble(
     host: Host,
     config: ClusterConfig,
     credentials: &Credentials,
-    Options { streams, router, discoveries, revoked, source, state, seeds, found_ip, tcp_port }: Options,
+    mut options: Options,
 ) -> Result<(Node, Parts), StartError> {
-    let Host { transport, spawner, links, lifelines, wall_clock, resolver, storage, seed: random } = host;
-    let identity = credentials.identity();
-    let Role::Node(node) = identity.role.clone() else {
-        return Err(StartError::NotANode { identity: identity.uri() });
+    let Role::Node(name) = &credentials.identity().role else {
+        return Err(StartError::NotANode { identity: credentials.identity().uri() });
     };
-    let span = tracing::info_span!("node", %node, cluster = %identity.cluster);
-    let spanned = |spawner| Arc::new(SpannedSpawner::new(spawner, span.clone())) as Arc<dyn Spawner>;
-    let (spawner, links) = (spanned(spawner), links.map(spanned));
-    let bound = transport.local_addr();
-    let addr = config.advertise.or_else(|| Some(SocketAddr::new(found_ip?, bound.port()))).unwrap_or(bound);
-    let nowhere = |addr: &SocketAddr| addr.ip().is_unspecified() || addr.port() == 0;
-    if let Some(addr) = [Some(addr), config.advertise_also].into_iter().flatten().find(nowhere) {
-        transport.release();
-        return Err(StartError::NotDialable { addr });
-    }
-    let clock = Clock::start(Arc::clone(&wall_clock));
-    let boot = clock.start_unix_ms();
-    let life = Life::new(boot, random as u32);
-    let facts = match config.advertise_also {
-        Some(_) => config.facts.with_second_address(config.advertise_also),
-        // Unchanged to the byte: a node of a later version may include facts unknown here.
-        None => config.facts.clone(),
-    };
-    let facts = facts.with_feature(PROOFS).with_feature(KEYS).with_feature(LEASES);
-    let alive = Claim::alive(node.clone(), life, Incarnation::from_unix_ms(boot), addr);
-    let own = Claim { facts: facts.clone(), ..alive };
-    let registry = SharedNodeRegistry::new(node.clone());
-    #[cfg(feature = "planted")]
-    let registry = registry.with_bug(config.swim.bug);
-    let names = (identity.cluster.clone(), node.clone(), addr);
-    let state = state.filter(|_| config.planted() != Some(Bug::RememberNobody));
-    let (file, reap_after) = ((state, config.planted()), config.swim.reap_after);
-    let peer_cache = PeerCache::start(file, storage, names, reap_after, registry.clone(), &*spawner);
-    let mut peer_cache = peer_cache.inspect_err(|_| transport.release())?;
-
-    let guard = Arc::new(NameGuard {
-        own: node,
-        own_life: life,
-        own_addr: addr,
-        registry: registry.clone(),
-        clock: clock.clone(),
-        pool: OnceLock::new(),
-    });
-    let hello = Hello { facts, ..Hello::of(identity, life, own.incarnation, addr) };
-    let signatures = Signatures::new(credentials).inspect_err(|_| transport.release())?;
-    let signatures = Arc::new(signatures.with_grace(config.pool.certificate_grace));
-    signatures.revoke(Arc::new(revoked.all()));
-    let seal = Arc::new(CertificateSeal { signatures: Arc::clone(&signatures), wall_clock: Arc::clone(&wall_clock) });
-    let serving = Serving { admission: Arc::clone(&guard) as _, streams, links };
-    // Before any peer can connect.
-    transport.revoke(Arc::new(revoked.all()));
-    let (pool, events) = ConnectionPool::start_on(Arc::clone(&spawner), transport, hello, config.pool.clone(), serving);
-    pool.revoke(revoked.all());
-    // Set only here.
-    let _ = guard.pool.set(pool.downgrade());
-
-    let cluster = identity.cluster.clone();
-    let bug = config.planted();
-    let swim = Swim::new(
-        config.swim.clone(),
-        &cluster,
-        own.clone(),
-        config.metadata.clone(),
-        clock.origin_unix_ms(),
-        Seed::new(random),
-        clock.now(),
-    );
-    let mut engine = Engine::over(swim.with_seal(Arc::clone(&seal) as _), Seed::new(random), clock.now());
-    let advertised = [Some(addr), config.advertise_also].into_iter().flatten().collect();
-    let own_addrs = OwnAddrs::new(bound, advertised, |ip| clock.has_address(ip));
-    let (whereabouts, watched) = begin_joining(&mut engine, &clock, seeds, (&own_addrs, &peer_cache));
-    let (saved, writer) = peer_cache.take_lease();
-    let ClusterConfig { trust_kernel, expect, .. } = config;
-    let (roster, needs_majority) = (config.roster.clone(), config.readiness == Readiness::Majority);
-    let leading = Arc::new(Leading::new(clock.clone(), roster.clone()));
-    engine.set_up_lease(clock.now(), LeaseSetup { saved, roster, trust_kernel, expect, needs_majority, bug: None });
+    let transport = Arc::clone(&host.transport);
+    let release = |_: &StartError| transport.release();
+    let base = Assembly::begin(name, host, config, credentials, options.found_ip).inspect_err(release)?;
+    let mut peer_cache = base.peer_cache(options.state.take()).inspect_err(release)?;
+    let seal = base.seal(credentials, &options.revoked).inspect_err(release)?;
+    let (pool, pool_events) = base.pool(credentials, &options);
+    let mut engine = base.engine(&seal);
+    let (whereabouts, watched) = base.begin_joining(&mut engine, options.seeds, &peer_cache);
+    let (leading, leases) = base.lease(&mut engine, &mut peer_cache);
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
     let (name_lost_sender, name_lost) = watch::channel(None);
-    let standing = Arc::new(OwnStanding::new(clock.clone()));
-    let keys = Keys::new(KeyContext {
-        own: own.node.clone(),
-        life,
-        seal: Arc::clone(&seal) as _,
-        clock: clock.clone(),
-        registry: registry.clone(),
-        pool: pool.downgrade(),
-        spawner: pool.spawner(),
+    let (standing, keys) = (Arc::new(OwnStanding::new(base.clock.clone())), base.keys(&pool, &seal));
+    let users =
+        Users { pool: pool.downgrade(), signatures: Arc::clone(&seal.signatures), commands: commands.downgrade() };
+    let mut driver = Driver::new(DriverContext {
+        engine,
+        bug: base.config.planted(),
+        clock: base.clock.clone(),
+        standing: Arc::clone(&standing),
+        leases,
+        spawner: Arc::clone(&base.host.spawner),
+        registry: base.registry.clone(),
+        pool: pool.clone(),
+        pool_events,
+        commands: receiver,
+        resolver: Arc::clone(&base.host.resolver),
+        seal,
+        keys: keys.clone(),
+        lifelines: base.host.lifelines.clone(),
+        whereabouts,
+        name_lost: name_lost_sender,
     });
-    let mut driver = Driver::new(
-        (engine, seal, keys.clone(), bug),
-        (clock.clone(), Arc::clone(&standing), LeaseKeeper::new(Arc::clone(&leading), writer)),
-        (Arc::clone(&spawner), Arc::clone(&resolver), lifelines),
-        registry.clone(),
-        (pool.clone(), events),
-        receiver,
-        name_lost_sender,
-    );
-    driver.whereabouts = whereabouts;
     // Publish this node first, so that its handle finds it among the members.
     driver.dispatch();
-    let first = registry.subscribe();
+    let events = base.registry.subscribe();
+    let peers = base.peers(&pool, options.router);
+    let searches = Searches::start(base.search_context(&pool, &commands), options.discoveries, watched);
+    let (certificate, renewal) = base.certificate(credentials, options.revoked, options.source, users);
+
+    let Assembly { host: Host { spawner, .. }, config, span, own, cluster, clock, registry, .. } = base;
     let (release, released) = oneshot::channel();
     let node = Node { span, driver, pool: pool.clone(), registry: registry.clone(), released };
-    let peers = Peers::new(PeerContext {
-        own: own.node.clone(),
-        pool: pool.clone(),
-        router,
-        registry: registry.clone(),
-        spawner: Arc::clone(&spawner),
-        links: pool.spawner(),
-        config: config.peers.clone(),
-        seed: Seed::new(random).derive("peers", 0),
-        clock: clock.clone(),
-    });
-    let context = SearchContext {
-        own: own.clone(),
-        own_addrs,
-        pool: pool.downgrade(),
-        registry: registry.clone(),
-        resolver,
-        commands: commands.downgrade(),
-        spawner: Arc::clone(&spawner),
-        clock: clock.clone(),
-        seed: Seed::new(random).derive("searches", 0),
-    };
-    let searches = Searches::start(context, discoveries, watched);
-    let users = Users { pool: pool.downgrade(), signatures, commands: commands.downgrade() };
-    let in_use = (credentials.clone(), revoked.by_source.clone());
-    let certificate = Arc::new(Certificate::new(credentials.clone(), revoked, Arc::clone(&wall_clock), users));
-    let renewal = source.map(|source| {
-        let unix_s = move || wall_clock.unix_ms() / 1_000;
-        Renewal::start(source, in_use, &*spawner, unix_s, Arc::clone(&certificate) as _)
-    });
     let held = Handles {
         own,
         cluster,
@@ -337,32 +239,11 @@ pub(crate) fn assemble(
         certificate,
         renewal,
         peer_cache,
-        tcp_port,
+        tcp_port: options.tcp_port,
         standing,
         leading,
         clock,
         config,
     };
-    Ok((node, Parts { held, events: first, name_lost, release }))
-}
-
-/// Tells the engine whom to wait for, before anyone can ask whether the node is ready. Returns all that the node was
-/// told of, and the part that it keeps looking at: the state file counts only if the node joins by itself.
-fn begin_joining(
-    engine: &mut Engine,
-    clock: &Clock,
-    seeds: Option<Vec<JoinSeed>>,
-    (own, peer_cache): (&OwnAddrs, &PeerCache),
-) -> (Whereabouts, Whereabouts) {
-    engine.set_left_addrs(peer_cache.left_addrs());
-    engine.set_own_addrs(own.clone(), peer_cache.last_seen_at(engine.swim().own().addr));
-    let told = Whereabouts { seeds: Arc::default(), absentees: peer_cache.absentees() };
-    let Some(mut seeds) = seeds else { return (told.clone(), Whereabouts { absentees: Arc::default(), ..told }) };
-    told.seeds.add(seeds.clone());
-    seeds.extend(peer_cache.remembered().iter().flat_map(Remembered::places).map(JoinSeed::Addr));
-    seeds.retain(|seed| !matches!(seed, JoinSeed::Addr(addr) if own.contains(*addr)));
-    if !seeds.is_empty() {
-        engine.join(clock.now(), seeds, true);
-    }
-    (told.clone(), told)
+    Ok((node, Parts { held, events, name_lost, release }))
 }
