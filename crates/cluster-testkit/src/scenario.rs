@@ -8,6 +8,7 @@
 mod act;
 mod catalogue;
 mod limits;
+mod outline;
 mod saved;
 mod swarm;
 mod valid;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use catalogue::{CATALOGUE, Entry, entry};
 pub use limits::Limits;
+pub(crate) use outline::Effect;
 pub use saved::Saved;
 
 use crate::net::LinkModel;

@@ -120,28 +120,9 @@ impl Truth {
                 base.for_each(|rough| rough.span.to = rough.span.to.min(at));
                 self.roughen(at, None, model);
             }
-            Act::BlockApplication(_)
-            | Act::StepWallClock { .. }
-            | Act::CloseLinks { .. }
-            | Act::Wipe(_)
-            | Act::Disk { .. }
-            | Act::DiskFault { .. }
-            | Act::Drift { .. }
-            | Act::Echo(_)
-            // A node remains reachable while its address changes.
-            | Act::Rebind(_)
-            // A probe shows that the process lives.
-            | Act::Forge { .. }
-            // The locks cover the effects of these.
-            | Act::Rotate { .. }
-            | Act::Names(_)
-            | Act::Metadata { .. }
-            | Act::Broadcast { .. }
-            | Act::Transfer { .. }
-            | Act::Burst { .. }
-            | Act::Saturate { .. }
-            | Act::Move(_)
-            | Act::PingPong { .. } => {}
+            // No other act excuses a verdict: a node remains reachable while its address changes, a probe shows that a
+            // forged report is wrong, and the locks cover certificates and names.
+            _ => {}
         }
     }
 

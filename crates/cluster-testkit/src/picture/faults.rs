@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::scenario::{Act, PathFault, Scenario};
+use crate::scenario::{Act, Effect, Scenario};
 
 /// One process of a node.
 #[derive(Debug, PartialEq, Serialize)]
@@ -67,77 +67,36 @@ pub(super) fn faults_of(scenario: &Scenario) -> Vec<Fault> {
 
 /// The kind, description and affected nodes of an act that lasts.
 fn fault(act: &Act) -> Option<(&'static str, String, Vec<usize>)> {
-    let both = |a: &[usize], b: &[usize]| a.iter().chain(b).copied().collect::<Vec<usize>>();
-    Some(match act {
-        Act::Pause(node) => ("pause", "stopped".to_owned(), vec![*node]),
-        Act::HalfStop(node) => ("half-stop", "its loop is stopped, its transport is not".to_owned(), vec![*node]),
-        Act::BlockApplication(node) => ("block", "its users' tasks are blocked".to_owned(), vec![*node]),
-        Act::Cut { from, to } => ("cut", format!("cut {from:?} -> {to:?}"), both(from, to)),
-        Act::Split(left, right) => ("cut", format!("cut {left:?} | {right:?}"), both(left, right)),
-        Act::Fault { from, to, fault, .. } => {
-            let (kind, what) = match fault {
-                PathFault::Cut => ("cut", "cut".to_owned()),
-                PathFault::Hold => ("hold", "clogged".to_owned()),
-                PathFault::Like(model) => ("rough", format!("{model:?}")),
-            };
-            (kind, format!("{what} {from:?} -> {to:?}"), both(from, to))
-        }
-        Act::Links(model) => ("rough", format!("all paths: {model:?}"), Vec::new()),
-        Act::Disk { node, slow_by_ms, full } if *slow_by_ms > 0 || *full => {
-            ("disk", format!("each write takes {slow_by_ms} ms, full: {full}"), vec![*node])
-        }
-        Act::DiskFault { node, fault: Some(fault) } => ("disk", format!("{fault:?}"), vec![*node]),
-        Act::Drift { node, ppm } if *ppm != 0 => ("clock", format!("its wall clock drifts by {ppm} ppm"), vec![*node]),
-        Act::Names(Some(fault)) => ("names", format!("names: {fault:?}"), Vec::new()),
-        _ => return None,
-    })
+    let outline = act.outline();
+    let nodes = outline.groups().chain(outline.nodes.iter().copied()).collect();
+    match outline.effect {
+        Effect::Stops(kind) | Effect::Paths(kind) | Effect::Sets(kind, true) => Some((kind, outline.label, nodes)),
+        _ => None,
+    }
 }
 
 /// Whether a later act ends what an earlier one began.
 fn ends(act: &Act, later: &Act) -> bool {
-    match (act, later) {
-        (
-            Act::Pause(node) | Act::HalfStop(node) | Act::BlockApplication(node),
-            Act::Resume(other) | Act::Crash(other),
-        )
-        | (Act::Disk { node, .. }, Act::Disk { node: other, .. })
-        | (Act::DiskFault { node, .. }, Act::DiskFault { node: other, .. })
-        | (Act::Drift { node, .. }, Act::Drift { node: other, .. }) => node == other,
-        (Act::Cut { .. } | Act::Split(..) | Act::Fault { .. }, Act::Heal) | (Act::Links(_), Act::Links(_)) => true,
-        (Act::Names(_), Act::Names(_)) => true,
-        (Act::Fault { id, .. }, Act::Mend(other)) => id == other,
+    let outline = act.outline();
+    match (outline.effect, later) {
+        (Effect::Stops(_), Act::Resume(node) | Act::Crash(node)) => outline.process() == Some(*node),
+        (Effect::Paths(_), Act::Mend(other)) => matches!(act, Act::Fault { id, .. } if id == other),
+        (Effect::Paths(_), Act::Heal) => true,
+        (Effect::Sets(..), _) => act.sets_the_same_as(later),
         _ => false,
     }
 }
 
 pub(super) fn marks_of(scenario: &Scenario) -> Vec<Mark> {
-    let mark = |act: &Act| {
-        Some(match act {
-            Act::Wipe(node) => (Some(*node), "loses its disk".to_owned()),
-            Act::Heal => (None, "all paths are healed".to_owned()),
-            Act::StepWallClock { node, by_ms } => (Some(*node), format!("its wall clock is stepped by {by_ms} ms")),
-            Act::CloseLinks { node, to } => (Some(*node), format!("closes its links to {to}")),
-            Act::Rotate { node, valid_s } => (Some(*node), format!("gets a new certificate, for {valid_s} s")),
-            Act::Rebind(node) => (Some(*node), "is seen at another address".to_owned()),
-            Act::Forge { at, about, .. } => (Some(*about), format!("is reported dead to {at:?}")),
-            Act::Echo(node) => (Some(*node), "its last packets arrive again".to_owned()),
-            Act::Metadata { node, zone, version } => (Some(*node), format!("sets metadata {version}, zone {zone:?}")),
-            Act::Broadcast { node, bytes } => (Some(*node), format!("broadcasts {bytes} B")),
-            Act::Burst { from, to, messages } => (Some(*from), format!("sends {messages} messages to {to} at once")),
-            Act::Move(node) => (Some(*node), "moves to another address".to_owned()),
-            Act::Saturate { from, to, load, count, .. } => (Some(*from), format!("begins {count} {load:?} with {to}")),
-            Act::Transfer { from, to, bytes } => (Some(*from), format!("sends {bytes} B to {to}")),
-            Act::PingPong { from, to, rounds } => (Some(*from), format!("plays {rounds} rounds with {to}")),
-            _ => return None,
-        })
-    };
-    let marks = scenario.steps.iter().filter_map(|step| Some((step.at_ms, mark(&step.act)?)));
-    marks.map(|(at_ms, (node, label))| Mark { at_ms, node, label }).collect()
+    let steps = scenario.steps.iter().map(|step| (step.at_ms, step.act.outline()));
+    let single = steps.filter(|(_, outline)| matches!(outline.effect, Effect::Once | Effect::Sends));
+    single.map(|(at_ms, outline)| Mark { at_ms, node: outline.nodes.first().copied(), label: outline.label }).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scenario::PathFault;
     use std::time::Duration;
 
     #[test]

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::outline::{Effect, Outline, Row};
 use crate::net::LinkModel;
 use crate::net::PathFault;
 
@@ -240,4 +241,97 @@ pub enum Act {
         /// The number of round trips.
         rounds: u64,
     },
+}
+
+impl Act {
+    /// One row for each act: all that validation, shrinking, the nemesis and the picture need to know of it.
+    pub(crate) fn row(&mut self) -> Row<'_> {
+        use Effect::{Ends, Mends, Once, Paths, Resumes, Sends, Sets, Starts, Stops};
+        let row = Row::new;
+        match self {
+            Self::Start { node, seeds } => row(Starts, "start".into()).of(node).among(seeds),
+            Self::StartAt { node, place, seeds } => row(Starts, "start".into()).of(node).of(place).among(seeds),
+            Self::Crash(node) => row(Ends, "crash".into()).of(node),
+            Self::Leave(node) | Self::GoAway { node, .. } => row(Ends, "leave".into()).of(node),
+            Self::Move(node) => row(Once, "moves to another address".into()).of(node),
+            Self::Pause(node) => row(Stops("pause"), "stopped".into()).of(node),
+            Self::HalfStop(node) => {
+                row(Stops("half-stop"), "its loop is stopped, its transport is not".into()).of(node)
+            }
+            Self::BlockApplication(node) => row(Stops("block"), "its users' tasks are blocked".into()).of(node),
+            Self::Resume(node) => row(Resumes, "resumes".into()).of(node),
+            Self::Wipe(node) => row(Once, "loses its disk".into()).of(node),
+            Self::Disk { node, slow_by_ms, full } => {
+                let label = format!("each write takes {slow_by_ms} ms, full: {full}");
+                row(Sets("disk", *slow_by_ms > 0 || *full), label).of(node)
+            }
+            Self::DiskFault { node, fault } => {
+                row(Sets("disk", fault.is_some()), fault.map(|fault| format!("{fault:?}")).unwrap_or_default()).of(node)
+            }
+            Self::Echo(node) => row(Once, "its last packets arrive again".into()).of(node),
+            Self::Rotate { node, valid_s } => row(Once, format!("gets a new certificate, for {valid_s} s")).of(node),
+            Self::Rebind(node) => row(Once, "is seen at another address".into()).of(node),
+            Self::Names(None) => row(Sets("names", false), String::new()),
+            Self::Names(Some(fault)) => match (row(Sets("names", true), format!("names: {fault:?}")), fault) {
+                (row, NameFault::Wrong(nodes)) => row.among(nodes),
+                (row, _) => row,
+            },
+            Self::Cut { from, to } => row(Paths("cut"), format!("cut {from:?} -> {to:?}")).among(from).among(to),
+            Self::Split(left, right) => row(Paths("cut"), format!("cut {left:?} | {right:?}")).among(left).among(right),
+            Self::Fault { from, to, fault, .. } => {
+                let (kind, what) = match fault {
+                    PathFault::Cut => ("cut", "cut".to_owned()),
+                    PathFault::Hold => ("hold", "clogged".to_owned()),
+                    PathFault::Like(model) => ("rough", format!("{model:?}")),
+                };
+                row(Paths(kind), format!("{what} {from:?} -> {to:?}")).among(from).among(to)
+            }
+            Self::Mend(_) => row(Mends, String::new()),
+            Self::Heal => row(Once, "all paths are healed".into()),
+            Self::Links(model) => row(Sets("rough", true), format!("all paths: {model:?}")),
+            Self::Forge { at, about, .. } => row(Once, format!("is reported dead to {at:?}")).of(about).among(at),
+            Self::StepWallClock { node, by_ms } => {
+                row(Once, format!("its wall clock is stepped by {by_ms} ms")).of(node)
+            }
+            Self::Drift { node, ppm } => {
+                row(Sets("clock", *ppm != 0), format!("its wall clock drifts by {ppm} ppm")).of(node)
+            }
+            Self::CloseLinks { node, to } => row(Once, format!("closes its links to {to}")).of(node).of(to),
+            Self::Metadata { node, zone, version } => {
+                row(Sends, format!("sets metadata {version}, zone {zone:?}")).of(node)
+            }
+            Self::Broadcast { node, bytes } => row(Sends, format!("broadcasts {bytes} B")).of(node),
+            Self::Transfer { from, to, bytes } => row(Sends, format!("sends {bytes} B to {to}")).of(from).of(to),
+            Self::Burst { from, to, messages } => {
+                row(Sends, format!("sends {messages} messages to {to} at once")).of(from).of(to)
+            }
+            Self::Saturate { from, to, load, count, .. } => {
+                row(Sends, format!("begins {count} {load:?} with {to}")).of(from).of(to)
+            }
+            Self::PingPong { from, to, rounds } => {
+                row(Sends, format!("plays {rounds} rounds with {to}")).of(from).of(to)
+            }
+        }
+    }
+
+    /// Its row, to be read only.
+    pub(crate) fn outline(&self) -> Outline {
+        self.clone().row().into()
+    }
+
+    /// Whether the act needs handlers or metadata that only the testkit's own nodes have.
+    pub(crate) fn needs_our_handlers(&self) -> bool {
+        self.outline().effect == Effect::Sends
+    }
+
+    /// Whether both are the same variant, aimed at the same nodes: the later one replaces what the earlier one set.
+    pub(crate) fn sets_the_same_as(&self, other: &Self) -> bool {
+        std::mem::discriminant(self) == std::mem::discriminant(other) && self.outline().nodes == other.outline().nodes
+    }
+
+    /// Whether the act loses a disk or breaks its guarantees.
+    pub(crate) const fn breaks_a_disk(&self) -> bool {
+        use DiskFault::{LostSync, TornWrite};
+        matches!(self, Self::Wipe(_) | Self::DiskFault { fault: Some(LostSync | TornWrite), .. })
+    }
 }

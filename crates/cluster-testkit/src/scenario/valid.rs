@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Act, PathFault, Scenario};
+use super::{Act, Effect, PathFault, Scenario};
 use crate::net::{Latency, LinkModel};
 
 /// The highest number of nodes. Seeds may also refer to numbers that never have a node.
@@ -57,14 +57,16 @@ impl Scenario {
                 }
                 nodes[node] = true;
             }
-            if let Some(stranger) = step.act.groups().into_iter().flatten().find(|node| **node >= all) {
+            // The nodes of a group may start later, and seeds never.
+            let outline = step.act.outline();
+            if let Some(stranger) = outline.groups().find(|node| *node >= all) {
                 return failed(format!("node {stranger} is never started: there are {all}, numbered from 0"));
             }
-            if let Some(stranger) = step.act.nodes().into_iter().find(|node| *node >= nodes.len()) {
+            if let Some(stranger) = outline.nodes.iter().find(|node| **node >= nodes.len()) {
                 return failed(format!("node {stranger} was never started, or not yet"));
             }
-            if let Act::Crash(node) | Act::Leave(node) | Act::GoAway { node, .. } = step.act {
-                nodes[node] = false;
+            if outline.effect == Effect::Ends {
+                nodes[outline.nodes[0]] = false;
             }
             if let Act::Move(node) = step.act
                 && nodes[node]
@@ -96,71 +98,6 @@ impl Scenario {
             return Err(format!("it ends at {} ms, before its last step at {before} ms", self.until_ms));
         }
         Ok(())
-    }
-}
-
-impl Act {
-    /// Whether the act needs handlers or metadata that only the testkit's own nodes have.
-    pub(crate) const fn needs_our_handlers(&self) -> bool {
-        matches!(
-            self,
-            Self::Transfer { .. }
-                | Self::PingPong { .. }
-                | Self::Burst { .. }
-                | Self::Saturate { .. }
-                | Self::Broadcast { .. }
-                | Self::Metadata { .. }
-        )
-    }
-
-    /// Whether the act loses a disk or breaks its guarantees.
-    pub(crate) const fn breaks_a_disk(&self) -> bool {
-        use super::DiskFault::{LostSync, TornWrite};
-        matches!(self, Self::Wipe(_) | Self::DiskFault { fault: Some(LostSync | TornWrite), .. })
-    }
-
-    /// The groups between which the act changes paths. Their nodes may start later.
-    fn groups(&self) -> [&[usize]; 2] {
-        match self {
-            Self::Cut { from, to } | Self::Split(from, to) | Self::Fault { from, to, .. } => [from, to],
-            _ => [&[], &[]],
-        }
-    }
-
-    /// The nodes that must have been started before this act. Seeds are not checked.
-    fn nodes(&self) -> Vec<usize> {
-        match self {
-            Self::Start { node, .. }
-            | Self::StartAt { node, .. }
-            | Self::Disk { node, .. }
-            | Self::Crash(node)
-            | Self::Leave(node)
-            | Self::GoAway { node, .. }
-            | Self::Move(node)
-            | Self::Pause(node)
-            | Self::HalfStop(node)
-            | Self::Echo(node)
-            | Self::Rotate { node, .. }
-            | Self::Rebind(node)
-            | Self::Drift { node, .. }
-            | Self::DiskFault { node, .. }
-            | Self::Resume(node)
-            | Self::BlockApplication(node)
-            | Self::Forge { about: node, .. }
-            | Self::Wipe(node)
-            | Self::Metadata { node, .. }
-            | Self::Broadcast { node, .. }
-            | Self::StepWallClock { node, .. } => vec![*node],
-            Self::CloseLinks { node, to } => vec![*node, *to],
-            Self::Transfer { from, to, .. }
-            | Self::PingPong { from, to, .. }
-            | Self::Burst { from, to, .. }
-            | Self::Saturate { from, to, .. } => {
-                vec![*from, *to]
-            }
-            Self::Cut { .. } | Self::Split(..) | Self::Fault { .. } | Self::Mend(_) | Self::Heal => Vec::new(),
-            Self::Links(_) | Self::Names(_) => Vec::new(),
-        }
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::net::LinkModel;
+use crate::scenario::Effect;
 use crate::{Act, Scenario};
 
 /// The quiet time at the end is never shortened below this.
@@ -17,7 +18,8 @@ pub(super) struct End {
     cuts: usize,
     faults: BTreeSet<u32>,
     stopped: BTreeSet<usize>,
-    bad_disks: BTreeSet<usize>,
+    /// What was set to be faulty, by its kind and its nodes.
+    faulty: BTreeSet<(&'static str, Vec<usize>)>,
     links: LinkModel,
 }
 
@@ -29,7 +31,7 @@ impl End {
             cuts: 0,
             faults: BTreeSet::new(),
             stopped: BTreeSet::new(),
-            bad_disks: BTreeSet::new(),
+            faulty: BTreeSet::new(),
             links: scenario.links.clone(),
         };
         scenario.steps.iter().for_each(|step| end.note(&step.act));
@@ -37,36 +39,21 @@ impl End {
     }
 
     fn note(&mut self, act: &Act) {
-        match act {
-            Act::Cut { .. } | Act::Split(..) => self.cuts += 1,
-            Act::Fault { id, .. } => {
-                self.faults.insert(*id);
-            }
-            Act::Mend(id) => {
-                self.faults.remove(id);
-            }
-            Act::Heal => {
+        let outline = act.outline();
+        match (act, outline.effect) {
+            (Act::Fault { id, .. }, _) => drop(self.faults.insert(*id)),
+            (Act::Mend(id), _) => drop(self.faults.remove(id)),
+            (Act::Heal, _) => {
                 self.cuts = 0;
                 self.faults.clear();
             }
-            Act::Pause(node) | Act::HalfStop(node) | Act::BlockApplication(node) => {
-                self.stopped.insert(*node);
-            }
-            Act::Resume(node) | Act::Crash(node) => {
-                self.stopped.remove(node);
-            }
-            Act::Disk { node, slow_by_ms, full } => self.note_disk(*node, *full || *slow_by_ms > 0),
-            Act::DiskFault { node, fault } => self.note_disk(*node, fault.is_some()),
-            Act::Links(model) => self.links = model.clone(),
+            (Act::Links(model), _) => self.links = model.clone(),
+            (Act::Crash(_), _) | (_, Effect::Resumes) => drop(self.stopped.remove(&outline.nodes[0])),
+            (_, Effect::Stops(_)) => drop(self.stopped.insert(outline.nodes[0])),
+            (_, Effect::Paths(_)) => self.cuts += 1,
+            (_, Effect::Sets(kind, true)) => drop(self.faulty.insert((kind, outline.nodes))),
+            (_, Effect::Sets(kind, false)) => drop(self.faulty.remove(&(kind, outline.nodes))),
             _ => {}
-        }
-    }
-
-    fn note_disk(&mut self, node: usize, bad: bool) {
-        if bad {
-            self.bad_disks.insert(node);
-        } else {
-            self.bad_disks.remove(&node);
         }
     }
 
@@ -77,7 +64,7 @@ impl End {
             && other.cuts <= self.cuts
             && other.faults.len() <= self.faults.len()
             && other.stopped.len() <= self.stopped.len()
-            && other.bad_disks.len() <= self.bad_disks.len()
+            && other.faulty.len() <= self.faulty.len()
             && (other.links == self.links || other.links == LinkModel::lan())
     }
 }
@@ -98,6 +85,7 @@ mod tests {
             (fault, Act::Mend(7)),
             (Act::Pause(1), Act::Resume(1)),
             (Act::Disk { node: 0, slow_by_ms: 0, full: true }, Act::Disk { node: 0, slow_by_ms: 0, full: false }),
+            (Act::Drift { node: 1, ppm: 9 }, Act::Drift { node: 1, ppm: 0 }),
             (Act::Links(LinkModel::wan()), Act::Links(LinkModel::lan())),
         ];
         for (begins, ends) in pairs {

@@ -1,6 +1,6 @@
 //! Which steps of a schedule belong together, and what the schedule becomes without one of its nodes.
 
-use crate::scenario::{NameFault, PathFault, Step};
+use crate::scenario::{Effect, Step};
 use crate::{Act, Scenario};
 
 /// The indices of steps that belong together, in order.
@@ -36,26 +36,18 @@ pub fn units(scenario: &Scenario) -> Vec<Vec<usize>> {
     units
 }
 
-const fn is_end(act: &Act) -> bool {
-    matches!(act, Act::Start { .. } | Act::Resume(_) | Act::Mend(_) | Act::Names(None)) || is_good_disk(act)
-}
-
-const fn is_good_disk(act: &Act) -> bool {
-    matches!(act, Act::Disk { slow_by_ms: 0, full: false, .. } | Act::DiskFault { fault: None, .. })
+fn is_end(act: &Act) -> bool {
+    matches!(act.outline().effect, Effect::Starts | Effect::Resumes | Effect::Mends | Effect::Sets(_, false))
 }
 
 /// Whether a later step belongs to an earlier one, as its end or as another part of it.
 fn goes_with(step: &Step, later: &Step) -> bool {
-    match (&step.act, &later.act) {
-        (Act::Crash(node), Act::Wipe(other)) => node == other && step.at_ms == later.at_ms,
-        (Act::Crash(node) | Act::Leave(node) | Act::GoAway { node, .. }, Act::Start { node: other, .. })
-        | (Act::Pause(node) | Act::HalfStop(node) | Act::BlockApplication(node), Act::Resume(other)) => node == other,
-        (Act::Fault { id, .. }, Act::Mend(other)) => id == other,
-        (Act::Disk { node, .. }, Act::Disk { node: other, .. })
-        | (Act::DiskFault { node, .. }, Act::DiskFault { node: other, .. }) => {
-            node == other && is_good_disk(&later.act) && !is_good_disk(&step.act)
-        }
-        (Act::Names(Some(_)), Act::Names(None)) => true,
+    let (first, second) = (step.act.outline(), later.act.outline());
+    match (&step.act, &later.act, first.effect, second.effect) {
+        (Act::Crash(node), Act::Wipe(other), ..) => node == other && step.at_ms == later.at_ms,
+        (Act::Fault { id, .. }, Act::Mend(other), ..) => id == other,
+        (.., Effect::Ends, Effect::Starts) | (.., Effect::Stops(_), Effect::Resumes) => first.nodes == second.nodes,
+        (.., Effect::Sets(_, true), Effect::Sets(_, false)) => step.act.sets_the_same_as(&later.act),
         _ => false,
     }
 }
@@ -99,79 +91,33 @@ impl Renumber {
         nodes.iter().filter_map(|node| self.one(*node)).collect()
     }
 
-    /// A node that has lost its only seed joins through the first node.
-    fn seeds(&self, node: usize, seeds: &[usize]) -> Vec<usize> {
-        let left = self.all(seeds);
-        if left.is_empty() && !seeds.is_empty() && node != 0 { vec![0] } else { left }
-    }
-
+    /// `None` if the act means nothing without that node.
     fn act(&self, act: &Act) -> Option<Act> {
-        Some(match act {
-            Act::Start { node, seeds } => {
-                let node = self.one(*node)?;
-                Act::Start { node, seeds: self.seeds(node, seeds) }
-            }
-            Act::StartAt { node, place, seeds } => {
-                let node = self.one(*node)?;
-                Act::StartAt { node, place: self.one(*place)?, seeds: self.seeds(node, seeds) }
-            }
-            Act::Crash(node) => Act::Crash(self.one(*node)?),
-            Act::Leave(node) => Act::Leave(self.one(*node)?),
-            Act::GoAway { node, back_within_ms } => {
-                Act::GoAway { node: self.one(*node)?, back_within_ms: *back_within_ms }
-            }
-            Act::Move(node) => Act::Move(self.one(*node)?),
-            &Act::Saturate { from, to, load, count, bytes } => {
-                Act::Saturate { from: self.one(from)?, to: self.one(to)?, load, count, bytes }
-            }
-            Act::Pause(node) => Act::Pause(self.one(*node)?),
-            Act::HalfStop(node) => Act::HalfStop(self.one(*node)?),
-            Act::Resume(node) => Act::Resume(self.one(*node)?),
-            Act::Wipe(node) => Act::Wipe(self.one(*node)?),
-            Act::Echo(node) => Act::Echo(self.one(*node)?),
-            Act::BlockApplication(node) => Act::BlockApplication(self.one(*node)?),
-            Act::Cut { from, to } => Act::Cut { from: self.all(from), to: self.all(to) },
-            Act::Split(left, right) => Act::Split(self.all(left), self.all(right)),
-            Act::Fault { id, from, to, fault } => self.fault(*id, from, to, fault)?,
-            Act::Forge { at, about, orderly, refused } => {
-                Act::Forge { at: self.all(at), about: self.one(*about)?, orderly: *orderly, refused: *refused }
-            }
-            Act::Disk { node, slow_by_ms, full } => {
-                Act::Disk { node: self.one(*node)?, slow_by_ms: *slow_by_ms, full: *full }
-            }
-            Act::DiskFault { node, fault } => Act::DiskFault { node: self.one(*node)?, fault: *fault },
-            Act::Rotate { node, valid_s } => Act::Rotate { node: self.one(*node)?, valid_s: *valid_s },
-            Act::Rebind(node) => Act::Rebind(self.one(*node)?),
-            Act::StepWallClock { node, by_ms } => Act::StepWallClock { node: self.one(*node)?, by_ms: *by_ms },
-            Act::Drift { node, ppm } => Act::Drift { node: self.one(*node)?, ppm: *ppm },
-            Act::CloseLinks { node, to } => Act::CloseLinks { node: self.one(*node)?, to: self.one(*to)? },
-            Act::Metadata { node, zone, version } => {
-                Act::Metadata { node: self.one(*node)?, zone: zone.clone(), version: *version }
-            }
-            Act::Broadcast { node, bytes } => Act::Broadcast { node: self.one(*node)?, bytes: *bytes },
-            Act::Transfer { from, to, bytes } => {
-                Act::Transfer { from: self.one(*from)?, to: self.one(*to)?, bytes: *bytes }
-            }
-            Act::Burst { from, to, messages } => {
-                Act::Burst { from: self.one(*from)?, to: self.one(*to)?, messages: *messages }
-            }
-            Act::PingPong { from, to, rounds } => {
-                Act::PingPong { from: self.one(*from)?, to: self.one(*to)?, rounds: *rounds }
-            }
-            Act::Names(Some(NameFault::Wrong(nodes))) => Act::Names(Some(NameFault::Wrong(self.all(nodes)))),
-            Act::Names(_) | Act::Mend(_) | Act::Heal | Act::Links(_) => act.clone(),
-        })
-    }
-
-    fn fault(&self, id: u32, from: &[usize], to: &[usize], fault: &PathFault) -> Option<Act> {
-        let (from, to) = (self.all(from), self.all(to));
-        (!from.is_empty() && !to.is_empty()).then(|| Act::Fault { id, from, to, fault: fault.clone() })
+        let mut renumbered = act.clone();
+        let row = renumbered.row();
+        for node in row.nodes {
+            *node = self.one(*node)?;
+        }
+        let mut is_emptied = false;
+        for list in row.lists {
+            let left = self.all(list);
+            is_emptied |= left.is_empty() && !list.is_empty();
+            *list = left;
+        }
+        match &mut renumbered {
+            // A node that has lost its only seed joins through the first node.
+            Act::Start { node: 1.., seeds } | Act::StartAt { node: 1.., seeds, .. } if is_emptied => seeds.push(0),
+            Act::Fault { .. } if is_emptied => return None,
+            _ => {}
+        }
+        Some(renumbered)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scenario::PathFault;
     use std::time::Duration;
 
     const S: Duration = Duration::from_secs(1);

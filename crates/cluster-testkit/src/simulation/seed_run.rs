@@ -12,7 +12,7 @@ use crate::assertions::take_broken_here;
 use crate::judge::{Finding, check_all, excuse_closing_links};
 use crate::panics::catching;
 use crate::play::{Outcome, note_sites, stack_config};
-use crate::scenario::{Act, Scenario, Step};
+use crate::scenario::{Act, Effect, Scenario, Step};
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::stack::{StackConfig, StackWorld};
@@ -126,12 +126,10 @@ impl Run<'_> {
         tried.steps.push(Step { at_ms: millis(self.world.now().since_origin()), act: act.clone() });
         // The step's number means nothing to the nemesis.
         tried.check().map_err(|why| why.split_once(" ms: ").map_or(why.clone(), |(_, why)| why.to_owned()))?;
-        match act {
-            Act::Crash(node) | Act::Leave(node) | Act::GoAway { node, .. } | Act::Pause(node) | Act::HalfStop(node)
-                if !self.world.is_running(*node) =>
-            {
-                Err(format!("node {node} is not running"))
-            }
+        let outline = act.outline();
+        let needs_a_process = matches!(outline.effect, Effect::Ends | Effect::Stops(_));
+        match outline.process().filter(|_| needs_a_process && !matches!(act, Act::BlockApplication(_))) {
+            Some(node) if !self.world.is_running(node) => Err(format!("node {node} is not running")),
             _ => Ok(()),
         }
     }
@@ -147,7 +145,7 @@ impl Run<'_> {
             let last = self.played.steps.iter().rev().find(|step| touches(&step.act, node));
             match last.map(|step| &step.act) {
                 Some(Act::Crash(_)) => self.act(&start_again(node, nodes)),
-                Some(Act::Pause(_) | Act::HalfStop(_) | Act::BlockApplication(_)) => self.act(&Act::Resume(node)),
+                Some(act) if matches!(act.outline().effect, Effect::Stops(_)) => self.act(&Act::Resume(node)),
                 _ => {}
             }
         }
@@ -259,17 +257,7 @@ impl Run<'_> {
 
 /// Whether an act starts, stops, pauses or resumes the process of this node.
 fn touches(act: &Act, of: usize) -> bool {
-    match act {
-        Act::Start { node, .. } | Act::StartAt { node, .. } => *node == of,
-        Act::Crash(node)
-        | Act::Leave(node)
-        | Act::GoAway { node, .. }
-        | Act::Pause(node)
-        | Act::HalfStop(node)
-        | Act::BlockApplication(node)
-        | Act::Resume(node) => *node == of,
-        _ => false,
-    }
+    act.outline().process() == Some(of)
 }
 
 /// The schedule as the cluster's judge must see it: a node exists from the time at which its system started it, and

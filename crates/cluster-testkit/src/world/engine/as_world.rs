@@ -35,21 +35,8 @@ impl World for EngineWorld {
             Act::Wipe(_) | Act::Disk { .. } | Act::DiskFault { .. } => {}
             // Here, a node has no transport that could continue without its loop.
             Act::HalfStop(node) => self.pause(*node),
-            Act::BlockApplication(_)
-            | Act::StepWallClock { .. }
-            | Act::Drift { .. }
-            | Act::Echo(_)
-            | Act::Rotate { .. }
-            | Act::Rebind(_)
-            | Act::Names(_)
-            | Act::CloseLinks { .. }
-            | Act::Transfer { .. }
-            | Act::Burst { .. }
-            | Act::Move(_)
-            | Act::Saturate { .. }
-            | Act::PingPong { .. } => {
-                return false;
-            }
+            // All other acts need clocks, certificates or links, which this world does not have.
+            _ => return false,
         }
         true
     }
