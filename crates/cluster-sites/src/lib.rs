@@ -6,15 +6,18 @@ mod crossing;
 mod site;
 
 pub use buggify::{Storm, storm};
+#[doc(hidden)]
 pub use crossing::{Crossings, at_crossings, cross};
+#[doc(hidden)]
 pub use site::{Kind, Site, take_broken_here};
 
 /// Whether sites are recorded in this build.
+#[doc(hidden)]
 pub const RECORDING: bool = cfg!(feature = "record");
 
 /// Declares the sites of a crate, and a table of all of them.
 ///
-/// Each line is `NAME: Kind "description";`, with a [`Kind`] of `Reachable`, `Sometimes`, `Always` or `Buggify`.
+/// Each line is `NAME: Kind "description";`, with a kind of `Reachable`, `Sometimes`, `Always` or `Buggify`.
 #[macro_export]
 macro_rules! sites {
     ($(#[$doc:meta])* $vis:vis static $all:ident; $($name:ident: $kind:ident $text:literal;)+) => {
@@ -28,6 +31,7 @@ macro_rules! sites {
 }
 
 /// At least one run must get here.
+#[doc(hidden)]
 #[macro_export]
 macro_rules! reachable {
     ($site:expr) => {
@@ -38,6 +42,7 @@ macro_rules! reachable {
 }
 
 /// The condition must hold here in at least one run. It is only evaluated in builds that record sites.
+#[doc(hidden)]
 #[macro_export]
 macro_rules! sometimes {
     ($site:expr, $condition:expr) => {
@@ -49,6 +54,7 @@ macro_rules! sometimes {
 
 /// The condition must hold every time this place is reached. A run that violates it fails, but continues, because what
 /// follows is often useful. The condition is only evaluated in builds that record sites.
+#[doc(hidden)]
 #[macro_export]
 macro_rules! always {
     ($site:expr, $condition:expr) => {
@@ -68,6 +74,7 @@ macro_rules! buggify {
 
 /// A point between two steps, where no lock is held. In a test that schedules threads itself ([`at_crossings`]), other
 /// threads may run here. Otherwise it does nothing.
+#[doc(hidden)]
 #[macro_export]
 macro_rules! crossing {
     () => {
