@@ -1,4 +1,5 @@
-//! `cargo xtask api`: every line of the public API that a release listed in `compat/` is still true.
+//! `cargo xtask api`: every line of the public API that a release listed in `compat/` is still true, and
+//! rustdoc shows no more than users need.
 
 mod docs;
 mod listing;
@@ -20,6 +21,9 @@ use listing::Scope;
 /// With an example among them, cargo picks the same features as for the lints, and reuses their build of the dependencies.
 const TARGETS: [&str; 5] = ["--lib", "--bin=cluster", "--bin=cluster-sim", "--bin=xtask", "--example=by_hand"];
 
+/// The most items that rustdoc may show, so that a reader finds what is meant for applications.
+const VISIBLE_MAX: usize = 350;
+
 /// Checks the listings of all releases; or, with `freeze`, writes those of this tree to that directory.
 pub(crate) fn run(root: &Path, freeze: Option<&Path>) -> Outcome {
     let libraries: Vec<Value> = tidy::packages(root)?.into_iter().filter(is_published_library).collect();
@@ -37,7 +41,13 @@ pub(crate) fn run(root: &Path, freeze: Option<&Path>) -> Outcome {
     for package in &libraries {
         now.extend(of(package, Scope::Everything)?);
     }
-    compare(&listings(root)?, &now)
+    compare(&listings(root)?, &now)?;
+    let visible = listing::visible(&docs, libraries.iter().map(crate_name));
+    println!("api: rustdoc shows {visible} items");
+    if visible > VISIBLE_MAX {
+        return Err(format!("at most {VISIBLE_MAX} may show: hide what only a sibling crate or a test needs"));
+    }
+    Ok(())
 }
 
 fn is_published_library(package: &Value) -> bool {

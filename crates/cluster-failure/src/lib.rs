@@ -1,26 +1,41 @@
 //! Pure decisions: from evidence and `now` to a verdict, a timeout or a delay.
 #![doc = include_str!("../README.md")]
 
+#[doc(hidden)]
 pub mod arrival;
+#[doc(hidden)]
 pub mod awareness;
+#[doc(hidden)]
 pub mod backoff;
 pub mod breaker;
 mod compat;
+#[doc(hidden)]
 pub mod config;
+#[doc(hidden)]
 pub mod detector;
+#[doc(hidden)]
 pub mod exit_check;
+#[doc(hidden)]
 pub mod gap;
+#[doc(hidden)]
 pub mod gate;
+#[doc(hidden)]
 pub mod lease;
 mod normal;
+#[doc(hidden)]
 pub mod phi;
 #[doc(hidden)]
 pub mod planted;
+#[doc(hidden)]
 pub mod rtt;
+#[doc(hidden)]
 pub mod standing;
+#[doc(hidden)]
 pub mod suspicion;
 
+#[doc(hidden)]
 pub use arrival::ArrivalWindow;
+#[doc(hidden)]
 pub use awareness::LocalHealth;
 pub use backoff::{Backoff, BackoffConfig, Jitter};
 pub use breaker::{BreakerConfig, BreakerState, CircuitBreaker};
@@ -28,11 +43,20 @@ pub use breaker::{BreakerConfig, BreakerState, CircuitBreaker};
 #[doc(hidden)]
 pub use compat::DeathWatch;
 pub use config::ConfigError;
-pub use detector::{FailureDetector, FixedTimeout};
+pub use detector::FailureDetector;
+#[doc(hidden)]
+pub use detector::FixedTimeout;
+#[doc(hidden)]
 pub use exit_check::{ExitCheck, LifelineEnd, PortProbe};
+#[doc(hidden)]
 pub use gap::GapRule;
+#[doc(hidden)]
 pub use gate::DialGate;
 pub use phi::PhiAccrualDetector;
+#[doc(hidden)]
 pub use rtt::RttEstimator;
+#[doc(hidden)]
 pub use standing::{Electorate, STANDING_MARGIN};
-pub use suspicion::{Case, PauseBudget, Verdict, VoteRule, Votes};
+pub use suspicion::PauseBudget;
+#[doc(hidden)]
+pub use suspicion::{Case, Verdict, VoteRule, Votes};

@@ -18,6 +18,11 @@ pub use library::{digest, hkdf, hmac};
 compile_error!("a crypto provider is needed: enable one of the features `ring` (the default), `aws-lc-rs` or `fips`");
 
 /// The cryptography that this build uses unless the caller provides another.
+///
+/// ```
+/// let provider = cluster_identity::default_provider();
+/// println!("{} cipher suites; FIPS: {}", provider.cipher_suites.len(), provider.fips());
+/// ```
 #[must_use]
 #[cfg_attr(
     not(any(feature = "aws-lc-rs", feature = "fips")),

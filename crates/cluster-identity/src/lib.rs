@@ -63,6 +63,7 @@ pub use reload::ReloadError;
 pub use revocation::{Fingerprint, Revocations, RevocationsError};
 pub use secret::NodeSecret;
 #[cfg(feature = "mock")]
+#[doc(hidden)]
 pub use source::MockCredentialsSource;
 pub use source::{CredentialFiles, CredentialsSource, TokenSource};
 #[doc(hidden)]
@@ -70,6 +71,7 @@ pub use standing::Shown;
 pub use standing::Standing;
 #[doc(hidden)]
 pub use statements::encode_chain;
+#[doc(hidden)]
 pub use statements::{Signature, SignatureCheck, Signatures};
 pub use token::{Token, TokenError, Tokens};
 #[doc(hidden)]
@@ -173,6 +175,7 @@ fn uris_of(certificate: &CertificateDer<'_>) -> Result<Vec<String>, IdentityErro
 ///
 /// # Errors
 /// The certificate has no `cluster://NAME` URI.
+#[doc(hidden)]
 pub fn cluster_of_authority(certificate: &CertificateDer<'_>) -> Result<ClusterName, IdentityError> {
     let uris = uris_of(certificate)?;
     let [uri] = uris.as_slice() else {

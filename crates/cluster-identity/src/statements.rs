@@ -30,6 +30,7 @@ pub(super) const CHAIN_MAX: usize = 8;
 
 /// The signature of a statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct Signature {
     /// Identifies the signer's certificate among the known ones.
     pub certificate: u64,
@@ -39,6 +40,7 @@ pub struct Signature {
 
 /// The result of checking a signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
 pub enum SignatureCheck {
     /// The signer signed this.
     Good,
@@ -49,6 +51,7 @@ pub enum SignatureCheck {
 }
 
 /// Signs with the current credentials, and checks signatures of other members.
+#[doc(hidden)]
 pub struct Signatures {
     trust: Trust,
     algorithms: WebPkiSupportedAlgorithms,

@@ -117,6 +117,7 @@ impl Blamed for InvalidConfig {
 /// A text that is not the name of a profile.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a profile: use lan, wan or local")]
+#[doc(hidden)]
 pub struct UnknownProfile(String);
 
 impl FromStr for Profile {

@@ -6,11 +6,12 @@ mod compat;
 pub mod config;
 pub mod discovery;
 mod driver;
+#[doc(hidden)]
 pub mod engine;
 mod error;
 mod joining;
 mod machine;
-#[cfg_attr(not(feature = "planted"), doc(hidden))]
+#[doc(hidden)]
 pub mod planted;
 mod report;
 mod services;
@@ -43,6 +44,7 @@ pub use config::{ClusterConfig, InvalidConfig, Profile};
 #[cfg(feature = "dns")]
 pub use discovery::DnsDiscovery;
 pub use discovery::{Discovery, DiscoveryError, DiscoveryStatus, FileDiscovery, FixedDiscovery};
+#[doc(hidden)]
 pub use engine::Engine;
 pub use error::{JoinError, MessageError, StartError};
 pub use explain::{ExplainError, Explanation, LinkReport};
@@ -57,6 +59,7 @@ pub use placement::{Placement, PlacementId};
 pub use readiness::Readiness;
 pub use shutdown::{Phase, PhaseReport, ShutdownError, ShutdownReport};
 pub use standing::Standing;
+#[doc(hidden)]
 pub use state_file::StateFile;
 pub use storage::{Storage, SystemStorage};
 

@@ -2,4 +2,5 @@
 
 pub(crate) mod absentees;
 pub(crate) mod peer_cache;
+#[doc(hidden)]
 pub mod state_file;

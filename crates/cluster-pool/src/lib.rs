@@ -7,7 +7,7 @@ pub mod fuzzing;
 mod latest;
 mod limited_log;
 mod links;
-#[cfg_attr(not(feature = "planted"), doc(hidden))]
+#[doc(hidden)]
 pub mod planted;
 mod renewal;
 mod rpc;
@@ -46,7 +46,9 @@ pub use calls::{CallError, ItemReceiver, ItemSender, StreamingCall, streaming_fn
 pub use client::{ClientError, ConnectionConfig, ConnectionManager, ManagedConnection, Policy, Retry};
 pub use context::Context;
 pub use encoding::Encoding;
-pub use hello::{Admission, AdmitAll, Hello, HelloError, Refusal};
+#[doc(hidden)]
+pub use hello::AdmitAll;
+pub use hello::{Admission, Hello, HelloError, Refusal};
 pub use identity::{
     Authority, Credentials, Fingerprint, Identity, IdentityError, NodeSecret, Pki, PkiError, ReloadError, Revocations,
     Role, Token, TokenError, TokenSource, Tokens,

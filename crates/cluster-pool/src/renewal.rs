@@ -54,6 +54,7 @@ type Ask = oneshot::Sender<Result<bool, RenewalError>>;
 const ASKS_MAX: usize = 8;
 
 /// Uses the credentials and revocations that a source provides.
+#[doc(hidden)]
 pub trait CredentialsUser: Send + Sync {
     /// Presents these credentials from now on, and trusts their authorities.
     ///
@@ -67,6 +68,7 @@ pub trait CredentialsUser: Send + Sync {
 
 /// Checks a source periodically until dropped.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct Renewal {
     status: Arc<Mutex<RenewalStatus>>,
     asks: mpsc::Sender<Ask>,

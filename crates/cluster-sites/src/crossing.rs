@@ -24,7 +24,7 @@ impl Drop for Crossings {
     }
 }
 
-/// The effect of a [`crossing!`](crate::crossing) in builds that record sites.
+/// The effect of a `crossing!` in builds that record sites.
 pub fn cross() {
     // A thread can pass a crossing while it exits, when its thread-local values are already gone.
     if let Ok(Some(come_between)) = COMES_BETWEEN.try_with(Cell::get) {

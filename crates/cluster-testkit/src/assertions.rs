@@ -13,6 +13,7 @@ pub(crate) use cluster_sites::take_broken_here;
 
 /// What a site asserts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub enum Kind {
     /// The condition holds every time.
     Always,
@@ -44,6 +45,7 @@ inventory::collect!(Registered);
 
 /// The counts of a site in this process so far.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct Seen {
     /// What the site asserts.
     pub kind: Kind,
@@ -97,6 +99,7 @@ const OF_THE_PRODUCT: [&[&Site]; 3] =
 
 /// All sites of the program with their counts, sorted by name.
 #[must_use]
+#[doc(hidden)]
 pub fn catalogue() -> Vec<Seen> {
     let here = inventory::iter::<Registered>.into_iter().map(|Registered(site)| *site);
     let product = OF_THE_PRODUCT.iter().flat_map(|table| table.iter().copied());
@@ -144,6 +147,7 @@ macro_rules! reachable {
 /// How many seeds it takes to hit a site with this confidence, given that `hit` of `seeds` seeds hit it. Seeds count as
 /// independent trials. Returns `None` if no seed hit it.
 #[must_use]
+#[doc(hidden)]
 pub fn seeds_needed(hit: u64, seeds: u64, confidence: f64) -> Option<u64> {
     if hit == 0 || seeds == 0 {
         return None;

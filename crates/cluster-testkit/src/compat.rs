@@ -14,13 +14,17 @@ pub mod engine_world {
 
 /// What `scenario` held in version 0.1. That module only passes it on, and uses none of it.
 pub(crate) mod formerly_in_scenario {
+    #[doc(hidden)]
     pub use crate::World as Stage;
+    #[doc(hidden)]
     pub use crate::judge::Finding;
+    #[doc(hidden)]
     pub use crate::play::{Outcome, play, run, run_configured, run_traced};
     use crate::{Scenario, StackConfig};
 
     /// The name in version 0.1.
     #[deprecated(since = "0.2.0", note = "use `play::stack_config`")]
+    #[doc(hidden)]
     #[must_use]
     pub fn stack_config(scenario: &Scenario) -> StackConfig {
         crate::play::stack_config(scenario, None)

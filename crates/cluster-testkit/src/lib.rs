@@ -6,19 +6,24 @@ mod campaigns;
 mod compat;
 mod fixtures;
 mod host;
+#[doc(hidden)]
 pub mod judge;
+#[doc(hidden)]
 pub mod later;
 mod naming;
 pub mod net;
 mod panics;
+#[doc(hidden)]
 pub mod picture;
 pub mod play;
 mod program;
 mod real;
 pub mod scenario;
+#[doc(hidden)]
 pub mod shrink;
 pub mod simulation;
 mod subscriber;
+#[doc(hidden)]
 pub mod trace;
 pub mod world;
 
@@ -53,11 +58,14 @@ pub use links::{TestCluster, TestNode, TestServer, Wire};
 pub use memory::{MemoryNet, MemoryTransport};
 pub use net::LinkModel;
 pub use paths::Paths;
+#[doc(hidden)]
 pub use relay::Relay;
 pub use scenario::{Act, Level, Scenario};
 pub use simulation::{End, Nemesis, SimClient, SimNode, Simulation};
+#[doc(hidden)]
 pub use trace::Trace;
 pub use world::engine::{EngineWorld, WorldConfig};
+#[doc(hidden)]
 pub use world::loopback::LoopbackWorld;
 pub use world::stack::{StackConfig, StackWorld};
 pub use world::{Reported, World};

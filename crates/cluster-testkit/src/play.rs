@@ -50,6 +50,7 @@ pub fn run(scenario: &Scenario, level: Level, seed: u64) -> Outcome {
 
 /// Like [`run`], but writes to the caller's trace. At L1 it includes packets.
 #[must_use]
+#[doc(hidden)]
 pub fn run_traced(scenario: &Scenario, level: Level, seed: u64, trace: Trace) -> Outcome {
     run_configured(scenario, level, seed, trace, None)
 }
@@ -57,6 +58,7 @@ pub fn run_traced(scenario: &Scenario, level: Level, seed: u64, trace: Trace) ->
 /// Like [`run_traced`], but changes the settings of every node. At L0 only the membership settings apply; at L2 none
 /// do.
 #[must_use]
+#[doc(hidden)]
 pub fn run_configured(
     scenario: &Scenario,
     level: Level,
@@ -84,6 +86,7 @@ const TRAFFIC_ENDS_BEFORE: Duration = Duration::from_secs(25);
 /// The settings of a stack world with the scenario's links and limits. `configure` changes the settings of every node
 /// further.
 #[must_use]
+#[doc(hidden)]
 pub fn stack_config(scenario: &Scenario, configure: Option<Configure>) -> StackConfig {
     let until = Duration::from_millis(scenario.until_ms).saturating_sub(TRAFFIC_ENDS_BEFORE);
     let traffic = scenario.traffic.then_some(until);
@@ -142,6 +145,7 @@ pub(crate) fn note_sites(reports: &[Reported]) {
 
 /// Plays a scenario in a new world that the caller created, and runs all checks.
 #[must_use]
+#[doc(hidden)]
 pub fn play(scenario: &Scenario, mut stage: impl World) -> Outcome {
     if let Err(what) = scenario.check() {
         let findings = vec![Finding::new("the schedule can be played", what)];

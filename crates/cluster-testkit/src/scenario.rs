@@ -32,6 +32,7 @@ pub use crate::formerly_in_scenario::*;
 
 /// How much of the real system runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[doc(hidden)]
 pub enum Level {
     /// The pure engine on an event heap.
     L0,

@@ -1,7 +1,9 @@
 //! The worlds in which scenarios are played: one trait, three levels of fidelity.
 
+#[doc(hidden)]
 pub mod engine;
 pub(crate) mod hashing;
+#[doc(hidden)]
 pub mod loopback;
 pub mod stack;
 
@@ -19,6 +21,7 @@ use crate::scenario::Act;
 
 /// What a node knows about a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct View {
     /// The address at which others reach it.
     pub addr: SocketAddr,
@@ -40,6 +43,7 @@ impl View {
 /// Something that was sent to a member that its sender saw alive, and that was not delivered in its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub struct Undelivered {
     /// The sender.
     pub from: usize,

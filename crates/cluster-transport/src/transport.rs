@@ -5,6 +5,7 @@
 
 mod code;
 mod error;
+#[doc(hidden)]
 pub mod pipe;
 mod silence;
 mod way;

@@ -4,28 +4,46 @@
 //! ([`Claim::supersedes`]), because every part of the system must agree on it.
 #![doc = include_str!("../README.md")]
 
+#[doc(hidden)]
 pub mod blame;
+#[doc(hidden)]
 pub mod bus;
 mod compat;
+#[doc(hidden)]
 pub mod envelope;
+#[doc(hidden)]
 pub mod event;
+#[doc(hidden)]
 pub mod facts;
+#[doc(hidden)]
 pub mod feature;
+#[doc(hidden)]
 pub mod id;
+#[doc(hidden)]
 pub mod incarnation;
+#[doc(hidden)]
 pub mod limits;
+#[doc(hidden)]
 pub mod member;
+#[doc(hidden)]
 pub mod seed;
+#[doc(hidden)]
 pub mod time;
 
 pub use blame::{Blame, Blamed};
-pub use bus::{Delivery, EventBus, Subscription};
+#[doc(hidden)]
+pub use bus::EventBus;
+pub use bus::{Delivery, Subscription};
+#[doc(hidden)]
 pub use envelope::{Envelope, EnvelopeError};
+
 pub use event::{Accusation, Event, EventKind, Evidence, Finding, HealthFault, JoinFailure};
 pub use facts::{Facts, FactsError};
 pub use feature::{Feature, Features};
 pub use id::{ClusterName, IdError, NodeId};
 pub use incarnation::{Incarnation, Life};
-pub use member::{Claim, Member, Metadata, MetadataError, State};
+#[doc(hidden)]
+pub use member::Claim;
+pub use member::{Member, Metadata, MetadataError, State};
 pub use seed::Seed;
 pub use time::Instant;

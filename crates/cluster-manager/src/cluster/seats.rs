@@ -23,6 +23,7 @@ use super::MemberInfo;
 /// # Ok(())
 /// # }
 /// ```
+#[doc(hidden)]
 pub const PLACE_KEY: &str = "place";
 
 /// The member in each place, by the name of the place.

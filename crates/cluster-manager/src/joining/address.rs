@@ -16,6 +16,7 @@ const SEEDS_MAX: usize = 16;
 
 /// The default port on every interface: of both families, if the system has IPv6.
 #[must_use]
+#[doc(hidden)]
 pub fn everywhere() -> SocketAddr {
     let has_ipv6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
     let ip = if has_ipv6 { IpAddr::V6(Ipv6Addr::UNSPECIFIED) } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) };

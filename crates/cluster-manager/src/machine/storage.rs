@@ -99,6 +99,7 @@ const FILE_MIB_MAX: u64 = 64;
 
 /// The disk of this machine. It reads files of up to 64 MiB.
 #[derive(Debug, Clone, Copy, Default)]
+#[doc(hidden)]
 pub struct SystemStorage;
 
 #[async_trait]

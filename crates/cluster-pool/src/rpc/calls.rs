@@ -38,6 +38,7 @@ pub use error::CallError;
 use error::cut_short;
 
 /// The longest item, in bytes (4 MiB). Send anything longer as several items.
+#[doc(hidden)]
 pub const ITEM_LEN_MAX: usize = 4 * 1024 * 1024;
 
 /// A call in which both sides send items of these types, none or many.
@@ -230,6 +231,7 @@ impl<T: DeserializeOwned> ItemReceiver<T> {
 /// Starts a call, as its caller, on a stream that was opened to the handler of the call's channel with `ends` as its
 /// deadline.
 #[must_use]
+#[doc(hidden)]
 pub fn begin<C: StreamingCall>(
     LinkStream { send, recv }: LinkStream,
     ends: Option<Instant>,

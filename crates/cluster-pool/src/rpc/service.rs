@@ -50,6 +50,7 @@ impl Clone for PeerService {
 }
 
 /// The future of a reply.
+#[doc(hidden)]
 pub type Replying<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
 
 impl Service<Request> for PeerService {

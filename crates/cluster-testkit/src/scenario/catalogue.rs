@@ -21,6 +21,7 @@ use super::{Level, Scenario};
 
 /// A named scenario.
 #[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
 pub struct Entry {
     /// The name used on the command line.
     pub name: &'static str,
@@ -86,6 +87,7 @@ const fn filed(entry: Entry) -> Entry {
 }
 
 /// All scenarios.
+#[doc(hidden)]
 pub const CATALOGUE: &[Entry] = &[
     small("cold-start-3", "three nodes start within half a second", |d| starts::cold(d, 3)),
     large("cold-start-30", "thirty nodes start within half a second", |d| starts::cold(d, 30)),
@@ -201,6 +203,7 @@ pub const CATALOGUE: &[Entry] = &[
 
 /// The scenario with this name.
 #[must_use]
+#[doc(hidden)]
 pub fn entry(name: &str) -> Option<&'static Entry> {
     // Its name in version 0.1.
     let name = if name == "quiet" { "idle" } else { name };

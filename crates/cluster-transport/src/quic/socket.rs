@@ -43,6 +43,7 @@ const REFUSED_MAX: usize = 256;
 
 /// How often sending and receiving failed.
 #[derive(Debug, Default)]
+#[doc(hidden)]
 pub struct SocketStats {
     send_errors: AtomicU64,
     recv_errors: AtomicU64,
@@ -72,6 +73,7 @@ impl SocketStats {
 /// A bound UDP socket. quinn keeps it alive as long as any handle to a connection exists, so it can be closed from
 /// outside: then packets that are sent vanish, and none arrive.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct NodeSocket {
     /// Written when another runtime takes over receiving, and at the end; read for each system call.
     io: RwLock<Option<Arc<tokio::net::UdpSocket>>>,

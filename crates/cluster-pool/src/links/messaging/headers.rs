@@ -9,6 +9,7 @@ use cluster_types::{Blame, Blamed};
 use super::trace::{TraceParent, TraceParentError};
 
 /// The most bytes that all headers of one message may have together, including names and lengths.
+#[doc(hidden)]
 pub const HEADERS_LEN_MAX: usize = 8 * 1024;
 
 /// The header with the trace that a message belongs to, and the one for vendors' additions:

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::{Tunnels, canonical};
 
 /// The first bytes, in both directions, of a connection that carries packets.
+#[doc(hidden)]
 pub const MAGIC: [u8; 8] = *b"over-tcp";
 
 /// No QUIC packet is shorter (RFC 9000, 10.3).
