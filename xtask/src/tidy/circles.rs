@@ -21,13 +21,13 @@ type Place = Vec<String>;
 /// A finding for each cycle.
 pub(super) fn check(sources: &[Source]) -> Vec<String> {
     let mut parents: BTreeMap<String, Uses> = BTreeMap::new();
-    let modules: BTreeSet<Place> = sources.iter().filter_map(|source| place(&source.path)).collect();
+    let imported: Vec<Place> = sources.iter().flat_map(imported_by_root).collect();
     for Source { path, text } in sources {
         let Some(module) = place(path) else { continue };
         // Unit tests may use any module.
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         for item in used(&module, code) {
-            let item = in_its_group(item, &modules);
+            let item = in_its_group(item, &imported);
             let Some(fork) = module.iter().zip(&item).position(|(a, b)| a != b) else { continue };
             let siblings = parents.entry(module[..fork].join("::")).or_default();
             siblings.entry(module[fork].clone()).or_default().insert(item[fork].clone());
@@ -52,12 +52,25 @@ fn place(path: &Path) -> Option<Place> {
     (!modules.contains(&"tests") && !matches!(modules, ["lib" | "main"])).then(|| place.collect())
 }
 
+/// What the root of a crate imports from its modules, as crate, module and name.
+fn imported_by_root(source: &Source) -> Vec<Place> {
+    let parts: Vec<&str> = source.path.iter().filter_map(|part| part.to_str()).collect();
+    let ["crates", name, "src", "lib.rs"] = parts[..] else { return Vec::new() };
+    let (tokens, mut found) = (Vec::from_iter(code::tokens(&source.text)), Vec::new());
+    for (at, token) in tokens.iter().enumerate() {
+        if matches!(token, TokenTree::Ident(word) if word == "use") {
+            read_path(&tokens[at + 1..], vec![name.to_owned()], &mut found);
+        }
+    }
+    // Modules, unlike types, are in lower case.
+    found.retain(|path| matches!(&path[..], [_, _, name] if name.starts_with(char::is_lowercase)));
+    found
+}
+
 /// Inserts the group into a path that begins with the short name of a module.
-fn in_its_group(mut item: Place, modules: &BTreeSet<Place>) -> Place {
-    let Some(short) = item.get(..2).filter(|short| !modules.contains(*short)) else { return item };
-    let is_it = |module: &&Place| matches!(&module[..], [of, _, name] if *of == short[0] && *name == short[1]);
-    if let Some(module) = modules.iter().find(is_it) {
-        item.insert(1, module[1].clone());
+fn in_its_group(mut item: Place, imported: &[Place]) -> Place {
+    if let Some(path) = imported.iter().find(|path| path[0] == item[0] && item.get(1) == Some(&path[2])) {
+        item.insert(1, path[1].clone());
     }
     item
 }
@@ -168,7 +181,8 @@ mod tests {
     #[test]
     fn a_short_path_leads_into_its_group() {
         let sources = [
-            source("crates/x/src/low.rs", "mod a; mod b;"),
+            source("crates/x/src/lib.rs", "mod high; mod low; pub use low::{a, b};"),
+            source("crates/x/src/high/a.rs", ""),
             source("crates/x/src/low/a.rs", "fn f() { m!(crate::b::B) }"),
             source("crates/x/src/low/b.rs", "use crate::{a, high};"),
             source("crates/x/src/high.rs", "use crate::a::A;"),
