@@ -18,6 +18,7 @@ pub const RECORDING: bool = cfg!(feature = "record");
 /// Declares the sites of a crate, and a table of all of them.
 ///
 /// Each line is `NAME: Kind "description";`, with a kind of `Reachable`, `Sometimes`, `Always` or `Buggify`.
+#[doc(hidden)]
 #[macro_export]
 macro_rules! sites {
     ($(#[$doc:meta])* $vis:vis static $all:ident; $($name:ident: $kind:ident $text:literal;)+) => {
@@ -65,6 +66,7 @@ macro_rules! always {
 }
 
 /// Whether to take an unusual path here: sometimes true during a [`storm`], always false otherwise.
+#[doc(hidden)]
 #[macro_export]
 macro_rules! buggify {
     ($site:expr) => {

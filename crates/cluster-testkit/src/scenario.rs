@@ -54,6 +54,7 @@ impl fmt::Display for Level {
 
 /// An act and the time at which it happens.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct Step {
     /// Milliseconds since the start of the scenario.
     pub at_ms: u64,
@@ -65,6 +66,7 @@ pub struct Step {
 /// member that is alive and reachable is declared failed, no verdict comes less than five seconds after its cause, all
 /// nodes agree at the end, and a process that was told to stop leaves nothing behind.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct Expect {
     /// No member is suspected or declared failed, except a killed process where there are lifelines.
     pub calm: bool,
