@@ -2,11 +2,12 @@
 //! rustdoc shows no more than users need.
 
 mod docs;
+mod implied;
 mod listing;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -27,7 +28,7 @@ const VISIBLE_MAX: usize = 350;
 /// Checks the listings of all releases; or, with `freeze`, writes those of this tree to that directory.
 pub(crate) fn run(root: &Path, freeze: Option<&Path>) -> Outcome {
     let libraries: Vec<Value> = tidy::packages(root)?.into_iter().filter(is_published_library).collect();
-    let docs = document(root, &libraries)?;
+    let (docs, compiled) = document(root, &libraries)?;
     let of = |package: &Value, scope| {
         let mut lines = listing::of(&docs, &crate_name(package), scope)?;
         let features = package["features"].as_object().into_iter().flat_map(|features| features.keys());
@@ -41,7 +42,14 @@ pub(crate) fn run(root: &Path, freeze: Option<&Path>) -> Outcome {
     for package in &libraries {
         now.extend(of(package, Scope::Everything)?);
     }
-    compare(&listings(root)?, &now)?;
+    let released = listings(root)?;
+    let unlisted: Vec<&str> =
+        released.iter().flat_map(|(_, text)| text.lines()).filter(|l| !now.contains(*l)).collect();
+    let proven = implied::auto_traits(unlisted.iter().copied(), &compiled).inspect_err(|why| println!("{why}"));
+    let mut held = proven.unwrap_or_default();
+    held.extend(unlisted.iter().filter(|line| implied::is_listed_under_its_type(line, &now)));
+    now.extend(held.into_iter().map(str::to_owned));
+    compare(&released, &now)?;
     let visible = listing::visible(&docs, libraries.iter().map(crate_name));
     println!("api: rustdoc shows {visible} items");
     if visible > VISIBLE_MAX {
@@ -58,12 +66,21 @@ fn crate_name(package: &Value) -> String {
     package["name"].as_str().unwrap_or_default().replace('-', "_")
 }
 
-/// Runs rustdoc on the workspace, which also fails on any warning in the docs.
-fn document(root: &Path, libraries: &[Value]) -> Result<Docs, String> {
+/// Runs rustdoc on the workspace, which also fails on any warning in the docs. Also returns the metadata that was
+/// compiled of each library.
+fn document(root: &Path, libraries: &[Value]) -> Result<(Docs, BTreeMap<String, PathBuf>), String> {
     let rustdoc = format!("RUSTDOC={}", text_of(&root.join("xtask/rustdoc-json"))?);
     let doc = [&rustdoc, "RUSTDOCFLAGS=--deny warnings", "cargo", "doc", "--workspace", "--no-deps", "--quiet"];
-    shell::run(root, "env", &[&doc[..], &TARGETS[..], &FEATURES[..]].concat())?;
-    Docs::read(&crate::target(root).join("doc"), libraries.iter().map(crate_name))
+    let json = ["--message-format=json-render-diagnostics"];
+    let messages = shell::output(root, "env", &[&doc[..], &json[..], &TARGETS[..], &FEATURES[..]].concat())?;
+    let metadata = |line: &str| {
+        let message: Value = serde_json::from_str(line).ok()?;
+        let name = libraries.iter().map(crate_name).find(|name| message["target"]["name"] == **name)?;
+        let mut files = message["filenames"].as_array()?.iter().filter_map(Value::as_str);
+        Some((name, files.find(|file| file.ends_with(".rmeta"))?.into()))
+    };
+    let docs = Docs::read(&crate::target(root).join("doc"), libraries.iter().map(crate_name))?;
+    Ok((docs, messages.lines().filter_map(metadata).collect()))
 }
 
 fn write(dir: &Path, package: &Value, lines: &BTreeSet<String>) -> Outcome {

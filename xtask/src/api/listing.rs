@@ -41,16 +41,17 @@ pub(super) fn of(docs: &Docs, name: &str, scope: Scope) -> Result<BTreeSet<Strin
 }
 
 /// The number of items that rustdoc shows for these crates, each counted once under however many paths. Modules do not
-/// count, nor do the mocks, which a default build does not have.
+/// count, nor does what mockall generates, which a default build does not have.
 pub(super) fn visible(docs: &Docs, names: impl Iterator<Item = String>) -> usize {
     let mut listing = Listing { docs, scope: Scope::Promised, lines: BTreeSet::new(), waiting: VecDeque::new() };
     listing.waiting.extend(names.filter_map(|name| docs.root(&name)).map(|root| (String::new(), root)));
     let (mut seen, mut count) = (HashSet::new(), 0);
     while let Some((_, item)) = listing.waiting.pop_front() {
-        if !item.is_hidden() && seen.insert(std::ptr::from_ref(item.json)) {
+        let is_mock = ["Mock", "__mock_"].iter().any(|start| item.name().starts_with(start));
+        if !item.is_hidden() && !is_mock && seen.insert(std::ptr::from_ref(item.json)) {
             match item.kind() {
                 "module" => listing.enter("", item),
-                _ => count += usize::from(!item.name().starts_with("Mock")),
+                _ => count += 1,
             }
         }
     }
