@@ -1,6 +1,8 @@
 //! The settings of a node: profiles, validation, and the file format.
 
+#[doc(hidden)]
 pub mod file;
+pub mod readiness;
 mod units;
 
 use std::fmt;
@@ -116,6 +118,7 @@ impl Blamed for InvalidConfig {
 /// A text that is not the name of a profile.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a profile: use lan, wan or local")]
+#[doc(hidden)]
 pub struct UnknownProfile(String);
 
 impl FromStr for Profile {

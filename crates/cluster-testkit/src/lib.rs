@@ -2,39 +2,50 @@
 #![doc = include_str!("../README.md")]
 
 pub mod assertions;
+mod campaigns;
 mod compat;
-pub mod conformance;
+mod fixtures;
 mod host;
+#[doc(hidden)]
 pub mod judge;
-mod killable;
-pub mod lan;
+#[doc(hidden)]
 pub mod later;
-pub mod leaders;
-pub mod liars;
-pub mod links;
-pub mod memory;
-#[cfg(feature = "mocks")]
-pub mod mocks;
 mod naming;
 pub mod net;
 mod panics;
-pub mod paths;
+#[doc(hidden)]
 pub mod picture;
-#[cfg(feature = "planted")]
-pub mod planted;
 pub mod play;
 mod program;
-pub mod relay;
-pub mod returns;
+mod real;
 pub mod scenario;
+#[doc(hidden)]
 pub mod shrink;
 pub mod simulation;
-pub mod standings;
 mod subscriber;
-pub mod trace;
 #[doc(hidden)]
-pub mod verdicts;
+pub mod trace;
 pub mod world;
+
+// A module within a group is named by its short path, inside this crate and outside.
+#[doc(hidden)]
+pub use campaigns::leaders;
+#[doc(hidden)]
+pub use campaigns::liars;
+#[cfg(feature = "planted")]
+#[doc(hidden)]
+pub use campaigns::planted;
+#[doc(hidden)]
+pub use campaigns::returns;
+#[doc(hidden)]
+pub use campaigns::standings;
+#[doc(hidden)]
+pub use campaigns::verdicts;
+use fixtures::killable;
+#[cfg(feature = "mocks")]
+pub use fixtures::mocks;
+pub use fixtures::{conformance, links, memory};
+pub use real::{lan, paths, relay};
 
 /// Used by this crate's macros.
 #[doc(hidden)]
@@ -49,11 +60,14 @@ pub use links::{TestCluster, TestNode, TestServer, Wire};
 pub use memory::{MemoryNet, MemoryTransport};
 pub use net::LinkModel;
 pub use paths::Paths;
+#[doc(hidden)]
 pub use relay::Relay;
 pub use scenario::{Act, Level, Scenario};
 pub use simulation::{End, Nemesis, SimClient, SimNode, Simulation};
+#[doc(hidden)]
 pub use trace::Trace;
 pub use world::engine::{EngineWorld, WorldConfig};
+#[doc(hidden)]
 pub use world::loopback::LoopbackWorld;
 pub use world::stack::{StackConfig, StackWorld};
 pub use world::{Reported, World};

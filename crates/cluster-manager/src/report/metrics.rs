@@ -1,0 +1,139 @@
+//! A node's metrics, and their export to any recorder through the facade of the `metrics` crate.
+//!
+//! [`TABLE`] lists all metrics with their meaning. They are read on scrape, all at once, so they cost nothing while
+//! packets are handled.
+
+mod sources;
+mod table;
+mod value;
+
+use metrics::{Label, SharedString, Unit};
+
+pub(crate) use sources::Sources;
+pub use table::{LIMITS, TABLE};
+
+/// The kind of a metric.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Kind {
+    /// Only grows, from 0 at the start of the node.
+    Counter,
+    /// Goes up and down.
+    Gauge,
+    /// Durations in seconds: buckets by upper bound (`le`), a sum and a count, with `_bucket`, `_sum` and `_count`
+    /// appended to the name.
+    Histogram,
+}
+
+/// The definition of a metric.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Definition {
+    /// The name in Prometheus, including the unit, if there is one.
+    pub name: &'static str,
+    /// Counter, gauge or histogram.
+    pub kind: Kind,
+    /// The label that distinguishes its series, in addition to `node`; empty if there is only one series.
+    pub label: &'static str,
+    /// What it measures.
+    pub meaning: &'static str,
+}
+
+impl Definition {
+    /// Whether a sample of that name belongs to this metric.
+    fn has(&self, sample: &str) -> bool {
+        match self.kind {
+            Kind::Histogram => {
+                sample.strip_prefix(self.name).is_some_and(|part| ["_bucket", "_sum", "_count"].contains(&part))
+            }
+            Kind::Counter | Kind::Gauge => sample == self.name,
+        }
+    }
+}
+
+/// One value at one moment.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct Sample {
+    /// A name from [`TABLE`]; for a histogram, with the suffix of its part.
+    pub name: &'static str,
+    /// The value of its label, if it has one.
+    pub label: Option<String>,
+    /// The value.
+    pub value: f64,
+}
+
+/// All metrics of a node at one moment.
+///
+/// ```
+/// use cluster_manager::{Cluster, Metrics};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let cluster = Cluster::local("a", &Cluster::local_authority("demo")?).start().await?;
+/// let metrics: Metrics = cluster.metrics().await;
+/// assert_eq!(metrics.value("cluster_members", "alive"), Some(1.0), "this node");
+///
+/// metrics.record(); // to the recorder of the `metrics` crate that is installed, if any
+/// let page = metrics.page(); // or as Prometheus reads them
+/// assert!(page.contains(r#"cluster_members{node="a",state="alive"} 1"#));
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug, Clone, PartialEq)]
+pub struct Metrics {
+    node: String,
+    samples: Vec<Sample>,
+}
+
+impl Metrics {
+    /// Every sample, in the order of [`TABLE`].
+    #[must_use]
+    pub fn samples(&self) -> &[Sample] {
+        &self.samples
+    }
+
+    /// One value; `label` is empty if the metric has none.
+    #[must_use]
+    pub fn value(&self, name: &str, label: &str) -> Option<f64> {
+        let sample = self.samples.iter().find(|s| s.name == name && s.label.as_deref().unwrap_or_default() == label);
+        sample.map(|sample| sample.value)
+    }
+
+    /// Passes all values to the installed recorder, each with the label `node`. Call it before each scrape, or
+    /// periodically. Does nothing without a recorder.
+    pub fn record(&self) {
+        for Definition { name, kind, meaning, .. } in TABLE {
+            match kind {
+                Kind::Counter => metrics::describe_counter!(*name, Unit::Count, *meaning),
+                Kind::Gauge => metrics::describe_gauge!(*name, Unit::Count, *meaning),
+                // The facade only takes single measurements, and these are already aggregated.
+                Kind::Histogram => {}
+            }
+        }
+        for Sample { name, label, value } in &self.samples {
+            let Some(definition) = TABLE.iter().find(|definition| definition.has(name)) else { continue };
+            let mut labels = vec![Label::new("node", self.node.clone())];
+            labels.extend(label.clone().map(|value| Label::new(definition.label, SharedString::from(value))));
+            match definition.kind {
+                Kind::Histogram if !name.ends_with("_sum") => metrics::counter!(*name, labels).absolute(*value as u64),
+                Kind::Counter => metrics::counter!(*name, labels).absolute(*value as u64),
+                Kind::Gauge | Kind::Histogram => metrics::gauge!(*name, labels).set(*value),
+            }
+        }
+    }
+
+    /// The loop was not asked, so omit the metrics of its health.
+    pub(crate) fn without_health(mut self) -> Self {
+        self.samples.retain(|sample| !matches!(sample.name, "cluster_live" | "cluster_ready"));
+        self
+    }
+
+    pub(crate) fn from_sources(sources: Sources) -> Self {
+        Self { samples: table::samples(&sources), node: sources.node }
+    }
+}
+
+mod page;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,57 @@
+//! What the metrics are read from.
+
+use cluster_pool::peer::PeerMetrics;
+use cluster_pool::{LinkClass, PeerStats, PoolStats, router::RouterStats};
+use cluster_types::{EventKind, State};
+
+use super::value::{Number, Value, by};
+use crate::health::{DiscoveryStatus, Health};
+
+/// The number of members with series of their own: each series costs the metrics database something.
+const PEERS_MAX: usize = 64;
+
+/// The sources of the metrics.
+pub(crate) struct Sources {
+    pub(crate) node: String,
+    pub(crate) config_hash: u32,
+    pub(crate) good_standing: Option<bool>,
+    pub(crate) health: Health,
+    /// Members by state.
+    pub(crate) states: Vec<(State, usize)>,
+    pub(crate) events: Vec<(&'static str, u64)>,
+    pub(crate) events_dropped: u64,
+    pub(crate) datagrams_dropped: u64,
+    pub(crate) handshakes_refused: u64,
+    pub(crate) links: [(LinkClass, usize); 2],
+    pub(crate) pool: PoolStats,
+    /// Sums over all peers, including those that are gone.
+    pub(crate) peers: PeerMetrics,
+    pub(crate) peers_now: usize,
+    pub(crate) breakers_open: usize,
+    pub(crate) peer_events_missed: u64,
+    pub(crate) router: RouterStats,
+}
+
+impl Sources {
+    /// What only the membership loop knows; `None` while it does not answer: a counter that falls to 0 would be wrong.
+    pub(super) fn of_loop(&self) -> Option<&Health> {
+        self.health.loop_answers.then_some(&self.health)
+    }
+
+    /// Every series starts at 0: if a series began with its first event, that event would not count as an increase.
+    pub(super) fn by_event(&self) -> Value {
+        let count = |word| self.events.iter().find(|(kind, _)| *kind == word).map_or(0, |(_, count)| *count);
+        by(EventKind::NAMES.iter().map(|&word| (word, count(word))))
+    }
+
+    /// For the connected members with the most traffic.
+    pub(super) fn by_peer<N: Number>(&self, read: impl Fn(&PeerStats) -> N) -> Value {
+        let mut connected: Vec<_> = self.pool.peers.iter().filter(|(_, peer)| peer.connected > 0).collect();
+        connected.sort_by_key(|(_, peer)| std::cmp::Reverse(peer.bytes_sent + peer.bytes_received));
+        by(connected.into_iter().take(PEERS_MAX).map(|(node, peer)| (node, read(peer))))
+    }
+
+    pub(super) fn by_discovery<N: Number>(&self, read: impl Fn(&DiscoveryStatus) -> N) -> Value {
+        by(self.health.discoveries.iter().map(|discovery| (&discovery.what, read(discovery))))
+    }
+}

@@ -1,0 +1,6 @@
+//! What outlives a process: the state file, and the members that it remembers.
+
+pub(crate) mod absentees;
+pub(crate) mod peer_cache;
+#[doc(hidden)]
+pub mod state_file;

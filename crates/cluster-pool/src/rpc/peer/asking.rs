@@ -1,0 +1,320 @@
+//! Requests and streams. They run in the caller's task, on the current link; if there is none, the driver is asked for
+//! one.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant as Moment;
+
+use super::Peer;
+use super::error::PeerError;
+use super::exchange::{self, Reply};
+use super::lifecycle::PeerState;
+use super::shared::Shared;
+use super::streams::Wanted;
+use crate::anywhere::anywhere;
+use crate::context;
+use crate::deadline::after;
+use crate::link::LinkStream;
+use crate::messaging::{Channel, Headers, Request};
+use crate::pool::Lease;
+use crate::transport::LinkClass;
+
+impl Peer {
+    /// Sends a request and waits for the reply. `timeout` covers everything: the wait for a link, for a place among the
+    /// requests in flight, and for the reply. If the request times out or the future is dropped, it is cancelled on the
+    /// other side, too.
+    ///
+    /// # Errors
+    /// See [`PeerError`]; its [`fate`](PeerError::fate) says whether the other side may have handled it.
+    ///
+    /// # Cancel safety
+    /// Safe: the other side is told. It may have handled the request already.
+    pub async fn request(
+        &self,
+        channel: Channel,
+        body: impl Into<Bytes>,
+        timeout: Duration,
+    ) -> Result<Reply, PeerError> {
+        self.call(Request::new(channel, body, timeout)).await
+    }
+
+    /// Like [`request`](Self::request), with headers. Inside a handler, the request has no later deadline than the one
+    /// being handled, and belongs to the same trace: see [`Context`](crate::Context).
+    ///
+    /// # Errors
+    /// As for [`request`](Self::request).
+    ///
+    /// # Cancel safety
+    /// As for [`request`](Self::request).
+    pub async fn call(&self, request: Request) -> Result<Reply, PeerError> {
+        self.call_at(request, None).await
+    }
+
+    /// The semaphore for requests in flight.
+    pub(crate) fn places(&self) -> Arc<Semaphore> {
+        Arc::clone(&self.shared().requests)
+    }
+
+    /// Like [`call`](Self::call). The caller may already hold a place among the requests in flight.
+    pub(crate) async fn call_at(
+        &self,
+        request: Request,
+        place: Option<OwnedSemaphorePermit>,
+    ) -> Result<Reply, PeerError> {
+        anywhere(pin!(async {
+            let call = self.begin_call(request.timeout)?;
+            self.check_len(&request)?;
+            let _place = self.place_for(&call, place).await?;
+            self.finish_call(&call, request).await
+        }))
+        .await
+    }
+
+    /// Like [`call`](Self::call), but the body is made only once the request has its place: callers that wait hold none.
+    ///
+    /// # Errors
+    /// That of `body`, or as for [`request`](Self::request).
+    ///
+    /// # Cancel safety
+    /// As for [`request`](Self::request).
+    #[doc(hidden)]
+    pub async fn request_lazily<E: From<PeerError>>(
+        &self,
+        channel: Channel,
+        body: impl FnOnce() -> Result<Bytes, E>,
+        timeout: Duration,
+    ) -> Result<Reply, E> {
+        anywhere(pin!(async {
+            let call = self.begin_call(timeout)?;
+            let _place = self.place_for(&call, None).await?;
+            let request = Request::new(channel, body()?, timeout);
+            self.check_len(&request)?;
+            Ok(self.finish_call(&call, request).await?)
+        }))
+        .await
+    }
+
+    fn begin_call(&self, timeout: Duration) -> Result<Call, PeerError> {
+        let (shared, began) = (self.shared(), Moment::now());
+        let deadline = context::deadline_here(after(began, timeout));
+        let mut state = shared.state();
+        state.metrics.requests += 1;
+        if state.course.state() == PeerState::Closed {
+            return Err(PeerError::Closed { node: shared.node.clone() });
+        }
+        Ok(Call { began, deadline, timeout: deadline.saturating_duration_since(began) })
+    }
+
+    fn check_len(&self, request: &Request) -> Result<(), PeerError> {
+        let shared = self.shared();
+        let (len, max) = (request.body.len(), shared.config.message_len_max);
+        if len > max {
+            shared.state().metrics.requests_too_long += 1;
+            return Err(PeerError::TooLong { node: shared.node.clone(), len, max });
+        }
+        Ok(())
+    }
+
+    /// A place among the requests in flight, unless the caller has one.
+    async fn place_for(
+        &self,
+        call: &Call,
+        held: Option<OwnedSemaphorePermit>,
+    ) -> Result<OwnedSemaphorePermit, PeerError> {
+        let shared = self.shared();
+        if let Some(place) = held.or_else(|| self.places().try_acquire_owned().ok()) {
+            return Ok(place);
+        }
+        cluster_sites::reachable!(crate::sites::REQUESTS_BUSY);
+        let Ok(Ok(place)) = tokio::time::timeout_at(call.deadline, self.places().acquire_owned()).await else {
+            shared.state().metrics.requests_busy += 1;
+            let (node, max) = (shared.node.clone(), shared.config.requests_max);
+            return Err(PeerError::Busy { node, timeout: call.timeout, max });
+        };
+        Ok(place)
+    }
+
+    async fn finish_call(&self, call: &Call, mut request: Request) -> Result<Reply, PeerError> {
+        let shared = self.shared();
+        context::trace_here(&mut request.headers);
+        request.timeout = call.timeout;
+        let reply = loop {
+            let lease = match shared.pool.lease(&shared.node) {
+                Some(lease) => lease,
+                None => self.link_by(call.deadline, call.timeout).await?,
+            };
+            match exchange::exchange(&lease, &request, call.deadline, shared.config.message_len_max).await {
+                // The link began to end before the request was sent. Nothing was sent: take or dial another link.
+                Err(PeerError::Unwritten { .. }) if lease.is_winding_down() => {}
+                outcome => break outcome?,
+            }
+        };
+        let mut state = shared.state();
+        state.course.handle_proof();
+        state.metrics.replies += 1;
+        state.metrics.request_latency.note(call.began.elapsed());
+        Ok(reply)
+    }
+
+    /// Opens a stream to the handler of a channel on the other side. No outcome is reported for it. It shares the link
+    /// with messages and requests, which take precedence, and its flow-control window is
+    /// [`QuicConfig::stream_window`](crate::QuicConfig::stream_window): for large transfers and long paths
+    /// [`open_bulk`](Self::open_bulk) is faster.
+    ///
+    /// # Errors
+    /// There was no link within `timeout`, or the link ended.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn open_stream(&self, channel: Channel, timeout: Duration) -> Result<LinkStream, PeerError> {
+        self.open_stream_with(channel, Headers::new(), None, timeout).await
+    }
+
+    /// Like [`open_stream`](Self::open_stream), with headers and an optional deadline `ends` for the whole stream. The
+    /// handler knows the deadline, and is stopped when it passes.
+    ///
+    /// # Errors
+    /// As for [`open_stream`](Self::open_stream).
+    ///
+    /// # Cancel safety
+    /// As for [`open_stream`](Self::open_stream).
+    pub async fn open_stream_with(
+        &self,
+        channel: Channel,
+        headers: Headers,
+        ends: Option<Moment>,
+        timeout: Duration,
+    ) -> Result<LinkStream, PeerError> {
+        anywhere(pin!(self.open_shared(&Wanted::new(channel, headers, ends, timeout), timeout))).await
+    }
+
+    async fn open_shared(&self, wanted: &Wanted, timeout: Duration) -> Result<LinkStream, PeerError> {
+        loop {
+            let lease = self.link_by(wanted.deadline(), timeout).await?;
+            match wanted.open(&lease).await {
+                // As in `finish_call`: nothing was sent.
+                Err(PeerError::Unwritten { .. }) if lease.is_winding_down() => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Opens a stream with a connection of its own, for a large transfer such as a snapshot, a backup or a shard that
+    /// moves. It delays nothing else, and its flow-control window is
+    /// [`QuicConfig::bulk_window`](crate::QuicConfig::bulk_window), which is enough to fill long paths. Dialling the
+    /// connection takes about two round trips. It is closed when both halves are dropped and the other side has read
+    /// everything. If either side has no room for it
+    /// ([`PoolConfig::max_bulk_per_peer`](crate::PoolConfig::max_bulk_per_peer)), the stream shares the link like any
+    /// other.
+    ///
+    /// # Errors
+    /// There was no link within `timeout`, or the link ended.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn open_bulk(&self, channel: Channel, timeout: Duration) -> Result<LinkStream, PeerError> {
+        anywhere(pin!(self.open_apart(&Wanted::new(channel, Headers::new(), None, timeout), timeout))).await
+    }
+
+    async fn open_apart(&self, wanted: &Wanted, timeout: Duration) -> Result<LinkStream, PeerError> {
+        let deadline = wanted.deadline();
+        // Wait for the shared link first: its back-off and breaker then protect an unreachable peer from these dials,
+        // too.
+        let shared_link = self.link_by(deadline, timeout).await?;
+        let (pool, node, addr) = (&self.shared().pool, self.node(), self.addr());
+        match tokio::time::timeout_at(deadline, pool.open_bulk(node, addr)).await {
+            Ok(Ok(own)) => {
+                drop(shared_link);
+                wanted.open_bulk(own).await
+            }
+            Ok(Err(error)) => {
+                cluster_sites::reachable!(crate::sites::BULK_SHARES);
+                tracing::debug!(target: "cluster_pool::peer::asking", peer = %node, %error, "a large transfer shares the link");
+                drop(shared_link);
+                self.open_shared(wanted, timeout).await
+            }
+            Err(_elapsed) => {
+                let last = "the connection for a large transfer was not ready in time".to_owned();
+                Err(PeerError::NotConnected { node: node.clone(), timeout, last })
+            }
+        }
+    }
+
+    /// A link to the peer: the current one, or else one from the driver.
+    async fn link_by(&self, deadline: Moment, timeout: Duration) -> Result<Lease, PeerError> {
+        let shared = self.shared();
+        let there = || shared.pool.lease(&shared.node);
+        if shared.state().course.state() == PeerState::Closed {
+            return Err(PeerError::Closed { node: shared.node.clone() });
+        }
+        if let Some(lease) = there() {
+            return Ok(lease);
+        }
+        let _caller = Caller::new(shared);
+        let mut status = shared.status.reader();
+        loop {
+            if let Some(lease) = there() {
+                return Ok(lease);
+            }
+            match status.latest() {
+                PeerState::Closed => return Err(PeerError::Closed { node: shared.node.clone() }),
+                PeerState::BreakerOpen => return Err(self.breaker_open()),
+                _ => {}
+            }
+            let not_connected =
+                |last: &str| Err(PeerError::NotConnected { node: shared.node.clone(), timeout, last: last.to_owned() });
+            if shared.pool.is_draining() {
+                return not_connected("this node is shutting down");
+            }
+            tokio::select! {
+                biased;
+                () = tokio::time::sleep_until(deadline) => {
+                    let state = shared.state();
+                    return not_connected(state.course.last_error().unwrap_or("the first attempt has not ended"));
+                }
+                // The status and the pool live as long as this handle, so a change always wakes it.
+                _ = status.changed() => {}
+                _ = shared.pool.link_to(LinkClass::Data, &shared.node) => {}
+            }
+        }
+    }
+
+    fn breaker_open(&self) -> PeerError {
+        let (shared, now) = (self.shared(), self.shared().now());
+        let state = shared.state();
+        PeerError::BreakerOpen {
+            node: shared.node.clone(),
+            retry_in: state.course.retry_at().unwrap_or(now).since(now),
+            failures: state.course.failures(),
+            last: state.course.last_error().unwrap_or_default().to_owned(),
+        }
+    }
+}
+
+/// The times of one request.
+struct Call {
+    began: Moment,
+    deadline: Moment,
+    timeout: Duration,
+}
+
+/// A caller that waits for a link.
+struct Caller<'a>(&'a Shared);
+
+impl<'a> Caller<'a> {
+    fn new(shared: &'a Shared) -> Self {
+        shared.state().callers += 1;
+        shared.wake.notify_one();
+        Self(shared)
+    }
+}
+
+impl Drop for Caller<'_> {
+    fn drop(&mut self) {
+        self.0.state().callers -= 1;
+    }
+}

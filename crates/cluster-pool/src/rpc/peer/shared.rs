@@ -1,0 +1,162 @@
+//! The state that a peer's handles and driver share.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use cluster_sites::crossing;
+use cluster_types::{Instant, NodeId};
+use tokio::sync::{Notify, Semaphore, broadcast};
+use tokio::time::Instant as Moment;
+
+use super::config::PeerConfig;
+use super::lifecycle::{Lifecycle, PeerEvent, PeerState};
+use super::metrics::PeerMetrics;
+use super::queue::{SendQueue, Waiting};
+use crate::latest::Latest;
+use crate::messaging::Inbox;
+use crate::messaging::{NotSent, Outcome, Priority};
+use crate::pool::ConnectionPool;
+use crate::router::Router;
+
+/// Shared by the handles and the driver.
+#[derive(Debug)]
+pub(super) struct Shared {
+    /// Tells its messages apart from those of other peers for the same node.
+    pub(super) series: u64,
+    pub(super) node: NodeId,
+    pub(super) pool: ConnectionPool,
+    pub(super) config: PeerConfig,
+    pub(super) origin: Moment,
+    /// Locked for a few lines at a time, never across an await.
+    pub(super) state: Mutex<State>,
+    /// Notified when the driver has something to do.
+    pub(super) wake: Notify,
+    /// Notified when there is room in the queue.
+    pub(super) room: Notify,
+    /// Senders that wait for room, by index of the priority: the first of each watches the queue, the others wait
+    /// behind it.
+    pub(super) lines: [Semaphore; 3],
+    /// Notified when a message has an outcome.
+    pub(super) ended: Notify,
+    pub(super) status: Latest<PeerState>,
+    pub(super) events: broadcast::Sender<PeerEvent>,
+    pub(super) requests: Arc<Semaphore>,
+    pub(super) router: Router,
+    pub(super) inbox: Arc<Inbox>,
+    /// Cleared when the peer is closed.
+    pub(super) listens: AtomicBool,
+}
+
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) addr: SocketAddr,
+    pub(super) queue: SendQueue,
+    pub(super) course: Lifecycle,
+    pub(super) metrics: PeerMetrics,
+    /// Requests that wait for a link.
+    pub(super) callers: usize,
+    /// The owner has asked for another link.
+    pub(super) reconnect: bool,
+    /// The peer is closed, but messages in flight still wait for their outcomes.
+    pub(super) lingers: bool,
+    /// The last message number given out, by index of the priority.
+    pub(super) numbers: [u64; 3],
+}
+
+impl State {
+    pub(super) fn wants_a_link(&self) -> bool {
+        self.callers > 0 || !self.queue.is_empty()
+    }
+
+    /// The number for a message that is sent for the first time.
+    pub(super) const fn next_number(&mut self, priority: Priority) -> u64 {
+        let last = &mut self.numbers[priority.index()];
+        *last += 1;
+        *last
+    }
+}
+
+impl Shared {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        Instant::after_origin(self.origin.elapsed())
+    }
+
+    pub(super) fn at(&self, instant: Instant) -> Moment {
+        // More than a day from now counts as never.
+        self.origin + instant.since_origin().min(self.origin.elapsed() + Duration::from_secs(86_400))
+    }
+
+    /// Changes the course, and publishes the resulting state and events.
+    pub(super) fn steer<T>(&self, change: impl FnOnce(&mut Lifecycle, Instant) -> T) -> T {
+        crossing!();
+        let now = self.now();
+        let mut state = self.state();
+        let result = change(&mut state.course, now);
+        let events = state.course.take_events();
+        events.iter().for_each(|event| state.metrics.note_event(event));
+        let status = state.course.state();
+        // Published under the lock, so that changes are seen in order. Neither call blocks.
+        self.status.change(|published| std::mem::replace(published, status) != status);
+        for event in events {
+            tracing::debug!(target: "cluster_pool::peer::shared", peer = %self.node, ?event, "peer");
+            // There may be no subscribers.
+            let _ = self.events.send(event);
+        }
+        drop(state);
+        result
+    }
+
+    /// Reports the outcome of messages.
+    pub(super) fn end_all(&self, ended: impl IntoIterator<Item = Waiting>, outcome: Outcome) {
+        let now = self.now();
+        let ended: Vec<Waiting> = ended.into_iter().collect();
+        if ended.is_empty() {
+            return;
+        }
+        {
+            let metrics = &mut self.state().metrics;
+            let took = |waiting: &Waiting| now.since(waiting.queued_at);
+            ended.iter().for_each(|waiting| metrics.note_outcome(waiting.known(outcome), took(waiting)));
+        }
+        for waiting in ended {
+            let outcome = waiting.known(outcome);
+            waiting.outcome.resolve(outcome);
+        }
+        self.room.notify_waiters();
+        self.ended.notify_waiters();
+    }
+
+    /// Ends the messages that have expired.
+    pub(super) fn expire(&self) {
+        crossing!();
+        let now = self.now();
+        let expired = self.state().queue.expire(now);
+        self.end_all(expired, Outcome::NotSent(NotSent::Expired));
+    }
+
+    pub(super) fn close(&self) {
+        self.close_and_linger(false);
+    }
+
+    pub(super) fn close_and_linger(&self, lingers: bool) {
+        {
+            let mut state = self.state();
+            state.lingers = lingers && (state.lingers || state.course.state() != PeerState::Closed);
+        }
+        self.steer(|course, _| course.handle_close());
+        crossing!();
+        let waiting = self.state().queue.drain();
+        self.end_all(waiting, Outcome::NotSent(NotSent::Closed));
+        if self.listens.swap(false, Ordering::AcqRel) {
+            self.router.leave_inbox(&self.node, &self.inbox);
+        }
+        self.wake.notify_one();
+        self.room.notify_waiters();
+    }
+}

@@ -1,0 +1,286 @@
+//! Implements [`Connection`] for quinn's connections.
+
+mod halves;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use cluster_identity::{Fingerprint, Identity, Role, Shown, Standing, TlsRole, encode_chain};
+use quinn::crypto::rustls::HandshakeData;
+use quinn::{SendDatagramError, VarInt};
+use rustls::pki_types::CertificateDer;
+
+use super::config::{QuicConfig, uni_streams};
+use super::detour::Detour;
+use super::fault::connection_error;
+use super::socket::tunnels::Tunnels;
+use super::tasks::Mover;
+use super::tls::{Judge, alpn_of};
+use super::window;
+use crate::spawn::Spawner;
+use crate::transport::{
+    BiStream, CertificateFault, CloseCode, ConnectError, Connection, ConnectionError, LinkClass, PathStats, RecvHalf,
+    SendHalf, Side, Way,
+};
+use halves::{QuicRecv, QuicSend};
+
+/// State shared by a transport and its connections.
+#[derive(Debug)]
+pub(super) struct Common {
+    pub(super) config: QuicConfig,
+    /// Datagrams dropped by its connections.
+    pub(super) dropped: AtomicU64,
+    /// Dials so far.
+    pub(super) dials: AtomicU64,
+    pub(super) judge: Judge,
+    /// Carries packets over TCP; `None` if the socket is not ours.
+    pub(super) tunnels: Option<Tunnels>,
+    /// The live inbound connections that have presented a certificate, if packets may come over TCP. Locked for one
+    /// read or write.
+    pub(super) served: Mutex<BTreeMap<usize, quinn::Connection>>,
+}
+
+/// How long a peer that came over TCP has to make a usable connection, and how often this is checked.
+const USE_EVERY: Duration = Duration::from_secs(10);
+
+impl Common {
+    /// The real address of a peer, over UDP or TCP.
+    pub(super) fn real(&self, addr: SocketAddr) -> SocketAddr {
+        // On a dual-stack socket, an IPv4 peer has a mapped address.
+        let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
+        self.tunnels.as_ref().map_or(addr, |tunnels| tunnels.real(addr))
+    }
+
+    fn served(&self) -> MutexGuard<'_, BTreeMap<usize, quinn::Connection>> {
+        self.served.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until no connection uses this address, which stands for a peer that came over TCP.
+    pub(super) async fn wait_unused(&self, addr: SocketAddr) {
+        loop {
+            tokio::time::sleep(USE_EVERY).await;
+            if !self.served().values().any(|connection| connection.remote_address() == addr) {
+                return;
+            }
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct QuicConnection {
+    connection: quinn::Connection,
+    fingerprint: Fingerprint,
+    /// The certificates of both sides.
+    shown: Shown,
+    /// The code with which this side closed the connection; quinn does not keep it.
+    closed_with: OnceLock<CloseCode>,
+    common: Arc<Common>,
+    /// quinn's task for this connection.
+    task: Option<Mover>,
+    /// The extra endpoint, if the connection uses a port of its own.
+    detour: Option<Arc<Detour>>,
+}
+
+/// quinn's connection after the handshake, and its task.
+pub(super) type Connected = (quinn::Connection, Option<Mover>);
+
+impl QuicConnection {
+    /// A connection that this side dialled.
+    pub(super) fn dialled(connected: Connected, addr: SocketAddr, common: Arc<Common>) -> Result<Self, ConnectError> {
+        Self::new(connected, addr, common)
+    }
+
+    /// Sets the extra endpoint that the connection uses, if any.
+    pub(super) fn by(mut self, detour: Option<Arc<Detour>>) -> Self {
+        self.detour = detour;
+        self
+    }
+
+    /// An inbound connection. Its ALPN protocol must match the peer's role.
+    pub(super) fn accepted(connected: Connected, addr: SocketAddr, common: Arc<Common>) -> Result<Self, ConnectError> {
+        let accepted = Self::new(connected, addr, common)?;
+        let data = accepted.connection.handshake_data();
+        let protocol = data.and_then(|any| any.downcast::<HandshakeData>().ok()).and_then(|data| data.protocol);
+        if protocol.as_deref() == Some(alpn_of(&accepted.shown.identity().role)) {
+            if accepted.common.tunnels.is_some() {
+                let connection = accepted.connection.clone();
+                accepted.common.served().insert(connection.stable_id(), connection);
+            }
+            return Ok(accepted);
+        }
+        let detail =
+            format!("{} connected with a protocol that is not allowed for its role", accepted.shown.identity());
+        accepted.close(CloseCode::PROTOCOL);
+        Err(ConnectError::Handshake { addr, source: ConnectionError::Incompatible { detail } })
+    }
+
+    /// Reads the peer's identity, which the verifier has already accepted.
+    fn new((connection, task): Connected, addr: SocketAddr, common: Arc<Common>) -> Result<Self, ConnectError> {
+        let refuse = |detail: String| ConnectError::Handshake {
+            addr,
+            source: ConnectionError::Certificate { side: Side::Here, fault: CertificateFault::WrongIdentity, detail },
+        };
+        let chain = chain_of(&connection).ok_or_else(|| refuse("no certificate was shown".into()))?;
+        let certificate = chain.first().ok_or_else(|| refuse("the chain is empty".into()))?;
+        let trust = &common.judge.trust;
+        let identity = trust.current().identify(trust.own(), certificate).map_err(|e| refuse(e.to_string()))?;
+        let fingerprint = Fingerprint::of(certificate);
+        let shows = if connection.side().is_client() { TlsRole::Server } else { TlsRole::Client };
+        let shown = common.judge.shown(shows, identity, chain);
+        Ok(Self { connection, fingerprint, shown, closed_with: OnceLock::new(), common, task, detour: None })
+    }
+
+    fn note_dropped(&self, datagrams: u64) {
+        self.common.dropped.fetch_add(datagrams, Ordering::Relaxed);
+    }
+
+    fn error(&self, error: quinn::ConnectionError) -> ConnectionError {
+        match (connection_error(error), self.closed_with.get()) {
+            (ConnectionError::ClosedHere { .. }, Some(code)) => ConnectionError::ClosedHere { code: *code },
+            (other, _) => other,
+        }
+    }
+}
+
+impl Drop for QuicConnection {
+    fn drop(&mut self) {
+        if self.common.tunnels.is_some() {
+            let last = self.common.served().remove(&self.connection.stable_id());
+            drop(last);
+        }
+    }
+}
+
+/// The certificates that the peer presented in the handshake.
+fn chain_of(connection: &quinn::Connection) -> Option<Vec<CertificateDer<'static>>> {
+    connection.peer_identity().and_then(|any| any.downcast().ok()).map(|chain| *chain)
+}
+
+#[async_trait]
+impl Connection for QuicConnection {
+    fn remote_identity(&self) -> &Identity {
+        self.shown.identity()
+    }
+
+    fn remote_fingerprint(&self) -> Fingerprint {
+        self.fingerprint
+    }
+
+    fn remote_certificate(&self) -> Vec<u8> {
+        encode_chain(self.shown.chain())
+    }
+
+    fn secret(&self, label: &str) -> Option<[u8; 32]> {
+        let mut secret = [0; 32];
+        self.connection.export_keying_material(&mut secret, label.as_bytes(), &[]).ok().map(|()| secret)
+    }
+
+    fn standing(&self) -> Standing {
+        self.common.judge.standing(&self.shown)
+    }
+
+    fn remote_addr(&self) -> SocketAddr {
+        self.common.real(self.connection.remote_address())
+    }
+
+    fn rtt(&self) -> Duration {
+        self.connection.rtt()
+    }
+
+    fn bytes(&self) -> (u64, u64) {
+        let stats = self.connection.stats();
+        (stats.udp_tx.bytes, stats.udp_rx.bytes)
+    }
+
+    fn path(&self) -> Option<PathStats> {
+        let path = self.connection.stats().path;
+        let counts = [path.sent_packets, path.lost_packets, path.congestion_events];
+        Some(PathStats::new(path.cwnd, path.current_mtu, counts))
+    }
+
+    async fn open_bi(&self) -> Result<BiStream, ConnectionError> {
+        let (send, recv) = self.connection.open_bi().await.map_err(|e| self.error(e))?;
+        Ok((Box::new(QuicSend::new(send)), Box::new(QuicRecv::new(recv))))
+    }
+
+    async fn accept_bi(&self) -> Result<BiStream, ConnectionError> {
+        let (send, recv) = self.connection.accept_bi().await.map_err(|e| self.error(e))?;
+        Ok((Box::new(QuicSend::new(send)), Box::new(QuicRecv::new(recv))))
+    }
+
+    async fn open_uni(&self) -> Result<Box<dyn SendHalf>, ConnectionError> {
+        let send = self.connection.open_uni().await.map_err(|e| self.error(e))?;
+        Ok(Box::new(QuicSend::new(send)))
+    }
+
+    async fn accept_uni(&self) -> Result<Box<dyn RecvHalf>, ConnectionError> {
+        let recv = self.connection.accept_uni().await.map_err(|e| self.error(e))?;
+        Ok(Box::new(QuicRecv::new(recv)))
+    }
+
+    fn send_datagram(&self, bytes: Bytes) -> Result<(), ConnectionError> {
+        // quinn makes room by dropping the oldest datagrams, and does not report it.
+        let crowded = bytes.len() > self.connection.datagram_send_buffer_space();
+        match self.connection.send_datagram(bytes) {
+            Ok(()) => self.note_dropped(u64::from(crowded)),
+            Err(SendDatagramError::ConnectionLost(e)) => return Err(self.error(e)),
+            Err(dropped) => {
+                tracing::debug!(target: "cluster_pool::quic::connection", peer = %self.shown.identity(), reason = %dropped, "datagram dropped");
+                self.note_dropped(1);
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_datagram(&self) -> Result<Bytes, ConnectionError> {
+        self.connection.read_datagram().await.map_err(|e| self.error(e))
+    }
+
+    fn datagram_len_max(&self) -> usize {
+        self.connection.max_datagram_size().unwrap_or(0)
+    }
+
+    fn set_stream_limit(&self, limit: u32) {
+        self.connection.set_max_concurrent_bi_streams(VarInt::from_u32(limit));
+        self.connection.set_max_concurrent_uni_streams(VarInt::from_u32(uni_streams(limit)));
+        self.connection.set_send_window(self.common.config.send_window(limit));
+    }
+
+    fn set_class(&self, class: LinkClass) {
+        if class != LinkClass::Control {
+            window::lift(self.connection.congestion_state());
+        }
+        let is_client = matches!(self.shown.identity().role, Role::Client(_));
+        self.connection.set_receive_window(self.common.config.link_window(class, is_client));
+    }
+
+    fn way(&self) -> Way {
+        let over_tcp = || self.common.tunnels.as_ref().is_some_and(|all| all.carry(self.connection.remote_address()));
+        match &self.detour {
+            Some(_) => Way::OtherPort,
+            None if over_tcp() => Way::Tcp,
+            None => Way::Usual,
+        }
+    }
+
+    fn run_on(&self, there: Arc<dyn Spawner>) {
+        self.detour.iter().for_each(|detour| detour.receiver.move_to(&there));
+        self.task.iter().for_each(|task| task.move_to(Arc::clone(&there)));
+    }
+
+    fn close(&self, code: CloseCode) {
+        // The first code counts, as in quinn.
+        let _ = self.closed_with.set(code);
+        self.connection.close(VarInt::from_u32(code.0), b"");
+    }
+
+    async fn closed(&self) -> ConnectionError {
+        let error = self.connection.closed().await;
+        self.error(error)
+    }
+}

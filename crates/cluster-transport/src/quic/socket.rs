@@ -1,0 +1,393 @@
+//! The UDP socket under the endpoint. Failures to send or receive are counted and otherwise ignored: an unreachable
+//! peer, a firewall or a lost route is a problem of the path and must not end the endpoint.
+
+mod buffers;
+mod replies;
+pub(super) mod tunnels;
+mod writable;
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::io::{self, IoSliceMut};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::task::{Context, Poll, ready};
+
+use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use tokio::io::Interest;
+use tokio::sync::Notify;
+
+use super::question;
+use super::tasks::moves;
+use replies::Replies;
+pub(super) use replies::Reply;
+use tunnels::Tunnels;
+use writable::WritablePoller;
+
+/// The UDP payload that fits an Ethernet frame with IPv6.
+const ETHERNET: usize = 1_452;
+
+/// The most bytes that the system splits into packets, or joins from packets, in one call: one IP packet less its
+/// headers.
+const AT_ONCE: usize = 65_000;
+
+/// Holds a burst from 200 joining nodes, with a few packets of 1,200 B per handshake.
+const BUFFER_BYTES: usize = 2 * 1024 * 1024;
+
+/// Addresses that may wait to be reported. A node with more unreachable peers than this has lost its network, and
+/// learns that from these.
+const REFUSED_MAX: usize = 256;
+
+/// How often sending and receiving failed.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct SocketStats {
+    send_errors: AtomicU64,
+    recv_errors: AtomicU64,
+    refusals_dropped: AtomicU64,
+}
+
+impl SocketStats {
+    /// Packets the system refused to send (no route, a firewall, a closed port), since the start.
+    #[must_use]
+    pub fn send_errors(&self) -> u64 {
+        self.send_errors.load(Ordering::Relaxed)
+    }
+
+    /// Reads that failed, since the start.
+    #[must_use]
+    pub fn recv_errors(&self) -> u64 {
+        self.recv_errors.load(Ordering::Relaxed)
+    }
+
+    /// Refused addresses that were not reported because too many others were waiting.
+    #[must_use]
+    pub fn refusals_dropped(&self) -> u64 {
+        self.refusals_dropped.load(Ordering::Relaxed)
+    }
+}
+
+/// A bound UDP socket. quinn keeps it alive as long as any handle to a connection exists, so it can be closed from
+/// outside: then packets that are sent vanish, and none arrive.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct NodeSocket {
+    /// Written when another runtime takes over receiving, and at the end; read for each system call.
+    io: RwLock<Option<Arc<tokio::net::UdpSocket>>>,
+    /// How often the socket was polled for packets.
+    looks: AtomicU64,
+    local_addr: SocketAddr,
+    state: UdpSocketState,
+    /// The longest packet that is sent or received, in bytes.
+    packet_len_max: usize,
+    stats: SocketStats,
+    /// Addresses to which the system refused to send, until they are reported. Locked for an insertion, never across an
+    /// await.
+    refused: Mutex<BTreeSet<SocketAddr>>,
+    newly_refused: Notify,
+    replies: Replies,
+    /// Carries packets over TCP where UDP does not get through.
+    tunnels: Tunnels,
+    /// Whether the packets received last came over TCP.
+    tcp_was_last: AtomicBool,
+}
+
+impl NodeSocket {
+    /// Binds the socket. Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn bind(addr: SocketAddr) -> io::Result<Self> {
+        let socket = super::binding::udp(addr)?;
+        let state = UdpSocketState::new((&socket).into())?;
+        buffers::ask_for(&socket, BUFFER_BYTES);
+        socket.set_nonblocking(true)?;
+        let io = tokio::net::UdpSocket::from_std(socket)?;
+        let local_addr = io.local_addr()?;
+        let (io, stats) = (RwLock::new(Some(Arc::new(io))), SocketStats::default());
+        Ok(Self {
+            io,
+            looks: AtomicU64::new(0),
+            local_addr,
+            state,
+            packet_len_max: ETHERNET,
+            stats,
+            refused: Mutex::default(),
+            newly_refused: Notify::new(),
+            replies: Replies::default(),
+            tunnels: Tunnels::default(),
+            tcp_was_last: AtomicBool::new(false),
+        })
+    }
+
+    /// Sets the longest packet, in bytes; 1,452 by default.
+    #[must_use]
+    pub fn with_packets_of(self, len_max: u16) -> Self {
+        Self { packet_len_max: len_max.max(1).into(), ..self }
+    }
+
+    /// The counters.
+    #[must_use]
+    pub const fn stats(&self) -> &SocketStats {
+        &self.stats
+    }
+
+    /// Carries packets over TCP.
+    pub(super) const fn tunnels(&self) -> &Tunnels {
+        &self.tunnels
+    }
+
+    /// Packets that were dropped because the receive buffer was full.
+    pub(super) fn packets_dropped(&self) -> u64 {
+        buffers::dropped(self.local_addr)
+    }
+
+    /// Starts to watch whether any packet comes from an address.
+    pub(super) fn expect(&self, addr: SocketAddr) -> Reply {
+        self.replies.expect(addr)
+    }
+
+    /// Sends the shortest path question. [`expect`](Self::expect) tells of the answer.
+    pub(super) fn ask(&self, addr: SocketAddr) {
+        let (destination, contents) = (tunnels::as_known_by(self.local_addr, addr), &question::ask(0, 0)[..]);
+        if let Some(io) = &*self.io() {
+            let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip: None };
+            // What cannot be sent is not answered.
+            let _ = self.state.try_send((&**io).into(), &transmit);
+        }
+    }
+
+    /// Inspects received packets before QUIC does.
+    fn note_received(&self, io: &tokio::net::UdpSocket, bufs: &[IoSliceMut<'_>], meta: &mut [RecvMeta]) {
+        for (buf, meta) in bufs.iter().zip(meta) {
+            self.replies.note(meta.addr);
+            if self.tunnels.is_impostor(meta.addr) {
+                meta.len = 0;
+            }
+            if let Some(answer) = question::answer(&buf[..meta.len]) {
+                // It is not QUIC, so quinn must not see it.
+                meta.len = 0;
+                let (contents, src_ip) = (&answer[..], meta.dst_ip);
+                let transmit = Transmit { destination: meta.addr, ecn: None, contents, segment_size: None, src_ip };
+                // If the send buffer is full, the peer asks again.
+                let _ = self.state.try_send(io.into(), &transmit);
+            }
+        }
+    }
+
+    /// From now on, the current runtime reports when there are packets to receive.
+    ///
+    /// # Errors
+    /// The system's error. Nothing has changed then.
+    pub(super) fn receive_here(&self) -> io::Result<()> {
+        let mut io = self.io.write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(current) = &mut *io {
+            let socket = std::net::UdpSocket::from(socket2::SockRef::from(&**current).try_clone()?);
+            *current = Arc::new(tokio::net::UdpSocket::from_std(socket)?);
+        }
+        Ok(())
+    }
+
+    /// Whether packets are waiting although the socket has not been polled since the last call. `seen` keeps state
+    /// between calls.
+    pub(super) fn is_neglected(&self, seen: &mut u64) -> bool {
+        let looks = self.looks.load(Ordering::Relaxed);
+        let looked = std::mem::replace(seen, looks) != looks;
+        // Not `peek`: on Windows it fails if the packet is longer than the buffer.
+        let peek = |io: &Arc<tokio::net::UdpSocket>| socket2::SockRef::from(&**io).peek_sender().is_ok();
+        !looked && (self.tunnels.has_arrived() || self.io().as_ref().is_some_and(peek))
+    }
+
+    /// Closes the socket and frees its port.
+    pub fn release(&self) {
+        *self.io.write().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    /// The next address to which the system refused to send.
+    pub(super) async fn refused(&self) -> SocketAddr {
+        loop {
+            let mut newly = std::pin::pin!(self.newly_refused.notified());
+            newly.as_mut().enable();
+            if let Some(addr) = self.refused.lock().unwrap_or_else(PoisonError::into_inner).pop_first() {
+                return addr;
+            }
+            newly.await;
+        }
+    }
+
+    fn note_refused(&self, addr: SocketAddr) {
+        // A dual-stack socket has IPv4 addresses in mapped form; the rest of the program does not.
+        let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
+        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        if refused.len() < REFUSED_MAX {
+            refused.insert(addr);
+        } else if !refused.contains(&addr) {
+            self.stats.refusals_dropped.fetch_add(1, Ordering::Relaxed);
+        }
+        drop(refused);
+        self.newly_refused.notify_waiters();
+    }
+
+    fn io(&self) -> RwLockReadGuard<'_, Option<Arc<tokio::net::UdpSocket>>> {
+        self.io.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl NodeSocket {
+    fn poll_udp(
+        &self,
+        cx: &mut Context<'_>,
+        bufs: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        let guard = self.io();
+        let Some(io) = &*guard else { return Poll::Pending };
+        if HELPS.get() {
+            // The runtime responsible has not noticed these packets.
+            return match self.state.recv((&**io).into(), bufs, meta) {
+                Ok(count) => {
+                    self.note_received(io, bufs, &mut meta[..count]);
+                    Poll::Ready(Ok(count))
+                }
+                Err(_nothing_more) => Poll::Pending,
+            };
+        }
+        loop {
+            if ready!(io.poll_recv_ready(cx)).is_err() {
+                // The runtime that reported packets has ended.
+                drop(guard);
+                return match self.receive_here() {
+                    Ok(()) => self.poll_udp(cx, bufs, meta),
+                    // Perhaps there is no free descriptor. The stand-in task sees that packets wait; an error would end
+                    // every connection.
+                    Err(error) => {
+                        self.stats.recv_errors.fetch_add(1, Ordering::Relaxed);
+                        tracing::warn!(target: "cluster_pool::quic::socket", %error, "the socket cannot be read on another runtime");
+                        Poll::Pending
+                    }
+                };
+            }
+            match io.try_io(Interest::READABLE, || self.state.recv((&**io).into(), bufs, meta)) {
+                Ok(count) => {
+                    self.note_received(io, bufs, &mut meta[..count]);
+                    return Poll::Ready(Ok(count));
+                }
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
+                Err(e) => {
+                    self.stats.recv_errors.fetch_add(1, Ordering::Relaxed);
+                    tracing::debug!(target: "cluster_pool::quic::socket", error = %e, "reading packets failed");
+                }
+            }
+        }
+    }
+
+    /// Takes packets that came over TCP, if there are any.
+    fn take_carried(&self, cx: &Context<'_>, bufs: &mut [IoSliceMut<'_>], meta: &mut [RecvMeta]) -> Option<usize> {
+        let carried = self.tunnels.receive(cx, bufs, meta);
+        self.tcp_was_last.store(carried > 0, Ordering::Relaxed);
+        (carried > 0).then_some(carried)
+    }
+}
+
+impl AsyncUdpSocket for NodeSocket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Box::pin(WritablePoller { socket: self, waiting: None, moves: moves() })
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        let guard = self.io();
+        let Some(io) = &*guard else { return Ok(()) };
+        if self.tunnels.send(transmit) {
+            return Ok(());
+        }
+        // Tried directly each time, because the runtime that reports free space may be blocked or have ended.
+        match self.state.try_send((&**io).into(), transmit) {
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
+                // Makes the runtime report when there is space again.
+                let full: io::Result<()> = io.try_io(Interest::WRITABLE, || Err(io::ErrorKind::WouldBlock.into()));
+                full.and(Err(e))
+            }
+            Err(e) => {
+                self.stats.send_errors.fetch_add(1, Ordering::Relaxed);
+                if is_refusal(&e) {
+                    self.note_refused(transmit.destination);
+                }
+                tracing::debug!(target: "cluster_pool::quic::socket", to = %transmit.destination, error = %e, "packet not sent");
+                Ok(())
+            }
+            other => other,
+        }
+    }
+
+    fn poll_recv(
+        &self,
+        cx: &mut Context<'_>,
+        bufs: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        if !HELPS.get() {
+            self.looks.fetch_add(1, Ordering::Relaxed);
+        }
+        // If packets wait on both, UDP and TCP take turns.
+        if !self.tcp_was_last.load(Ordering::Relaxed)
+            && let Some(carried) = self.take_carried(cx, bufs, meta)
+        {
+            return Poll::Ready(Ok(carried));
+        }
+        self.tcp_was_last.store(false, Ordering::Relaxed);
+        match self.poll_udp(cx, bufs, meta) {
+            Poll::Pending => {
+                self.take_carried(cx, bufs, meta).map_or(Poll::Pending, |carried| Poll::Ready(Ok(carried)))
+            }
+            ready => ready,
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok(self.local_addr)
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.state.may_fragment()
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        // The system refuses to split more than this, and the packets would be lost.
+        self.state.max_gso_segments().min(AT_ONCE / self.packet_len_max).max(1)
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        // quinn has a buffer for this many packets of full length, and the system never joins more bytes than that.
+        self.state.gro_segments().min(usize::from(u16::MAX).div_ceil(self.packet_len_max))
+    }
+}
+
+thread_local! {
+    /// Whether this thread is doing another thread's work.
+    static HELPS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Receives on this thread, whichever runtime is responsible.
+pub(super) fn helping(help: impl FnOnce()) {
+    HELPS.set(true);
+    help();
+    HELPS.set(false);
+}
+
+/// Whether an error is a problem of the path. A packet that is too long is not (quinn finds the path's limit with such
+/// packets), nor is a full buffer.
+fn is_refusal(error: &io::Error) -> bool {
+    use io::ErrorKind::{
+        AddrNotAvailable, ConnectionRefused, HostUnreachable, NetworkDown, NetworkUnreachable, PermissionDenied,
+    };
+    matches!(
+        error.kind(),
+        AddrNotAvailable | ConnectionRefused | HostUnreachable | NetworkDown | NetworkUnreachable | PermissionDenied
+    )
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,98 @@
+//! The kernel's buffers of a socket: their size, and how many packets were dropped because they were full.
+
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Once;
+
+use socket2::SockRef;
+
+/// Asks for buffers of this size in both directions. If the system allows less, a warning is logged once.
+pub(super) fn ask_for(socket: &UdpSocket, bytes: usize) {
+    let _ = SockRef::from(socket).set_send_buffer_size(bytes);
+    let _ = SockRef::from(socket).set_recv_buffer_size(bytes);
+    if granted(socket) < bytes {
+        force(socket, bytes);
+    }
+    let granted = granted(socket);
+    if granted < bytes {
+        static SAID: Once = Once::new();
+        SAID.call_once(|| {
+            tracing::warn!(
+                target: "cluster_pool::quic::socket::buffers",
+                granted,
+                wanted = bytes,
+                "the system allows a receive buffer that is too small for a burst of packets: raise net.core.rmem_max"
+            );
+        });
+    }
+}
+
+/// The size that was granted. Linux reports twice the requested size.
+fn granted(socket: &UdpSocket) -> usize {
+    let shown = SockRef::from(socket).recv_buffer_size().unwrap_or(0);
+    if cfg!(target_os = "linux") { shown / 2 } else { shown }
+}
+
+/// A process that may administrate the network can exceed the limit.
+#[cfg(target_os = "linux")]
+fn force(socket: &UdpSocket, bytes: usize) {
+    // Fails for all other processes.
+    let _ = rustix::net::sockopt::set_socket_recv_buffer_size_force(socket, bytes);
+}
+
+#[cfg(not(target_os = "linux"))]
+fn force(_socket: &UdpSocket, _bytes: usize) {}
+
+/// Packets that were dropped because the buffer of the socket at this address was full.
+#[cfg(target_os = "linux")]
+pub(super) fn dropped(addr: SocketAddr) -> u64 {
+    let table = if addr.is_ipv4() { "/proc/self/net/udp" } else { "/proc/self/net/udp6" };
+    std::fs::read_to_string(table).map_or(0, |table| in_table(&table, addr.port()))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn dropped(_addr: SocketAddr) -> u64 {
+    0
+}
+
+/// The sum over all sockets with this port. There is more than one only if two addresses share the port.
+#[cfg(target_os = "linux")]
+fn in_table(table: &str, port: u16) -> u64 {
+    let of_port = format!(":{port:04X}");
+    let dropped = |line: &str| {
+        let is_of_port = line.split_whitespace().nth(1)?.ends_with(&of_port);
+        if is_of_port { line.split_whitespace().last()?.parse::<u64>().ok() } else { None }
+    };
+    table.lines().skip(1).filter_map(dropped).sum()
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    /// Sends packets that are never read, until the buffer is full.
+    #[test]
+    fn packets_dropped_by_the_kernel_are_counted() {
+        let socket = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
+        SockRef::from(&socket).set_recv_buffer_size(4_096).unwrap();
+        let addr = socket.local_addr().unwrap();
+        assert_eq!(dropped(addr), 0);
+        let from = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
+        for _ in 0..100 {
+            from.send_to(&[0; 1_000], addr).unwrap();
+        }
+        let dropped = dropped(addr);
+        assert!((50..100).contains(&dropped), "{dropped}");
+    }
+
+    #[test]
+    fn a_buffer_has_the_size_asked_for_and_exceeds_the_limit_only_with_the_privilege() {
+        let [socket, trial] = [(); 2].map(|()| UdpSocket::bind(("127.0.0.1", 0)).unwrap());
+        ask_for(&socket, 50_000);
+        assert_eq!(granted(&socket), 50_000);
+        let huge = 1 << 29;
+        let is_privileged = rustix::net::sockopt::set_socket_recv_buffer_size_force(&trial, huge).is_ok();
+        SockRef::from(&trial).set_recv_buffer_size(huge).unwrap();
+        ask_for(&socket, huge);
+        assert_eq!(granted(&socket), if is_privileged { huge } else { granted(&trial) });
+    }
+}
