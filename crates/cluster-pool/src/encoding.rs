@@ -55,7 +55,7 @@ pub(crate) enum Undecodable {
 
 impl Encoding {
     /// Appends a value to `bytes`.
-    pub(crate) fn encode<T: Serialize>(self, value: &T, mut bytes: Vec<u8>) -> Result<Vec<u8>, String> {
+    pub(crate) fn encode<T: Serialize>(self, value: &T, bytes: Vec<u8>) -> Result<Vec<u8>, String> {
         match self {
             Self::Postcard => postcard::to_extend(value, bytes).map_err(|error| match error {
                 postcard::Error::SerializeSeqLengthUnknown => {
@@ -65,13 +65,7 @@ impl Encoding {
                 }
                 other => other.to_string(),
             }),
-            Self::MessagePack => {
-                // Inside `tag`, `untagged` and `flatten`, serde always reads the human-readable form of types that have
-                // two, such as addresses. So that form is written everywhere.
-                let mut writer = rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable();
-                value.serialize(&mut writer).map_err(|error| error.to_string())?;
-                Ok(bytes)
-            }
+            Self::MessagePack => write_message_pack(value, bytes),
         }
     }
 
@@ -79,19 +73,30 @@ impl Encoding {
     pub(crate) fn decode<T: DeserializeOwned>(self, mut bytes: &[u8]) -> Result<T, Undecodable> {
         let (value, rest) = match self {
             Self::Postcard => postcard::take_from_bytes(bytes).map_err(explain)?,
-            Self::MessagePack => {
-                // The reader does not count the depth of enums, so a first pass sees them as the maps that they are.
-                let mut probe = rmp_serde::Deserializer::from_read_ref(bytes);
-                probe.set_max_depth(DEPTH_MAX);
-                <IgnoredAny as serde::Deserialize>::deserialize(&mut probe)
-                    .map_err(|error| Undecodable::Bytes(error.to_string()))?;
-                let mut reader = rmp_serde::Deserializer::new(&mut bytes).with_human_readable();
-                let value = T::deserialize(&mut reader).map_err(|error| Undecodable::Bytes(error.to_string()))?;
-                (value, bytes)
-            }
+            Self::MessagePack => (take_message_pack(&mut bytes, DEPTH_MAX).map_err(Undecodable::Bytes)?, bytes),
         };
         if rest.is_empty() { Ok(value) } else { Err(Undecodable::Bytes(format!("{} bytes are left over", rest.len()))) }
     }
+}
+
+/// Appends a value in MessagePack. `cluster-raft` writes its entries with this.
+#[doc(hidden)]
+pub fn write_message_pack(value: &impl Serialize, mut bytes: Vec<u8>) -> Result<Vec<u8>, String> {
+    // Inside `tag`, `untagged` and `flatten`, serde always reads the human-readable form of types that have two, such
+    // as addresses. So that form is written everywhere.
+    let mut writer = rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable();
+    value.serialize(&mut writer).map_err(|error| error.to_string())?;
+    Ok(bytes)
+}
+
+/// Takes a value in MessagePack from the front, unless it nests too deeply. `cluster-raft` reads its entries with this.
+#[doc(hidden)]
+pub fn take_message_pack<T: DeserializeOwned>(bytes: &mut &[u8], depth_max: usize) -> Result<T, String> {
+    // The reader does not count the depth of enums, so a first pass sees them as the maps that they are.
+    let mut probe = rmp_serde::Deserializer::from_read_ref(*bytes);
+    probe.set_max_depth(depth_max);
+    <IgnoredAny as serde::Deserialize>::deserialize(&mut probe).map_err(|error| error.to_string())?;
+    T::deserialize(&mut rmp_serde::Deserializer::new(bytes).with_human_readable()).map_err(|error| error.to_string())
 }
 
 fn explain(error: postcard::Error) -> Undecodable {
