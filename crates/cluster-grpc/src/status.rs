@@ -71,3 +71,49 @@ pub(crate) fn cut_short(error: &io::Error) -> Status {
     };
     Status::new(status, words)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use cluster_manager::NodeId;
+    use cluster_manager::pool::PeerConfig;
+
+    use super::*;
+
+    #[test]
+    fn a_call_that_was_not_opened_is_never_an_invalid_argument() {
+        let (node, timeout) = (|| "b".parse::<NodeId>().unwrap(), Duration::from_secs(1));
+        let invalid = PeerConfig::default().with_queue(0, 0).check().unwrap_err();
+        for (error, code) in [
+            (PeerError::Config(invalid), Code::Internal),
+            (PeerError::TooLong { node: node(), len: 2, max: 1 }, Code::ResourceExhausted),
+            (PeerError::Busy { node: node(), timeout, max: 1 }, Code::ResourceExhausted),
+            (PeerError::Closed { node: node() }, Code::Unavailable),
+            (PeerError::Timeout { node: node(), timeout }, Code::Unknown),
+        ] {
+            let status = unopened(&MessageError::Peer(error));
+            assert_eq!(status.code(), code, "{status}");
+        }
+    }
+
+    #[test]
+    fn the_end_of_a_stream_is_a_status_by_its_code() {
+        for (ended, code) in [
+            (CloseCode::UNSUPPORTED, Code::Unavailable),
+            (CloseCode::DRAINING, Code::Unavailable),
+            (CloseCode::SHUTDOWN, Code::Unavailable),
+            (CloseCode::CANCELLED, Code::Unavailable),
+            (CloseCode::DEADLINE, Code::DeadlineExceeded),
+            (CloseCode::OVERLOADED, Code::ResourceExhausted),
+            (CloseCode::FAILED, Code::Internal),
+            (CloseCode::PROTOCOL, Code::Internal),
+        ] {
+            let error = transport::StreamEnded(ended).into();
+            assert_eq!((cut_short(&error).code(), of_request(&error).code()), (code, code), "{ended}");
+        }
+        let given_up = of_request(&transport::StreamEnded(CloseCode::CANCELLED).into());
+        assert_eq!(given_up.message(), "the caller has given up the call");
+        assert_eq!(cut_short(&io::ErrorKind::NotConnected.into()).code(), Code::Unavailable);
+    }
+}

@@ -51,6 +51,11 @@ impl Echo for Actor {
                 let cluster = Cluster::of(&context).ok_or_else(|| Status::unavailable("it has ended"))?;
                 Ok(Response::new(EchoResponse { message: cluster.node().to_string() }))
             }
+            "long metadata" => {
+                let mut response = Response::new(EchoResponse::default());
+                response.metadata_mut().insert("long", "x".repeat(9_000).parse().expect("text"));
+                Ok(response)
+            }
             "metadata" => {
                 let mut response = Response::new(EchoResponse::default());
                 *response.metadata_mut() = request.metadata().clone();
@@ -275,6 +280,23 @@ async fn a_member_that_does_not_serve_yet_is_passed_over() {
     }
     c.router().remove(cluster_grpc::CHANNEL);
     assert_eq!(client.unary_echo(said("x")).await.unwrap_err().code(), Code::Unavailable);
+}
+
+/// gRPC reserves `INVALID_ARGUMENT` for services, and `UNAVAILABLE` would be tried again in vain.
+#[tokio::test]
+async fn what_is_too_long_to_be_sent_is_an_exhausted_resource() {
+    let (a, b) = pair(acting().0).await;
+    let mut grpc = tonic::client::Grpc::new(channel(&a, b.node()));
+    grpc.ready().await.unwrap();
+    let path = format!("/grpc.examples.echo.Echo/{}", "x".repeat(9_000)).parse().unwrap();
+    let codec = tonic_prost::ProstCodec::<EchoRequest, EchoResponse>::default();
+    let status = grpc.unary(Request::new(said("who")), path, codec).await.unwrap_err();
+    assert_eq!(status.code(), Code::ResourceExhausted);
+    assert!(status.message().starts_with("the name of the method cannot be sent"), "{status}");
+
+    let status = EchoClient::new(channel(&a, b.node())).unary_echo(said("long metadata")).await.unwrap_err();
+    assert_eq!(status.code(), Code::ResourceExhausted);
+    assert!(status.message().starts_with("this metadata cannot be sent"), "{status}");
 }
 
 #[tokio::test]
