@@ -9,7 +9,7 @@ use crate::shell::{output, run};
 
 /// The crates and arguments to build with. Crates that support another cryptography library are built with all features
 /// except that one: the validated library needs CMake and Go, and `cargo xtask crypto` tests it.
-const ALONE: [(&str, &[&str]); 16] = [
+const ALONE: [(&str, &[&str]); 17] = [
     ("cluster-sites", &["--all-features"]),
     ("cluster-types", &[]),
     ("cluster-failure", &[]),
@@ -24,6 +24,7 @@ const ALONE: [(&str, &[&str]); 16] = [
     ("cluster-agent", &["--features", "full"]),
     ("cluster-grpc", &[]),
     ("cluster-raft", &[]),
+    ("cluster-raft", &["--features", "openraft-0-10"]),
     ("cluster-testkit", &[]),
     ("cluster-testkit", &["--features", "mocks,planted"]),
 ];

@@ -6,6 +6,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use cluster_manager::pool::encoding::{take_message_pack, write_message_pack};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -45,23 +46,19 @@ pub(crate) enum Format {
 pub(crate) enum FormatError {
     #[error(transparent)]
     Postcard(#[from] postcard::Error),
-    #[error(transparent)]
-    Writing(#[from] rmp_serde::encode::Error),
-    #[error(transparent)]
-    Reading(#[from] rmp_serde::decode::Error),
+    #[error("{0}")]
+    MessagePack(String),
     #[error("its parts do not fit together")]
     Misread,
 }
 
 impl Format {
     /// Appends a value.
-    pub(crate) fn write(self, value: &impl Serialize, mut bytes: Vec<u8>) -> Result<Vec<u8>, FormatError> {
+    pub(crate) fn write(self, value: &impl Serialize, bytes: Vec<u8>) -> Result<Vec<u8>, FormatError> {
         if self == Self::Postcard {
             return Ok(postcard::to_extend(value, bytes)?);
         }
-        // Inside a tagged enum, serde reads addresses and the like in their form for people, whatever the format.
-        value.serialize(&mut rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable())?;
-        Ok(bytes)
+        write_message_pack(value, bytes).map_err(FormatError::MessagePack)
     }
 
     /// Takes a value from the front.
@@ -71,12 +68,7 @@ impl Format {
             *bytes = rest;
             return Ok(value);
         }
-        // The reader does not count the depth of enums, so a first pass sees them as the maps that they are.
-        let mut probe = rmp_serde::Deserializer::from_read_ref(*bytes);
-        probe.set_max_depth(DEPTH_MAX);
-        <serde::de::IgnoredAny as serde::Deserialize>::deserialize(&mut probe)?;
-        let mut reader = rmp_serde::Deserializer::new(bytes).with_human_readable();
-        Ok(T::deserialize(&mut reader)?)
+        take_message_pack(bytes, DEPTH_MAX).map_err(FormatError::MessagePack)
     }
 
     /// Reads a value that must take all the bytes.
@@ -108,5 +100,26 @@ impl Choice {
     /// The format has failed. Returns whether another one is left; if not, the next attempt begins with the first again.
     pub(crate) fn fall_back(&self) -> bool {
         self.encoding == Encoding::Auto && !self.postcard_failed.fetch_xor(true, Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, serde::Deserialize)]
+    enum Tree {
+        Leaf,
+        In(#[expect(dead_code, reason = "only its depth matters")] Box<Self>),
+    }
+
+    #[test]
+    fn enums_nest_deeper_than_json_may_but_not_without_limit() {
+        let nested = |depth: usize| [b"\x81\xa2In".repeat(depth), b"\xa4Leaf".to_vec()].concat();
+        Format::MessagePack.read::<Tree>(&nested(200)).expect("an entry holds JSON of 128 levels");
+        for depth in [DEPTH_MAX + 1, 200_000] {
+            let refused = Format::MessagePack.read::<Tree>(&nested(depth)).expect_err("too deep").to_string();
+            assert!(refused.contains("depth"), "{refused}");
+        }
     }
 }

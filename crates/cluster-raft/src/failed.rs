@@ -30,9 +30,28 @@ pub(crate) enum Failed {
     Unwritten(#[from] FormatError),
     #[error("the network works, but the types of the two nodes do not fit, or the other one needs an upgrade: {0}")]
     Types(Box<Self>),
+    #[cfg(feature = "openraft-0-10")]
+    #[error("its Raft has stopped: {0}")]
+    Stopped(String),
 }
 
 impl Failed {
+    /// Whether the other node does not know this kind of request.
+    #[cfg(feature = "openraft-0-10")]
+    pub(crate) fn is_unknown(&self, kind: u8) -> bool {
+        let unknown = format!("{UNDECODABLE}: unknown request kind {kind}:");
+        matches!(self, Self::Message(MessageError::Peer(PeerError::Refused { words, .. })) if words.starts_with(&unknown))
+    }
+
+    pub(crate) const fn is_timeout(&self) -> bool {
+        matches!(self, Self::Message(MessageError::Peer(PeerError::Timeout { .. })))
+    }
+
+    /// Whether the request may be sent again at once: it then waits for a new link.
+    pub(crate) const fn is_of_the_link(&self) -> bool {
+        matches!(self, Self::Message(MessageError::Peer(PeerError::LinkLost { .. })) | Self::Stream(_))
+    }
+
     /// Whether this node could not write the request in its format, or the other one could not read it.
     pub(crate) fn is_of_the_format(&self) -> bool {
         match self {

@@ -1,6 +1,9 @@
 //! Consensus between the members of a cluster.
 #![doc = include_str!("../README.md")]
 
+mod answering;
+mod asking;
+mod consensus;
 mod encoding;
 mod failed;
 mod group;
@@ -14,15 +17,17 @@ mod serving;
 mod succession;
 mod traffic;
 mod transfer;
+#[cfg(feature = "openraft-0-10")]
+pub mod v0_10;
 mod wire;
 
+pub use consensus::SnapshotData;
 pub use encoding::Encoding;
 pub use id::RaftId;
 pub use network::{Network, Target};
 pub use node::{RaftBuilder, RaftNode, StartError, config};
 pub use runtime::{Draws, Runtime, Task, TaskError};
 pub use traffic::TrafficReport;
-pub use transfer::SnapshotData;
 
-/// The whole of openraft, in the version that this crate is built on.
+/// The whole of openraft 0.9, which the items at this crate's root are built on.
 pub use openraft;

@@ -7,28 +7,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::{MessageError, NodeId, Request};
+use cluster_manager::NodeId;
 use openraft::error::{
     Fatal, Infallible, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError, Timeout,
     Unreachable,
 };
 use openraft::network::{Backoff, RPCOption, RPCTypes};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
-use openraft::{LogId, OptionalSend, RaftLogId, RaftNetwork, RaftNetworkFactory, RaftTypeConfig, Snapshot, Vote};
+use openraft::{
+    ErrorSubject, ErrorVerb, LogId, OptionalSend, RaftLogId, RaftNetwork, RaftNetworkFactory, RaftTypeConfig, Snapshot,
+    StorageError, Vote,
+};
 
+use crate::asking::{self, APPEND_TIMEOUT};
 use crate::encoding::{Choice, Format};
 use crate::failed::Failed;
 use crate::group::Group;
+use crate::transfer::Unsent;
 use crate::wire::{self, Appended, Voted};
 use crate::{RaftId, SnapshotData, in_flight, transfer};
-
-/// Delay before an unreachable member is tried again. It doubles, because openraft logs several lines for each attempt:
-/// up to openraft's own default, or less if a member that is back would stand for election by then.
-const AGAIN: Duration = Duration::from_millis(100);
-const AGAIN_MAX: Duration = Duration::from_millis(500);
-
-/// How long an append may continue while openraft keeps asking for it, unless the link ends first.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The network through which openraft reaches the other members of a group. Created by
 /// [`RaftBuilder`](crate::RaftBuilder).
@@ -43,7 +40,8 @@ where
     type Network = Target;
 
     async fn new_client(&mut self, target: RaftId, _node: &C::Node) -> Target {
-        let (group, choice, pause) = (Arc::clone(&self.0), Choice::new(self.0.encoding), transfer::Pause::default());
+        let (group, choice, pause) =
+            (Arc::clone(&self.0), Choice::new(self.0.settings.encoding), transfer::Pause::default());
         Target { group, id: target, node: target.node(), append: Mutex::default(), choice, pause }
     }
 }
@@ -116,24 +114,6 @@ impl Append {
 }
 
 impl Target {
-    /// Sends a request as a message, or as a stream if it is too long for a message.
-    async fn ask(group: Arc<Group>, node: NodeId, body: Bytes, timeout: Duration) -> Result<Bytes, Failed> {
-        use cluster_manager::pool::PeerError;
-        let request = Request::new(group.channel, body.clone(), timeout);
-        let reply = match group.cluster()?.call(&node, request).await {
-            Ok(reply) => Ok(reply.body),
-            Err(MessageError::Peer(PeerError::TooLong { .. })) => {
-                let stream = group.cluster()?.open_bulk(&node, group.channel, timeout).await?;
-                tokio::time::timeout(timeout, transfer::ask(stream, &body)).await.map_err(std::io::Error::from)?
-            }
-            Err(error) => Err(error.into()),
-        };
-        if reply.is_ok() {
-            group.hearing.note(RaftId::from(&node));
-        }
-        reply
-    }
-
     fn node(&self) -> Result<NodeId, Failed> {
         self.node.clone().ok_or(Failed::NoName(self.id))
     }
@@ -143,7 +123,7 @@ impl Target {
         let (body, entries) = wire::append(request, self.choice.format())?;
         let last = request.entries.get(entries.saturating_sub(1)).map(|entry| *entry.get_log_id()).unwrap_or_default();
         self.group.traffic.note_append(entries, body.len());
-        let asked = Self::ask(Arc::clone(&self.group), self.node()?, body, APPEND_TIMEOUT);
+        let asked = asking::ask(Arc::clone(&self.group), self.node()?, body, APPEND_TIMEOUT);
         let reply = Box::pin(in_flight::begin_for(&*self.group.cluster()?.spawner(), asked));
         Ok(Append { vote: request.vote, previous: request.prev_log_id, last, entries, reply })
     }
@@ -184,7 +164,7 @@ impl Target {
         let empty = AppendEntriesRequest::<C> { vote, prev_log_id, leader_commit, entries: Vec::new() };
         let (body, entries) = wire::append(&empty, Format::Postcard)?;
         self.group.traffic.note_append(entries, body.len());
-        let asked = Self::ask(Arc::clone(&self.group), self.node()?, body, timeout.max(in_flight::BEAT_TIMEOUT));
+        let asked = asking::ask(Arc::clone(&self.group), self.node()?, body, timeout.max(in_flight::BEAT_TIMEOUT));
         let spawner = self.group.cluster()?.spawner();
         in_flight::begin(&*spawner, async move { Ok(wire::read(&asked.await?)?) }).await
     }
@@ -222,17 +202,13 @@ impl Target {
         C: RaftTypeConfig<NodeId = RaftId>,
         E: std::error::Error,
     {
-        use cluster_manager::pool::PeerError;
         self.group.traffic.note_failure();
-        match failed {
-            Failed::Message(MessageError::Peer(PeerError::Timeout { .. })) => {
-                RPCError::Timeout(Timeout { action, id: self.group.id, target: self.id, timeout })
-            }
-            // The next request waits for a new link.
-            Failed::Message(MessageError::Peer(PeerError::LinkLost { .. })) | Failed::Stream(_) => {
-                RPCError::Network(NetworkError::new(failed))
-            }
-            _ => RPCError::Unreachable(Unreachable::new(failed)),
+        if failed.is_timeout() {
+            RPCError::Timeout(Timeout { action, id: self.group.id, target: self.id, timeout })
+        } else if failed.is_of_the_link() {
+            RPCError::Network(NetworkError::new(failed))
+        } else {
+            RPCError::Unreachable(Unreachable::new(failed))
         }
     }
 
@@ -278,8 +254,8 @@ where
     async fn vote(&mut self, request: VoteRequest<RaftId>, option: RPCOption) -> Rpc<VoteResponse<RaftId>, C> {
         let timeout = option.hard_ttl();
         let asked = async {
-            let body = wire::vote(&request)?;
-            let reply = Self::ask(Arc::clone(&self.group), self.node()?, body, timeout).await?;
+            let body = wire::request(wire::VOTE, &request)?;
+            let reply = asking::ask(Arc::clone(&self.group), self.node()?, body, timeout).await?;
             Ok(wire::read::<Voted>(&reply)?)
         };
         let reply = asked.await.map_err(|failed: Failed| self.failed::<C, _>(&failed, RPCTypes::Vote, timeout))?;
@@ -289,7 +265,7 @@ where
     async fn full_snapshot(
         &mut self,
         vote: Vote<RaftId>,
-        snapshot: Snapshot<C>,
+        Snapshot { meta, mut snapshot }: Snapshot<C>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<RaftId>, StreamingError<C, Fatal<RaftId>>> {
@@ -300,7 +276,16 @@ where
                 () = self.pause.over() => {}
                 () = self.keep_beating::<C>(vote) => {}
             }
-            transfer::send(&self.group, (self.id, &node, &self.choice), vote, snapshot).await
+            let sent = transfer::send(&self.group, (&node, &self.choice), (&vote, &meta), &mut *snapshot).await;
+            sent.map(SnapshotResponse::new).map_err(|unsent| match unsent {
+                Unsent::Unreachable(failed) => Unreachable::new(&failed).into(),
+                Unsent::Broken(failed) => NetworkError::new(&failed).into(),
+                Unsent::Refused(fatal) => RemoteError::new(self.id, *fatal).into(),
+                Unsent::Reading(error) => {
+                    StorageError::from_io_error(ErrorSubject::Snapshot(Some(meta.signature())), ErrorVerb::Read, error)
+                        .into()
+                }
+            })
         };
         let sent = tokio::select! {
             biased;
@@ -312,8 +297,7 @@ where
     }
 
     fn backoff(&self) -> Backoff {
-        let longest = self.group.election_timeout_min.clamp(AGAIN, AGAIN_MAX);
-        Backoff::new(std::iter::successors(Some(AGAIN), move |delay| Some(longest.min(*delay * 2))))
+        Backoff::new(asking::delays(&self.group))
     }
 }
 

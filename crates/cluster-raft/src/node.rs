@@ -3,22 +3,20 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_manager::pool::router::ChannelTaken;
-use cluster_manager::{Channel, Cluster, Events};
+use cluster_manager::{Channel, Cluster};
 use openraft::error::{CheckIsLeaderError, Fatal, RaftError};
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{Config, LogId, Raft, RaftTypeConfig};
 
-use crate::group::Group;
-use crate::hearing::Hearing;
+use crate::group::{Group, Settings};
 use crate::network::Network;
 use crate::runtime::{Place, Runtime};
-use crate::serving::Serving;
-use crate::traffic::{Traffic, TrafficReport};
-use crate::{Encoding, RaftId, SnapshotData, succession};
+use crate::traffic::TrafficReport;
+use crate::{Encoding, RaftId, SnapshotData, serving};
 
 /// Starts this node's part in a Raft group. If a cluster has several groups, each one needs its own channel.
 #[derive(Debug, Clone)]
@@ -27,9 +25,7 @@ pub struct RaftBuilder {
     cluster: Cluster,
     channel: Channel,
     config: Config,
-    snapshot_rate: Option<u64>,
-    encoding: Encoding,
-    early_elections: bool,
+    settings: Settings,
 }
 
 /// Why a node could not take part in a group.
@@ -80,8 +76,7 @@ impl From<Fatal<RaftId>> for StartError {
 impl RaftBuilder {
     /// For the group whose members use this channel.
     pub fn new(cluster: &Cluster, channel: Channel) -> Self {
-        let (cluster, encoding) = (cluster.clone(), Encoding::default());
-        Self { cluster, channel, config: config(), snapshot_rate: None, encoding, early_elections: true }
+        Self { cluster: cluster.clone(), channel, config: config(), settings: Settings::default() }
     }
 
     /// Uses these settings instead of [`config`].
@@ -91,18 +86,18 @@ impl RaftBuilder {
 
     /// Limits the rate at which snapshots are sent, in bytes per second for each receiving member. The minimum is 1.
     pub fn snapshot_rate(self, bytes_per_second: u64) -> Self {
-        Self { snapshot_rate: Some(bytes_per_second.max(1)), ..self }
+        Self { settings: Settings { snapshot_rate: Some(bytes_per_second.max(1)), ..self.settings }, ..self }
     }
 
     /// How this node encodes the entries that it sends, and the data about members in a snapshot's description.
     pub fn encoding(self, encoding: Encoding) -> Self {
-        Self { encoding, ..self }
+        Self { settings: Settings { encoding, ..self.settings }, ..self }
     }
 
     /// Whether this node stands for election as soon as the cluster reports that the leader has ended or left, which is
     /// the default. Turn it off on all nodes if you read under a lease: such a report can be wrong.
     pub fn early_elections(self, enabled: bool) -> Self {
-        Self { early_elections: enabled, ..self }
+        Self { settings: Settings { early_elections: enabled, ..self.settings }, ..self }
     }
 
     /// Starts Raft with this storage. Requests from other members that arrive earlier are refused, and those members
@@ -120,66 +115,25 @@ impl RaftBuilder {
         L: RaftLogStorage<C>,
         M: RaftStateMachine<C>,
     {
-        let Self { cluster, channel, config, snapshot_rate, encoding, early_elections } = self;
+        let Self { cluster, channel, config, settings } = self;
         let config = Arc::new(config.validate()?);
-        let (id, traffic) = (RaftId::from(cluster.node()), Arc::new(Traffic::default()));
-        let group = Arc::new(Group {
-            cluster: cluster.downgrade(),
-            id,
-            channel,
-            snapshot_rate,
-            encoding,
-            election_timeout_min: Duration::from_millis(config.election_timeout_min),
-            traffic: Arc::clone(&traffic),
-            hearing: Hearing::default(),
-        });
+        // Without its ticks, openraft never stands by itself.
+        let may_stand = config.enable_elect && config.enable_tick;
+        let soonest = Duration::from_millis(config.election_timeout_min);
+        let group = Arc::new(Group::new((&cluster, channel), settings, soonest, may_stand));
         // Followers wait for the longest election timeout, and then for a random one. The leader gets as long.
         let election_timeout = Duration::from_millis(config.election_timeout_max + config.election_timeout_min);
-        // Without its ticks, openraft never stands by itself.
-        let may_stand = Arc::new(AtomicBool::new(config.enable_elect && config.enable_tick));
-        let stands_early = early_elections.then(|| Arc::clone(&may_stand));
         let start = async {
             let last_at_start = log.get_log_state().await?.last_log_id;
-            let raft = Raft::new(id, config, Network(Arc::clone(&group)), log, machine).await?;
+            let raft = Raft::new(group.id, config, Network(Arc::clone(&group)), log, machine).await?;
             Ok::<_, Fatal<RaftId>>((raft, last_at_start))
         };
         let (raft, last_at_start) = Place::of(&cluster).run(start).await?;
         let metrics = raft.server_metrics();
         let voters = move || metrics.borrow().membership_config.membership().get_joint_config().clone();
         group.hearing.begin(voters, election_timeout);
-        let serving = Arc::new(Serving::new(raft.clone(), traffic));
-        let router = cluster.router();
-        let served = router.on_request(channel, Arc::clone(&serving) as _);
-        if let Err(taken) = served.and_then(|()| router.on_stream(channel, serving as _)) {
-            // Raft's tasks end. An error does not matter, as this node never took part.
-            let _ = raft.shutdown().await;
-            return Err(taken.into());
-        }
-        cluster.spawner().spawn(Box::pin(follow(cluster.subscribe(), raft.clone(), Arc::clone(&group), stands_early)));
-        Ok(RaftNode { raft, group, may_stand, last_at_start })
-    }
-}
-
-/// Holds an election when the leader is gone, and stops Raft when the node ends. Otherwise Raft, which can no longer
-/// reach any member, would hold elections forever.
-async fn follow<C: RaftTypeConfig<NodeId = RaftId>>(
-    mut node: Events,
-    raft: Raft<C>,
-    group: Arc<Group>,
-    stands_early: Option<Arc<AtomicBool>>,
-) {
-    while let Some(news) = node.recv().await {
-        if let Some(gone) = succession::ended(&news)
-            && stands_early.as_ref().is_some_and(|stands| stands.load(Ordering::Relaxed))
-        {
-            succession::follow(&raft, &group, gone).await;
-        }
-    }
-    if raft.metrics().borrow().running_state.is_err() {
-        return;
-    }
-    if let Err(error) = raft.shutdown().await {
-        tracing::warn!(%error, "Raft did not shut down cleanly");
+        serving::begin(&cluster, &group, raft.clone()).await?;
+        Ok(RaftNode { raft, group, last_at_start })
     }
 }
 
@@ -202,8 +156,6 @@ pub fn config() -> Config {
 pub struct RaftNode<C: RaftTypeConfig> {
     raft: Raft<C>,
     group: Arc<Group>,
-    /// Openraft's `enable_elect`, which it does not let others read.
-    may_stand: Arc<AtomicBool>,
     /// The last entry of the log when this node started.
     last_at_start: Option<LogId<RaftId>>,
 }
@@ -282,9 +234,10 @@ impl<C: RaftTypeConfig<NodeId = RaftId>> RaftNode<C> {
     }
 
     /// Changes whether this node stands for election, after a timeout or early. Openraft's own
-    /// `runtime_config().elect(..)` reaches only the first.
+    /// `runtime_config().elect(..)` reaches only the first. A node that started without `enable_tick` then
+    /// stands early, but not after a timeout.
     pub fn enable_elect(&self, enabled: bool) {
-        self.may_stand.store(enabled, Ordering::Relaxed);
+        self.group.may_stand.store(enabled, Ordering::Relaxed);
         self.raft.runtime_config().elect(enabled);
     }
 
@@ -300,9 +253,7 @@ impl<C: RaftTypeConfig<NodeId = RaftId>> RaftNode<C> {
     /// # Cancel safety
     /// If the future is dropped, Raft still ends.
     pub async fn stop(&self) {
-        if let Some(cluster) = self.cluster() {
-            cluster.router().remove(self.group.channel);
-        }
+        self.group.stop_serving();
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }

@@ -41,6 +41,25 @@ impl Place {
     }
 }
 
+/// Runs a task in the place of the task that calls this; without one, on tokio.
+pub(crate) fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> Task<T> {
+    let (ended, task) = oneshot::channel();
+    spawn_boxed(Box::pin(async move {
+        let outcome = AssertUnwindSafe(future).catch_unwind().await;
+        // The caller may have dropped the task handle.
+        let _ = ended.send(outcome.map_err(|_panic| TaskError { panicked: true }));
+    }));
+    Task(task)
+}
+
+/// Not generic, so that tokio's code for a task is not compiled again for each of openraft's.
+fn spawn_boxed(run: Pin<Box<dyn Future<Output = ()> + Send>>) {
+    match PLACE.try_with(Place::clone) {
+        Ok(place) => Arc::clone(&place.spawner).spawn(Box::pin(place.run(run))),
+        Err(_nowhere) => drop(TokioRuntime::spawn(run)),
+    }
+}
+
 /// The runtime for openraft's `AsyncRuntime`: tokio, with tasks that run where the handlers of their node run.
 ///
 /// A storage can spawn its own tasks here. They then stop and end with the node:
@@ -66,7 +85,7 @@ pub struct Runtime;
 #[derive(Debug, thiserror::Error)]
 #[error("{}", if self.panicked { "the task panicked" } else { "the task was cancelled" })]
 pub struct TaskError {
-    panicked: bool,
+    pub(crate) panicked: bool,
 }
 
 /// A spawned task. Await it to get its result.
@@ -103,21 +122,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        let (ended, task) = oneshot::channel();
-        let place = PLACE.try_with(Place::clone).ok();
-        let run = async move {
-            let outcome = AssertUnwindSafe(future).catch_unwind().await;
-            // The caller may have dropped the task handle.
-            let _ = ended.send(outcome.map_err(|_panic| TaskError { panicked: true }));
-        };
-        match place {
-            Some(place) => {
-                let spawner = Arc::clone(&place.spawner);
-                spawner.spawn(Box::pin(place.run(run)));
-            }
-            None => drop(TokioRuntime::spawn(run)),
-        }
-        Task(task)
+        spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -141,8 +146,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        let seed = PLACE.try_with(|place| place.draws.fetch_add(1, Ordering::Relaxed)).ok();
-        Draws(seed.unwrap_or_else(|| rand_core::RngCore::next_u64(&mut TokioRuntime::thread_rng())))
+        Draws::new()
     }
 
     fn oneshot<T>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>)
@@ -168,6 +172,13 @@ impl AsyncRuntime for Runtime {
 /// ```
 #[derive(Debug, Clone)]
 pub struct Draws(u64);
+
+impl Draws {
+    pub(crate) fn new() -> Self {
+        let seed = PLACE.try_with(|place| place.draws.fetch_add(1, Ordering::Relaxed)).ok();
+        Self(seed.unwrap_or_else(|| rand_core::RngCore::next_u64(&mut TokioRuntime::thread_rng())))
+    }
+}
 
 /// The finalizer of SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014).
 const fn mix(mut z: u64) -> u64 {

@@ -1,66 +1,80 @@
-//! The receiving side: answers the requests of the other members of the group.
+//! The receiving side: answers the requests of the other members of the group, and follows the cluster's events.
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_manager::pool::link::LinkStream;
-use cluster_manager::pool::router::Handled;
+use cluster_manager::pool::router::{ChannelTaken, Handled};
 use cluster_manager::pool::{CloseCode, RequestHandler, StreamHandler};
-use cluster_manager::{Context, HandlerError};
-use openraft::{Raft, RaftTypeConfig};
+use cluster_manager::{Cluster, Context, Events, HandlerError};
 use tokio::io::AsyncReadExt;
 
+use crate::consensus::Consensus;
 use crate::encoding::Format;
 use crate::failed::Failed;
-use crate::traffic::Traffic;
+use crate::group::Group;
 use crate::transfer::{self, Receiver};
-use crate::wire::{self, Asked, Unreadable};
-use crate::{RaftId, SnapshotData};
+use crate::wire::{self, Unreadable};
+use crate::{RaftId, succession};
 
-pub(crate) struct Serving<C: RaftTypeConfig> {
-    raft: Raft<C>,
-    traffic: Arc<Traffic>,
-    snapshots: Receiver<C>,
+/// Serves the group's channel until the node ends. If the channel is taken, Raft is ended.
+pub(crate) async fn begin<R: Consensus>(cluster: &Cluster, group: &Arc<Group>, raft: R) -> Result<(), ChannelTaken> {
+    let serving = Arc::new(Serving { raft, group: Arc::clone(group), snapshots: Receiver::default() });
+    let router = cluster.router();
+    let served = router.on_request(group.channel, Arc::clone(&serving) as _);
+    if let Err(taken) = served.and_then(|()| router.on_stream(group.channel, Arc::clone(&serving) as _)) {
+        serving.raft.end().await;
+        return Err(taken);
+    }
+    cluster.spawner().spawn(Box::pin(serving.follow(cluster.subscribe())));
+    Ok(())
 }
 
-impl<C: RaftTypeConfig> fmt::Debug for Serving<C> {
+struct Serving<R: Consensus> {
+    raft: R,
+    group: Arc<Group>,
+    snapshots: Receiver<R>,
+}
+
+impl<R: Consensus> fmt::Debug for Serving<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Serving")
     }
 }
 
-impl<C> Serving<C>
-where
-    C: RaftTypeConfig<NodeId = RaftId>,
-    C::SnapshotData: SnapshotData,
-{
-    pub(crate) fn new(raft: Raft<C>, traffic: Arc<Traffic>) -> Self {
-        Self { raft, traffic, snapshots: Receiver::default() }
-    }
-
-    async fn answer(&self, context: &Context, body: &[u8]) -> Result<Bytes, Failed> {
-        let asked: Asked<C> = Asked::read(body)?;
-        let speaker = RaftId::from(context.node());
-        if asked.speaker() != speaker {
-            return Err(Unreadable::NotItsVote { speaker }.into());
+impl<R: Consensus> Serving<R> {
+    /// Holds an election when the leader is gone, and stops Raft when the node ends. Otherwise Raft, which can no
+    /// longer reach any member, would hold elections forever.
+    async fn follow(self: Arc<Self>, mut node: Events) {
+        loop {
+            let news = tokio::select! {
+                biased;
+                () = self.group.stopped.notified() => return,
+                news = node.recv() => news,
+            };
+            let Some(news) = news else { break };
+            if let Some(gone) = succession::ended(&news)
+                && self.group.settings.early_elections
+                && self.group.may_stand.load(Ordering::Relaxed)
+            {
+                succession::follow(&self.raft, &self.group, gone).await;
+            }
         }
-        Ok(match asked {
-            Asked::Append(request) => wire::write(&self.raft.append_entries(request).await)?,
-            Asked::Vote(request) => wire::write(&self.raft.vote(request).await)?,
-        })
+        self.raft.end().await;
     }
 
-    async fn serve(&self, context: &Context, stream: &mut LinkStream) -> Result<(), Failed> {
+    async fn serve(&self, speaker: RaftId, stream: &mut LinkStream) -> Result<(), Failed> {
         match stream.read_u8().await? {
             kind @ (wire::SNAPSHOT | wire::SNAPSHOT_MESSAGE_PACK) => {
                 let format = if kind == wire::SNAPSHOT { Format::Postcard } else { Format::MessagePack };
-                self.snapshots.receive(&self.raft, &self.traffic, (stream, format), RaftId::from(context.node())).await
+                self.snapshots.receive(&self.raft, &self.group.traffic, (stream, format), speaker).await
             }
             wire::REQUEST => {
                 let body = transfer::read_request(stream).await?;
-                let reply = self.answer(context, &body).await?;
+                let reply = self.raft.answer(speaker, &body).await?;
                 transfer::reply(stream, &reply).await
             }
             unknown => Err(Unreadable::UnknownKind(unknown).into()),
@@ -69,24 +83,17 @@ where
 }
 
 #[async_trait]
-impl<C> RequestHandler for Serving<C>
-where
-    C: RaftTypeConfig<NodeId = RaftId>,
-    C::SnapshotData: SnapshotData,
-{
+impl<R: Consensus> RequestHandler for Serving<R> {
     async fn handle_request(&self, context: &Context, body: Bytes) -> Handled {
-        self.answer(context, &body).await.map_err(|failed| HandlerError::rejected(failed.to_string()))
+        let answered = self.raft.answer(RaftId::from(context.node()), &body).await;
+        answered.map_err(|failed| HandlerError::rejected(failed.to_string()))
     }
 }
 
 #[async_trait]
-impl<C> StreamHandler for Serving<C>
-where
-    C: RaftTypeConfig<NodeId = RaftId>,
-    C::SnapshotData: SnapshotData,
-{
+impl<R: Consensus> StreamHandler for Serving<R> {
     async fn handle_stream(&self, context: &Context, mut stream: LinkStream) {
-        if let Err(error) = self.serve(context, &mut stream).await {
+        if let Err(error) = self.serve(RaftId::from(context.node()), &mut stream).await {
             if let Failed::Unreadable(_) = error {
                 stream.recv.stop(CloseCode::PROTOCOL);
                 stream.send.reset(CloseCode::PROTOCOL);

@@ -3,12 +3,13 @@
 //! then hold an election at once. That is safe for the log and for `ensure_linearizable`: an unnecessary election only
 //! costs a term. It is not safe for reads under a lease, which rely on the followers waiting.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_manager::{Delivery, Event, EventKind, Finding};
-use openraft::{Raft, RaftTypeConfig};
 
 use crate::RaftId;
+use crate::consensus::Consensus;
 use crate::group::Group;
 
 /// The interval between the second attempts of two voters.
@@ -30,32 +31,26 @@ pub(crate) fn ended<S>(news: &Delivery<S, Event>) -> Option<RaftId> {
 /// All voters do so at once. A voter that stands for election itself is no longer bound to the former leader, and of
 /// several candidates of the same term, the one with the greatest name wins. If that one lacks a log entry, no
 /// candidate wins, and the others try again, one after the other.
-pub(crate) async fn follow<C: RaftTypeConfig<NodeId = RaftId>>(raft: &Raft<C>, group: &Group, gone: RaftId) {
-    let (metrics, own) = (raft.server_metrics(), group.id);
-    let still_leads = || metrics.borrow().current_leader == Some(gone);
+pub(crate) async fn follow(raft: &impl Consensus, group: &Group, gone: RaftId) {
+    let own = group.id;
+    let still_leads = || raft.leader() == Some(gone);
     let Some(cluster) = group.cluster.upgrade().filter(|_| still_leads()) else { return };
     // If this node is leaving as well, it needs no new leader. And by now there may already be one.
     if cluster.health().await.leaving || !still_leads() {
         return;
     }
     drop(cluster);
-    let voters: Vec<RaftId> = metrics.borrow().membership_config.membership().voter_ids().collect();
+    let voters: BTreeSet<RaftId> = raft.voters().into_iter().flatten().collect();
     if !voters.contains(&own) {
         return;
     }
     let turn = voters.iter().filter(|voter| **voter > own && **voter != gone).count();
     tracing::info!(leader = %gone, "the leader is gone: starting an election immediately");
-    let elect = async || {
-        if let Err(error) = raft.trigger().elect().await {
-            tracing::debug!(%error, "no election: Raft has ended");
-        }
-    };
-    elect().await;
+    raft.stand().await;
     if turn > 0 {
         tokio::time::sleep(TURN * u32::try_from(turn).unwrap_or(u32::MAX)).await;
-        let leader = metrics.borrow().current_leader;
-        if leader.is_none_or(|leader| leader == gone) {
-            elect().await;
+        if raft.leader().is_none_or(|leader| leader == gone) {
+            raft.stand().await;
         }
     }
 }

@@ -13,26 +13,18 @@ use bytes::Bytes;
 use cluster_manager::NodeId;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::transport::stream_code;
-use openraft::error::{Fatal, NetworkError, RemoteError, StreamingError, Unreachable};
-use openraft::raft::SnapshotResponse;
-use openraft::{ErrorSubject, ErrorVerb, RaftTypeConfig, Snapshot, SnapshotMeta, StorageError, Vote};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 use tokio::time::Instant;
 
-use crate::RaftId;
+use crate::consensus::{SnapshotData, Unstored};
 use crate::encoding::{Choice, Format};
 use crate::failed::Failed;
 use crate::group::Group;
 use crate::wire::{self, Unreadable};
 
 pub(crate) use receiving::Receiver;
-
-/// What snapshot data must implement to be sent. `tokio::fs::File` and `Cursor<Vec<u8>>` do.
-pub trait SnapshotData: AsyncRead + AsyncWrite + AsyncSeek + Unpin + Send + 'static {}
-
-impl<T: AsyncRead + AsyncWrite + AsyncSeek + Unpin + Send + 'static> SnapshotData for T {}
 
 /// Time limit for opening the connection.
 const CONNECT: Duration = Duration::from_secs(10);
@@ -54,31 +46,43 @@ const REQUEST_MAX: usize = 1024 * 1024 * 1024;
 
 /// Announces a snapshot.
 #[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
-struct Offer<C: RaftTypeConfig<NodeId = RaftId>> {
-    vote: Vote<RaftId>,
-    meta: SnapshotMeta<RaftId, C::Node>,
+struct Offer<V, M> {
+    vote: V,
+    meta: M,
     len: u64,
 }
 
 /// The receiver's answer: where to start.
 #[derive(Debug, Serialize, Deserialize)]
-enum Begin {
+enum Begin<V> {
     /// At this byte.
     At(u64),
     /// Not at all: there is a higher vote, so another member leads.
-    HigherVote(Vote<RaftId>),
+    HigherVote(V),
     /// Not at all: the receiver has no place for the data. It has the bytes of [`End::Failed`].
-    Failed(Box<Fatal<RaftId>>),
+    Failed(Unstored),
 }
 
 /// The outcome of a transfer.
 #[derive(Debug, Serialize, Deserialize)]
-enum End {
-    Installed(Vote<RaftId>),
+enum End<V> {
+    Installed(V),
     /// The hash does not match. The received data was discarded.
     Damaged,
-    Failed(Box<Fatal<RaftId>>),
+    Failed(Unstored),
+}
+
+/// Why a snapshot was not installed.
+#[derive(Debug)]
+pub(crate) enum Unsent {
+    /// The transfer did not begin.
+    Unreachable(Failed),
+    /// It broke off. The next one continues it.
+    Broken(Failed),
+    /// This node cannot read the data.
+    Reading(io::Error),
+    /// The receiver cannot store it.
+    Refused(Unstored),
 }
 
 async fn write_frame(stream: &mut LinkStream, bytes: &[u8]) -> io::Result<()> {
@@ -139,11 +143,11 @@ async fn push(stream: &mut LinkStream, mut piece: &[u8]) -> io::Result<()> {
 }
 
 /// Opens the connection, and announces a snapshot on it.
-async fn announce(
+async fn announce<V: DeserializeOwned>(
     (group, node): (&Group, &NodeId),
     offer: &(impl Serialize + Sync),
     format: Format,
-) -> Result<(LinkStream, Begin), Failed> {
+) -> Result<(LinkStream, Begin<V>), Failed> {
     let offer = format.write(offer, Vec::new())?;
     let mut stream = group.cluster()?.open_bulk(node, group.channel, CONNECT).await?;
     stream.write_u8(if format == Format::Postcard { wire::SNAPSHOT } else { wire::SNAPSHOT_MESSAGE_PACK }).await?;
@@ -153,7 +157,7 @@ async fn announce(
 }
 
 /// Why a write has failed. A receiver that stops reading has sent its reason first.
-async fn unsent(stream: &mut LinkStream, error: io::Error) -> Result<End, Failed> {
+async fn unsent<V: DeserializeOwned>(stream: &mut LinkStream, error: io::Error) -> Result<End<V>, Failed> {
     if stream_code(&error).is_some()
         && let Ok(Ok(end)) = tokio::time::timeout(STALLED, hear(stream)).await
     {
@@ -162,55 +166,46 @@ async fn unsent(stream: &mut LinkStream, error: io::Error) -> Result<End, Failed
     Err(error.into())
 }
 
-/// Sends a snapshot, and waits until it is installed.
-pub(crate) async fn send<C>(
+/// Sends a snapshot, and waits until it is installed. Returns the receiver's vote.
+pub(crate) async fn send<V: Serialize + DeserializeOwned + Sync>(
     group: &Group,
-    (id, node, choice): (RaftId, &NodeId, &Choice),
-    vote: Vote<RaftId>,
-    mut snapshot: Snapshot<C>,
-) -> Result<SnapshotResponse<RaftId>, StreamingError<C, Fatal<RaftId>>>
-where
-    C: RaftTypeConfig<NodeId = RaftId>,
-    C::SnapshotData: SnapshotData,
-{
-    let signature = snapshot.meta.signature();
-    let reading =
-        |error| StorageError::from_io_error(ErrorSubject::Snapshot(Some(signature.clone())), ErrorVerb::Read, error);
-    let broken = |error: Failed| StreamingError::Network(NetworkError::new(&error));
-    #[expect(clippy::result_large_err, reason = "openraft's own error, as its trait wants it")]
-    let ended = |end: Result<End, Failed>| match end.map_err(broken)? {
+    (node, choice): (&NodeId, &Choice),
+    (vote, meta): (&V, &(impl Serialize + Sync)),
+    data: &mut impl SnapshotData,
+) -> Result<V, Unsent> {
+    let (reading, broken) = (Unsent::Reading, Unsent::Broken);
+    let ended = |end: Result<End<V>, Failed>| match end.map_err(broken)? {
         End::Installed(vote) => {
             group.traffic.note_snapshot_sent();
-            Ok(SnapshotResponse::new(vote))
+            Ok(vote)
         }
         End::Damaged => Err(broken(Unreadable::Changed.into())),
-        End::Failed(fatal) => Err(RemoteError::new(id, *fatal).into()),
+        End::Failed(fatal) => Err(Unsent::Refused(fatal)),
     };
-    let data = &mut *snapshot.snapshot;
     let len = data.seek(SeekFrom::End(0)).await.map_err(reading)?;
     data.rewind().await.map_err(reading)?;
-    let offer = Offer::<C> { vote, meta: snapshot.meta.clone(), len };
+    let offer = Offer { vote, meta, len };
     let (mut stream, begin) = loop {
         match announce((group, node), &offer, choice.format()).await {
             Ok(announced) => break announced,
-            Err(failed) if !failed.is_of_the_format() => return Err(Unreachable::new(&failed).into()),
+            Err(failed) if !failed.is_of_the_format() => return Err(Unsent::Unreachable(failed)),
             Err(_) if choice.fall_back() => {}
-            Err(failed) => return Err(Unreachable::new(&Failed::Types(failed.into())).into()),
+            Err(failed) => return Err(Unsent::Unreachable(Failed::Types(failed.into()))),
         }
     };
     let start = match begin {
         Begin::At(start) if start <= len => start,
         Begin::At(start) => return Err(broken(Unreadable::Beyond { start, len }.into())),
-        Begin::HigherVote(vote) => return Ok(SnapshotResponse::new(vote)),
+        Begin::HigherVote(vote) => return Ok(vote),
         Begin::Failed(fatal) => return ended(Ok(End::Failed(fatal))),
     };
-    tracing::info!(to = %id, snapshot = %snapshot.meta.snapshot_id, len, start, "a snapshot is sent");
+    tracing::info!(to = %node, len, start, "a snapshot is sent");
     let (began, mut hash, mut at) = (Instant::now(), blake3::Hasher::new(), 0);
     let (mut piece, mut next, mut data) = (Vec::with_capacity(PIECE), Vec::with_capacity(PIECE), data.take(len));
     fill(&mut piece, &mut data).await.map_err(reading)?;
     while at < len {
         if piece.is_empty() {
-            return Err(reading(io::ErrorKind::UnexpectedEof.into()).into());
+            return Err(reading(io::ErrorKind::UnexpectedEof.into()));
         }
         hash.update(&piece);
         // The part that the receiver already has is read as well, because the hash covers the whole snapshot.
@@ -223,7 +218,7 @@ where
         group.traffic.note_sent(piece.len() - known);
         at += piece.len() as u64;
         std::mem::swap(&mut piece, &mut next);
-        if let Some(rate) = group.snapshot_rate {
+        if let Some(rate) = group.settings.snapshot_rate {
             let due = Duration::from_secs_f64(at.saturating_sub(start) as f64 / rate as f64);
             tokio::time::sleep_until(began + due).await;
         }

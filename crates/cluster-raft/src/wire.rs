@@ -6,6 +6,8 @@
 //! | 1: vote | [`VoteRequest`] | [`VoteResponse`], or why Raft stopped |
 //! | 2: append | as 0, with each entry in MessagePack | as for 0 |
 //!
+//! Kinds 3 to 6 are those of openraft 0.10: see `v0_10/wire.rs`.
+//!
 //! Streams also begin with one byte: 0 is followed by a snapshot (see [`transfer`](crate::transfer)), 1 by a request
 //! that is too long for a message, 2 by a snapshot that is announced in MessagePack. A stream that cannot be read is
 //! ended with the code `PROTOCOL`.
@@ -19,9 +21,9 @@ use serde::de::DeserializeOwned;
 use crate::RaftId;
 use crate::encoding::{Format, FormatError};
 
-const APPEND: u8 = 0;
-const VOTE: u8 = 1;
-const APPEND_MESSAGE_PACK: u8 = 2;
+pub(crate) const APPEND: u8 = 0;
+pub(crate) const VOTE: u8 = 1;
+pub(crate) const APPEND_MESSAGE_PACK: u8 = 2;
 
 /// The first byte of a stream with a snapshot.
 pub(crate) const SNAPSHOT: u8 = 0;
@@ -86,27 +88,47 @@ fn read_append<C: RaftTypeConfig<NodeId = RaftId>>(
 ) -> Result<AppendEntriesRequest<C>, Unreadable> {
     type Head = (Vote<RaftId>, Option<LogId<RaftId>>, Option<LogId<RaftId>>);
     let (vote, prev_log_id, leader_commit): Head = Format::Postcard.take(&mut bytes)?;
-    let mut entries = Vec::new();
-    while !bytes.is_empty() {
-        let entry: C::Entry = format.take(&mut bytes)?;
-        // Postcard reads on in the middle of an entry if the sender's type has other fields.
-        if entry.get_log_id().index.checked_sub(prev_log_id.next_index()) != Some(entries.len() as u64) {
-            return Err(FormatError::Misread.into());
-        }
-        entries.push(entry);
-    }
+    let entries = read_entries(bytes, format, prev_log_id.next_index(), |entry: &C::Entry| entry.get_log_id().index)?;
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-/// Encodes as many entries as fit, but at least one if there are any. Returns how many there are.
+/// Reads the entries of an append, the first of which must have this index.
+pub(crate) fn read_entries<E: DeserializeOwned>(
+    mut bytes: &[u8],
+    format: Format,
+    first: u64,
+    index: impl Fn(&E) -> u64,
+) -> Result<Vec<E>, FormatError> {
+    let mut entries = Vec::new();
+    while !bytes.is_empty() {
+        let entry = format.take(&mut bytes)?;
+        // Postcard reads on in the middle of an entry if the sender's type has other fields.
+        if index(&entry).checked_sub(first) != Some(entries.len() as u64) {
+            return Err(FormatError::Misread);
+        }
+        entries.push(entry);
+    }
+    Ok(entries)
+}
+
 pub(crate) fn append<C: RaftTypeConfig<NodeId = RaftId>>(
     request: &AppendEntriesRequest<C>,
     format: Format,
 ) -> Result<(Bytes, usize), FormatError> {
-    let mut bytes = vec![if format == Format::Postcard { APPEND } else { APPEND_MESSAGE_PACK }];
-    bytes = postcard::to_extend(&(&request.vote, &request.prev_log_id, &request.leader_commit), bytes)?;
+    write_append(Vec::new(), &(&request.vote, &request.prev_log_id, &request.leader_commit), &request.entries, format)
+}
+
+/// Adds an append with as many entries as fit, but at least one if there are any. Returns how many there are.
+pub(crate) fn write_append(
+    mut bytes: Vec<u8>,
+    head: &impl Serialize,
+    entries: &[impl Serialize],
+    format: Format,
+) -> Result<(Bytes, usize), FormatError> {
+    bytes.push(if format == Format::Postcard { APPEND } else { APPEND_MESSAGE_PACK });
+    bytes = postcard::to_extend(head, bytes)?;
     let mut taken = 0;
-    for entry in &request.entries {
+    for entry in entries {
         let before = bytes.len();
         bytes = format.write(entry, bytes)?;
         if taken > 0 && bytes.len() > APPEND_BYTES {
@@ -118,8 +140,8 @@ pub(crate) fn append<C: RaftTypeConfig<NodeId = RaftId>>(
     Ok((bytes.into(), taken))
 }
 
-pub(crate) fn vote(request: &VoteRequest<RaftId>) -> Result<Bytes, FormatError> {
-    Ok(postcard::to_extend(request, vec![VOTE])?.into())
+pub(crate) fn request(kind: u8, request: &impl Serialize) -> Result<Bytes, FormatError> {
+    Ok(postcard::to_extend(request, vec![kind])?.into())
 }
 
 pub(crate) fn write(value: &impl Serialize) -> Result<Bytes, FormatError> {

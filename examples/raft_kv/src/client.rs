@@ -19,11 +19,16 @@ use crate::store::Seen;
 /// The longest duration of one attempt. A node that takes longer may be isolated from others that could answer.
 const ATTEMPT: Duration = Duration::from_secs(2);
 
-/// The delay between two attempts.
-const PAUSE: Duration = Duration::from_millis(50);
+/// The delay between two attempts is a quarter of the time that the operation has taken, within these limits: a
+/// handover takes milliseconds, an election after a timeout a second.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// A leader that has not answered for this long may no longer lead.
-const SUSPICIOUS: Duration = Duration::from_millis(100);
+const SUSPICIOUS: Duration = Duration::from_millis(50);
+
+/// The interval between two questions for the leader.
+const LOOK: Duration = Duration::from_millis(20);
 
 /// How long a node may take to say which one leads.
 const LOOK_AT_MOST: Duration = Duration::from_millis(250);
@@ -186,7 +191,11 @@ impl Client {
         timeout: Duration,
     ) -> Result<Answer, (String, bool)> {
         let reply = connection.request(Asked::CHANNEL, body, timeout).await;
-        let reply = reply.map_err(|error| (error.to_string(), true))?;
+        let reply = reply.map_err(|error| {
+            // If it led, the next attempt goes to any node, which knows better.
+            self.leader.send_if_modified(|known| known.take_if(|known| known == connection.node()).is_some());
+            (error.to_string(), true)
+        })?;
         let Replied { outcome, leader } = reply.read::<Asked>().map_err(|error| (error.to_string(), true))?;
         if let Some(leader) = leader.and_then(|leader| leader.node()) {
             self.leader.send_if_modified(|known| known.replace(leader.clone()) != Some(leader));
@@ -200,16 +209,19 @@ impl Client {
         let mut told = self.leader.subscribe();
         let look = async {
             tokio::time::sleep(SUSPICIOUS).await;
+            // One task asks for all that wait.
+            let _looks = self.looks.lock().await;
             loop {
-                // One task asks for all that wait.
-                let _looks = self.looks.lock().await;
-                if let (Ok(connection), Ok(body)) = (self.connections.get_connection().await, request_body(&STATUS)) {
-                    let _noted = self.attempt(&connection, body, LOOK_AT_MOST).await;
+                // The leader itself is not asked: it may be dead.
+                let other = self.connections.get_connection().await.ok().filter(|other| other.node() != leader);
+                if let (Some(other), Ok(body)) = (other, request_body(&STATUS)) {
+                    let _noted = self.attempt(&other, body, LOOK_AT_MOST).await;
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(LOOK).await;
             }
         };
         tokio::select! {
+            biased;
             _ = told.wait_for(|now| now.as_ref().is_some_and(|now| now != leader)) => {}
             () = look => {}
         }
@@ -223,7 +235,8 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped, a change may still be applied.
     pub async fn ask(&self, operation: Operation) -> Result<Answer, GivenUp> {
-        let ends = Instant::now() + self.timeout;
+        let began = Instant::now();
+        let ends = began + self.timeout;
         let asked = Asked { operation, forwarded: false };
         let given_up = |last, maybe_done| GivenUp { timeout: self.timeout, last, maybe_done };
         let body = request_body(&asked).map_err(|error| given_up(error.to_string(), false))?;
@@ -253,10 +266,11 @@ impl Client {
                 Err(failed) => failed,
             };
             maybe_done |= maybe;
-            if Instant::now() + PAUSE >= ends {
+            let pause = (began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX);
+            if Instant::now() + pause >= ends {
                 return Err(given_up(last, maybe_done));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(pause).await;
         }
     }
 }

@@ -3,17 +3,26 @@
 //! that this node still leads.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_manager::pool::Spawner;
-use cluster_raft::openraft::Raft;
-use cluster_raft::openraft::error::{CheckIsLeaderError, ClientWriteError, ForwardToLeader, RaftError};
-use cluster_raft::{RaftId, RaftNode};
+use cluster_raft::RaftId;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
-use crate::change::{Batch, Nothing, Outcome, Types, Write};
+use crate::change::{Batch, Outcome, Write};
 
 /// Changes that may wait. Further callers wait until there is room.
 const WAITING: usize = 1_024;
+
+/// Entries that a leader commits at the same time, where Raft can.
+pub const IN_FLIGHT: usize = 8;
+
+/// How long after one entry the next may begin, while the first is not committed yet. Each entry costs every node a
+/// sync, so it pays only on a path that takes longer than that.
+const PACE: Duration = Duration::from_millis(2);
 
 /// Why a change was not made here.
 #[derive(Debug, Clone)]
@@ -34,13 +43,37 @@ struct Waiting {
 pub struct Writes(mpsc::Sender<Waiting>);
 
 impl Writes {
-    /// Handles changes until every clone has been dropped.
-    pub fn start(spawner: &Arc<dyn Spawner>, raft: Raft<Types>) -> Self {
-        let (sender, mut waiting) = mpsc::channel(WAITING);
+    /// Handles changes until every clone has been dropped. `commit` commits and applies an entry; up to `in_flight` of
+    /// its calls run at a time.
+    pub fn written_by<F>(
+        spawner: &Arc<dyn Spawner>,
+        in_flight: usize,
+        commit: impl Fn(Batch) -> F + Send + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<Vec<Outcome>, Elsewhere>> + Send + 'static,
+    {
+        let (sender, mut waiting) = mpsc::channel::<Waiting>(WAITING);
         spawner.spawn(Box::pin(async move {
-            let mut together = Vec::new();
-            while waiting.recv_many(&mut together, WAITING).await > 0 {
-                write(&raft, together.drain(..)).await;
+            let (mut together, mut entries, mut due) = (Vec::new(), FuturesUnordered::new(), Instant::now());
+            loop {
+                let (is_idle, has_room) = (entries.is_empty(), entries.len() < in_flight);
+                let gather = async {
+                    if !is_idle {
+                        tokio::time::sleep_until(due).await;
+                    }
+                    waiting.recv_many(&mut together, WAITING).await
+                };
+                tokio::select! {
+                    biased;
+                    Some(()) = entries.next() => {}
+                    1.. = gather, if is_idle || has_room => {
+                        let (writes, replies) = together.drain(..).map(|one| (one.write, one.reply)).unzip();
+                        entries.push(answer(commit(Batch(writes)), replies));
+                        due = Instant::now() + PACE;
+                    }
+                    else => return,
+                }
             }
         }));
         Self(sender)
@@ -65,23 +98,7 @@ pub struct Reads(mpsc::Sender<oneshot::Sender<Result<(), Elsewhere>>>);
 
 impl Reads {
     /// Handles reads until every clone has been dropped.
-    pub fn start_on(spawner: &Arc<dyn Spawner>, raft: RaftNode<Types>) -> Self {
-        Self::confirmed_by(spawner, move || {
-            let raft = raft.clone();
-            async move { raft.ensure_linearizable().await.map(drop).map_err(not_leading) }
-        })
-    }
-
-    /// Like [`start_on`](Self::start_on), with openraft's own handle.
-    #[deprecated(note = "a leader that has restarted can read an old state: use `start_on`")]
-    pub fn start(spawner: &Arc<dyn Spawner>, raft: Raft<Types>) -> Self {
-        Self::confirmed_by(spawner, move || {
-            let raft = raft.clone();
-            async move { raft.ensure_linearizable().await.map(drop).map_err(not_leading) }
-        })
-    }
-
-    fn confirmed_by<F>(spawner: &Arc<dyn Spawner>, confirm: impl Fn() -> F + Send + 'static) -> Self
+    pub(crate) fn confirmed_by<F>(spawner: &Arc<dyn Spawner>, confirm: impl Fn() -> F + Send + 'static) -> Self
     where
         F: Future<Output = Result<(), Elsewhere>> + Send,
     {
@@ -112,31 +129,16 @@ impl Reads {
     }
 }
 
-fn not_leading(error: RaftError<RaftId, CheckIsLeaderError<RaftId, Nothing>>) -> Elsewhere {
-    match error {
-        RaftError::APIError(CheckIsLeaderError::ForwardToLeader(to)) => Elsewhere::Leader(to.leader_id),
-        RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)) => Elsewhere::Leader(None),
-        RaftError::Fatal(error) => Elsewhere::Failed(error.to_string()),
-    }
-}
-
-async fn write(raft: &Raft<Types>, together: impl Iterator<Item = Waiting>) {
-    let (writes, replies): (Vec<_>, Vec<_>) = together.map(|waiting| (waiting.write, waiting.reply)).unzip();
-    let outcomes = match raft.client_write(Batch(writes)).await {
-        Ok(written) => written.data.into_iter().map(Ok).collect(),
-        Err(error) => vec![Err(elsewhere(error)); replies.len()],
+async fn answer(
+    committed: impl Future<Output = Result<Vec<Outcome>, Elsewhere>>,
+    replies: Vec<oneshot::Sender<Result<Outcome, Elsewhere>>>,
+) {
+    let outcomes = match committed.await {
+        Ok(outcomes) => outcomes.into_iter().map(Ok).collect(),
+        Err(elsewhere) => vec![Err(elsewhere); replies.len()],
     };
     for (reply, outcome) in replies.into_iter().zip(outcomes) {
         // The client may have gone away.
         let _ = reply.send(outcome);
-    }
-}
-
-fn elsewhere(error: RaftError<RaftId, ClientWriteError<RaftId, Nothing>>) -> Elsewhere {
-    match error {
-        RaftError::APIError(ClientWriteError::ForwardToLeader(ForwardToLeader { leader_id, .. })) => {
-            Elsewhere::Leader(leader_id)
-        }
-        other => Elsewhere::Failed(other.to_string()),
     }
 }

@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_manager::{Cluster, Context, HandlerError, ItemReceiver, ItemSender, NodeId, StreamingCall, TypedRequest};
-use cluster_raft::openraft::Raft;
-use cluster_raft::openraft::error::{InitializeError, RaftError};
-use cluster_raft::{RaftBuilder, RaftId, RaftNode};
+use cluster_raft::RaftId;
+use cluster_raft::v0_10::RaftBuilder;
+use cluster_raft::v0_10::openraft::Raft;
+use futures_util::future::BoxFuture;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::Failure;
 use crate::change::{Nothing, Types};
-use crate::leading::{Elsewhere, Reads, Writes};
+use crate::consensus::{self, Consensus, Group};
+use crate::leading::{Elsewhere, IN_FLIGHT, Reads, Writes};
 use crate::protocol::{Answer, Asked, GROUP, Operation, Refusal, Replied, Status, Watched};
 use crate::store::{Machine, Seen, Store};
 
@@ -23,13 +25,16 @@ const FORWARD: Duration = Duration::from_secs(10);
 /// together are written together.
 const AT_ONCE: usize = 1_024;
 
-/// The interval between two checks for a change of leader.
-const LOOK: Duration = Duration::from_millis(20);
-
 /// A node of the store. Cheap to clone.
+pub type Replica = NodeOn<Group>;
+
+/// A node of the store on openraft 0.9, for the programs of 0.2.0. It can be in one group with [`Replica`]s.
+pub type Node = NodeOn<cluster_raft::RaftNode<Types>>;
+
+/// A node of the store, on either version of openraft.
 #[derive(Debug, Clone)]
-pub struct Node {
-    raft: RaftNode<Types>,
+pub struct NodeOn<R> {
+    raft: R,
     machine: Machine,
     writes: Writes,
     reads: Reads,
@@ -63,7 +68,7 @@ async fn watched(
     }
 }
 
-impl Node {
+impl Replica {
     /// Joins the group, and starts serving clients and other nodes.
     ///
     /// # Errors
@@ -81,18 +86,41 @@ impl Node {
         store: &Store,
         change: impl FnOnce(RaftBuilder) -> RaftBuilder,
     ) -> Result<Self, Failure> {
-        let (log, machine) = store.halves();
-        let raft = change(RaftBuilder::new(cluster, GROUP)).start(log, machine.clone()).await?;
-        let (writes, reads) =
-            (Writes::start(&cluster.spawner(), Raft::clone(&raft)), Reads::start_on(&cluster.spawner(), raft.clone()));
+        Self::start_with(cluster, store, change(RaftBuilder::new(cluster, GROUP))).await
+    }
+
+    /// Boxed, so that openraft is compiled here and not again in every program that starts a node.
+    fn start_with<'a>(
+        cluster: &'a Cluster,
+        store: &'a Store,
+        group: RaftBuilder,
+    ) -> BoxFuture<'a, Result<Self, Failure>> {
+        Box::pin(async move {
+            let (log, machine) = store.halves();
+            let receiving = machine.clone();
+            let raft = group.start(log, machine.clone(), move || receiving.room()).await?;
+            let (spawner, writing, reading) = (cluster.spawner(), Raft::clone(&raft), raft.clone());
+            let writes = Writes::written_by(&spawner, IN_FLIGHT, move |batch| consensus::write(writing.clone(), batch));
+            let reads = Reads::confirmed_by(&spawner, move || consensus::confirm(reading.clone()));
+            Self::serve(cluster, (raft, machine), writes, reads)
+        })
+    }
+}
+
+impl<R: Consensus> NodeOn<R> {
+    pub(crate) fn serve(
+        cluster: &Cluster,
+        (raft, machine): (R, Machine),
+        writes: Writes,
+        reads: Reads,
+    ) -> Result<Self, Failure> {
         let node = Self { raft, machine, writes, reads };
         let served = node.clone();
         cluster.router().answer_limited(AT_ONCE, move |_context: Context, asked: Asked| {
             let node = served.clone();
             async move {
                 let outcome = node.answer(asked).await;
-                let leader = node.raft.metrics().borrow().current_leader;
-                Ok(Replied { outcome, leader })
+                Ok(Replied { outcome, leader: node.raft.leader() })
             }
         })?;
         let machine = node.machine.clone();
@@ -110,10 +138,7 @@ impl Node {
     pub async fn found(&self, voters: &[NodeId]) -> Result<(), Failure> {
         let voters: BTreeMap<RaftId, Nothing> =
             voters.iter().map(|node| (RaftId::from(node), Nothing::new())).collect();
-        match self.raft.initialize(voters).await {
-            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        self.raft.found(voters).await
     }
 
     /// Waits until Raft has failed, for example because of the disk, and returns the reason. The node then serves no
@@ -122,27 +147,24 @@ impl Node {
     /// # Cancel safety
     /// Safe.
     pub async fn failed(&self) -> String {
-        let mut metrics = self.raft.metrics();
-        let failed = metrics.wait_for(|metrics| metrics.running_state.is_err()).await;
-        let why = failed.ok().and_then(|metrics| metrics.running_state.as_ref().err().map(ToString::to_string));
-        why.unwrap_or_else(|| "it was stopped".to_owned())
+        self.raft.failed().await.unwrap_or_else(|| "it was stopped".to_owned())
     }
 
-    /// Stops serving, and closes the store.
+    /// Closes the store, and stops serving. A leader hands over first, and meanwhile tells its clients where to go.
     ///
     /// # Cancel safety
-    /// If the future is dropped, the node stops on its own.
+    /// If the future is dropped, the node may go on serving until its cluster shuts down.
     pub async fn stop(&self) {
+        self.raft.stop().await;
         if let Some(cluster) = self.raft.cluster() {
             cluster.router().remove(Asked::CHANNEL);
             cluster.router().remove(Watched::CHANNEL);
         }
-        self.raft.stop().await;
     }
 
     /// The node's part in the Raft group, for example to change the voters.
     #[must_use]
-    pub const fn raft(&self) -> &RaftNode<Types> {
+    pub const fn raft(&self) -> &R {
         &self.raft
     }
 
@@ -169,6 +191,7 @@ impl Node {
         let asked = Asked { operation, forwarded: true };
         let cluster = self.raft.cluster().ok_or_else(|| self.refusal("it is stopping".to_owned()))?;
         tokio::select! {
+            biased;
             replied = cluster.ask(&leader, &asked, FORWARD) => match replied {
                 Ok(replied) => replied.outcome,
                 Err(error) => {
@@ -177,14 +200,7 @@ impl Node {
                 }
             },
             // The leader may have just died: the group notices that sooner than the link does.
-            () = self.deposed(RaftId::from(&leader)) => Err(Refusal::NoLeader),
-        }
-    }
-
-    /// Waits until another node leads, or none.
-    async fn deposed(&self, leader: RaftId) {
-        while self.raft.metrics().borrow().current_leader == Some(leader) {
-            tokio::time::sleep(LOOK).await;
+            () = self.raft.deposed(RaftId::from(&leader)) => Err(Refusal::NoLeader),
         }
     }
 
@@ -201,7 +217,7 @@ impl Node {
     }
 
     async fn peek(&self, key: String) -> Result<Answer, Elsewhere> {
-        self.machine.get(key).await.map(Answer::Value).map_err(|error| Elsewhere::Failed(error.to_string()))
+        self.machine.value(key).await.map(Answer::Value).map_err(|error| Elsewhere::Failed(error.to_string()))
     }
 
     fn refusal(&self, reason: String) -> Refusal {
@@ -211,16 +227,6 @@ impl Node {
     /// The state of this node.
     #[must_use]
     pub fn status(&self) -> Status {
-        let metrics = self.raft.metrics().borrow().clone();
-        let voters = metrics.membership_config.membership().voter_ids().collect();
-        Status {
-            node: self.raft.id(),
-            leader: metrics.current_leader,
-            term: metrics.current_term,
-            last: metrics.last_log_index.unwrap_or_default(),
-            applied: metrics.last_applied.map_or(0, |id| id.index),
-            purged: metrics.purged.map_or(0, |id| id.index),
-            voters,
-        }
+        self.raft.status()
     }
 }

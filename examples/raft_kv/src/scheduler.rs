@@ -9,8 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::MissedTickBehavior;
 
-use crate::change::{Change, Outcome, Ticket, Write};
-use crate::node::Node;
+use crate::change::{Change, Outcome, Ticket, Types, Write};
+use crate::consensus::Consensus;
+use crate::node::NodeOn;
 use crate::protocol::{Answer, Asked, Operation, Refusal};
 
 /// The interval between two runs.
@@ -21,12 +22,12 @@ const LAST_RUN: &str = "scheduler/last-run";
 
 /// A node that may run the job. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Scheduler(Node);
+pub struct Scheduler<R = cluster_raft::RaftNode<Types>>(NodeOn<R>);
 
-impl Scheduler {
+impl<R: Consensus> Scheduler<R> {
     /// A scheduler on a node of the store.
     #[must_use]
-    pub const fn new(node: Node) -> Self {
+    pub const fn new(node: NodeOn<R>) -> Self {
         Self(node)
     }
 
@@ -34,7 +35,7 @@ impl Scheduler {
     #[must_use]
     pub fn is_leader(&self) -> bool {
         let raft = self.0.raft();
-        raft.metrics().borrow().current_leader == Some(raft.id())
+        raft.leader() == Some(raft.id())
     }
 
     /// Calls `job` with the number of each run that this node has claimed, until the node is stopped or its disk fails.
@@ -43,6 +44,7 @@ impl Scheduler {
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
+                biased;
                 _why = self.0.failed() => return,
                 _ = rounds.tick() => {}
             }

@@ -3,17 +3,17 @@
 //! A write to the log is on the disk before it is acknowledged. Applied entries are not synced: the file preserves
 //! their order, so after a power cut it contains an older, complete state, and the log has the rest.
 
+mod compat;
 mod log;
 mod machine;
 mod scratch;
 mod state;
+mod tail;
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use cluster_raft::RaftId;
-use cluster_raft::openraft::{AnyError, ErrorSubject, ErrorVerb, StorageError, StorageIOError};
 use redb::{
     Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
     WriteTransaction,
@@ -24,6 +24,7 @@ use serde::de::DeserializeOwned;
 pub use log::Log;
 pub use machine::{Machine, Seen};
 pub use scratch::Scratch;
+use tail::Tail;
 
 /// The size of the read cache.
 const CACHE: usize = 64 * 1024 * 1024;
@@ -41,6 +42,8 @@ pub struct Store {
     /// The directory for snapshots that are being built, sent or received. `None` if there is no disk, as in a
     /// simulated world, where no thread may block.
     dir: Option<Arc<Path>>,
+    /// Locked only to add or to take entries.
+    tail: Arc<Mutex<Tail>>,
 }
 
 impl Store {
@@ -55,7 +58,7 @@ impl Store {
         let db = db.map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
         // No other process has the store open, so these files belong to one that was killed.
         scratch::remove_all(dir)?;
-        Ok(Self { db: Arc::new(db), dir: Some(dir.into()) })
+        Ok(Self { db: Arc::new(db), dir: Some(dir.into()), tail: Arc::default() })
     }
 
     /// Opens the store on any other backend, as in a simulated world: nothing blocks there, and snapshots are kept in
@@ -65,7 +68,7 @@ impl Store {
     /// The backend cannot be read, or does not contain such a store.
     pub fn over(backend: impl StorageBackend) -> io::Result<Self> {
         let db = Database::builder().set_cache_size(CACHE).create_with_backend(backend);
-        Ok(Self { db: Arc::new(db.map_err(io::Error::other)?), dir: None })
+        Ok(Self { db: Arc::new(db.map_err(io::Error::other)?), dir: None, tail: Arc::default() })
     }
 
     /// The log and the state machine that Raft needs.
@@ -74,38 +77,36 @@ impl Store {
         (Log::new(self.clone()), Machine::new(self.clone()))
     }
 
+    fn tail(&self) -> MutexGuard<'_, Tail> {
+        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Works on the file, on a thread that may block.
     async fn run<T: Send + 'static>(
         &self,
-        (subject, verb): (ErrorSubject<RaftId>, ErrorVerb),
         work: impl FnOnce(&Database) -> Result<T, Failure> + Send + 'static,
-    ) -> Result<T, StorageError<RaftId>> {
+    ) -> io::Result<T> {
         let done = if self.dir.is_some() {
             let db = Arc::clone(&self.db);
             tokio::task::spawn_blocking(move || work(&db)).await.unwrap_or_else(|panicked| Err(panicked.into()))
         } else {
             work(&self.db)
         };
-        done.map_err(|error| {
-            let error = AnyError::error(error);
-            StorageIOError::new(subject, verb, error).into()
-        })
+        done.map_err(io::Error::other)
     }
 
     async fn read<T: Send + 'static>(
         &self,
-        subject: ErrorSubject<RaftId>,
         work: impl FnOnce(&ReadTransaction) -> Result<T, Failure> + Send + 'static,
-    ) -> Result<T, StorageError<RaftId>> {
-        self.run((subject, ErrorVerb::Read), move |db| work(&db.begin_read()?)).await
+    ) -> io::Result<T> {
+        self.run(move |db| work(&db.begin_read()?)).await
     }
 
     async fn write<T: Send + 'static>(
         &self,
-        subject: ErrorSubject<RaftId>,
         durability: Durability,
         work: impl FnOnce(&WriteTransaction) -> Result<T, Failure> + Send + 'static,
-    ) -> Result<T, StorageError<RaftId>> {
+    ) -> io::Result<T> {
         let write = move |db: &Database| {
             let mut transaction = db.begin_write()?;
             transaction.set_durability(durability)?;
@@ -113,7 +114,7 @@ impl Store {
             transaction.commit()?;
             Ok(done)
         };
-        self.run((subject, ErrorVerb::Write), write).await
+        self.run(write).await
     }
 }
 

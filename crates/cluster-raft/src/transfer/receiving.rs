@@ -4,46 +4,45 @@ use std::io::SeekFrom;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cluster_manager::pool::link::LinkStream;
-use openraft::error::{Fatal, RaftError};
-use openraft::{ErrorSubject, ErrorVerb, Raft, RaftTypeConfig, Snapshot, StorageError};
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
-use super::{Begin, End, FRAME_MAX, Offer, PIECE, SnapshotData, read_frame, write_frame};
+use super::{Begin, End, FRAME_MAX, Offer, PIECE, read_frame, write_frame};
 use crate::RaftId;
+use crate::consensus::{Consensus, Unstored, unstored};
 use crate::encoding::Format;
 use crate::failed::Failed;
 use crate::traffic::Traffic;
 use crate::wire;
 
 /// Receives the snapshots that other members send to this node.
-pub(crate) struct Receiver<C: RaftTypeConfig> {
+pub(crate) struct Receiver<R: Consensus> {
     /// An interrupted transfer that can be continued.
-    part: Mutex<Option<Part<C>>>,
+    part: Mutex<Option<Part<R>>>,
 }
 
-impl<C: RaftTypeConfig> Default for Receiver<C> {
+impl<R: Consensus> Default for Receiver<R> {
     fn default() -> Self {
         Self { part: Mutex::default() }
     }
 }
 
 /// The part of a snapshot that has arrived.
-struct Part<C: RaftTypeConfig> {
+struct Part<R: Consensus> {
     id: String,
     len: u64,
-    data: Box<C::SnapshotData>,
+    data: R::Data,
     /// Number of bytes written; `hash` covers them.
     at: u64,
     hash: blake3::Hasher,
 }
 
 /// Keeps the part for the next transfer on drop, unless it was taken out.
-struct Kept<'a, C: RaftTypeConfig> {
-    receiver: &'a Receiver<C>,
-    part: Option<Part<C>>,
+struct Kept<'a, R: Consensus> {
+    receiver: &'a Receiver<R>,
+    part: Option<Part<R>>,
 }
 
-impl<C: RaftTypeConfig> Drop for Kept<'_, C> {
+impl<R: Consensus> Drop for Kept<'_, R> {
     fn drop(&mut self) {
         if let Some(part) = self.part.take() {
             *self.receiver.part() = Some(part);
@@ -51,38 +50,31 @@ impl<C: RaftTypeConfig> Drop for Kept<'_, C> {
     }
 }
 
-impl<C> Receiver<C>
-where
-    C: RaftTypeConfig<NodeId = RaftId>,
-    C::SnapshotData: SnapshotData,
-{
+impl<R: Consensus> Receiver<R> {
     /// Handles one transfer from start to end.
     pub(crate) async fn receive(
         &self,
-        raft: &Raft<C>,
+        raft: &R,
         traffic: &Traffic,
         (stream, format): (&mut LinkStream, Format),
         speaker: RaftId,
     ) -> Result<(), Failed> {
-        let offer: Offer<C> = format.read(&read_frame(stream, FRAME_MAX).await?).map_err(wire::Unreadable::from)?;
-        if offer.vote.leader_id().voted_for() != Some(speaker) {
+        let offer: Offer<R::Vote, R::Meta> =
+            format.read(&read_frame(stream, FRAME_MAX).await?).map_err(wire::Unreadable::from)?;
+        if R::chosen(&offer.vote) != speaker {
             return Err(wire::Unreadable::NotItsVote { speaker }.into());
         }
-        let held = raft.metrics().borrow().vote;
-        if held > offer.vote {
+        if let Some(held) = raft.higher_than(&offer.vote) {
             return write_frame(stream, &wire::write(&Begin::HigherVote(held))?).await.map_err(Into::into);
         }
         let end = match self.take(raft, traffic, stream, &offer).await {
-            Ok(Some(data)) => {
-                let snapshot = Snapshot { meta: offer.meta, snapshot: data };
-                match raft.install_full_snapshot(offer.vote, snapshot).await {
-                    Ok(response) => {
-                        traffic.note_snapshot_received();
-                        End::Installed(response.vote)
-                    }
-                    Err(fatal) => End::Failed(Box::new(fatal)),
+            Ok(Some(data)) => match raft.install(offer.vote, offer.meta, data).await {
+                Ok(vote) => {
+                    traffic.note_snapshot_received();
+                    End::Installed(vote)
                 }
-            }
+                Err(fatal) => End::Failed(fatal),
+            },
             Ok(None) => End::Damaged,
             Err(Stopped::Failed(fatal)) => End::Failed(fatal),
             Err(Stopped::Stream(error)) => return Err(error),
@@ -98,18 +90,14 @@ where
     /// Receives the whole snapshot; `None` if its hash does not match.
     async fn take(
         &self,
-        raft: &Raft<C>,
+        raft: &R,
         traffic: &Traffic,
         stream: &mut LinkStream,
-        offer: &Offer<C>,
-    ) -> Result<Option<Box<C::SnapshotData>>, Stopped> {
-        let signature = offer.meta.signature();
-        let writing = |error| {
-            let subject = ErrorSubject::Snapshot(Some(signature.clone()));
-            Stopped::from(Fatal::from(StorageError::from_io_error(subject, ErrorVerb::Write, error)))
-        };
+        offer: &Offer<R::Vote, R::Meta>,
+    ) -> Result<Option<R::Data>, Stopped> {
+        let (id, writing) = (R::name(&offer.meta), |error| Stopped::Failed(unstored(error)));
         let former = self.part().take();
-        let former = former.filter(|part| (&part.id, part.len) == (&offer.meta.snapshot_id, offer.len));
+        let former = former.filter(|part| (&part.id, part.len) == (&id, offer.len));
         let part = match former {
             Some(mut part) => {
                 traffic.note_resumed();
@@ -117,14 +105,13 @@ where
                 part
             }
             None => {
-                let data = raft.begin_receiving_snapshot().await?;
-                let (id, hash) = (offer.meta.snapshot_id.clone(), blake3::Hasher::new());
-                Part { id, len: offer.len, data, at: 0, hash }
+                let data = raft.room().await.map_err(Stopped::Failed)?;
+                Part { id, len: offer.len, data, at: 0, hash: blake3::Hasher::new() }
             }
         };
         let at = part.at;
         let mut kept = Kept { receiver: self, part: Some(part) };
-        let begin = wire::write(&Begin::At(at)).map_err(|e| Stopped::Stream(e.into()))?;
+        let begin = wire::write(&Begin::<R::Vote>::At(at)).map_err(|e| Stopped::Stream(e.into()))?;
         write_frame(stream, &begin).await.map_err(|e| Stopped::Stream(e.into()))?;
         let mut piece = Vec::with_capacity(PIECE);
         while let Some(part) = kept.part.as_mut().filter(|part| part.at < part.len) {
@@ -153,32 +140,15 @@ where
         part.data.rewind().await.map_err(writing)?;
         Ok((part.hash.finalize() == hash).then_some(part.data))
     }
-}
 
-impl<C: RaftTypeConfig> Receiver<C> {
-    fn part(&self) -> MutexGuard<'_, Option<Part<C>>> {
+    fn part(&self) -> MutexGuard<'_, Option<Part<R>>> {
         self.part.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 enum Stopped {
     /// This node's storage or its Raft failed.
-    Failed(Box<Fatal<RaftId>>),
+    Failed(Unstored),
     /// The stream failed. The part that has arrived is kept.
     Stream(Failed),
-}
-
-impl From<Fatal<RaftId>> for Stopped {
-    fn from(fatal: Fatal<RaftId>) -> Self {
-        Self::Failed(Box::new(fatal))
-    }
-}
-
-impl From<RaftError<RaftId>> for Stopped {
-    fn from(error: RaftError<RaftId>) -> Self {
-        match error {
-            RaftError::Fatal(fatal) => fatal.into(),
-            RaftError::APIError(never) => match never {},
-        }
-    }
 }

@@ -134,6 +134,31 @@ async fn a_full_disk_at_the_receiver_is_told_on_both_sides_and_not_tried_again_a
     assert!(began.elapsed() >= Duration::from_secs(1));
 }
 
+/// Openraft sends none meanwhile, and the member would stand for election.
+#[tokio::test]
+async fn heartbeats_go_on_while_a_snapshot_waits_to_be_sent_again() {
+    let all = members(&["a", "b"], |builder| builder).await;
+    let mut b = target(&all[0], &all[1]).await;
+    all[1].memory.state().room = Some(0);
+    send((&all[0], &mut b), 100, None).await.expect_err("it does not fit");
+    assert_eq!((all[0].raft.traffic().appends, all[1].raft.current_leader().await), (0, None));
+    send((&all[0], &mut b), 100, None).await.expect_err("it still does not");
+    assert_eq!(all[1].raft.current_leader().await, Some(all[0].raft.id()), "only a heartbeat can have told it");
+    // One for each election timeout of the pause, at least.
+    assert!(all[0].raft.traffic().appends >= 1_000_u64.div_ceil(config().election_timeout_min));
+}
+
+/// Without ticks there is no timeout, so only an early election can bring a leader.
+#[tokio::test]
+async fn a_voter_without_ticks_stands_early_once_it_is_told_that_it_may() {
+    let all = voters(|builder| builder.config(Config { enable_tick: false, ..config() }), None).await;
+    reaches_all(&all, Command::Plain(1)).await;
+    all[1..].iter().for_each(|member| member.raft.enable_elect(true));
+    all[0].cluster.shutdown(TIMEOUT).await;
+    let leads = async |member: &Member| member.raft.current_leader().await == Some(member.raft.id());
+    until("another one leads", async || leads(&all[1]).await || leads(&all[2]).await).await;
+}
+
 #[tokio::test]
 async fn a_heartbeat_gets_the_time_that_openraft_gives_it() {
     let all = members(&["a", "b"], |builder| builder).await;

@@ -5,6 +5,7 @@ mod group;
 mod memory;
 mod slow;
 mod snapshots;
+mod v0_10;
 
 use std::time::Duration;
 

@@ -1,34 +1,57 @@
 //! A large entry on a slow link takes longer than openraft waits for an answer, and longer than followers wait for a
-//! sign of their leader.
+//! sign of their leader. Each test runs on both versions of openraft.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
+use cluster_manager::Cluster;
+use cluster_raft::RaftNode;
 use cluster_testkit::net::Bandwidth;
 use cluster_testkit::{Act, LinkModel, SimNode, Simulation};
 use raft_kv::Failure;
-use raft_kv::node::Node;
+use raft_kv::change::Types;
+use raft_kv::consensus::{Consensus, Group};
+use raft_kv::node::{Node, NodeOn, Replica};
+use raft_kv::protocol::{Asked, Operation};
 use raft_kv::store::Store;
 
-use crate::put;
+use crate::v0_10::write;
 
 const S: Duration = Duration::from_secs(1);
 
 const LARGE: usize = 4 * 1024 * 1024;
 
-async fn serve(node: SimNode) -> Result<(), Failure> {
+trait Version: Consensus {
+    fn start(cluster: &Cluster, store: &Store) -> impl Future<Output = Result<NodeOn<Self>, Failure>> + Send;
+}
+
+impl Version for RaftNode<Types> {
+    async fn start(cluster: &Cluster, store: &Store) -> Result<Node, Failure> {
+        Node::start(cluster, store).await
+    }
+}
+
+impl Version for Group {
+    async fn start(cluster: &Cluster, store: &Store) -> Result<Replica, Failure> {
+        Replica::start(cluster, store).await
+    }
+}
+
+async fn found<R: Version>(node: &SimNode) -> Result<(Cluster, NodeOn<R>), Failure> {
     let cluster = node.start(node.builder()).await?;
-    let store = Store::over(redb::backends::InMemoryBackend::new())?;
-    let serving = Node::start(&cluster, &store).await?;
+    let serving = R::start(&cluster, &Store::over(redb::backends::InMemoryBackend::new())?).await?;
     serving.found(&node.names()).await?;
     node.expose(serving.clone());
+    Ok((cluster, serving))
+}
+
+async fn serve<R: Version>(node: SimNode) -> Result<(), Failure> {
+    let (_cluster, serving) = found::<R>(&node).await?;
     node.sleep(10 * S).await;
-    let raft = serving.raft();
-    if raft.current_leader().await == Some(raft.id()) {
-        let term = raft.metrics().borrow().current_term;
-        raft.client_write(put("large", Bytes::from(vec![7; LARGE]))).await?;
-        let later = raft.metrics().borrow().current_term;
+    let before = serving.status();
+    if before.leader == Some(before.node) {
+        write(&serving, "large", vec![7; LARGE]).await?;
+        let (term, later) = (before.term, serving.status().term);
         if term != later {
             return Err(format!("the group voted {} times while it was written", later - term).into());
         }
@@ -39,12 +62,17 @@ async fn serve(node: SimNode) -> Result<(), Failure> {
 
 #[test]
 fn a_large_entry_on_a_slow_link_costs_no_leader() {
+    a_large_entry::<RaftNode<Types>>();
+    a_large_entry::<Group>();
+}
+
+fn a_large_entry<R: Version>() {
     // The entry takes eight seconds, while a heartbeat is due every 100 ms.
     let slow = Bandwidth { bytes_per_s: 500_000, queue_bytes: 50_000 };
     Simulation::new(3)
         .over(LinkModel { bandwidth: Some(slow), ..LinkModel::lan() })
         .sharing(AtomicBool::default)
-        .system(serve)
+        .system(serve::<R>)
         .then_quiet(60 * S)
         .at_the_end("it is written", |end| match end.shared::<AtomicBool>().load(Ordering::Relaxed) {
             true => Ok(()),
@@ -57,35 +85,35 @@ fn a_large_entry_on_a_slow_link_costs_no_leader() {
 /// The leader's heartbeats still arrive, so no follower would miss it, but it can commit nothing.
 #[test]
 fn a_leader_that_hears_nobody_is_replaced() {
-    async fn serve(node: SimNode) -> Result<(), Failure> {
-        let cluster = node.start(node.builder()).await?;
-        let store = Store::over(redb::backends::InMemoryBackend::new())?;
-        let serving = Node::start(&cluster, &store).await?;
-        serving.found(&node.names()).await?;
-        node.expose(serving);
+    a_deaf_leader::<RaftNode<Types>>();
+    a_deaf_leader::<Group>();
+}
+
+fn a_deaf_leader<R: Version>() {
+    async fn serve<R: Version>(node: SimNode) -> Result<(), Failure> {
+        let _running = found::<R>(&node).await?;
         std::future::pending().await
     }
-    async fn leader(nodes: &[SimNode]) -> Option<usize> {
+    async fn leader<R: Version>(nodes: &[SimNode]) -> Option<usize> {
         for (number, node) in nodes.iter().enumerate() {
-            let raft = node.exposed::<Node>()?;
-            let raft = raft.raft();
-            if raft.current_leader().await == Some(raft.id()) && raft.ensure_linearizable().await.is_ok() {
+            let read = Asked { operation: Operation::Get("k".to_owned()), forwarded: true };
+            if node.exposed::<NodeOn<R>>()?.answer(read).await.is_ok() {
                 return Some(number);
             }
         }
         None
     }
     Simulation::new(3)
-        .system(serve)
+        .system(serve::<R>)
         .nemesis(10 * S..20 * S, |nemesis| async move {
-            let former = leader(&nemesis.nodes()).await.ok_or("nobody leads")?;
+            let former = leader::<R>(&nemesis.nodes()).await.ok_or("nobody leads")?;
             let others = (0..3).filter(|other| *other != former).collect::<Vec<_>>();
             nemesis.act(Act::Cut { from: others.clone(), to: vec![former] }).await?;
             // Time for the leader to notice, plus the time that openraft needs to replace a dead leader.
             nemesis.sleep(5 * S / 2).await;
             let nodes = nemesis.nodes();
             let others: Vec<_> = others.into_iter().map(|other| nodes[other].clone()).collect();
-            leader(&others).await.map(drop).ok_or("nobody else leads")?;
+            leader::<R>(&others).await.map(drop).ok_or("nobody else leads")?;
             nemesis.heal().await.map_err(Failure::from)
         })
         .then_quiet(20 * S)

@@ -10,7 +10,7 @@ use crate::{group, put, stop, until};
 const MIB: usize = 1024 * 1024;
 
 /// Writes this many values of 1 MiB, and purges them from the log.
-async fn fill(leader: &RaftNode<Types>, values: u8) {
+pub(crate) async fn fill(leader: &RaftNode<Types>, values: u8) {
     for number in 0..values {
         let value = Bytes::from(vec![number; MIB]);
         leader.client_write(put(&number.to_string(), value)).await.expect("written");

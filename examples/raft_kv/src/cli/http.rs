@@ -10,10 +10,10 @@ use axum::routing::get;
 use axum::{Json, Router};
 use raft_kv::Failure;
 use raft_kv::change::{Change, Outcome, Ticket, Write};
-use raft_kv::node::Node;
+use raft_kv::node::Replica;
 use raft_kv::protocol::{Answer, Asked, Operation, Refusal};
 
-pub(super) async fn serve(addr: SocketAddr, node: Node) -> Result<(), Failure> {
+pub(super) async fn serve(addr: SocketAddr, node: Replica) -> Result<(), Failure> {
     let listener = tokio::net::TcpListener::bind(addr).await.map_err(|error| format!("--http {addr}: {error}"))?;
     // The server also runs if no one reads this line.
     let _ = say!("HTTP clients can use http://{}/keys/KEY", listener.local_addr()?);
@@ -22,24 +22,24 @@ pub(super) async fn serve(addr: SocketAddr, node: Node) -> Result<(), Failure> {
     Ok(axum::serve(listener, router).await?)
 }
 
-async fn read(State(node): State<Node>, Path(key): Path<String>) -> Response {
+async fn read(State(node): State<Replica>, Path(key): Path<String>) -> Response {
     respond(node.answer(Asked { operation: Operation::Get(key), forwarded: false }).await)
 }
 
-async fn write(State(node): State<Node>, Path(key): Path<String>, value: Bytes) -> Response {
+async fn write(State(node): State<Replica>, Path(key): Path<String>, value: Bytes) -> Response {
     change(&node, Change::Put(key, value)).await
 }
 
-async fn delete(State(node): State<Node>, Path(key): Path<String>) -> Response {
+async fn delete(State(node): State<Replica>, Path(key): Path<String>) -> Response {
     change(&node, Change::Delete(key)).await
 }
 
-async fn status(State(node): State<Node>) -> Response {
+async fn status(State(node): State<Replica>) -> Response {
     Json(node.status()).into_response()
 }
 
 /// HTTP clients have no tickets: a change that they send again is applied again.
-async fn change(node: &Node, change: Change) -> Response {
+async fn change(node: &Replica, change: Change) -> Response {
     let operation = Operation::Write(Write { ticket: Ticket::default(), change });
     respond(node.answer(Asked { operation, forwarded: false }).await)
 }

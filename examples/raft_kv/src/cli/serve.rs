@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use cluster_manager::{Cluster, Pki, Profile};
 use raft_kv::Failure;
-use raft_kv::node::Node;
+use raft_kv::node::Replica;
 use raft_kv::store::Store;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -20,7 +20,7 @@ pub(super) async fn run(settings: Serve) -> Result<(), Failure> {
     let store = Store::open(&data)?;
     let builder = Cluster::builder(credentials, Profile::Lan).bind(bind).state(data.join("members.json"));
     let cluster = builder.seeds(&join).start().await?;
-    let node = Node::start(&cluster, &store).await?;
+    let node = Replica::start(&cluster, &store).await?;
     // The node also serves if no one reads this line.
     let _ = say!("{name} serves at {}", cluster.local_addr());
     let serve = async {

@@ -1,17 +1,19 @@
 //! The log: entries that are committed, or may be.
 
 use std::fmt::Debug;
-use std::ops::RangeBounds;
+use std::io;
+use std::ops::{Bound, RangeBounds};
 
-use cluster_raft::RaftId;
-use cluster_raft::openraft::storage::{LogFlushed, RaftLogStorage};
-use cluster_raft::openraft::{
-    Entry, ErrorSubject, LogId, LogState, OptionalSend, RaftLogId, RaftLogReader, StorageError, Vote,
-};
-use redb::{Durability, ReadTransaction, ReadableTable, TableDefinition};
+use bytes::Bytes;
+use cluster_raft::v0_10::openraft::alias::{EntryOf, LogIdOf, VoteOf};
+use cluster_raft::v0_10::openraft::storage::{IOFlushed, RaftLogStorage};
+use cluster_raft::v0_10::openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
+use redb::{Durability, ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 
 use super::{Failure, Store, note, set_note};
-use crate::change::Types;
+use crate::change::LogTypes;
+
+pub(super) type Entry = EntryOf<LogTypes>;
 
 /// Entries by index.
 const ENTRIES: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("log");
@@ -27,27 +29,43 @@ const PURGED: &str = "purged";
 #[derive(Debug, Clone)]
 pub struct Log(Store);
 
+type Range = (Bound<u64>, Bound<u64>);
+
 impl Log {
     pub(super) const fn new(store: Store) -> Self {
         Self(store)
     }
+
+    /// Reads the entries of a range, and stops after the one that brings their size to `enough` bytes.
+    async fn entries(&self, range: Range, enough: usize) -> io::Result<Vec<Entry>> {
+        let recent = self.0.tail().get(range);
+        if let Some(recent) = recent {
+            return decode(recent.into_iter().map(Ok), enough).map_err(io::Error::other);
+        }
+        let read = move |transaction: &ReadTransaction| match transaction.open_table(ENTRIES) {
+            Err(redb::TableError::TableDoesNotExist(_)) => Ok(Vec::new()),
+            table => decode(table?.range(range)?.map(|found| Ok(Bytes::copy_from_slice(found?.1.value()))), enough),
+        };
+        self.0.read(read).await
+    }
+
+    /// Removes the entries from this index on.
+    pub(super) async fn truncate_from(&self, since: u64) -> io::Result<()> {
+        self.0.tail().clear();
+        let truncate = move |transaction: &WriteTransaction| {
+            transaction.open_table(ENTRIES)?.retain_in(since.., |_index, _entry| false)?;
+            Ok(())
+        };
+        self.0.write(Durability::Immediate, truncate).await
+    }
 }
 
-/// Reads the entries of a range, and stops after the one that brings their size to `enough` bytes.
-fn entries(
-    transaction: &ReadTransaction,
-    range: impl RangeBounds<u64>,
-    enough: usize,
-) -> Result<Vec<Entry<Types>>, Failure> {
-    let table = match transaction.open_table(ENTRIES) {
-        Err(redb::TableError::TableDoesNotExist(_)) => return Ok(Vec::new()),
-        table => table?,
-    };
+fn decode(stored: impl Iterator<Item = Result<Bytes, Failure>>, enough: usize) -> Result<Vec<Entry>, Failure> {
     let (mut entries, mut len) = (Vec::new(), 0);
-    for found in table.range((range.start_bound().cloned(), range.end_bound().cloned()))? {
-        let (_index, bytes) = found?;
-        entries.push(postcard::from_bytes(bytes.value())?);
-        len += bytes.value().len();
+    for bytes in stored {
+        let bytes = bytes?;
+        entries.push(postcard::from_bytes(&bytes)?);
+        len += bytes.len();
         if len >= enough {
             break;
         }
@@ -55,93 +73,86 @@ fn entries(
     Ok(entries)
 }
 
-impl RaftLogReader<Types> for Log {
+impl RaftLogReader<LogTypes> for Log {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
-    ) -> Result<Vec<Entry<Types>>, StorageError<RaftId>> {
-        let range = (range.start_bound().cloned(), range.end_bound().cloned());
-        self.0.read(ErrorSubject::Logs, move |transaction| entries(transaction, range, usize::MAX)).await
+    ) -> io::Result<Vec<Entry>> {
+        self.entries((range.start_bound().cloned(), range.end_bound().cloned()), usize::MAX).await
     }
 
-    /// Openraft asks for up to 300 entries for each append, however large they are. Reading them all can take longer
-    /// than an election timeout, in which the follower hears nothing, and most of them would not be sent.
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry<Types>>, StorageError<RaftId>> {
-        self.0.read(ErrorSubject::Logs, move |transaction| entries(transaction, start..end, APPEND_LEN)).await
+    /// Openraft asks for up to 300 entries for each append, however large they are, and most would not be sent soon.
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        self.entries((Bound::Included(start), Bound::Excluded(end)), APPEND_LEN).await
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<LogTypes>>> {
+        self.0.read(|transaction| note(transaction, VOTE)).await
     }
 }
 
 /// The committed index is not saved. The last applied entry is, in the same file, and the leader provides the rest.
-/// A leader that has restarted must commit its log again before it reads; `RaftNode::ensure_linearizable` waits for that.
-impl RaftLogStorage<Types> for Log {
+/// So a leader that has restarted must be elected again before it reads: `enable_leader_restore` must stay off.
+impl RaftLogStorage<LogTypes> for Log {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError<RaftId>> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<LogTypes>> {
         let read = |transaction: &ReadTransaction| {
-            let last_purged_log_id: Option<LogId<RaftId>> = note(transaction, PURGED)?;
+            let last_purged_log_id: Option<LogIdOf<LogTypes>> = note(transaction, PURGED)?;
             let last = match transaction.open_table(ENTRIES) {
                 Err(redb::TableError::TableDoesNotExist(_)) => None,
                 table => match table?.last()? {
-                    Some((_index, entry)) => Some(postcard::from_bytes::<Entry<Types>>(entry.value())?.log_id),
+                    Some((_index, entry)) => Some(postcard::from_bytes::<Entry>(entry.value())?.log_id),
                     None => None,
                 },
             };
             Ok(LogState { last_purged_log_id, last_log_id: last.or(last_purged_log_id) })
         };
-        self.0.read(ErrorSubject::Logs, read).await
+        self.0.read(read).await
     }
 
     async fn get_log_reader(&mut self) -> Self {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<RaftId>) -> Result<(), StorageError<RaftId>> {
+    async fn save_vote(&mut self, vote: &VoteOf<LogTypes>) -> io::Result<()> {
         let vote = Some(*vote);
-        let save = move |transaction: &redb::WriteTransaction| set_note(transaction, VOTE, &vote);
-        self.0.write(ErrorSubject::Vote, Durability::Immediate, save).await
+        self.0.write(Durability::Immediate, move |transaction| set_note(transaction, VOTE, &vote)).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote<RaftId>>, StorageError<RaftId>> {
-        self.0.read(ErrorSubject::Vote, |transaction| note(transaction, VOTE)).await
-    }
-
-    async fn append<I>(&mut self, entries: I, flushed: LogFlushed<Types>) -> Result<(), StorageError<RaftId>>
+    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<LogTypes>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
+        I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().collect();
-        let append = move |transaction: &redb::WriteTransaction| {
-            let mut table = transaction.open_table(ENTRIES)?;
-            for entry in &entries {
-                table.insert(entry.get_log_id().index, postcard::to_allocvec(entry)?.as_slice())?;
+        let append = move |transaction: &WriteTransaction| {
+            let (mut table, mut written) = (transaction.open_table(ENTRIES)?, Vec::with_capacity(entries.len()));
+            for entry in entries {
+                let bytes = Bytes::from(postcard::to_allocvec(&entry)?);
+                table.insert(entry.log_id.index, &*bytes)?;
+                written.push((entry.log_id.index, bytes));
             }
-            Ok(())
+            Ok(written)
         };
-        self.0.write(ErrorSubject::Logs, Durability::Immediate, append).await?;
-        flushed.log_io_completed(Ok(()));
+        let written = self.0.write(Durability::Immediate, append).await?;
+        self.0.tail().extend(written);
+        flushed.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, since: LogId<RaftId>) -> Result<(), StorageError<RaftId>> {
-        let truncate = move |transaction: &redb::WriteTransaction| {
-            transaction.open_table(ENTRIES)?.retain_in(since.index.., |_index, _entry| false)?;
-            Ok(())
-        };
-        self.0.write(ErrorSubject::Logs, Durability::Immediate, truncate).await
+    async fn truncate_after(&mut self, last: Option<LogIdOf<LogTypes>>) -> io::Result<()> {
+        self.truncate_from(last.next_index()).await
     }
 
     /// Needs no sync, because the file preserves the order of writes: after a power cut, it contains an older state and
     /// the matching log.
-    async fn purge(&mut self, upto: LogId<RaftId>) -> Result<(), StorageError<RaftId>> {
-        let purge = move |transaction: &redb::WriteTransaction| {
+    async fn purge(&mut self, upto: LogIdOf<LogTypes>) -> io::Result<()> {
+        self.0.tail().clear();
+        let purge = move |transaction: &WriteTransaction| {
             transaction.open_table(ENTRIES)?.retain_in(..=upto.index, |_index, _entry| false)?;
             set_note(transaction, PURGED, &Some(upto))
         };
-        self.0.write(ErrorSubject::Logs, Durability::None, purge).await
+        self.0.write(Durability::None, purge).await
     }
 }

@@ -1,24 +1,25 @@
 //! The state machine: the result of applying the log.
 
-use std::io::Seek;
+use std::io::{self, Seek};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use cluster_raft::RaftId;
-use cluster_raft::openraft::storage::RaftStateMachine;
-use cluster_raft::openraft::{
-    Entry, EntryPayload, ErrorSubject, ErrorVerb, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta,
-    StorageError, StoredMembership,
-};
+use cluster_raft::v0_10::openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
+use cluster_raft::v0_10::openraft::storage::{EntryResponder, RaftStateMachine};
+use cluster_raft::v0_10::openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use futures_util::{Stream, TryStreamExt};
 use redb::{Durability, ReadTransaction, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
+use super::log::Entry;
 use super::scratch::{Blocking, Scratch};
 use super::{Failure, Store, note, set_note, state};
-use crate::change::{Nothing, Outcome, Types};
+use crate::change::{LogTypes, Outcome};
 
-type Membership = StoredMembership<RaftId, Nothing>;
+type Membership = StoredMembershipOf<LogTypes>;
+type Meta = SnapshotMetaOf<LogTypes>;
+pub(super) type Snapshot = SnapshotOf<LogTypes, Scratch>;
 
 const APPLIED: &str = "applied";
 const MEMBERSHIP: &str = "membership";
@@ -47,7 +48,7 @@ pub struct Machine {
 }
 
 /// A snapshot and its data.
-type Made = (SnapshotMeta<RaftId, Nothing>, Arc<Scratch>);
+type Made = (Meta, Arc<Scratch>);
 
 impl Machine {
     pub(super) fn new(store: Store) -> Self {
@@ -58,8 +59,14 @@ impl Machine {
     ///
     /// # Errors
     /// The disk cannot be read.
-    pub async fn get(&self, key: String) -> Result<Option<Bytes>, StorageError<RaftId>> {
-        self.store.read(ErrorSubject::StateMachine, move |transaction| state::get(transaction, &key)).await
+    pub async fn value(&self, key: String) -> io::Result<Option<Bytes>> {
+        self.store.read(move |transaction| state::get(transaction, &key)).await
+    }
+
+    /// An empty place for a snapshot that arrives.
+    pub fn room(&self) -> impl Future<Output = io::Result<Scratch>> + Send + use<> {
+        let (store, dir) = (self.store.clone(), self.store.dir.clone());
+        async move { store.run(move |_db| Ok(Blocking::new(dir.as_deref())?)).await.map(Scratch::from) }
     }
 
     /// Receives every change from now on.
@@ -68,70 +75,11 @@ impl Machine {
         self.seen.subscribe()
     }
 
-    async fn keep(
-        &self,
-        meta: SnapshotMeta<RaftId, Nothing>,
-        data: Scratch,
-    ) -> Result<Snapshot<Types>, StorageError<RaftId>> {
-        let data = Arc::new(data);
-        {
-            // A later snapshot may have been installed while this one was built.
-            let mut held = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner);
-            if held.as_ref().is_none_or(|(held, _data)| held.last_log_id <= meta.last_log_id) {
-                *held = Some((meta.clone(), Arc::clone(&data)));
-            }
-        }
-        snapshot(meta, &data).await
-    }
-}
-
-async fn snapshot(
-    meta: SnapshotMeta<RaftId, Nothing>,
-    data: &Scratch,
-) -> Result<Snapshot<Types>, StorageError<RaftId>> {
-    let reading =
-        |error| StorageError::from_io_error(ErrorSubject::Snapshot(Some(meta.signature())), ErrorVerb::Read, error);
-    let again = data.again().await.map_err(reading)?;
-    Ok(Snapshot { meta, snapshot: Box::new(again) })
-}
-
-fn applied(transaction: &ReadTransaction) -> Result<(Option<LogId<RaftId>>, Membership), Failure> {
-    Ok((note(transaction, APPLIED)?, note(transaction, MEMBERSHIP)?))
-}
-
-impl RaftSnapshotBuilder<Types> for Machine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError<RaftId>> {
-        let dir = self.store.dir.clone();
-        let build = move |transaction: &ReadTransaction| {
-            let (last_log_id, last_membership) = applied(transaction)?;
-            let mut data = Blocking::new(dir.as_deref())?;
-            state::save(transaction, &mut data)?;
-            data.rewind()?;
-            // Every member writes the same state in the same way, so an interrupted transfer can continue from another
-            // member.
-            let snapshot_id = last_log_id.map_or_else(|| "empty".to_owned(), |last| last.index.to_string());
-            Ok((SnapshotMeta { last_log_id, last_membership, snapshot_id }, data))
-        };
-        let (meta, data) = self.store.read(ErrorSubject::Snapshot(None), build).await?;
-        self.keep(meta, data.into()).await
-    }
-}
-
-impl RaftStateMachine<Types> for Machine {
-    type SnapshotBuilder = Self;
-
-    async fn applied_state(&mut self) -> Result<(Option<LogId<RaftId>>, Membership), StorageError<RaftId>> {
-        self.store.read(ErrorSubject::StateMachine, applied).await
-    }
-
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Vec<Outcome>>, StorageError<RaftId>>
-    where
-        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
-        I::IntoIter: OptionalSend,
-    {
-        let entries: Vec<_> = entries.into_iter().collect();
+    /// Applies the entries in one transaction, and returns the outcomes of each.
+    pub(super) async fn apply_all(&self, entries: Vec<Entry>) -> io::Result<Vec<Vec<Outcome>>> {
         let apply = move |transaction: &WriteTransaction| {
             let (mut outcomes, mut seen, mut last) = (Vec::with_capacity(entries.len()), Vec::new(), None);
+            let mut tables = state::Tables::open(transaction)?;
             for Entry { log_id, payload } in entries {
                 last = Some(log_id);
                 let mut of_entry = Vec::new();
@@ -142,7 +90,7 @@ impl RaftStateMachine<Types> for Machine {
                     }
                     EntryPayload::Normal(batch) => {
                         for write in batch.0 {
-                            let (outcome, changed) = state::apply(transaction, log_id.index, write)?;
+                            let (outcome, changed) = tables.apply(log_id.index, write)?;
                             of_entry.push(outcome);
                             seen.extend(changed.map(|(key, value)| Seen { index: log_id.index, key, value }));
                         }
@@ -150,10 +98,12 @@ impl RaftStateMachine<Types> for Machine {
                 }
                 outcomes.push(of_entry);
             }
-            set_note(transaction, APPLIED, &last)?;
+            if last.is_some() {
+                set_note(transaction, APPLIED, &last)?;
+            }
             Ok((outcomes, seen))
         };
-        let (outcomes, seen) = self.store.write(ErrorSubject::StateMachine, Durability::None, apply).await?;
+        let (outcomes, seen) = self.store.write(Durability::None, apply).await?;
         for change in seen {
             // Fails if there are no watchers.
             let _ = self.seen.send(change);
@@ -161,22 +111,66 @@ impl RaftStateMachine<Types> for Machine {
         Ok(outcomes)
     }
 
+    async fn keep(&self, meta: Meta, data: Scratch) -> io::Result<Snapshot> {
+        let data = Arc::new(data);
+        {
+            // A later snapshot may have been installed while this one was built.
+            let mut held = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+            if held.as_ref().is_none_or(|(held, _data)| held.last_log_id <= meta.last_log_id) {
+                *held = Some((meta.clone(), Arc::clone(&data)));
+            }
+        }
+        Ok(Snapshot { meta, snapshot: data.again().await? })
+    }
+}
+
+fn applied(transaction: &ReadTransaction) -> Result<(Option<LogIdOf<LogTypes>>, Membership), Failure> {
+    Ok((note(transaction, APPLIED)?, note(transaction, MEMBERSHIP)?))
+}
+
+impl RaftSnapshotBuilder<LogTypes> for Machine {
+    type SnapshotData = Scratch;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let dir = self.store.dir.clone();
+        let build = move |transaction: &ReadTransaction| {
+            let (last_log_id, last_membership) = applied(transaction)?;
+            let mut data = Blocking::new(dir.as_deref())?;
+            state::save(transaction, &mut data)?;
+            data.rewind()?;
+            Ok((Meta { last_log_id, last_membership }, data))
+        };
+        let (meta, data) = self.store.read(build).await?;
+        self.keep(meta, data.into()).await
+    }
+}
+
+impl RaftStateMachine<LogTypes> for Machine {
+    type SnapshotData = Scratch;
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<LogTypes>>, Membership)> {
+        self.store.read(applied).await
+    }
+
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<LogTypes>>> + Unpin + OptionalSend,
+    {
+        let (entries, writers): (Vec<_>, Vec<_>) = entries.try_collect().await?;
+        for (writer, outcomes) in writers.into_iter().zip(self.apply_all(entries).await?) {
+            if let Some(writer) = writer {
+                writer.send(outcomes);
+            }
+        }
+        Ok(())
+    }
+
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Scratch>, StorageError<RaftId>> {
-        let dir = self.store.dir.clone();
-        let new = move |_db: &redb::Database| Ok(Blocking::new(dir.as_deref())?);
-        let scratch = self.store.run((ErrorSubject::Snapshot(None), ErrorVerb::Write), new).await?;
-        Ok(Box::new(scratch.into()))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta<RaftId, Nothing>,
-        snapshot: Box<Scratch>,
-    ) -> Result<(), StorageError<RaftId>> {
+    async fn install_snapshot(&mut self, meta: &Meta, snapshot: Scratch) -> io::Result<()> {
         let (mut data, installed) = (snapshot.into_blocking().await, meta.clone());
         let install = move |transaction: &WriteTransaction| {
             state::load(transaction, &mut data)?;
@@ -185,15 +179,14 @@ impl RaftStateMachine<Types> for Machine {
             data.rewind()?;
             Ok(data)
         };
-        let subject = ErrorSubject::Snapshot(Some(meta.signature()));
-        let data = self.store.write(subject, Durability::Immediate, install).await?;
+        let data = self.store.write(Durability::Immediate, install).await?;
         self.keep(meta.clone(), data.into()).await.map(drop)
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError<RaftId>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let held = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match held {
-            Some((meta, data)) => snapshot(meta, &data).await.map(Some),
+            Some((meta, data)) => Ok(Some(Snapshot { meta, snapshot: data.again().await? })),
             // After a start, a snapshot is built when a member needs one.
             None => Ok(None),
         }

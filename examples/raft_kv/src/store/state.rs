@@ -4,7 +4,7 @@
 use std::io::{BufReader, BufWriter, Read, Seek, Write as _};
 
 use bytes::Bytes;
-use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata, TableDefinition, WriteTransaction};
+use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata, Table, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
 use super::Failure;
@@ -32,58 +32,69 @@ struct Last {
 /// The key and its new value, if the change had an effect.
 pub(super) type Changed = Option<(String, Option<Bytes>)>;
 
-/// Applies a change from the log entry with this index, unless it was applied before.
-pub(super) fn apply(
-    transaction: &WriteTransaction,
-    index: u64,
-    Write { ticket, change }: Write,
-) -> Result<(Outcome, Changed), Failure> {
-    let Ticket { client, number } = ticket;
-    if client == 0 {
-        return make(transaction, change);
-    }
-    let mut clients = transaction.open_table(CLIENTS)?;
-    let last = clients.get(client)?.map(|last| postcard::from_bytes::<Last>(last.value())).transpose()?;
-    if let Some(last) = &last
-        && number <= last.number
-    {
-        let outcome = if number == last.number { last.outcome.clone() } else { Outcome::Superseded };
-        return Ok((outcome, None));
-    }
-    let (outcome, changed) = make(transaction, change)?;
-    let mut ages = transaction.open_table(AGES)?;
-    if let Some(last) = last {
-        ages.remove((last.index, client))?;
-    }
-    let last = Last { number, index, outcome: outcome.clone() };
-    clients.insert(client, postcard::to_allocvec(&last)?.as_slice())?;
-    ages.insert((index, client), ())?;
-    if clients.len()? > CLIENTS_MAX {
-        let oldest = ages.pop_first()?.map(|(age, _unit)| age.value());
-        if let Some((_index, client)) = oldest {
-            clients.remove(client)?;
-        }
-    }
-    Ok((outcome, changed))
+/// The state within a transaction. Opening a table costs more than changing a value in it.
+pub(super) struct Tables<'t> {
+    values: Table<'t, &'static str, &'static [u8]>,
+    clients: Table<'t, u64, &'static [u8]>,
+    ages: Table<'t, (u64, u64), ()>,
 }
 
-fn make(transaction: &WriteTransaction, change: Change) -> Result<(Outcome, Changed), Failure> {
-    let mut values = transaction.open_table(VALUES)?;
-    let (key, value, expected) = match change {
-        Change::Put(key, value) => (key, Some(value), None),
-        Change::Delete(key) => (key, None, None),
-        Change::Swap(key, expected, value) => (key, value, Some(expected)),
-    };
-    let before = values.get(key.as_str())?.map(|value| Bytes::copy_from_slice(value.value()));
-    if expected.is_some_and(|expected| expected != before) {
-        return Ok((Outcome::Differs(before), None));
+impl<'t> Tables<'t> {
+    pub(super) fn open(transaction: &'t WriteTransaction) -> Result<Self, Failure> {
+        let (values, clients) = (transaction.open_table(VALUES)?, transaction.open_table(CLIENTS)?);
+        Ok(Self { values, clients, ages: transaction.open_table(AGES)? })
     }
-    match &value {
-        Some(value) => drop(values.insert(key.as_str(), &**value)?),
-        None => drop(values.remove(key.as_str())?),
+
+    /// Applies a change from the log entry with this index, unless it was applied before.
+    pub(super) fn apply(&mut self, index: u64, Write { ticket, change }: Write) -> Result<(Outcome, Changed), Failure> {
+        let Ticket { client, number } = ticket;
+        if client == 0 {
+            return self.make(change);
+        }
+        let last = self.clients.get(client)?.map(|last| postcard::from_bytes::<Last>(last.value())).transpose()?;
+        if let Some(last) = &last
+            && number <= last.number
+        {
+            let outcome = if number == last.number { last.outcome.clone() } else { Outcome::Superseded };
+            return Ok((outcome, None));
+        }
+        let (outcome, changed) = self.make(change)?;
+        if let Some(last) = last {
+            self.ages.remove((last.index, client))?;
+        }
+        self.remember(client, &Last { number, index, outcome: outcome.clone() })?;
+        if self.clients.len()? > CLIENTS_MAX {
+            let oldest = self.ages.pop_first()?.map(|(age, _unit)| age.value());
+            if let Some((_index, client)) = oldest {
+                self.clients.remove(client)?;
+            }
+        }
+        Ok((outcome, changed))
     }
-    let changed = (value != before).then_some((key, value));
-    Ok((Outcome::Done(before), changed))
+
+    fn remember(&mut self, client: u64, last: &Last) -> Result<(), Failure> {
+        self.clients.insert(client, postcard::to_allocvec(last)?.as_slice())?;
+        self.ages.insert((last.index, client), ())?;
+        Ok(())
+    }
+
+    fn make(&mut self, change: Change) -> Result<(Outcome, Changed), Failure> {
+        let copy = |value: redb::AccessGuard<'_, &[u8]>| Bytes::copy_from_slice(value.value());
+        let (key, value) = match change {
+            Change::Put(key, value) => (key, Some(value)),
+            Change::Delete(key) => (key, None),
+            Change::Swap(key, expected, value) => match self.values.get(key.as_str())?.map(copy) {
+                before if before != expected => return Ok((Outcome::Differs(before), None)),
+                _expected => (key, value),
+            },
+        };
+        let before = match &value {
+            Some(value) => self.values.insert(key.as_str(), &**value)?.map(copy),
+            None => self.values.remove(key.as_str())?.map(copy),
+        };
+        let changed = (value != before).then_some((key, value));
+        Ok((Outcome::Done(before), changed))
+    }
 }
 
 /// The value of a key.
@@ -131,8 +142,7 @@ pub(super) fn load(transaction: &WriteTransaction, from: &mut Blocking) -> Resul
     transaction.delete_table(VALUES)?;
     transaction.delete_table(CLIENTS)?;
     transaction.delete_table(AGES)?;
-    let (mut values, mut clients) = (transaction.open_table(VALUES)?, transaction.open_table(CLIENTS)?);
-    let mut ages = transaction.open_table(AGES)?;
+    let mut tables = Tables::open(transaction)?;
     from.rewind()?;
     let (mut from, mut len, mut bytes) = (BufReader::new(from), [0; 4], Vec::new());
     loop {
@@ -146,11 +156,8 @@ pub(super) fn load(transaction: &WriteTransaction, from: &mut Blocking) -> Resul
             return Err("the snapshot ends in the middle of a record".into());
         }
         match postcard::from_bytes(&bytes)? {
-            Record::Value(key, value) => drop(values.insert(key.as_str(), &*value)?),
-            Record::Client(client, last) => {
-                ages.insert((last.index, client), ())?;
-                clients.insert(client, postcard::to_allocvec(&last)?.as_slice())?;
-            }
+            Record::Value(key, value) => drop(tables.values.insert(key.as_str(), &*value)?),
+            Record::Client(client, last) => tables.remember(client, &last)?,
         }
     }
 }

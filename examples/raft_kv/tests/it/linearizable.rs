@@ -4,13 +4,17 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_manager::Cluster;
 use cluster_manager::pool::ConnectionConfig;
 use cluster_raft::openraft::Raft;
+use cluster_raft::v0_10::config;
+use cluster_raft::v0_10::openraft::Config;
 use cluster_testkit::{Nemesis, SimClient, SimNode, Simulation};
 use raft_kv::Failure;
 use raft_kv::change::{Change, Outcome};
 use raft_kv::client::Client;
-use raft_kv::node::Node;
+use raft_kv::consensus::Consensus;
+use raft_kv::node::{Node, NodeOn, Replica};
 use raft_kv::protocol::{Answer, Asked, Operation};
 use tokio::time::Instant;
 
@@ -25,7 +29,7 @@ const KEYS: u64 = 3;
 
 /// Bugs that are typical of such stores. Each must be found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Planted {
+pub(crate) enum Planted {
     Nothing,
     /// Every node answers reads from its own state.
     StaleReads,
@@ -33,7 +37,7 @@ enum Planted {
     DoubleApplies,
     /// Synced data is not really on the disk.
     LostSyncs,
-    /// A leader that has restarted relies on openraft's own check for its reads.
+    /// A leader that has restarted goes on in its term, and relies on openraft's own check for its reads.
     ReadsBeforeRecovery,
 }
 
@@ -54,7 +58,7 @@ async fn serve(node: SimNode, planted: Planted) -> Result<(), Failure> {
     loop {
         let started = async {
             let store = store_of(&node, syncs).await?;
-            let serving = Node::start(&cluster, &store).await?;
+            let serving = Replica::start(&cluster, &store).await?;
             serving.found(&node.names()).await?;
             Ok::<_, Failure>(serving)
         };
@@ -113,7 +117,7 @@ async fn use_it(client: SimClient, planted: Planted, until: Duration) -> Result<
 }
 
 /// Adds the clients, and the checks of what they have seen.
-fn used(world: Simulation, planted: Planted, until: Duration) -> Simulation {
+pub(crate) fn used(world: Simulation, planted: Planted, until: Duration) -> Simulation {
     let mut world = world
         .sharing(History::default)
         .sharing(Clock::default)
@@ -148,44 +152,72 @@ fn power_cuts(planted: Planted) -> Simulation {
     world.then_quiet(30 * S)
 }
 
-/// Reads a key at this node as soon as it can: a client would need longer to find the leader.
-async fn read_at_once(node: &SimNode, serving: &Node, key: String, planted: Planted) {
-    let read = async || {
-        if planted == Planted::ReadsBeforeRecovery {
-            Raft::ensure_linearizable(serving.raft()).await.ok()?;
-            return serving.machine().get(key.clone()).await.ok();
-        }
-        match serving.answer(Asked { operation: Operation::Get(key.clone()), forwarded: true }).await {
-            Ok(Answer::Value(value)) => Some(value),
-            _ => None,
-        }
-    };
-    let (history, clock) = (node.shared::<History>(), node.shared::<Clock>());
-    while serving.status().leader == Some(serving.raft().id()) {
-        let called = clock.now();
-        if let Some(value) = read().await {
-            return history.note(CLIENTS + node.index(), (called, Some(clock.now())), &key, Said::Read(value));
-        }
-        node.sleep(S / 100).await;
+#[derive(Debug, Clone, Copy)]
+enum Openraft {
+    V0_9,
+    V0_10,
+}
+
+async fn read<R: Consensus>(serving: &NodeOn<R>, key: String) -> Option<Option<Bytes>> {
+    match serving.answer(Asked { operation: Operation::Get(key), forwarded: true }).await {
+        Ok(Answer::Value(value)) => Some(value),
+        _ => None,
     }
 }
 
-/// A node that serves before it has found the others, and reads every key if it was the leader.
-async fn serve_and_read(node: SimNode, planted: Planted) -> Result<(), Failure> {
-    let cluster = node.start_alone(node.builder())?;
-    let serving = Node::start(&cluster, &store_of(&node, Syncs::Kept).await?).await?;
+/// Serves before the node has found the others, and reads every key as soon as it can, unless another node leads: a
+/// client would need longer to find the leader.
+async fn read_at_once<R: Consensus, F: Future<Output = Option<Option<Bytes>>>>(
+    (node, cluster): (&SimNode, &Cluster),
+    serving: &NodeOn<R>,
+    read: impl Fn(String) -> F,
+) -> Result<(), Failure> {
     serving.found(&node.names()).await?;
     let join = async {
         let seeds: Vec<_> = node.seeds().iter().cloned().chain(cluster.remembered()).collect();
         if seeds.is_empty() { Ok(()) } else { cluster.join_retrying(seeds).await.map(drop) }
     };
-    let reads = (0..KEYS).map(|key| read_at_once(&node, &serving, format!("key-{key}"), planted));
-    tokio::join!(join, futures_util::future::join_all(reads)).0?;
+    let (history, clock, read) = (&node.shared::<History>(), &node.shared::<Clock>(), &read);
+    let reads = (0..KEYS).map(|key| async move {
+        let key = format!("key-{key}");
+        while serving.raft().leader().is_none_or(|leader| leader == serving.raft().id()) {
+            let called = clock.now();
+            if let Some(value) = read(key.clone()).await {
+                return history.note(CLIENTS + node.index(), (called, Some(clock.now())), &key, Said::Read(value));
+            }
+            node.sleep(S / 100).await;
+        }
+    });
+    tokio::join!(biased; join, futures_util::future::join_all(reads)).0?;
     Err(serving.failed().await.into())
 }
 
+async fn serve_and_read(node: SimNode, version: Openraft, planted: Planted) -> Result<(), Failure> {
+    let (cluster, is_planted) = (node.start_alone(node.builder())?, planted == Planted::ReadsBeforeRecovery);
+    let store = store_of(&node, Syncs::Kept).await?;
+    match version {
+        Openraft::V0_9 => {
+            let serving = &Node::start(&cluster, &store).await?;
+            let read = |key| async move {
+                if !is_planted {
+                    return read(serving, key).await;
+                }
+                Raft::ensure_linearizable(serving.raft()).await.ok()?;
+                serving.machine().get(key).await.ok()
+            };
+            read_at_once((&node, &cluster), serving, read).await
+        }
+        Openraft::V0_10 => {
+            // Left open, as in openraft's own defaults, it must be off.
+            let config = Config { enable_leader_restore: is_planted.then_some(true), ..config() };
+            let serving = Replica::start_as(&cluster, &store, |group| group.config(config)).await?;
+            read_at_once((&node, &cluster), &serving, |key| read(&serving, key)).await
+        }
+    }
+}
+
 /// All of three nodes lose power at once, three times, and come back in any order.
-fn reads_after_power_cuts(planted: Planted) -> Simulation {
+fn reads_after_power_cuts(version: Openraft, planted: Planted) -> Simulation {
     let cut = async |nemesis: Nemesis| {
         let mut draws = nemesis.rng("power");
         for _ in 0..3 {
@@ -201,19 +233,33 @@ fn reads_after_power_cuts(planted: Planted) -> Simulation {
         }
         Ok::<_, Failure>(())
     };
-    let world = Simulation::new(3).system(move |node| serve_and_read(node, planted));
+    let world = Simulation::new(3).system(move |node| serve_and_read(node, version, planted));
     used(world.nemesis(S..13 * S, cut).then_quiet(10 * S), planted, 14 * S)
 }
 
 #[test]
 fn reads_straight_after_a_power_cut_are_up_to_date() {
-    reads_after_power_cuts(Planted::Nothing).named("raft_kv at dawn").seeds(0..2).run();
+    reads_after_power_cuts(Openraft::V0_10, Planted::Nothing).named("raft_kv at dawn").seeds(0..2).run();
+}
+
+#[test]
+fn on_openraft_0_9_reads_are_up_to_date_too() {
+    reads_after_power_cuts(Openraft::V0_9, Planted::Nothing).named("raft_kv on 0.9 at dawn").seeds(0..2).run();
 }
 
 #[test]
 fn a_read_before_the_leader_has_recovered_is_found() {
-    let how = found(&reads_after_power_cuts(Planted::ReadsBeforeRecovery).named("raft_kv too early").seeds(0..2));
-    assert!(how.contains("it is one store"), "{how}");
+    for version in [Openraft::V0_9, Openraft::V0_10] {
+        let world = reads_after_power_cuts(version, Planted::ReadsBeforeRecovery);
+        let how = found(&world.named(&format!("raft_kv too early on {version:?}")).seeds(0..2));
+        assert!(how.contains("it is one store"), "{how}");
+    }
+}
+
+#[test]
+fn a_seed_gives_the_same_run_again() {
+    let world = reads_after_power_cuts(Openraft::V0_10, Planted::Nothing).named("raft_kv twice").seeds(0..1);
+    world.try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]

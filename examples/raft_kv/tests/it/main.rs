@@ -6,3 +6,4 @@ mod linearizable;
 mod released;
 mod scheduler;
 mod store;
+mod upgrade;

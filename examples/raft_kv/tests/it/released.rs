@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster_manager::Cluster;
-use cluster_raft::openraft::RaftLogReader;
-use raft_kv::node::Node;
+use cluster_raft::v0_10::openraft::RaftLogReader;
+use raft_kv::node::Replica;
 use raft_kv::protocol::{Answer, Asked, Operation};
 use raft_kv::store::Store;
 
@@ -15,12 +15,14 @@ async fn the_data_of_0_2_0_opens() {
     let dir = tempfile::tempdir().expect("a directory");
     std::fs::copy(stored, dir.path().join("store.redb")).expect("copied");
     let store = Store::open(dir.path()).expect("it opens");
+    let old = cluster_raft::openraft::RaftLogReader::try_get_log_entries(&mut store.halves().0, 0..).await;
+    assert_eq!(old.expect("openraft 0.9 reads the log too").len(), 9);
     // The members, the leader's first entry, and seven changes.
     assert_eq!(store.halves().0.try_get_log_entries(0..).await.expect("the log is read").len(), 9);
 
     let authority = Cluster::local_authority("prod").expect("an authority");
     let cluster = Cluster::local("a", &authority).start().await.expect("it starts");
-    let node = Node::start(&cluster, &store).await.expect("it starts");
+    let node = Replica::start(&cluster, &store).await.expect("it starts");
     let long = "x".repeat(5_000);
     let values = [("colour", "blue"), ("size", "42"), ("grüße", &long), ("last", "written")];
     for (key, value) in

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_testkit::{SimClient, SimNode, Simulation};
 use raft_kv::Failure;
-use raft_kv::node::Node;
+use raft_kv::node::Replica;
 use raft_kv::scheduler::Scheduler;
 
 use crate::disk::{Syncs, store_of};
@@ -47,7 +47,7 @@ async fn schedule(node: SimNode) -> Result<(), Failure> {
     loop {
         let started = async {
             let store = store_of(&node, Syncs::Kept).await?;
-            let serving = Node::start(&cluster, &store).await?;
+            let serving = Replica::start(&cluster, &store).await?;
             serving.found(&node.names()).await?;
             Ok::<_, Failure>(serving)
         };

@@ -1,11 +1,13 @@
-//! Runs openraft's own test suite on the log and the state machine.
+//! Runs openraft's own test suite on the log and the state machine. The tests on openraft 0.9 reach the same code,
+//! through `store/compat.rs`.
 
 use cluster_raft::RaftId;
 use cluster_raft::openraft::storage::{RaftLogStorageExt, RaftStateMachine};
 use cluster_raft::openraft::testing::{StoreBuilder, Suite, log_id};
 use cluster_raft::openraft::{Entry, EntryPayload, RaftLogReader, RaftSnapshotBuilder, StorageError};
+use cluster_raft::v0_10::openraft as new;
 use futures_util::FutureExt;
-use raft_kv::change::{Batch, Change, Ticket, Types, Write};
+use raft_kv::change::{Batch, Change, LogTypes, Ticket, Types, Write};
 use raft_kv::store::{Log, Machine, Store};
 use tempfile::TempDir;
 
@@ -25,6 +27,27 @@ impl StoreBuilder<Types, Log, Machine> for InMemory {
     async fn build(&self) -> Result<((), Log, Machine), StorageError<RaftId>> {
         let (log, machine) = Store::over(redb::backends::InMemoryBackend::new()).expect("a store").halves();
         Ok(((), log, machine))
+    }
+}
+
+struct Either {
+    on_disk: bool,
+}
+
+impl new::testing::log::StoreBuilder<LogTypes, Log, Machine, TempDir> for Either {
+    async fn build(&self) -> Result<(TempDir, Log, Machine), new::StorageError<LogTypes>> {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store =
+            if self.on_disk { Store::open(dir.path()) } else { Store::over(redb::backends::InMemoryBackend::new()) };
+        let (log, machine) = store.expect("a store").halves();
+        Ok((dir, log, machine))
+    }
+}
+
+#[tokio::test]
+async fn the_store_is_what_openraft_0_10_needs() {
+    for on_disk in [true, false] {
+        Box::pin(new::testing::log::Suite::test_all(Either { on_disk })).await.expect("it keeps its promises");
     }
 }
 

@@ -1,0 +1,227 @@
+//! One node of a group: the handle of openraft 0.10, with what the cluster adds.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use std::{fmt, io};
+
+use cluster_manager::pool::router::ChannelTaken;
+use cluster_manager::{Channel, Cluster};
+use futures_util::FutureExt;
+use openraft_0_10::async_runtime::WatchReceiver;
+use openraft_0_10::errors::Fatal;
+use openraft_0_10::storage::{RaftLogStorage, RaftStateMachine};
+use openraft_0_10::{Config, ConfigError, Raft, RaftTypeConfig};
+
+use super::answering::Answering;
+use super::handover;
+use super::network::Network;
+use super::runtime::Runtime;
+use crate::group::{Group, Settings};
+use crate::runtime::Place;
+use crate::{Encoding, RaftId, SnapshotData, TrafficReport, serving};
+
+/// Starts this node's part in a Raft group. If a cluster has several groups, each one needs its own channel.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct RaftBuilder {
+    cluster: Cluster,
+    channel: Channel,
+    config: Config,
+    settings: Settings,
+}
+
+/// Why a node could not take part in a group.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError<C: RaftTypeConfig> {
+    /// The group's channel already has a handler.
+    #[error(transparent)]
+    ChannelTaken(#[from] ChannelTaken),
+    /// The settings of the group are invalid.
+    #[error("invalid group settings: {0}")]
+    Config(#[from] ConfigError),
+    /// Raft could not start, for example because its storage could not be read.
+    #[error(transparent)]
+    Fatal(Box<Fatal<C>>),
+}
+
+impl RaftBuilder {
+    /// For the group whose members use this channel.
+    pub fn new(cluster: &Cluster, channel: Channel) -> Self {
+        Self { cluster: cluster.clone(), channel, config: config(), settings: Settings::default() }
+    }
+
+    /// Uses these settings instead of [`config`].
+    ///
+    /// `enable_leader_restore` is off unless it is `Some(true)`. With it, a leader that restarts can miss the last
+    /// acknowledged writes in a linearizable read, unless the store syncs what it applies.
+    pub fn config(self, config: Config) -> Self {
+        Self { config, ..self }
+    }
+
+    /// Limits the rate at which snapshots are sent, in bytes per second for each receiving member. The minimum is 1.
+    pub fn snapshot_rate(self, bytes_per_second: u64) -> Self {
+        Self { settings: Settings { snapshot_rate: Some(bytes_per_second.max(1)), ..self.settings }, ..self }
+    }
+
+    /// How this node encodes the entries that it sends, and the data about members in a snapshot's description.
+    pub fn encoding(self, encoding: Encoding) -> Self {
+        Self { settings: Settings { encoding, ..self.settings }, ..self }
+    }
+
+    /// Whether this node stands for election as soon as the cluster reports that the leader has ended or left, which is
+    /// the default. Turn it off on all nodes if you use `ReadPolicy::LeaseRead`: such a report can be wrong.
+    pub fn early_elections(self, enabled: bool) -> Self {
+        Self { settings: Settings { early_elections: enabled, ..self.settings }, ..self }
+    }
+
+    /// Starts Raft with this storage. `room` makes an empty place for each snapshot that arrives, such as a temporary
+    /// file. Requests from other members that arrive earlier are refused, and those members retry.
+    ///
+    /// # Errors
+    /// See [`StartError`]. Nothing is left running.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, everything that it has started ends.
+    pub async fn start<C, M, F>(
+        self,
+        log: impl RaftLogStorage<C>,
+        machine: M,
+        room: impl Fn() -> F + Send + Sync + 'static,
+    ) -> Result<RaftNode<C, M>, StartError<C>>
+    where
+        C: RaftTypeConfig<NodeId = RaftId, AsyncRuntime = Runtime>,
+        M: RaftStateMachine<C, SnapshotData: SnapshotData>,
+        F: Future<Output = io::Result<M::SnapshotData>> + Send + 'static,
+    {
+        let Self { cluster, channel, mut config, settings } = self;
+        config.enable_leader_restore.get_or_insert(false);
+        let config = Arc::new(config.validate()?);
+        // Without its ticks, openraft never stands by itself.
+        let may_stand = config.enable_elect && config.enable_tick;
+        let soonest = Duration::from_millis(config.election_timeout_min);
+        // Followers wait for the longest election timeout, and then for a random one. The leader gets as long.
+        let election_timeout = soonest + Duration::from_millis(config.election_timeout_max);
+        let group = Arc::new(Group::new((&cluster, channel), settings, soonest, may_stand));
+        let network = Network::new(Arc::clone(&group));
+        let start = async {
+            let raft = Raft::build(group.id, config, network.clone(), log, machine).await?;
+            network.own_log.get_or_init(|| raft.data_metrics());
+            let metrics = raft.server_metrics();
+            let voters = move || metrics.borrow_watched().membership_config.membership().get_joint_config().clone();
+            group.hearing.begin(voters, election_timeout);
+            raft.run();
+            Ok(raft)
+        };
+        let raft = Place::of(&cluster).run(start).await.map_err(|fatal| StartError::Fatal(Box::new(fatal)))?;
+        let answering = Answering::new(raft.clone(), Arc::clone(&group), Box::new(move || room().boxed()));
+        serving::begin(&cluster, &group, answering).await?;
+        Ok(RaftNode { raft, network })
+    }
+}
+
+/// The timeouts of [`cluster_raft::config`](crate::config), with pre-vote: a member that was cut off does not depose
+/// the leader when it returns. A leader that restarts must be elected again.
+#[must_use]
+pub fn config() -> Config {
+    let openraft::Config { heartbeat_interval, election_timeout_min, election_timeout_max, .. } = crate::config();
+    Config {
+        heartbeat_interval,
+        election_timeout_min,
+        election_timeout_max,
+        enable_pre_vote: Some(true),
+        enable_leader_restore: Some(false),
+        ..Config::default()
+    }
+}
+
+/// This node's part in its group. It dereferences to openraft's [`Raft`], which writes, reads, and changes who votes.
+/// Cheap to clone.
+///
+/// You decide who votes: a member that fails is not removed, and a member that joins is not added.
+pub struct RaftNode<C: RaftTypeConfig, M: RaftStateMachine<C>> {
+    raft: Raft<C, M>,
+    network: Network<C, M::SnapshotData>,
+}
+
+impl<C: RaftTypeConfig, M: RaftStateMachine<C>> Clone for RaftNode<C, M> {
+    fn clone(&self) -> Self {
+        Self { raft: self.raft.clone(), network: self.network.clone() }
+    }
+}
+
+impl<C: RaftTypeConfig, M: RaftStateMachine<C>> fmt::Debug for RaftNode<C, M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RaftNode").field("channel", &self.network.group.channel).finish_non_exhaustive()
+    }
+}
+
+impl<C: RaftTypeConfig, M: RaftStateMachine<C>> Deref for RaftNode<C, M> {
+    type Target = Raft<C, M>;
+
+    fn deref(&self) -> &Raft<C, M> {
+        &self.raft
+    }
+}
+
+impl<C: RaftTypeConfig<NodeId = RaftId>, M: RaftStateMachine<C>> RaftNode<C, M> {
+    /// This node's id in the group.
+    #[must_use]
+    pub fn id(&self) -> RaftId {
+        self.network.group.id
+    }
+
+    /// The cluster handle of this node. `None` once all other handles are gone: a `RaftNode`, for example in a handler,
+    /// does not keep the node alive.
+    #[must_use]
+    pub fn cluster(&self) -> Option<Cluster> {
+        self.network.group.cluster.upgrade()
+    }
+
+    /// The network through which openraft reaches the other members.
+    #[must_use]
+    pub fn network(&self) -> Network<C, M::SnapshotData> {
+        self.network.clone()
+    }
+
+    /// Changes whether this node stands for election: after a timeout, early, or when a leader
+    /// [hands over](Self::hand_over). Openraft's own `runtime_config().elect(..)` reaches only the first.
+    pub fn enable_elect(&self, enabled: bool) {
+        self.network.group.may_stand.store(enabled, Ordering::Relaxed);
+        self.raft.runtime_config().elect(enabled);
+    }
+
+    /// What this node has sent and received in the group.
+    #[must_use]
+    pub fn traffic(&self) -> TrafficReport {
+        self.network.group.traffic.report()
+    }
+
+    /// If this node leads, passes that role to the voter with the longest log that may stand, and returns the new
+    /// leader. It takes at most three times `election_timeout_min`.
+    ///
+    /// `None` if this node does not lead, or goes on leading: no voter would follow it, or a majority is unreachable or
+    /// runs openraft 0.9. Also `None` if the successor fails meanwhile; the others then elect a leader after a timeout.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a handover that has begun goes on.
+    pub async fn hand_over(&self) -> Option<RaftId> {
+        handover::hand_over(&self.raft, &self.network.group).await
+    }
+
+    /// Stops taking part in the group; a leader [hands over](Self::hand_over) first. Call it before the node
+    /// [shuts down](Cluster::shutdown). Without it, Raft ends with the node, and the others hold an early election.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped during the handover, Raft runs on and does not stand. Later, it still ends.
+    pub async fn stop(&self) {
+        self.enable_elect(false);
+        self.hand_over().await;
+        self.network.group.stop_serving();
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::warn!(%error, "Raft did not shut down cleanly");
+        }
+    }
+}

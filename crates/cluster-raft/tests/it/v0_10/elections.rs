@@ -1,0 +1,126 @@
+//! How one leader follows another: by a handover, by an early election, and not because a member returns.
+
+use std::time::Duration;
+
+use cluster_raft::v0_10::openraft::Config;
+use cluster_raft::v0_10::openraft::raft::VoteRequest;
+use cluster_raft::v0_10::openraft::{Vote, vote};
+use cluster_raft::v0_10::{RaftBuilder, config};
+use cluster_testkit::{Nemesis, SimNode, Simulation};
+use raft_kv::Failure;
+use raft_kv::change::LogTypes;
+use raft_kv::node::Replica;
+use raft_kv::protocol::GROUP;
+
+use super::{clusters, found, has, id, patient, replica, store, write};
+use crate::{TIMEOUT, until};
+
+const S: Duration = Duration::from_secs(1);
+
+fn only_by_handover(builder: RaftBuilder) -> RaftBuilder {
+    builder.config(patient()).early_elections(false)
+}
+
+#[tokio::test]
+async fn a_leader_that_stops_hands_over_to_a_voter_that_may_stand() {
+    for (unwilling, successor) in [(1, 2), (2, 1)] {
+        let all = clusters::<3>().await;
+        let nodes = futures_util::future::join_all(all.iter().map(|cluster| replica(cluster, only_by_handover))).await;
+        found(&nodes[0], &all).await;
+        nodes[unwilling].raft().enable_elect(false);
+        write(&nodes[0], "k", vec![1]).await.expect("written");
+        nodes[0].stop().await;
+        assert_eq!(nodes[0].status().leader, Some(nodes[successor].raft().id()), "it has waited for that");
+        let report = all[0].shutdown(TIMEOUT).await;
+        assert!(report.is_clean(), "{report}");
+        has(&nodes[successor], "k", &[1]).await;
+        until("it writes", async || write(&nodes[successor], "k", vec![2]).await.is_ok()).await;
+        has(&nodes[unwilling], "k", &[2]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_leader_without_a_successor_goes_on_leading() {
+    let all = clusters::<2>().await;
+    let (a, b) = (replica(&all[0], only_by_handover).await, replica(&all[1], only_by_handover).await);
+    found(&a, &all).await;
+    assert_eq!(b.raft().hand_over().await, None, "it does not lead");
+    b.raft().enable_elect(false);
+    assert_eq!(a.raft().hand_over().await, None);
+    write(&a, "k", vec![1]).await.expect("it still leads");
+    b.raft().enable_elect(true);
+    assert_eq!(a.raft().hand_over().await, Some(id("b")));
+}
+
+#[tokio::test]
+async fn a_leader_that_leaves_without_a_handover_is_followed_at_once() {
+    let all = clusters::<3>().await;
+    let start = |cluster| replica(cluster, |builder| builder.config(patient()));
+    let nodes = futures_util::future::join_all(all.iter().map(start)).await;
+    found(&nodes[0], &all).await;
+    write(&nodes[0], "k", vec![1]).await.expect("written");
+    tokio::join!(has(&nodes[1], "k", &[1]), has(&nodes[2], "k", &[1]));
+    assert!(all[0].shutdown(TIMEOUT).await.is_clean());
+    let writes = async |at: usize| write(&nodes[at], "k", vec![2]).await.is_ok();
+    until("another one leads", async || writes(1).await || writes(2).await).await;
+    tokio::time::timeout(TIMEOUT, nodes[0].failed()).await.expect("Raft ends with its node");
+}
+
+#[tokio::test]
+async fn nobody_speaks_for_another_and_nonsense_is_refused() {
+    let [a, b] = clusters().await;
+    let node = replica(&a, only_by_handover).await;
+    let forged: Vote<vote::leader_id_adv::LeaderId<u64, _>> = Vote::new(1_000, id("c"));
+    let with = |kind, rest: Vec<u8>| [vec![kind], rest].concat();
+    let vote = postcard::to_allocvec(&VoteRequest::<LogTypes>::new(forged, None)).expect("written");
+    let lead = postcard::to_allocvec(&(forged, id("a"), None::<u8>)).expect("written");
+    let append = postcard::to_allocvec(&(forged, None::<u8>, None::<u8>)).expect("written");
+    for (body, why) in [
+        (with(0, append.clone()), "b claims to be another member"),
+        (with(1, vote.clone()), "b claims to be another member"),
+        (with(3, with(0, append)), "b claims to be another member"),
+        (with(4, vote), "b claims to be another member"),
+        (with(6, lead), "b claims to be another member"),
+        (vec![], "it is empty"),
+        (vec![3], "it is damaged"),
+        (vec![3, 3, 0], "it is damaged"),
+        (vec![6, 200], "it is damaged"),
+        (vec![9], "unknown request kind 9"),
+    ] {
+        let error = b.request(a.node(), GROUP, body, TIMEOUT).await.expect_err("refused").to_string();
+        assert!(error.contains(why), "{error}");
+    }
+    assert_eq!(node.status().term, 0);
+}
+
+fn a_follower_is_cut_off(pre_vote: bool) -> Simulation {
+    let serve = move |node: SimNode| async move {
+        let cluster = node.start(node.builder()).await?;
+        let config = if pre_vote { config() } else { Config { enable_pre_vote: Some(false), ..config() } };
+        let serving = Replica::start_as(&cluster, &store(), |builder| builder.config(config)).await?;
+        serving.found(&node.names()).await?;
+        node.expose(serving);
+        std::future::pending::<Result<(), Failure>>().await
+    };
+    let cut = async |nemesis: Nemesis| {
+        let status = |at: usize| nemesis.nodes()[at].exposed::<Replica>().map(|node| node.status()).ok_or("no store");
+        let before = status(0)?;
+        let follower = usize::from(before.leader == Some(before.node));
+        nemesis.isolate(follower).await?;
+        nemesis.sleep(3 * S).await;
+        nemesis.heal().await?;
+        nemesis.sleep(3 * S).await;
+        match status(follower)? {
+            after if (after.leader, after.term) == (before.leader, before.term) => Ok::<_, Failure>(()),
+            after => Err(format!("the leader was deposed: {before:?}, then {after:?}").into()),
+        }
+    };
+    Simulation::new(3).system(serve).nemesis(4 * S..11 * S, cut).then_quiet(10 * S).seeds(0..1)
+}
+
+#[test]
+fn a_member_that_returns_does_not_depose_the_leader() {
+    a_follower_is_cut_off(true).run();
+    let without = a_follower_is_cut_off(false).try_run().expect_err("without pre-vote, it does");
+    assert!(without.findings.iter().any(|finding| finding.to_string().contains("was deposed")), "{without}");
+}
