@@ -30,7 +30,11 @@ static BENCHES: [Bench; 8] = [
     Bench { name: "manager", parts: &WHOLE_NODES, measure: manager },
     Bench { name: "membership", parts: &[], measure: membership },
     Bench { name: "peers", parts: &OTHERS, measure: others },
-    Bench { name: "raft", parts: &["writes", "death", "snapshot"], measure: |root, part| peers(root, &["raft"], part) },
+    Bench {
+        name: "raft",
+        parts: &["writes", "path", "death", "snapshot"],
+        measure: |root, part| peers(root, &["raft"], part),
+    },
     Bench { name: "sim", parts: &["targets", "stack", "engine"], measure: worlds },
 ];
 

@@ -11,7 +11,7 @@ pub(crate) mod grpc;
 pub(crate) mod measure;
 mod memory;
 mod open_loop;
-mod paths;
+pub(crate) mod paths;
 mod pools;
 mod waiting;
 

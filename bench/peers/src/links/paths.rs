@@ -1,7 +1,7 @@
 //! One large transfer over long, lossy and reordering paths: ours compared with bare quinn, tonic, and TLS over TCP,
 //! each used as intended and over the same path.
 
-mod wire;
+pub(crate) mod wire;
 
 use std::future::Future;
 use std::net::SocketAddr;

@@ -32,7 +32,11 @@ impl Clients {
         let clients = match group.between {
             Between::Links => Self::Links(client(group.dir.path(), &group.addrs).await),
             Between::Tonic => Self::Tonic {
-                channels: group.addrs.iter().map(|addr| over_tonic::channel(group.dir.path(), *addr)).collect(),
+                channels: group
+                    .addrs
+                    .iter()
+                    .map(|addr| over_tonic::channel(group.dir.path(), addr.ip(), *addr))
+                    .collect(),
                 leader: AtomicUsize::new(0),
                 writes: AtomicU64::new(0),
             },

@@ -1,5 +1,6 @@
-//! How long no write succeeds after the leader is killed.
+//! How long no write succeeds after the leader is stopped or killed.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -15,7 +16,10 @@ use super::node::name;
 const DEATHS: usize = 10;
 
 /// How long clients write before and after a death.
-const SPAN: Duration = Duration::from_secs(3);
+const SPAN: Duration = Duration::from_secs(1);
+
+/// A pause that begins later than this after the signal has another cause.
+const CAUSED: Duration = Duration::from_millis(200);
 
 /// The current leader; a successful write proves that there is one.
 async fn leader(client: &Client, size: usize) -> usize {
@@ -40,34 +44,30 @@ async fn write(client: Arc<Client>, over: Arc<AtomicBool>) -> Vec<Instant> {
 
 pub(super) fn measure() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let mut group = Group::start(Between::Links, 3);
+    let mut group = Group::start(Between::Links, [Ipv4Addr::LOCALHOST; 3]);
     let client = Arc::new(runtime.block_on(client(group.dir.path(), &group.addrs)));
-    let mut pauses = Vec::new();
-    for _ in 0..DEATHS {
-        let leader = runtime.block_on(leader(&client, group.addrs.len()));
-        let over = Arc::new(AtomicBool::new(false));
-        let writers: Vec<_> = (0..4).map(|_| runtime.spawn(write(Arc::clone(&client), Arc::clone(&over)))).collect();
-        std::thread::sleep(SPAN);
-        group.kill(leader);
-        let killed = Instant::now();
-        std::thread::sleep(SPAN);
-        over.store(true, Ordering::Relaxed);
-        let written = writers.into_iter().flat_map(|writer| runtime.block_on(writer).expect("no panic"));
-        // Acknowledgements from the dead leader may arrive a moment after its death.
-        let next = written.filter(|at| *at > killed + Duration::from_millis(50)).min().expect("another one leads");
-        pauses.push(next - killed);
-        group.restart(leader);
+    println!("| the leader | longest pause between writes: least, median, most of {DEATHS}, ms |\n|---|---|");
+    for (what, signal) in [("stops", libc::SIGTERM), ("is killed", libc::SIGKILL)] {
+        let mut pauses = Vec::new();
+        for _ in 0..DEATHS {
+            let leader = runtime.block_on(leader(&client, group.addrs.len()));
+            let over = Arc::new(AtomicBool::new(false));
+            let writers: Vec<_> =
+                (0..4).map(|_| runtime.spawn(write(Arc::clone(&client), Arc::clone(&over)))).collect();
+            std::thread::sleep(SPAN);
+            let signalled = Instant::now();
+            group.signal(leader, signal);
+            std::thread::sleep(SPAN);
+            over.store(true, Ordering::Relaxed);
+            let mut written: Vec<_> =
+                writers.into_iter().flat_map(|writer| runtime.block_on(writer).expect("no panic")).collect();
+            written.sort_unstable();
+            let caused = written.windows(2).filter(|pair| pair[1] > signalled && pair[0] < signalled + CAUSED);
+            pauses.push(caused.map(|pair| pair[1] - pair[0]).max().expect("another one leads"));
+            group.restart(leader);
+        }
+        pauses.sort_unstable();
+        let [least, median, most] = [0, DEATHS / 2, DEATHS - 1].map(|place| pauses[place].as_secs_f64() * 1e3);
+        println!("| {what} | {least:.0}, {median:.0}, {most:.0} |");
     }
-    pauses.sort_unstable();
-    let [least, median, most] = [0, DEATHS / 2, DEATHS - 1].map(|place| pauses[place].as_secs_f64() * 1e3);
-    let config = cluster_raft::config();
-    let [soonest, latest] =
-        [config.election_timeout_min, config.election_timeout_max].map(|drawn| config.election_timeout_max + drawn);
-    println!(
-        "{DEATHS} leaders killed: the first write elsewhere after {least:.0} to {most:.0} ms, half within {median:.0} ms."
-    );
-    println!(
-        "Followers hold an election {soonest} to {latest} ms after the last heartbeat, and there is one each {} ms.",
-        config.heartbeat_interval
-    );
 }

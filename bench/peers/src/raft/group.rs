@@ -1,7 +1,8 @@
 //! The processes that form one store.
 
 use std::io::{BufRead, BufReader};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use clap::ValueEnum;
@@ -18,24 +19,28 @@ pub(super) struct Group {
     pub(super) between: Between,
     pub(super) addrs: Vec<SocketAddr>,
     pub(super) dir: tempfile::TempDir,
+    program: PathBuf,
     nodes: Vec<Child>,
 }
 
 /// Ports that were free a moment ago.
-fn free(count: usize) -> Vec<SocketAddr> {
-    let listeners: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind(("127.0.0.1", 0)).expect("a port")).collect();
+fn free(ips: [Ipv4Addr; 3]) -> Vec<SocketAddr> {
+    let listeners = ips.map(|ip| TcpListener::bind((ip, 0)).expect("a port"));
     listeners.iter().map(|listener| listener.local_addr().expect("it is bound")).collect()
 }
 
 impl Group {
-    pub(super) fn start(between: Between, size: usize) -> Self {
-        let (dir, addrs) = (tempfile::tempdir().expect("a directory"), free(size));
+    pub(super) fn start(between: Between, ips: [Ipv4Addr; 3]) -> Self {
+        Self::of(std::env::current_exe().expect("this program"), between, ips)
+    }
+
+    pub(super) fn of(program: PathBuf, between: Between, ips: [Ipv4Addr; 3]) -> Self {
+        let (dir, addrs) = (tempfile::tempdir().expect("a directory"), free(ips));
         let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
         Pki::new(dir.path().join("pki")).init("bench".parse().expect("a name"), now).expect("an authority");
         super::over_tonic::write_certificate(dir.path());
-        let mut group = Self { between, addrs, dir, nodes: Vec::new() };
-        for place in 0..size {
+        let mut group = Self { between, addrs, dir, program, nodes: Vec::new() };
+        for place in 0..ips.len() {
             let node = group.run(place);
             group.nodes.push(node);
         }
@@ -43,7 +48,7 @@ impl Group {
     }
 
     fn run(&self, place: usize) -> Child {
-        let mut command = Command::new(std::env::current_exe().expect("this program"));
+        let mut command = Command::new(&self.program);
         let between = self.between.to_possible_value().expect("it has a name");
         command.args(["raft-node", between.get_name(), "--place", &place.to_string()]);
         command.arg("--dir").arg(self.dir.path()).args(self.addrs.iter().map(ToString::to_string));
@@ -55,13 +60,15 @@ impl Group {
         child
     }
 
-    /// Like kill -9.
-    pub(super) fn kill(&mut self, place: usize) {
-        self.nodes[place].kill().expect("it ran");
-        self.nodes[place].wait().expect("it is a child");
+    pub(super) fn signal(&self, place: usize, signal: libc::c_int) {
+        let child = self.nodes[place].id().try_into().expect("a process id");
+        // SAFETY: the call takes no pointer, and the child has not been waited for, so the id is still its own.
+        assert_eq!(unsafe { libc::kill(child, signal) }, 0);
     }
 
+    /// Starts a node again, once it has ended.
     pub(super) fn restart(&mut self, place: usize) {
+        self.nodes[place].wait().expect("it is a child");
         self.nodes[place] = self.run(place);
     }
 

@@ -1,12 +1,14 @@
-//! One process of the store. It runs until it is killed.
+//! One process of the store. It runs until it is stopped or killed.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use cluster_manager::{Cluster, NodeId, Pki, Profile};
-use raft_kv::node::Node;
+use raft_kv::node::Replica;
 use raft_kv::store::Store;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::group::Between;
 use super::over_tonic;
@@ -45,10 +47,13 @@ async fn serve(settings: &Settings, store: &Store) {
     let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
     let credentials = Pki::new(dir.join("pki")).load_or_issue(&name(*place), now).expect("credentials");
     let cluster = Cluster::builder(credentials, Profile::Lan).bind(addrs[*place]).start().await.expect("it starts");
-    let node = Node::start(&cluster, store).await.expect("it takes part");
+    let node = Replica::start(&cluster, store).await.expect("it takes part");
+    let mut terminate = signal(SignalKind::terminate()).expect("a handler");
     println!("ready");
     cluster.join_retrying(addrs.iter().copied().filter(|addr| *addr != addrs[*place])).await.expect("it joins");
     let voters: Vec<NodeId> = (0..addrs.len()).map(name).collect();
     node.found(&voters).await.expect("it is one of them");
-    std::future::pending().await
+    terminate.recv().await;
+    node.stop().await;
+    cluster.shutdown(Duration::from_secs(5)).await;
 }

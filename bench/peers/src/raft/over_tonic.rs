@@ -1,10 +1,10 @@
 //! The same store over gRPC: a minimal openraft network over tonic with TLS, and a service for clients. Bodies are
-//! encoded as on links: postcard, without protobuf.
+//! encoded as on links: postcard, without protobuf. Appends are unary calls, which openraft makes one at a time.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,18 +13,18 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use cluster_manager::pool::RuntimeSpawner;
 use cluster_raft::RaftId;
-use cluster_raft::openraft::error::{
-    Fatal, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError, Unreachable,
-};
-use cluster_raft::openraft::network::RPCOption;
-use cluster_raft::openraft::raft::{
+use cluster_raft::v0_10::openraft::alias::{SnapshotOf, VoteOf};
+use cluster_raft::v0_10::openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use cluster_raft::v0_10::openraft::network::{RPCOption, RaftNetworkV2};
+use cluster_raft::v0_10::openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use cluster_raft::openraft::{AnyError, OptionalSend, Raft, RaftNetwork, RaftNetworkFactory, Snapshot, Vote};
+use cluster_raft::v0_10::openraft::{OptionalSend, Raft, RaftNetworkFactory};
 use http::uri::PathAndQuery;
-use raft_kv::change::{Nothing, Outcome, Types, Write};
-use raft_kv::leading::{Elsewhere, Writes};
-use raft_kv::store::Store;
+use raft_kv::change::{LogTypes, Nothing, Outcome, Write};
+use raft_kv::consensus;
+use raft_kv::leading::{Elsewhere, IN_FLIGHT, Writes};
+use raft_kv::store::{Machine, Scratch, Store};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::body::Body;
@@ -48,11 +48,11 @@ pub(super) fn write_certificate(dir: &Path) {
 }
 
 /// A channel that connects when it is first used.
-pub(super) fn channel(dir: &Path, addr: SocketAddr) -> Channel {
+pub(super) fn channel(dir: &Path, from: IpAddr, addr: SocketAddr) -> Channel {
     let certificate = Certificate::from_pem(std::fs::read(dir.join("tonic.pem")).expect("a certificate"));
     let tls = ClientTlsConfig::new().ca_certificate(certificate).domain_name("localhost");
     let endpoint = Channel::from_shared(format!("https://{addr}")).expect("an address").tcp_nodelay(true);
-    endpoint.tls_config(tls).expect("a config").connect_lazy()
+    endpoint.local_address(Some(from)).tls_config(tls).expect("a config").connect_lazy()
 }
 
 /// A node that does not lead returns the leader, if it knows it.
@@ -72,56 +72,56 @@ async fn ask<T: DeserializeOwned>(channel: &Channel, path: &'static str, what: &
 
 struct Network(BTreeMap<RaftId, Channel>);
 
-struct Peer(RaftId, Channel);
+struct Peer(Channel);
 
-impl RaftNetworkFactory<Types> for Network {
+impl RaftNetworkFactory<LogTypes> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: RaftId, _node: &Nothing) -> Peer {
-        Peer(target, self.0[&target].clone())
+        Peer(self.0[&target].clone())
     }
 }
 
-type Rpc<T> = Result<T, RPCError<RaftId, Nothing, RaftError<RaftId>>>;
+type Rpc<T> = Result<T, RPCError<LogTypes>>;
 
 impl Peer {
     async fn ask<T: DeserializeOwned>(&self, path: &'static str, what: &impl Serialize) -> Rpc<T> {
-        let reply: Result<T, RaftError<RaftId>> =
-            ask(&self.1, path, what).await.map_err(|status| match status.code() {
-                tonic::Code::Unavailable => RPCError::Unreachable(Unreachable::new(&status)),
-                _ => RPCError::Network(NetworkError::new(&status)),
-            })?;
-        reply.map_err(|error| RPCError::RemoteError(RemoteError::new(self.0, error)))
+        ask(&self.0, path, what).await.map_err(|status| match status.code() {
+            tonic::Code::Unavailable => RPCError::Unreachable(Unreachable::new(&status)),
+            _ => RPCError::Network(NetworkError::new(&status)),
+        })
     }
 }
 
-impl RaftNetwork<Types> for Peer {
+impl RaftNetworkV2<LogTypes> for Peer {
+    type SnapshotData = Scratch;
+
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<LogTypes>,
         _option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<RaftId>> {
+    ) -> Rpc<AppendEntriesResponse<LogTypes>> {
         self.ask(APPEND, &request).await
     }
 
-    async fn vote(&mut self, request: VoteRequest<RaftId>, _option: RPCOption) -> Rpc<VoteResponse<RaftId>> {
+    async fn vote(&mut self, request: VoteRequest<LogTypes>, _option: RPCOption) -> Rpc<VoteResponse<LogTypes>> {
         self.ask(VOTE, &request).await
     }
 
     async fn full_snapshot(
         &mut self,
-        _vote: Vote<RaftId>,
-        _snapshot: Snapshot<Types>,
+        _vote: VoteOf<LogTypes>,
+        _snapshot: SnapshotOf<LogTypes, Scratch>,
         _cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<RaftId>, StreamingError<Types, Fatal<RaftId>>> {
-        Err(Unreachable::new(&AnyError::error("nobody comes late here")).into())
+    ) -> Result<SnapshotResponse<LogTypes>, StreamingError<LogTypes>> {
+        Err(Unreachable::from_string("nobody comes late here").into())
     }
 }
 
 #[derive(Clone)]
 struct Serving {
-    raft: Raft<Types>,
+    raft: Raft<LogTypes, Machine>,
     writes: Writes,
 }
 
@@ -137,11 +137,15 @@ fn written(reply: &impl Serialize) -> Result<Response<Bytes>, Status> {
     Ok(Response::new(postcard::to_allocvec(reply).expect("written").into()))
 }
 
+fn stopped(error: impl ToString) -> Status {
+    Status::unavailable(error.to_string())
+}
+
 impl Serving {
     async fn answer(&self, path: &str, body: &[u8]) -> Result<Response<Bytes>, Status> {
         match path {
-            APPEND => written(&self.raft.append_entries(read(body)?).await),
-            VOTE => written(&self.raft.vote(read(body)?).await),
+            APPEND => written(&self.raft.append_entries(read(body)?).await.map_err(stopped)?),
+            VOTE => written(&self.raft.vote(read(body)?).await.map_err(stopped)?),
             WRITE => written(&match self.writes.write(read(body)?).await {
                 Ok(outcome) => Written::Ok(outcome),
                 Err(Elsewhere::Leader(leader)) => Err(leader),
@@ -177,11 +181,13 @@ impl Service<http::Request<Body>> for Serving {
 /// Serves until the process ends.
 pub(super) async fn serve(dir: &Path, place: usize, addrs: &[SocketAddr], store: &Store) {
     let ids: Vec<RaftId> = (0..addrs.len()).map(|place| RaftId::from(&name(place))).collect();
-    let network = Network(ids.iter().copied().zip(addrs.iter().map(|addr| channel(dir, *addr))).collect());
+    let network =
+        Network(ids.iter().copied().zip(addrs.iter().map(|addr| channel(dir, addrs[place].ip(), *addr))).collect());
     let (log, machine) = store.halves();
-    let config = Arc::new(cluster_raft::config().validate().expect("settings"));
-    let raft = Raft::<Types>::new(ids[place], config, network, log, machine).await.expect("it starts");
-    let writes = Writes::start(&(Arc::new(RuntimeSpawner::current()) as _), raft.clone());
+    let config = Arc::new(cluster_raft::v0_10::config().validate().expect("settings"));
+    let raft = Raft::new(ids[place], config, network, log, machine).await.expect("it starts");
+    let (spawner, writing) = (Arc::new(RuntimeSpawner::current()) as _, raft.clone());
+    let writes = Writes::written_by(&spawner, IN_FLIGHT, move |batch| consensus::write(writing.clone(), batch));
     let [certificate, key] = ["tonic.pem", "tonic.key"].map(|file| std::fs::read(dir.join(file)).expect("it is there"));
     let tls = ServerTlsConfig::new().identity(Identity::from_pem(certificate, key));
     let server = Server::builder().tcp_nodelay(true).tls_config(tls).expect("a config");

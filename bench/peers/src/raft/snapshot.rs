@@ -13,9 +13,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::{Channel, Cluster, NodeId, stream_fn};
-use cluster_raft::openraft::{Config, SnapshotPolicy};
+use cluster_raft::v0_10::openraft::async_runtime::WatchReceiver;
+use cluster_raft::v0_10::openraft::{Config, SnapshotPolicy};
 use raft_kv::change::{Change, Nothing, Ticket, Write};
-use raft_kv::node::Node;
+use raft_kv::node::Replica;
 use raft_kv::protocol::{Asked, Operation};
 use raft_kv::store::Store;
 use tokio::fs::File;
@@ -68,9 +69,9 @@ async fn sink(mut stream: LinkStream, file: Option<PathBuf>) {
     let _ = stream.shutdown().await;
 }
 
-async fn start(dir: &Path, another: &Path, rate: Option<u64>) -> Vec<(Cluster, Node)> {
+async fn start(dir: &Path, another: &Path, rate: Option<u64>) -> Vec<(Cluster, Replica)> {
     let authority = Cluster::local_authority("bench").expect("keys");
-    let mut nodes: Vec<(Cluster, Node)> = Vec::new();
+    let mut nodes: Vec<(Cluster, Replica)> = Vec::new();
     for place in 0..4 {
         let name = name(place);
         let cluster = Cluster::local(name.as_str(), &authority).start().await.expect("it starts");
@@ -84,11 +85,11 @@ async fn start(dir: &Path, another: &Path, rate: Option<u64>) -> Vec<(Cluster, N
         cluster.router().on_stream(FILE, into_file).expect("nobody has it");
         let store = Store::open(&dir.join(name.as_str())).expect("a store");
         // Builds a snapshot only when one is requested.
-        let config = Config { snapshot_policy: SnapshotPolicy::Never, ..cluster_raft::config() };
+        let config = Config { snapshot_policy: SnapshotPolicy::Never, ..cluster_raft::v0_10::config() };
         // The leader sends nothing while it purges a gibibyte, which takes seconds. It must stay the leader, because
         // only it has the snapshot.
         let config = Config { election_timeout_min: 5_000, election_timeout_max: 6_000, ..config };
-        let node = Node::start_as(&cluster, &store, |raft| match rate {
+        let node = Replica::start_as(&cluster, &store, |raft| match rate {
             None => raft.config(config),
             Some(rate) => raft.config(config).snapshot_rate(rate),
         });
@@ -100,7 +101,7 @@ async fn start(dir: &Path, another: &Path, rate: Option<u64>) -> Vec<(Cluster, N
     nodes
 }
 
-async fn put(leader: &Node, writer: u64, number: u64, (key, value): (String, Bytes)) {
+async fn put(leader: &Replica, writer: u64, number: u64, (key, value): (String, Bytes)) {
     let write = Write { ticket: Ticket { client: writer + 1, number }, change: Change::Put(key, value) };
     let asked = Asked { operation: Operation::Write(write), forwarded: false };
     let began = Instant::now();
@@ -111,7 +112,7 @@ async fn put(leader: &Node, writer: u64, number: u64, (key, value): (String, Byt
 }
 
 /// Writes the values, and leaves them in the snapshot only.
-async fn fill(leader: &Node) {
+async fn fill(leader: &Replica) {
     let mut writers = JoinSet::new();
     for writer in 0..4 {
         let leader = leader.clone();
@@ -126,7 +127,7 @@ async fn fill(leader: &Node) {
     }
     writers.join_all().await;
     let raft = leader.raft();
-    let last = raft.metrics().borrow().last_log_index.expect("a log");
+    let last = raft.metrics().borrow_watched().last_log_index.expect("a log");
     raft.trigger().snapshot().await.expect("asked for");
     let made = raft.wait(Some(Duration::from_secs(300)));
     made.metrics(|metrics| metrics.snapshot.is_some_and(|id| id.index >= last), "a snapshot").await.expect("made");
@@ -143,7 +144,11 @@ const fn blend(number: u64) -> u64 {
 }
 
 /// Measures how long writes take while `work` is running.
-async fn beside<T>(leader: &Node, numbers: &Arc<AtomicU64>, work: impl Future<Output = T>) -> (T, [Duration; 2], f64) {
+async fn beside<T>(
+    leader: &Replica,
+    numbers: &Arc<AtomicU64>,
+    work: impl Future<Output = T>,
+) -> (T, [Duration; 2], f64) {
     let (over, mut writers, began) = (Arc::new(AtomicBool::new(false)), JoinSet::new(), Instant::now());
     for writer in 0..WRITERS {
         let (leader, over, numbers) = (leader.clone(), Arc::clone(&over), Arc::clone(numbers));
@@ -184,7 +189,7 @@ async fn bulk(from: &Cluster, to: &NodeId, channel: Channel) -> f64 {
 }
 
 /// Adds the node as a learner; returns the speed of its snapshot, and how long it took to install.
-async fn snapshot(leader: &Node, late: &Node) -> (f64, Duration) {
+async fn snapshot(leader: &Replica, late: &Replica) -> (f64, Duration) {
     leader.raft().add_learner(late.raft().id(), Nothing::new(), false).await.expect("it learns");
     let (mut began, mut last, mut arrived) = (None, 0, Instant::now());
     while late.raft().traffic().snapshots_received == 0 {
@@ -205,7 +210,7 @@ async fn compare(rate: Option<u64>) {
     let another = tempfile::tempdir_in("/dev/shm").or_else(|_not_there| tempfile::tempdir()).expect("a directory");
     let nodes = start(dir.path(), another.path(), rate).await;
     let mut raft = nodes[0].1.raft().metrics();
-    let leader = raft.wait_for(|metrics| metrics.current_leader.is_some()).await.expect("it runs").current_leader;
+    let leader = raft.wait_until(|metrics| metrics.current_leader.is_some()).await.expect("it runs").current_leader;
     let place = nodes.iter().position(|(_cluster, node)| Some(node.raft().id()) == leader).expect("one of them");
     let ((cluster, leader), (to, late)) = (&nodes[place], &nodes[3]);
     fill(leader).await;

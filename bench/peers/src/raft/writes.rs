@@ -1,5 +1,6 @@
 //! Writes per second, how long each takes, and the CPU time of all three nodes per write.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -7,8 +8,9 @@ use cpu_time::ProcessTime;
 
 use super::clients::{Clients, quantile};
 use super::group::{Between, Group};
+use super::path;
 
-const SPAN: Duration = Duration::from_secs(2);
+const SPAN: Duration = Duration::from_secs(1);
 
 /// Rounds of blocks in the order A B B A.
 const ROUNDS: usize = 3;
@@ -28,14 +30,30 @@ fn median(values: &mut [f64]) -> f64 {
     values[values.len() / 2]
 }
 
-pub(super) fn compare() {
+pub(super) fn on_loopback() {
+    compare([Ipv4Addr::LOCALHOST; 3]);
+}
+
+pub(super) fn on_a_path() {
+    // In a thread, so that the other parts stay outside the namespace.
+    let measure = std::thread::spawn(|| path::lay().map(|()| compare(path::NODES)));
+    if let Err(why) = measure.join().expect("no panic") {
+        println!("Not measured: {why}");
+    }
+}
+
+fn compare(ips: [Ipv4Addr; 3]) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let groups = [Between::Links, Between::Tonic].map(|between| Group::start(between, 3));
+    let other = match std::env::var_os("RAFT_OTHER") {
+        Some(program) => Group::of(program.into(), Between::Links, ips),
+        None => Group::start(Between::Tonic, ips),
+    };
+    let groups = [Group::start(Between::Links, ips), other];
     let clients = groups.each_ref().map(|group| Arc::new(runtime.block_on(Clients::of(group))));
     println!(
-        "| clients | writes/s | half within, ms | 99 of 100 within, ms | CPU of the nodes a write, µs | ratio | CPU of the clients, µs |"
+        "| clients | writes/s | ratio | half within, ms | 99 of 100 within, ms | CPU of the nodes a write, µs | ratio | CPU of the clients, µs |"
     );
-    println!("|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|");
     for count in [1, 16, 256] {
         let mut measured = [Measured::default(), Measured::default()];
         for clients in &clients {
@@ -58,9 +76,10 @@ pub(super) fn compare() {
             (quantiles, medians)
         });
         println!(
-            "| {count} | {:.0} / {:.0} | {:.2} / {:.2} | {:.2} / {:.2} | {:.0} / {:.0} | {:.2} | {:.0} / {:.0} |",
+            "| {count} | {:.0} / {:.0} | {:.2} | {:.2} / {:.2} | {:.2} / {:.2} | {:.0} / {:.0} | {:.2} | {:.0} / {:.0} |",
             links.1[0],
             tonic.1[0],
+            links.1[0] / tonic.1[0],
             links.0[0],
             tonic.0[0],
             links.0[1],

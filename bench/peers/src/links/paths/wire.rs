@@ -29,7 +29,7 @@ const QUEUE: Duration = Duration::from_millis(25);
 
 /// One of the two namespaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
+pub(crate) enum End {
     Near,
     Far,
 }
@@ -45,7 +45,7 @@ impl End {
 
 /// Moves the calling thread into a new network namespace with this TCP congestion control, and returns the end of the
 /// path in that namespace.
-pub(super) fn enter(end: End, congestion: &str) -> Result<File, String> {
+pub(crate) fn enter(end: End, congestion: &str) -> Result<File, String> {
     // SAFETY: the call takes no pointer, and only changes where this thread creates its sockets.
     if unsafe { libc::unshare(libc::CLONE_NEWNET) } != 0 {
         return Err(format!("no network namespace: {}; it takes root", std::io::Error::last_os_error()));
