@@ -28,6 +28,7 @@ const ALONE: [(&str, &[&str]); 20] = [
     ("cluster-agent", &["--features", "full"]),
     ("cluster-grpc", &[]),
     ("cluster-raft", &[]),
+    ("cluster-raft", &["--features", "openraft-0-10"]),
     ("cluster-testkit", &[]),
     ("cluster-testkit", &["--features", "mocks,planted"]),
 ];
