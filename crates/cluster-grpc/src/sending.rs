@@ -63,7 +63,7 @@ async fn put(send: &mut dyn SendHalf, out: &mut BytesMut, data: Bytes) -> io::Re
         return Ok(());
     }
     flush(send, out).await?;
-    send.write_all(&data).await
+    send.write_shared(data).await
 }
 
 pub(crate) async fn flush(send: &mut dyn SendHalf, out: &mut BytesMut) -> io::Result<()> {

@@ -106,6 +106,9 @@ pub async fn read_frame<R: AsyncRead + Unpin + ?Sized>(from: &mut R, max: usize)
 const FIRST_READ: usize = 512;
 const FURTHER_READS: usize = 4 * 1024;
 
+/// A longer frame takes its memory with it. A reader that went on sharing it would keep it for as long as its stream.
+const SHARED_MAX: usize = 64 * 1024;
+
 /// Checks whether a stream has ended, without waiting. Dropping a half before its end is known tells the peer to stop,
 /// which costs a packet.
 pub(crate) async fn note_end<R: AsyncRead + Unpin + ?Sized>(from: &mut R) {
@@ -165,6 +168,9 @@ impl FrameBuffer {
             return Ok(None);
         }
         let mut frame = self.read.split_to(HEADER_LEN + len);
+        if len > SHARED_MAX {
+            self.read = BytesMut::from(&self.read[..]);
+        }
         Ok(Some((kind, frame.split_off(HEADER_LEN).freeze())))
     }
 
@@ -343,6 +349,15 @@ mod tests {
         }
         let mut torn = FrameBuffer::default();
         assert!(torn.next(&mut &wire[..8], 10, None).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_reader_keeps_nothing_of_a_long_frame() {
+        let wire = [frame_of(1, &[&vec![7; 1 << 20]]), frame_of(2, &[b"next"])].concat();
+        let (mut buffer, mut from) = (FrameBuffer::default(), &wire[..]);
+        let (_, long) = buffer.next(&mut from, 1 << 20, None).await.unwrap().unwrap();
+        assert!(long.is_unique());
+        assert_eq!(buffer.next(&mut from, 10, None).await.unwrap(), Some((2, "next".into())));
     }
 
     #[tokio::test]

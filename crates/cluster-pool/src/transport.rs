@@ -101,6 +101,32 @@ pub trait SendHalf: AsyncWrite + Send + Sync + Unpin {
     fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>>;
     /// Sets the stream's priority among the others of its connection. Does nothing if the transport has no priorities.
     fn set_priority(&mut self, _priority: StreamPriority) {}
+    /// Writes the front of `bytes`, and takes it off. Unlike with `poll_write`, the transport need not copy it.
+    fn poll_write_shared(&mut self, cx: &mut Context<'_>, bytes: &mut Bytes) -> Poll<std::io::Result<()>> {
+        Pin::new(self).poll_write(cx, bytes).map(|written| match written? {
+            0 if !bytes.is_empty() => Err(std::io::ErrorKind::WriteZero.into()),
+            written => {
+                bytes::Buf::advance(bytes, written);
+                Ok(())
+            }
+        })
+    }
+}
+
+impl dyn SendHalf + '_ {
+    /// Writes all of `bytes`, which the transport need not copy.
+    ///
+    /// # Errors
+    /// The stream or its connection has ended.
+    ///
+    /// # Cancel safety
+    /// Not safe: a part may have been written.
+    pub async fn write_shared(&mut self, mut bytes: Bytes) -> std::io::Result<()> {
+        while !bytes.is_empty() {
+            std::future::poll_fn(|cx| self.poll_write_shared(cx, &mut bytes)).await?;
+        }
+        Ok(())
+    }
 }
 
 /// The receiving half of a stream. Errors are as for the [sending half](SendHalf). Dropping it tells the peer that

@@ -1,5 +1,5 @@
-//! Who may have how many streams of a link, and how much of long requests is under way. `docs/links.md` has the whole
-//! argument.
+//! Who may have how many streams of a link, and how much of long requests and replies is under way. `docs/links.md` has
+//! the whole argument.
 //!
 //! QUIC has one limit for all streams of a connection. Each kind stays within its own part of it here, on the side that
 //! opens them, so a lane of messages always finds a stream.
@@ -55,6 +55,7 @@ pub(crate) struct Credit {
     requests: Semaphore,
     turns: Turns,
     unreceived: Semaphore,
+    unreceived_replies: Semaphore,
     /// The peer's streams that are being served, and how many of them have reached a handler.
     served: AtomicUsize,
     handled: AtomicUsize,
@@ -72,6 +73,7 @@ impl Credit {
             requests: Semaphore::new(REQUEST_STREAMS),
             turns,
             unreceived: Semaphore::new(turns.total),
+            unreceived_replies: Semaphore::new(OF_MEMBERS.total),
             served: AtomicUsize::new(0),
             handled: AtomicUsize::new(0),
             freed: Notify::new(),
@@ -134,12 +136,25 @@ impl Link {
 
     /// Waits for a request's turn to be sent; a short one needs none.
     pub(crate) async fn turn(&self, len: usize) -> Option<SemaphorePermit<'_>> {
-        let Credit { turns, unreceived, .. } = self.credit();
+        self.turn_among(&self.credit().unreceived, self.credit().turns, len).await
+    }
+
+    /// The same for a reply. Otherwise all would arrive at the end together, and the requester would hold them all.
+    pub(crate) async fn reply_turn(&self, len: usize) -> Option<SemaphorePermit<'_>> {
+        self.turn_among(&self.credit().unreceived_replies, OF_MEMBERS, len).await
+    }
+
+    /// How long it takes to see that something makes no progress on this link.
+    pub(crate) fn stall_timeout(&self) -> Duration {
+        BUSY.1.max(4 * self.rtt())
+    }
+
+    async fn turn_among<'a>(&self, unreceived: &'a Semaphore, turns: Turns, len: usize) -> Option<SemaphorePermit<'a>> {
         let weight = (len > turns.free).then(|| len.min(turns.weight_max))?;
         let idle = async {
             loop {
                 let before = self.bytes().0;
-                tokio::time::sleep(BUSY.1.max(4 * self.rtt())).await;
+                tokio::time::sleep(self.stall_timeout()).await;
                 if self.bytes().0 - before < BUSY.0 {
                     return;
                 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{fmt, io};
 
+use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::Link;
@@ -249,6 +250,10 @@ impl SendHalf for WatchedSend {
 
     fn set_priority(&mut self, priority: StreamPriority) {
         self.half.set_priority(priority);
+    }
+
+    fn poll_write_shared(&mut self, cx: &mut Context<'_>, bytes: &mut Bytes) -> Poll<io::Result<()>> {
+        note(&self.stream.link, self.half.poll_write_shared(cx, bytes))
     }
 }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_types::envelope::EnvelopeError;
 use cluster_types::{Life, NodeId};
-use tokio::io::AsyncWriteExt;
 use tokio::time::Instant as Moment;
 
 use super::error::PeerError;
@@ -73,7 +72,7 @@ async fn ask(link: &Link, request: &Request, deadline: Moment, len_max: usize) -
         let _place = link.credit().request_stream().await;
         let stream = opened.insert(link.open_bi().await.map_err(|e| unopened(link, &e))?);
         for piece in wire::request_in_pieces(kind, request.channel, deadline_ms(), &request.headers, body) {
-            stream.send.write_all(&piece).await.map_err(|e| unwritten(link, &e))?;
+            stream.send.write_shared(piece).await.map_err(|e| unwritten(link, &e))?;
         }
         stream.send.finish();
         let answer = {

@@ -1,5 +1,7 @@
 //! Handles requests, and answers those that have a stream of their own.
 
+use std::pin::pin;
+
 use bytes::Bytes;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
@@ -122,15 +124,7 @@ impl Router {
             Answer::Nobody => return stream.end(CloseCode::UNSUPPORTED),
             Answer::Late => return stream.end(CloseCode::DEADLINE),
         };
-        let is_long = !pieces[1].is_empty();
-        if !write_answer(&mut *stream.send, pieces, deadline).await {
-            return;
-        }
-        // The stream counts as open until the requester has everything, and a link that is winding down waits for it.
-        if is_long || link.is_winding_down() {
-            // Returns at the latest when the link ends.
-            std::future::poll_fn(|cx| stream.send.poll_stopped(cx)).await;
-        }
+        send_answer(link, &mut *stream.send, pieces, deadline).await;
     }
 
     /// Refuses a request that is too long without reading it, and tells the sender why.
@@ -145,15 +139,32 @@ impl Router {
     }
 }
 
-/// Writes an answer and finishes its stream, or resets it once the requester no longer waits. Returns whether it was
-/// written.
-pub(super) async fn write_answer(send: &mut dyn SendHalf, [head, body]: wire::Pieces, deadline: Instant) -> bool {
-    let write = async { send.write_all(&head).await.is_ok() && send.write_all(&body).await.is_ok() };
-    let written = tokio::time::timeout_at(deadline, write).await.unwrap_or(false);
-    if written {
-        send.finish();
-    } else {
-        send.reset(CloseCode::DEADLINE);
+/// Writes an answer and finishes its stream, or resets it once the requester no longer waits.
+pub(super) async fn send_answer(link: &Link, send: &mut dyn SendHalf, [head, body]: wire::Pieces, deadline: Instant) {
+    let (len, mut turn) = (body.len(), None);
+    let write = async {
+        turn = tokio::select! {
+            biased;
+            turn = link.reply_turn(len) => turn,
+            _gone = std::future::poll_fn(|cx| send.poll_stopped(cx)) => return false,
+        };
+        let mut write = pin!(async { send.write_shared(head).await.is_ok() && send.write_shared(body).await.is_ok() });
+        if turn.is_some() {
+            match tokio::time::timeout(link.stall_timeout(), &mut write).await {
+                Ok(written) => return written,
+                // Its requester may not be reading, and must not hold up the replies to others.
+                Err(_elapsed) => turn = None,
+            }
+        }
+        write.await
+    };
+    if !tokio::time::timeout_at(deadline, write).await.unwrap_or(false) {
+        return send.reset(CloseCode::DEADLINE);
     }
-    written
+    send.finish();
+    // The stream counts as open until the requester has everything, and a link that is winding down waits for it.
+    if len > 0 || link.is_winding_down() {
+        // Returns at the latest when the link ends.
+        std::future::poll_fn(|cx| send.poll_stopped(cx)).await;
+    }
 }

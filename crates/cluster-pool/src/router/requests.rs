@@ -15,7 +15,7 @@ use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, Stream};
 use tokio::time::Instant;
 
-use super::answering::{Answer, write_answer};
+use super::answering::{Answer, send_answer};
 use super::{Router, add, after_ms};
 use crate::frame::{FrameBuffer, FrameError};
 use crate::link::requests::{ANSWER_LEN_MAX, ASKED_MAX};
@@ -244,9 +244,6 @@ async fn send_alone(link: &Link, number: u64, reply: Bytes, deadline: Instant) -
     let Ok(Ok(mut stream)) = opened else { return Some(Answer::Late) };
     let pieces = wire::reply_in_pieces(wire::KIND_REPLY, &reply);
     drop(reply);
-    if write_answer(&mut *stream.half, pieces, deadline).await {
-        // In use until the requester has everything, or the link ends.
-        std::future::poll_fn(|cx| stream.half.poll_stopped(cx)).await;
-    }
+    send_answer(link, &mut *stream.half, pieces, deadline).await;
     None
 }

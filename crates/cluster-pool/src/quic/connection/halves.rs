@@ -1,9 +1,10 @@
 //! The two halves of a QUIC stream.
 
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -63,16 +64,24 @@ impl SendHalf for QuicSend {
         // Fails only if the stream has ended.
         let _ = self.stream.set_priority(priority as i32 - StreamPriority::Request as i32);
     }
+
+    fn poll_write_shared(&mut self, cx: &mut Context<'_>, bytes: &mut Bytes) -> Poll<io::Result<()>> {
+        pin!(self.stream.write_chunks(std::slice::from_mut(bytes))).poll(cx).map_ok(drop).map_err(unwritten)
+    }
+}
+
+fn unwritten(error: WriteError) -> io::Error {
+    match error {
+        WriteError::Stopped(code) => StreamEnded(code_of(code)).into(),
+        // This side ended the stream: the connection may still be up.
+        WriteError::ClosedStream => io::ErrorKind::BrokenPipe.into(),
+        other => other.into(),
+    }
 }
 
 impl AsyncWrite for QuicSend {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes).map_err(|e| match e {
-            WriteError::Stopped(code) => StreamEnded(code_of(code)).into(),
-            // This side ended the stream: the connection may still be up.
-            WriteError::ClosedStream => io::ErrorKind::BrokenPipe.into(),
-            other => io::Error::from(other),
-        })
+        Pin::new(&mut self.stream).poll_write(cx, bytes).map_err(unwritten)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
