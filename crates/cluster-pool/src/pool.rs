@@ -157,6 +157,7 @@ impl ConnectionPool {
             refused_handshakes: AtomicU64::new(0),
             reached: Reached::default(),
             draining: AtomicBool::new(false),
+            receives_with_links: AtomicBool::new(false),
             limited_log: RateLimitedLog::default(),
             winding_down: CancellationToken::new(),
             revoked: Latest::new(Arc::default()),
@@ -167,10 +168,6 @@ impl ConnectionPool {
             links,
             config,
         });
-        if let Some(there) = &shared.links {
-            shared.transport.receive_on(Arc::clone(there));
-            shared.spawn(serve::stand_in(Arc::clone(&shared)));
-        }
         shared.spawn(serve::accept_loop(Arc::clone(&shared)));
         shared.spawn(serve::report_refused(Arc::clone(&shared)));
         shared.spawn(serve::close_idle(Arc::clone(&shared)));

@@ -7,7 +7,9 @@ mod connection_ids;
 mod detour;
 mod dialling;
 mod fault;
+mod headroom;
 mod inquiry;
+mod packet_len;
 mod question;
 mod receiver;
 mod socket;
@@ -120,12 +122,12 @@ pub struct QuicTransport {
     receiver: Option<Receiver>,
     /// The threads for links with user data, if they have their own.
     threads: Option<Threads>,
-    accepting: quinn::ServerConfig,
+    accepting: Arc<quinn::ServerConfig>,
     detours: Detours,
 }
 
 /// How often `stand_in` checks whether packets are waiting unreceived: normally, after that has happened, and while it
-/// lasts. These checks are most of what an idle node does.
+/// lasts. These checks are most of what a node with idle data links does.
 const LOOK_EVERY: Duration = Duration::from_millis(150);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 const HELP_EVERY: Duration = Duration::from_millis(2);
@@ -163,6 +165,7 @@ impl QuicTransport {
         config: QuicConfig,
         credentials: &Credentials,
     ) -> Result<Self, BindError> {
+        let config = QuicConfig { mtu_max: packet_len::without_routes(config.mtu_max), ..config };
         Self::assemble(socket, None, runtime, config, credentials).map(|(transport, _task)| transport)
     }
 
@@ -181,7 +184,7 @@ impl QuicTransport {
         let local_addr = socket.local_addr().map_err(failed)?;
         let endpoint_config = config.endpoint(credentials.secret());
         let server = config.server(&tls, credentials.secret());
-        let accepting = server.clone();
+        let accepting = Arc::new(server.clone());
         let tasks = Arc::new(tasks::Tasks::on(runtime));
         let runtime = Arc::clone(&tasks) as _;
         let (endpoint, task) =
@@ -280,14 +283,12 @@ impl Transport for QuicTransport {
             shared.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
         };
         let (to_refuse, to_ask) = (Arc::clone(&shared), Arc::clone(&shared));
-        let (common, traced) = (Arc::clone(&self.common), self.common.config.traced(&self.accepting));
+        let (common, accepting, own) = (Arc::clone(&self.common), Arc::clone(&self.accepting), self.local_addr);
         let handshake = async move {
             let incoming = take(&shared).ok_or(ConnectError::ShuttingDown)?;
             let failed = |e| fault::connect_error(remote_addr, e);
-            let (connecting, task) = Mover::of(|| match traced {
-                Some(config) => incoming.accept_with(config),
-                None => incoming.accept(),
-            });
+            let config = common.accepting(&accepting, own, &incoming);
+            let (connecting, task) = Mover::of(|| incoming.accept_with(config));
             let connection = (connecting.map_err(failed)?.await.map_err(failed)?, task);
             Ok(Arc::new(QuicConnection::accepted(connection, remote_addr, common)?) as Arc<dyn Connection>)
         };

@@ -130,10 +130,10 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, _handshake: HandshakeGua
             })) => return Err(None),
             Err(error) => return Err(Some(super::DialError::from(error).chain())),
         };
-        connection.set_class(shared.settings_for(class));
         if class != LinkClass::Control {
             connection.set_stream_limit(STREAMS_AT_FIRST);
         }
+        connection.set_class(shared.settings_for(class));
         let place = gate.place.into_inner().unwrap_or_else(PoisonError::into_inner);
         let for_link = shared.for_a_link();
         Ok::<_, Option<String>>((Link::new(shared.new_link_id(), connection, remote, class, false, for_link), place))

@@ -72,6 +72,8 @@ pub(super) struct Shared {
     pub(super) refused_handshakes: AtomicU64,
     pub(super) reached: Reached,
     pub(super) draining: AtomicBool,
+    /// Whether packets are received where the data links run.
+    pub(super) receives_with_links: AtomicBool,
     pub(super) limited_log: RateLimitedLog,
     /// Cancelled when nothing new may begin; each link has a child token.
     pub(super) winding_down: CancellationToken,
@@ -211,6 +213,11 @@ impl Shared {
         if let Some(there) = &self.links
             && link.class() != LinkClass::Control
         {
+            // Not before: with control links alone, every packet would wake two threads, and the stand-in would poll.
+            if !self.receives_with_links.swap(true, Ordering::AcqRel) {
+                self.transport.receive_on(Arc::clone(there));
+                self.spawn(serve::stand_in(Arc::clone(self)));
+            }
             link.connection().run_on(Arc::clone(there));
         }
         let running = serve::Running::new(Arc::clone(self), link.clone());

@@ -8,19 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_failure::ConfigError;
-use quinn::{ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt};
-use quinn_proto::congestion::{BbrConfig, ControllerFactory, CubicConfig};
+use quinn::{ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, VarInt};
+use quinn_proto::congestion::{BbrConfig, ControllerFactory};
 
 use super::connection_ids::{ConnectionIds, first_of_dial};
+use super::headroom::CompoundConfig;
+use super::packet_len::{self, ETHERNET};
 use super::tls::Tls;
 use super::window::{DATAGRAMS_WAITING, FlooredConfig};
 use crate::crypto::{hkdf, hmac};
 use crate::identity::NodeSecret;
 use crate::link::credit::{STREAMS_AT_FIRST, STREAMS_RESERVED};
 use crate::transport::LinkClass;
-
-/// The UDP payload that fits an Ethernet frame with IPv6.
-const MTU: u16 = 1_452;
 
 /// The wall-clock time since 1970, for checking certificates.
 pub type UnixTime = Arc<dyn Fn() -> Duration + Send + Sync>;
@@ -38,8 +37,10 @@ pub(crate) const DATA_IDLE_TIMEOUT: Duration = Duration::from_secs(7);
 /// two pings may be lost. The side that dialled sends them.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_millis(2_300);
 
-/// Streams that the peer may have open on a control link: a state exchange, a fallback probe, and one of each to spare.
-pub(crate) const CONTROL_STREAMS: u32 = 4;
+/// Streams that the peer may have open on a control link. It needs four, but with fewer than eight quinn announces each
+/// freed stream at once, which costs every request two more packets.
+pub(crate) const CONTROL_STREAMS: u32 = 8;
+const CONTROL_UNI_STREAMS: u32 = 4;
 
 /// One-way streams are limited further: they are rarely used, and each permitted one costs memory.
 pub(crate) const fn uni_streams(streams: u32) -> u32 {
@@ -50,8 +51,8 @@ pub(crate) const fn uni_streams(streams: u32) -> u32 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash)]
 #[non_exhaustive]
 pub enum Congestion {
-    /// Slows down after each loss (RFC 9438). Fair to other traffic, but slow if packets are lost for other reasons
-    /// than a full queue.
+    /// Slows down after each loss (RFC 9438). Fair to other traffic. If losses go on although there is no queue, it
+    /// speeds up until there is one.
     #[default]
     Cubic,
     /// Sends as fast as packets arrive, and keeps queues short (BBR, Cardwell et al., 2016; quinn calls its
@@ -62,7 +63,7 @@ pub enum Congestion {
 impl Congestion {
     fn factory(self) -> Arc<dyn ControllerFactory + Send + Sync> {
         match self {
-            Self::Cubic => Arc::<CubicConfig>::default(),
+            Self::Cubic => Arc::new(CompoundConfig),
             Self::Bbr => Arc::<BbrConfig>::default(),
         }
     }
@@ -108,8 +109,9 @@ pub struct QuicConfig {
     /// The same for a large transfer, which has its own connection. Default 32 MiB, for 1 Gbit/s over 250 ms. More than
     /// 32 times `stream_window` has no effect: a large transfer uses 32 streams.
     pub bulk_window: u32,
-    /// The longest packet to try, in bytes of UDP payload, 1,200 to 65,527. Default 1,452, which fits Ethernet with
-    /// IPv6.
+    /// The longest packet to try, in bytes of UDP payload, 1,200 to 65,527. Default 16,000. More than Ethernet's 1,452
+    /// are tried only if the system's route to the peer carries them. Where the route is unknown, as on other systems
+    /// than Linux, the default stands for 1,452 and any other value is tried.
     pub mtu_max: u16,
     /// Whether the system splits large sends into packets (GSO), which saves CPU. Default yes; a few network cards and
     /// tunnels do it wrong.
@@ -155,7 +157,7 @@ impl Default for QuicConfig {
             congestion: Congestion::default(),
             stream_window: 1024 * 1024,
             bulk_window: 32 * 1024 * 1024,
-            mtu_max: MTU,
+            mtu_max: packet_len::DEFAULT_MAX,
             segmentation_offload: true,
             key_log: false,
             tcp: OverTcp::default(),
@@ -239,7 +241,7 @@ impl QuicConfig {
         config.cid_generator(move || Box::new(ConnectionIds::new(&cid_key, first)));
         config.rng_seed(self.rng_seed);
         // The longest packet that peers may send. A checked config is within QUIC's range, so the call succeeds.
-        let _ = config.max_udp_payload_size(self.mtu_max.max(MTU));
+        let _ = config.max_udp_payload_size(self.mtu_max.max(ETHERNET));
         config
     }
 
@@ -250,26 +252,27 @@ impl QuicConfig {
             config.time_source(Arc::new(TokenTime(Arc::clone(time))));
         }
         // The class is known only after the hello; a data connection gets its streams then.
-        config.transport_config(Arc::new(self.transport(LinkClass::Control)));
+        config.transport_config(Arc::new(self.transport(LinkClass::Control, None)));
         config
     }
 
-    /// The configuration of one inbound connection that writes a qlog file; `None` if that is not wanted.
-    pub(super) fn traced(&self, server: &ServerConfig) -> Option<Arc<ServerConfig>> {
-        self.qlog.as_ref()?;
-        let mut transport = self.transport(LinkClass::Control);
+    /// The configuration of one inbound connection.
+    pub(super) fn accepting(&self, server: &ServerConfig, route_mtu: Option<u32>) -> Arc<ServerConfig> {
+        let mut transport = self.transport(LinkClass::Control, route_mtu);
         self.trace(&mut transport, "accepted");
         let mut config = server.clone();
         config.transport_config(Arc::new(transport));
-        Some(Arc::new(config))
+        Arc::new(config)
     }
 
-    pub(super) fn client(&self, tls: &Tls, class: LinkClass, nth: u64) -> ClientConfig {
+    pub(super) fn client(&self, tls: &Tls, class: LinkClass, nth: u64, route_mtu: Option<u32>) -> ClientConfig {
         let mut config = ClientConfig::new(Arc::clone(&tls.client) as _);
         if let Some(seed) = self.rng_seed {
             config.initial_dst_cid_provider(Arc::new(move || first_of_dial(&seed, nth)));
+        } else if route_mtu.is_some() {
+            config.initial_dst_cid_provider(Arc::new(packet_len::asking_for_long));
         }
-        let mut transport = self.transport(class);
+        let mut transport = self.transport(class, route_mtu);
         self.trace(&mut transport, class.as_str());
         config.transport_config(Arc::new(transport));
         config
@@ -294,7 +297,13 @@ impl QuicConfig {
         u64::from(self.stream_window) * u64::from(STREAMS_RESERVED + 2 * streams.saturating_sub(STREAMS_RESERVED))
     }
 
-    fn transport(&self, class: LinkClass) -> TransportConfig {
+    /// The same for a large transfer: what 20 Gbit/s carry in a round trip. More would only wait in memory, and have
+    /// left the processor's cache when its turn comes.
+    pub(super) fn bulk_send_window(&self, rtt: Duration) -> u64 {
+        ((rtt.as_secs_f64() * 2.5e9) as u64).clamp(self.stream_window.into(), self.send_window(STREAMS_RESERVED))
+    }
+
+    fn transport(&self, class: LinkClass, route_mtu: Option<u32>) -> TransportConfig {
         let mut config = TransportConfig::default();
         let (streams, keep_alive, idle) = match class {
             LinkClass::Control => (CONTROL_STREAMS, None, IDLE_TIMEOUT),
@@ -303,7 +312,8 @@ impl QuicConfig {
             }
         };
         config.max_concurrent_bidi_streams(VarInt::from_u32(streams));
-        config.max_concurrent_uni_streams(VarInt::from_u32(uni_streams(streams)));
+        let one_way = if class == LinkClass::Control { CONTROL_UNI_STREAMS } else { uni_streams(streams) };
+        config.max_concurrent_uni_streams(VarInt::from_u32(one_way));
         config.keep_alive_interval(keep_alive);
         // The shorter timeout of the two sides applies.
         let idle = IdleTimeout::try_from(idle).expect("seconds fit a variable-length integer of milliseconds");
@@ -327,9 +337,7 @@ impl QuicConfig {
             config.packet_threshold(OVERTAKEN_MAX);
             config.time_threshold(LATE_BY);
         }
-        let mut mtu = MtuDiscoveryConfig::default();
-        mtu.upper_bound(self.mtu_max);
-        config.mtu_discovery_config(Some(mtu));
+        config.mtu_discovery_config(Some(packet_len::search(self.mtu_max, route_mtu)));
         config.enable_segmentation_offload(self.segmentation_offload);
         config.datagram_send_buffer_size(DATAGRAMS_WAITING);
         config

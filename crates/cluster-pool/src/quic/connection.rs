@@ -11,12 +11,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quinn::crypto::rustls::HandshakeData;
-use quinn::{SendDatagramError, VarInt};
+use quinn::{Incoming, SendDatagramError, ServerConfig, VarInt};
 use rustls::pki_types::CertificateDer;
 
 use super::config::{QuicConfig, uni_streams};
 use super::detour::Detour;
 use super::fault::connection_error;
+use super::packet_len;
 use super::socket::tunnels::Tunnels;
 use super::tasks::Mover;
 use super::tls::{Judge, alpn_of};
@@ -54,6 +55,17 @@ impl Common {
         // On a dual-stack socket, an IPv4 peer has a mapped address.
         let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
         self.tunnels.as_ref().map_or(addr, |tunnels| tunnels.real(addr))
+    }
+
+    /// The MTU of the route to a peer, if this side's socket is the system's.
+    pub(super) fn route_mtu(&self, own: SocketAddr, peer: SocketAddr) -> Option<u32> {
+        self.tunnels.as_ref().and_then(|_| packet_len::route_mtu(own, peer))
+    }
+
+    /// The configuration of an inbound connection.
+    pub(super) fn accepting(&self, server: &ServerConfig, own: SocketAddr, incoming: &Incoming) -> Arc<ServerConfig> {
+        let peer = packet_len::asks_for_long(&incoming.orig_dst_cid()).then(|| self.real(incoming.remote_address()));
+        self.config.accepting(server, peer.and_then(|peer| self.route_mtu(own, peer)))
     }
 
     fn served(&self) -> MutexGuard<'_, BTreeMap<usize, quinn::Connection>> {
@@ -254,6 +266,9 @@ impl Connection for QuicConnection {
     fn set_class(&self, class: LinkClass) {
         if class != LinkClass::Control {
             window::lift(self.connection.congestion_state());
+        }
+        if class == LinkClass::Bulk {
+            self.connection.set_send_window(self.common.config.bulk_send_window(self.rtt()));
         }
         let is_client = matches!(self.shown.identity().role, Role::Client(_));
         self.connection.set_receive_window(self.common.config.link_window(class, is_client));

@@ -30,11 +30,16 @@ impl QuicTransport {
         (addr, class): (SocketAddr, LinkClass),
     ) -> Result<Arc<dyn Connection>, ConnectError> {
         let nth = self.common.dials.fetch_add(1, Ordering::Relaxed);
-        let config = self.common.config.client(&self.tls, class, nth);
+        // A control link would send nothing as long as the probe, which alone costs a tenth of its handshake.
+        let route_mtu = (class != LinkClass::Control).then(|| self.common.route_mtu(self.local_addr, addr)).flatten();
+        let config = self.common.config.client(&self.tls, class, nth, route_mtu);
         let (connecting, task) = Mover::of(|| endpoint.connect_with(config, addr, SERVER_NAME));
         let connecting = connecting.map_err(|e| fault::undialled(self.local_addr, addr, &e))?;
         let connection = connecting.await.map_err(|e| fault::connect_error(addr, e))?;
         let connection = QuicConnection::dialled((connection, task), addr, Arc::clone(&self.common))?;
+        if class == LinkClass::Bulk {
+            connection.set_class(class);
+        }
         Ok(Arc::new(connection.by(detour)))
     }
 

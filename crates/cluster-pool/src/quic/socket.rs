@@ -1,6 +1,7 @@
 //! The UDP socket under the endpoint. Failures to send or receive are counted and otherwise ignored: an unreachable
 //! peer, a firewall or a lost route is a problem of the path and must not end the endpoint.
 
+mod batches;
 mod buffers;
 mod replies;
 pub(super) mod tunnels;
@@ -20,19 +21,13 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
 use tokio::sync::Notify;
 
+use super::packet_len::ETHERNET;
 use super::question;
 use super::tasks::moves;
 use replies::Replies;
 pub(super) use replies::Reply;
 use tunnels::Tunnels;
 use writable::WritablePoller;
-
-/// The UDP payload that fits an Ethernet frame with IPv6.
-const ETHERNET: usize = 1_452;
-
-/// The most bytes that the system splits into packets, or joins from packets, in one call: one IP packet less its
-/// headers.
-const AT_ONCE: usize = 65_000;
 
 /// Holds a burst from 200 joining nodes, with a few packets of 1,200 B per handshake.
 const BUFFER_BYTES: usize = 2 * 1024 * 1024;
@@ -91,6 +86,8 @@ pub struct NodeSocket {
     tunnels: Tunnels,
     /// Whether the packets received last came over TCP.
     tcp_was_last: AtomicBool,
+    /// How many sends have found the buffer full.
+    refills: AtomicU64,
 }
 
 impl NodeSocket {
@@ -111,13 +108,14 @@ impl NodeSocket {
             looks: AtomicU64::new(0),
             local_addr,
             state,
-            packet_len_max: ETHERNET,
+            packet_len_max: ETHERNET.into(),
             stats,
             refused: Mutex::default(),
             newly_refused: Notify::new(),
             replies: Replies::default(),
             tunnels: Tunnels::default(),
             tcp_was_last: AtomicBool::new(false),
+            refills: AtomicU64::new(0),
         })
     }
 
@@ -268,7 +266,7 @@ impl NodeSocket {
                     }
                 };
             }
-            match io.try_io(Interest::READABLE, || self.state.recv((&**io).into(), bufs, meta)) {
+            match batches::receive(&self.state, io, bufs, meta) {
                 Ok(count) => {
                     self.note_received(io, bufs, &mut meta[..count]);
                     return Poll::Ready(Ok(count));
@@ -292,7 +290,7 @@ impl NodeSocket {
 
 impl AsyncUdpSocket for NodeSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Box::pin(WritablePoller { socket: self, waiting: None, moves: moves() })
+        Box::pin(WritablePoller { socket: self, waiting: None, moves: moves(), refills: 0 })
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
@@ -302,8 +300,9 @@ impl AsyncUdpSocket for NodeSocket {
             return Ok(());
         }
         // Tried directly each time, because the runtime that reports free space may be blocked or have ended.
-        match self.state.try_send((&**io).into(), transmit) {
+        match batches::send(&self.state, io, transmit) {
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
+                self.refills.fetch_add(1, Ordering::Relaxed);
                 // Makes the runtime report when there is space again.
                 let full: io::Result<()> = io.try_io(Interest::WRITABLE, || Err(io::ErrorKind::WouldBlock.into()));
                 full.and(Err(e))
@@ -353,8 +352,7 @@ impl AsyncUdpSocket for NodeSocket {
     }
 
     fn max_transmit_segments(&self) -> usize {
-        // The system refuses to split more than this, and the packets would be lost.
-        self.state.max_gso_segments().min(AT_ONCE / self.packet_len_max).max(1)
+        self.state.max_gso_segments()
     }
 
     fn max_receive_segments(&self) -> usize {

@@ -18,7 +18,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use tokio::runtime::Handle;
@@ -197,6 +197,10 @@ impl Runtime for Tasks {
     }
 }
 
+/// A timer that is put off by more is made anew. tokio would wake the thread at the former time, only to find the new
+/// one: on a control link, once for each probe. The timers of data links never move so far.
+const FAR: Duration = Duration::from_secs(10);
+
 /// A timer on the runtime that its task currently uses.
 #[derive(Debug)]
 struct Timer {
@@ -209,8 +213,11 @@ struct Timer {
 
 impl AsyncTimer for Timer {
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
-        self.at = at;
-        self.timer.as_mut().reset(at);
+        if at.saturating_duration_since(std::mem::replace(&mut self.at, at)) > FAR {
+            self.timer = self.home.new_timer(at);
+        } else {
+            self.timer.as_mut().reset(at);
+        }
     }
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {

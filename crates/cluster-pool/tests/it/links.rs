@@ -334,9 +334,16 @@ async fn connections_write_what_happens_on_them_where_that_is_wanted() {
 /// Sends many long packets at once: the system splits at most 64 KiB into packets, and what it refuses is lost.
 #[tokio::test]
 async fn jumbo_frames_are_found_and_none_is_lost() {
+    finds_packets_of(8_952, QuicConfig { mtu_max: 8_952, ..QuicConfig::default() }).await;
+    if cfg!(target_os = "linux") {
+        finds_packets_of(16_000, QuicConfig::default()).await;
+    }
+}
+
+async fn finds_packets_of(len: u16, quic: QuicConfig) {
     let authority = authority("prod");
     let node = |name: &str| {
-        let (quic, any) = (QuicConfig { mtu_max: 8_952, ..QuicConfig::default() }, "127.0.0.1:0".parse().unwrap());
+        let (quic, any) = (quic.clone(), "127.0.0.1:0".parse().unwrap());
         let serving = Serving { streams: crate::node::echoing(), ..Serving::default() };
         Node::serving(&credentials(&authority, name), 1, any, PoolConfig::default(), serving, quic)
     };
@@ -347,5 +354,6 @@ async fn jumbo_frames_are_found_and_none_is_lost() {
         assert!(echo(&lease, &said).await == said);
     }
     let path = lease.path().unwrap();
-    assert_eq!((path.mtu, path.lost), (8_952, 0));
+    assert_eq!((path.mtu, path.lost), (len, 0));
+    assert_eq!(b.pool.links(LinkClass::Data)[0].path().unwrap().mtu, len, "in both directions");
 }

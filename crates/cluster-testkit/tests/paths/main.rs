@@ -14,8 +14,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_pool::link::LinkStream;
 use cluster_pool::{
-    Channel, Congestion, Context, Message, Outcome, OwnedPeer, Peer, PeerConfig, PoolConfig, Priority, QuicConfig,
-    Router, StreamHandler, message_fn, request_fn,
+    Channel, Congestion, Context, LinkClass, Message, Outcome, OwnedPeer, Peer, PeerConfig, PoolConfig, Priority,
+    QuicConfig, Router, StreamHandler, message_fn, request_fn,
 };
 use cluster_testkit::net::{Bandwidth, Latency};
 use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
@@ -197,6 +197,35 @@ async fn there_is_a_setting_for_paths_that_lose_and_reorder() {
         clean += rate(usual).await;
     }
     assert!(reordered >= 0.4 * clean, "{reordered} MB/s with a quarter of the packets overtaken, {clean} without");
+}
+
+/// The same paths of 125 MB/s with the default setting: at least half of the best that `bbr` reaches on each.
+#[tokio::test(start_paused = true)]
+async fn by_default_losses_and_reordering_without_a_queue_do_not_stop_a_transfer() {
+    let lossy = path(1_000, ms(5), ms(20)).with_loss(0.01);
+    let reordering = LinkModel { reorder: 0.25, ..path(1_000, ms(10), ms(20)) };
+    for (model, least) in [(lossy, 55.0), (reordering, 38.0)] {
+        let rate = rate_after(&pair(4, model.clone(), Congestion::default()), ms(2_000), ms(500)).await;
+        assert!(rate >= least, "{rate} MB/s on {model:?}");
+    }
+}
+
+/// Each packet carries the acknowledgement of the one before.
+#[tokio::test(start_paused = true)]
+async fn a_request_takes_one_packet_each_way() {
+    let pair = pair(1, LinkModel::lan(), Congestion::default());
+    let sent = |node: &TestNode| -> u64 {
+        node.pool.links(LinkClass::Data).iter().filter_map(|link| link.path()).map(|path| path.sent).sum()
+    };
+    let mut counts = Vec::new();
+    for _warm_then_counted in 0..2 {
+        for _ in 0..200 {
+            pair.peer.request(ECHO, vec![0; 64], ms(5_000)).await.unwrap();
+        }
+        counts.push(sent(&pair.a) + sent(&pair._b));
+    }
+    // A few more for heartbeats.
+    assert!((400..=420).contains(&(counts[1] - counts[0])), "{counts:?}");
 }
 
 /// The rate of a large transfer in MB/s, measured after a warm-up.

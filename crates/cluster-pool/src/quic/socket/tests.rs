@@ -92,13 +92,14 @@ async fn packets_are_sent_one_by_one_where_the_system_cannot_cut_them() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn a_batch_of_jumbo_frames_fits_one_system_call() {
+async fn a_batch_of_jumbo_frames_is_sent_in_calls_that_the_system_accepts() {
     let socket = NodeSocket::bind(([127, 0, 0, 1], 0).into()).unwrap().with_packets_of(9_000);
-    // Seven fit into 65,000 bytes; 65,535 bytes need eight buffers.
-    assert_eq!((socket.max_transmit_segments(), socket.max_receive_segments()), (7, 8));
+    // Seven fit into one call of 65,000 bytes; 65,535 bytes need eight buffers.
+    let (destination, contents) = (socket.local_addr, &vec![0; 10 * 9_000][..]);
+    socket.try_send(&Transmit { destination, ecn: None, contents, segment_size: Some(9_000), src_ip: None }).unwrap();
+    assert_eq!((socket.stats().send_errors(), socket.max_receive_segments()), (0, 8));
     assert!(!socket.may_fragment(), "the longest packet of a path could not be found");
     let too_long = vec![0; 70_000];
-    let destination = socket.local_addr;
     socket
         .try_send(&Transmit { destination, ecn: None, contents: &too_long, segment_size: None, src_ip: None })
         .unwrap();

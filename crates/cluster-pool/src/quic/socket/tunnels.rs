@@ -71,7 +71,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Converts an address to the socket's form: a dual-stack socket has IPv4 addresses in mapped form.
-pub(super) fn as_known_by(own: SocketAddr, addr: SocketAddr) -> SocketAddr {
+pub(in super::super) fn as_known_by(own: SocketAddr, addr: SocketAddr) -> SocketAddr {
     match addr.ip() {
         IpAddr::V4(ip) if own.is_ipv6() => SocketAddr::new(ip.to_ipv6_mapped().into(), addr.port()),
         _ => addr,

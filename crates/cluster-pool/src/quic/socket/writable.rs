@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::{self};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ pub(super) struct WritablePoller {
     pub(super) waiting: Option<Waiting>,
     /// How often its task had been moved when it began to wait. A timer belongs to one runtime.
     pub(super) moves: u32,
+    /// The socket's count of full buffers when it last had room.
+    pub(super) refills: u64,
 }
 
 impl fmt::Debug for WritablePoller {
@@ -34,6 +37,11 @@ impl fmt::Debug for WritablePoller {
 
 impl UdpPoller for WritablePoller {
     fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // quinn asks before every send.
+        let refills = self.socket.refills.load(Ordering::Relaxed);
+        if refills == self.refills {
+            return Poll::Ready(Ok(()));
+        }
         let Some(io) = self.socket.io().clone() else { return Poll::Ready(Ok(())) };
         if std::mem::replace(&mut self.moves, moves()) != moves() {
             self.waiting = None;
@@ -50,7 +58,7 @@ impl UdpPoller for WritablePoller {
             })
         });
         ready!(waiting.as_mut().poll(cx));
-        self.waiting = None;
+        (self.waiting, self.refills) = (None, refills);
         Poll::Ready(Ok(()))
     }
 }

@@ -1,0 +1,35 @@
+//! Many packets in one call to the system.
+
+use std::io::{self, IoSliceMut};
+
+use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
+use tokio::io::Interest;
+use tokio::net::UdpSocket;
+
+/// The most bytes that the system splits into packets in one call: one IP packet less its headers.
+const AT_ONCE: usize = 65_000;
+
+/// Sends packets in as few calls as the system accepts. If the buffer fills between two of them, quinn sends all again,
+/// and the peer drops those that it has.
+pub(super) fn send(state: &UdpSocketState, io: &UdpSocket, transmit: &Transmit<'_>) -> io::Result<()> {
+    let Some(each) = transmit.segment_size else { return state.try_send(io.into(), transmit) };
+    let mut batches = transmit.contents.chunks(each * (AT_ONCE / each).max(1));
+    batches.try_for_each(|contents| state.try_send(io.into(), &Transmit { contents, ..transmit.clone() }))
+}
+
+/// Receives the packets that are waiting, if the runtime has reported any.
+pub(super) fn receive(
+    state: &UdpSocketState,
+    io: &UdpSocket,
+    bufs: &mut [IoSliceMut<'_>],
+    meta: &mut [RecvMeta],
+) -> io::Result<usize> {
+    let mut count = 0;
+    let received = io.try_io(Interest::READABLE, || {
+        count = state.recv(io.into(), bufs, meta)?;
+        // Linux fills all buffers if it can, so the next call would find nothing. This tells the runtime so.
+        let is_drained = cfg!(target_os = "linux") && count < bufs.len();
+        if is_drained { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(count) }
+    });
+    if count > 0 { Ok(count) } else { received }
+}
