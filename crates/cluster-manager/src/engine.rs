@@ -31,8 +31,11 @@ use crate::health::Health;
 use crate::join::{Join, Seed as JoinSeed};
 use crate::link_plan::LinkPlan;
 
-/// The loop runs at least this often, so that a late turn is noticed as a gap.
+/// While a silence is being timed, the loop runs at least this often, so that the length of a gap is known.
 pub const HEARTBEAT: Duration = Duration::from_millis(100);
+
+/// At rest, it runs at least this often. A stop that ends before the next turn has delayed nothing, and is no gap.
+pub const HEARTBEAT_AT_REST: Duration = Duration::from_secs(1);
 
 /// How many outputs an empty queue keeps room for: a join may have caused thousands at once.
 const OUTPUTS_KEPT: usize = 64;
@@ -217,6 +220,12 @@ impl Engine {
     #[must_use]
     pub fn next_deadline(&self) -> Instant {
         self.next_work().min(self.last_turn + HEARTBEAT)
+    }
+
+    /// Until when a loop may sleep: up to [`HEARTBEAT_AT_REST`]. A gap counts from one [`HEARTBEAT`] before that.
+    #[must_use]
+    pub fn next_turn(&self) -> Instant {
+        self.next_work().min(self.last_turn + if self.swim.is_at_rest() { HEARTBEAT_AT_REST } else { HEARTBEAT })
     }
 
     /// As [`next_deadline`](Self::next_deadline), without the turns that only watch for gaps.

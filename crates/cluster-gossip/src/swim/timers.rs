@@ -60,6 +60,12 @@ impl Swim {
         gossip.min(self.next_timer())
     }
 
+    /// Whether no probe is in flight and no member is suspected, so that no silence is being timed.
+    #[must_use]
+    pub fn is_at_rest(&self) -> bool {
+        self.rounds.is_empty() && self.suspects.is_empty()
+    }
+
     /// The next deadline apart from the gossip tick, which is long overdue whenever news ends a quiet time.
     fn next_timer(&self) -> Instant {
         if let Some(leaving) = &self.leaving {

@@ -1,7 +1,7 @@
 //! Counts the stops of a process, to compare them with the gaps that its node reports.
 
 use cluster_failure::gap::GAP_MIN;
-use cluster_manager::engine::HEARTBEAT;
+use cluster_manager::engine::{HEARTBEAT, HEARTBEAT_AT_REST};
 use std::time::Duration;
 
 /// How often the loop of a process was held up: the certain and the possible number of times.
@@ -18,10 +18,10 @@ impl Stops {
     }
 
     /// Ends a stop. The last turn before the stop is known to within one heartbeat, and to within another one where
-    /// turns are late.
+    /// turns are late. The part of a stop that a loop at rest would have slept through does not hold it up.
     pub(crate) fn resume(&mut self, now: Duration) {
         let Some(stopped) = self.since.take().map(|since| now.saturating_sub(since)) else { return };
-        self.certain += u64::from(stopped > GAP_MIN);
+        self.certain += u64::from(stopped + HEARTBEAT > GAP_MIN + HEARTBEAT_AT_REST);
         self.possible += u64::from(stopped + 2 * HEARTBEAT > GAP_MIN);
     }
 }
