@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use cluster_types::Instant;
 
-/// Longest time between two iterations of the loop that is still ordinary scheduling. The loop runs at least every 100
-/// ms, so at this limit an iteration is 150 ms late.
+/// Longest time between two iterations of the loop that is still ordinary scheduling. Idle time ends 100 ms before
+/// an iteration is due, so at this limit it is 150 ms late.
 pub const GAP_MIN: Duration = Duration::from_millis(250);
 
 /// Tracks the iterations of one loop.
@@ -40,8 +40,7 @@ impl GapRule {
         Self { last_turn: now }
     }
 
-    /// Records that nothing was due until `now`, so the loop had no reason to run. For simulations, which do not run
-    /// idle loops.
+    /// Records that nothing was due until `now`, so the loop had no reason to run.
     pub fn note_idle(&mut self, now: Instant) {
         self.last_turn = self.last_turn.max(now);
     }

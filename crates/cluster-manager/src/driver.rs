@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
-use crate::engine::Engine;
+use crate::engine::{Engine, HEARTBEAT};
 use crate::join::JoinReport;
 use crate::keys::Keys;
 use crate::lifelines::OwnLifelines;
@@ -183,8 +183,10 @@ impl Driver {
     pub(crate) async fn run(mut self) -> Ended {
         let ended = loop {
             self.dispatch();
-            let input = self.next_input().await;
+            let due = self.engine.next_turn().min(self.abandoned_until.unwrap_or(Instant::END));
+            let input = self.next_input(due).await;
             let now = self.clock.now();
+            self.gap.note_idle(now.min(due) - HEARTBEAT);
             if let Some(gap) = self.gap.note_turn(now) {
                 cluster_sites::reachable!(crate::sites::GAP_FOUND);
                 tracing::info!(?gap, "the membership loop stalled; no member is suspected because of it");
@@ -239,12 +241,10 @@ impl Driver {
         ended
     }
 
-    async fn next_input(&mut self) -> Input {
+    async fn next_input(&mut self, due: Instant) -> Input {
         if cluster_sites::buggify!(crate::sites::LATE_TURN) {
             tokio::time::sleep(LATE).await;
         }
-        let deadline = self.engine.next_deadline();
-        let wake = self.clock.at(self.abandoned_until.map_or(deadline, |until| deadline.min(until)));
         tokio::select! {
             biased;
             command = self.commands.recv(), if self.abandoned_until.is_none() => command.map_or(Input::Abandoned, Input::Command),
@@ -255,7 +255,8 @@ impl Driver {
             Some(word) = self.kernels.news.recv() => Input::Kernel(word),
             Some(word) = self.reach.news.recv() => Input::Reach(word),
             input = self.leases.next_input() => Input::Lease(input),
-            () = tokio::time::sleep_until(wake) => Input::Time,
+            () = self.standing.newly_wanted() => Input::Time,
+            () = tokio::time::sleep_until(self.clock.at(due)) => Input::Time,
         }
     }
 
@@ -311,6 +312,10 @@ impl Driver {
                 let _ = reply.send((now, self.engine.swim().explain(now, &node), failure));
             }
             Command::Health { reply } => {
+                // The engine reports as of its last turn.
+                if now >= self.engine.next_deadline() {
+                    self.engine.handle_timeout(now);
+                }
                 // The caller may have gone away.
                 let _ = reply.send(self.health());
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cluster_gossip::Standing as Known;
 use cluster_types::{Instant, NodeId};
+use tokio::sync::Notify;
 
 use crate::clock::Clock;
 use crate::engine::Engine;
@@ -49,6 +50,7 @@ pub(crate) struct OwnStanding {
     clock: Clock,
     /// Whether the standing was ever read: until then, the loop sends no questions for it.
     is_wanted: AtomicBool,
+    newly_wanted: Notify,
     /// Nanoseconds since [`Instant::ORIGIN`].
     good_until: AtomicU64,
     epoch: AtomicU64,
@@ -61,10 +63,16 @@ impl OwnStanding {
         Self {
             clock,
             is_wanted: AtomicBool::new(false),
+            newly_wanted: Notify::new(),
             good_until: AtomicU64::new(0),
             epoch: AtomicU64::new(0),
             otherwise: Mutex::new(Known::Isolated { since: Instant::START }),
         }
+    }
+
+    /// Waits for the first reader.
+    pub(crate) async fn newly_wanted(&self) {
+        self.newly_wanted.notified().await;
     }
 
     /// Takes over what the engine knows now.
@@ -95,6 +103,7 @@ impl OwnStanding {
     pub(crate) fn read(&self) -> Standing {
         if !self.is_wanted.load(Ordering::Relaxed) {
             self.is_wanted.store(true, Ordering::Relaxed);
+            self.newly_wanted.notify_one();
         }
         let until = self.good_until.load(Ordering::Acquire);
         // After that load: a thread that is stopped between the two reads the later time.

@@ -102,6 +102,10 @@ impl Swim {
                     return None;
                 }
                 self.learn_entry(now, entry, &peer.node, Arrival::Single);
+                // Gossip would hold back the news of a second newcomer. With more links, many are joining at once.
+                if self.links.len() <= 2 * self.config.observers {
+                    self.urgency = Urgency::Everybody;
+                }
                 let page = self.page_for_newcomer(now);
                 if page.next.is_some() && self.links.contains_key(&peer.node) {
                     self.strangers.note_paging(&peer.node);

@@ -44,6 +44,8 @@ struct Inner {
     /// Decides which polls are put off. Without it, tasks run in the order in which they were woken.
     order: Option<Seed>,
     turns: AtomicU64,
+    /// The last moment at which a task ran, and the number of such moments.
+    wakeups: Mutex<(Option<Instant>, u64)>,
 }
 
 /// One in this many polls is put off, so that other ready tasks run first.
@@ -73,7 +75,18 @@ impl Gate {
             whose,
             order: None,
             turns: AtomicU64::new(0),
+            wakeups: Mutex::default(),
         }))
+    }
+
+    /// At how many different moments its tasks have run.
+    pub(crate) fn wakeups(&self) -> u64 {
+        self.0.wakeups.lock().unwrap_or_else(PoisonError::into_inner).1
+    }
+
+    fn note_awake(&self) {
+        let (now, mut wakeups) = (self.now(), self.0.wakeups.lock().unwrap_or_else(PoisonError::into_inner));
+        wakeups.1 += u64::from(wakeups.0.replace(now) != Some(now));
     }
 
     /// Like [`new`](Self::new), but the seed decides the order in which ready tasks run.
@@ -193,6 +206,7 @@ impl Future for Gated {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        self.gate.note_awake();
         let mode = match self.gate.0.mode.load(Ordering::Acquire) {
             HALF if self.transport => RUNNING,
             HALF => STOPPED,

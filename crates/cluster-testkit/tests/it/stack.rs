@@ -127,3 +127,26 @@ fn a_deaf_node_recovers_promptly_when_its_paths_heal() {
         assert!(took <= secs(2), "deaf for {deaf_for:?}, alive for all {took:?} after it");
     }
 }
+
+/// A join takes about six round trips, here of 2 to 4 ms. Any timer of gossip would add 100 ms.
+#[test]
+fn five_nodes_meet_without_waiting_for_a_timer() {
+    for seed in 0..8 {
+        let mut world = StackWorld::new(StackConfig::default(), seed);
+        world.start_cluster(5);
+        let took = world.run_until(secs(30), StackWorld::is_converged).expect("they meet");
+        assert!(took <= Duration::from_millis(50), "{took:?} with seed {seed}");
+    }
+}
+
+/// In a second a node probes once and is probed once. It wakes for its turn, the ack, the ping, QUIC's acknowledgements
+/// of those, and its upkeep. It sends three packets of under 80 B, and 20 B to compare views.
+#[test]
+fn a_node_at_rest_wakes_and_sends_little() {
+    let mut world = met(5, 1);
+    let counts = |world: &StackWorld| [(0..5).map(|i| world.wakeups(i)).sum(), world.packets().sent_bytes];
+    let before = counts(&world);
+    world.run_for(secs(60));
+    let [wakeups, bytes] = [0, 1].map(|i| (counts(&world)[i] - before[i]) as f64 / 5.0 / 60.0);
+    assert!((2.0..=6.0).contains(&wakeups) && bytes <= 260.0, "{wakeups} wake-ups and {bytes} B a second");
+}

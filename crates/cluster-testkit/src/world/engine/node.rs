@@ -72,7 +72,7 @@ impl Node {
         self.engine.swim().as_peer()
     }
 
-    /// Stops the process. Its loop has turned regularly until now.
+    /// Stops the process. Its loop was not late until now.
     pub(super) fn pause(&mut self, now: Instant) {
         self.gap.note_idle(now);
         self.paused = true;
@@ -81,6 +81,8 @@ impl Node {
     /// Resumes the process. Its next turn notices the gap.
     pub(super) fn resume(&mut self, now: Instant) -> Vec<SimEvent> {
         if std::mem::take(&mut self.paused) {
+            // As in the driver: a loop at rest cannot tell when in its sleep the stop began.
+            self.gap.note_idle(now.min(self.engine.next_turn()) - HEARTBEAT);
             self.turn_begins(now);
         }
         // First the node reads what has arrived, then its overdue timers fire.

@@ -63,6 +63,15 @@ impl StackWorld {
         &self.trace
     }
 
+    /// How often the thread of node `i` would have woken so far: the moments at which any of its tasks ran.
+    ///
+    /// # Panics
+    /// If the node is not running.
+    #[must_use]
+    pub fn wakeups(&self, i: usize) -> u64 {
+        self.process(i).node.wakeups()
+    }
+
     /// Statistics of all packets so far.
     #[must_use]
     pub fn packets(&self) -> NetStats {
