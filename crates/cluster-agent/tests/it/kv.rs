@@ -5,6 +5,7 @@ use std::process::Stdio;
 use rustix::process::Signal;
 use serde_json::json;
 
+use crate::admin::{get, http};
 use crate::agent::{Agent, Site, cluster, cluster_command, text};
 
 #[test]
@@ -49,4 +50,36 @@ fn keys_are_set_read_watched_and_removed_and_all_members_are_asked() {
     assert!(code == Some(1) && words.starts_with("n1: hello\nn2 did not answer: "), "{words}");
     agents[1].signal(Signal::KILL);
     watch.until("the departure", |line| line["removed"] == json!(["web/a b&last"]) && line["departed"] == true);
+}
+
+#[test]
+fn a_reader_may_read_keys_but_not_write_them() {
+    let site = Site::new("prod");
+    let agent = site.agent("a", &["--admin", "127.0.0.1:0", "--admin-role", "read"]);
+    let admin = agent.admin.as_deref().expect("an admin address");
+    assert_eq!(http(admin, "POST", "/kv", r#"{"set": {"k": "v"}}"#).0, 403);
+    assert_eq!(get(admin, "/kv"), (200, "[]".to_owned()));
+}
+
+/// A short key counts for about 70 B at its writer and for 262 B in an answer: three members have 39 MB.
+#[test]
+fn an_answer_of_more_than_32_mib_of_keys_is_refused_with_advice() {
+    let site = Site::new("prod");
+    let agents = site.cluster(3, &["--admin", "127.0.0.1:0"]);
+    let admins = Vec::from_iter(agents.iter().map(|agent| agent.admin.as_deref().expect("an admin address")));
+    for admin in &admins {
+        for batch in 0..10 {
+            let set = serde_json::Map::from_iter((0..5_000).map(|i| (format!("{batch}/{i:04}"), json!(""))));
+            assert_eq!(http(admin, "POST", "/kv", &json!({ "set": set }).to_string()).0, 204);
+        }
+    }
+    let mut command = cluster_command();
+    command.args(["kv", "watch", "9/4999", "--admin", admins[0]]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut watch = Agent::new("watch", command);
+    for node in ["n2", "n3"] {
+        watch.until("the last key", |line| line["event"] == "changed" && line["node"] == node);
+    }
+    let (status, words) = get(admins[0], "/kv");
+    assert!(status == 400 && words.contains("more than 32 MiB of keys match"), "{status} {words:.200}");
+    assert_eq!(get(admins[0], "/kv?limit=10").0, 200);
 }

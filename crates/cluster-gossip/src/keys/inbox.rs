@@ -85,3 +85,33 @@ impl Inbox {
         part.edits.is_sorted_by(|a, b| a.0 < b.0).then_some(part)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::VALUE_LEN_MAX;
+    use super::*;
+
+    const OFFER: Offer = Offer { life: Life::from_raw(1), version: 1, size: 0, hops: 0 };
+
+    #[test]
+    fn a_neighbour_cannot_make_a_node_hold_more_offers_than_there_can_be_members() {
+        let mut inbox = Inbox::default();
+        (0..=MEMBERS_MAX).for_each(|i| inbox.note_offer(&format!("n{i}").parse().unwrap(), OFFER));
+        assert_eq!((inbox.offers.len(), inbox.first.len()), (MEMBERS_MAX, MEMBERS_MAX));
+        let known = "n0".parse().unwrap();
+        inbox.note_offer(&known, Offer { version: 2, ..OFFER });
+        assert_eq!(inbox.offer(&known).map(|offer| offer.version), Some(2), "those that it holds stay current");
+    }
+
+    /// With its key, each value counts for a little more than a 64th of the limit.
+    #[test]
+    fn parts_without_end_are_dropped_at_the_size_of_one_member() {
+        let (mut inbox, node) = (Inbox::default(), "a".parse().unwrap());
+        let edits = vec![("k".into(), Some(vec![0; VALUE_LEN_MAX].into()))];
+        let part = Part { offer: OFFER, base: 0, index: 0, edits, proof: None, certificate: bytes::Bytes::new() };
+        for index in 0..70 {
+            assert_eq!(inbox.assemble(&node, Part { index, ..part.clone() }), None);
+            assert_eq!(inbox.progress(&node) > 0, index < 63, "after part {index}");
+        }
+    }
+}

@@ -193,6 +193,18 @@ fn the_bytes_of_a_message_are_fixed_and_later_additions_are_skipped() {
     }
 }
 
+#[test]
+fn a_neighbours_keys_values_and_messages_are_refused_beyond_their_limits() {
+    let is_read = |key_len: usize, value_len: usize, count: usize| {
+        let offer = Offer { life: Life::from_raw(7), version: 1, size: 0, hops: 0 };
+        let edits = vec![("k".repeat(key_len).into(), Some(vec![0; value_len].into())); count];
+        let part = Part { offer, base: 0, index: 0, edits, proof: None, certificate: "".into() };
+        Message::decode(&Message { number: 1, items: vec![Item::Part("a".parse().unwrap(), part)] }.encode()).is_ok()
+    };
+    assert!(is_read(256, 65_536, 7));
+    assert_eq!([is_read(257, 1, 1), is_read(1, 65_537, 1), is_read(1, 65_536, 8)], [false; 3]);
+}
+
 proptest! {
     #[test]
     fn no_message_panics_or_plants_a_key(items in prop::collection::vec((0..8_u8, prop::collection::vec(0..4_u8, 0..24)), 0..6)) {
