@@ -36,8 +36,8 @@ static BENCHES: [Bench; 8] = [
 
 const WHOLE_NODES: [&str; 8] = ["request", "grpc", "services", "tower", "load", "saturated", "life", "agents"];
 
-/// Comparisons with other people's crates.
-const OTHERS: [&str; 4] = ["crash", "lifeguard", "rapid", "ping"];
+/// Comparisons with other people's programs and crates.
+const OTHERS: [&str; 5] = ["agents", "crash", "lifeguard", "rapid", "ping"];
 
 /// Runs the named benchmark or one part of it; by default, the first one.
 pub(crate) fn run(root: &Path, words: &[String]) -> Outcome {
@@ -85,13 +85,20 @@ fn worlds(root: &Path, part: Option<&str>) -> Outcome {
 
 fn others(root: &Path, part: Option<&str>) -> Outcome {
     let wanted = |other: &&str| part.is_none_or(|part| part == *other);
-    OTHERS.into_iter().filter(wanted).try_for_each(|other| peers(root, &[other], None))
+    OTHERS.into_iter().filter(wanted).try_for_each(|other| match other {
+        "agents" => peers(root, &[other, "--agent", &agent(root)?], None),
+        _ => peers(root, &[other], None),
+    })
 }
 
 fn manager(root: &Path, part: Option<&str>) -> Outcome {
+    peers(root, &["manager", "--agent", &agent(root)?], part)
+}
+
+/// Builds the agent, and returns its path.
+fn agent(root: &Path) -> Result<String, String> {
     run_visibly(root, "cargo", &["build", "--release", "--quiet", "--package", "cluster-agent"])?;
-    let agent = target(root).join("release/cluster").display().to_string();
-    peers(root, &["manager", "--agent", &agent], part)
+    Ok(target(root).join("release/cluster").display().to_string())
 }
 
 /// Runs the program in bench/peers, which is a separate workspace.

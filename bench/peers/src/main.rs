@@ -1,5 +1,6 @@
 //! Compares other people's crates with ours in the same simulated world. `cargo run --release` lists the comparisons.
 
+mod agents;
 mod contender;
 mod foca_node;
 mod keys;
@@ -26,6 +27,15 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum What {
+    /// Real agents beside serf's: joining, CPU and memory at rest, a kill.
+    Agents {
+        /// The agent's binary.
+        #[arg(long)]
+        agent: std::path::PathBuf,
+        /// How many agents.
+        #[arg(default_values_t = [64, 250], value_parser = clap::value_parser!(u8).range(5..))]
+        sizes: Vec<u8>,
+    },
     /// Blocks some of 128 nodes on and off, and counts healthy nodes declared failed.
     Lifeguard(trials::Choice),
     /// Detection time and cost, by cluster size, loss and path.
@@ -71,12 +81,19 @@ enum What {
     /// Runs the answering process of `manager saturated`.
     #[command(hide = true)]
     EchoNode { pki: std::path::PathBuf },
+    /// Runs its asking process.
+    #[command(hide = true)]
+    AskingNode {
+        #[arg(long)]
+        typed: bool,
+    },
     /// Simulated networks: the same UDP pings in turmoil and in ours.
     Ping,
 }
 
 fn main() {
     match Cli::parse().what {
+        What::Agents { agent, sizes } => agents::compare(&agent, &sizes),
         What::Lifeguard(choice) => trials::lifeguard::print(&choice),
         What::Crash(choice) => trials::crash::print(&choice),
         What::Rapid { nodes, skip, choice } => trials::rapid::print(nodes as usize, skip, &choice),
@@ -86,6 +103,7 @@ fn main() {
         What::Raft { part } => raft::compare(part.as_deref()),
         What::RaftNode(settings) => raft::node::run(settings),
         What::EchoNode { pki } => manager::saturated::serve(&pki),
+        What::AskingNode { typed } => manager::saturated::ask(typed),
         What::Ping => ping::compare(),
     }
 }

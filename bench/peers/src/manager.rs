@@ -115,11 +115,10 @@ fn services() {
         const MEBIBYTES: usize = 64;
         let run = |pull: &grpc::Pull| runtime.block_on(pull(MEBIBYTES));
         let pair = alternate(MEBIBYTES, || run(&pull), || run(&pull_tls));
-        row("a message of 1 MiB, streamed, in packets for Ethernet", flavour.name(), 1, &pair);
-        // For a fair comparison with TCP, whose packets carry 64 KiB on loopback.
+        row("a message of 1 MiB, streamed", flavour.name(), 1, &pair);
         let (_c, _d, pull) = runtime.block_on(async {
             let (authority, mut quic) = (authority(), QuicConfig::default());
-            quic.mtu_max = 8_952;
+            quic.mtu_max = 1_452;
             let (c, d) = (start_with(quic.clone(), &authority, "c"), start_with(quic, &authority, "d"));
             meet(&c, &d).await;
             cluster_grpc::serve(&d, cluster_grpc::Services::new().with(grpc::EchoService)).expect("nobody does yet");
@@ -127,7 +126,7 @@ fn services() {
             (c, d, pull)
         });
         let pair = alternate(MEBIBYTES, || run(&pull), || run(&pull_tls));
-        row("the same in jumbo frames", flavour.name(), 1, &pair);
+        row("the same, our packets limited to those of Ethernet", flavour.name(), 1, &pair);
     }
 }
 

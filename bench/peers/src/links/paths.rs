@@ -69,15 +69,23 @@ pub(super) fn compare() {
     println!("| MB/s over 200 Mbit/s | {} |", PATHS.map(|(what, _)| what).join(" | "));
     println!("|---|{}", "---:|".repeat(PATHS.len()));
     for (what, make) in CONTENDERS {
-        let cells: Vec<String> = PATHS.iter().map(|(_, path)| measured(*path, what, make)).collect();
+        let cells: Vec<String> = PATHS.iter().map(|(_, path)| measured(*path, what, &[make])).collect();
         println!("| {what} | {} |", cells.join(" | "));
     }
+    let both = PATHS.map(|(_, path)| measured(path, "reno", &[CONTENDERS[0].1, over_tls]));
+    println!("| at once: `open_bulk`, `cubic` / TLS over TCP, reno | {} |", both.join(" | "));
 }
 
-fn measured(path: Path, what: &str, make: Make) -> String {
+/// Runs the same end of several transfers.
+fn together(ends: Vec<Box<dyn FnOnce() -> Going + Send>>) -> Box<dyn FnOnce() -> Going + Send> {
+    Box::new(|| Box::pin(async { drop(futures_util::future::join_all(ends.into_iter().map(|end| end())).await) }))
+}
+
+fn measured(path: Path, what: &str, makes: &[Make]) -> String {
     let of_tcp = if what.ends_with("bbr") { "bbr" } else { "reno" };
-    let counted = Counted::default();
-    let [far, near] = make(Arc::clone(&counted));
+    let counted = Vec::from_iter(makes.iter().map(|_| Counted::default()));
+    let (far, near) = makes.iter().zip(&counted).map(|(make, counted)| make(Arc::clone(counted)).into()).unzip();
+    let (far, near) = (together(far), together(near));
     let ((near_in, near_device), (far_in, far_device)) = (sync_channel(1), sync_channel(1));
     // Both threads stay in their namespaces, which end with them.
     let ends = [(End::Far, far, far_in), (End::Near, near, near_in)].map(|(end, make, entered)| {
@@ -112,15 +120,16 @@ fn measured(path: Path, what: &str, make: Make) -> String {
         std::thread::sleep(Duration::from_millis(300));
     }
     std::thread::sleep(BEGINS);
-    let before = counted.load(Ordering::Relaxed);
+    counted.iter().for_each(|counted| counted.store(0, Ordering::Relaxed));
     std::thread::sleep(MEASURED);
-    let read = counted.load(Ordering::Relaxed) - before;
+    let rate = |read: &Counted| format!("{:.1}", read.load(Ordering::Relaxed) as f64 / 1e6 / MEASURED.as_secs_f64());
+    let rates = Vec::from_iter(counted.iter().map(rate));
     for (thread, _, stop) in ends {
         // It may have ended already.
         let _ = stop.send(());
         let _ = thread.join();
     }
-    format!("{:.1}", read as f64 / 1e6 / MEASURED.as_secs_f64())
+    rates.join(" / ")
 }
 
 fn over_tls(counted: Counted) -> Ends {

@@ -104,7 +104,19 @@ async fn rate(work: impl Future<Output = ()>) -> f64 {
     (COUNT * MIB) as f64 / began.elapsed().as_secs_f64() / 1e6
 }
 
+/// Each row has processes of its own, because a peak never falls.
 pub(super) fn compare() {
+    println!("| 1,000 echoes of 1 MiB | MB/s | one stream | ratio | peak MiB, asking | answering |");
+    println!("|---|---:|---:|---:|---:|---:|");
+    for flags in [&[][..], &["--typed"]] {
+        let asked =
+            Command::new(std::env::current_exe().expect("this program")).arg("asking-node").args(flags).status();
+        assert!(asked.expect("it runs").success());
+    }
+}
+
+/// The asking process, which prints one row.
+pub(crate) fn ask(is_typed: bool) {
     let dir = tempfile::tempdir().expect("a directory");
     Pki::new(dir.path()).init("bench".parse().expect("a name"), now()).expect("an authority");
     let mut command = Command::new(std::env::current_exe().expect("this program"));
@@ -112,22 +124,19 @@ pub(super) fn compare() {
     let mut other = command.spawn().expect("it runs");
     let mut addr = String::new();
     BufReader::new(other.stdout.take().expect("piped")).read_line(&mut addr).expect("it starts");
-    println!("| 1,000 echoes of 1 MiB | MB/s | one stream | ratio | peak MiB, asking | answering |");
-    println!("|---|---:|---:|---:|---:|---:|");
     Flavour::CurrentThread.runtime().block_on(async {
         let (a, b) = (start(dir.path(), "a").await, "b".parse().expect("a name"));
         a.join([addr.trim().parse::<std::net::SocketAddr>().expect("an address")]).await.expect("joined");
         let blob = Arc::new(Blob(vec![7; MIB].into()));
-        for (what, is_typed) in [("`request`", false), ("`ask`", true)] {
-            let mut rounds = Vec::new();
-            for _ in 0..ROUNDS {
-                let bulk = rate(echo_stream(&a, &b, &blob.0)).await;
-                rounds.push((rate(echo_requests(&a, &b, &blob, is_typed)).await, bulk));
-            }
-            rounds.sort_by(|x, y| (x.0 / x.1).total_cmp(&(y.0 / y.1)));
-            let ((ours, bulk), here, there) = (rounds[ROUNDS / 2], peak(std::process::id()), peak(other.id()));
-            println!("| {what} | {ours:.0} | {bulk:.0} | {:.2} | {here} | {there} |", ours / bulk);
+        let what = if is_typed { "`ask`" } else { "`request`" };
+        let mut rounds = Vec::new();
+        for _ in 0..ROUNDS {
+            let bulk = rate(echo_stream(&a, &b, &blob.0)).await;
+            rounds.push((rate(echo_requests(&a, &b, &blob, is_typed)).await, bulk));
         }
+        rounds.sort_by(|x, y| (x.0 / x.1).total_cmp(&(y.0 / y.1)));
+        let ((ours, bulk), here, there) = (rounds[ROUNDS / 2], peak(std::process::id()), peak(other.id()));
+        println!("| {what} | {ours:.0} | {bulk:.0} | {:.2} | {here} | {there} |", ours / bulk);
     });
     // This closes its standard input first.
     other.wait().expect("it ends");

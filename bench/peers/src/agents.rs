@@ -1,0 +1,94 @@
+//! Our agents beside those of HashiCorp's serf, one process each on loopback: how soon they know each other, what they
+//! cost at rest, and how soon all know of a kill.
+
+mod fleet;
+mod usage;
+
+use std::io::{Read, Write};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use fleet::{Fleet, Program, TIMEOUT};
+use usage::Usage;
+
+const STARTS: usize = 5;
+const KILLS: usize = 3;
+
+/// Each start but the last is given up after this long, and counts as that. An agent of serf that misses a join may take
+/// minutes to learn of it.
+const START_MAX: Duration = Duration::from_secs(15);
+
+/// Until the news of the joins has stopped circulating, in both programs.
+const SETTLE: Duration = Duration::from_secs(20);
+const REST: Duration = Duration::from_secs(20);
+
+const ROWS: [&str; 7] = [
+    "started together, until all know all, ms",
+    "the same, fastest start",
+    "CPU at rest, % of a core each",
+    "wake-ups at rest, a second",
+    "resident memory, MiB",
+    "the same, with shared pages divided among the processes",
+    "a kill known to all, ms",
+];
+
+pub(crate) fn compare(agent: &Path, sizes: &[u8]) {
+    let has_serf = Command::new("serf").arg("version").output().is_ok();
+    assert!(has_serf, "serf is not on the PATH: install it, for example with `apt-get install serf`");
+    for size in sizes.iter().map(|size| usize::from(*size)) {
+        let pki = tempfile::tempdir().expect("a directory");
+        let programs = [Program::ours(agent, pki.path()), Program::Serf];
+        let [ours, serf] = programs.each_ref().map(|program| measure(program, size));
+        println!("| {size} agents | ours | serf | ratio |\n|---|---:|---:|---:|");
+        for (row, (ours, serf)) in ROWS.into_iter().zip(ours.into_iter().zip(serf)) {
+            println!("| {row} | {ours:.3} | {serf:.3} | {:.3} |", ours / serf);
+        }
+        println!("\nWaking {size} processes that only echo a byte takes {:.1} ms.\n", wake(size));
+    }
+}
+
+/// The figures for [`ROWS`].
+fn measure(program: &Program, size: usize) -> [f64; 7] {
+    // Hundreds of agents keep a small machine busy for long.
+    let starts = if size <= 100 { STARTS } else { 1 };
+    let mut joins = Vec::from_iter((1..starts).map(|_| Fleet::start(program, size, START_MAX).1));
+    let (mut fleet, joined) = Fleet::start(program, size, TIMEOUT);
+    joins.push(joined);
+    let fastest = joins.iter().min().expect("a start").as_secs_f64() * 1e3;
+    std::thread::sleep(SETTLE);
+    let (before, began) = (Usage::mean_of(&fleet.ids()), Instant::now());
+    std::thread::sleep(REST);
+    let (after, seconds) = (Usage::mean_of(&fleet.ids()), began.elapsed().as_secs_f64());
+    let kills = (0..KILLS).map(|_| {
+        let known = fleet.kill_last();
+        // For the links that replace those of the dead.
+        std::thread::sleep(Duration::from_secs(2));
+        known
+    });
+    let kill = median_ms(kills.collect());
+    let (cpu, wakeups) = ((after.cpu_s - before.cpu_s) / seconds, (after.wakeups - before.wakeups) / seconds);
+    [median_ms(joins), fastest, cpu * 100.0, wakeups, after.resident_mib, after.proportional_mib, kill]
+}
+
+/// The least that it can take to tell so many processes anything, in ms.
+fn wake(size: usize) -> f64 {
+    let cat = || Command::new("cat").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("cat runs");
+    let mut cats = Vec::from_iter((0..size).map(|_| cat()));
+    let rounds = (0..5).map(|_| {
+        std::thread::sleep(Duration::from_millis(200));
+        let began = Instant::now();
+        cats.iter_mut().for_each(|cat| cat.stdin.as_mut().expect("piped").write_all(b"x").expect("it reads"));
+        cats.iter_mut().for_each(|cat| cat.stdout.as_mut().expect("piped").read_exact(&mut [0]).expect("it echoes"));
+        began.elapsed()
+    });
+    let median = median_ms(rounds.collect());
+    // This closes their standard input first.
+    cats.iter_mut().for_each(|cat| assert!(cat.wait().is_ok()));
+    median
+}
+
+fn median_ms(mut spans: Vec<Duration>) -> f64 {
+    spans.sort();
+    spans[spans.len() / 2].as_secs_f64() * 1e3
+}
