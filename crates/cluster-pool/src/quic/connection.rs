@@ -18,7 +18,7 @@ use super::config::{QuicConfig, uni_streams};
 use super::detour::Detour;
 use super::fault::connection_error;
 use super::packet_len;
-use super::socket::tunnels::Tunnels;
+use super::socket::tunnels::{Tunnels, as_known_by};
 use super::tasks::Mover;
 use super::tls::{Judge, alpn_of};
 use super::window;
@@ -59,7 +59,7 @@ impl Common {
 
     /// The MTU of the route to a peer, if this side's socket is the system's.
     pub(super) fn route_mtu(&self, own: SocketAddr, peer: SocketAddr) -> Option<u32> {
-        self.tunnels.as_ref().and_then(|_| packet_len::route_mtu(own, peer))
+        self.tunnels.as_ref().and_then(|_| packet_len::route_mtu(own, as_known_by(own, peer)))
     }
 
     /// The configuration of an inbound connection.

@@ -68,7 +68,7 @@ fn longest(len_max: u16, route_mtu: Option<u32>) -> u16 {
 #[cfg(target_os = "linux")]
 pub(super) fn route_mtu(own: SocketAddr, peer: SocketAddr) -> Option<u32> {
     let socket = super::binding::udp(SocketAddr::new(own.ip(), 0)).ok()?;
-    socket.connect(super::socket::tunnels::as_known_by(own, peer)).ok()?;
+    socket.connect(peer).ok()?;
     if own.is_ipv4() { rustix::net::sockopt::ip_mtu(&socket) } else { rustix::net::sockopt::ipv6_mtu(&socket) }.ok()
 }
 
