@@ -88,7 +88,8 @@ impl Fleet {
     }
 
     fn add(&mut self, mut command: Command, say: Sender<Said>) {
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
         let (by, lines) = (self.agents.len(), BufReader::new(child.stdout.take().expect("piped")).lines());
         let news = lines.map_while(Result::ok).filter_map(|line| news_in(&line));
         // Ends with the process.
