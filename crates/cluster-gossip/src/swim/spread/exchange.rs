@@ -7,6 +7,7 @@ use cluster_sites::{buggify, reachable, sometimes};
 use cluster_types::{Instant, NodeId};
 
 use super::lists::{ALL_BUCKETS, Claims, Page, claims_of};
+use super::pace::Urgency;
 use crate::sites;
 use crate::swim::known::records::Arrival;
 use crate::swim::outbox::{Comparison, Pending, Purpose};
@@ -36,6 +37,10 @@ impl Swim {
                     return None;
                 }
                 self.learn_entry(now, entry, &peer.node, Arrival::Single);
+                // Gossip would hold back the news of a second newcomer. With more links, many are joining at once.
+                if self.links.peers().count() <= 2 * self.config.observers {
+                    self.pace.hurry(Urgency::AllLinks);
+                }
                 let page = self.lists(now).page_for_newcomer();
                 if page.next.is_some() && self.links.has(&peer.node) {
                     self.strangers.note_paging(&peer.node);
