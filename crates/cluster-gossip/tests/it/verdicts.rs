@@ -49,6 +49,16 @@ fn only_an_accuser_that_was_away_can_have_heard_the_suspect_much_later() {
     }
 }
 
+/// A node that nobody heard has suspected x for long, and x has only just fallen silent for the others.
+#[test]
+fn an_old_accusation_of_its_own_does_not_age_the_votes_of_others() {
+    let mut hand = Hand::settled(&PEERS);
+    hand.record(10_000, &OTHERS);
+    assert_eq!(hand.state_of("x"), State::Suspect);
+    OTHERS.iter().for_each(|voter| hand.handle_vote(voter, alive("x"), voter, ms(1_000)));
+    assert_eq!(fails_in(&hand), 5_300);
+}
+
 #[test]
 fn each_point_of_local_health_delays_a_verdict_that_lacks_votes_by_the_whole_wait() {
     for (voters, due) in [(2, 36_800 + 2 * 37_800), (3, 5_300)] {

@@ -187,14 +187,17 @@ impl<'a> Dossier<'a> {
         began.map_or(sign, |began| sign.max(began - self.pause_budget()))
     }
 
-    /// Caps a time that another accuser reports at half a period after the first accusation, or after its own if it has
-    /// returned since. So no accuser can put a verdict off again and again.
+    /// Caps a time that another accuser reports at half a period after the first accusation by another node, or after its
+    /// own if it has returned since. So no accuser can put a verdict off again and again. This node's own accusation does
+    /// not count: it may be old and wrong.
     fn capped(&self, reported: Instant, accuser: &NodeId, vote: &VoteRecord) -> Instant {
         let Judge { own, view, config, .. } = self.judge;
         let began = self.suspicion.began.filter(|began| reported > *began && *accuser != own.node);
         let Some(began) = began else { return reported };
         let is_back = view.get(accuser).is_some_and(|known| known.member.since > began);
-        let since = if is_back { vote.accuses_since.max(began) } else { began };
+        let others = self.suspicion.votes.iter().filter(|(node, _)| **node != own.node);
+        let first = others.map(|(_, vote)| vote.accuses_since).min().filter(|_| !is_back);
+        let since = first.unwrap_or(vote.accuses_since).max(began);
         reported.min(since + config.budget.period() / 2)
     }
 
