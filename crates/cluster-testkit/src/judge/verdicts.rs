@@ -157,19 +157,21 @@ impl<'a> Verdicts<'a> {
                 speak.push(voter);
             }
         }
-        let unheard_for = silences.iter().map(|silence| self.unheard_for(silence, about, at)).min().unwrap_or(0);
         let since = |silence: &Silence| self.reported_since(silence, &silences, at).unwrap_or(silence.since);
-        let mut silences: Vec<u64> = silences.iter().map(|silence| at - since(silence)).collect();
+        let length = |silence: &Silence| votes::silence(at - since(silence), self.unheard_for(silence, about, at));
+        let mut silences: Vec<u64> = silences.iter().map(length).collect();
         silences.sort_unstable_by(|a, b| b.cmp(a));
         let silent = suspected.iter().filter(|node| !speak.contains(node)).count();
-        Known { silences, suspected: silent, members, unheard_for }
+        Known { silences, suspected: silent, members }
     }
 
-    /// For how long a voter has read no packet of the subject, apart from any after its silence.
+    /// For how long a voter has read no packet of the subject, apart from any after its silence. Zero if it has
+    /// never read one, or has been down since.
     fn unheard_for(&self, silence: &Silence, about: usize, at: u64) -> u64 {
         let Some(packets) = self.packets else { return 0 };
         let times = packets.read_since(silence.voter, about, 0);
-        at - times[..times.partition_point(|read| *read <= silence.lost.min(at))].last().unwrap_or(&0)
+        let last = times[..times.partition_point(|read| *read <= silence.lost.min(at))].last();
+        last.filter(|read| self.truth.is_up_between(silence.voter, **read, at)).map_or(0, |read| at - read)
     }
 
     /// A voter that has booted since takes over the silence that it was told of, and no more.

@@ -17,8 +17,6 @@ pub(super) struct Known {
     pub(super) suspected: usize,
     /// Members that the judge considers live, without the subject.
     pub(super) members: usize,
-    /// For how long none of the voters has read a packet of the subject, in milliseconds.
-    pub(super) unheard_for: u64,
 }
 
 /// The number of votes that a verdict needs after P, 2 P and 6 P.
@@ -34,11 +32,15 @@ const fn needed(members: usize) -> [(u64, usize); 3] {
     [(1, (2 * observers).div_ceil(3)), (2, few), (6, 1)]
 }
 
+/// A voter's silence, from that of its path and the time since it read a packet. The second is exact, and gets no allowance.
+pub(super) fn silence(cut_for: u64, unheard_for: u64) -> u64 {
+    cut_for.max(unheard_for.saturating_sub(EARLIER_MS))
+}
+
 /// Whether a verdict may fall. `pause_budget` is P in milliseconds.
 pub(super) fn allow(known: &Known, pause_budget: u64) -> bool {
     needed(known.members).into_iter().any(|(times, needed)| {
-        let span = times * pause_budget;
-        let least = if known.unheard_for >= span { 0 } else { span - EARLIER_MS };
+        let least = times * pause_budget - EARLIER_MS;
         let explicit = known.silences.iter().filter(|silence| **silence >= least).count();
         // A suspected member may be silent for the same reason as the subject, so it counts only beside two votes.
         let silent = if explicit >= 2 { known.suspected } else { 0 };
@@ -58,7 +60,7 @@ mod tests {
     const P: u64 = 6_300;
 
     fn known(silences: &[u64], suspected: usize, members: usize) -> Known {
-        Known { silences: silences.to_vec(), suspected, members, unheard_for: 0 }
+        Known { silences: silences.to_vec(), suspected, members }
     }
 
     /// The table of votes, worked out by hand: for each number of members without the subject, the votes needed after
@@ -79,8 +81,8 @@ mod tests {
     }
 
     #[test]
-    fn a_shorter_cut_is_enough_only_if_no_voter_has_read_a_packet_for_p() {
-        let unheard = |unheard_for| allow(&Known { unheard_for, ..known(&[P - 2_300; 3], 0, 4) }, P);
+    fn a_shorter_cut_is_enough_only_if_the_voter_has_read_no_packet_for_p() {
+        let unheard = |unheard_for| allow(&known(&[P, P, silence(P - 2_300, unheard_for)], 0, 4), P);
         assert!(unheard(P) && !unheard(P - 1));
     }
 
