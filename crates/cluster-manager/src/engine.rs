@@ -389,15 +389,6 @@ impl Engine {
         self.step_join(now);
         let settled = !self.is_joining() && self.swim.leave_progress().is_none();
         self.outputs.extend(self.features.step(now, settled).into_iter().map(Output::Event));
-        if self.swim.live_others() > self.swim.config().observers {
-            self.links.wait_until_settled();
-        }
-        if now >= self.links.next_look() && self.swim.leave_progress().is_none() {
-            if self.swim.is_isolated(now) {
-                self.links.hurry(now);
-            }
-            let dials = self.links.reconcile(now, &self.leases.wanted_links(&self.swim), &self.swim.lost_members());
-            self.outputs.extend(dials.into_iter().map(Output::Dial));
-        }
+        self.step_links(now);
     }
 }

@@ -3,6 +3,7 @@
 //! QUIC is the production implementation, over real sockets or over the simulated network. No layer above this file
 //! names quinn or rustls.
 
+mod class;
 mod code;
 mod error;
 #[doc(hidden)]
@@ -23,6 +24,7 @@ use bytes::Bytes;
 use cluster_identity::{Credentials, Fingerprint, Identity, Revocations, Standing};
 use tokio::io::{AsyncRead, AsyncWrite};
 
+pub use class::LinkClass;
 pub use code::CloseCode;
 pub use error::{CertificateFault, ConnectError, ConnectionError, Side, StreamEnded, stream_code};
 pub use silence::Silence;
@@ -32,45 +34,6 @@ use crate::spawn::Spawner;
 
 #[doc(hidden)]
 pub use cluster_identity::ReloadError;
-
-/// The purpose of a connection. Probes must never share a congestion window with user data, and small requests must not
-/// share flow-control credit with large transfers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum LinkClass {
-    /// For membership: datagrams and a few short streams.
-    Control,
-    /// For user data, shared by all users: many streams.
-    Data,
-    /// For one user alone, in addition to the shared one.
-    Private,
-    /// For one large transfer alone.
-    Bulk,
-}
-
-impl LinkClass {
-    /// The name used in logs and metrics.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Control => "control",
-            Self::Data => "data",
-            Self::Private => "private",
-            Self::Bulk => "bulk",
-        }
-    }
-
-    /// Whether all users of the peer share it.
-    #[doc(hidden)]
-    pub const fn is_shared(self) -> bool {
-        matches!(self, Self::Control | Self::Data)
-    }
-}
-
-impl fmt::Display for LinkClass {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
 
 /// Which stream goes first when a connection has more to send than its path can carry: the one with the highest
 /// priority. Streams of equal priority take turns.

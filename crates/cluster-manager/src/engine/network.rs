@@ -9,9 +9,23 @@ use cluster_pool::DialTarget;
 use cluster_types::{Incarnation, Instant, Life, NodeId};
 
 use super::Engine;
-use super::output::DialFailure;
+use super::output::{DialFailure, Output};
 
 impl Engine {
+    /// Dials the members that membership lacks a link to.
+    pub(super) fn step_links(&mut self, now: Instant) {
+        if self.swim.live_others() > self.swim.config().observers {
+            self.links.wait_until_settled();
+        }
+        if now >= self.links.next_look() && self.swim.leave_progress().is_none() {
+            if self.swim.is_isolated(now) {
+                self.links.hurry(now);
+            }
+            let dials = self.links.reconcile(now, &self.leases.wanted_links(&self.swim), &self.swim.lost_members());
+            self.outputs.extend(dials.into_iter().map(Output::Dial));
+        }
+    }
+
     /// A control link is up.
     pub fn handle_link_up(&mut self, now: Instant, peer: PeerInfo) {
         self.links.note_up(&peer.node);
