@@ -68,13 +68,13 @@ fn a_restart_during_the_isolation_makes_no_healthy_member_refute() {
 fn a_node_that_is_cut_off_keeps_its_placement_and_its_queues() {
     let mut world = joined(5);
     let (cluster, to) = (world.cluster(E).clone(), world.name(0).clone());
-    let before = cluster.placement().id();
+    let before = cluster.placement(|_| 1).id();
     world.partition(&[E], &OTHERS);
     world.run_for(secs(1));
     let ticket = world.block_on(async move { cluster.send(&to, Message::new(cluster_pool::Channel(9), "x")).await });
     let mut ticket = std::pin::pin!(ticket.expect("there is room"));
     world.run_for(secs(19));
-    assert_eq!(world.cluster(E).placement().id(), before);
+    assert_eq!(world.cluster(E).placement(|_| 1).id(), before);
     let waker = std::task::Waker::noop();
     assert!(ticket.as_mut().poll(&mut std::task::Context::from_waker(waker)).is_pending(), "it still waits");
 }

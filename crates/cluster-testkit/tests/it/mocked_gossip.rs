@@ -156,7 +156,7 @@ fn a_checker_suspects_whom_its_detector_holds_to_be_overdue() {
 /// A mock that no test uses belongs to an interface that no test covers.
 #[test]
 fn every_mock_has_a_unit_that_is_tried_with_it() {
-    let gathered = include_str!("../../src/mocks.rs");
+    let gathered = include_str!("../../src/fixtures/mocks.rs");
     let names: BTreeSet<&str> = gathered
         .lines()
         .filter(|line| line.starts_with("pub use"))
