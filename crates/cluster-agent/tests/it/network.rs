@@ -80,9 +80,7 @@ fn a_cable_that_is_pulled_costs_one_node_and_it_comes_back_by_itself() {
     let (first, last) = (first.expect("others"), onset.elapsed());
     assert!(first >= P - EARLY && last <= P + Duration::from_secs(6), "declared {first:?} to {last:?} after the cut");
     // The isolated node cannot know that the others are still there, and it cannot tell anyone.
-    for other in (1..=agents.len()).filter(|other| *other != 3) {
-        agents[2].until_event("failed", &format!("n{other}"));
-    }
+    agents[2].until_within(TIMEOUT, 0, "isolated", |line| line["event"] == "isolated");
     lan.cable(3, true);
     let healed = Instant::now();
     for i in (0..agents.len()).filter(|i| *i != 2) {
@@ -92,7 +90,7 @@ fn a_cable_that_is_pulled_costs_one_node_and_it_comes_back_by_itself() {
     assert!(back <= Duration::from_secs(30), "{back:?}");
     // The other nodes neither declare nor suspect one another.
     let only = declared(&mut agents);
-    assert!(only.iter().all(|(by, node)| by == "n3" || node == "n3"), "{only:?}");
+    assert!(only.iter().all(|(_, node)| node == "n3"), "{only:?}");
     for agent in agents.iter_mut().filter(|agent| agent.name != "n3") {
         let name = agent.name.clone();
         let lines = agent.catch_up();

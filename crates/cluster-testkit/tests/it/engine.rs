@@ -115,9 +115,9 @@ fn a_lost_host_is_declared_like_a_crash_and_convinces_nobody_when_it_is_back() {
         let others: Vec<usize> = (0..n).filter(|i| *i != 1).collect();
         world.partition(&[1], &others);
         world.run_for(secs(30));
-        let mut declared = first_reports(&world, "failed", lost);
-        let by_itself = declared.remove(&1).expect("it hears nobody");
-        assert!(by_itself >= secs(5) && by_itself <= P + Duration::from_millis(3_500), "{by_itself:?}");
+        let declared = first_reports(&world, "failed", lost);
+        assert_eq!(Vec::from_iter(reports(&world, "isolated").map(|r| r.by)), [1]);
+        assert_eq!(declared.get(&1), None, "it has one vote");
         assert_eq!(declared.len(), n - 1, "n = {n}");
         assert!(declared.values().all(|took| *took >= secs(5) && *took <= secs(7)), "{declared:?}");
         let about = |world: &EngineWorld| {
@@ -207,7 +207,9 @@ fn wrongly_failed(world: &EngineWorld, since: Instant, such: impl Fn(usize, usiz
 #[test]
 fn a_node_returning_with_wrong_verdicts_convinces_no_other_member() {
     for n in [5, 16, 40] {
-        let mut world = met(n, 31, WorldConfig::default());
+        let mut config = WorldConfig::default();
+        config.swim.go_on_alone = true;
+        let mut world = met(n, 31, config);
         let others: Vec<usize> = (1..n).collect();
         world.partition(&[0], &others);
         world.run_for(secs(60));

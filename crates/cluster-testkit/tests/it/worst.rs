@@ -55,7 +55,10 @@ fn suspicions(world: &EngineWorld, nodes: usize, since: Instant) -> BTreeSet<(us
 /// The first `count` of `nodes` are killed at once. Every other node must declare exactly these failed, within P and
 /// three and a half seconds, and not before the tolerated pause is over.
 fn killed_at_once(nodes: usize, count: usize, seed: u64) {
-    let mut world = joined(nodes, SwimConfig::lan(), (1, 2), seed);
+    let mut swim = SwimConfig::lan();
+    // A last survivor is as fast only by this setting.
+    swim.go_on_alone = count + 1 == nodes;
+    let mut world = joined(nodes, swim, (1, 2), seed);
     let killed = world.now();
     (0..count).for_each(|i| world.crash(i));
     world.run_for(secs(15));
