@@ -234,7 +234,7 @@ fn a_planted_failure_is_made_smaller_and_what_is_left_fails_again() {
     let said = text(&output);
     assert!(output.status.success(), "{said}");
     let kept = said.lines().find_map(|line| line.strip_prefix("kept as ")).expect(&said);
-    assert!(kept.ends_with("planted-1-a-verdict-has-the-votes-that-it-needs.json"), "{kept}");
+    assert!(kept.ends_with("planted-1-nobody-is-declared-failed-whom-a-majority-has-heard.json"), "{kept}");
     let saved = Saved::load(Path::new(kept)).unwrap();
     let left: Vec<&Act> = saved.scenario.steps.iter().map(|step| &step.act).collect();
     let others = left.iter().filter(|act| !matches!(act, Act::Start { .. } | Act::Pause(_) | Act::Resume(_)));

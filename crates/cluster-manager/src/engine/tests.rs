@@ -277,7 +277,7 @@ fn a_node_that_has_lost_all_others_tries_its_seeds_every_ten_seconds() {
     assert_eq!(dials_of(&mut engine, 2, 0..1), [0]);
     // A single attempt that fails does not replace the seeds.
     engine.join(at(1_000), seeds(&[3]), false);
-    assert_eq!(dials_of(&mut engine, 2, 1..40), [16, 26, 36], "z fails after 6.3 s");
+    assert_eq!(dials_of(&mut engine, 2, 1..40), [14, 24, 34], "it is isolated after 4.15 s");
     engine.leave(at(40_000), None);
     assert_eq!(dials_of(&mut engine, 2, 40..70), [0; 0]);
 }
