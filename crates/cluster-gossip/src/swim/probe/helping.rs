@@ -88,7 +88,8 @@ impl Swim {
         asked: usize,
     ) -> bool {
         let Some(known) = self.view.get_mut(target) else { return false };
-        let is_suspect = known.state() == State::Suspect;
+        // A member cannot refute what it was never told.
+        let is_suspect = known.state() == State::Suspect && !self.solitude.is_unshared(target);
         let is_unrefuted = is_suspect && known.member.since + self.config.budget.total() / 2 <= now;
         let until = known.ensure_contact().note_vouched(helper, began, self.config.budget.period());
         until.is_none_or(|until| if asked < HELPERS_MIN { !is_unrefuted } else { now < until && !is_suspect })

@@ -76,7 +76,8 @@ impl<'a> Dossier<'a> {
         let due = |at: Option<Instant>, reason| at.map(|at| Due { at: at.max(awake_at), reason });
         let by_silence = if solitude.is_deaf(now) {
             due(self.alone_at(), Reason::Alone)
-        } else if solitude.is_unshared(self.known.member.node()) {
+        } else if solitude.is_unshared(self.known.member.node()) && self.observers().len() > 1 {
+            // Another member may yet contradict it.
             None
         } else {
             due(self.reported_at(), Reason::Reported).into_iter().chain(due(self.voted_at(), Reason::Votes)).min()
