@@ -62,7 +62,7 @@ pub const SHOWN: &[Shown] = &[
     at("RejectedUncounted", "bursts-of-messages", Level::L1, NUMBERS),
     at("KeepsLinkToDeadLife", "restarts", Level::L1, DELIVERED),
     at("StreamsShareCredit", "long-requests", Level::L1, DELIVERED),
-    at("ForgetLinkDown", "closed-links", Level::L1, VOTES),
+    at("ForgetLinkDown", "halves", Level::L1, "a returning node is seen alive in time"),
     at("SkipLeave", "rolling-restart", Level::L1, LEAVE),
     at("NeverReconnect", "halves", Level::L1, AGREE),
     at("LoseAnswers", "quick-restart", Level::L1, MET),
