@@ -54,8 +54,8 @@ fn a_restart_during_the_isolation_makes_no_healthy_member_refute() {
     for (level, seed) in [(Level::L0, 1), (Level::L0, 2), (Level::L0, 3), (Level::L1, 4)] {
         // The path to the new process opens first.
         let restart = Act::Start { node: 0, seeds: vec![1] };
-        let scenario = cut_off().at(secs(30), Act::Crash(0)).at(secs(31), restart).at(secs(35), Act::Heal);
-        let outcome = run(&scenario.at(secs(35), Act::Split(vec![E], vec![1, 2, 3])), level, seed);
+        let scenario = cut_off().at(secs(30), Act::Crash(0)).at(secs(31), restart).at(secs(38), Act::Heal);
+        let outcome = run(&scenario.at(secs(38), Act::Split(vec![E], vec![1, 2, 3])), level, seed);
         assert_eq!(outcome.findings, [], "{level} {seed}");
         for by in OTHERS {
             let about_others = told(&outcome.reports, by, secs(32)).into_iter().filter(|(_, about)| *about != Some(E));
