@@ -72,11 +72,15 @@ impl<'a> Dossier<'a> {
 
     /// The earliest verdict and its reason; `None` if the evidence leads to none.
     pub(crate) fn due(&self) -> Option<Due> {
-        let Judge { now, solitude, awake_at, .. } = self.judge;
+        let Judge { now, view, solitude, awake_at, .. } = self.judge;
         let due = |at: Option<Instant>, reason| at.map(|at| Due { at: at.max(awake_at), reason });
-        let by_silence = if solitude.is_deaf(now) {
+        let by_silence = if view.live() == 1 {
+            // In a pair there is nobody else to wait for, and the suspect's own deaf packets must not put the verdict off.
+            let reason = if solitude.is_deaf(now) { Reason::Alone } else { Reason::Votes };
+            due(self.case().map(|case| self.deadline(&case)), reason)
+        } else if solitude.is_deaf(now) {
             due(self.alone_at(), Reason::Alone)
-        } else if solitude.is_unshared(self.known.member.node()) && self.observers().len() > 1 {
+        } else if solitude.is_unshared(self.known.member.node()) {
             // Another member may yet contradict it.
             None
         } else {

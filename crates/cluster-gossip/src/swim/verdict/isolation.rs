@@ -66,11 +66,12 @@ impl Swim {
             // Probes and dials that no member could answer say nothing about their targets.
             self.rounds.remove_own();
             self.links.forget_failed_dials();
+            let is_pair = self.view.live() == 1;
             for known in self.view.iter_mut() {
                 let is_unshared = self.solitude.is_unshared(known.member.node());
                 let Some(contact) = known.contact_mut() else { continue };
                 (contact.waiting_since, contact.missed_since) = (None, None);
-                if is_unshared {
+                if is_unshared && !is_pair {
                     contact.suspicion.clear();
                 }
             }
