@@ -41,7 +41,7 @@ impl Swim {
         self.flush(now);
     }
 
-    /// Handles the result of the new connection that [`Output::PortProbe`] asked for.
+    /// Handles the result of the new connection that [`PortProbe`](crate::Output::PortProbe) asked for.
     pub fn handle_port_probe(&mut self, now: Instant, node: &NodeId, life: Life, port_probe: PortProbe) {
         let is_its = self.view.claim(node).is_some_and(|claim| claim.life == life);
         if let Some(check) = self.exits.check_of(node).filter(|_| is_its) {
