@@ -77,6 +77,7 @@ where
 /// # Ok(())
 /// # }
 /// ```
+#[doc(hidden)]
 pub struct Target {
     group: Arc<Group>,
     id: RaftId,
