@@ -29,7 +29,7 @@ pub(crate) fn write(bundles: &Path, job: &Job) -> io::Result<PathBuf> {
 }
 
 /// Runs a saved schedule.
-pub(crate) fn replay(file: &Path, plant: Option<&str>) -> bool {
+pub(crate) fn replay(file: &Path, plant: Option<&str>, prints_trace: bool) -> bool {
     if let Err(why) = plant.map_or(Ok(()), super::spawn::can_plant) {
         eprintln!("error: {why}");
         return false;
@@ -46,7 +46,9 @@ pub(crate) fn replay(file: &Path, plant: Option<&str>) -> bool {
     for step in &scenario.steps {
         println!("  {:>9.3} s  {:?}", step.at_ms as f64 / 1_000.0, step.act);
     }
-    let report = play(&scenario, level, seed, plant, &Trace::default());
+    let trace = if prints_trace { Trace::with_lines(0..u64::MAX) } else { Trace::default() };
+    let report = play(&scenario, level, seed, plant, &trace);
+    report.lines.iter().filter(|_| prints_trace).for_each(|line| println!("{line}"));
     for (event, count) in &report.reported {
         println!("{event}: {count}");
     }

@@ -25,7 +25,7 @@ use cluster_testkit::Level;
 #[derive(Debug, Parser)]
 #[command(about = "Simulated clusters: scenarios and measurements")]
 struct Cli {
-    /// How many worlds run at once. The largest always run one at a time: ten thousand nodes take 11 GB.
+    /// How many worlds run at once. The largest always run one at a time, for their memory.
     #[arg(long, global = true, default_value_t = 2)]
     jobs: usize,
     #[command(subcommand)]
@@ -45,6 +45,9 @@ enum What {
         /// Plants a bug in every node (needs feature `planted`).
         #[arg(long, value_name = "MISTAKE")]
         plant: Option<String>,
+        /// Prints every event.
+        #[arg(long)]
+        trace: bool,
     },
     /// Shrinks a saved schedule or that of a bundle until nothing more can be removed, and saves the result next to it.
     Shrink {
@@ -175,7 +178,7 @@ fn main() -> ExitCode {
         What::Scenarios(options) => campaign::run(options, cli.jobs),
         What::Planted(options) => planted::run(options),
         What::Speed { part } => speed::speed(part.as_deref()),
-        What::Replay { file, plant } => bundle::replay(file, plant.as_deref()),
+        What::Replay { file, plant, trace } => bundle::replay(file, plant.as_deref(), *trace),
         What::Shrink { bundle, plant, seconds } => {
             shrink::command(bundle, plant.as_ref(), Duration::from_secs(*seconds))
         }
