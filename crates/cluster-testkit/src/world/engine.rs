@@ -88,6 +88,8 @@ enum SimEvent {
     Expire { node: usize, exchange: u64 },
     /// A node learns that the other side no longer has the link.
     Reset { at: usize, peer: Box<PeerInfo> },
+    /// A process that was told to stop ends.
+    End { node: usize, life: u64 },
     /// The lying member lies again.
     Lie { node: usize },
     /// A lifeline ends at a node.
@@ -108,6 +110,7 @@ impl SimEvent {
         match self {
             Self::Wake { node, .. }
             | Self::Lie { node }
+            | Self::End { node, .. }
             | Self::Reset { at: node, .. }
             | Self::LifelineEnd { at: node, .. }
             | Self::PortProbe { at: node, .. }

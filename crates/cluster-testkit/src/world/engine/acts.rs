@@ -5,9 +5,12 @@ use std::time::Duration;
 use cluster_gossip::BroadcastError;
 use cluster_types::Metadata;
 
-use super::EngineWorld;
+use super::{EngineWorld, SimEvent};
 use crate::net::{Effect, LinkModel};
 use crate::scenario::PathFault;
+
+/// How long a node that shuts down waits for its leave to be acknowledged.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl EngineWorld {
     /// Kills a node. It does not announce its departure.
@@ -63,6 +66,14 @@ impl EngineWorld {
     /// Makes a node leave temporarily; it announces that it will return within `back_within`.
     pub fn go_away(&mut self, i: usize, back_within: Duration) {
         self.nodes[i].engine.leave(self.now, Some(back_within));
+        self.dispatch(i);
+    }
+
+    /// Makes a node leave, and then ends its process, as a shutdown does.
+    pub(super) fn shut_down(&mut self, i: usize, back_within: Option<Duration>) {
+        self.nodes[i].engine.leave(self.now, back_within);
+        self.nodes[i].is_stopping = true;
+        self.push(self.now + LEAVE_TIMEOUT, SimEvent::End { node: i, life: self.nodes[i].life() });
         self.dispatch(i);
     }
 

@@ -12,11 +12,11 @@ use crate::world::{Packet, Reported, View, World, metadata};
 impl World for EngineWorld {
     fn act(&mut self, act: &Act) -> bool {
         match act {
-            Act::Start { node, seeds } => self.start(*node, seeds),
+            Act::Start { node, seeds } => self.start_remembering(*node, seeds),
             Act::StartAt { node, place, seeds } => self.start_in_place_of(*node, *place, seeds),
             Act::Crash(node) => self.crash(*node),
-            Act::Leave(node) => self.leave(*node),
-            Act::GoAway { node, back_within_ms } => self.go_away(*node, Duration::from_millis(*back_within_ms)),
+            Act::Leave(node) => self.shut_down(*node, None),
+            Act::GoAway { node, back_within_ms } => self.shut_down(*node, Some(Duration::from_millis(*back_within_ms))),
             Act::Pause(node) => self.pause(*node),
             Act::Resume(node) => self.resume(*node),
             Act::Cut { from, to } => self.cut_one_way(from, to),
@@ -31,8 +31,9 @@ impl World for EngineWorld {
             Act::Metadata { node, zone, version } => self.set_metadata(*node, metadata(zone, *version)),
             // A node that is leaving rejects broadcasts.
             Act::Broadcast { node, bytes } => drop(self.try_broadcast(*node, &vec![7; *bytes])),
-            // The engine has no disk, and a restarted node has a new life anyway.
-            Act::Wipe(_) | Act::Disk { .. } | Act::DiskFault { .. } => {}
+            Act::Wipe(node) => self.nodes[*node].is_wiped = true,
+            // The engine has no disk.
+            Act::Disk { .. } | Act::DiskFault { .. } => {}
             // Here, a node has no transport that could continue without its loop.
             Act::HalfStop(node) => self.pause(*node),
             // All other acts need clocks, certificates or links, which this world does not have.

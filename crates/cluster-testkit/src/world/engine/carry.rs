@@ -91,6 +91,8 @@ impl EngineWorld {
         self.nodes[i].begin_turn(now);
         match sim_event {
             SimEvent::Wake { .. } => {}
+            SimEvent::End { life, .. } if life == self.nodes[i].life() => return self.exit(i),
+            SimEvent::End { .. } => {}
             SimEvent::Lie { node } => self.lie(node),
             SimEvent::Datagram { from, link, bytes, .. } => self.arrive(from, i, link, &bytes),
             SimEvent::Again { exchange, leg, repeats, .. } => self.try_leg(exchange, leg, repeats),
@@ -200,6 +202,11 @@ impl EngineWorld {
         self.leases.save(self.now, i, &mut self.nodes[i].engine);
         while let Some(output) = self.nodes[i].engine.poll_output() {
             self.carry_out(i, output);
+        }
+        let node = &mut self.nodes[i];
+        if node.is_stopping && node.engine.swim().leave_progress().is_some_and(|leave| leave.waiting == 0) {
+            node.is_stopping = false;
+            self.push(self.now, SimEvent::End { node: i, life: self.nodes[i].life() });
         }
         let due = self.nodes[i].engine.next_work().max(self.now);
         self.alarms[i].due = due;

@@ -24,6 +24,10 @@ pub(super) struct Node {
     pub(super) links: Links,
     pub(super) running: bool,
     pub(super) paused: bool,
+    /// Whether its next process will find no state file.
+    pub(super) is_wiped: bool,
+    /// Whether its process ends as soon as its leave is acknowledged.
+    pub(super) is_stopping: bool,
     /// Whether its network calls block.
     pub(super) held: bool,
     /// What it wanted to send while they did.
@@ -55,6 +59,8 @@ impl Node {
             links: Links::default(),
             running: true,
             paused: false,
+            is_wiped: false,
+            is_stopping: false,
             held: false,
             unsent: Vec::new(),
             waiting: Vec::new(),

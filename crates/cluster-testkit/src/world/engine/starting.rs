@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cluster_gossip::swim::Prejoined;
 use cluster_gossip::{SharedNodeRegistry, Swim};
 use cluster_manager::{Engine, JoinSeed};
-use cluster_types::{Claim, Metadata, NodeId, Seed};
+use cluster_types::{Claim, Metadata, NodeId, Seed, State};
 
 use super::carry::Alarm;
 use super::node::Node;
@@ -28,6 +28,14 @@ impl EngineWorld {
     pub fn start(&mut self, i: usize, seeds: &[usize]) {
         let name = name_of(i);
         self.start_named(i, name, seeds);
+    }
+
+    /// Like [`start`](Self::start), but also through the members of its former process, as a state file keeps them.
+    pub(super) fn start_remembering(&mut self, i: usize, seeds: &[usize]) {
+        let has_file = self.nodes.get(i).is_some_and(|former| !former.is_wiped);
+        let is_kept = |j: &usize| has_file && *j != i && self.state(i, *j).is_some_and(|state| state != State::Left);
+        let remembered = (0..self.nodes.len()).filter(is_kept).filter(|j| !seeds.contains(j));
+        self.start(i, &Vec::from_iter(seeds.iter().copied().chain(remembered)));
     }
 
     /// Starts node `i`, which must be the next number, at the address of a node that has ended.
