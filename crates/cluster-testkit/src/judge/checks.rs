@@ -66,7 +66,7 @@ pub(crate) fn check_all(scenario: &Scenario, stage: &impl World, pause_budget: D
     findings.only_who_leaves_has_left(&truth, &story, &reports);
     findings.states_follow_in_order(&truth, &reports);
     findings.all_agree(&truth, stage);
-    findings.waking_accuses_nobody(scenario, &truth, &reports);
+    findings.waking_accuses_nobody(scenario, &truth, &story, &reports);
     stage.loose_ends().into_iter().for_each(|what| findings.add(Finding::new(ONE_LINK, what)));
     for what in stage.subscribers_disagree() {
         findings.add(Finding::new("snapshot plus deltas match the state", what));
@@ -201,15 +201,22 @@ impl Findings {
     }
 
     /// A node that was stopped does not accuse others when it wakes.
-    fn waking_accuses_nobody(&mut self, scenario: &Scenario, truth: &Truth, reports: &[Reported]) {
+    fn waking_accuses_nobody(&mut self, scenario: &Scenario, truth: &Truth, story: &History, reports: &[Reported]) {
         for step in &scenario.steps {
             let Act::Resume(woken) = step.act else { continue };
             let soon = step.at_ms..step.at_ms + 1_000;
+            // Its probes may have gone unanswered before it was stopped.
+            let stopped = truth.absences(woken).into_iter().find(|absence| absence.to == step.at_ms);
+            let since = stopped.map_or(step.at_ms, |absence| absence.from).saturating_sub(10_000);
             for reported in reports.iter().filter(|r| r.by == woken && soon.contains(&ms(r))) {
-                let (EventKind::Suspected(_, evidence), Some(accused)) = (&reported.kind, subject(reported)) else {
+                let (EventKind::Suspected(member, evidence), Some(accused)) = (&reported.kind, subject(reported))
+                else {
                     continue;
                 };
-                let healthy = truth.is_healthy_between(accused, step.at_ms.saturating_sub(10_000), ms(reported));
+                // The accused process may have been replaced while the node was stopped.
+                let process = story.process(truth, accused, member.claim.life, ms(reported));
+                let healthy = process.is_some_and(|process| process.ran.contains(ms(reported)))
+                    && truth.is_healthy_between(accused, since, ms(reported));
                 if healthy && evidence.accusation != Accusation::Gossip {
                     let what = format!("{woken} woke at {soon:?} and suspects {accused}");
                     self.add(place(Finding::new("a waking node suspects nobody", what), reported));

@@ -26,6 +26,9 @@ const LATELY_MS: u64 = 2_000;
 /// The time that a packet takes over the longest simulated paths.
 const NEWS_MS: u64 = 500;
 
+/// How long a list of members may be under way: what a stream loses is sent again until its request times out.
+const LIST_MS: u64 = 3_000;
+
 /// Within this many pause budgets, a death is known.
 const KNOWN_WITHIN: u64 = 3;
 
@@ -96,19 +99,28 @@ impl Oracle<'_> {
     fn had_sign(&self, by: usize, about: usize, (since, until): (u64, u64)) -> bool {
         self.packets.senders(by).any(|sender| {
             let mut read = self.packets.read_since(by, sender, since).iter().take_while(|at| **at <= until);
-            // What it held when it sent the packet.
-            let vouches = |at: u64| {
-                let sent = at.saturating_sub(NEWS_MS);
-                let since_then = self.story.changes(sender, about, sent, at).iter().map(|belief| belief.state);
-                since_then.chain([self.story.held(sender, about, sent)]).any(|state| state == Some(State::Alive))
-            };
-            // A helper passes on the answer that it has just got.
-            let has_heard = |at: u64| {
-                let heard = self.packets.read_since(sender, about, at.saturating_sub(NEWS_MS)).first();
-                heard.is_some_and(|heard| *heard <= at)
-            };
-            read.any(|at| sender == about || vouches(*at) || has_heard(*at))
+            read.any(|at| self.knew_alive(sender, about, *at) || self.was_told(sender, about, *at))
         })
+    }
+
+    /// Whether the sender of a packet that was read at this time is the member, held it alive, or had just heard it, as
+    /// a helper has.
+    fn knew_alive(&self, sender: usize, about: usize, at: u64) -> bool {
+        let (listed, sent) = (at.saturating_sub(LIST_MS), at.saturating_sub(NEWS_MS));
+        let since_then = self.story.changes(sender, about, listed, at).iter().map(|belief| belief.state);
+        sender == about
+            || since_then.chain([self.story.held(sender, about, listed)]).any(|state| state == Some(State::Alive))
+            || self.packets.read_since(sender, about, sent).first().is_some_and(|heard| *heard <= at)
+    }
+
+    /// Whether such a sender had just learnt of the member from one who knew. It reports a member only with proof, but
+    /// lists it at once.
+    fn was_told(&self, sender: usize, about: usize, at: u64) -> bool {
+        let tells = |teller: usize| {
+            let read = self.packets.read_since(sender, teller, at.saturating_sub(NEWS_MS)).iter();
+            read.take_while(|read| **read <= at).any(|read| self.knew_alive(teller, about, *read))
+        };
+        self.story.held(sender, about, at).is_none() && self.packets.senders(sender).any(tells)
     }
 
     /// A node that runs, and reaches a majority in every pause budget, comes to know that a process has died.
@@ -123,7 +135,9 @@ impl Oracle<'_> {
                 let held = self.story.last(node, gone, at).filter(|held| held.state.is_some_and(State::is_live));
                 held.and_then(|held| self.story.process(self.truth, gone, held.life?, at)).as_ref() == Some(process)
             };
-            let is_in_touch = |n| self.reached_majority(node, (died + n * budget, died + (n + 1) * budget)).is_some();
+            // Within the millisecond of its death, the process itself may still have answered.
+            let is_in_touch =
+                |n| self.reached_majority(node, (died + n * budget + 1, died + (n + 1) * budget)).is_some();
             let is_unaware = holds_live(died) && holds_live(by);
             if is_unaware && self.truth.is_up_between(node, died, by) && (0..KNOWN_WITHIN).all(is_in_touch) {
                 let what = format!("node {node} is still unaware {} ms after {gone} died at {died} ms", by - died);

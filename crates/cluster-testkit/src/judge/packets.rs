@@ -29,9 +29,15 @@ impl Packets {
         self.read.range((reader, 0)..(reader + 1, 0)).map(|((_, sender), _)| *sender)
     }
 
-    /// When a packet had gone each way between two nodes, counting from `since`.
+    /// The nodes of which a node read a packet in this millisecond.
+    pub(super) fn senders_at(&self, reader: usize, at: u64) -> impl Iterator<Item = usize> {
+        self.senders(reader).filter(move |sender| self.read_since(reader, *sender, at).first() == Some(&at))
+    }
+
+    /// When `a` had read a packet of `b`, and `b` one of `a` after that, counting from `since`. In the other order, `a`
+    /// may have been deaf at first and mute afterwards, and never able to answer.
     pub(super) fn exchanged_at(&self, a: usize, b: usize, since: u64) -> Option<u64> {
-        Some(*self.read_since(a, b, since).first()?.max(self.read_since(b, a, since).first()?))
+        self.read_since(b, a, *self.read_since(a, b, since).first()?).first().copied()
     }
 
     /// When a node had exchanged packets with so many others, at least one, counting from `since`.

@@ -135,8 +135,12 @@ impl<'a> Verdicts<'a> {
         let known = moments.into_iter().flatten().flat_map(|moment| {
             [true, false].map(|with_suspects| self.known(by, about, process, moment, with_suspects))
         });
-        let has_arrived =
-            |(other, then): &(usize, u64)| self.linked().arrival(*other, *then, by).is_some_and(|heard| heard <= at);
+        // A node that leaves is on no path any more, but still reads what is sent to it.
+        let leaving = self.packets.filter(|_| !self.truth.runs(by, at));
+        let informed = Vec::from_iter(leaving.into_iter().flat_map(|packets| packets.senders_at(by, at)).chain([by]));
+        let has_arrived = |(other, then): &(usize, u64)| {
+            informed.iter().any(|node| self.linked().arrival(*other, *then, *node).is_some_and(|heard| heard <= at))
+        };
         let known: Vec<Known> = known.collect();
         let by_votes = known.iter().any(|known| votes::allow(known, self.pause_budget));
         if by_votes || allowed.iter().any(has_arrived) {
@@ -145,14 +149,15 @@ impl<'a> Verdicts<'a> {
         Err(("a verdict has the votes that it needs", format!("the evidence available was {:?}", known[0])))
     }
 
-    /// What a node could know at a time about the silence of a process, with or without the votes of members that it
+    /// What a node could know at a time about the silence of a process, with or without the recent votes of members that it
     /// suspects: that such a vote could have arrived does not mean that it has.
     fn known(&self, by: usize, about: usize, process: Process, at: u64, with_suspects: bool) -> Known {
         let (members, suspected) = self.story.members(by, at, about);
         let (mut silences, mut speak) = (Vec::new(), Vec::new());
         for voter in (0..self.truth.nodes()).filter(|voter| *voter != about) {
             let is_heard = with_suspects || !suspected.contains(&voter);
-            if let Some(silence) = self.vote(voter, by, about, process, at).filter(|_| is_heard) {
+            let counts = |silence: &Silence| is_heard || votes::is_long(at - silence.since, self.pause_budget);
+            if let Some(silence) = self.vote(voter, by, about, process, at).filter(counts) {
                 silences.push(silence);
                 speak.push(voter);
             }
@@ -194,8 +199,9 @@ impl<'a> Verdicts<'a> {
         begins.zip(ends).filter(|(from, to)| *from < to.unwrap_or(at)).find_map(|(from, to)| {
             let since = self.unanswered_from(voter, from, to.unwrap_or(at))?;
             let arrives_at = self.linked().arrival(voter, since + ACCUSES_AFTER_MS, judge)?;
-            // The voter hears its subject again at its next probe.
-            let taken_back = to.and_then(|heard| self.reach.arrival(voter, heard + self.turn_ms(), judge));
+            // The voter hears its subject again at its next probe. Gossip may miss the judge, so it must be able to ask.
+            let asked = to.and_then(|heard| self.reach.arrival(judge, heard + self.turn_ms(), voter));
+            let taken_back = asked.and_then(|asked| self.reach.arrival(voter, asked, judge));
             let stands = taken_back.is_none_or(|taken_back| taken_back + FRESH_MS > at);
             // A voter that has never heard the process has probed it in vain all the same. Its vote counts, and it
             // knows of no sign of life that would delay the verdict.
@@ -205,11 +211,13 @@ impl<'a> Verdicts<'a> {
         })
     }
 
-    /// When a voter began to probe in vain within a silence, if it was up for long enough.
+    /// When a voter began to probe in vain within a silence, if it was up for long enough in all.
     fn unanswered_from(&self, voter: usize, from: u64, to: u64) -> Option<u64> {
         let spans = self.up_spans(voter);
-        let mut awake = spans.iter().map(|span| Span { from: span.from.max(from), to: span.to.min(to) });
-        awake.find(|span| span.length_until(u64::MAX) >= ACCUSES_AFTER_MS).map(|span| span.from)
+        let awake = spans.iter().map(|span| Span { from: span.from.max(from), to: span.to.min(to) });
+        let mut awake = awake.filter(|span| span.from < span.to).peekable();
+        let first = awake.peek()?.from;
+        (awake.map(|span| span.to - span.from).sum::<u64>() >= ACCUSES_AFTER_MS).then_some(first)
     }
 
     /// Whether a process of a node has started in this time.

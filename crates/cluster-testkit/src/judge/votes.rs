@@ -37,6 +37,11 @@ pub(super) fn silence(cut_for: u64, unheard_for: u64) -> u64 {
     cut_for.max(unheard_for.saturating_sub(EARLIER_MS))
 }
 
+/// Whether a silence counts towards the earliest verdict.
+pub(super) const fn is_long(silence: u64, pause_budget: u64) -> bool {
+    silence >= pause_budget - EARLIER_MS
+}
+
 /// Whether a verdict may fall. `pause_budget` is P in milliseconds.
 pub(super) fn allow(known: &Known, pause_budget: u64) -> bool {
     needed(known.members).into_iter().any(|(times, needed)| {

@@ -45,3 +45,13 @@ fn a_member_that_is_reported_alive_is_found_unless_its_reporter_has_heard_one_wh
     };
     assert_eq!([is_found(true, 1), is_found(false, 1), is_found(true, 2)], [true, false, false]);
 }
+
+/// 4 is heard until 26 s. What it reads at that time it can answer; what it only reads later, it cannot.
+#[test]
+fn a_node_that_is_deaf_and_then_mute_has_exchanged_no_packets() {
+    let is_found = |reads_from| {
+        let passes = |at, from, to| (from != 4 || at <= 26_000) && (to != 4 || at >= reads_from);
+        checks(&cluster(5), &ScriptedWorld::of(5).talking(5, passes).wrong(s(30), 0, 4)).contains(&HEARD)
+    };
+    assert_eq!([is_found(26_000), is_found(26_100)], [true, false]);
+}

@@ -137,3 +137,29 @@ fn a_withdrawn_vote_stands_where_the_withdrawal_cannot_arrive() {
     let late = ScriptedWorld::three().wrong(Duration::from_millis(28_500), 1, 0);
     assert_eq!(checks(&scenario(25), &late), [ANSWERED], "2 could say so for four seconds");
 }
+
+/// 1 runs for 30 ms in every 500, from before the death of 2.
+#[test]
+fn a_starved_voter_counts_once_it_has_run_for_long_enough_in_all() {
+    let starved = |turns: u64| {
+        let ms = Duration::from_millis;
+        let scenario = cluster(3).at(s(19), Act::Pause(1)).at(s(20), Act::Crash(2));
+        let turns = (0..turns).map(|turn| 20_500 + 500 * turn);
+        turns.fold(scenario, |scenario, at| scenario.at(ms(at), Act::Resume(1)).at(ms(at + 30), Act::Pause(1)))
+    };
+    assert_eq!([3, 4].map(|turns| early(&starved(turns), 0, 2, 27_000)), [1, 0]);
+}
+
+/// 0 leaves while it is cut off. 1 has declared 2 failed, and 0 says the same.
+#[test]
+fn a_node_that_leaves_may_repeat_a_verdict_only_if_it_has_just_read_a_packet() {
+    let cut = Act::Split(vec![0], vec![1, 2, 3, 4]);
+    let scenario = cluster(5).at(s(19), cut).at(s(20), Act::Crash(2)).at(s(26), Act::Leave(0)).at(s(28), Act::Heal);
+    let is_found = |reads: bool| {
+        let mut told = ScriptedWorld::of(5).talking(5, |at, from, to| reads && (at, from, to) == (29_000, 1, 0));
+        told.say(s(27), 1, failed(2));
+        told.say(s(29), 0, failed(2));
+        checks(&scenario, &told).contains(&VOTES)
+    };
+    assert_eq!([is_found(true), is_found(false)], [false, true]);
+}
