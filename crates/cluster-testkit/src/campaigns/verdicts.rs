@@ -14,8 +14,15 @@ const SETTLED: Duration = Duration::from_secs(10);
 /// A pause lasts until the next step, and longer than the pause budget.
 const PAUSE_MIN: Duration = Duration::from_secs(7);
 
-/// The time after the last heal: the last of several nodes takes six pause budgets for its verdicts.
+/// The time after the last heal.
 const QUIET: Duration = Duration::from_secs(60);
+
+/// The same for the last of several nodes: it takes six pause budgets for its verdicts, and as many for each of up to
+/// eight points of local health.
+const QUIET_ALONE: Duration = Duration::from_secs(360);
+
+/// Reports are told apart by the millisecond, so a process does not start in the one in which the former ends.
+const RESTART: Duration = Duration::from_millis(1);
 
 /// The steps of a schedule, `pace` apart, with lifelines. In the end every path is open.
 #[must_use]
@@ -40,7 +47,8 @@ pub fn scenario(schedule: &Schedule, pace: Duration) -> Scenario {
             Step::Restart(node) => {
                 let ran = std::mem::replace(&mut runs[node], true);
                 let seeds = (0..schedule.nodes).filter(|seed| *seed != node).collect();
-                if ran { scenario.at(at, Act::Crash(node)) } else { scenario }.at(at, Act::Start { node, seeds })
+                let scenario = if ran { scenario.at(at, Act::Crash(node)) } else { scenario };
+                scenario.at(at + RESTART, Act::Start { node, seeds })
             }
             Step::Join(via) => {
                 let (node, seeds) = (scenario.nodes(), [via].into_iter().chain(0..schedule.nodes).collect());
@@ -50,5 +58,6 @@ pub fn scenario(schedule: &Schedule, pace: Duration) -> Scenario {
         };
         at += pace;
     }
-    scenario.at(at + PAUSE_MIN, Act::Heal).then_quiet(QUIET)
+    let running = runs.iter().filter(|runs| **runs).count() + sides.len() - schedule.nodes;
+    scenario.at(at + PAUSE_MIN, Act::Heal).then_quiet(if running == 1 { QUIET_ALONE } else { QUIET })
 }
