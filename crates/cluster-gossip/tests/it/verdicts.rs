@@ -33,19 +33,20 @@ fn the_silence_that_others_report_counts_within_bounds() {
     }
 }
 
+/// Four of the six observers make a verdict. The last of the accusers has heard x three seconds after the others' votes.
 #[test]
-fn only_an_accuser_that_was_away_can_have_heard_the_suspect_much_later() {
-    for (was_away, due) in [(false, 500 + 6_300 - 3_000), (true, 6_300)] {
-        let mut hand = long_silent();
-        hand.hear("a", &[state(alive("c"), if was_away { State::Left } else { State::Alive })]);
-        OTHERS[..2].iter().for_each(|voter| hand.handle_vote(voter, alive("x"), voter, ms(1_000)));
+fn a_much_later_sign_of_life_is_waited_for_unless_unsuspected_accusers_outvote_it() {
+    for (early, suspected, due) in [("abcd", "", 500 + 6_300 - 3_000), ("abc", "", 6_300), ("abcd", "d", 6_300)] {
+        let mut hand = Hand::settled(&["a", "b", "c", "d", "e", "x"]);
+        wait(&mut hand, 20_000);
+        early.chars().map(String::from).for_each(|voter| hand.handle_vote(&voter, alive("x"), &voter, ms(1_000)));
         wait(&mut hand, 3_000);
-        hand.hear("c", &[raised(alive("c"), 1)]);
-        hand.handle_vote("c", alive("x"), "c", ms(0));
-        assert_eq!(fails_in(&hand), due);
+        suspected.chars().map(String::from).for_each(|node| hand.handle_vote("a", alive(&node), "a", ms(0)));
+        hand.handle_vote("e", alive("x"), "e", ms(0));
+        assert_eq!(fails_in(&hand), due, "{early}, of which {suspected:?} are suspected");
         wait(&mut hand, 2_000);
-        hand.handle_vote("c", alive("x"), "c", ms(0));
-        assert_eq!(fails_in(&hand), due - 2_000 + if was_away { 500 } else { 0 }, "renewing helps no further");
+        hand.handle_vote("e", alive("x"), "e", ms(0));
+        assert_eq!(fails_in(&hand) == due - 2_000, due < 6_300, "renewing helps only a vote that is needed");
     }
 }
 
