@@ -66,7 +66,8 @@ impl<'a> Records<'a> {
         }
         let any_vote = || {
             let suspicion = &known.contact()?.suspicion;
-            let (first, _) = suspicion.votes.iter().find(|(_, record)| self.can_relay(record.proof.as_ref()))?;
+            let (first, _) =
+                suspicion.votes.iter().find(|(_, it)| it.is_dated() && self.can_relay(it.proof.as_ref()))?;
             suspicion.vote_of(&self.own.node, self.now).or_else(|| suspicion.vote_of(first, self.now))
         };
         let (vote, proof) = any_vote().map_or((None, None), |(vote, proof)| (Some(vote), proof));
@@ -81,7 +82,9 @@ impl<'a> Records<'a> {
     /// A vote in wire form, if it is still known and its recipient would believe it. This node may send its own vote
     /// unsigned, over its own link.
     pub(crate) fn vote_of(&self, subject: &NodeId, accuser: &NodeId) -> Option<(Vote, Option<Proof>)> {
-        let held = self.view.suspicion(subject).and_then(|suspicion| suspicion.vote_of(accuser, self.now));
+        let held =
+            self.view.suspicion(subject).filter(|held| held.votes.get(accuser).is_some_and(VoteRecord::is_dated));
+        let held = held.and_then(|suspicion| suspicion.vote_of(accuser, self.now));
         let vote = held.or_else(|| self.exits.witness(subject, accuser));
         vote.filter(|(vote, proof)| vote.accuser == self.own.node || self.can_relay(proof.as_ref()))
     }

@@ -39,6 +39,8 @@ pub(crate) struct VoteRecord {
     pub(crate) signed_at: Instant,
     /// When it was signed according to a single teller, which may be wrong.
     pub(crate) earliest: Option<(NodeId, Instant)>,
+    /// Whether it has come from its accuser, or from two tellers.
+    pub(crate) is_confirmed: bool,
     /// When this node first heard an accusation by this accuser.
     pub(crate) accuses_since: Instant,
     /// The last sign that was gossiped to others.
@@ -49,6 +51,9 @@ pub(crate) struct VoteRecord {
 
 /// An accuser's new accusation is gossiped if it has heard the subject this much later than it had said.
 pub(crate) const RENEWED: Duration = Duration::from_millis(250);
+
+/// A vote that one teller says is this much older than it is known to be waits for a second teller.
+const UNDATED: Duration = Duration::from_secs(2);
 
 /// How many observers were asked to probe, and how many of them got no answer either.
 #[derive(Debug, Clone, Copy, Default)]
@@ -70,6 +75,7 @@ impl VoteRecord {
             proof: None,
             signed_at: now,
             earliest: None,
+            is_confirmed: true,
             accuses_since: now,
             relayed_sign: sign,
             helpers: Helpers::default(),
@@ -91,6 +97,7 @@ impl VoteRecord {
             proof,
             signed_at: if first_hand { claimed } else { now },
             earliest: (!first_hand).then(|| (teller.clone(), claimed)),
+            is_confirmed: first_hand,
             accuses_since: now,
             relayed_sign: sign,
             helpers: Helpers::default(),
@@ -107,6 +114,16 @@ impl VoteRecord {
         self.earliest.as_ref().map_or(self.signed_at, |(_, at)| self.signed_at.min(*at)) - self.silence
     }
 
+    /// The same, if a teller is believed only while it is the only one: it could as well have kept the vote to itself.
+    pub(crate) fn likely_silent_since(&self) -> Instant {
+        if self.is_confirmed { self.silent_since() } else { self.reported_silent_since() }
+    }
+
+    /// Whether its age is known well enough to pass it on. Otherwise it would look recent, and put verdicts off.
+    pub(crate) fn is_dated(&self) -> bool {
+        self.silent_since().since(self.likely_silent_since()) < UNDATED
+    }
+
     /// Since when its first unanswered probe has been in flight.
     pub(crate) fn unanswered_since(&self) -> Instant {
         self.signed_at - self.unanswered
@@ -118,13 +135,18 @@ impl VoteRecord {
         (self.sign, self.ended)
     }
 
+    fn knows_more_than(&self, other: &Self) -> bool {
+        !other.ended && self.silent_since() > other.silent_since()
+    }
+
     /// Merges another copy of the same accusation. What two tellers agree on is certain.
     fn confirm(&mut self, copy: Self) {
         let mut sure = self.signed_at.min(copy.signed_at);
+        self.is_confirmed |= copy.is_confirmed;
         self.earliest = match (self.earliest.take(), copy.earliest) {
             (Some((a, at)), Some((b, other))) if a == b => Some((a, at.min(other))),
             (Some((a, at)), Some((b, other))) => {
-                sure = sure.min(at.max(other));
+                (sure, self.is_confirmed) = (sure.min(at.max(other)), true);
                 Some(if at <= other { (a, at) } else { (b, other) })
             }
             (one, other) => one.or(other),
@@ -152,8 +174,8 @@ pub(crate) struct Suspicion {
     pub(crate) look_at: Instant,
     /// When this node last asked the suspect itself whether it is alive.
     pub(crate) asked_at: Option<Instant>,
-    /// Whether this node has tried a new link to the suspect.
-    pub(crate) is_dialled: bool,
+    /// When this node last tried its other ways to the suspect.
+    pub(crate) called_at: Option<Instant>,
     /// When this node heard the first accusation.
     pub(crate) began: Option<Instant>,
     /// Up to two nodes that say that the member has failed, which this node doubts.
@@ -171,7 +193,7 @@ pub(crate) static NO_SUSPICION: Suspicion = Suspicion {
     votes: BTreeMap::new(),
     look_at: Instant::ORIGIN,
     asked_at: None,
-    is_dialled: false,
+    called_at: None,
     began: None,
     verdict_by: Vec::new(),
     believed_at: None,
@@ -247,6 +269,8 @@ impl Suspicion {
         self.began.get_or_insert(now);
         let (heard, record) = match self.votes.get(&accuser) {
             None => (Heard::New, record),
+            // An accuser that has restarted has forgotten what it heard.
+            Some(held) if held.sign.life != record.sign.life && held.knows_more_than(&record) => return Heard::Known,
             Some(held) if held.word() < record.word() => {
                 let differs = held.ended != record.ended;
                 let mut record =

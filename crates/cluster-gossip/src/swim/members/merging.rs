@@ -94,8 +94,10 @@ impl Swim {
         let wins =
             wins || (self.config.has(Bug::AcceptEqualIncarnation) && is_equally_recent(&claim, known.as_deref()));
         sometimes!(sites::OLD_NEWS, !wins);
-        // The evidence for a failure is cleared together with the suspicion, so collect it first.
-        let held = self.dossier(now, &node).filter(|_| wins && incoming.state == State::Failed);
+        // The evidence for a failure is cleared together with the suspicion, so collect it first. It says nothing of
+        // another life.
+        let is_known = known.as_ref().is_some_and(|known| known.claim.life == incoming.life);
+        let held = self.dossier(now, &node).filter(|_| wins && is_known && incoming.state == State::Failed);
         let evidence = held.map(|dossier| dossier.evidence());
         if wins {
             self.solitude.release(&node);

@@ -23,6 +23,7 @@ impl Swim {
         self.note_sign(now, &peer.node);
         self.send_waiting_pings(now, &peer.node);
         self.send_waiting_ping_reqs(now, &peer.node);
+        self.view.suspects().clone().iter().for_each(|suspect| self.ask_about(now, &peer.node, suspect));
         self.timers.sync_soon(now, &mut self.draws);
         self.bodies.ask_soon(now, &self.view);
         self.strangers.ask_soon(now);

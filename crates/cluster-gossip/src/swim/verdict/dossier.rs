@@ -130,15 +130,32 @@ impl<'a> Dossier<'a> {
         if *node == own.node { Some(own) } else { view.claim(node) }.map(|claim| claim.addr.ip())
     }
 
-    /// When the verdict of others is believed: not within P of any known sign of life.
+    /// When the verdict of others is believed: not within P of any reported sign of life.
     fn reported_at(&self) -> Option<Instant> {
         let at = self.suspicion.believed_at?;
-        let last_sign = self.signs_but(&self.judge.own.node).chain(self.first_hand_sign()).max();
+        let others = self.suspicion.votes.iter().filter(|(accuser, _)| **accuser != self.judge.own.node);
+        let last_sign = others.map(|(_, vote)| vote.likely_silent_since()).chain(self.first_hand_sign()).max();
         Some(last_sign.map_or(at, |sign| at.max(sign + self.pause_budget())).max(self.caught_up_at()))
     }
 
+    /// A verdict waits for the latest sign of life of all its votes, or does without those that are recent: that may be
+    /// as young as they look, or that report a sign after the cap.
     fn voted_at(&self) -> Option<Instant> {
-        Some(self.deadline(&self.case()?).max(self.caught_up_at()))
+        let (all, votes) = (self.case()?, &self.suspicion.votes);
+        let reported = |(accuser, vote): (_, &VoteRecord)| self.bounded(vote.likely_silent_since(), accuser, vote);
+        let heard = votes.values().map(VoteRecord::likely_silent_since).max()?;
+        let last_sign = votes.iter().map(reported).fold(self.known.last_sign(), Instant::max);
+        // If a member says that it has heard the suspect, only those outvote it that are in touch themselves.
+        let is_disputed = heard > last_sign;
+        let counts = |(accuser, vote): &(&NodeId, &VoteRecord)| {
+            let is_old = self.counted_sign(accuser, vote).max(vote.likely_silent_since()) <= last_sign;
+            is_old && self.observers().contains(accuser) && !(is_disputed && self.judge.view.is_suspect(accuser))
+        };
+        let impaired_observers = if is_disputed { 0 } else { all.impaired_observers };
+        let (explicit_votes, first_unanswered) = (votes.iter().filter(counts).count(), self.unanswered_from(last_sign));
+        let old = Case { last_sign, first_unanswered, explicit_votes, impaired_observers, ..all };
+        let all = Case { last_sign: all.last_sign.max(heard), ..all };
+        Some(self.deadline(&all).min(self.deadline(&old)).max(self.caught_up_at()))
     }
 
     /// A node that hears nobody has one vote, which counts from the last member that it heard.
@@ -171,13 +188,11 @@ impl<'a> Dossier<'a> {
         let votes = &self.suspicion.votes;
         let last_voter = votes.iter().map(|(accuser, vote)| self.counted_sign(accuser, vote)).max()?;
         let last_sign = last_voter.max(self.known.last_sign());
-        // A probe that stayed unanswered before the last sign of life does not belong to this silence.
-        let unanswered = votes.iter().map(|(accuser, vote)| self.capped(vote.unanswered_since(), accuser, vote));
         let is_impaired = |node: &&NodeId| view.is_suspect(node) && !solitude.is_unshared(node);
         let (voters, others): (Vec<_>, Vec<_>) = self.observers().iter().partition(|node| votes.contains_key(*node));
         Some(Case {
             last_sign,
-            first_unanswered: unanswered.filter(|since| *since >= last_sign).min().unwrap_or(last_sign),
+            first_unanswered: self.unanswered_from(last_sign),
             explicit_votes: voters.len(),
             impaired_observers: others.into_iter().filter(is_impaired).count(),
             observers: self.observers().len().min(config.observers),
@@ -185,23 +200,34 @@ impl<'a> Dossier<'a> {
         })
     }
 
-    /// The sign of life from which a vote counts. A reported silence begins at most P before the first accusation.
+    /// The first unanswered probe of the silence that began with `last_sign`.
+    fn unanswered_from(&self, last_sign: Instant) -> Instant {
+        let votes = self.suspicion.votes.iter();
+        let unanswered = votes.map(|(accuser, vote)| self.capped(vote.unanswered_since(), accuser, vote));
+        unanswered.filter(|since| *since >= last_sign).min().unwrap_or(last_sign)
+    }
+
+    /// The sign of life from which a vote counts.
     fn counted_sign(&self, accuser: &NodeId, vote: &VoteRecord) -> Instant {
-        let sign = self.capped(vote.silent_since(), accuser, vote);
+        self.bounded(vote.silent_since(), accuser, vote)
+    }
+
+    /// A reported silence begins at most P before the first accusation, and no later than the cap.
+    fn bounded(&self, sign: Instant, accuser: &NodeId, vote: &VoteRecord) -> Instant {
+        let sign = self.capped(sign, accuser, vote);
         let began = self.suspicion.began.filter(|_| *accuser != self.judge.own.node);
         began.map_or(sign, |began| sign.max(began - self.pause_budget()))
     }
 
-    /// Caps a time that another accuser reports at half a period after the first accusation by another node, or after its
-    /// own if it has returned since. So no accuser can put a verdict off again and again. This node's own accusation does
-    /// not count: it may be old and wrong.
+    /// Caps a time that another accuser reports at half a period after the first accusation by another node, so that
+    /// no accuser can put a verdict off again and again. This node's own accusation does not count: it may be old and
+    /// wrong.
     fn capped(&self, reported: Instant, accuser: &NodeId, vote: &VoteRecord) -> Instant {
-        let Judge { own, view, config, .. } = self.judge;
+        let Judge { own, config, .. } = self.judge;
         let began = self.suspicion.began.filter(|began| reported > *began && *accuser != own.node);
         let Some(began) = began else { return reported };
-        let is_back = view.get(accuser).is_some_and(|known| known.member.since > began);
         let others = self.suspicion.votes.iter().filter(|(node, _)| **node != own.node);
-        let first = others.map(|(_, vote)| vote.accuses_since).min().filter(|_| !is_back);
+        let first = others.map(|(_, vote)| vote.accuses_since).min();
         let since = first.unwrap_or(vote.accuses_since).max(began);
         reported.min(since + config.budget.period() / 2)
     }
@@ -209,7 +235,7 @@ impl<'a> Dossier<'a> {
     /// When each accuser but one last heard the suspect.
     fn signs_but(&self, but: &NodeId) -> impl Iterator<Item = Instant> {
         let others = self.suspicion.votes.iter().filter(move |(accuser, _)| *accuser != but);
-        others.map(|(accuser, vote)| self.counted_sign(accuser, vote))
+        others.map(|(accuser, vote)| self.counted_sign(accuser, vote).max(vote.likely_silent_since()))
     }
 
     /// The last sign of life; `None` if this node only knows the member from gossip.

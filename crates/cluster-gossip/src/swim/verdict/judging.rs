@@ -13,7 +13,7 @@ use crate::sites;
 use crate::swim::known::suspicion::Helpers;
 use crate::swim::spread::pace::Urgency;
 use crate::swim::{Output, Swim};
-use crate::wire::Vote;
+use crate::wire::{DatagramKind, Vote};
 
 /// How often each suspect is judged in any case: its observers and this node's health may change without any news.
 const JUDGE_AGAIN: Duration = Duration::from_millis(250);
@@ -47,7 +47,7 @@ impl Swim {
     fn judge(&mut self, now: Instant, suspect: &NodeId) -> Option<Instant> {
         let Some(Due { at, reason }) = self.dossier(now, suspect)?.due() else { return Some(now + JUDGE_AGAIN) };
         if reason != Reason::Kernel
-            && let Some(wait) = self.ask_suspect(now, suspect, at)
+            && let Some(wait) = self.call_last(now, suspect, at).max(self.ask_suspect(now, suspect, at))
             // Those who report a verdict have waited for an answer already.
             && reason != Reason::Reported
         {
@@ -75,6 +75,39 @@ impl Swim {
         None
     }
 
+    /// A quarter of P before its verdict, an accuser tries the other ways to the suspect: a new link, because theirs may
+    /// be what has died, as when a NAT gives the answers another source port; and all linked members. Returns how long a
+    /// verdict that is due must wait for their answers.
+    fn call_last(&mut self, now: Instant, suspect: &NodeId, due: Instant) -> Option<Duration> {
+        let known = self.view.get_mut(suspect)?;
+        let (addr, suspicion) = (known.claim().addr, &mut known.ensure_contact().suspicion);
+        let pause_budget = self.config.budget.total();
+        if now + pause_budget / 4 < due || !suspicion.accuses(&self.own.node) {
+            return None;
+        }
+        // If the verdict was put off since, or this node stood still, the answers are out of date.
+        suspicion.called_at.take_if(|at| *at + pause_budget / 3 <= now);
+        let is_first = suspicion.called_at.is_none();
+        let answered_at = *suspicion.called_at.get_or_insert(now) + self.config.probe_timeout;
+        if is_first {
+            if self.links.has(suspect) {
+                self.outbox.emit(Output::Dial { node: suspect.clone(), addr });
+            }
+            self.links.live(&self.view).iter().for_each(|other| self.ask_about(now, other, suspect));
+        }
+        (due <= now && now < answered_at).then(|| answered_at.since(now))
+    }
+
+    /// Tells a member of this node's accusation, which it may have missed while it was cut off, and asks it to probe.
+    /// It then brings a refutation, or votes with its own last sign of life.
+    pub(crate) fn ask_about(&mut self, now: Instant, member: &NodeId, suspect: &NodeId) {
+        if member != suspect && self.view.has_vote(suspect, &self.own.node) && !self.solitude.is_unshared(suspect) {
+            let seq = self.rounds.next_seq();
+            self.send_accusation(now, member, suspect);
+            self.send(now, member, DatagramKind::PingReq, seq, Some(suspect));
+        }
+    }
+
     /// Asks a linked suspect once per period whether it is alive: the refutation may have been lost, and every datagram
     /// tells the suspect what it is accused of. Returns how long a verdict that is due must wait for the answer.
     fn ask_suspect(&mut self, now: Instant, suspect: &NodeId, due: Instant) -> Option<Duration> {
@@ -82,14 +115,7 @@ impl Swim {
             return None;
         }
         let (answers_within, budget) = (self.config.probe_timeout, self.config.budget);
-        let known = self.view.get_mut(suspect)?;
-        let addr = known.claim().addr;
-        let suspicion = &mut known.ensure_contact().suspicion;
-        // The link may be what has died, as when a NAT gives the answers another source port.
-        if now + budget.total() / 4 >= due && suspicion.accuses(&self.own.node) && !suspicion.is_dialled {
-            suspicion.is_dialled = true;
-            self.outbox.emit(Output::Dial { node: suspect.clone(), addr });
-        }
+        let suspicion = &mut self.view.get_mut(suspect)?.ensure_contact().suspicion;
         let waited = suspicion.asked_at.map_or(Duration::MAX, |asked_at| now.since(asked_at));
         let (is_due, in_time) = (due <= now, now + answers_within <= due);
         let asks = if is_due { waited >= budget.period() * 2 } else { waited >= budget.period() && in_time };
