@@ -289,14 +289,11 @@ fn transitions(before: Option<&Member>, after: &Arc<Member>, evidence: Option<Ev
     };
     let new_life = before.claim.life != after.claim.life;
     match (before.state(), after.state()) {
-        (Alive, Alive) if new_life => vec![alive()],
         (Alive, Alive) | (Suspect, Suspect) if !new_life && moved(before, after) => {
             vec![EventKind::Updated(Arc::clone(after))]
         }
-        (Alive, Alive) | (Failed, Failed) | (Left, Left) => Vec::new(),
-        (Away, Away) if !new_life => Vec::new(),
-        (Suspect | Away | Failed | Left, Alive) => vec![alive()],
-        (Suspect, Suspect) if !new_life => Vec::new(),
+        (from, to) if from == to && !new_life => Vec::new(),
+        (_, Alive) => vec![alive()],
         (Alive, Suspect) if !new_life => vec![suspected(evidence)],
         (_, Suspect) => vec![alive(), suspected(evidence)],
         (_, Failed) => vec![EventKind::Failed(Arc::clone(after), evidence.unwrap_or_else(hearsay))],

@@ -44,6 +44,8 @@ fn one_event_a_transition() {
     story(&[(1, Alive, 1, "joined"), (1, Failed, 1, "failed"), (1, Left, 1, "left"), (1, Failed, 1, "")]);
     story(&[(1, Alive, 1, "joined"), (1, Failed, 1, "failed"), (2, Suspect, 1, "alive+suspected")]);
     story(&[(1, Alive, 1, "joined"), (2, Suspect, 2, "alive+suspected"), (3, Suspect, 3, "alive+suspected")]);
+    story(&[(1, Alive, 1, "joined"), (1, Failed, 1, "failed"), (2, Failed, 1, ""), (3, Failed, 2, "failed")]);
+    story(&[(1, Alive, 1, "joined"), (1, Left, 1, "left"), (2, Left, 2, "left")]);
     story(&[(2, Alive, 1, "joined"), (1, Left, 1, ""), (2, Suspect, 1, "suspected"), (3, Suspect, 1, "")]);
 }
 
