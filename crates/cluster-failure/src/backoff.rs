@@ -60,10 +60,10 @@ impl BackoffConfig {
         Self { initial: Duration::from_millis(100), max: Duration::from_secs(2), jitter: Jitter::Equal }
     }
 
-    /// 100 ms to 10 s with equal jitter: re-establishing links to members, including failed ones.
+    /// 100 ms to 3 s with equal jitter: re-establishing links to members, including failed ones.
     #[must_use]
     pub const fn heal() -> Self {
-        Self { initial: Duration::from_millis(100), max: Duration::from_secs(10), jitter: Jitter::Equal }
+        Self { initial: Duration::from_millis(100), max: Duration::from_secs(3), jitter: Jitter::Equal }
     }
 }
 

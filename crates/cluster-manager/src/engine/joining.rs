@@ -85,10 +85,10 @@ impl Engine {
     }
 
     /// A node that hears no member may be the one that is cut off, and the others may have moved meanwhile. So it
-    /// dials their last addresses, and also tries the seeds through which it once joined.
+    /// dials their last addresses, and also tries the seeds through which it once joined. So does one whose members
+    /// have all left: they may have been a part of the cluster that was cut off.
     pub(super) fn look_for_cluster(&mut self, now: Instant) {
-        let has_lost_all = self.swim.live_others() == 0 && !self.swim.lost_members().is_empty();
-        let alone = has_lost_all || self.swim.is_isolated(now);
+        let alone = self.swim.live_others() == 0 || self.swim.is_isolated(now);
         let can_look = !self.joined_through.is_empty() && self.join.is_none() && self.swim.leave_progress().is_none();
         if !alone || !can_look {
             self.look_for_cluster = Instant::END;
@@ -99,7 +99,8 @@ impl Engine {
             self.look_for_cluster = now + LOOK_FOR_CLUSTER;
             let seeds = self.joined_through.clone();
             self.join = Some(Join::new(seeds, false, now, self.seed.derive("join", 1)));
-            self.is_search = false;
+            // If all have left, a seed that does not answer is no news.
+            self.is_search = self.swim.live_others() == 0 && self.swim.lost_members().is_empty();
         }
     }
 

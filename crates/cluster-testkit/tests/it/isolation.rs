@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_gossip::SwimConfig;
 use cluster_manager::Message;
 use cluster_testkit::play::run;
-use cluster_testkit::scenario::{Act, Level, Scenario, entry};
+use cluster_testkit::scenario::{Act, Level, Scenario};
 use cluster_testkit::world::{Reported, index_of};
 use cluster_testkit::{EngineWorld, StackConfig, StackWorld, WorldConfig};
 use cluster_types::{EventKind, Instant, State};
@@ -187,18 +187,6 @@ fn a_stopped_process_is_declared_failed_if_two_observers_get_the_whole_forgery_a
         assert_eq!(OTHERS.map(|i| world.state(i, E) == Some(State::Failed)), [is_declared; 4]);
         world.resume(E);
         assert!(world.run_until(secs(5), EngineWorld::is_converged).is_some());
-    }
-}
-
-#[test]
-fn the_swarms_that_broke_a_promise_keep_them() {
-    for (name, seed, level) in [
-        ("swarm", 500_001, Level::L1),
-        ("swarm", 7_310_150, Level::L1),
-        ("swarm-25", 200_024, Level::L0),
-        ("swarm-25", 7_320_022, Level::L0),
-    ] {
-        assert_eq!(run(&entry(name).unwrap().scenario(seed), level, seed).findings, [], "{name} {seed}");
     }
 }
 

@@ -34,6 +34,7 @@ mod planted_stack;
 mod readiness;
 mod regressions;
 mod restarts;
+mod seeds;
 mod silence;
 mod simulation;
 mod stack;

@@ -60,7 +60,7 @@ fn a_failed_dial_waits_and_is_tried_again_for_as_long_as_it_is_wanted() {
         assert_eq!(dialled(&mut plan, now, &[], &["z"]), "z");
         plan.note_dialled(at(now), &z, false);
         assert_eq!(dialled(&mut plan, now, &[], &["z"]), "");
-        let nominal = (100u64 << (failures - 1)).min(10_000);
+        let nominal = (100u64 << (failures - 1)).min(3_000);
         assert_eq!(dialled(&mut plan, now + nominal / 2 - 1, &[], &["z"]), "", "equal jitter waits half at least");
         now += nominal;
     }

@@ -1,0 +1,70 @@
+//! Seeds and enumerated schedules that have broken a promise, by the kind of fault that each shows.
+
+use cluster_testkit::leaders::Schedule;
+use cluster_testkit::leaders::Step::{self, Cut, Kill, Leave, Pause, Restart};
+use cluster_testkit::play::run;
+use cluster_testkit::scenario::{Level, entry};
+use cluster_testkit::verdicts::{PACES, scenario};
+
+#[track_caller]
+fn holds(name: &str, level: Level, seeds: &[u64]) {
+    for &seed in seeds {
+        assert_eq!(run(&entry(name).unwrap().scenario(seed), level, seed).findings, [], "{name} {seed}");
+    }
+}
+
+/// With the seed that `cargo xtask sim verdicts` gives each schedule.
+#[track_caller]
+fn schedules_hold(nodes: usize, pace: usize, wanted: &[[Step; 3]]) {
+    let all = Schedule::all(nodes, 3);
+    for steps in wanted {
+        let seed = all.iter().position(|schedule| schedule.steps == steps).unwrap();
+        assert_eq!(run(&scenario(&all[seed], PACES[pace]), Level::L0, seed as u64).findings, [], "{steps:?}");
+    }
+}
+
+#[test]
+fn the_swarms_that_broke_a_promise_keep_them() {
+    holds("swarm", Level::L1, &[500_001, 7_310_150]);
+    holds("swarm-25", Level::L0, &[200_024, 7_320_022]);
+}
+
+#[test]
+fn a_member_that_reaches_both_sides_is_asked_before_a_verdict() {
+    holds("swarm", Level::L0, &[1_097, 1_289, 1_334, 1_603, 1_000_747, 1_001_659]);
+}
+
+#[test]
+fn a_verdict_waits_for_a_later_sign_of_life_that_a_returning_member_brings() {
+    holds("swarm", Level::L0, &[681, 1_061, 1_000_741, 6_000_963, 6_001_327]);
+    schedules_hold(5, 0, &[[Cut(2), Cut(6), Cut(12)], [Cut(6), Cut(26), Restart(1)]]);
+}
+
+#[test]
+fn a_vote_that_only_looks_recent_puts_no_verdict_off() {
+    holds("swarm", Level::L0, &[5_000_991]);
+    holds("crash-tenth", Level::L0, &[28, 60, 84]);
+}
+
+#[test]
+fn what_a_kernel_said_of_one_life_is_no_evidence_against_the_next() {
+    holds("swarm", Level::L0, &[1_000_937, 1_001_664]);
+}
+
+#[test]
+fn a_life_that_began_and_ended_behind_a_cut_is_reported() {
+    schedules_hold(3, 1, &[[Cut(2), Restart(0), Kill(0)]]);
+}
+
+#[test]
+fn parts_find_each_other_after_a_long_cut_and_after_their_seeds_have_left() {
+    schedules_hold(3, 1, &[[Cut(2), Cut(4), Leave(1)]]);
+    holds("swarm", Level::L0, &[292, 1_000_006]);
+}
+
+#[test]
+fn the_checks_accept_true_reports_of_nodes_that_leave_starve_or_wake() {
+    holds("swarm", Level::L0, &[234, 1_136, 1_155, 1_585, 1_747, 1_782, 1_000_584, 1_001_639, 5_001_702, 5_001_790]);
+    holds("swarm", Level::L0, &[6_001_083]);
+    schedules_hold(3, 0, &[[Pause(0), Cut(2), Kill(0)], [Pause(0), Kill(1), Kill(0)]]);
+}
