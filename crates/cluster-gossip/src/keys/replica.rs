@@ -207,6 +207,10 @@ impl Replica {
             Item::Alert(node) => neighbour.outbox.handle_alert(&self.store, &node),
             Item::Have(node, _) | Item::Part(node, _) if node == self.own => {}
             Item::Have(node, offer) => {
+                // Every neighbour offers every version, and all but one of them come too late.
+                if *peer != node && self.store.offer(&node).is_some_and(|held| offer.adds_nothing_to(held)) {
+                    return neighbour.inbox.drop_offer(&node);
+                }
                 neighbour.inbox.note_offer(&node, offer);
                 self.update(now, &node, |this, source| {
                     // The writer itself is the best source, but not worth giving up a transfer for.

@@ -107,6 +107,12 @@ impl Message {
 type OfferFields = (Life, u64, usize, u8);
 
 impl Offer {
+    /// Whether this is neither a later version than the one that is `held`, nor a shorter way to its writer.
+    pub(super) fn adds_nothing_to(self, held: Self) -> bool {
+        let is_closer = self.version == held.version && self.hops.saturating_add(1) < held.hops;
+        self.life == held.life && self.version <= held.version && !is_closer
+    }
+
     const fn fields(self) -> OfferFields {
         (self.life, self.version, self.size, self.hops)
     }
