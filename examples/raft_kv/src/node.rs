@@ -156,6 +156,7 @@ impl<R: Consensus> NodeOn<R> {
     /// If the future is dropped, the node may go on serving until its cluster shuts down.
     pub async fn stop(&self) {
         self.raft.stop().await;
+        self.machine.finish().await;
         if let Some(cluster) = self.raft.cluster() {
             cluster.router().remove(Asked::CHANNEL);
             cluster.router().remove(Watched::CHANNEL);

@@ -1,7 +1,8 @@
 //! The data on the disk: one [redb](https://docs.rs/redb) file with the log and the state that results from it.
 //!
-//! A write to the log is on the disk before it is acknowledged. Applied entries are not synced: the file preserves
-//! their order, so after a power cut it contains an older, complete state, and the log has the rest.
+//! A write to the log is on the disk before it is acknowledged, but Raft goes on meanwhile. Applied entries are not
+//! synced: the file preserves their order, so after a power cut it contains an older, complete state, and the log has
+//! the rest.
 
 mod compat;
 mod log;
@@ -9,6 +10,7 @@ mod machine;
 mod scratch;
 mod state;
 mod tail;
+mod unsynced;
 
 use std::io;
 use std::path::Path;
@@ -20,11 +22,13 @@ use redb::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio_util::task::TaskTracker;
 
 pub use log::Log;
 pub use machine::{Machine, Seen};
 pub use scratch::Scratch;
 use tail::Tail;
+use unsynced::Unsynced;
 
 /// The size of the read cache.
 const CACHE: usize = 64 * 1024 * 1024;
@@ -44,6 +48,9 @@ pub struct Store {
     dir: Option<Arc<Path>>,
     /// Locked only to add or to take entries.
     tail: Arc<Mutex<Tail>>,
+    unsynced: Arc<Unsynced>,
+    /// The syncs that no caller waits for.
+    syncs: TaskTracker,
 }
 
 impl Store {
@@ -58,7 +65,7 @@ impl Store {
         let db = db.map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
         // No other process has the store open, so these files belong to one that was killed.
         scratch::remove_all(dir)?;
-        Ok(Self { db: Arc::new(db), dir: Some(dir.into()), tail: Arc::default() })
+        Ok(Self::of(db, Some(dir.into())))
     }
 
     /// Opens the store on any other backend, as in a simulated world: nothing blocks there, and snapshots are kept in
@@ -68,7 +75,11 @@ impl Store {
     /// The backend cannot be read, or does not contain such a store.
     pub fn over(backend: impl StorageBackend) -> io::Result<Self> {
         let db = Database::builder().set_cache_size(CACHE).create_with_backend(backend);
-        Ok(Self { db: Arc::new(db.map_err(io::Error::other)?), dir: None, tail: Arc::default() })
+        Ok(Self::of(db.map_err(io::Error::other)?, None))
+    }
+
+    fn of(db: Database, dir: Option<Arc<Path>>) -> Self {
+        Self { db: Arc::new(db), dir, tail: Arc::default(), unsynced: Arc::default(), syncs: TaskTracker::new() }
     }
 
     /// The log and the state machine that Raft needs.
@@ -79,6 +90,24 @@ impl Store {
 
     fn tail(&self) -> MutexGuard<'_, Tail> {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns once all appended entries are on the disk.
+    async fn sync(&self) -> io::Result<()> {
+        let unsynced = Arc::clone(&self.unsynced);
+        self.run(move |db| unsynced.sync(db)).await
+    }
+
+    /// Begins the same on another thread. Raft learns the outcome through the callbacks of its appends.
+    fn begin_sync(&self) {
+        let (db, unsynced) = (Arc::clone(&self.db), Arc::clone(&self.unsynced));
+        self.syncs.spawn_blocking(move || unsynced.sync(&db));
+    }
+
+    /// Waits for those threads, which keep the file open. Call it when Raft has ended.
+    async fn finish_syncs(&self) {
+        self.syncs.close();
+        self.syncs.wait().await;
     }
 
     /// Works on the file, on a thread that may block.

@@ -117,6 +117,7 @@ impl RaftLogStorage<Types> for Log {
         new::storage::RaftLogStorage::append(self, entries, new::storage::IOFlushed::noop())
             .await
             .map_err(unwritten)?;
+        self.sync().await.map_err(unwritten)?;
         flushed.log_io_completed(Ok(()));
         Ok(())
     }

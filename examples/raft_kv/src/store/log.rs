@@ -8,15 +8,13 @@ use bytes::Bytes;
 use cluster_raft::v0_10::openraft::alias::{EntryOf, LogIdOf, VoteOf};
 use cluster_raft::v0_10::openraft::storage::{IOFlushed, RaftLogStorage};
 use cluster_raft::v0_10::openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
-use redb::{Durability, ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
+use redb::{Durability, ReadTransaction, ReadableTable, WriteTransaction};
 
+use super::unsynced::ENTRIES;
 use super::{Failure, Store, note, set_note};
 use crate::change::LogTypes;
 
 pub(super) type Entry = EntryOf<LogTypes>;
-
-/// Entries by index.
-const ENTRIES: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("log");
 
 /// Bytes of entries that fill one append.
 const APPEND_LEN: usize = 1024 * 1024;
@@ -42,6 +40,7 @@ impl Log {
         if let Some(recent) = recent {
             return decode(recent.into_iter().map(Ok), enough).map_err(io::Error::other);
         }
+        self.sync().await?;
         let read = move |transaction: &ReadTransaction| match transaction.open_table(ENTRIES) {
             Err(redb::TableError::TableDoesNotExist(_)) => Ok(Vec::new()),
             table => decode(table?.range(range)?.map(|found| Ok(Bytes::copy_from_slice(found?.1.value()))), enough),
@@ -49,8 +48,14 @@ impl Log {
         self.0.read(read).await
     }
 
+    /// Returns once all appended entries are on the disk. Whatever else reads or writes the log there comes after this.
+    pub(super) async fn sync(&self) -> io::Result<()> {
+        self.0.sync().await
+    }
+
     /// Removes the entries from this index on.
     pub(super) async fn truncate_from(&self, since: u64) -> io::Result<()> {
+        self.sync().await?;
         self.0.tail().clear();
         let truncate = move |transaction: &WriteTransaction| {
             transaction.open_table(ENTRIES)?.retain_in(since.., |_index, _entry| false)?;
@@ -97,6 +102,7 @@ impl RaftLogStorage<LogTypes> for Log {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<LogTypes>> {
+        self.sync().await?;
         let read = |transaction: &ReadTransaction| {
             let last_purged_log_id: Option<LogIdOf<LogTypes>> = note(transaction, PURGED)?;
             let last = match transaction.open_table(ENTRIES) {
@@ -117,6 +123,7 @@ impl RaftLogStorage<LogTypes> for Log {
 
     async fn save_vote(&mut self, vote: &VoteOf<LogTypes>) -> io::Result<()> {
         let vote = Some(*vote);
+        self.sync().await?;
         self.0.write(Durability::Immediate, move |transaction| set_note(transaction, VOTE, &vote)).await
     }
 
@@ -125,19 +132,16 @@ impl RaftLogStorage<LogTypes> for Log {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<_> = entries.into_iter().collect();
-        let append = move |transaction: &WriteTransaction| {
-            let (mut table, mut written) = (transaction.open_table(ENTRIES)?, Vec::with_capacity(entries.len()));
-            for entry in entries {
-                let bytes = Bytes::from(postcard::to_allocvec(&entry)?);
-                table.insert(entry.log_id.index, &*bytes)?;
-                written.push((entry.log_id.index, bytes));
-            }
-            Ok(written)
-        };
-        let written = self.0.write(Durability::Immediate, append).await?;
-        self.0.tail().extend(written);
-        flushed.io_completed(Ok(()));
+        let encode = |entry: Entry| Ok((entry.log_id.index, Bytes::from(postcard::to_allocvec(&entry)?)));
+        let entries = entries.into_iter().map(encode).collect::<Result<Vec<_>, Failure>>().map_err(io::Error::other)?;
+        self.0.tail().extend(entries.clone());
+        let waiting = self.0.unsynced.push((entries, flushed));
+        if self.0.dir.is_none() || waiting.is_some_and(|len| len >= APPEND_LEN) {
+            return self.sync().await;
+        }
+        if waiting.is_none() {
+            self.0.begin_sync();
+        }
         Ok(())
     }
 
@@ -148,6 +152,7 @@ impl RaftLogStorage<LogTypes> for Log {
     /// Needs no sync, because the file preserves the order of writes: after a power cut, it contains an older state and
     /// the matching log.
     async fn purge(&mut self, upto: LogIdOf<LogTypes>) -> io::Result<()> {
+        self.sync().await?;
         self.0.tail().clear();
         let purge = move |transaction: &WriteTransaction| {
             transaction.open_table(ENTRIES)?.retain_in(..=upto.index, |_index, _entry| false)?;

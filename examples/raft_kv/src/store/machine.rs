@@ -75,6 +75,11 @@ impl Machine {
         self.seen.subscribe()
     }
 
+    /// Waits until the log's last entries are written. Call it when Raft has ended.
+    pub(crate) async fn finish(&self) {
+        self.store.finish_syncs().await;
+    }
+
     /// Applies the entries in one transaction, and returns the outcomes of each.
     pub(super) async fn apply_all(&self, entries: Vec<Entry>) -> io::Result<Vec<Vec<Outcome>>> {
         let apply = move |transaction: &WriteTransaction| {

@@ -118,3 +118,30 @@ fn a_snapshot_that_took_long_to_build_does_not_replace_a_later_one() {
         assert_eq!(machine.get_current_snapshot().await.expect("read").expect("there is one").meta, later.meta);
     });
 }
+
+/// The only thread for the disk is kept busy, so no sync can have run. A copy of the file is what a kill would leave.
+#[test]
+fn appended_entries_are_read_at_once_and_reported_only_when_they_are_on_the_disk() {
+    use new::storage::{IOFlushed, RaftLogStorage};
+    use new::type_config::TypeConfigExt;
+    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().expect("a runtime");
+    runtime.block_on(async {
+        let [dir, copy] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let (mut log, _machine) = Store::open(dir.path()).expect("a store").halves();
+        let id = |index| new::testing::log_id::<LogTypes>(1, RaftId::from(1), index);
+        let blank = |index| new::Entry { log_id: id(index), payload: new::EntryPayload::Blank };
+        let (open, gate) = std::sync::mpsc::sync_channel::<()>(0);
+        let busy = tokio::task::spawn_blocking(move || gate.recv());
+        let (tell, mut flushed) = LogTypes::oneshot();
+        log.append([blank(0)], IOFlushed::noop()).await.expect("appended");
+        log.append([blank(1), blank(2)], IOFlushed::signal(tell)).await.expect("appended");
+        assert_eq!(new::RaftLogReader::try_get_log_entries(&mut log, 0..3).await.expect("read").len(), 3);
+        assert!((&mut flushed).now_or_never().is_none());
+
+        drop((open, busy));
+        flushed.await.expect("reported").expect("written");
+        std::fs::copy(dir.path().join("store.redb"), copy.path().join("store.redb")).expect("copied");
+        let (mut left, _machine) = Store::open(copy.path()).expect("a store").halves();
+        assert_eq!(left.get_log_state().await.expect("read").last_log_id, Some(id(2)));
+    });
+}
