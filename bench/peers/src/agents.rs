@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use fleet::{Fleet, Program, TIMEOUT};
+use fleet::{Fleet, Program, TIMEOUT, TOGETHER_MAX};
 use usage::Usage;
 
 const STARTS: usize = 5;
@@ -24,7 +24,7 @@ const SETTLE: Duration = Duration::from_secs(20);
 const REST: Duration = Duration::from_secs(20);
 
 const ROWS: [&str; 7] = [
-    "started together, until all know all, ms",
+    "from the first start until all know all, ms",
     "the same, fastest start",
     "CPU at rest, % of a core each",
     "wake-ups at rest, a second",
@@ -50,8 +50,7 @@ pub(crate) fn compare(agent: &Path, sizes: &[u8]) {
 
 /// The figures for [`ROWS`].
 fn measure(program: &Program, size: usize) -> [f64; 7] {
-    // Hundreds of agents keep a small machine busy for long.
-    let starts = if size <= 100 { STARTS } else { 1 };
+    let starts = if size <= TOGETHER_MAX { STARTS } else { 1 };
     let mut joins = Vec::from_iter((1..starts).map(|_| Fleet::start(program, size, START_MAX).1));
     let (mut fleet, joined) = Fleet::start(program, size, TIMEOUT);
     joins.push(joined);

@@ -32,12 +32,18 @@ enum What {
         /// The agent's binary.
         #[arg(long)]
         agent: std::path::PathBuf,
-        /// How many agents. Two cores do not get 250 through a simultaneous start.
-        #[arg(default_values_t = [64], value_parser = clap::value_parser!(u8).range(5..))]
+        /// How many agents. More than 100 start a tenth of a second apart.
+        #[arg(default_values_t = [64, 250], value_parser = clap::value_parser!(u8).range(5..))]
         sizes: Vec<u8>,
     },
     /// Blocks some of 128 nodes on and off, and counts healthy nodes declared failed.
-    Lifeguard(trials::Choice),
+    Lifeguard {
+        /// How many nodes block, in each row.
+        #[arg(long, value_delimiter = ',', default_values_t = [1, 4, 8, 12, 16, 20, 24, 28, 32])]
+        blocked: Vec<usize>,
+        #[command(flatten)]
+        choice: trials::Choice,
+    },
     /// Detection time and cost, by cluster size, loss and path.
     Crash(trials::Choice),
     /// A thousand nodes, ten of which crash, lose what they send, or receive nothing; and a thousand that join through
@@ -94,7 +100,7 @@ enum What {
 fn main() {
     match Cli::parse().what {
         What::Agents { agent, sizes } => agents::compare(&agent, &sizes),
-        What::Lifeguard(choice) => trials::lifeguard::print(&choice),
+        What::Lifeguard { blocked, choice } => trials::lifeguard::print(&blocked, &choice),
         What::Crash(choice) => trials::crash::print(&choice),
         What::Rapid { nodes, skip, choice } => trials::rapid::print(nodes as usize, skip, &choice),
         What::Keys { part } => keys::compare(part.as_deref()),

@@ -10,6 +10,10 @@ use std::time::{Duration, Instant};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
 
+/// More agents start one after the other, so far apart: two cores cannot do all their handshakes at once.
+pub(super) const TOGETHER_MAX: usize = 100;
+const APART: Duration = Duration::from_millis(100);
+
 /// Both run with their default settings, which leave serf's traffic unencrypted.
 pub(super) enum Program {
     Ours { agent: PathBuf, pki: PathBuf },
@@ -68,7 +72,7 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    /// Starts one agent, and then all others at once. Also returns how long it took from then until all knew all,
+    /// Starts one agent, and then all others. Also returns how long it took from then until all knew all,
     /// or the time that it was willing to wait.
     pub(super) fn start(program: &Program, size: usize, timeout: Duration) -> (Self, Duration) {
         // serf does not tell which port it got. So each agent has its own address, and all have this port's number.
@@ -82,6 +86,10 @@ impl Fleet {
         fleet.until(1, TIMEOUT, |_, news, _| news == News::Alive).expect("it starts");
         (1..size).for_each(|i| fleet.add(program.command(&format!("n{i}"), addr(i), Some(addr(0))), say.clone()));
         let began = Instant::now();
+        for agent in fleet.agents.iter_mut().filter(|_| size > TOGETHER_MAX) {
+            drop(agent.stdin.take());
+            std::thread::sleep(APART);
+        }
         fleet.release();
         let ended = fleet.until(size * (size - 1), timeout, |by, news, about| news == News::Alive && by != about);
         (fleet, ended.map_or(timeout, |ended| ended - began))

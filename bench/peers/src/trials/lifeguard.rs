@@ -9,7 +9,6 @@ use crate::contender::{Contender, Links, Setting};
 use crate::spread::Spread;
 
 const NODES: usize = 128;
-const COUNTS: [usize; 9] = [1, 4, 8, 12, 16, 20, 24, 28, 32];
 const SPANS_MS: [u64; 5] = [128, 512, 2_048, 8_192, 32_768];
 const PAUSES_MS: [u64; 3] = [1, 256, 16_384];
 
@@ -23,14 +22,14 @@ struct Wrongs {
 }
 
 /// Prints a table for each contender; each cell is the sum over the three pauses.
-pub(crate) fn print(choice: &Choice) {
+pub(crate) fn print(counts: &[usize], choice: &Choice) {
     let mut sums = Vec::new();
     for (name, make) in choice.among(RIVALS) {
         println!("### {name}\n");
         println!("| blocked nodes | {} |", SPANS_MS.map(|ms| format!("{:.3} s", ms as f64 / 1e3)).join(" | "));
         println!("|---:|{}", "---:|".repeat(SPANS_MS.len()));
         let mut all = vec![Wrongs::default(); SEEDS as usize];
-        for count in COUNTS {
+        for &count in counts {
             let worlds: Vec<(u64, u64)> =
                 SPANS_MS.into_iter().flat_map(|span| (1..=SEEDS).map(move |seed| (span, seed))).collect();
             let row = on_all_cores(&worlds, |&(span, seed)| {
