@@ -12,7 +12,7 @@ pub struct PoolConfig {
     /// slow paths never connect; if it is too high, callers wait for dead peers.
     pub dial_timeout: Duration,
     /// Dials in flight at once; more of them wait. A dial that is unanswered after 1 s no longer counts. Default 64: a
-    /// handshake costs about half a millisecond of CPU.
+    /// handshake costs CPU time.
     pub dials_max: usize,
     /// Inbound handshakes in flight at once, of which one address may have half. Further ones are refused, and the
     /// peers are told and retry. Default 256. From 32 on, a peer must first prove its address, which costs it a round
