@@ -196,8 +196,12 @@ pub(crate) fn assemble(
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
     let (name_lost_sender, name_lost) = watch::channel(None);
     let (standing, keys) = (Arc::new(OwnStanding::new(base.clock.clone())), base.keys(&pool, &seal));
-    let users =
-        Users { pool: pool.downgrade(), signatures: Arc::clone(&seal.signatures), commands: commands.downgrade() };
+    let users = Users {
+        pool: pool.downgrade(),
+        signatures: Arc::clone(&seal.signatures),
+        commands: commands.downgrade(),
+        lapse_ended: Arc::default(),
+    };
     let mut driver = Driver::new(DriverContext {
         engine,
         bug: base.config.planted(),
@@ -220,6 +224,7 @@ pub(crate) fn assemble(
     driver.dispatch();
     let events = base.registry.subscribe();
     let peers = base.peers(&pool, options.router);
+    peers.relink_after(Arc::clone(&users.lapse_ended));
     let searches = Searches::start(base.search_context(&pool, &commands), options.discoveries, watched);
     let (certificate, renewal) = base.certificate(credentials, options.revoked, options.source, users);
 

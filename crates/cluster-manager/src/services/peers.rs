@@ -3,6 +3,7 @@
 
 mod itself;
 mod ledger;
+mod relink;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +16,7 @@ use cluster_pool::{
     ConnectionPool, Own, OwnedPeer, Peer, PeerConfig, PeerEvent, PeerEvents, PeerMetrics, PeerState, Router, Spawner,
 };
 use cluster_types::{Delivery, Event, EventKind, Member, NodeId, Seed, State};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -115,6 +117,14 @@ impl Peers {
             tasks: shared.tasks.clone(),
         });
         Self { shared, own }
+    }
+
+    /// Makes the breakers between this node and all members close whenever `lapse_ended` is notified.
+    pub(crate) fn relink_after(&self, lapse_ended: Arc<Notify>) {
+        let Shared { own, pool, registry, closing, .. } = &*self.shared;
+        let relink = relink::run(lapse_ended, own.clone(), pool.clone(), registry.clone());
+        let relink = closing.clone().run_until_cancelled_owned(relink);
+        self.shared.spawn(async { relink.await.unwrap_or_default() });
     }
 
     /// This node as a peer, if `node` is its name: no link leads to it.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_pool::identity::{CredentialsUser, Signatures};
 use cluster_pool::{Credentials, ReloadError, Revocations, WeakPool};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use crate::driver::Command;
 use crate::host::WallClock;
@@ -17,6 +17,8 @@ pub(crate) struct Users {
     pub(crate) pool: WeakPool,
     pub(crate) signatures: Arc<Signatures>,
     pub(crate) commands: mpsc::WeakSender<Command>,
+    /// Notified when valid credentials replace ones that were not.
+    pub(crate) lapse_ended: Arc<Notify>,
 }
 
 /// The credentials in use.
@@ -140,8 +142,9 @@ impl Certificate {
 impl CredentialsUser for Certificate {
     /// Replaces the credentials, unless no peer would accept the new ones while the present ones are valid.
     fn reload(&self, credentials: &Credentials) -> Result<(), ReloadError> {
+        let has_lapsed = self.left().is_zero();
         if let Err(error) = credentials.check(self.now())
-            && !self.left().is_zero()
+            && !has_lapsed
         {
             return Err(ReloadError::Refused { reason: error.to_string() });
         }
@@ -154,6 +157,9 @@ impl CredentialsUser for Certificate {
         if let Some(commands) = self.users.commands.upgrade() {
             // If the loop is behind or has ended, its earlier signatures stay valid.
             let _ = commands.try_send(Command::Resign);
+        }
+        if has_lapsed && !self.left().is_zero() {
+            self.users.lapse_ended.notify_one();
         }
         Ok(())
     }

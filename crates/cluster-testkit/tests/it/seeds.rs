@@ -41,6 +41,11 @@ fn a_verdict_waits_for_a_later_sign_of_life_that_a_returning_member_brings() {
 }
 
 #[test]
+fn breakers_close_when_an_expired_certificate_is_replaced() {
+    holds("swarm", Level::L1, &[132]);
+}
+
+#[test]
 fn a_vote_that_only_looks_recent_puts_no_verdict_off() {
     holds("swarm", Level::L0, &[5_000_991]);
     holds("crash-tenth", Level::L0, &[28, 60, 84]);
