@@ -156,7 +156,8 @@ pub(crate) struct AgentArgs {
     /// the certificate]
     #[arg(long, env = "CLUSTER_NAME", value_name = "NAME")]
     pub(crate) name: Option<NodeId>,
-    /// The UDP address to bind; port 0 picks a free port [default with a token: port 7946 of every interface]
+    /// The address to bind, for UDP and TCP; port 0 picks a free port [default with a token: port 7946 of every
+    /// interface]
     #[arg(long, env = "CLUSTER_BIND", value_name = "IP:PORT")]
     pub(crate) bind: Option<SocketAddr>,
     /// The address that other members dial, if it is not the bound one [default with a token: found by the route to a

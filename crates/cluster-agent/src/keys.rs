@@ -38,7 +38,7 @@ pub(crate) struct KeyArgs {
     /// The authorities' certificate revocation lists (CRLs)
     #[arg(long, env = "CLUSTER_CRL", value_name = "FILE", help_heading = "Identity")]
     pub(crate) crl: Vec<List<PathBuf>>,
-    /// The revoked nodes and clients, one per line: NAME, client/NAME or sha256:FINGERPRINT
+    /// The revoked nodes and clients, one per line: NAME, client/NAME, sha256:FINGERPRINT or key-sha256:FINGERPRINT
     #[arg(long, env = "CLUSTER_REVOKED", value_name = "FILE", help_heading = "Identity")]
     pub(crate) revoked: Option<PathBuf>,
     /// The cluster's name, if the certificates do not contain it [default with a token: default]
