@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use fleet::{Fleet, Program, TIMEOUT, TOGETHER_MAX};
+use fleet::{Fleet, Program, TOGETHER_MAX};
 use usage::Usage;
 
 const STARTS: usize = 5;
@@ -18,6 +18,12 @@ const KILLS: usize = 3;
 /// Each start but the last is given up after this long, and counts as that. An agent of serf that misses a join may take
 /// minutes to learn of it.
 const START_MAX: Duration = Duration::from_secs(15);
+
+/// The last start gets longer, because its agents are measured afterwards.
+const LAST_START_MAX: Duration = Duration::from_secs(90);
+
+/// An agent that has missed a join never reports that member's death.
+const KILL_MAX: Duration = Duration::from_secs(30);
 
 /// Until the news of the joins has stopped circulating, in both programs.
 const SETTLE: Duration = Duration::from_secs(20);
@@ -52,20 +58,23 @@ pub(crate) fn compare(agent: &Path, sizes: &[u8]) {
 fn measure(program: &Program, size: usize) -> [f64; 7] {
     let starts = if size <= TOGETHER_MAX { STARTS } else { 1 };
     let mut joins = Vec::from_iter((1..starts).map(|_| Fleet::start(program, size, START_MAX).1));
-    let (mut fleet, joined) = Fleet::start(program, size, TIMEOUT);
+    let (mut fleet, joined) = Fleet::start(program, size, LAST_START_MAX);
     joins.push(joined);
+    eprintln!("{size} agents of {}: starts {joins:.2?}", program.name());
     let fastest = joins.iter().min().expect("a start").as_secs_f64() * 1e3;
     std::thread::sleep(SETTLE);
     let (before, began) = (Usage::mean_of(&fleet.ids()), Instant::now());
     std::thread::sleep(REST);
     let (after, seconds) = (Usage::mean_of(&fleet.ids()), began.elapsed().as_secs_f64());
     let kills = (0..KILLS).map(|_| {
-        let known = fleet.kill_last();
+        let known = fleet.kill_last(KILL_MAX);
         // For the links that replace those of the dead.
         std::thread::sleep(Duration::from_secs(2));
         known
     });
-    let kill = median_ms(kills.collect());
+    let kills = Vec::from_iter(kills);
+    eprintln!("{size} agents of {}: kills {kills:.2?}", program.name());
+    let kill = median_ms(kills);
     let (cpu, wakeups) = ((after.cpu_s - before.cpu_s) / seconds, (after.wakeups - before.wakeups) / seconds);
     [median_ms(joins), fastest, cpu * 100.0, wakeups, after.resident_mib, after.proportional_mib, kill]
 }

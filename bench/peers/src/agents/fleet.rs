@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
+const FIRST_START_MAX: Duration = Duration::from_secs(30);
 
 /// More agents start one after the other, so far apart: two cores cannot do all their handshakes at once.
 pub(super) const TOGETHER_MAX: usize = 100;
@@ -25,6 +25,13 @@ impl Program {
         let made = Command::new(agent).args(["pki", "init", "--cluster", "bench"]).arg(pki).output();
         assert!(made.is_ok_and(|made| made.status.success()), "{} cannot make an authority", agent.display());
         Self::Ours { agent: agent.to_owned(), pki: pki.to_owned() }
+    }
+
+    pub(super) const fn name(&self) -> &'static str {
+        match self {
+            Self::Ours { .. } => "ours",
+            Self::Serf => "serf",
+        }
     }
 
     /// The agent starts when its standard input ends. Spawned one by one, the first would slow the start of the last.
@@ -83,7 +90,7 @@ impl Fleet {
         let mut fleet = Self { agents: Vec::new(), said };
         fleet.add(program.command("n0", addr(0), None), say.clone());
         fleet.release();
-        fleet.until(1, TIMEOUT, |_, news, _| news == News::Alive).expect("it starts");
+        fleet.until(1, FIRST_START_MAX, |_, news, _| news == News::Alive).expect("it starts");
         (1..size).for_each(|i| fleet.add(program.command(&format!("n{i}"), addr(i), Some(addr(0))), say.clone()));
         let began = Instant::now();
         for agent in fleet.agents.iter_mut().filter(|_| size > TOGETHER_MAX) {
@@ -92,7 +99,7 @@ impl Fleet {
         }
         fleet.release();
         let ended = fleet.until(size * (size - 1), timeout, |by, news, about| news == News::Alive && by != about);
-        (fleet, ended.map_or(timeout, |ended| ended - began))
+        (fleet, ended.unwrap_or_else(Instant::now) - began)
     }
 
     fn add(&mut self, mut command: Command, say: Sender<Said>) {
@@ -125,13 +132,13 @@ impl Fleet {
         self.agents.iter().map(Child::id).collect()
     }
 
-    /// Kills an agent. Returns how long it took until all others had declared it failed.
-    pub(super) fn kill_last(&mut self) -> Duration {
+    /// Kills an agent. Returns how long it took until all others had declared it failed, or the timeout.
+    pub(super) fn kill_last(&mut self, timeout: Duration) -> Duration {
         let (mut last, began) = (self.agents.pop().expect("an agent"), Instant::now());
         last.kill().and_then(|()| last.wait()).expect("it is ours");
         let others = self.agents.len();
-        let known = self.until(others, TIMEOUT, |_, news, about| news == News::Failed && about == others);
-        known.expect("all notice") - began
+        let known = self.until(others, timeout, |_, news, about| news == News::Failed && about == others);
+        known.map_or(timeout, |known| known - began)
     }
 }
 
