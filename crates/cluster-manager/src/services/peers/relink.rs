@@ -22,7 +22,7 @@ pub(super) async fn run(lapse_ended: Arc<Notify>, own: NodeId, pool: ConnectionP
         let others = members.iter().filter(|member| member.state().is_live() && *member.node() != own);
         let others = Vec::from_iter(others.map(|member| (member.node().clone(), member.claim.addr)));
         let pool = &pool;
-        // A member that refuses has a lapse of its own, and dials when that ends.
+        // If the dial fails, the breakers close after their usual wait.
         let dial = |(node, addr)| async move { drop(pool.get_or_create(&node, addr).await) };
         futures_util::stream::iter(others).for_each_concurrent(DIALS_AT_ONCE, dial).await;
     }
