@@ -28,6 +28,8 @@ impl World for EngineWorld {
             Act::Forge { at, about, orderly, refused } => {
                 self.forge(at, *about, if *orderly { LifelineEnd::Closed } else { LifelineEnd::Broken }, *refused);
             }
+            // A process that has ended sends nothing.
+            Act::Metadata { node, .. } | Act::Broadcast { node, .. } if !self.nodes[*node].running => {}
             Act::Metadata { node, zone, version } => self.set_metadata(*node, metadata(zone, *version)),
             // A node that is leaving rejects broadcasts.
             Act::Broadcast { node, bytes } => drop(self.try_broadcast(*node, &vec![7; *bytes])),
