@@ -216,7 +216,11 @@ fn a_voter_that_keeps_restarting_its_suspicion_delays_the_verdict_only_once() {
     let mut failed_after = None;
     for second in 1..=30 {
         hand.handle_vote("d", alive("x"), "d", ms(0));
-        hand.pass(ms(1_000), &OTHERS);
+        for _ in 0..4 {
+            // They answer when they are asked to probe.
+            OTHERS.iter().for_each(|other| hand.hear(other, &[]));
+            hand.pass(ms(250), &OTHERS);
+        }
         if hand.swim.member(&node("x")).expect("a member").state() == State::Failed {
             failed_after.get_or_insert(second);
         }

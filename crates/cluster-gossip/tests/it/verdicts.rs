@@ -86,6 +86,7 @@ fn a_verdict_is_believed_at_once_only_after_a_long_suspicion_and_with_a_second_s
         hand.handle_vote(voter, alive("x"), voter, ms(silence));
         wait(&mut hand, suspected_for);
         (0..2).for_each(|_| hand.hear("a", &[state(alive("x"), Failed)]));
+        hand.swim.handle_timeout(hand.now);
         assert_eq!(hand.state_of("x"), expected, "{voter} {silence} {suspected_for} {heard}");
         if expected == Failed {
             assert_eq!(hand.published().pop().and_then(|said| said.evidence).unwrap().accusers, [node("b")]);
@@ -102,6 +103,7 @@ fn one_old_vote_does_not_confirm_a_verdict_against_a_later_sign_in_another() {
         hand.handle_vote("c", alive("x"), "c", ms(second_silence));
         wait(&mut hand, 3_150);
         hand.hear("a", &[state(alive("x"), State::Failed)]);
+        hand.swim.handle_timeout(hand.now);
         assert_eq!(hand.state_of("x"), expected);
     }
 }
