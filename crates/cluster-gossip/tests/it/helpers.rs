@@ -73,18 +73,17 @@ fn one_helper_of_two_cannot_keep_a_suspect_alive_that_does_not_refute() {
     assert!(ms(6_300) < took && took <= ms(3_150 + 6_300 + 3_000), "{took:?}");
 }
 
+/// Before its verdict, an accuser sends its accusation with the request to probe.
 #[test]
-fn a_helper_passes_a_recent_refutation_on_to_the_asker() {
+fn a_helper_passes_a_refutation_on_to_an_asker_that_still_accuses() {
     let refutation = raised(alive("x"), 1);
-    for (after_ms, expected) in [(6_000, true), (6_400, false)] {
-        let mut hand = Hand::settled(&PEERS);
-        hand.hear("b", std::slice::from_ref(&refutation));
-        hand.pass(ms(after_ms), &PEERS);
-        hand.read();
-        hand.receive("a", PingReq, 7, Some("x"), &[]);
-        let mut to_asker = hand.sent().into_iter().filter(|(to, _)| to == "a").flat_map(|(_, sent)| sent.updates);
-        assert_eq!(to_asker.any(|update| update.claim == refutation), expected, "after {after_ms} ms");
-    }
+    let mut hand = Hand::settled(&PEERS);
+    hand.hear("b", std::slice::from_ref(&refutation));
+    hand.pass(ms(20_000), &PEERS);
+    hand.read();
+    hand.handle_vote("a", alive("x"), "a", ms(5_000));
+    let mut to_asker = hand.sent().into_iter().filter(|(to, _)| to == "a").flat_map(|(_, sent)| sent.updates);
+    assert!(to_asker.any(|update| update.claim == refutation));
 }
 
 #[test]
