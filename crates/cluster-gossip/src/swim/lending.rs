@@ -21,9 +21,9 @@ impl Swim {
 
     /// What this node knows about a member.
     pub(super) fn dossier(&self, now: Instant, node: &NodeId) -> Option<Dossier<'_>> {
-        let Self { own, config, view, solitude, .. } = self;
+        let Self { own, config, view, links, solitude, .. } = self;
         let (health, awake_at) = (self.health.score(), self.timers.judge_after);
-        let judge = Judge { now, own, config, view, plan: &*self.plan, solitude, health, awake_at };
-        Some(Dossier::new(judge, view.get(node)?, self.links.has(node)))
+        let judge = Judge { now, own, config, view, links, plan: &*self.plan, solitude, health, awake_at };
+        Some(Dossier::new(judge, view.get(node)?))
     }
 }

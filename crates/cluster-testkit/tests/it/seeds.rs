@@ -31,13 +31,45 @@ fn the_swarms_that_broke_a_promise_keep_them() {
 
 #[test]
 fn a_member_that_reaches_both_sides_is_asked_before_a_verdict() {
-    holds("swarm", Level::L0, &[1_097, 1_289, 1_334, 1_603, 1_000_747, 1_001_659]);
+    holds("swarm", Level::L0, &[1_097, 1_289, 1_334, 1_603, 1_000_747, 1_001_659, 9_400_436]);
 }
 
 #[test]
 fn a_verdict_waits_for_a_later_sign_of_life_that_a_returning_member_brings() {
     holds("swarm", Level::L0, &[681, 1_061, 1_000_741, 6_000_963, 6_001_327]);
     schedules_hold(5, 0, &[[Cut(2), Cut(6), Cut(12)], [Cut(6), Cut(26), Restart(1)]]);
+}
+
+#[test]
+fn a_member_that_has_heard_the_suspect_is_outvoted_only_by_a_quorum_that_is_in_touch() {
+    holds("swarm", Level::L0, &[7_000_839, 7_001_420, 8_000_862, 9_101_843]);
+    holds("swarm-25", Level::L0, &[9_600_113, 9_600_298]);
+    schedules_hold(5, 0, &[[Cut(6), Cut(10), Leave(2)], [Cut(6), Cut(24), Kill(0)], [Pause(1), Cut(12), Cut(28)]]);
+}
+
+#[test]
+fn a_verdict_that_rests_on_suspects_waits_for_what_a_returning_one_knows() {
+    holds("swarm", Level::L0, &[8_001_549]);
+}
+
+#[test]
+fn a_node_that_was_deaf_asks_for_fresh_votes_before_it_accepts_old_verdicts() {
+    holds("swarm", Level::L0, &[9_700_602, 9_701_403, 9_800_584]);
+}
+
+#[test]
+fn a_member_that_was_mute_and_then_deaf_is_silent_since_it_became_deaf() {
+    holds("swarm", Level::L0, &[8_000_222]);
+}
+
+#[test]
+fn peers_that_hold_a_member_failed_do_not_revive_it_elsewhere() {
+    holds("swarm", Level::L0, &[9_300_287, 9_400_626]);
+}
+
+#[test]
+fn a_process_that_has_ended_sends_no_broadcast() {
+    holds("swarm", Level::L0, &[9_600_057, 9_601_000]);
 }
 
 #[test]
@@ -48,7 +80,8 @@ fn breakers_close_when_an_expired_certificate_is_replaced() {
 #[test]
 fn a_vote_that_only_looks_recent_puts_no_verdict_off() {
     holds("swarm", Level::L0, &[5_000_991]);
-    holds("crash-tenth", Level::L0, &[28, 60, 84]);
+    holds("crash-tenth", Level::L0, &[28, 60, 84, 112]);
+    holds("crash-tenth", Level::L1, &[3]);
 }
 
 #[test]

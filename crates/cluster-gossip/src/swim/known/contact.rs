@@ -27,8 +27,6 @@ pub(crate) struct Contact {
     pub(crate) bad_path_since: Option<Instant>,
     /// The helper that has reported answers since the last packet from the member, and until when it is believed alone.
     pub(crate) vouched: Option<(NodeId, Instant)>,
-    /// When this node last learnt that it had raised its incarnation.
-    pub(crate) refuted_at: Option<Instant>,
     /// How often the operating system has refused to send to it since the last sign of life.
     pub(crate) refusals: u8,
     /// What the kernel of its machine reported, if it was asked since the last sign of life.
@@ -60,7 +58,6 @@ impl Contact {
             waiting_since: None,
             bad_path_since: None,
             vouched: None,
-            refuted_at: None,
             refusals: 0,
             finding: None,
             beats: None,
@@ -85,9 +82,16 @@ impl Contact {
         }
     }
 
+    /// The member says that it has heard nobody `since`. If it has not said so before, it may have been well until then.
+    pub(crate) fn note_deaf(&mut self, since: Instant) {
+        if !std::mem::replace(&mut self.deaf, true) {
+            self.last_sign = self.last_sign.max(since);
+        }
+    }
+
     /// Only the member itself raises its incarnation, so it was alive a moment ago.
     pub(crate) fn note_refutation(&mut self, now: Instant, period: Duration) {
-        (self.last_sign, self.refuted_at, self.missed_since) = (now, Some(now), None);
+        (self.last_sign, self.missed_since) = (now, None);
         if let Some((_, until)) = &mut self.vouched {
             *until = now + period * VOUCHED_PERIODS_PROVEN;
         }

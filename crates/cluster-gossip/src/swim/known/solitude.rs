@@ -33,8 +33,8 @@ pub(crate) enum Return {
 pub(crate) struct Solitude {
     budget: PauseBudget,
     last_heard: Instant,
-    /// When it last ceased to be deaf.
-    returned_at: Option<Instant>,
+    /// When the members that it hears again have had the time to tell what it has missed.
+    told_at: Instant,
     is_reported: bool,
     unshared: BTreeSet<NodeId>,
     /// When these become conclusions like any other. `None` until a member is heard after the latest of them.
@@ -44,7 +44,7 @@ pub(crate) struct Solitude {
 impl Solitude {
     pub(crate) const fn new(now: Instant, budget: PauseBudget) -> Self {
         let unshared = BTreeSet::new();
-        Self { budget, last_heard: now, returned_at: None, is_reported: false, unshared, share_at: None }
+        Self { budget, last_heard: now, told_at: Instant::ORIGIN, is_reported: false, unshared, share_at: None }
     }
 
     pub(crate) fn company(&self, now: Instant) -> Company {
@@ -69,8 +69,18 @@ impl Solitude {
         self.last_heard
     }
 
-    pub(crate) const fn returned_at(&self) -> Option<Instant> {
-        self.returned_at
+    pub(crate) const fn told_at(&self) -> Instant {
+        self.told_at
+    }
+
+    /// A member that was in doubt is heard after `silence`. Returns whether it was cut off, and so may know better about
+    /// the others.
+    pub(crate) fn note_doubted(&mut self, now: Instant, silence: Duration) -> bool {
+        let is_back = silence >= self.budget.period() * 2;
+        if is_back {
+            self.told_at = self.told_at.max(now + self.budget.period());
+        }
+        is_back
     }
 
     /// When [`poll_report`](Self::poll_report) has something to say, unless a member is heard.
@@ -94,7 +104,7 @@ impl Solitude {
         }
         self.share_at = Some(now + self.budget.total());
         if was_deaf {
-            self.returned_at = Some(now);
+            self.told_at = now + self.budget.total() / 2;
         }
         Some(if was_deaf { Return::FromDeafness } else { Return::WithDoubts })
     }

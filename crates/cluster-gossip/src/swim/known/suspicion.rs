@@ -37,16 +37,23 @@ pub(crate) struct VoteRecord {
     pub(crate) proof: Option<Proof>,
     /// When it was signed, on this node's clock, as far as that is certain.
     pub(crate) signed_at: Instant,
-    /// When it was signed according to a single teller, which may be wrong.
+    /// When it was signed according to the teller that says it is oldest, which may be wrong.
     pub(crate) earliest: Option<(NodeId, Instant)>,
-    /// Whether it has come from its accuser, or from two tellers.
-    pub(crate) is_confirmed: bool,
+    pub(crate) source: Source,
     /// When this node first heard an accusation by this accuser.
     pub(crate) accuses_since: Instant,
     /// The last sign that was gossiped to others.
     pub(crate) relayed_sign: Sign,
     /// For this node's own accusation: the helpers that it asked.
     pub(crate) helpers: Helpers,
+}
+
+/// From whom a vote has come, in the order of how well that dates it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Source {
+    OneTeller,
+    TwoTellers,
+    Accuser,
 }
 
 /// An accuser's new accusation is gossiped if it has heard the subject this much later than it had said.
@@ -75,7 +82,7 @@ impl VoteRecord {
             proof: None,
             signed_at: now,
             earliest: None,
-            is_confirmed: true,
+            source: Source::Accuser,
             accuses_since: now,
             relayed_sign: sign,
             helpers: Helpers::default(),
@@ -97,31 +104,28 @@ impl VoteRecord {
             proof,
             signed_at: if first_hand { claimed } else { now },
             earliest: (!first_hand).then(|| (teller.clone(), claimed)),
-            is_confirmed: first_hand,
+            source: if first_hand { Source::Accuser } else { Source::OneTeller },
             accuses_since: now,
             relayed_sign: sign,
             helpers: Helpers::default(),
         }
     }
 
-    /// Since when the accuser has heard nothing.
+    /// Since when the accuser has certainly heard nothing. A vote counts from this.
     pub(crate) fn silent_since(&self) -> Instant {
         self.signed_at - self.silence
     }
 
-    /// The same, if the teller is believed that says the vote is oldest.
-    pub(crate) fn reported_silent_since(&self) -> Instant {
-        self.earliest.as_ref().map_or(self.signed_at, |(_, at)| self.signed_at.min(*at)) - self.silence
-    }
-
-    /// The same, if a teller is believed only while it is the only one: it could as well have kept the vote to itself.
+    /// The same, if the teller is believed that says the vote is oldest: it could as well have kept the vote to itself. A
+    /// verdict that does not need the vote waits only for this.
     pub(crate) fn likely_silent_since(&self) -> Instant {
-        if self.is_confirmed { self.silent_since() } else { self.reported_silent_since() }
+        let told = self.earliest.as_ref().filter(|_| self.source != Source::Accuser);
+        told.map_or(self.signed_at, |(_, at)| self.signed_at.min(*at)) - self.silence
     }
 
     /// Whether its age is known well enough to pass it on. Otherwise it would look recent, and put verdicts off.
     pub(crate) fn is_dated(&self) -> bool {
-        self.silent_since().since(self.likely_silent_since()) < UNDATED
+        self.source != Source::OneTeller || self.silent_since().since(self.likely_silent_since()) < UNDATED
     }
 
     /// Since when its first unanswered probe has been in flight.
@@ -142,11 +146,11 @@ impl VoteRecord {
     /// Merges another copy of the same accusation. What two tellers agree on is certain.
     fn confirm(&mut self, copy: Self) {
         let mut sure = self.signed_at.min(copy.signed_at);
-        self.is_confirmed |= copy.is_confirmed;
+        self.source = self.source.max(copy.source);
         self.earliest = match (self.earliest.take(), copy.earliest) {
             (Some((a, at)), Some((b, other))) if a == b => Some((a, at.min(other))),
             (Some((a, at)), Some((b, other))) => {
-                (sure, self.is_confirmed) = (sure.min(at.max(other)), true);
+                (sure, self.source) = (sure.min(at.max(other)), self.source.max(Source::TwoTellers));
                 Some(if at <= other { (a, at) } else { (b, other) })
             }
             (one, other) => one.or(other),
@@ -250,6 +254,11 @@ impl Suspicion {
 
     pub(crate) fn accuses(&self, accuser: &NodeId) -> bool {
         self.votes.contains_key(accuser)
+    }
+
+    /// Whether an accuser reports a later sign of life than all others.
+    pub(crate) fn was_last_heard_by(&self, accuser: &NodeId) -> bool {
+        self.votes.iter().max_by_key(|(_, vote)| vote.likely_silent_since()).is_some_and(|(last, _)| last == accuser)
     }
 
     /// Every accuser's vote, as if it were signed now.

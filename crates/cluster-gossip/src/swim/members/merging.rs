@@ -15,7 +15,7 @@ use crate::sites;
 use crate::swim::known::records::Arrival;
 use crate::swim::spread::pace::Urgency;
 use crate::swim::trust::parked::Waiting;
-use crate::swim::verdict::doubting::Teller;
+use crate::swim::verdict::doubting::{Teller, is_doubtful};
 use crate::swim::{PeerInfo, Swim};
 use crate::wire::{Entry, Update, Vote};
 
@@ -81,8 +81,7 @@ impl Swim {
             return;
         }
         let teller = Teller::new(from, arrival, self.config.budget.total());
-        let doubtful =
-            known.as_deref().is_some_and(|known| self.is_doubtful(now, &claim, vote.as_ref(), known, teller));
+        let doubtful = known.as_deref().is_some_and(|known| is_doubtful(&claim, known));
         if doubtful {
             reachable!(sites::VERDICT_DOUBTED);
         }
@@ -94,11 +93,6 @@ impl Swim {
         let wins =
             wins || (self.config.has(Bug::AcceptEqualIncarnation) && is_equally_recent(&claim, known.as_deref()));
         sometimes!(sites::OLD_NEWS, !wins);
-        // The evidence for a failure is cleared together with the suspicion, so collect it first. It says nothing of
-        // another life.
-        let is_known = known.as_ref().is_some_and(|known| known.claim.life == incoming.life);
-        let held = self.dossier(now, &node).filter(|_| wins && is_known && incoming.state == State::Failed);
-        let evidence = held.map(|dossier| dossier.evidence());
         if wins {
             self.solitude.release(&node);
             let is_self_declared = claim.state.is_self_declared();
@@ -152,7 +146,7 @@ impl Swim {
             self.bodies.note_announced(now, &node, from, known.is_none());
         }
         if wins || held || shown {
-            self.state_publicly(now, &node, evidence, withdraws);
+            self.state_publicly(now, &node, None, withdraws);
         }
     }
 

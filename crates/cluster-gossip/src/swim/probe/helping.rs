@@ -11,7 +11,6 @@ use cluster_types::{Instant, NodeId, State};
 use super::indirect::HELPERS_MIN;
 use super::round::{Cause, Indirect, Round, Stage};
 use crate::sites;
-use crate::swim::known::view::MemberRecord;
 use crate::swim::{Output, Swim};
 use crate::wire::DatagramKind;
 
@@ -33,19 +32,9 @@ impl Swim {
             // itself.
             return self.send(now, asker, DatagramKind::Nack, seq, None);
         }
-        if self.has_refuted_lately(now, target) {
-            // The asker may have missed the refutation, and be about to declare the target failed.
-            self.corrections.owe(asker, target);
-        }
         let timeout = self.probe_timeout(target).min(self.config.probe_timeout.mul_f64(0.8));
         let stage = Stage::Helping { deadline: now + timeout, asker: asker.clone(), seq };
         self.open_round(now, target, stage, Cause::Helping);
-    }
-
-    fn has_refuted_lately(&self, now: Instant, node: &NodeId) -> bool {
-        let alive = self.view.get(node).filter(|known| known.state() == State::Alive);
-        let refuted_at = alive.and_then(MemberRecord::contact).and_then(|contact| contact.refuted_at);
-        refuted_at.is_some_and(|at| now.since(at) < self.config.budget.total())
     }
 
     /// A helper says that the target has answered it.

@@ -5,7 +5,7 @@
 //! no longer deaf, and its next packet counts.
 
 use cluster_sites::reachable;
-use cluster_types::{Instant, NodeId};
+use cluster_types::{Instant, NodeId, State};
 
 use crate::broadcast::Rank;
 use crate::sites;
@@ -20,13 +20,15 @@ impl Swim {
         reachable!(sites::DEAF_MEMBER_HEARD);
         self.note_heard_from(now, node);
         if let Some(known) = self.view.get_mut(node) {
-            known.ensure_contact().deaf = true;
+            known.ensure_contact().note_deaf(now - self.config.budget.period() * 2);
         }
     }
 
     /// Records an authenticated sign of life. It ends this node's open rounds about the member, and restarts the
     /// silence that this node's own accusation counts, here and wherever the accusation is known.
     pub(crate) fn note_sign(&mut self, now: Instant, node: &NodeId) {
+        let doubted = self.view.get(node).filter(|known| known.state() != State::Alive);
+        let is_back = doubted.is_some_and(|known| self.solitude.note_doubted(now, now.since(known.last_sign())));
         let life = self.links.life_of(node);
         if life.is_none() || life == self.view.claim(node).map(|claim| claim.life) {
             self.withdraw(now, node);
@@ -45,5 +47,8 @@ impl Swim {
         }
         self.health.note_missed_nacks(self.silent_helpers.remove(node).unwrap_or(0));
         self.close_rounds(now, node);
+        if is_back {
+            self.view.suspects().clone().iter().for_each(|suspect| self.ask_about(now, node, suspect));
+        }
     }
 }

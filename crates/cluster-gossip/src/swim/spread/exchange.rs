@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_sites::{buggify, reachable, sometimes};
-use cluster_types::{Instant, NodeId};
+use cluster_types::{Claim, Instant, NodeId};
 
 use super::lists::{ALL_BUCKETS, Claims, Page, claims_of};
 use super::pace::Urgency;
@@ -106,7 +106,7 @@ impl Swim {
             }
             (Purpose::Metadata, Ok(Answer::Entries(entries))) => {
                 let shown = self.strangers.handle_answer(now, &to, &entries, &self.view);
-                self.learn_all(now, entries, &to, false);
+                self.learn_own_claims(now, entries, &to);
                 shown.iter().for_each(|node| self.publish(now, node));
             }
             (Purpose::Other, Ok(Answer::Entries(entries))) => self.learn_all(now, entries, &to, false),
@@ -115,6 +115,15 @@ impl Swim {
             // time.
             (Purpose::Sync | Purpose::Metadata | Purpose::Other, _) => {}
         }
+    }
+
+    /// Merges an answer with members' own claims. A peer gives those even of a member that it holds failed, so they
+    /// neither contest a record nor end a doubt.
+    fn learn_own_claims(&mut self, now: Instant, mut entries: Vec<Entry>, from: &NodeId) {
+        let records = self.records(now);
+        let revives = |claim: &Claim| records.is_hearsay(claim) || records.solitude.is_unshared(&claim.node);
+        entries.retain(|Entry { update, .. }| update.claim.node == *from || !revives(&update.claim));
+        self.learn_all(now, entries, from, false);
     }
 
     /// A member has let this node in, and sent the first page of its view.

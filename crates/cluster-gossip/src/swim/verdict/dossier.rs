@@ -6,13 +6,14 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cluster_failure::{Case, VoteRule};
-use cluster_types::{Accusation, Claim, Evidence, Finding, Instant, NodeId, State};
+use cluster_types::{Accusation, Claim, Evidence, Finding, Instant, NodeId};
 
 use crate::config::SwimConfig;
 use crate::plan::ProbePlan;
 use crate::planted::Bug;
+use crate::swim::known::links::Links;
 use crate::swim::known::solitude::Solitude;
-use crate::swim::known::suspicion::{NO_SUSPICION, Suspicion, VoteRecord};
+use crate::swim::known::suspicion::{NO_SUSPICION, Source, Suspicion, VoteRecord};
 use crate::swim::known::view::{MemberRecord, View};
 
 /// How many accusers that cite a kernel make a verdict, if there are that many observers.
@@ -45,6 +46,7 @@ pub(crate) struct Judge<'a> {
     pub(crate) own: &'a Claim,
     pub(crate) config: &'a SwimConfig,
     pub(crate) view: &'a View,
+    pub(crate) links: &'a Links,
     pub(crate) plan: &'a dyn ProbePlan,
     pub(crate) solitude: &'a Solitude,
     /// Its local health score.
@@ -59,15 +61,14 @@ pub(crate) struct Dossier<'a> {
     judge: Judge<'a>,
     known: &'a MemberRecord,
     suspicion: &'a Suspicion,
-    is_linked: bool,
     /// Finding them takes microseconds, and not every question needs them.
     observers: OnceCell<Vec<NodeId>>,
 }
 
 impl<'a> Dossier<'a> {
-    pub(crate) fn new(judge: Judge<'a>, known: &'a MemberRecord, is_linked: bool) -> Self {
+    pub(crate) fn new(judge: Judge<'a>, known: &'a MemberRecord) -> Self {
         let suspicion = known.contact().map_or(&NO_SUSPICION, |contact| &contact.suspicion);
-        Self { judge, known, suspicion, is_linked, observers: OnceCell::new() }
+        Self { judge, known, suspicion, observers: OnceCell::new() }
     }
 
     /// The earliest verdict and its reason; `None` if the evidence leads to none.
@@ -130,32 +131,60 @@ impl<'a> Dossier<'a> {
         if *node == own.node { Some(own) } else { view.claim(node) }.map(|claim| claim.addr.ip())
     }
 
-    /// When the verdict of others is believed: not within P of any reported sign of life.
+    /// When the verdict of others is believed: not within P of any reported sign of life. A forwarded vote looks younger
+    /// with each hop, so it may be a period short.
     fn reported_at(&self) -> Option<Instant> {
         let at = self.suspicion.believed_at?;
+        let periods = |vote: &VoteRecord| if vote.source == Source::Accuser { 0 } else { 1 };
+        let sign_of =
+            |vote: &VoteRecord| vote.likely_silent_since() - self.judge.config.budget.period() * periods(vote);
         let others = self.suspicion.votes.iter().filter(|(accuser, _)| **accuser != self.judge.own.node);
-        let last_sign = others.map(|(_, vote)| vote.likely_silent_since()).chain(self.first_hand_sign()).max();
-        Some(last_sign.map_or(at, |sign| at.max(sign + self.pause_budget())).max(self.caught_up_at()))
+        let last_sign = others.map(|(_, vote)| sign_of(vote)).chain(self.first_hand_sign()).max();
+        let at = last_sign.map_or(at, |sign| at.max(sign + self.pause_budget()));
+        Some(at.max(self.judge.solitude.told_at()))
     }
 
-    /// A verdict waits for the latest sign of life of all its votes, or does without those that are recent: that may be
-    /// as young as they look, or that report a sign after the cap.
+    /// A verdict waits for the latest sign of life that its votes may report, or does without the recent votes.
     fn voted_at(&self) -> Option<Instant> {
         let (all, votes) = (self.case()?, &self.suspicion.votes);
-        let reported = |(accuser, vote): (_, &VoteRecord)| self.bounded(vote.likely_silent_since(), accuser, vote);
-        let heard = votes.values().map(VoteRecord::likely_silent_since).max()?;
-        let last_sign = votes.iter().map(reported).fold(self.known.last_sign(), Instant::max);
-        // If a member says that it has heard the suspect, only those outvote it that are in touch themselves.
-        let is_disputed = heard > last_sign;
-        let counts = |(accuser, vote): &(&NodeId, &VoteRecord)| {
-            let is_old = self.counted_sign(accuser, vote).max(vote.likely_silent_since()) <= last_sign;
-            is_old && self.observers().contains(accuser) && !(is_disputed && self.judge.view.is_suspect(accuser))
+        let reported = votes.values().map(VoteRecord::likely_silent_since).max()?;
+        let bounded = votes.iter().map(|(accuser, vote)| self.bounded(vote.likely_silent_since(), accuser, vote));
+        let believed = bounded.fold(self.known.last_sign(), Instant::max);
+        let without = if reported > believed {
+            self.outvoted_at(Case { impaired_observers: 0, ..self.until(believed, all, |it| self.is_in_touch(it)) })
+        } else {
+            self.deadline(&self.until(believed, all, |_| true))
         };
-        let impaired_observers = if is_disputed { 0 } else { all.impaired_observers };
-        let (explicit_votes, first_unanswered) = (votes.iter().filter(counts).count(), self.unanswered_from(last_sign));
-        let old = Case { last_sign, first_unanswered, explicit_votes, impaired_observers, ..all };
-        let all = Case { last_sign: all.last_sign.max(heard), ..all };
-        Some(self.deadline(&all).min(self.deadline(&old)).max(self.caught_up_at()))
+        Some(without.min(self.deadline(&Case { last_sign: all.last_sign.max(reported), ..all })))
+    }
+
+    /// The case of the accusers that count, and have certainly heard nothing after `last_sign`.
+    fn until(&self, last_sign: Instant, all: Case, counts: impl Fn(&NodeId) -> bool) -> Case {
+        let is_old = |(accuser, vote): &(&NodeId, &VoteRecord)| {
+            let sign = self.counted_sign(accuser, vote).max(vote.likely_silent_since());
+            sign <= last_sign && self.observers().contains(accuser) && counts(accuser)
+        };
+        let explicit_votes = self.suspicion.votes.iter().filter(is_old).count();
+        Case { last_sign, first_unanswered: self.unanswered_from(last_sign), explicit_votes, ..all }
+    }
+
+    /// When these votes prevail over an accuser that has heard the suspect since, or lies. A quorum does at once, counted
+    /// over stand-ins and lost members too. Fewer votes first wait for the sign that each accuser began with.
+    fn outvoted_at(&self, case: Case) -> Instant {
+        let Judge { view, config, .. } = self.judge;
+        let observers = view.len().min(config.observers).max(self.observers().len());
+        let is_quorum = config.budget.has_quorum(&Case { observers, ..case });
+        let first_sign = |vote: &VoteRecord| vote.likely_silent_since().min(vote.accuses_since);
+        let waited = self.suspicion.votes.values().filter(|_| !is_quorum).map(first_sign).max();
+        self.deadline(&case).max(waited.map_or(Instant::ORIGIN, |sign| sign + self.pause_budget()))
+    }
+
+    /// Whether an accuser could have taken its vote back: it is no suspect, and has answered this node's last call.
+    fn is_in_touch(&self, accuser: &NodeId) -> bool {
+        let Judge { own, view, links, .. } = self.judge;
+        let is_silent = |since| links.has(accuser) && view.get(accuser).is_some_and(|known| known.last_sign() < since);
+        let called_at = self.suspicion.called_at.filter(|_| self.suspicion.accuses(&own.node));
+        !view.is_suspect(accuser) && !called_at.is_some_and(is_silent)
     }
 
     /// A node that hears nobody has one vote, which counts from the last member that it heard.
@@ -174,12 +203,9 @@ impl<'a> Dossier<'a> {
         let doubt = if budget.has_votes(case) { 0 } else { u32::from(self.judge.health) };
         let early = Duration::from_secs(if config.has(Bug::VerdictBeforeP) { 2 } else { 0 });
         let refutable_until = self.suspicion.began.map_or(Instant::ORIGIN, |began| began + self.pause_budget() / 2);
-        (budget.deadline(case) + self.pause_budget() * 6 * doubt - early).max(refutable_until)
-    }
-
-    /// A node that was deaf has missed refutations, and gives them half of P to arrive.
-    fn caught_up_at(&self) -> Instant {
-        self.judge.solitude.returned_at().map_or(Instant::ORIGIN, |at| at + self.pause_budget() / 2)
+        let is_outright = budget.has_quorum(&Case { impaired_observers: 0, ..*case });
+        let told_at = if is_outright { Instant::ORIGIN } else { self.judge.solitude.told_at() };
+        (budget.deadline(case) + self.pause_budget() * 6 * doubt - early).max(refutable_until).max(told_at)
     }
 
     /// What the table of votes needs to know; `None` if no vote is known.
@@ -232,35 +258,19 @@ impl<'a> Dossier<'a> {
         reported.min(since + config.budget.period() / 2)
     }
 
-    /// When each accuser but one last heard the suspect.
-    fn signs_but(&self, but: &NodeId) -> impl Iterator<Item = Instant> {
-        let others = self.suspicion.votes.iter().filter(move |(accuser, _)| *accuser != but);
-        others.map(|(accuser, vote)| self.counted_sign(accuser, vote).max(vote.likely_silent_since()))
-    }
-
     /// The last sign of life; `None` if this node only knows the member from gossip.
     fn first_hand_sign(&self) -> Option<Instant> {
         let was_heard = self.known.contact().is_some_and(|contact| contact.was_heard);
-        (was_heard || self.is_linked).then(|| self.known.last_sign())
-    }
-
-    /// Whether a reported verdict is believed at once: the member has had its time to refute, this node has not heard it
-    /// within P, and neither have the other accusers. If there are none, a second member must say the same.
-    pub(crate) fn believes(&self, reporter: &NodeId, time_to_refute: Duration) -> bool {
-        let is_old = |sign: Instant| sign + self.pause_budget() <= self.judge.now;
-        let is_second = self.suspicion.verdict_by.iter().any(|other| other != reporter);
-        self.known.state() == State::Suspect
-            && self.known.member.since + time_to_refute <= self.judge.now
-            && self.first_hand_sign().is_none_or(is_old)
-            && self.signs_but(reporter).max().map_or(is_second, is_old)
+        (was_heard || self.judge.links.has(self.known.member.node())).then(|| self.known.last_sign())
     }
 
     /// Whether the member has had its time to refute, and one accuser but the reporter has not heard it for P. The
     /// reported verdict then only waits until the later signs of life are that old too.
     pub(crate) fn backs(&self, reporter: &NodeId, time_to_refute: Duration) -> bool {
         let now = self.judge.now;
-        self.known.member.since + time_to_refute <= now
-            && self.signs_but(reporter).any(|sign| sign + self.pause_budget() <= now)
+        let others = self.suspicion.votes.iter().filter(|(accuser, _)| *accuser != reporter);
+        let mut signs = others.map(|(accuser, vote)| self.counted_sign(accuser, vote).max(vote.likely_silent_since()));
+        self.known.member.since + time_to_refute <= now && signs.any(|sign| sign + self.pause_budget() <= now)
     }
 
     /// All evidence against the member, for events.

@@ -8,7 +8,6 @@ use cluster_types::{Claim, Instant, NodeId, State};
 
 use super::dossier::{Due, Reason, WITNESSES};
 use crate::broadcast::{News, Rank};
-use crate::planted::Bug;
 use crate::sites;
 use crate::swim::known::suspicion::Helpers;
 use crate::swim::spread::pace::Urgency;
@@ -47,7 +46,7 @@ impl Swim {
     fn judge(&mut self, now: Instant, suspect: &NodeId) -> Option<Instant> {
         let Some(Due { at, reason }) = self.dossier(now, suspect)?.due() else { return Some(now + JUDGE_AGAIN) };
         if reason != Reason::Kernel
-            && let Some(wait) = self.call_last(now, suspect, at).max(self.ask_suspect(now, suspect, at))
+            && let Some(wait) = self.call_last(now, suspect, at)
             // Those who report a verdict have waited for an answer already.
             && reason != Reason::Reported
         {
@@ -55,6 +54,9 @@ impl Swim {
             return Some(now + wait);
         }
         sometimes!(sites::VERDICT_DELAYED, now < at && self.health.score() > 0);
+        if now + self.config.probe_timeout <= at {
+            self.ask_suspect(now, suspect);
+        }
         if now < at {
             return Some(at.min(now + JUDGE_AGAIN));
         }
@@ -75,56 +77,59 @@ impl Swim {
         None
     }
 
-    /// A quarter of P before its verdict, an accuser tries the other ways to the suspect: a new link, because theirs may
-    /// be what has died, as when a NAT gives the answers another source port; and all linked members. Returns how long a
-    /// verdict that is due must wait for their answers.
+    /// A quarter of P before its verdict, a witness tries the other ways to the suspect: a new link, because theirs may
+    /// be what has died, as when a NAT gives the answers another source port; and all linked members. Any other node
+    /// tells a few members, which correct it if it has missed a refutation. Returns how long a verdict that is due
+    /// must wait for their answers.
     fn call_last(&mut self, now: Instant, suspect: &NodeId, due: Instant) -> Option<Duration> {
         let known = self.view.get_mut(suspect)?;
         let (addr, suspicion) = (known.claim().addr, &mut known.ensure_contact().suspicion);
         let pause_budget = self.config.budget.total();
-        if now + pause_budget / 4 < due || !suspicion.accuses(&self.own.node) {
+        if now + pause_budget / 4 < due {
             return None;
         }
         // If the verdict was put off since, or this node stood still, the answers are out of date.
         suspicion.called_at.take_if(|at| *at + pause_budget / 3 <= now);
         let is_first = suspicion.called_at.is_none();
         let answered_at = *suspicion.called_at.get_or_insert(now) + self.config.probe_timeout;
-        if is_first {
+        if is_first && self.is_witness(suspect) {
             if self.links.has(suspect) {
                 self.outbox.emit(Output::Dial { node: suspect.clone(), addr });
             }
             self.links.live(&self.view).iter().for_each(|other| self.ask_about(now, other, suspect));
+        } else if is_first {
+            let mut others = self.links.live(&self.view);
+            others.retain(|other| !self.view.is_suspect(other));
+            self.draws.shuffle(&mut others);
+            others.iter().take(self.config.gossip_fanout).for_each(|other| self.send_accusation(now, other, suspect));
         }
         (due <= now && now < answered_at).then(|| answered_at.since(now))
     }
 
-    /// Tells a member of this node's accusation, which it may have missed while it was cut off, and asks it to probe.
+    /// Tells a member of an accusation, which it may have missed while it was cut off, and asks it to probe.
     /// It then brings a refutation, or votes with its own last sign of life.
     pub(crate) fn ask_about(&mut self, now: Instant, member: &NodeId, suspect: &NodeId) {
-        if member != suspect && self.view.has_vote(suspect, &self.own.node) && !self.solitude.is_unshared(suspect) {
+        if member != suspect && self.is_witness(suspect) && !self.solitude.is_unshared(suspect) {
             let seq = self.rounds.next_seq();
             self.send_accusation(now, member, suspect);
             self.send(now, member, DatagramKind::PingReq, seq, Some(suspect));
         }
     }
 
-    /// Asks a linked suspect once per period whether it is alive: the refutation may have been lost, and every datagram
-    /// tells the suspect what it is accused of. Returns how long a verdict that is due must wait for the answer.
-    fn ask_suspect(&mut self, now: Instant, suspect: &NodeId, due: Instant) -> Option<Duration> {
-        if !self.links.has(suspect) || self.config.has(Bug::VerdictBeforeP) {
-            return None;
-        }
-        let (answers_within, budget) = (self.config.probe_timeout, self.config.budget);
-        let suspicion = &mut self.view.get_mut(suspect)?.ensure_contact().suspicion;
-        let waited = suspicion.asked_at.map_or(Duration::MAX, |asked_at| now.since(asked_at));
-        let (is_due, in_time) = (due <= now, now + answers_within <= due);
-        let asks = if is_due { waited >= budget.period() * 2 } else { waited >= budget.period() && in_time };
-        if asks {
-            suspicion.asked_at = Some(now);
+    /// Whether this node accuses a suspect, or is to probe it.
+    fn is_witness(&self, suspect: &NodeId) -> bool {
+        self.observes(suspect) || self.view.has_vote(suspect, &self.own.node)
+    }
+
+    /// Pings a linked suspect once a period: its refutation may have been lost, and every datagram tells it what it is
+    /// accused of.
+    fn ask_suspect(&mut self, now: Instant, suspect: &NodeId) {
+        let Some(contact) = self.view.contact_mut(suspect).filter(|_| self.links.has(suspect)) else { return };
+        let asked_at = &mut contact.suspicion.asked_at;
+        if asked_at.is_none_or(|at| now.since(at) >= self.config.budget.period()) {
+            *asked_at = Some(now);
             self.ping(now, suspect);
-            return is_due.then_some(answers_within);
         }
-        (is_due && waited < answers_within).then(|| answers_within - waited)
     }
 
     fn declare_failed(&mut self, now: Instant, suspect: &NodeId) {

@@ -29,7 +29,7 @@ impl Swim {
         }
         if self.view.suspicion(suspect).is_some_and(|suspicion| suspicion.withheld.contains(&vote.accuser)) {
             let sign = now - vote.age - vote.silence;
-            let is_covered = self.relayed_votes(suspect).any(|(_, record)| record.reported_silent_since() >= sign);
+            let is_covered = self.relayed_votes(suspect).any(|(_, record)| record.likely_silent_since() >= sign);
             if is_covered && self.has_relayed_quorum(now, suspect, SPARE_VOTES) {
                 return reachable!(sites::VOTE_WITHHELD);
             }
