@@ -90,9 +90,8 @@ fn a_verdict_in_a_list_is_a_suspicion_at_first() {
         compare(&mut one, &mut other, *at_s);
         held(&one, &right[2].node).unwrap().state == State::Failed
     });
-    // No member was heard for 5.3 s after the first second, so this node judges alone, and half the pause budget since
-    // the accusation is over.
-    assert_eq!(failed_at, Some(7));
+    // The suspicion of the first second is P old at the comparison of the eighth, and the next timers run at the ninth.
+    assert_eq!(failed_at, Some(9));
 }
 
 /// Three members of three hundred differ: the buckets are compared, and only members in differing buckets are sent.

@@ -103,7 +103,14 @@ fn withheld_votes_follow_when_suspected_observers_have_refuted() {
     hand.hear("f", &[raised(alive("f"), 1)]);
     assert_eq!(relayed(&mut hand), "", "the spare vote makes up for one");
     hand.hear("g", &[raised(alive("g"), 1)]);
-    assert_eq!(relayed(&mut hand), "e");
+    let (first, others): (Vec<_>, Vec<_>) =
+        votes(&hand.record(1_500, &PEERS)).into_iter().partition(|(_, of)| of == "a");
+    assert_eq!(BTreeSet::from_iter(others.iter().map(|(_, of)| of.as_str())), ["e"].into());
+    assert_eq!(
+        BTreeSet::from_iter(first.iter().map(|(to, _)| to.as_str())),
+        ["g"].into(),
+        "it was silent, and is asked"
+    );
 }
 
 #[test]
