@@ -68,6 +68,11 @@ fn peers_that_hold_a_member_failed_do_not_revive_it_elsewhere() {
 }
 
 #[test]
+fn a_node_that_was_mute_learns_of_the_refutation_that_its_verdict_missed() {
+    holds("swarm-25", Level::L0, &[11_000_297]);
+}
+
+#[test]
 fn a_process_that_has_ended_sends_no_broadcast() {
     holds("swarm", Level::L0, &[9_600_057, 9_601_000]);
 }
