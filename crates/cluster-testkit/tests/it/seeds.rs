@@ -73,6 +73,21 @@ fn a_node_that_was_mute_learns_of_the_refutation_that_its_verdict_missed() {
 }
 
 #[test]
+fn two_accusers_that_have_heard_the_suspect_are_not_outvoted() {
+    holds("swarm-25", Level::L0, &[12_000_222]);
+}
+
+/// The witness holds the suspect failed in the first two, and is too often paused to have voted in the third.
+#[test]
+fn a_member_that_has_heard_the_suspect_last_says_so_when_it_is_asked() {
+    for seed in [12_000_143, 12_001_560, 12_000_897] {
+        let mut scenario = entry("swarm").unwrap().scenario(seed);
+        scenario.lifelines = true;
+        assert_eq!(run(&scenario, Level::L0, seed).findings, [], "{seed}");
+    }
+}
+
+#[test]
 fn a_process_that_has_ended_sends_no_broadcast() {
     holds("swarm", Level::L0, &[9_600_057, 9_601_000]);
 }

@@ -256,11 +256,6 @@ impl Suspicion {
         self.votes.contains_key(accuser)
     }
 
-    /// Whether an accuser reports a later sign of life than all others.
-    pub(crate) fn was_last_heard_by(&self, accuser: &NodeId) -> bool {
-        self.votes.iter().max_by_key(|(_, vote)| vote.likely_silent_since()).is_some_and(|(last, _)| last == accuser)
-    }
-
     /// Every accuser's vote, as if it were signed now.
     pub(crate) fn votes(&self, now: Instant) -> Vec<Vote> {
         let votes = self.votes.keys().filter_map(|accuser| self.vote_of(accuser, now));

@@ -70,6 +70,10 @@ impl MemberRecord {
         self.contact.as_ref().map_or(self.member.since, |contact| contact.last_sign)
     }
 
+    pub(crate) fn was_heard_after_verdict(&self) -> bool {
+        self.state() == State::Failed && self.last_sign() > self.member.since
+    }
+
     pub(crate) fn lacks_metadata(&self) -> bool {
         self.state().is_live() && !self.member.metadata_arrived
     }
@@ -240,10 +244,10 @@ impl View {
         self.suspects.remove(former.node());
     }
 
-    /// Drops the contact state of members that are neither wanted nor suspected.
+    /// Drops the contact state of members that are neither wanted, nor suspected, nor heard after their verdict.
     pub(crate) fn retain_contacts(&mut self, wanted: impl Fn(&NodeId) -> bool) {
         for known in self.slots.iter_mut().filter(|known| known.contact.is_some() && known.state() != State::Suspect) {
-            if !wanted(known.member.node()) {
+            if !wanted(known.member.node()) && !known.was_heard_after_verdict() {
                 known.contact = None;
             }
         }

@@ -26,6 +26,7 @@ impl Swim {
         if *target == self.own.node || self.leaving.is_some() {
             return;
         }
+        self.testify(now, asker, target);
         if !self.view.is_live(target) {
             reachable!(sites::NOBODY_TO_ASK);
             // The target is not alive as far as this node knows. Say so at once, so that the asker does not blame

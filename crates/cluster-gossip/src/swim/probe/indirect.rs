@@ -200,10 +200,6 @@ impl Swim {
                     if round.sent || self.links.is_unreachable(&round.target) {
                         self.note_missed(now, &round.target, round.started);
                     }
-                    // Gossip may miss the asker, whose verdict must wait for this vote.
-                    if self.view.suspicion(&round.target).is_some_and(|it| it.was_last_heard_by(&self.own.node)) {
-                        self.send_accusation(now, asker, &round.target);
-                    }
                 }
             }
         }

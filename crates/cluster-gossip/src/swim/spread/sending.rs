@@ -11,7 +11,7 @@ use crate::swim::outbox::Purpose;
 use crate::swim::{Output, Swim};
 use crate::user_broadcasts::BroadcastError;
 use crate::wire::exchange::WHOLE_MAX;
-use crate::wire::{DatagramKind, DatagramWriter, Request};
+use crate::wire::{DatagramKind, DatagramWriter, Request, Update};
 
 /// How much more often user broadcasts are sent than news of members. That news comes again when views are compared;
 /// broadcasts do not. If each of n members sends a broadcast k times to random members, a given member misses it with a
@@ -92,9 +92,15 @@ impl Swim {
 
     /// Tells `to` what `subject` is accused of, if anything.
     pub(crate) fn send_accusation(&mut self, now: Instant, to: &NodeId, subject: &NodeId) {
-        let Some(accusation) = self.records(now).accusation_of(subject) else { return };
+        if let Some(accusation) = self.records(now).accusation_of(subject) {
+            self.send_update(now, to, &accusation);
+        }
+    }
+
+    /// Sends one update, and nothing else.
+    pub(crate) fn send_update(&mut self, now: Instant, to: &NodeId, update: &Update) {
         let mut writer = self.writer(now, to, DatagramKind::Gossip, 0, None);
-        writer.push(&accusation);
+        writer.push(update);
         self.outbox.emit(Output::Datagram { to: to.clone(), bytes: writer.finish() });
     }
 

@@ -168,14 +168,16 @@ impl<'a> Dossier<'a> {
         Case { last_sign, first_unanswered: self.unanswered_from(last_sign), explicit_votes, ..all }
     }
 
-    /// When these votes prevail over an accuser that has heard the suspect since, or lies. A quorum does at once, counted
-    /// over stand-ins and lost members too. Fewer votes first wait for the sign that each accuser began with.
+    /// When these votes prevail over accusers that have heard the suspect since, or lie. They wait for the sign that each
+    /// began with. A quorum, counted over stand-ins and lost members too, does not wait for the latest: one may lie.
     fn outvoted_at(&self, case: Case) -> Instant {
         let Judge { view, config, .. } = self.judge;
         let observers = view.len().min(config.observers).max(self.observers().len());
         let is_quorum = config.budget.has_quorum(&Case { observers, ..case });
         let first_sign = |vote: &VoteRecord| vote.likely_silent_since().min(vote.accuses_since);
-        let waited = self.suspicion.votes.values().filter(|_| !is_quorum).map(first_sign).max();
+        let mut signs = Vec::from_iter(self.suspicion.votes.values().map(first_sign));
+        signs.sort_unstable();
+        let waited = signs.into_iter().nth_back(usize::from(is_quorum));
         self.deadline(&case).max(waited.map_or(Instant::ORIGIN, |sign| sign + self.pause_budget()))
     }
 
@@ -262,6 +264,19 @@ impl<'a> Dossier<'a> {
     fn first_hand_sign(&self) -> Option<Instant> {
         let was_heard = self.known.contact().is_some_and(|contact| contact.was_heard);
         (was_heard || self.judge.links.has(self.known.member.node())).then(|| self.known.last_sign())
+    }
+
+    /// This node's last sign of life, if a verdict elsewhere may overlook it: it came after this node's own verdict, or
+    /// after all others while a verdict is near.
+    pub(crate) fn testimony(&self) -> Option<Instant> {
+        let Judge { now, own, solitude, .. } = self.judge;
+        let sign = self.first_hand_sign().filter(|sign| now < *sign + self.pause_budget())?;
+        let others = self.suspicion.votes.iter().filter(|(accuser, _)| **accuser != own.node);
+        let mut others = others.map(|(_, vote)| vote.likely_silent_since());
+        let is_near = others.clone().any(|other| other + self.pause_budget() / 2 <= now);
+        let may_vote = || self.suspicion.accuses(&own.node) || self.observers().contains(&own.node);
+        let matters = self.known.was_heard_after_verdict() || (is_near && others.all(|it| it <= sign) && may_vote());
+        (matters && !solitude.is_unshared(self.known.member.node())).then_some(sign)
     }
 
     /// Whether the member has had its time to refute, and one accuser but the reporter has not heard it for P. The

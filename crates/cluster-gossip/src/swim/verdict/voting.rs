@@ -14,7 +14,7 @@ use crate::sites;
 use crate::swim::known::suspicion::{Heard, Helpers, Sign, Suspicion, VoteRecord};
 use crate::swim::spread::pace::Urgency;
 use crate::swim::{Output, Swim};
-use crate::wire::DatagramKind;
+use crate::wire::{DatagramKind, Update};
 
 impl Swim {
     /// Accuses `target`, which has not answered this node's probes since `unanswered_since`.
@@ -110,6 +110,26 @@ impl Swim {
         known.ensure_contact().missed_since.get_or_insert(since);
         if known.state() == State::Suspect {
             self.second(now, target);
+        }
+    }
+
+    /// `asker` may be about to declare `subject` failed. If this node knows a later sign of life, it tells it so with a
+    /// vote, also if it has declared the subject failed itself.
+    pub(crate) fn testify(&mut self, now: Instant, asker: &NodeId, subject: &NodeId) {
+        let Some(sign) = self.dossier(now, subject).and_then(|it| it.testimony()) else { return };
+        let own = self.own.node.clone();
+        if self.view.is_suspect(subject) {
+            if !self.view.has_vote(subject, &own) {
+                self.accuse(now, subject, now, Helpers::default());
+            }
+        } else if let Some(contact) = self.view.contact_mut(subject) {
+            contact.suspicion.enter(now, own.clone(), VoteRecord::own(now, Sign::own(self.own.life, sign), sign, now));
+            self.sign_accusation(subject);
+        }
+        let vote = self.records(now).vote_of(subject, &own);
+        if let Some((claim, (vote, proof))) = self.view.claim(subject).zip(vote) {
+            let claim = Claim { state: State::Suspect, ..claim.clone() };
+            self.send_update(now, asker, &Update { claim, vote: Some(vote), proof });
         }
     }
 
