@@ -76,6 +76,11 @@ impl Oracle<'_> {
 
     /// When a node had exchanged packets with a majority of all nodes so far, counting from `since`, if it had by `until`.
     fn reached_majority(&self, node: usize, (since, until): (u64, u64)) -> Option<u64> {
+        self.reached_majority_of(node, |_| since, until)
+    }
+
+    /// The same, with a start for each peer.
+    fn reached_majority_of(&self, node: usize, since: impl Fn(usize) -> u64, until: u64) -> Option<u64> {
         let has_started = |node: &usize| self.truth.processes(*node).first().is_some_and(|p| p.ran.from <= until);
         let nodes = (0..self.truth.nodes()).filter(has_started).count();
         self.packets.exchanged_with(node, (nodes / 2).min(OTHERS_MAX), since).filter(|at| *at <= until)
@@ -90,8 +95,13 @@ impl Oracle<'_> {
         let Some(process) = process.filter(|process| process.ran.contains(at)) else { return false };
         let (since, lately) = (at.saturating_sub(PAUSE_MS).max(process.ran.from), at.saturating_sub(LATELY_MS));
         let reaches = |within| self.reached_majority(verdict.by, within).is_some();
+        // Two majorities share a node, but it is a witness only if it is the same process in both.
+        let remembers_since = |peer| {
+            let restarts = self.truth.processes(peer).iter().map(|process| process.ran.from);
+            restarts.filter(|from| *from <= at).fold(since, u64::max)
+        };
         evidence.finding != Some(cluster_types::Finding::ProcessEnded)
-            && self.reached_majority(about, (since, at)).is_some_and(|heard| reaches((heard, lately)))
+            && self.reached_majority_of(about, remembers_since, at).is_some_and(|heard| reaches((heard, lately)))
             && reaches((lately, at))
     }
 

@@ -40,9 +40,10 @@ impl Packets {
         self.read_since(b, a, *self.read_since(a, b, since).first()?).first().copied()
     }
 
-    /// When a node had exchanged packets with so many others, at least one, counting from `since`.
-    pub(super) fn exchanged_with(&self, node: usize, others: usize, since: u64) -> Option<u64> {
-        let mut times: Vec<u64> = self.senders(node).filter_map(|peer| self.exchanged_at(node, peer, since)).collect();
+    /// When a node had exchanged packets with so many others, at least one, counting from `since` for each.
+    pub(super) fn exchanged_with(&self, node: usize, others: usize, since: impl Fn(usize) -> u64) -> Option<u64> {
+        let mut times =
+            Vec::from_iter(self.senders(node).filter_map(|peer| self.exchanged_at(node, peer, since(peer))));
         times.sort_unstable();
         times.get(others.max(1) - 1).copied()
     }

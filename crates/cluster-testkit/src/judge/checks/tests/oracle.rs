@@ -55,3 +55,19 @@ fn a_node_that_is_deaf_and_then_mute_has_exchanged_no_packets() {
     };
     assert_eq!([is_found(26_000), is_found(26_100)], [true, false]);
 }
+
+/// 4 exchanges packets with 2 and 3 until 26 s, and 0 with 1 and 2 all the time. Only 2 could tell 0.
+#[test]
+fn a_witness_that_has_restarted_counts_only_from_its_restart() {
+    let is_found = |restart_s| {
+        let passes = |at, from: usize, to: usize| match (from.min(to), from.max(to)) {
+            (0, other) => other <= 2,
+            (other, 4) => other >= 2 && at <= 26_000,
+            _ => true,
+        };
+        let again = Act::Start { node: 2, seeds: vec![0] };
+        let scenario = cluster(5).at(s(restart_s - 1), Act::Crash(2)).at(s(restart_s), again);
+        checks(&scenario, &ScriptedWorld::of(5).talking(5, passes).wrong(s(30), 0, 4)).contains(&HEARD)
+    };
+    assert_eq!([is_found(26), is_found(27)], [true, false]);
+}
