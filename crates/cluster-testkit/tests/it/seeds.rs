@@ -13,6 +13,16 @@ fn holds(name: &str, level: Level, seeds: &[u64]) {
     }
 }
 
+/// At L0, whatever the seed draws.
+#[track_caller]
+fn holds_with_lifelines(name: &str, seeds: &[u64]) {
+    for &seed in seeds {
+        let mut scenario = entry(name).unwrap().scenario(seed);
+        scenario.lifelines = true;
+        assert_eq!(run(&scenario, Level::L0, seed).findings, [], "{name} {seed}");
+    }
+}
+
 /// With the seed that `cargo xtask sim verdicts` gives each schedule.
 #[track_caller]
 fn schedules_hold(nodes: usize, pace: usize, wanted: &[[Step; 3]]) {
@@ -80,11 +90,17 @@ fn two_accusers_that_have_heard_the_suspect_are_not_outvoted() {
 /// The witness holds the suspect failed in the first two, and is too often paused to have voted in the third.
 #[test]
 fn a_member_that_has_heard_the_suspect_last_says_so_when_it_is_asked() {
-    for seed in [12_000_143, 12_001_560, 12_000_897] {
-        let mut scenario = entry("swarm").unwrap().scenario(seed);
-        scenario.lifelines = true;
-        assert_eq!(run(&scenario, Level::L0, seed).findings, [], "{seed}");
-    }
+    holds_with_lifelines("swarm", &[12_000_143, 12_001_560, 12_000_897]);
+}
+
+#[test]
+fn a_node_that_was_deaf_for_a_moment_learns_of_the_return_that_it_missed() {
+    holds_with_lifelines("swarm-25", &[15_000_089]);
+}
+
+#[test]
+fn late_news_of_a_refutation_does_not_put_the_verdict_on_a_dead_member_off() {
+    holds_with_lifelines("swarm", &[15_000_231]);
 }
 
 #[test]

@@ -36,6 +36,7 @@ const REFUSALS_MAX: u8 = 5;
 impl Swim {
     /// The direct stage of a round has ended without an answer: asks the linked helpers, and tries a stream.
     fn probe_indirect(&mut self, now: Instant, seq: u64, round: Round) {
+        self.catch_up(now);
         let target = round.target.clone();
         let mut helpers = self.plan.helpers_for(&target);
         helpers.retain(|helper| self.links.has(helper));

@@ -22,9 +22,8 @@ impl Swim {
         if self.leaving.is_some() || self.rivals.is_lost() {
             return;
         }
-        if heard.state != State::Alive && self.missing() > 0 {
-            // While nobody heard this node, nobody could correct its verdicts.
-            self.timers.sync_soon(now, &mut self.draws);
+        if heard.state != State::Alive {
+            self.catch_up(now);
         }
         if heard.incarnation < self.own.incarnation {
             // This was refuted, but its sender has not heard the refutation, which may have been lost on a path that

@@ -53,6 +53,13 @@ impl Swim {
         !others.is_empty()
     }
 
+    /// This node may have been cut off for a moment, and have missed the return of a member that it holds failed.
+    pub(crate) fn catch_up(&mut self, now: Instant) {
+        if self.missing() > 0 {
+            self.timers.sync_soon(now, &mut self.draws);
+        }
+    }
+
     pub(crate) fn report_isolation(&mut self, now: Instant) {
         if let Some(silence) = self.solitude.poll_report(now).filter(|_| self.view.live() > 0) {
             self.outbox.emit(Output::Event(EventKind::Isolated { silence }));
