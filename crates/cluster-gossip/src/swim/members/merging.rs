@@ -129,9 +129,7 @@ impl Swim {
         let of_this_incarnation = (incoming.life, incoming.incarnation) == (life, incarnation);
         if incoming.state == State::Suspect && state == State::Suspect && of_this_incarnation {
             if let Some(vote) = vote {
-                let period = self.config.budget.period();
-                let is_new = known.as_ref().is_none_or(|it| !it.state().is_live() || now.since(it.since) < period);
-                if wins && is_new && !self.config.has(Bug::NewcomerPutsOff) {
+                if known.is_none() && !self.config.has(Bug::NewcomerPutsOff) {
                     self.take_sign_of(now, &node, &vote);
                 }
                 self.handle_vote(now, &node, (vote, proof), from);
@@ -184,12 +182,12 @@ impl Swim {
         Claim { facts: same.unwrap_or(claim.facts), ..claim }
     }
 
-    /// A member is accused just as this node learns that it is alive. Unless this node has heard it, its last sign of
-    /// life is the one that the accuser reports. If the time of this news counted instead, the verdict would come
-    /// later, both here and, through this node's vote, everywhere else.
+    /// A member is first heard of as a suspect. This node has never heard it, so its last sign of life is the one that
+    /// the accuser reports. If the time of this news counted instead, the verdict would come later, both here and,
+    /// through this node's vote, everywhere else.
     fn take_sign_of(&mut self, now: Instant, node: &NodeId, vote: &Vote) {
-        if let Some(contact) = self.view.contact_mut(node).filter(|contact| !contact.was_heard) {
-            contact.last_sign = contact.last_sign.min(now - vote.age - vote.silence);
+        if let Some(known) = self.view.get_mut(node) {
+            known.ensure_contact().last_sign = now - vote.age - vote.silence;
         }
     }
 
