@@ -120,7 +120,10 @@ impl Swim {
             phi_milli: contact.and_then(|contact| contact.beats.as_ref()).map(|beats| beats.phi_milli(now)),
             unhealthy: contact.is_some_and(|contact| contact.unhealthy),
             deaf: contact.is_some_and(|contact| contact.deaf),
-            clock_offset: if known.is_some() { self.clock_offset_of(node) } else { self.clock_offset() },
+            clock_offset: match known {
+                Some(_) => contact.filter(|_| self.observes(node)).and_then(|it| self.wall_clock.offset_of(it)),
+                None => self.clock_offset(),
+            },
             unreachable: self.links.is_unreachable(node),
             probing: self.rounds.values().filter(|round| round.target == *node).map(|round| round.probing()).max(),
             evidence: dossier.as_ref().map(Dossier::evidence),

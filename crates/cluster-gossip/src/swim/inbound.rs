@@ -27,8 +27,10 @@ impl Swim {
         if kind == DatagramKind::Ack {
             self.handle_ack(now, from, seq, turn, unhealthy);
         }
-        if let Some(unix_s) = unix_s {
-            self.note_clock(now, from, unix_s);
+        if let Some(unix_s) = unix_s
+            && let Some(known) = self.view.get_mut(from)
+        {
+            known.ensure_contact().note_clock(now, unix_s);
         }
         self.note_packet(now, from, deaf);
         for update in updates {
@@ -112,7 +114,7 @@ impl Swim {
                 }
             }
             DatagramKind::Relayed => self.handle_relayed(now, seq, from),
-            DatagramKind::Nack => self.handle_nack(seq, from),
+            DatagramKind::Nack => self.rounds.handle_nack(seq, from),
             DatagramKind::Leave => self.handle_leave(now, from, seq, span),
             DatagramKind::LeaveAck => self.leaving.iter_mut().for_each(|leave| leave.note_acked(from)),
         }

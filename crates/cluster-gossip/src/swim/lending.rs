@@ -4,6 +4,7 @@ use cluster_types::{Instant, NodeId};
 
 use super::Swim;
 use super::known::records::Records;
+use super::probe::policy::ProbePolicy;
 use super::spread::lists::Lists;
 use super::verdict::dossier::{Dossier, Judge};
 
@@ -17,6 +18,11 @@ impl Swim {
     pub(super) fn lists(&self, now: Instant) -> Lists<'_> {
         let Self { own_metadata, strangers, config, .. } = self;
         Lists { records: self.records(now), own_metadata, strangers, config }
+    }
+
+    pub(super) fn probe_policy(&self, now: Instant) -> ProbePolicy<'_> {
+        let Self { own, config, view, links, solitude, .. } = self;
+        ProbePolicy { now, own: &own.node, config, view, links, plan: &*self.plan, health: self.health, solitude }
     }
 
     /// What this node knows about a member.

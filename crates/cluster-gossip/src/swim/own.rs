@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_types::{Instant, Member, State};
+use cluster_types::{Claim, Instant, Member, State};
 
 use super::{Output, PeerInfo, Swim};
 use crate::registry::Statement;
@@ -12,12 +12,7 @@ impl Swim {
     /// What this node says about itself in a hello.
     #[must_use]
     pub fn as_peer(&self) -> PeerInfo {
-        PeerInfo { proof: self.hello_proof(), ..PeerInfo::from(&self.own) }
-    }
-
-    /// A hello says that its sender is present, so the signature of a leaving node would not match it.
-    fn hello_proof(&self) -> Option<Proof> {
-        self.own_proof.clone().filter(|_| self.own.state == State::Alive)
+        PeerInfo { proof: hello_proof(&self.own, self.own_proof.as_ref()), ..PeerInfo::from(&self.own) }
     }
 
     /// This node's claim has changed: it is signed, and used in hellos from now on.
@@ -28,7 +23,10 @@ impl Swim {
     /// `withdraws` if the claim replaces one with a higher incarnation.
     pub(super) fn publish_own_withdrawing(&mut self, withdraws: bool) {
         self.own_proof = self.seal.sign(&statement_of(&self.own));
-        self.outbox.emit(Output::OwnChanged { claim: self.own.clone(), proof: self.hello_proof() });
+        self.outbox.emit(Output::OwnChanged {
+            claim: self.own.clone(),
+            proof: hello_proof(&self.own, self.own_proof.as_ref()),
+        });
         let (claim, metadata) = (self.own.clone(), self.own_metadata.clone());
         let member = Arc::new(Member::new(claim, Instant::ORIGIN).with_metadata(metadata));
         self.outbox.emit(Output::Publish(Statement { member, evidence: None, withdraws }));
@@ -38,4 +36,9 @@ impl Swim {
     pub(super) fn demands_proofs(&self) -> bool {
         self.seal.is_demanded() && self.own.facts.features().has(PROOFS)
     }
+}
+
+/// A hello says that its sender is present, so the signature of a leaving node would not match it.
+fn hello_proof(own: &Claim, proof: Option<&Proof>) -> Option<Proof> {
+    proof.filter(|_| own.state == State::Alive).cloned()
 }

@@ -4,5 +4,6 @@ mod direct;
 mod helping;
 mod indirect;
 mod linking;
+pub(super) mod policy;
 pub(super) mod round;
 mod signs;

@@ -89,6 +89,12 @@ impl Contact {
         }
     }
 
+    /// Records what the member's wall clock shows now.
+    pub(crate) fn note_clock(&mut self, now: Instant, unix_s: u64) {
+        let unix_s = i64::try_from(unix_s).unwrap_or(i64::MAX);
+        self.origin_unix_s = Some(unix_s.saturating_sub_unsigned(now.since_origin().as_secs()));
+    }
+
     /// Only the member itself raises its incarnation, so it was alive a moment ago.
     pub(crate) fn note_refutation(&mut self, now: Instant, period: Duration) {
         (self.last_sign, self.missed_since) = (now, None);

@@ -1,13 +1,13 @@
 //! What this node knows of each member, in the form in which it tells others. Unshared conclusions are left out.
 
-use cluster_types::{Claim, Instant, NodeId, State};
+use cluster_types::{Claim, Instant, Member, NodeId, State};
 
 use super::exits::Exits;
 use super::solitude::Solitude;
 use super::suspicion::{Sign, VoteRecord};
 use super::tombstones::Tombstones;
 use super::view::{MemberRecord, View};
-use crate::seal::Proof;
+use crate::seal::{Proof, same_statement};
 use crate::wire::{Update, Vote};
 
 /// How an update arrived.
@@ -107,6 +107,35 @@ impl<'a> Records<'a> {
             witness.is_some_and(|(held, _)| held.ended == *ended && (held.life, held.sign_ms) == (*life, *sign_ms))
         };
         same && held.map_or_else(is_witness, is_same)
+    }
+
+    /// Whether a member's own claim is the one that is recorded.
+    pub(crate) fn is_recorded(&self, incoming: &Claim) -> bool {
+        let own_update = incoming.state.is_self_declared();
+        own_update && self.view.claim(&incoming.node).is_some_and(|held| same_statement(held, incoming))
+    }
+
+    /// Reuses facts that are in memory already: except during an upgrade, all nodes of a cluster state the same facts.
+    pub(crate) fn share_facts(&self, claim: Claim, known: Option<&Member>) -> Claim {
+        let held = known.map(|known| &known.claim.facts).into_iter().chain([&self.own.facts]);
+        let same = held.into_iter().find(|facts| **facts == claim.facts).cloned();
+        Claim { facts: same.unwrap_or(claim.facts), ..claim }
+    }
+
+    /// Whether a claim can be true at this wall clock time.
+    pub(crate) fn is_plausible(&self, claim: &Claim, unix_ms: u64) -> bool {
+        // This node may not have heard what another life of the member announced.
+        let announced = self.view.claim(&claim.node).filter(|known| known.life == claim.life);
+        // With signatures, an accusation that goes beyond the member's own claim is not accepted anyway, and its sender
+        // may know a later claim.
+        let accused = announced.filter(|_| claim.state != State::Alive && !self.is_sealed);
+        claim.incarnation.is_plausible(unix_ms)
+            && accused.is_none_or(|own| claim.incarnation.is_plausible_accusation(own.incarnation))
+    }
+
+    /// Whether a member's own claim, if it is signed or came over its own link, replaces a record that came from others.
+    pub(crate) fn outweighs_hearsay(&self, claim: &Claim) -> bool {
+        self.is_sealed && claim.state == State::Alive && self.is_hearsay(claim)
     }
 
     /// Whether the record or tombstone of a member goes beyond its own claim `incoming`, and there is no proof that the

@@ -182,6 +182,30 @@ impl View {
         &self.gone
     }
 
+    /// A recorded claim arrived again: signed, or from the member itself.
+    pub(crate) fn confirm(&mut self, node: &NodeId, proof: Option<Proof>, first_hand: bool) {
+        if let Some(known) = self.get_mut(node) {
+            known.first_hand |= first_hand;
+            known.proof = known.proof.take().or(proof);
+        }
+    }
+
+    /// A member is first heard of as a suspect, so its last sign of life is the one that the accuser reports. The time of
+    /// this news would put the verdict off, here and, through this node's vote, everywhere else.
+    pub(crate) fn date_new_suspect(&mut self, node: &NodeId, last_sign: Instant) {
+        if let Some(known) = self.get_mut(node) {
+            known.ensure_contact().last_sign = last_sign;
+        }
+    }
+
+    /// The member that makes room in a full view: the one that left first or, if none has, the one that failed first. A
+    /// failed one may only be behind a partition.
+    pub(crate) fn first_to_forget(&self) -> Option<NodeId> {
+        let gone = self.gone.iter().filter_map(|(node, at)| Some((self.get(node)?.state(), *at, node)));
+        let dead = gone.filter(|(state, ..)| *state != State::Away);
+        dead.min_by_key(|(state, at, _)| (*state == State::Failed, *at)).map(|(.., node)| node.clone())
+    }
+
     /// Another node says how long a member has been gone. The member is forgotten at `at`, unless that was due earlier
     /// anyway.
     pub(crate) fn forget_by(&mut self, node: &NodeId, at: Instant) {

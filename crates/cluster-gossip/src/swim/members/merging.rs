@@ -10,14 +10,13 @@ use cluster_types::{Claim, Instant, Member, NodeId, State};
 use super::reaping::retention;
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
-use crate::seal::{Proof, same_statement};
 use crate::sites;
 use crate::swim::known::records::Arrival;
 use crate::swim::spread::pace::Urgency;
 use crate::swim::trust::parked::Waiting;
 use crate::swim::verdict::doubting::{Teller, is_doubtful};
 use crate::swim::{PeerInfo, Swim};
-use crate::wire::{Entry, Update, Vote};
+use crate::wire::{Entry, Update};
 
 /// Whether an outdated update shows that its sender still acts on a mistake: it believes that a member is alive which
 /// is gone, or repeats an accusation that was refuted.
@@ -51,7 +50,7 @@ impl Swim {
             self.note_accused(now, &entry.update, from);
             return self.handle_own_claim(now, &entry.update.claim, from);
         }
-        if !self.is_plausible(now, &entry.update.claim) {
+        if !self.records(now).is_plausible(&entry.update.claim, self.wall_clock.latest_unix_ms(now)) {
             reachable!(sites::IMPLAUSIBLE);
             self.stats.implausible += 1;
             return self.blame(now, from);
@@ -65,16 +64,17 @@ impl Swim {
     fn merge_entry(&mut self, now: Instant, entry: Entry, from: &NodeId, arrival: Arrival) {
         let Entry { update: Update { claim, vote, proof }, metadata, gone_for } = entry;
         let first_hand = self.links.is_from_subject(from, &claim);
+        let is_proven = first_hand || proof.is_some();
         self.weigh_doubt(now, &claim, arrival);
         let known = self.view.get(&claim.node).map(|known| Arc::clone(&known.member));
-        let claim = self.share_facts(claim, known.as_deref());
+        let claim = self.records(now).share_facts(claim, known.as_deref());
         let claim = if known.is_none() && self.config.has(Bug::WrongAddress) { moved(claim) } else { claim };
         // A member that still takes part here must first be declared gone.
         let takes_part = known.as_deref().is_some_and(|known| known.state().keeps_its_place());
         if gone_for >= retention(&self.config, claim.state) && !takes_part {
             return self.forget_with_others(now, &claim);
         }
-        if known.is_none() && self.outweighs_hearsay(now, &claim, proof.is_some(), from) {
+        if known.is_none() && is_proven && self.records(now).outweighs_hearsay(&claim) {
             self.tombstones.remove(&claim.node);
         }
         if known.is_none() && !self.may_enter(now, &claim, from) {
@@ -88,7 +88,7 @@ impl Swim {
         let claim = if doubtful { Claim { state: State::Suspect, ..claim } } else { claim };
         let (node, incoming) = (claim.node.clone(), claim.clone());
         let wins = known.as_ref().is_none_or(|known| claim.supersedes(&known.claim));
-        let withdraws = !wins && self.outweighs_hearsay(now, &claim, proof.is_some(), from);
+        let withdraws = !wins && is_proven && self.records(now).outweighs_hearsay(&claim);
         let wins = wins || withdraws;
         let wins =
             wins || (self.config.has(Bug::AcceptEqualIncarnation) && is_equally_recent(&claim, known.as_deref()));
@@ -104,8 +104,8 @@ impl Swim {
                 (known.proof, known.first_hand) = (proof.clone(), first_hand);
             }
             self.view.forget_by(&node, now + self.config.reap_after - gone_for);
-        } else if self.is_recorded(&incoming) {
-            self.confirm_claim(&node, proof.clone(), first_hand);
+        } else if self.records(now).is_recorded(&incoming) {
+            self.view.confirm(&node, proof.clone(), first_hand);
         } else if known.as_ref().is_some_and(|known| is_old_news(&incoming, &known.claim)) {
             self.corrections.owe(from, &node);
             self.check_disputed_life(now, &incoming, from);
@@ -130,7 +130,7 @@ impl Swim {
         if incoming.state == State::Suspect && state == State::Suspect && of_this_incarnation {
             if let Some(vote) = vote {
                 if known.is_none() && !self.config.has(Bug::NewcomerPutsOff) {
-                    self.take_sign_of(now, &node, &vote);
+                    self.view.date_new_suspect(&node, now - vote.age - vote.silence);
                 }
                 self.handle_vote(now, &node, (vote, proof), from);
             }
@@ -159,38 +159,6 @@ impl Swim {
         self.view.get(node).is_some_and(|known| self.strangers.handle_record(now, known, self.links.get(node), is_new))
     }
 
-    /// Whether a member's own claim is the one that is recorded.
-    fn is_recorded(&self, incoming: &Claim) -> bool {
-        let own_update = incoming.state.is_self_declared();
-        own_update && self.view.claim(&incoming.node).is_some_and(|held| same_statement(held, incoming))
-    }
-
-    /// A recorded claim arrived again: signed, or from the member itself.
-    fn confirm_claim(&mut self, node: &NodeId, proof: Option<Proof>, first_hand: bool) {
-        if let Some(known) = self.view.get_mut(node) {
-            known.first_hand |= first_hand;
-            if known.proof.is_none() {
-                known.proof = proof;
-            }
-        }
-    }
-
-    /// Reuses facts that are in memory already: except during an upgrade, all nodes of a cluster state the same facts.
-    fn share_facts(&self, claim: Claim, known: Option<&Member>) -> Claim {
-        let held = known.map(|known| &known.claim.facts).into_iter().chain([&self.own.facts]);
-        let same = held.into_iter().find(|facts| **facts == claim.facts).cloned();
-        Claim { facts: same.unwrap_or(claim.facts), ..claim }
-    }
-
-    /// A member is first heard of as a suspect. This node has never heard it, so its last sign of life is the one that
-    /// the accuser reports. If the time of this news counted instead, the verdict would come later, both here and,
-    /// through this node's vote, everywhere else.
-    fn take_sign_of(&mut self, now: Instant, node: &NodeId, vote: &Vote) {
-        if let Some(known) = self.view.get_mut(node) {
-            known.ensure_contact().last_sign = now - vote.age - vote.silence;
-        }
-    }
-
     /// Whether an unknown node is added. It is not if it was reaped and this is outdated news of it, nor if the view is
     /// full. Dead members make room for live ones.
     fn may_enter(&mut self, now: Instant, claim: &Claim, from: &NodeId) -> bool {
@@ -201,25 +169,15 @@ impl Swim {
             }
             return false;
         }
-        let has_room = self.view.len() < MEMBERS_MAX || (claim.state.is_live() && self.reap_oldest(now));
-        if !has_room {
-            self.stats.over_limit += 1;
-            return false;
+        if self.view.len() >= MEMBERS_MAX {
+            let Some(oldest) = claim.state.is_live().then(|| self.view.first_to_forget()).flatten() else {
+                self.stats.over_limit += 1;
+                return false;
+            };
+            self.reap_member(now, oldest);
         }
         self.tombstones.remove(&claim.node);
         true
-    }
-
-    fn is_plausible(&self, now: Instant, claim: &Claim) -> bool {
-        // This node may not have heard what another life of the member announced.
-        let same_life = self.view.claim(&claim.node).filter(|known| known.life == claim.life);
-        let announced = same_life.map(|known| known.incarnation);
-        let accusation = claim.state != State::Alive;
-        // With signatures, an accusation that goes beyond the member's own claim is not accepted anyway, and its sender
-        // may know a later claim.
-        let accusation = accusation && !self.seal.is_demanded();
-        claim.incarnation.is_plausible(self.wall_clock.latest_unix_ms(now))
-            && !(accusation && announced.is_some_and(|own| !claim.incarnation.is_plausible_accusation(own)))
     }
 
     /// A link to a known member came up. What its hello says counts as the member's own claim.
@@ -259,12 +217,5 @@ impl Swim {
                 self.pace.hurry(Urgency::Fanout);
             }
         }
-    }
-
-    /// Whether a member's own claim, signed or over its own link, replaces a record that came from others and that the
-    /// member has never confirmed.
-    fn outweighs_hearsay(&self, now: Instant, claim: &Claim, is_proven: bool, from: &NodeId) -> bool {
-        let demanded = self.seal.is_demanded() && claim.state == State::Alive;
-        demanded && self.records(now).is_hearsay(claim) && (is_proven || self.links.is_from_subject(from, claim))
     }
 }

@@ -97,20 +97,8 @@ impl Swim {
         due.into_iter().for_each(|node| self.reap_member(now, node));
     }
 
-    /// Makes room in a full view by forgetting the member that left first or, if none has left, the one that failed
-    /// first: a failed one may only be behind a partition. Returns whether there was one.
-    pub(crate) fn reap_oldest(&mut self, now: Instant) -> bool {
-        let dead = self.view.gone().iter().filter(|(node, _)| !self.expected.contains_key(*node));
-        let has_failed = |node| self.view.claim(node).is_some_and(|claim| claim.state == State::Failed);
-        let Some(oldest) = dead.min_by_key(|(node, at)| (has_failed(*node), **at)).map(|(node, _)| node.clone()) else {
-            return false;
-        };
-        self.reap_member(now, oldest);
-        true
-    }
-
     /// Forgets a member and keeps its last claim as a tombstone.
-    fn reap_member(&mut self, now: Instant, node: NodeId) {
+    pub(crate) fn reap_member(&mut self, now: Instant, node: NodeId) {
         self.queue.remove(&crate::broadcast::News::Claim(node.clone()));
         let is_unconfirmed = self.view.get(&node).is_some_and(MemberRecord::is_unconfirmed);
         if let Some(member) = self.view.remove(&node) {

@@ -29,7 +29,7 @@ impl Swim {
             sometimes!(sites::CROSSING_UNHEARD, why == Cause::Overdue);
             return;
         }
-        let timeout = self.probe_timeout(target);
+        let timeout = self.probe_policy(now).timeout(target);
         let timeout = if buggify!(sites::SHORT_TIMEOUT) { timeout / 4 } else { timeout };
         let contact = self.view.contact(target);
         let rtt = contact.and_then(|contact| contact.rtt.smoothed()).unwrap_or_default().min(timeout);
@@ -47,27 +47,6 @@ impl Swim {
         self.rounds.insert(seq, Round { target: target.clone(), started: now, pinged: now, sent, why, stage });
         if sent {
             self.send(now, target, DatagramKind::Ping, seq, None);
-        }
-    }
-
-    /// The timeout that the measured round trip allows, stretched by local health.
-    pub(crate) fn probe_timeout(&self, target: &NodeId) -> Duration {
-        let (floor, ceiling) = (self.config.probe_timeout_min, self.config.probe_timeout);
-        let contact = self.view.contact(target);
-        let adapted = contact.map_or(ceiling, |contact| contact.rtt.timeout(floor, ceiling));
-        self.health.stretch(adapted)
-    }
-
-    /// A link is up: sends the pings that were waiting for it.
-    pub(crate) fn send_waiting_pings(&mut self, now: Instant, node: &NodeId) {
-        let mut waiting = Vec::new();
-        for (seq, round) in self.rounds.iter_mut().filter(|(_, round)| round.target == *node && !round.sent) {
-            round.sent = true;
-            round.pinged = now;
-            waiting.push(seq);
-        }
-        for seq in waiting {
-            self.send(now, node, DatagramKind::Ping, seq, None);
         }
     }
 

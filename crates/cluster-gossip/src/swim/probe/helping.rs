@@ -6,10 +6,9 @@
 use std::time::Duration;
 
 use cluster_sites::reachable;
-use cluster_types::{Instant, NodeId, State};
+use cluster_types::{Instant, NodeId};
 
-use super::indirect::HELPERS_MIN;
-use super::round::{Cause, Indirect, Round, Stage};
+use super::round::{Cause, Round, Stage};
 use crate::sites;
 use crate::swim::{Output, Swim};
 use crate::wire::DatagramKind;
@@ -33,7 +32,7 @@ impl Swim {
             // itself.
             return self.send(now, asker, DatagramKind::Nack, seq, None);
         }
-        let timeout = self.probe_timeout(target).min(self.config.probe_timeout.mul_f64(0.8));
+        let timeout = self.probe_policy(now).timeout(target).min(self.config.probe_timeout.mul_f64(0.8));
         let stage = Stage::Helping { deadline: now + timeout, asker: asker.clone(), seq };
         self.open_round(now, target, stage, Cause::Helping);
     }
@@ -52,7 +51,9 @@ impl Swim {
         indirect.deadline = indirect.deadline.min(healthy_deadline);
         // If the target is a suspect, this helper may be the only way for it to hear of that.
         self.send_accusation(now, helper, &target);
-        if self.believes_helper(now, helper, (&target, began), asked) {
+        let Some(known) = self.view.get_mut(&target) else { return };
+        let alone_until = known.ensure_contact().note_vouched(helper, began, self.config.budget.period());
+        if alone_until.is_none_or(|until| self.probe_policy(now).believes_one_helper(&target, asked, until)) {
             reachable!(sites::ANSWERED_THROUGH_ANOTHER);
             self.rounds.remove(seq);
             self.withdraw(now, &target);
@@ -65,24 +66,6 @@ impl Swim {
             }
             self.send(now, &target, DatagramKind::Ping, seq, None);
         }
-    }
-
-    /// Whether one of `asked` helpers is believed. It is if another has said the same before it. If there are too few to
-    /// contradict it, it is believed unless the target has failed to refute a suspicion. Otherwise it is believed for a
-    /// while, but not about a suspect.
-    fn believes_helper(
-        &mut self,
-        now: Instant,
-        helper: &NodeId,
-        (target, began): (&NodeId, Instant),
-        asked: usize,
-    ) -> bool {
-        let Some(known) = self.view.get_mut(target) else { return false };
-        // A member cannot refute what it was never told.
-        let is_suspect = known.state() == State::Suspect && !self.solitude.is_unshared(target);
-        let is_unrefuted = is_suspect && known.member.since + self.config.budget.total() / 2 <= now;
-        let until = known.ensure_contact().note_vouched(helper, began, self.config.budget.period());
-        until.is_none_or(|until| if asked < HELPERS_MIN { !is_unrefuted } else { now < until && !is_suspect })
     }
 
     /// Others hear a member that this node is linked to but does not hear. If that happens a few times in a row, the
@@ -99,12 +82,6 @@ impl Swim {
             self.outbox.emit(Output::Disconnect { node: target.clone() });
         } else {
             self.plan.note_given_turn(now, target, APART_AGAIN);
-        }
-    }
-
-    pub(crate) fn handle_nack(&mut self, seq: u64, from: &NodeId) {
-        if let Some(Round { stage: Stage::Indirect(Indirect { nacks, silent, .. }), .. }) = self.rounds.get_mut(seq) {
-            *nacks += usize::from(silent.remove(from));
         }
     }
 }

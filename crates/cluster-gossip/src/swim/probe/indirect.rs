@@ -8,27 +8,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_sites::{reachable, sometimes};
-use cluster_types::{Instant, NodeId, State};
+use cluster_types::{Instant, NodeId};
 
+use super::policy::HELPERS_MIN;
 use super::round::{Cause, Indirect, Round, Stage};
 use crate::sites;
 use crate::swim::known::suspicion::Helpers;
 use crate::swim::{Output, Swim};
 use crate::wire::{DatagramKind, Request};
 
-/// How many helpers an observer wants before it is the first to accuse a member: SWIM's k (Das, Gupta and Motivala,
-/// 2002), with the value that memberlist uses.
-pub(crate) const HELPERS_MIN: usize = 3;
-
 /// How long a round waits for dialled helpers at most. A later accusation would delay the verdict on a dead member. Links
 /// that come up after that serve the next round.
 const EXTENSION_MAX: Duration = Duration::from_millis(500);
-
-/// How long the first links of a new member may take, if many members start together.
-const LINKING_MAX: Duration = Duration::from_secs(3);
-
-/// With this many suspects, more than one node is in trouble.
-const SEVERAL: usize = 2;
 
 /// After this many refused packets in a row, with nothing heard in between, nothing gets through to the member.
 const REFUSALS_MAX: u8 = 5;
@@ -40,7 +31,7 @@ impl Swim {
         let target = round.target.clone();
         let mut helpers = self.plan.helpers_for(&target);
         helpers.retain(|helper| self.links.has(helper));
-        if self.view.is_suspect(&target) && self.observers_are_scarce(&target) {
+        if self.view.is_suspect(&target) && self.probe_policy(now).observers_are_scarce(&target) {
             // In a mass failure, the few survivors stand in for most observers and would each ask all the others.
             self.draws.shuffle(&mut helpers);
             helpers.sort_by_key(|helper| self.view.is_suspect(helper));
@@ -61,22 +52,8 @@ impl Swim {
 
     /// The indirect stage of a round has ended without an answer.
     fn conclude_indirect(&mut self, now: Instant, seq: u64, round: Round) {
-        let more = self.helpers_to_dial(now, &round);
+        let more = self.probe_policy(now).helpers_to_dial(&round);
         if more.is_empty() { self.give_up(now, &round) } else { self.dial_helpers(now, seq, round, more) }
-    }
-
-    /// The observers to dial before the target is accused. None if there is other evidence than one silent path.
-    fn helpers_to_dial(&self, now: Instant, round: &Round) -> BTreeSet<NodeId> {
-        let Stage::Indirect(Indirect { asked, dialled: None, .. }) = &round.stage else { return BTreeSet::new() };
-        let target = &round.target;
-        let path_failed = round.sent || round.why == Cause::LinkLost || self.links.is_unreachable(target);
-        let wider_trouble =
-            round.why == Cause::Sweep || self.view.suspects().len() >= SEVERAL || self.solitude.is_deaf(now);
-        if !path_failed || wider_trouble || self.view.is_suspect(target) {
-            return BTreeSet::new();
-        }
-        let is_new = |node: &NodeId| *node != self.own.node && !self.links.has(node) && !self.view.is_suspect(node);
-        self.plan.observers_of(target).into_iter().filter(is_new).take(HELPERS_MIN.saturating_sub(*asked)).collect()
     }
 
     /// Extends a round, once, to ask helpers that have to be dialled first.
@@ -97,23 +74,6 @@ impl Swim {
         }
     }
 
-    /// A link is up: sends the ping-reqs that were waiting for it.
-    pub(crate) fn send_waiting_ping_reqs(&mut self, now: Instant, helper: &NodeId) {
-        let mut waiting = Vec::new();
-        for (seq, round) in self.rounds.iter_mut() {
-            if let Stage::Indirect(Indirect { asked, silent, dialled: Some(dialled), .. }) = &mut round.stage
-                && dialled.contains(helper)
-                && silent.insert(helper.clone())
-            {
-                *asked += 1;
-                waiting.push((seq, round.target.clone()));
-            }
-        }
-        for (seq, target) in waiting {
-            self.send(now, helper, DatagramKind::PingReq, seq, Some(&target));
-        }
-    }
-
     /// Neither the target nor a helper on its behalf has answered.
     fn give_up(&mut self, now: Instant, round: &Round) {
         let Stage::Indirect(indirect) = &round.stage else { return };
@@ -124,14 +84,9 @@ impl Swim {
             *self.silent_helpers.entry(helper.clone()).or_default() += 1;
         }
         let helpers = Helpers { asked: indirect.asked, agreed: indirect.nacks, overdue: round.why == Cause::Overdue };
-        // Several members are silent, not just one: check the others too.
-        let many = indirect.most_are_silent() || self.view.suspects().len() >= SEVERAL;
-        // If no node was asked in time, none has failed to answer.
-        let counts = round.sent
-            || (indirect.nacks + indirect.overdue().count() > 0 && !self.is_newcomer(now, &round.target))
-            || self.links.is_unreachable(&round.target)
-            || self.observers_are_scarce(&round.target);
-        if counts {
+        let policy = self.probe_policy(now);
+        if policy.counts(round, indirect) {
+            let many = policy.calls_for_sweep(indirect);
             self.accuse(now, &round.target, round.started, helpers);
             if many {
                 self.sweep(now);
@@ -142,15 +97,6 @@ impl Swim {
                 known.ensure_contact().waiting_since.get_or_insert(round.started);
             }
         }
-    }
-
-    /// Whether this node has learnt of a member so recently that its helpers may have no link to it either.
-    fn is_newcomer(&self, now: Instant, node: &NodeId) -> bool {
-        let linking = LINKING_MAX.min(self.config.budget.total() / 2);
-        self.view.get(node).is_some_and(|known| {
-            let is_new = known.state() == State::Alive && now.since(known.member.since) < linking;
-            is_new && known.contact().is_none_or(|contact| !contact.was_heard)
-        })
     }
 
     /// Probes all linked members, at most once per period. When many members die at once, waiting for their turns would
@@ -166,15 +112,6 @@ impl Swim {
                 self.start_round(now, &node, Cause::Sweep);
             }
         }
-    }
-
-    /// Whether more than a third of a member's observers are suspected, stand-ins included. If so, a probe counts as
-    /// unanswered when the link that it waits for does not come up. Waiting for the dial to fail, and then for the next
-    /// stand-ins, would take as long as the pause budget.
-    fn observers_are_scarce(&self, target: &NodeId) -> bool {
-        let observers = self.plan.observers_of(target);
-        let suspected = observers.iter().filter(|observer| self.view.is_suspect(observer)).count();
-        suspected * 3 > observers.len()
     }
 
     /// Advances every round whose deadline has passed.

@@ -7,6 +7,7 @@ use cluster_types::{Instant, Life, NodeId};
 use super::round::Cause;
 use crate::swim::known::suspicion::Helpers;
 use crate::swim::{PeerInfo, Swim};
+use crate::wire::DatagramKind;
 
 impl Swim {
     /// Handles a control link that came up or was replaced by a better one.
@@ -21,8 +22,12 @@ impl Swim {
         self.note_heard_from(now, &peer.node);
         self.greet(now, &peer);
         self.note_sign(now, &peer.node);
-        self.send_waiting_pings(now, &peer.node);
-        self.send_waiting_ping_reqs(now, &peer.node);
+        for seq in self.rounds.take_waiting_pings(now, &peer.node) {
+            self.send(now, &peer.node, DatagramKind::Ping, seq, None);
+        }
+        for (seq, target) in self.rounds.take_waiting_ping_reqs(&peer.node) {
+            self.send(now, &peer.node, DatagramKind::PingReq, seq, Some(&target));
+        }
         self.view.suspects().clone().iter().for_each(|suspect| self.ask_about(now, &peer.node, suspect));
         self.timers.sync_soon(now, &mut self.draws);
         self.bodies.ask_soon(now, &self.view);

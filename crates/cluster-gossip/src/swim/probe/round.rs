@@ -152,6 +152,37 @@ impl Rounds {
         Some(self.open.remove(at).1)
     }
 
+    /// A link is up: the numbers of the pings that were waiting for it.
+    pub(crate) fn take_waiting_pings(&mut self, now: Instant, node: &NodeId) -> Vec<u64> {
+        let mut waiting = Vec::new();
+        for (seq, round) in self.iter_mut().filter(|(_, round)| round.target == *node && !round.sent) {
+            (round.sent, round.pinged) = (true, now);
+            waiting.push(seq);
+        }
+        waiting
+    }
+
+    /// The same for ping-reqs, with their targets.
+    pub(crate) fn take_waiting_ping_reqs(&mut self, helper: &NodeId) -> Vec<(u64, NodeId)> {
+        let mut waiting = Vec::new();
+        for (seq, round) in self.iter_mut() {
+            if let Stage::Indirect(Indirect { asked, silent, dialled: Some(dialled), .. }) = &mut round.stage
+                && dialled.contains(helper)
+                && silent.insert(helper.clone())
+            {
+                *asked += 1;
+                waiting.push((seq, round.target.clone()));
+            }
+        }
+        waiting
+    }
+
+    pub(crate) fn handle_nack(&mut self, seq: u64, from: &NodeId) {
+        if let Some(Round { stage: Stage::Indirect(Indirect { nacks, silent, .. }), .. }) = self.get_mut(seq) {
+            *nacks += usize::from(silent.remove(from));
+        }
+    }
+
     /// Ends the rounds about a member that this node runs on its own behalf.
     pub(crate) fn remove_own_about(&mut self, target: &NodeId) {
         self.open.retain(|(_, round)| round.target != *target || matches!(round.stage, Stage::Helping { .. }));

@@ -140,21 +140,14 @@ impl Swim {
         Packer { records: self.records(now), links, queue, user_broadcasts }
     }
 
-    /// A few linked members, chosen at random.
-    fn few(&mut self) -> Vec<NodeId> {
-        let mut live_linked = self.links.live(&self.view);
-        self.draws.shuffle(&mut live_linked);
-        live_linked.truncate(self.config.gossip_fanout);
-        live_linked
-    }
-
     /// The gossip tick: sends the news to a few members.
     pub(crate) fn gossip(&mut self, now: Instant) {
         // If a vote waited for more than a second or two at each member, it would not reach the others before the
         // verdict is due.
         let batches = (self.queue.votes() / VOTES_A_BATCH).clamp(1, BATCHES_MAX);
         let sent_before = self.queue.times_sent_total();
-        for to in (0..batches).flat_map(|_| self.few()).collect::<Vec<_>>() {
+        let few = |_| self.links.sample(self.config.gossip_fanout, &self.view, &mut self.draws);
+        for to in (0..batches).flat_map(few).collect::<Vec<_>>() {
             self.send(now, &to, DatagramKind::Gossip, 0, None);
         }
         if self.queue.times_sent_total() == sent_before {
@@ -206,7 +199,9 @@ impl Swim {
         }
         let listeners = match self.pace.take_urgency(now) {
             Urgency::NextTick => return,
-            Urgency::Fanout | Urgency::Repeat => self.few(),
+            Urgency::Fanout | Urgency::Repeat => {
+                self.links.sample(self.config.gossip_fanout, &self.view, &mut self.draws)
+            }
             Urgency::AllLinks => self.links.live(&self.view),
         };
         for to in listeners {

@@ -3,9 +3,10 @@
 
 use std::fmt;
 
-use cluster_types::{Incarnation, Instant, NodeId};
+use cluster_types::{Incarnation, Instant};
 
 use crate::swim::Swim;
+use crate::swim::known::contact::Contact;
 
 /// Clocks that differ by more seconds than this are reported.
 const TOLERATED_S: u64 = 60;
@@ -46,6 +47,21 @@ impl WallClock {
         self.origin_ms.saturating_add(millis(now)) / 1_000
     }
 
+    /// The earliest time that the clocks of most members may show, given this one's offset from them.
+    pub(crate) fn others_unix_ms(self, now: Instant, offset: Option<ClockOffset>) -> u64 {
+        let ahead_s = offset.map_or(0, |offset| offset.ahead_s);
+        self.unix_s(now).saturating_sub_signed(ahead_s).saturating_sub(TOLERATED_S).saturating_mul(1_000)
+    }
+
+    /// How far a member's clock is from this one, if by more than a minute.
+    pub(crate) fn offset_of(self, member: &Contact) -> Option<ClockOffset> {
+        self.seconds_ahead(member).and_then(ClockOffset::if_notable)
+    }
+
+    fn seconds_ahead(self, member: &Contact) -> Option<i64> {
+        Some(member.origin_unix_s?.saturating_sub_unsigned(self.origin_ms / 1_000))
+    }
+
     /// The time by which claims from an impossible future are recognised. A step back proves nothing about others.
     pub(crate) fn latest_unix_ms(self, now: Instant) -> u64 {
         self.latest_origin_ms.saturating_add(millis(now))
@@ -76,33 +92,10 @@ impl Swim {
     #[must_use]
     pub fn clock_offset(&self) -> Option<ClockOffset> {
         let subjects = self.plan.neighbours().into_iter().filter(|node| self.observes(node));
-        let ahead: Vec<i64> = subjects.filter_map(|node| self.seconds_ahead(&node)).map(i64::saturating_neg).collect();
+        let theirs = subjects.filter_map(|node| self.wall_clock.seconds_ahead(self.view.contact(&node)?));
+        let ahead: Vec<i64> = theirs.map(i64::saturating_neg).collect();
         let mut notable: Vec<ClockOffset> = ahead.iter().copied().filter_map(ClockOffset::if_notable).collect();
         notable.sort_unstable();
         (notable.len() * 2 > ahead.len()).then(|| notable[notable.len() / 2])
-    }
-
-    /// The earliest time that the clocks of most members may show, in milliseconds since 1970.
-    pub(crate) fn others_unix_ms(&self, now: Instant) -> u64 {
-        let ahead_s = self.clock_offset().map_or(0, |offset| offset.ahead_s);
-        self.wall_clock.unix_s(now).saturating_sub_signed(ahead_s).saturating_sub(TOLERATED_S).saturating_mul(1_000)
-    }
-
-    /// How far a subject's clock is from this node's, if by more than a minute.
-    pub(crate) fn clock_offset_of(&self, node: &NodeId) -> Option<ClockOffset> {
-        self.seconds_ahead(node).filter(|_| self.observes(node)).and_then(ClockOffset::if_notable)
-    }
-
-    fn seconds_ahead(&self, node: &NodeId) -> Option<i64> {
-        let theirs = self.view.get(node)?.contact()?.origin_unix_s?;
-        Some(theirs.saturating_sub_unsigned(self.wall_clock.origin_ms / 1_000))
-    }
-
-    /// Records what a member's clock shows now.
-    pub(crate) fn note_clock(&mut self, now: Instant, node: &NodeId, unix_s: u64) {
-        if let Some(known) = self.view.get_mut(node) {
-            let unix_s = i64::try_from(unix_s).unwrap_or(i64::MAX);
-            known.ensure_contact().origin_unix_s = Some(unix_s.saturating_sub_unsigned(now.since_origin().as_secs()));
-        }
     }
 }

@@ -17,6 +17,8 @@ use cluster_types::{Claim, Facts, Instant, NodeId, State};
 
 use super::parked::Waiting;
 use crate::seal::{Checked, PROOFS, Proof, statement_of_broadcast};
+use crate::swim::known::links::Links;
+use crate::swim::known::strangers::Strangers;
 use crate::swim::spread::pace::Urgency;
 use crate::swim::{Output, Swim};
 use crate::user_broadcasts::Broadcast;
@@ -27,7 +29,7 @@ impl Swim {
     pub(crate) fn handle_broadcast(&mut self, now: Instant, broadcast: Broadcast, proof: Option<Proof>, from: &NodeId) {
         let id = &broadcast.id;
         let Some(origin) = self.view.claim(&id.origin).filter(|origin| origin.life == id.life) else { return };
-        let needs_none = self.needs_no_signature(origin, from);
+        let needs_none = !self.demands_proofs() || needs_no_signature(origin, from, &self.links, &self.strangers);
         let is_wanted =
             self.demands_proofs() && self.user_broadcasts.lacks_proof(id) && !self.ledger.is_muted(now, from);
         let proof = proof.filter(|_| is_wanted);
@@ -53,15 +55,14 @@ impl Swim {
             self.user_broadcasts.prove(broadcast, proof);
         }
     }
+}
 
-    fn needs_no_signature(&self, origin: &Claim, from: &NodeId) -> bool {
-        // Verdicts are not signed, so a liar can rewrite the record of a member that has failed.
-        let is_record_proven = origin.state != State::Failed && !self.strangers.hides(&origin.node);
-        !self.demands_proofs()
-            || self.links.is_from_subject(from, origin)
-            || (is_record_proven && !has_proofs(&origin.facts))
-            || self.links.peers().filter(|peer| !has_proofs(&peer.facts)).nth(1).is_some()
-    }
+fn needs_no_signature(origin: &Claim, from: &NodeId, links: &Links, strangers: &Strangers) -> bool {
+    // Verdicts are not signed, so a liar can rewrite the record of a member that has failed.
+    let is_record_proven = origin.state != State::Failed && !strangers.hides(&origin.node);
+    links.is_from_subject(from, origin)
+        || (is_record_proven && !has_proofs(&origin.facts))
+        || links.peers().filter(|peer| !has_proofs(&peer.facts)).nth(1).is_some()
 }
 
 fn has_proofs(facts: &Facts) -> bool {

@@ -40,7 +40,8 @@ impl Swim {
         let too_far = of_this_life && (far || !heard.incarnation.is_plausible_accusation(self.own.incarnation));
         // A node that followed a claim further than the others believe could no longer refute anything.
         let unix_ms = self.wall_clock.latest_unix_ms(now);
-        if too_far || (ahead && !heard.incarnation.is_plausible(self.others_unix_ms(now).min(unix_ms))) {
+        let others_unix_ms = || self.wall_clock.others_unix_ms(now, self.clock_offset());
+        if too_far || (ahead && !heard.incarnation.is_plausible(others_unix_ms().min(unix_ms))) {
             // No higher incarnation can refute this. Its sender may believe it all the same, so it is sent this node's
             // own claim.
             self.stats.implausible += 1;

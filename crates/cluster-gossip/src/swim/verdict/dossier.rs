@@ -288,6 +288,23 @@ impl<'a> Dossier<'a> {
         self.known.member.since + time_to_refute <= now && signs.any(|sign| sign + self.pause_budget() <= now)
     }
 
+    /// Whether the votes that were passed on are enough for the earliest verdict, with `spare` votes to spare, and one of
+    /// them reports a sign of life no earlier than `sign`.
+    pub(crate) fn relayed_suffice(&self, is_sealed: bool, spare: usize, sign: Option<Instant>) -> bool {
+        let votes = self.suspicion.votes.iter().filter(|(accuser, _)| !self.suspicion.withheld.contains(*accuser));
+        let relayed = votes.filter(|(_, vote)| vote.proof.is_some() || !is_sealed);
+        sign.is_none_or(|sign| relayed.clone().any(|(_, vote)| vote.likely_silent_since() >= sign))
+            && self.case().is_some_and(|case| {
+                let counted = relayed.filter(|(accuser, _)| self.observers().contains(accuser)).count();
+                self.judge.config.budget.has_quorum(&Case { explicit_votes: counted.saturating_sub(spare), ..case })
+            })
+    }
+
+    /// Whether this node accuses the member, or is to probe it.
+    pub(crate) fn is_witness(&self) -> bool {
+        self.judge.plan.spacing(self.known.member.node()).is_some() || self.suspicion.accuses(&self.judge.own.node)
+    }
+
     /// All evidence against the member, for events.
     pub(crate) fn evidence(&self) -> Evidence {
         let Judge { now, config, .. } = self.judge;

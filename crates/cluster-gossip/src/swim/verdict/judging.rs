@@ -92,7 +92,7 @@ impl Swim {
         suspicion.called_at.take_if(|at| *at + pause_budget / 3 <= now);
         let is_first = suspicion.called_at.is_none();
         let answered_at = *suspicion.called_at.get_or_insert(now) + self.config.probe_timeout;
-        if is_first && self.is_witness(suspect) {
+        if is_first && self.dossier(now, suspect)?.is_witness() {
             if self.links.has(suspect) {
                 self.outbox.emit(Output::Dial { node: suspect.clone(), addr });
             }
@@ -109,16 +109,12 @@ impl Swim {
     /// Tells a member of an accusation, which it may have missed while it was cut off, and asks it to probe.
     /// It then brings a refutation, or votes with its own last sign of life.
     pub(crate) fn ask_about(&mut self, now: Instant, member: &NodeId, suspect: &NodeId) {
-        if member != suspect && self.is_witness(suspect) && !self.solitude.is_unshared(suspect) {
+        let is_witness = self.dossier(now, suspect).is_some_and(|it| it.is_witness());
+        if member != suspect && is_witness && !self.solitude.is_unshared(suspect) {
             let seq = self.rounds.next_seq();
             self.send_accusation(now, member, suspect);
             self.send(now, member, DatagramKind::PingReq, seq, Some(suspect));
         }
-    }
-
-    /// Whether this node accuses a suspect, or is to probe it.
-    fn is_witness(&self, suspect: &NodeId) -> bool {
-        self.observes(suspect) || self.view.has_vote(suspect, &self.own.node)
     }
 
     /// Pings a linked suspect once a period: its refutation may have been lost, and every datagram tells it what it is

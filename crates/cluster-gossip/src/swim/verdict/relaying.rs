@@ -5,10 +5,10 @@
 //! passed on enough votes withholds further ones, unless they report a later sign of life, which delays the verdict
 //! everywhere. If the votes that it passed on cease to be enough, the withheld ones follow.
 
-use cluster_failure::Case;
 use cluster_sites::reachable;
 use cluster_types::{Instant, NodeId};
 
+use super::dossier::Dossier;
 use crate::broadcast::{News, Rank, vote_transmissions};
 use crate::seal::Proof;
 use crate::sites;
@@ -29,8 +29,8 @@ impl Swim {
         }
         if self.view.suspicion(suspect).is_some_and(|suspicion| suspicion.withheld.contains(&vote.accuser)) {
             let sign = now - vote.age - vote.silence;
-            let is_covered = self.relayed_votes(suspect).any(|(_, record)| record.likely_silent_since() >= sign);
-            if is_covered && self.has_relayed_quorum(now, suspect, SPARE_VOTES) {
+            let is_needless = |it: Dossier<'_>| it.relayed_suffice(self.seal.is_demanded(), SPARE_VOTES, Some(sign));
+            if self.dossier(now, suspect).is_some_and(is_needless) {
                 return reachable!(sites::VOTE_WITHHELD);
             }
             self.gossip_vote(Rank::Confirmation, suspect, &vote.accuser);
@@ -43,26 +43,10 @@ impl Swim {
     /// changed or have refuted their own suspicion.
     pub(crate) fn release_withheld_votes(&mut self, now: Instant, suspect: &NodeId) {
         while let Some(accuser) = self.view.suspicion(suspect).and_then(|held| held.withheld.first()).cloned()
-            && !self.has_relayed_quorum(now, suspect, 0)
+            && !self.dossier(now, suspect).is_some_and(|it| it.relayed_suffice(self.seal.is_demanded(), 0, None))
         {
             self.gossip_vote(Rank::Confirmation, suspect, &accuser);
         }
-    }
-
-    /// The votes against a suspect that this node has passed on, with their accusers.
-    fn relayed_votes(&self, suspect: &NodeId) -> impl Iterator<Item = (&NodeId, &VoteRecord)> {
-        self.view.suspicion(suspect).into_iter().flat_map(|suspicion| {
-            let votes = suspicion.votes.iter().filter(|(accuser, _)| !suspicion.withheld.contains(*accuser));
-            votes.filter(|(_, record)| record.proof.is_some() || !self.seal.is_demanded())
-        })
-    }
-
-    /// Whether the votes that were passed on are enough for the earliest verdict, with `spare` votes to spare.
-    fn has_relayed_quorum(&self, now: Instant, suspect: &NodeId, spare: usize) -> bool {
-        let Some(case) = self.dossier(now, suspect).and_then(|it| it.case()) else { return false };
-        let observers = self.plan.observers_of(suspect);
-        let relayed = self.relayed_votes(suspect).filter(|(accuser, _)| observers.contains(accuser)).count();
-        self.config.budget.has_quorum(&Case { explicit_votes: relayed.saturating_sub(spare), ..case })
     }
 
     /// Handles an accusation of `subject`, which is suspected already, as reported by `teller`.
