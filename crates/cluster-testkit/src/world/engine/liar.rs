@@ -42,6 +42,8 @@ pub(super) struct Liar {
     claims: VecDeque<Claim>,
     /// Whether it answers every ping-req at once, saying that the target has answered.
     covers_up: bool,
+    /// Whether it only forges votes, and only while a member is suspected. Any other liar is muted by then.
+    is_patient: bool,
     /// The number of lies so far.
     lies: u64,
 }
@@ -81,7 +83,8 @@ impl EngineWorld {
         let draws = self.seed.derive("liar", node as u64).stream();
         let (datagrams, proofs, claims) = Default::default();
         let covers_up = self.liar_covers_up();
-        self.liar = Some(Liar { node, draws, datagrams, proofs, claims, covers_up, lies: 0 });
+        let is_patient = self.seed.derive("patient", 0).below(0, 4) == 0;
+        self.liar = Some(Liar { node, draws, datagrams, proofs, claims, covers_up, is_patient, lies: 0 });
         self.push(self.now, SimEvent::Lie { node });
     }
 
@@ -105,7 +108,7 @@ impl EngineWorld {
     pub(super) fn lie(&mut self, node: usize) {
         let Some(mut liar) = self.liar.take().filter(|liar| liar.node == node) else { return };
         let peers = self.nodes[node].links.names();
-        if !peers.is_empty() {
+        if !peers.is_empty() && (!liar.is_patient || self.has_suspect(node)) {
             liar.lies += 1;
             // To one peer or to all of them: a lie that all hear has other effects.
             let packet = self.invent(&mut liar);
@@ -123,10 +126,14 @@ impl EngineWorld {
         self.push(self.now + pause, SimEvent::Lie { node });
     }
 
+    fn has_suspect(&self, node: usize) -> bool {
+        (0..self.nodes.len()).any(|other| self.state(node, other) == Some(State::Suspect))
+    }
+
     /// A false answer to a request, in about half of the cases.
     pub(super) fn lying_answer(&mut self, node: usize) -> Option<(u16, Vec<u8>)> {
         let mut liar = self.liar.take()?;
-        let lies = liar.node == node && liar.draw(2) == 0;
+        let lies = liar.node == node && !liar.is_patient && liar.draw(2) == 0;
         let answer = lies.then(|| match liar.draw(6) {
             0 => Answer::Same,
             1 => Answer::Here,
@@ -141,6 +148,7 @@ impl EngineWorld {
 
     fn invent(&self, liar: &mut Liar) -> Packet {
         match liar.draw(8) {
+            _ if liar.is_patient => Packet::Datagrams(self.forge_votes(liar)),
             // Replays a datagram it heard.
             0 if !liar.datagrams.is_empty() => {
                 let at = liar.draw(liar.datagrams.len());
@@ -162,8 +170,8 @@ impl EngineWorld {
         }
     }
 
-    /// Accuses a member of a long silence, in the names of all its observers. Prefers a member that has been silent for
-    /// a while.
+    /// Accuses a member of a long silence or of having ended, in the names of all its observers. Prefers a member that has
+    /// been silent for a while.
     fn forge_votes(&self, liar: &mut Liar) -> Vec<Vec<u8>> {
         let swim = self.nodes[liar.node].engine.swim();
         let held = |at: usize| swim.member(&self.nodes[at].name).map(|member| member.claim.clone());
@@ -182,12 +190,12 @@ impl EngineWorld {
         let nobody = (0..25).filter_map(|i| NodeId::new(&format!("x{i}")).ok()).collect();
         let accusers: Vec<NodeId> = if liar.draw(2) == 0 { observers } else { nobody };
         let life = self.nodes[liar.node].engine.swim().own().life;
+        let ended = liar.is_patient && liar.draw(2) == 0;
+        let silence = Duration::from_secs(if ended { 0 } else { 40 });
         let mut several = Vec::new();
         for accuser in accusers {
             let signer = accuser.clone();
-            let long = Duration::from_secs(40);
-            let vote =
-                Vote { accuser, life, sign_ms: 0, silence: long, unanswered: long, age: Duration::ZERO, ended: false };
+            let vote = Vote { accuser, life, sign_ms: 0, silence, unanswered: silence, age: Duration::ZERO, ended };
             let made_up = own.sign(&statement_of_vote(&claim, &vote));
             let proof = made_up.map(|proof| Proof::new(tag_in(self, &signer), proof.signature()));
             let mut writer = DatagramWriter::new(DatagramKind::Gossip, 0, None);
