@@ -127,23 +127,32 @@ fn a_refutation_that_comes_late_is_gossiped_without_waiting_for_the_usual_ticks(
 }
 
 #[test]
-fn an_accusation_that_no_one_joins_is_repeated_every_half_of_p() {
-    for (voters, repeats) in [(0, 4), (1, 0)] {
-        let (mut hand, others) = (Hand::settled(&PEERS), &PEERS[..5]);
-        let began = hand.now;
-        while hand.state_of("x") == State::Alive {
-            hand.assert_within_a_minute(began);
+fn the_return_of_a_failed_member_is_gossiped_again_after_two_periods() {
+    let mut hand = Hand::settled(&PEERS);
+    ["a", "b"].into_iter().for_each(|teller| hand.hear(teller, &[state(alive("y"), State::Failed)]));
+    assert_eq!(hand.state_of("y"), State::Failed);
+    hand.hear("a", &[raised(alive("y"), 1)]);
+    hand.link("y");
+    let (all, mut told) = ([&PEERS[..], &["y"]].concat(), Vec::new());
+    for _ in 0..60 {
+        hand.hear("a", &[]);
+        let is_back = |update: &Update| update.claim == raised(alive("y"), 1);
+        told.push(!hand.record(100, &all).datagrams(|_, sent| sent.updates.iter().any(is_back)).is_empty());
+    }
+    assert_eq!([0..5, 15..19, 20..32, 50..60].map(|tenths| told[tenths].contains(&true)), [true, false, true, false]);
+}
+
+#[test]
+fn a_verdict_is_not_believed_within_p_of_learning_that_its_subject_is_alive() {
+    let mut hand = Hand::settled(&PEERS);
+    hand.hear("a", &[alive("y")]);
+    ["b", "c"].into_iter().for_each(|teller| hand.hear(teller, &[state(alive("y"), State::Failed)]));
+    for (tenths, expected) in [(62, State::Suspect), (2, State::Failed)] {
+        for _ in 0..tenths {
             hand.hear("a", &[]);
-            hand.record(100, others);
+            hand.record(100, &PEERS);
         }
-        others[..voters].iter().for_each(|voter| hand.handle_vote(voter, alive("x"), voter, ms(1_000)));
-        let mut rounds = 0;
-        for tenth in 0..145 {
-            hand.hear("a", &[]);
-            let told = hand.record(100, others).datagrams(|to, sent| to != "x" && !sent.updates.is_empty());
-            rounds += if tenth >= 20 { told.len() } else { 0 };
-        }
-        assert_eq!(rounds, repeats * 8, "a vote is sent eight times");
+        assert_eq!(hand.state_of("y"), expected);
     }
 }
 

@@ -104,6 +104,11 @@ fn late_news_of_a_refutation_does_not_put_the_verdict_on_a_dead_member_off() {
 }
 
 #[test]
+fn a_newcomer_believes_no_old_verdict_against_a_member_that_it_was_just_told_of() {
+    holds_with_lifelines("swarm", &[20_000_907]);
+}
+
+#[test]
 fn a_process_that_has_ended_sends_no_broadcast() {
     holds("swarm", Level::L0, &[9_600_057, 9_601_000]);
 }
