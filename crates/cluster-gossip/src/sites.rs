@@ -61,7 +61,6 @@ cluster_sites::sites! {
     HEARD_MEANWHILE: Sometimes "a probe goes unanswered, but its subject was heard in the meantime";
     ACCUSER_HEARD_AGAIN: Reachable "a voter votes again after hearing the subject since its last vote";
     LATE_VOTE: Sometimes "a known vote is received again";
-    ACCUSED_AGAIN: Reachable "the only voter of a suspicion repeats its vote";
     SECONDED: Reachable "a node adds its vote to another node's suspicion";
     // user_broadcasts.rs
     BROADCAST_TWICE: Sometimes "a broadcast is received twice";

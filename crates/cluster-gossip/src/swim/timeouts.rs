@@ -7,6 +7,7 @@ use cluster_types::{EventKind, Instant, NodeId, State};
 
 use super::known::suspicion::Helpers;
 use super::{Output, Swim};
+use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
 use crate::sites;
 use crate::wire::Request;
@@ -63,7 +64,9 @@ impl Swim {
             } else if now >= self.reputation.next_look() {
                 self.judge_standing(now, true);
             }
-            self.report_isolation(now);
+            if let Some(silence) = self.solitude.poll_report(now).filter(|_| self.view.live() > 0) {
+                self.outbox.emit(Output::Event(EventKind::Isolated { silence }));
+            }
             if let Some(members) = self.merge.poll(now) {
                 self.outbox.emit(Output::Event(EventKind::Merged { members }));
             }
@@ -103,7 +106,10 @@ impl Swim {
         self.timers.next_upkeep = now + self.config.budget.period();
         self.check_heartbeats(now);
         self.keep_in_touch(now);
-        self.repeat_unconfirmed_votes(now);
+        // A node that misses this too has been deaf for so long that it compares views.
+        for node in self.merge.take_returned(now - self.config.budget.period() * 2) {
+            self.queue.push(Rank::Membership, News::Claim(node));
+        }
         self.reap(now);
         self.fail_overdue_away(now);
         self.ledger.expire(now, |node| self.view.get(node).is_some());

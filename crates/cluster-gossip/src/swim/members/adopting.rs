@@ -80,7 +80,7 @@ impl Swim {
         }
         if state == State::Alive && same_life.is_some_and(|before| before.state() == State::Failed) {
             reachable!(sites::MERGED);
-            self.merge.note_return(now);
+            self.merge.note_return(now, node);
         }
     }
 

@@ -11,6 +11,7 @@ use cluster_types::{Blame, Blamed, Claim, Instant, NodeId, State};
 use crate::config::SwimConfig;
 use crate::swim::known::view::{MemberRecord, View};
 use crate::swim::{Output, Swim};
+use crate::wire::exchange::WHOLE_MAX;
 
 /// How long a member that left is remembered at most. No node waits for it, and where names change with every
 /// deployment, three days of them would fill the view.
@@ -72,11 +73,21 @@ impl Blamed for ForgetError {
 pub(crate) struct Merge {
     members: usize,
     until: Option<Instant>,
+    /// The returns to gossip once more: no datagram corrects a node that has missed one. Longer lists are compared.
+    returned: Vec<(Instant, NodeId)>,
 }
 
 impl Merge {
-    pub(crate) fn note_return(&mut self, now: Instant) {
+    pub(crate) fn note_return(&mut self, now: Instant, node: NodeId) {
+        if self.returned.len() < WHOLE_MAX {
+            self.returned.push((now, node));
+        }
         (self.members, self.until) = (self.members + 1, Some(now + MERGE_WINDOW));
+    }
+
+    /// Takes the members that had come back by then.
+    pub(crate) fn take_returned(&mut self, by: Instant) -> impl Iterator<Item = NodeId> {
+        self.returned.extract_if(.., move |(at, _)| *at <= by).map(|(_, node)| node)
     }
 
     pub(crate) fn next_deadline(&self) -> Instant {

@@ -39,7 +39,6 @@ impl Swim {
 
     /// A helper says that the target has answered it.
     pub(crate) fn handle_relayed(&mut self, now: Instant, seq: u64, helper: &NodeId) {
-        let healthy_deadline = (now + self.config.probe_timeout).max(self.timers.backlog_read_at());
         let Some(Round { stage: Stage::Indirect(indirect), target, started, .. }) = self.rounds.get_mut(seq) else {
             return;
         };
@@ -47,8 +46,6 @@ impl Swim {
         if !indirect.silent.remove(helper) {
             return;
         }
-        // This node evidently hears its helpers, so it need not wait longer for the others than a healthy node would.
-        indirect.deadline = indirect.deadline.min(healthy_deadline);
         // If the target is a suspect, this helper may be the only way for it to hear of that.
         self.send_accusation(now, helper, &target);
         let Some(known) = self.view.get_mut(&target) else { return };

@@ -27,7 +27,6 @@ const REFUSALS_MAX: u8 = 5;
 impl Swim {
     /// The direct stage of a round has ended without an answer: asks the linked helpers, and tries a stream.
     fn probe_indirect(&mut self, now: Instant, seq: u64, round: Round) {
-        self.catch_up(now);
         let target = round.target.clone();
         let mut helpers = self.plan.helpers_for(&target);
         helpers.retain(|helper| self.links.has(helper));
@@ -48,12 +47,6 @@ impl Swim {
         if self.links.has(&target) {
             self.outbox.request(&target, &Request::Probe);
         }
-    }
-
-    /// The indirect stage of a round has ended without an answer.
-    fn conclude_indirect(&mut self, now: Instant, seq: u64, round: Round) {
-        let more = self.probe_policy(now).helpers_to_dial(&round);
-        if more.is_empty() { self.give_up(now, &round) } else { self.dial_helpers(now, seq, round, more) }
     }
 
     /// Extends a round, once, to ask helpers that have to be dialled first.
@@ -131,7 +124,10 @@ impl Swim {
                     }
                 }
                 Stage::Direct { .. } => self.probe_indirect(now, seq, round),
-                Stage::Indirect(_) => self.conclude_indirect(now, seq, round),
+                Stage::Indirect(_) => match self.probe_policy(now).helpers_to_dial(&round) {
+                    more if more.is_empty() => self.give_up(now, &round),
+                    more => self.dial_helpers(now, seq, round, more),
+                },
                 Stage::Helping { asker, seq, .. } => {
                     reachable!(sites::HELPER_HEARD_NOTHING);
                     self.send(now, asker, DatagramKind::Nack, *seq, None);

@@ -23,7 +23,8 @@ impl Swim {
             return;
         }
         if heard.state != State::Alive {
-            self.catch_up(now);
+            // While nobody heard this node, nobody could correct its verdicts.
+            self.timers.sync_soon(now, &mut self.draws);
         }
         if heard.incarnation < self.own.incarnation {
             // This was refuted, but its sender has not heard the refutation, which may have been lost on a path that

@@ -139,9 +139,8 @@ impl<'a> Dossier<'a> {
         let sign_of =
             |vote: &VoteRecord| vote.likely_silent_since() - self.judge.config.budget.period() * periods(vote);
         let others = self.suspicion.votes.iter().filter(|(accuser, _)| **accuser != self.judge.own.node);
-        let last_sign = others.map(|(_, vote)| sign_of(vote)).chain(self.first_hand_sign()).max();
-        let at = last_sign.map_or(at, |sign| at.max(sign + self.pause_budget()));
-        Some(at.max(self.judge.solitude.told_at()))
+        let last_sign = others.map(|(_, vote)| sign_of(vote)).fold(self.known.last_sign(), Instant::max);
+        Some(at.max(last_sign + self.pause_budget()).max(self.judge.solitude.told_at()))
     }
 
     /// A verdict waits for the latest sign of life that its votes may report, or does without the recent votes.
@@ -205,8 +204,7 @@ impl<'a> Dossier<'a> {
         let doubt = if budget.has_votes(case) { 0 } else { u32::from(self.judge.health) };
         let early = Duration::from_secs(if config.has(Bug::VerdictBeforeP) { 2 } else { 0 });
         let refutable_until = self.suspicion.began.map_or(Instant::ORIGIN, |began| began + self.pause_budget() / 2);
-        let is_outright = budget.has_quorum(&Case { impaired_observers: 0, ..*case });
-        let told_at = if is_outright { Instant::ORIGIN } else { self.judge.solitude.told_at() };
+        let told_at = self.judge.solitude.told_at();
         (budget.deadline(case) + self.pause_budget() * 6 * doubt - early).max(refutable_until).max(told_at)
     }
 

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use cluster_sites::reachable;
-use cluster_types::{Claim, EventKind, Instant, NodeId, State};
+use cluster_types::{Claim, Instant, NodeId, State};
 
 use crate::sites;
+use crate::swim::Swim;
 use crate::swim::known::links::any_of;
 use crate::swim::known::records::Arrival;
 use crate::swim::known::solitude::{Company, Return};
 use crate::swim::probe::round::Cause;
-use crate::swim::{Output, Swim};
 
 impl Swim {
     /// Whether this node has lost contact with all others: it has heard none of them for half the pause budget and a
@@ -53,19 +53,6 @@ impl Swim {
         !others.is_empty()
     }
 
-    /// This node may have been cut off for a moment, and have missed the return of a member that it holds failed.
-    pub(crate) fn catch_up(&mut self, now: Instant) {
-        if self.missing() > 0 {
-            self.timers.sync_soon(now, &mut self.draws);
-        }
-    }
-
-    pub(crate) fn report_isolation(&mut self, now: Instant) {
-        if let Some(silence) = self.solitude.poll_report(now).filter(|_| self.view.live() > 0) {
-            self.outbox.emit(Output::Event(EventKind::Isolated { silence }));
-        }
-    }
-
     /// A packet has come from a node.
     pub(crate) fn note_heard_from(&mut self, now: Instant, from: &NodeId) {
         let Some(back) = self.solitude.note_heard(now) else { return };
@@ -84,8 +71,6 @@ impl Swim {
             }
             self.sync_with(now, from);
         }
-        // Its answer shows that this node hears while the probes below are out.
-        self.ping(now, from);
         self.check_doubts(now);
     }
 

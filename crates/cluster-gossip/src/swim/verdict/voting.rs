@@ -11,7 +11,7 @@ use super::dossier::WITNESSES;
 use crate::broadcast::{News, Rank};
 use crate::seal::statement_of_vote;
 use crate::sites;
-use crate::swim::known::suspicion::{Heard, Helpers, Sign, Suspicion, VoteRecord};
+use crate::swim::known::suspicion::{Heard, Helpers, Sign, VoteRecord};
 use crate::swim::spread::pace::Urgency;
 use crate::swim::{Output, Swim};
 use crate::wire::{DatagramKind, Update};
@@ -178,30 +178,6 @@ impl Swim {
         let news = News::Vote { subject: subject.clone(), accuser: accuser.clone() };
         self.queue.push(rank, news);
         self.pace.hurry(Urgency::Fanout);
-    }
-
-    /// Repeats accusations that only this node makes, twice in each pause budget. The members that were told may all
-    /// have been behind a path that was cut, so that none could refute them.
-    pub(crate) fn repeat_unconfirmed_votes(&mut self, now: Instant) {
-        let (own, budget) = (self.own.node.clone(), &self.config.budget);
-        let is_due = |began: Instant| {
-            let (waited, every) = (now.since(began).as_nanos(), budget.total().as_nanos() / 2);
-            waited >= every && waited % every.max(1) < budget.period().as_nanos()
-        };
-        let unconfirmed = |suspect: &&NodeId| {
-            let is_announced = !self.solitude.is_unshared(suspect);
-            let contact = self.view.contact(suspect);
-            is_announced
-                && contact.is_some_and(|contact| {
-                    let Suspicion { votes, began, .. } = &contact.suspicion;
-                    votes.len() == 1 && votes.contains_key(&own) && began.is_some_and(is_due)
-                })
-        };
-        let unconfirmed: Vec<NodeId> = self.view.suspects().iter().filter(unconfirmed).cloned().collect();
-        for suspect in &unconfirmed {
-            reachable!(sites::ACCUSED_AGAIN);
-            self.gossip_vote(Rank::Membership, suspect, &own);
-        }
     }
 
     /// Asks the kernel of a member's machine whether the process is still there.
