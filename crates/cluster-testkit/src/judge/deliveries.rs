@@ -4,7 +4,7 @@
 use super::finding::{Finding, Findings};
 use super::span::{NEVER, Span};
 use super::truth::Truth;
-use crate::scenario::{Act, Scenario};
+use crate::scenario::{Act, Effect, Scenario};
 use crate::world::{Undelivered, World};
 
 const CHECK: &str = "what is sent between living processes is delivered";
@@ -42,15 +42,19 @@ fn has_excuse(scenario: &Scenario, truth: &Truth, ([from, to], seen): ([usize; 2
 fn is_disturbed(scenario: &Scenario, truth: &Truth, pair @ [a, b]: [usize; 2], span: Span) -> bool {
     let is_cut =
         |cut: &super::truth::Cut| cut.span.overlaps(span.from, span.to) && (cut.stops(a, b) || cut.stops(b, a));
-    let hits = |(n, step): (usize, &crate::scenario::Step)| match step.act {
-        Act::CloseLinks { node, to } => pair.contains(&node) && pair.contains(&to) && span.contains(step.at_ms),
-        Act::Rebind(node) | Act::Forge { about: node, .. } => pair.contains(&node) && span.contains(step.at_ms),
-        Act::Pause(node) | Act::HalfStop(node) | Act::BlockApplication(node) if pair.contains(&node) => {
-            let ends = |act: &Act| matches!(act, Act::Resume(its) | Act::Crash(its) if *its == node);
-            let to = scenario.steps[n..].iter().find(|later| ends(&later.act)).map_or(NEVER, |end| end.at_ms);
-            span.overlaps(step.at_ms, to)
-        }
-        _ => false,
+    let hits = |(n, step): (usize, &crate::scenario::Step)| {
+        let act = step.act.outline();
+        act.nodes.iter().all(|node| pair.contains(node))
+            && match act.effect {
+                Effect::Unlinks => span.contains(step.at_ms),
+                Effect::Stops(_) => {
+                    let ends =
+                        |later: &Act| matches!(later, Act::Resume(node) | Act::Crash(node) if act.nodes.contains(node));
+                    let to = scenario.steps[n..].iter().find(|later| ends(&later.act)).map_or(NEVER, |end| end.at_ms);
+                    span.overlaps(step.at_ms, to)
+                }
+                _ => false,
+            }
     };
     truth.cuts.iter().any(is_cut)
         || truth.allowance(span.from, span.to) >= ROUGH_MS

@@ -89,7 +89,7 @@ fn ends(act: &Act, later: &Act) -> bool {
 
 pub(super) fn marks_of(scenario: &Scenario) -> Vec<Mark> {
     let steps = scenario.steps.iter().map(|step| (step.at_ms, step.act.outline()));
-    let single = steps.filter(|(_, outline)| matches!(outline.effect, Effect::Once | Effect::Sends));
+    let single = steps.filter(|(_, outline)| matches!(outline.effect, Effect::Once | Effect::Unlinks | Effect::Sends));
     single.map(|(at_ms, outline)| Mark { at_ms, node: outline.nodes.first().copied(), label: outline.label }).collect()
 }
 

@@ -246,7 +246,7 @@ pub enum Act {
 impl Act {
     /// One row for each act: all that validation, shrinking, the nemesis and the picture need to know of it.
     pub(crate) fn row(&mut self) -> Row<'_> {
-        use Effect::{Ends, Mends, Once, Paths, Resumes, Sends, Sets, Starts, Stops};
+        use Effect::{Ends, Mends, Once, Paths, Resumes, Sends, Sets, Starts, Stops, Unlinks};
         let row = Row::new;
         match self {
             Self::Start { node, seeds } => row(Starts, "start".into()).of(node).among(seeds),
@@ -270,7 +270,7 @@ impl Act {
             }
             Self::Echo(node) => row(Once, "its last packets arrive again".into()).of(node),
             Self::Rotate { node, valid_s } => row(Once, format!("gets a new certificate, for {valid_s} s")).of(node),
-            Self::Rebind(node) => row(Once, "is seen at another address".into()).of(node),
+            Self::Rebind(node) => row(Unlinks, "is seen at another address".into()).of(node),
             Self::Names(None) => row(Sets("names", false), String::new()),
             Self::Names(Some(fault)) => match (row(Sets("names", true), format!("names: {fault:?}")), fault) {
                 (row, NameFault::Wrong(nodes)) => row.among(nodes),
@@ -289,14 +289,14 @@ impl Act {
             Self::Mend(_) => row(Mends, String::new()),
             Self::Heal => row(Once, "all paths are healed".into()),
             Self::Links(model) => row(Sets("rough", true), format!("all paths: {model:?}")),
-            Self::Forge { at, about, .. } => row(Once, format!("is reported dead to {at:?}")).of(about).among(at),
+            Self::Forge { at, about, .. } => row(Unlinks, format!("is reported dead to {at:?}")).of(about).among(at),
             Self::StepWallClock { node, by_ms } => {
                 row(Once, format!("its wall clock is stepped by {by_ms} ms")).of(node)
             }
             Self::Drift { node, ppm } => {
                 row(Sets("clock", *ppm != 0), format!("its wall clock drifts by {ppm} ppm")).of(node)
             }
-            Self::CloseLinks { node, to } => row(Once, format!("closes its links to {to}")).of(node).of(to),
+            Self::CloseLinks { node, to } => row(Unlinks, format!("closes its links to {to}")).of(node).of(to),
             Self::Metadata { node, zone, version } => {
                 row(Sends, format!("sets metadata {version}, zone {zone:?}")).of(node)
             }

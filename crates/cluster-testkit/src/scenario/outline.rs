@@ -17,7 +17,9 @@ pub(crate) enum Effect {
     Sets(&'static str, bool),
     /// It happens at one moment, and needs no end.
     Once,
-    /// The same, and it needs the handlers of the testkit's own nodes.
+    /// The same, and it ends the links of its node, or those between its two nodes.
+    Unlinks,
+    /// It happens at one moment, and needs the handlers of the testkit's own nodes.
     Sends,
 }
 
