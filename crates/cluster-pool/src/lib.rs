@@ -16,7 +16,7 @@ pub mod sites;
 
 // A module within a group is named by its short path, inside this crate and outside.
 pub use links::{frame, hello, link, pool, resolver};
-use links::{messaging, read_budget};
+use links::{messaging, read_budget, spares};
 #[doc(hidden)]
 pub use rpc::anywhere;
 pub use rpc::{calls, client, context, encoding, peer, router, service, typed};

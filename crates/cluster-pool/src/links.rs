@@ -9,3 +9,4 @@ pub(crate) mod messaging;
 pub mod pool;
 pub(crate) mod read_budget;
 pub mod resolver;
+pub(crate) mod spares;

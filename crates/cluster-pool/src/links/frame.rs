@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::read_budget::{Reservation, Room, SHORT};
+use crate::spares::Spares;
 
 /// A frame read from a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,12 +151,18 @@ pub(crate) struct FrameBuffer {
     to_skip: usize,
     /// Memory reserved for the next frame.
     held: Option<Reservation>,
+    spares: Option<Arc<Spares>>,
 }
 
 impl FrameBuffer {
     /// A buffer that already holds these bytes.
     pub(crate) fn of(bytes: &[u8]) -> Self {
         Self { read: BytesMut::from(bytes), ..Self::default() }
+    }
+
+    /// A buffer that reads long frames into these spares, and keeps them alive.
+    pub(crate) fn reusing(spares: Arc<Spares>) -> Self {
+        Self { spares: Some(spares), ..Self::default() }
     }
 
     /// The next frame, if it has arrived in full.
@@ -167,11 +175,16 @@ impl FrameBuffer {
         if self.read.len() < HEADER_LEN + len {
             return Ok(None);
         }
-        let mut frame = self.read.split_to(HEADER_LEN + len);
-        if len > SHARED_MAX {
-            self.read = BytesMut::from(&self.read[..]);
+        if len <= SHARED_MAX {
+            return Ok(Some((kind, self.read.split_to(HEADER_LEN + len).split_off(HEADER_LEN).freeze())));
         }
-        Ok(Some((kind, frame.split_off(HEADER_LEN).freeze())))
+        let rest = BytesMut::from(&self.read[HEADER_LEN + len..]);
+        let frame = std::mem::replace(&mut self.read, rest);
+        let frame = match &self.spares {
+            Some(spares) => spares.lend(frame),
+            None => frame.freeze(),
+        };
+        Ok(Some((kind, frame.slice(HEADER_LEN..HEADER_LEN + len))))
     }
 
     /// The kind and length of the next frame, once they are known.
@@ -205,6 +218,10 @@ impl FrameBuffer {
     /// The memory reserved for the last frame. Keep it until the frame is handled.
     pub(crate) const fn take_held(&mut self) -> Option<Reservation> {
         self.held.take()
+    }
+
+    pub(crate) const fn take_spares(&mut self) -> Option<Arc<Spares>> {
+        self.spares.take()
     }
 
     /// Bytes read beyond the frames taken so far.
@@ -265,6 +282,11 @@ impl FrameBuffer {
             held.cover(self.read.len().min(len)).await;
         }
         if let missing @ 1.. = (HEADER_LEN + len).saturating_sub(self.read.len()) {
+            let spares = self.spares.as_ref().filter(|_| self.read.capacity() < len);
+            if let Some(mut spare) = spares.and_then(|spares| spares.take(HEADER_LEN + len + FURTHER_READS)) {
+                spare.extend_from_slice(&self.read);
+                self.read = spare;
+            }
             // A little more, for what a reader asks for beyond the frame.
             self.read.reserve(missing.min(READ_AHEAD) + FURTHER_READS);
         }

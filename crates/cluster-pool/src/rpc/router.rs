@@ -303,7 +303,7 @@ fn after_ms(deadline_ms: u32) -> Instant {
 impl StreamServer for Router {
     async fn serve(&self, link: &Link, mut stream: LinkStream) {
         let missing = Missing::of(link.gathering());
-        let mut reader = FrameBuffer::default();
+        let mut reader = FrameBuffer::reusing(link.spares());
         let first = self.first_frame(link, &mut stream, &mut reader).await;
         let (kind, body) = match first {
             Ok(Some(frame)) => frame,
@@ -321,6 +321,8 @@ impl StreamServer for Router {
         };
         // Holds the memory until the request is handled.
         let held = reader.take_held();
+        // Any other stream may last, and must not keep the spares.
+        let _spares = reader.take_spares().filter(|_| kind == wire::KIND_REQUEST);
         let problem = match kind {
             wire::KIND_REQUEST => match wire::read_request(body) {
                 // The frame limit allows for a longer head than this one's.

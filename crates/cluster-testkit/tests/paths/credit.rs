@@ -118,6 +118,14 @@ async fn two_hundred_echoes_of_a_mebibyte_keep_both_directions_busy() {
     assert!(took.mul_f64(0.8) <= on_the_wire(200, 1_000), "{took:?}");
 }
 
+#[tokio::test]
+async fn two_hundred_echoes_of_a_mebibyte_all_succeed_on_loopback() {
+    let mut cluster = TestCluster::new(Wire::Loopback);
+    let [a, b] = ["a", "b"].map(|name| cluster.node(name, router(ReadLimits::default()), PoolConfig::default()));
+    let peer = a.peer(&b, PeerConfig::default());
+    tokio::time::timeout(ms(60_000), all_at_once(&peer, 200, ECHO, MIB)).await.expect("it is stuck");
+}
+
 #[tokio::test(start_paused = true)]
 async fn forty_echoes_of_a_mebibyte_get_over_two_megabytes_a_second() {
     let pair = pair(path(16, ms(5), ms(50)));

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use super::Link;
 pub(crate) use crate::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
 use crate::read_budget::SHORT;
+use crate::spares::{Spares, SparesSlot};
 use crate::transport::LinkClass;
 
 /// Requests with a stream of their own.
@@ -55,6 +56,7 @@ pub(crate) struct Credit {
     freed: Notify,
     /// The limit that the transport was given last.
     granted: AtomicUsize,
+    spares: SparesSlot,
 }
 
 impl Credit {
@@ -71,6 +73,7 @@ impl Credit {
             handled: AtomicUsize::new(0),
             freed: Notify::new(),
             granted: AtomicUsize::new(STREAMS_AT_FIRST as usize),
+            spares: SparesSlot::default(),
         }
     }
 
@@ -125,6 +128,10 @@ impl Drop for Handled<'_> {
 impl Link {
     pub(crate) fn credit(&self) -> &Credit {
         &self.0.credit
+    }
+
+    pub(crate) fn spares(&self) -> Arc<Spares> {
+        self.credit().spares.get()
     }
 
     /// Waits for a request's turn to be sent; a short one needs none.

@@ -76,7 +76,7 @@ async fn ask(link: &Link, request: &Request, deadline: Moment, len_max: usize) -
         }
         stream.send.finish();
         let answer = {
-            let mut answer = std::pin::pin!(read_answer(&mut *stream.recv, len_max));
+            let mut answer = std::pin::pin!(read_answer(link, &mut *stream.recv, len_max));
             let answer = std::future::poll_fn(|cx| {
                 turn.take_if(|_| stream.send.poll_stopped(cx).is_ready());
                 answer.as_mut().poll(cx)
@@ -107,7 +107,7 @@ async fn heard(link: &Link, answer: Answer, timeout: Duration, len_max: usize) -
     let (kind, body) = match answer {
         Answer::Frame(kind, body) => (kind, body),
         Answer::Alone(mut stream) => {
-            let answer = read_answer(&mut *stream.half, len_max).await;
+            let answer = read_answer(link, &mut *stream.half, len_max).await;
             note_end(&mut *stream.half).await;
             return answered(link.node(), answer.map_err(|e| unread(link.node(), e, timeout))?, len_max);
         }
@@ -130,8 +130,8 @@ async fn heard(link: &Link, answer: Answer, timeout: Duration, len_max: usize) -
 
 /// Reads the reply or refusal. Skips frames of a later version before it. A reply needs no room: its caller has asked for
 /// it, and may be a handler that holds room itself.
-async fn read_answer(recv: &mut dyn RecvHalf, len_max: usize) -> Result<Option<(u16, Bytes)>, FrameError> {
-    let mut reader = FrameBuffer::default();
+async fn read_answer(link: &Link, recv: &mut dyn RecvHalf, len_max: usize) -> Result<Option<(u16, Bytes)>, FrameError> {
+    let mut reader = FrameBuffer::reusing(link.spares());
     loop {
         // A refusal's text must fit even if replies are limited to less.
         match reader.next(recv, len_max.max(wire::REASON_MAX) + wire::HEAD_LEN_MAX, None).await? {
