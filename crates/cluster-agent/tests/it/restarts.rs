@@ -6,8 +6,9 @@ use serde_json::json;
 use crate::admin::{get, http};
 use crate::agent::{Agent, Site, TIMEOUT};
 
+/// The timeout is below the 7 s after which QUIC gives up a link to a dead process.
 fn post(from: &Agent, route: &str, text: &str) -> (u16, String) {
-    let body = json!({"node": "n2", "text": text, "timeout_ms": 20_000}).to_string();
+    let body = json!({"node": "n2", "text": text, "timeout_ms": 5_000}).to_string();
     http(from.admin.as_deref().expect("an admin address"), "POST", route, &body)
 }
 
