@@ -27,7 +27,8 @@ const RUNNER_WORDS: [&str; 17] = [
 ];
 
 /// Its options, and whether each takes a value.
-const RUNNER_OPTIONS: [(&str, bool); 20] = [
+const RUNNER_OPTIONS: [(&str, bool); 21] = [
+    ("--lifelines", false),
     ("--base", true),
     ("--each", true),
     ("--fresh", false),

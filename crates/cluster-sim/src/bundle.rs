@@ -6,14 +6,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use cluster_testkit::Trace;
-use cluster_testkit::scenario::{Saved, entry};
+use cluster_testkit::scenario::Saved;
 
 use super::worker::{Job, WorkerReport, play};
 
 /// Runs a failed job again, keeps every line, and writes all files.
 pub(crate) fn write(bundles: &Path, job: &Job) -> io::Result<PathBuf> {
-    let missing = || io::Error::other(format!("there is no scenario {}", job.scenario));
-    let scenario = entry(&job.scenario).ok_or_else(missing)?.scenario(job.seed);
+    let scenario = job.scenario().map_err(io::Error::other)?;
     let dir = bundles.join(format!("{}-{}-{}", job.scenario, job.seed, job.level));
     fs::create_dir_all(&dir)?;
     Saved::new(job.level, job.seed, scenario).save(&dir.join("schedule.json"))?;

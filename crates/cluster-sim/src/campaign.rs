@@ -47,6 +47,9 @@ pub(crate) struct Options {
     /// Runs everything at this level: L0, the pure engine, or L1, the whole stack.
     #[arg(long, value_parser = super::parse_level)]
     level: Option<Level>,
+    /// Turns lifelines on in every run; by default, half of the seeds have them.
+    #[arg(long)]
+    lifelines: bool,
     /// Runs each seed twice, in two processes, and compares the traces.
     #[arg(long)]
     verify: bool,
@@ -200,7 +203,7 @@ fn jobs(options: &Options, chosen: &[&Entry], base: u64) -> Vec<Job> {
             Level::L2 => !entry.large && LoopbackWorld::can_play(&entry.scenario(seed)),
         };
         let (disturb, plant) = (options.disturb, options.plant.clone());
-        fits.then(|| Job { disturb, plant, ..Job::new(scenario, seed, level) })
+        fits.then(|| Job { disturb, plant, lifelines: options.lifelines, ..Job::new(scenario, seed, level) })
     };
     if let Some(seed) = options.seed {
         return chosen.iter().filter_map(|entry| job(entry, seed, 0)).collect();

@@ -27,6 +27,9 @@ pub(crate) struct Job {
     /// How much of the real stack runs.
     #[arg(long, value_parser = super::parse_level)]
     pub(crate) level: Level,
+    /// Turns lifelines on, whatever the seed draws.
+    #[arg(long)]
+    pub(crate) lifelines: bool,
     /// Keep the lines of the trace from this event on.
     #[arg(long, default_value_t = 0)]
     pub(crate) lines_from: u64,
@@ -54,6 +57,7 @@ impl Job {
             scenario,
             seed,
             level,
+            lifelines: false,
             lines_from: 0,
             lines_to: 0,
             disturb: false,
@@ -65,7 +69,7 @@ impl Job {
 
     /// The arguments that make a worker run this job.
     pub(crate) fn args(&self) -> Vec<String> {
-        let Self { scenario, seed, level, lines_from, lines_to, disturb, plant, schedule, picture } = self;
+        let Self { scenario, seed, level, lifelines, lines_from, lines_to, disturb, plant, schedule, picture } = self;
         let pairs = [("--seed", seed.to_string()), ("--level", level.to_string())];
         let window = [("--lines-from", lines_from.to_string()), ("--lines-to", lines_to.to_string())];
         let rest = pairs.into_iter().chain(window).flat_map(|(flag, value)| [flag.to_owned(), value]);
@@ -73,6 +77,7 @@ impl Job {
         let plant = plant.iter().flat_map(|name| ["--plant".to_owned(), name.clone()]);
         let schedule = schedule.iter().flat_map(|file| ["--schedule".to_owned(), file.display().to_string()]);
         let args = ["one".to_owned(), scenario.clone()].into_iter().chain(rest).chain(disturb);
+        let args = args.chain(lifelines.then(|| "--lifelines".to_owned()));
         let picture = picture.iter().flat_map(|file| ["--picture".to_owned(), file.display().to_string()]);
         args.chain(plant).chain(schedule).chain(picture).collect()
     }
@@ -80,18 +85,21 @@ impl Job {
     /// The command that runs this job again.
     pub(crate) fn again(&self) -> String {
         let plant = self.plant.as_ref().map_or_else(String::new, |name| format!(" --plant {name}"));
-        format!("cargo xtask sim {} --seed {} --level {}{plant}", self.scenario, self.seed, self.level)
+        let lifelines = if self.lifelines { " --lifelines" } else { "" };
+        format!("cargo xtask sim {} --seed {} --level {}{lifelines}{plant}", self.scenario, self.seed, self.level)
     }
 
     /// The scenario to run.
-    fn scenario(&self) -> Result<Scenario, String> {
+    pub(crate) fn scenario(&self) -> Result<Scenario, String> {
         if let Some(file) = &self.schedule {
             return Saved::load(file).map(|saved| saved.scenario);
         }
         let entry = entry(&self.scenario);
         let entry = entry
             .ok_or_else(|| format!("there is no scenario {:?}; `cargo xtask sim list` names them", self.scenario))?;
-        Ok(entry.scenario(self.seed))
+        let mut scenario = entry.scenario(self.seed);
+        scenario.lifelines |= self.lifelines;
+        Ok(scenario)
     }
 
     pub(crate) fn window(mut self, window: Range<u64>) -> Self {

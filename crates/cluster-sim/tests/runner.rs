@@ -49,6 +49,30 @@ fn a_run_that_differs_is_caught_and_the_first_event_is_shown() {
     assert_ne!(lines[0], lines[1]);
 }
 
+#[test]
+fn lifelines_can_be_turned_on_for_a_seed_that_draws_none() {
+    let crash = cluster_testkit::scenario::entry("crash-one").unwrap();
+    let seed = (1..100).find(|seed| !crash.scenario(*seed).lifelines).unwrap().to_string();
+    let dir = tempfile::tempdir().unwrap();
+    // A run that differs leaves a bundle.
+    let args = [
+        "scenarios",
+        "crash-one",
+        "--seed",
+        &seed,
+        "--level",
+        "L1",
+        "--lifelines",
+        "--verify",
+        "--disturb",
+        "--no-shrink",
+    ];
+    let said = text(&run(&args, dir.path()));
+    assert!(said.contains("--level L1 --lifelines"), "{said}");
+    let trace = std::fs::read_to_string(dir.path().join(format!("target/sim/crash-one-{seed}-L1/trace.txt"))).unwrap();
+    assert!(trace.contains("ProcessEnded"));
+}
+
 /// The summary as printed. Leaves out the number of events and the duration, because they say nothing about what was
 /// run.
 #[test]
