@@ -1,7 +1,7 @@
 //! Getting into a cluster: seeds, the own address, which links to dial, and which peers to reject.
 
 pub mod address;
-pub(crate) mod apart;
+pub(crate) mod clock_skew;
 pub(crate) mod join;
 pub(crate) mod link_plan;
 pub(crate) mod name_guard;

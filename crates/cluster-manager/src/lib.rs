@@ -26,7 +26,7 @@ pub use cluster::shutdown;
 pub use config::readiness;
 use driver::{metadata_change, seal, standing};
 pub use joining::address;
-use joining::{apart, join, link_plan, name_guard};
+use joining::{clock_skew, join, link_plan, name_guard};
 use machine::{clock, quota};
 pub use machine::{host, lifelines, storage};
 pub use report::{explain, health, metrics};

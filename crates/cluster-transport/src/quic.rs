@@ -103,12 +103,12 @@ pub struct QuicTransport {
 
 /// How often `stand_in` checks whether packets are waiting unreceived: normally, after that has happened, and while it
 /// lasts. These checks are most of what a node with idle data links does.
-const LOOK_EVERY: Duration = Duration::from_millis(150);
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
-const HELP_EVERY: Duration = Duration::from_millis(2);
+const CHECK_INTERVAL: Duration = Duration::from_millis(150);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
+const HELP_INTERVAL: Duration = Duration::from_millis(2);
 
 /// After this many checks without waiting packets the normal interval applies again: ten seconds.
-const LOOKS_AGAIN: u32 = 200;
+const RECHECKS: u32 = 200;
 
 impl QuicTransport {
     /// Binds a UDP socket; port 0 picks a free one. Must be called within a tokio runtime, whose thread then handles
@@ -342,12 +342,12 @@ impl Transport for QuicTransport {
         };
         let (mut seen, mut again) = (0, 0_u32);
         loop {
-            tokio::time::sleep(if again > 0 { LOOK_AGAIN } else { LOOK_EVERY }).await;
+            tokio::time::sleep(if again > 0 { RECHECK_INTERVAL } else { CHECK_INTERVAL }).await;
             again = again.saturating_sub(1);
             while socket.is_neglected(&mut seen) {
-                again = LOOKS_AGAIN;
+                again = RECHECKS;
                 socket::helping(|| task.help());
-                tokio::time::sleep(HELP_EVERY).await;
+                tokio::time::sleep(HELP_INTERVAL).await;
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::health::Health;
 impl Driver {
     pub(super) fn health(&self) -> Health {
         let (gaps, gaps_total) = self.gaps;
-        let (lifelines, lifelines_missing) = self.kernels.count();
+        let (lifelines, lifelines_missing) = self.lifelines.count();
         let (withheld, withheld_total) = (self.withheld.lately(), self.withheld.total());
         let mut held_up = Health { gaps, gaps_total, withheld, withheld_total, ..self.engine.health() };
         held_up.roster_problems.extend(self.leases.problem(self.clock.now()));

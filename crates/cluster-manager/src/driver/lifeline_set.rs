@@ -112,36 +112,38 @@ fn keys_of(link: &Link) -> Option<Keys> {
 impl Driver {
     /// The link to a member was replaced or has ended.
     pub(super) fn note_link_of(&mut self, node: &NodeId) {
-        let Some(lifelines) = &self.kernels.lifelines else { return };
+        let Some(lifelines) = &self.lifelines.lifelines else { return };
         let link = self.links.get(node);
-        let known = self.kernels.admitted.get(node).map(|(id, _)| *id);
+        let known = self.lifelines.admitted.get(node).map(|(id, _)| *id);
         if known != link.map(Link::id) {
             let admitted = link.and_then(|link| Some((link.id(), keys_of(link)?)));
             admitted.iter().for_each(|(_, keys)| lifelines.admit(keys));
-            if let (Some((_, keys)), Some(held)) = (&admitted, self.kernels.held.get(node)) {
+            if let (Some((_, keys)), Some(held)) = (&admitted, self.lifelines.held.get(node)) {
                 held.keys.send_replace(keys.clone());
             }
             let former = match admitted {
-                Some(admitted) => self.kernels.admitted.insert(node.clone(), admitted),
-                None => self.kernels.admitted.remove(node),
+                Some(admitted) => self.lifelines.admitted.insert(node.clone(), admitted),
+                None => self.lifelines.admitted.remove(node),
             };
             former.iter().for_each(|(_, keys)| lifelines.dismiss(keys));
         }
-        self.kernels.looked_at = None;
+        self.lifelines.looked_at = None;
     }
 
     /// Holds lifelines to the members that this node observes, and to no others.
     pub(super) fn look_at_lifelines(&mut self) {
         let plan = Some(self.engine.plans());
-        let Some(lifelines) = self.kernels.lifelines.clone().filter(|_| plan != self.kernels.looked_at) else { return };
-        self.kernels.looked_at = plan;
+        let Some(lifelines) = self.lifelines.lifelines.clone().filter(|_| plan != self.lifelines.looked_at) else {
+            return;
+        };
+        self.lifelines.looked_at = plan;
         let observed = |node: &NodeId| self.engine.swim().observes(node);
         let links = &self.links;
         let is_its = |node: &NodeId, held: &Lifeline| links.get(node).is_some_and(|link| link.life() == held.life);
-        self.kernels.held.retain(|node, held| is_its(node, held) && observed(node));
+        self.lifelines.held.retain(|node, held| is_its(node, held) && observed(node));
         for (node, link) in self.links.iter().filter(|(node, _)| observed(node)) {
-            let Some((_, keys)) = self.kernels.admitted.get(node) else { continue };
-            if self.kernels.held.contains_key(node) {
+            let Some((_, keys)) = self.lifelines.admitted.get(node) else { continue };
+            if self.lifelines.held.contains_key(node) {
                 continue;
             }
             let (token, life) = (CancellationToken::new(), link.life());
@@ -151,20 +153,20 @@ impl Driver {
                 (node.clone(), life),
                 [Some(link.remote().addr), link.remote().facts.also_at()].into_iter().flatten().collect(),
                 keys,
-                (self.kernels.sender.clone(), Arc::clone(&self.kernels.counts)),
+                (self.lifelines.sender.clone(), Arc::clone(&self.lifelines.counts)),
             );
             let held = token.clone().run_until_cancelled_owned(hold);
             self.spawner.spawn(Box::pin(self.tasks.track_future(async move {
                 // Ends with the link, or with the loop.
                 let _ = held.await;
             })));
-            self.kernels.held.insert(node.clone(), Lifeline { life, keys: sender, _guard: token.drop_guard() });
+            self.lifelines.held.insert(node.clone(), Lifeline { life, keys: sender, _guard: token.drop_guard() });
         }
     }
 
     pub(super) fn spawn_port_probe(&self, node: NodeId, life: Life, addr: SocketAddr) {
-        let Some(lifelines) = self.kernels.lifelines.clone() else { return };
-        let news = self.kernels.sender.clone();
+        let Some(lifelines) = self.lifelines.lifelines.clone() else { return };
+        let news = self.lifelines.sender.clone();
         let also_at = self.engine.swim().member(&node).and_then(|member| member.claim.facts.also_at());
         self.spawner.spawn(Box::pin(self.tasks.track_future(async move {
             let port_probe = match (lifelines.port_probe(addr).await, also_at) {

@@ -8,7 +8,7 @@ use cluster_pool::{CloseCode, DialError, Hello, HelloError, InboundRequest, Link
 use cluster_types::{EventKind, Instant, JoinFailure, NodeId};
 
 use super::{Driver, reach};
-use crate::apart;
+use crate::clock_skew;
 use crate::engine::DialFailure;
 use crate::join::SeedFailure;
 use crate::planted::Bug;
@@ -79,7 +79,7 @@ impl Driver {
     /// Why a peer that was dialled cannot be accepted: its clock or this node's is wrong.
     pub(super) fn apart(&self, link: &Link) -> Option<DialFailure> {
         let own = &self.engine.swim().own().node;
-        let reason = apart::reason(link.remote(), own, self.clock.latest_unix_ms())?;
+        let reason = clock_skew::reason(link.remote(), own, self.clock.latest_unix_ms())?;
         Some(DialFailure::Reason(SeedFailure { failure: JoinFailure::Clock, reason }))
     }
 

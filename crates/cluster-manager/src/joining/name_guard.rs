@@ -16,8 +16,8 @@ use cluster_pool::{Admission, CloseCode, Hello, LinkClass, Refusal, WeakPool};
 use cluster_types::{Claim, Life, NodeId};
 use futures_util::future::join_all;
 
-use crate::apart;
 use crate::clock::Clock;
+use crate::clock_skew;
 
 /// How long the present holder of a name has to answer.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -80,7 +80,7 @@ impl Admission for NameGuard {
                 Err(Refusal::NameTaken { holder: self.own_addr })
             };
         }
-        if let Some(reason) = apart::reason(hello, &self.own, self.clock.latest_unix_ms()) {
+        if let Some(reason) = clock_skew::reason(hello, &self.own, self.clock.latest_unix_ms()) {
             return Err(Refusal::Clock(reason));
         }
         let member = self.registry.snapshot().member(hello.node.as_str()).cloned();
