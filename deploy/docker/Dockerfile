@@ -5,10 +5,10 @@ SHELL ["/bin/bash", "-o", "pipefail", "-c"]
 COPY . .
 # The image holds the agent and the libraries it links to, and nothing else.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=true cargo build --release --locked --features full \
-    && install -D target/release/cluster /image/usr/bin/cluster \
+    CARGO_PROFILE_DIST_STRIP=true cargo build --profile dist --locked --features full \
+    && install -D target/dist/cluster /image/usr/bin/cluster \
     && install -D -m 644 -t /image/usr/share/doc/cluster LICENSE-MIT LICENSE-APACHE \
-    && ldd target/release/cluster | grep -o '/[^ ]*' | xargs cp -L --parents -t /image
+    && ldd target/dist/cluster | grep -o '/[^ ]*' | xargs cp -L --parents -t /image
 
 FROM scratch
 COPY --from=build /image /

@@ -99,10 +99,10 @@ fn manager(root: &Path, part: Option<&str>) -> Outcome {
     peers(root, &["manager", "--agent", &agent(root)?], part)
 }
 
-/// Builds the agent, and returns its path.
+/// Builds the agent as it is installed, and returns its path.
 fn agent(root: &Path) -> Result<String, String> {
-    run_visibly(root, "cargo", &["build", "--release", "--quiet", "--package", "cluster-agent"])?;
-    Ok(target(root).join("release/cluster").display().to_string())
+    run_visibly(root, "cargo", &["build", "--profile", "dist", "--quiet", "--package", "cluster-agent"])?;
+    Ok(target(root).join("dist/cluster").display().to_string())
 }
 
 /// Runs the program in bench/peers, which is a separate workspace.
