@@ -12,8 +12,7 @@ use tokio::time::Instant;
 use super::{ECHO, ms, pair, path};
 
 /// Requests that share a stream wait for what was lost before them. With 1 % loss and a thousand requests a second,
-/// most do not notice, and the slowest of a hundred waits for three round trips. With a stream for each request, the
-/// slowest of a hundred took 60 ms instead of 75, and the slowest of a thousand 83 ms instead of 94.
+/// most do not notice, and the slowest of a hundred waits for three round trips.
 #[tokio::test(start_paused = true)]
 async fn losses_hold_up_what_shares_a_stream_for_a_few_round_trips() {
     let pair = pair(1, LinkModel { loss: 0.01, ..path(1_000, ms(10), ms(20)) }, Congestion::Cubic);
