@@ -190,7 +190,13 @@ impl<T: DeserializeOwned> ItemReceiver<T> {
         let next = match self.ends {
             Some(ends) => {
                 let in_time = std::pin::pin!(async { tokio::time::timeout_at(ends, self.read()).await });
-                crate::anywhere::anywhere(in_time).await.unwrap_or(Err(CallError::Late))
+                match crate::anywhere::anywhere(in_time).await.unwrap_or(Err(CallError::Late)) {
+                    // The other side cancels the call at its own deadline, which is rounded down to milliseconds.
+                    Err(CallError::CutShort(_)) if Instant::now() + Duration::from_millis(1) >= ends => {
+                        Err(CallError::Late)
+                    }
+                    next => next,
+                }
             }
             None => self.read().await,
         };

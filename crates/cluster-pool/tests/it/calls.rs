@@ -155,6 +155,19 @@ async fn a_deadline_or_a_caller_that_goes_ends_it_over_there() {
     in_time("its end over there", gone.notified()).await;
 }
 
+#[tokio::test]
+async fn a_call_is_late_also_if_its_handlers_side_notices_first() {
+    let (mut a, b) = pair(Router::new());
+    b.router.on_call::<Sums, _, _>(|_, _numbers, _sums| std::future::pending()).unwrap();
+    let peer = a.peer(&b);
+    let (_numbers, mut sums) = open(&peer, Some(Duration::from_millis(200))).await;
+    until("it has ended over there", || b.router.stats().cancelled == 1).await;
+    // This refusal arrives after the end of the call.
+    peer.request(Channel(999), "", Duration::from_secs(10)).await.unwrap_err();
+    let late = sums.next().await.unwrap_err();
+    assert!(matches!(late, CallError::Late), "{late}");
+}
+
 struct NotifyOnDrop(Arc<Notify>);
 
 impl Drop for NotifyOnDrop {
