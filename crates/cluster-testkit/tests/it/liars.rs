@@ -23,7 +23,6 @@ fn no_lie_fails_an_honest_member_nor_takes_its_name() {
 fn each_mistake_that_believes_a_liar_is_found() {
     use cluster_gossip::planted::Bug;
     use cluster_testkit::planted::FOR_LIARS;
-    // The effect of believed votes shows in one cluster in some hundreds, so the seeds begin shortly before one of these.
     for (bug, shows, first) in [
         (Bug::BelievesVotes, "declared", 560),
         (Bug::BelievesLeaves, "to have left", 1),

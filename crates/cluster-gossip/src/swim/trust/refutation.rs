@@ -22,14 +22,15 @@ impl Swim {
         if self.leaving.is_some() || self.rivals.is_lost() {
             return;
         }
-        if heard.state != State::Alive {
+        let is_accused = heard.state != State::Alive && !self.config.has(Bug::RefutesOnce);
+        if is_accused {
             // While nobody heard this node, nobody could correct its verdicts.
             self.timers.sync_soon(now, &mut self.draws);
         }
         if heard.incarnation < self.own.incarnation {
             // This was refuted, but its sender has not heard the refutation, which may have been lost on a path that
             // was cut.
-            if heard.state != State::Alive && !self.config.has(Bug::RefutesOnce) {
+            if is_accused {
                 self.corrections.owe(from, &self.own.node);
             }
             return;
