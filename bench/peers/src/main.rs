@@ -32,7 +32,7 @@ enum What {
         /// The agent's binary.
         #[arg(long)]
         agent: std::path::PathBuf,
-        /// How many agents. More than 100 start a tenth of a second apart.
+        /// How many agents. More than 100 start one after the other.
         #[arg(default_values_t = [64, 250], value_parser = clap::value_parser!(u8).range(5..))]
         sizes: Vec<u8>,
     },
@@ -78,7 +78,7 @@ enum What {
     },
     /// A store over Raft: writes compared with tonic, the death of a leader, a large snapshot.
     Raft {
-        /// Only one part: writes, death or snapshot.
+        /// Only one part: writes, path, death or snapshot.
         part: Option<String>,
     },
     /// Runs one process of that store.

@@ -10,9 +10,11 @@ use std::time::{Duration, Instant};
 
 const FIRST_START_MAX: Duration = Duration::from_secs(30);
 
-/// More agents start one after the other, so far apart: two cores cannot do all their handshakes at once.
+/// More agents start one after the other: two cores cannot do all their handshakes at once.
 pub(super) const TOGETHER_MAX: usize = 100;
-const APART: Duration = Duration::from_millis(100);
+
+/// Every member works for each join, and here they share the cores. So starts are this far apart for each that runs.
+const APART: Duration = Duration::from_millis(3);
 
 /// Both run with their default settings, which leave serf's traffic unencrypted.
 pub(super) enum Program {
@@ -93,9 +95,9 @@ impl Fleet {
         fleet.until(1, FIRST_START_MAX, |_, news, _| news == News::Alive).expect("it starts");
         (1..size).for_each(|i| fleet.add(program.command(&format!("n{i}"), addr(i), Some(addr(0))), say.clone()));
         let began = Instant::now();
-        for agent in fleet.agents.iter_mut().filter(|_| size > TOGETHER_MAX) {
+        for (running, agent) in (0..).zip(&mut fleet.agents).filter(|_| size > TOGETHER_MAX) {
             drop(agent.stdin.take());
-            std::thread::sleep(APART);
+            std::thread::sleep(running * APART);
         }
         fleet.release();
         let ended = fleet.until(size * (size - 1), timeout, |by, news, about| news == News::Alive && by != about);
