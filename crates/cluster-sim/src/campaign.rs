@@ -91,7 +91,7 @@ fn shrink_in(bundle: &std::path::Path, job: &Job) {
 /// Prints the scenarios and their descriptions.
 pub(crate) fn list() {
     for Entry { name, about, filed, .. } in CATALOGUE {
-        let filed = if *filed { " (by name only: see docs/limitations.md)" } else { "" };
+        let filed = if *filed { " (by name only)" } else { "" };
         println!("{name:<20} {about}{filed}");
     }
 }
