@@ -37,6 +37,7 @@ fn schedules_hold(nodes: usize, pace: usize, wanted: &[[Step; 3]]) {
 fn the_swarms_that_broke_a_promise_keep_them() {
     holds("swarm", Level::L1, &[500_001, 7_310_150]);
     holds("swarm-25", Level::L0, &[200_024, 7_320_022]);
+    holds_with_lifelines("swarm", &[15_000_231]);
 }
 
 #[test]
@@ -96,11 +97,6 @@ fn a_member_that_has_heard_the_suspect_last_says_so_when_it_is_asked() {
 #[test]
 fn a_node_that_was_deaf_for_a_moment_learns_of_the_return_that_it_missed() {
     holds_with_lifelines("swarm-25", &[15_000_089]);
-}
-
-#[test]
-fn late_news_of_a_refutation_does_not_put_the_verdict_on_a_dead_member_off() {
-    holds_with_lifelines("swarm", &[15_000_231]);
 }
 
 #[test]

@@ -83,9 +83,7 @@ fn each_seed_is_a_world_of_its_own_and_the_first_that_fails_is_named() {
 #[test]
 fn a_swarm_draws_faults_for_each_seed_and_heals_at_its_end() {
     let simulation = Simulation::new(4).swarm(10 * S..50 * S).seeds(0..8);
-    // With some seeds, random faults still break the cluster's own promises (docs/limitations.md): with 6, but not with
-    // the others here.
-    simulation.clone().seeds((0..8).filter(|seed| *seed != 6)).run();
+    simulation.run();
     let failing = simulation.finally("nobody is ever content", |_| false);
     let kinds = |seed: u64| -> BTreeSet<String> {
         let failure = broken(&failing.clone().seeds([seed]));
