@@ -83,19 +83,23 @@ fn no_helper_is_dialled_if_there_is_other_evidence() {
 fn with_two_suspects_a_third_silence_has_all_neighbours_probed_once_a_period() {
     with_node(|hand, x, others| {
         strangers(hand, x)[..2].iter().for_each(|far| hand.handle_vote(others[0], alive(far), "p0", ms(1_000)));
-        for probed in [others.len(), 0, others.len()] {
+        // The first round takes half a second longer, for the helpers that it dials.
+        hand.swim.handle_send_refused(hand.now, &node(x));
+        hand.record(500, others);
+        for (probed, dialled) in [(others.len(), 3), (0, 0), (others.len(), 0)] {
             hand.swim.handle_send_refused(hand.now, &node(x));
             hand.hear(others[0], &[]);
             let log = hand.record(800, others);
             let pings = log.datagrams(|to, sent| sent.kind == Ping && to != x).len();
             assert!((probed..=probed + 1).contains(&pings), "{pings} pings; one may be to keep in touch");
-            assert_eq!(dials(&log), []);
+            assert_eq!(dials(&log).len(), dialled);
         }
     });
 }
 
 #[test]
-fn a_probe_without_a_link_counts_when_the_dial_fails_or_observers_are_scarce() {
+fn a_probe_without_a_link_counts_when_the_dial_fails_or_a_helper_was_asked() {
+    // With eight, a member that this node is linked to stands in.
     for (suspects, expected) in [(3, State::Alive), (8, State::Suspect)] {
         with_node(|hand, x, others| {
             for observer in hand.grounds(x).observers.iter().filter(|other| **other != node("m")).take(suspects) {
@@ -104,10 +108,10 @@ fn a_probe_without_a_link_counts_when_the_dial_fails_or_observers_are_scarce() {
             hand.swim.handle_unreachable(hand.now, &node(x));
             assert!(!hand.grounds(x).unreachable, "there is a link after all");
             hand.swim.handle_link_down(hand.now, &node(x), alive(x).life);
-            hand.record(900, others);
+            hand.record(1_400, others);
             assert_eq!(hand.state_of(x), expected);
             hand.swim.handle_unreachable(hand.now, &node(x));
-            assert_eq!(hand.grounds(x).evidence.and_then(|of| of.unanswered_for), Some(ms(900)));
+            assert_eq!(hand.grounds(x).evidence.and_then(|of| of.unanswered_for), Some(ms(1_400)));
         });
     }
 }
