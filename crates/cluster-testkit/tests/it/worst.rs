@@ -86,6 +86,12 @@ fn half_of_a_hundred_or_nine_in_ten_may_die_at_once() {
     killed_at_once(100, 90, 2);
 }
 
+/// Few of them are linked to each other. Those that meet no others lack the votes, and take 6P.
+#[test]
+fn six_survivors_of_sixty_find_each_other() {
+    (1..=3).for_each(|seed| killed_at_once(60, 54, seed));
+}
+
 /// After a pause of five seconds, the first verdicts are due in 300 ms.
 #[test]
 fn nodes_that_wake_together_have_refuted_everywhere_within_a_tenth_of_a_second() {

@@ -43,14 +43,13 @@ impl ProbePolicy<'_> {
         self.health.stretch(self.view.contact(target).map_or(ceiling, |contact| contact.rtt.timeout(floor, ceiling)))
     }
 
-    /// The observers to dial before the target is accused. None if there is other evidence than one silent path.
+    /// The observers to dial before the target is accused. After a mass failure, this is also how survivors without
+    /// a link between them find each other.
     pub(crate) fn helpers_to_dial(&self, round: &Round) -> BTreeSet<NodeId> {
         let Stage::Indirect(Indirect { asked, dialled: None, .. }) = &round.stage else { return BTreeSet::new() };
         let target = &round.target;
         let path_failed = round.sent || round.why == Cause::LinkLost || self.links.is_unreachable(target);
-        let wider_trouble =
-            round.why == Cause::Sweep || self.view.suspects().len() >= SEVERAL || self.solitude.is_deaf(self.now);
-        if !path_failed || wider_trouble || self.view.is_suspect(target) {
+        if !path_failed || self.view.is_suspect(target) {
             return BTreeSet::new();
         }
         let is_new = |node: &NodeId| node != self.own && !self.links.has(node) && !self.view.is_suspect(node);
@@ -75,7 +74,6 @@ impl ProbePolicy<'_> {
         round.sent
             || (indirect.nacks + indirect.overdue().count() > 0 && !self.is_newcomer(&round.target))
             || self.links.is_unreachable(&round.target)
-            || self.observers_are_scarce(&round.target)
     }
 
     /// Whether several members are silent, so that the others should be checked too.
@@ -92,9 +90,7 @@ impl ProbePolicy<'_> {
         })
     }
 
-    /// Whether more than a third of a member's observers are suspected, stand-ins included. If so, a probe counts as
-    /// unanswered when the link that it waits for does not come up. Waiting for the dial to fail, and then for the next
-    /// stand-ins, would take as long as the pause budget.
+    /// Whether more than a third of a member's observers are suspected, stand-ins included.
     pub(crate) fn observers_are_scarce(&self, target: &NodeId) -> bool {
         let observers = self.plan.observers_of(target);
         let suspected = observers.iter().filter(|observer| self.view.is_suspect(observer)).count();
