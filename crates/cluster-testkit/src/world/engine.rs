@@ -18,6 +18,7 @@ mod node;
 mod numbers;
 mod path;
 mod seal;
+mod seed_watch;
 mod starting;
 mod traffic;
 mod version;
@@ -92,6 +93,8 @@ enum SimEvent {
     End { node: usize, life: u64 },
     /// The lying member lies again.
     Lie { node: usize },
+    /// A node looks at its seeds again.
+    LookAtSeeds { node: usize, watch: Box<seed_watch::SeedWatch> },
     /// A lifeline ends at a node.
     LifelineEnd { at: usize, about: Box<(NodeId, Life)>, end: LifelineEnd },
     /// A connection attempt from another node reaches a machine's kernel.
@@ -110,6 +113,7 @@ impl SimEvent {
         match self {
             Self::Wake { node, .. }
             | Self::Lie { node }
+            | Self::LookAtSeeds { node, .. }
             | Self::End { node, .. }
             | Self::Reset { at: node, .. }
             | Self::LifelineEnd { at: node, .. }

@@ -73,6 +73,9 @@ impl EngineWorld {
         if let SimEvent::PortProbe { at, from, about } = sim_event {
             return self.answer_port_probe(at, from, about);
         }
+        if let SimEvent::LookAtSeeds { watch, .. } = sim_event {
+            return watch.look(self, node);
+        }
         if self.nodes[node].paused || (self.nodes[node].held && !wake) {
             if !wake {
                 self.nodes[node].waiting.push(sim_event);
@@ -107,8 +110,8 @@ impl EngineWorld {
             SimEvent::PortProbed { about, port_probe, .. } => {
                 self.nodes[i].engine.handle_port_probe(now, &about.0, about.1, port_probe)
             }
-            // The kernel has answered already.
-            SimEvent::PortProbe { .. } => {}
+            // These happen outside the loop.
+            SimEvent::PortProbe { .. } | SimEvent::LookAtSeeds { .. } => {}
             SimEvent::Idle { peer, .. } => self.end_if_idle(i, peer),
             SimEvent::Refused { to, .. } => {
                 let to = self.nodes[to].name.clone();

@@ -12,6 +12,7 @@ use cluster_types::{Claim, Metadata, NodeId, Seed, State};
 use super::carry::Alarm;
 use super::node::Node;
 use super::seal::WorldSeal;
+use super::seed_watch::SeedWatch;
 use super::{EngineWorld, claim_of};
 use crate::world::{ORIGIN_UNIX_MS, addr_of, cluster_name, name_of};
 
@@ -35,7 +36,9 @@ impl EngineWorld {
         let has_file = self.nodes.get(i).is_some_and(|former| !former.is_wiped);
         let is_kept = |j: &usize| has_file && *j != i && self.state(i, *j).is_some_and(|state| state != State::Left);
         let remembered = (0..self.nodes.len()).filter(is_kept).filter(|j| !seeds.contains(j));
-        self.start(i, &Vec::from_iter(seeds.iter().copied().chain(remembered)));
+        let seeds = Vec::from_iter(seeds.iter().copied().chain(remembered));
+        self.start(i, &seeds);
+        SeedWatch::start(self, i, seeds);
     }
 
     /// Starts node `i`, which must be the next number, at the address of a node that has ended.
