@@ -30,9 +30,13 @@ fn resident_mib(agent: &Agent) -> f64 {
 #[ignore = "needs networks of its own: cargo xtask integration network"]
 fn two_hundred_pods_that_came_and_went_cost_little_and_a_partition_still_heals() {
     let (lan, count, seed) = (Lan::new(PODS), nodes_or(200), format!("{}:7000", Lan::ip(1)));
+    // Otherwise the one that is cut off at the end would keep the others as suspects.
+    let dir = tempfile::tempdir().expect("a directory");
+    let settings = dir.path().join("settings.toml");
+    std::fs::write(&settings, "[membership]\ngo_on_alone = true").expect("written");
     let mut survivors = [1, 2, 3].map(|i| {
         shell(i, &format!("ip route add 10.99.0.0/16 via {}", Lan::ip(PODS)));
-        lan.spawn(i, &format!("n{i}"), &["--join", &seed]).ready()
+        lan.spawn(i, &format!("n{i}"), &["--join", &seed, "--config", settings.to_str().expect("a path")]).ready()
     });
     lan.agree(3);
     let before = survivors.each_ref().map(resident_mib);
