@@ -78,6 +78,10 @@ impl QuicTransport {
 
     /// The same, because the usual port has no reply yet.
     pub(super) async fn dial_elsewhere(&self, reply: &Reply, to: (SocketAddr, LinkClass)) -> Dialled {
+        // An endpoint has a receive buffer of over 2 MiB, and most silent addresses are dead.
+        if !inquiry::is_worth_dialling(self.local_addr.ip(), to.0).await {
+            return Err(ConnectError::NoAnswer { addr: to.0 });
+        }
         let dialled = self.dial_from_new_port(to).await?;
         if reply.has_come() {
             // The usual way was only slow, and is nearly there.

@@ -63,7 +63,21 @@ pub(super) async fn gets_through(own: IpAddr, there: SocketAddr) -> bool {
 /// Asks once, from a new port, and waits without a limit for the answer. `false` if there will be none.
 pub(super) async fn answers_new_port(own: IpAddr, there: SocketAddr) -> bool {
     let Ok(way) = Way::to(own, there) else { return false };
-    way.socket.send(&question::ask(0, question::LEN_MIN)).await.is_ok() && way.hear(0).await == Heard::Answer
+    way.is_answered().await
+}
+
+/// How long each question that precedes a dial waits before the next is sent. A late answer still counts.
+const BEFORE_DIAL_MS: [u64; 5] = [200, 400, 800, 1_600, 3_200];
+
+/// Whether a dial from a new port would be answered, even if some packets are lost.
+pub(super) async fn is_worth_dialling(own: IpAddr, there: SocketAddr) -> bool {
+    let Ok(way) = Way::to(own, there) else { return false };
+    for wait in BEFORE_DIAL_MS.map(Duration::from_millis) {
+        if let Ok(is_answered) = tokio::time::timeout(wait, way.is_answered()).await {
+            return is_answered;
+        }
+    }
+    false
 }
 
 /// Waits until packets of full length are answered over UDP.
@@ -124,6 +138,11 @@ impl Way {
             }
         }
         Heard::Nothing
+    }
+
+    /// Sends the shortest question, and waits without a limit.
+    async fn is_answered(&self) -> bool {
+        self.socket.send(&question::ask(0, question::LEN_MIN)).await.is_ok() && self.hear(0).await == Heard::Answer
     }
 
     async fn hear(&self, number: u64) -> Heard {

@@ -145,6 +145,30 @@ async fn closing_a_transport_closes_and_frees_its_other_ports() {
 }
 
 #[tokio::test]
+async fn another_port_is_dialled_from_only_once_a_question_is_answered() {
+    let [a, _] = transports(&QuicConfig { tcp: OverTcp::Never, ..QuicConfig::default() });
+    let peer = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let from_another_port = async || loop {
+        let mut packet = [0; 1_500];
+        let (len, from) = peer.recv_from(&mut packet).await.unwrap();
+        if from != a.local_addr {
+            break (question::answer(&packet[..len]), from);
+        }
+    };
+    let script = async {
+        let (lost, _) = from_another_port().await;
+        assert!(lost.is_some(), "a silent address costs no endpoint");
+        let (answer, asker) = from_another_port().await;
+        peer.send_to(&answer.expect("the question is repeated"), asker).await.unwrap();
+        while from_another_port().await.0.is_some() {}
+    };
+    tokio::select! {
+        dialled = a.connect(peer.local_addr().unwrap(), LinkClass::Control) => panic!("no second dial: {dialled:?}"),
+        () = script => {}
+    }
+}
+
+#[tokio::test]
 async fn connections_over_tcp_share_a_tunnel_and_outlive_its_socket() {
     let [a, b] = transports(&QuicConfig { tcp: OverTcp::Always, ..QuicConfig::default() });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
