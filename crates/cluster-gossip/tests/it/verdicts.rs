@@ -15,9 +15,13 @@ fn long_silent() -> Hand {
     hand
 }
 
+/// Time passes without timers. A member is heard each second, so this node is never deaf.
 fn wait(hand: &mut Hand, span_ms: u64) {
-    hand.now += ms(span_ms);
-    hand.hear("a", &[]);
+    let until = hand.now + ms(span_ms);
+    while hand.now < until {
+        hand.now = until.min(hand.now + ms(1_000));
+        hand.hear("a", &[]);
+    }
 }
 
 fn fails_in(hand: &Hand) -> u128 {
