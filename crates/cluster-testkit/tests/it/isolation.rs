@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
 use cluster_manager::Message;
+use cluster_testkit::net::{Latency, LinkModel};
 use cluster_testkit::play::run;
 use cluster_testkit::scenario::{Act, Level, Scenario};
 use cluster_testkit::world::{Reported, index_of};
@@ -127,20 +128,33 @@ fn an_outage_of_the_whole_network_fails_nobody_and_needs_no_refutation() {
 #[test]
 fn a_node_whose_network_calls_block_declares_no_healthy_member_failed() {
     for (span, pause) in [(8_192, 1), (8_192, 256), (32_768, 1), (32_768, 256), (32_768, 16_384)] {
-        let (mut world, blocked) = (EngineWorld::new(WorldConfig::default(), span + pause), [0, 8, 16, 24]);
-        world.start_joined(32);
-        world.run_for(secs(20));
-        while world.now() < Instant::after_origin(secs(140)) {
-            blocked.iter().for_each(|i| world.hold_io(*i));
-            world.run_for(Duration::from_millis(span));
-            blocked.iter().for_each(|i| world.release_io(*i));
-            world.run_for(Duration::from_millis(pause));
-        }
-        world.run_for(secs(20));
-        let failed = world.trace().iter().filter(|reported| matches!(reported.kind, EventKind::Failed(..)));
-        let wrong = failed.filter(|reported| !blocked.contains(&reported.kind.node().and_then(index_of).unwrap()));
-        assert_eq!(wrong.count(), 0, "blocked for {span} ms, free for {pause} ms");
+        let world = EngineWorld::new(WorldConfig::default(), span + pause);
+        assert_eq!(wrong_verdicts(world, 32, (span, pause)), 0, "blocked for {span} ms, free for {pause} ms");
     }
+}
+
+/// In their free moments they exchange their votes, so that none of them has concluded anything alone.
+#[test]
+fn blocked_nodes_that_hear_each_other_convict_no_healthy_one() {
+    let links = LinkModel::lan().with_latency(Latency::Uniform(Duration::from_millis(1), Duration::from_millis(2)));
+    let world = EngineWorld::new(WorldConfig { links, ..WorldConfig::default() }, 1);
+    assert_eq!(wrong_verdicts(world, 64, (8_192, 1)), 0);
+}
+
+/// Verdicts on the others, while four nodes are blocked for `span` and free for `pause` milliseconds in turn.
+fn wrong_verdicts(mut world: EngineWorld, nodes: usize, (span, pause): (u64, u64)) -> usize {
+    let blocked = [0, 1, 2, 3].map(|quarter| quarter * nodes / 4);
+    world.start_joined(nodes);
+    world.run_for(secs(20));
+    while world.now() < Instant::after_origin(secs(140)) {
+        blocked.iter().for_each(|i| world.hold_io(*i));
+        world.run_for(Duration::from_millis(span));
+        blocked.iter().for_each(|i| world.release_io(*i));
+        world.run_for(Duration::from_millis(pause));
+    }
+    world.run_for(secs(20));
+    let failed = world.trace().iter().filter(|reported| matches!(reported.kind, EventKind::Failed(..)));
+    failed.filter(|reported| !blocked.contains(&reported.kind.node().and_then(index_of).unwrap())).count()
 }
 
 fn joined(nodes: usize) -> StackWorld {

@@ -95,17 +95,17 @@ impl Solitude {
         is_due.then(|| now.since(self.last_heard))
     }
 
-    /// A node was heard. A silence in which this node has concluded nothing calls for nothing.
+    /// A node was heard. After any deafness, refutations may have been missed; only conclusions call for more.
     pub(crate) fn note_heard(&mut self, now: Instant) -> Option<Return> {
         let was_deaf = self.is_deaf(now);
         (self.last_heard, self.is_reported) = (now, false);
+        if was_deaf {
+            self.told_at = now + self.budget.total() / 2;
+        }
         if self.unshared.is_empty() || (!was_deaf && self.share_at.is_some()) {
             return None;
         }
         self.share_at = Some(now + self.budget.total());
-        if was_deaf {
-            self.told_at = now + self.budget.total() / 2;
-        }
         Some(if was_deaf { Return::FromDeafness } else { Return::WithDoubts })
     }
 
