@@ -3,8 +3,7 @@
 //! When a process is killed, the kernel closes its files once the last thread that shares their table exits, and the
 //! very last thread first frees the memory: with 8 GB, observers learn of the death 0.6 s late. A thread with its own
 //! table closes its files as soon as it exits, unless it is the last thread. Threads exit in the order in which they
-//! were started, so an idle thread is started after this one. Of 120 killed processes with 1 GB each, none was noticed
-//! late; without the idle thread, 11 of 40 were. With three other processes competing for both CPUs, it was 8 of 120.
+//! were started, so an idle thread is started after this one. On a busy machine that order is not certain.
 //!
 //! Such a thread must not handle signals. A signal handler wakes the receiver by writing to a file descriptor. On this
 //! thread, its number refers to another file or to none: the signal would be lost, or the byte would go to a lifeline.

@@ -75,7 +75,7 @@ fn two_hundred_pods_that_came_and_went_cost_little_and_a_partition_still_heals()
         .zip(sent_before)
         .map(|(agent, before)| (sent(agent) - before) as f64 / began.elapsed().as_secs_f64());
     let (rate, after) = (rates.fold(0.0, f64::max), survivors.each_ref().map(resident_mib));
-    // An optimised agent begins with 17 MiB and may have 22; one that is not optimised begins with more.
+    // Only growth is limited: what an agent begins with depends on how it was built.
     let has_little = after.iter().zip(before).all(|(after, before)| after - before <= 5.0);
     assert!(rate <= 2_000.0 && has_little, "{rate} B/s; from {before:?} to {after:?} MiB");
 
