@@ -94,8 +94,10 @@ fn a_helper_that_hears_a_suspect_is_told_of_the_suspicion_and_the_others_are_ask
     let seq = loop {
         hand.assert_within_a_minute(began);
         hand.pass(ms(10), &PEERS[..3]);
-        if let Some((_, asked)) = hand.sent().into_iter().find(|(_, sent)| sent.kind == PingReq) {
-            break asked.seq;
+        let asked = Vec::from_iter(hand.sent().into_iter().map(|(_, sent)| sent).filter(|sent| sent.kind == PingReq));
+        // The helpers of a round share its number, unlike those that are asked before a verdict.
+        if let Some(round) = asked.windows(2).find(|two| two[0].seq == two[1].seq) {
+            break round[0].seq;
         }
     };
     hand.receive("b", Nack, seq, None, &[]);
