@@ -46,6 +46,11 @@ fn a_member_that_reaches_both_sides_is_asked_before_a_verdict() {
 }
 
 #[test]
+fn a_witness_that_lacks_votes_fetches_the_refutation_before_others_reach_their_verdicts() {
+    holds_with_lifelines("ring", &[25_000_222, 25_002_541]);
+}
+
+#[test]
 fn a_verdict_waits_for_a_later_sign_of_life_that_a_returning_member_brings() {
     holds("swarm", Level::L0, &[681, 1_061, 1_000_741, 6_000_963, 6_001_327]);
     schedules_hold(5, 0, &[[Cut(2), Cut(6), Cut(12)], [Cut(6), Cut(26), Restart(1)]]);

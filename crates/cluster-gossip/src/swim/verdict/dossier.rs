@@ -90,6 +90,11 @@ impl<'a> Dossier<'a> {
         due(self.ended_at(), Reason::Kernel).into_iter().chain(by_silence).min()
     }
 
+    /// When a node that has enough votes may reach its verdict, even if this one lacks them.
+    pub(crate) fn due_elsewhere(&self) -> Option<Instant> {
+        self.case().map(|case| self.deadline(&Case { explicit_votes: case.observers, ..case }))
+    }
+
     /// When the kernel's word counts: after a grace period, in which the suspect may answer the first vote.
     pub(crate) fn ended_at(&self) -> Option<Instant> {
         let witnesses = self.witnesses()?;

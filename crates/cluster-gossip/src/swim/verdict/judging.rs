@@ -77,15 +77,19 @@ impl Swim {
         None
     }
 
-    /// A quarter of P before its verdict, a witness tries the other ways to the suspect: a new link, because theirs may
+    /// A quarter of P before a verdict, a witness tries the other ways to the suspect: a new link, because theirs may
     /// be what has died, as when a NAT gives the answers another source port; and all linked members. Any other node
     /// tells a few members, which correct it if it has missed a refutation. Returns how long a verdict that is due
     /// must wait for their answers.
     fn call_last(&mut self, now: Instant, suspect: &NodeId, due: Instant) -> Option<Duration> {
+        // Others may have the votes that are lacking here, and depend on this node for the refutation.
+        let has_called = self.view.suspicion(suspect)?.called_at.is_some();
+        let is_early = !has_called && !self.solitude.is_deaf(now);
+        let elsewhere = self.dossier(now, suspect).filter(|_| is_early).and_then(|it| it.due_elsewhere());
         let known = self.view.get_mut(suspect)?;
         let (addr, suspicion) = (known.claim().addr, &mut known.ensure_contact().suspicion);
         let pause_budget = self.config.budget.total();
-        if now + pause_budget / 4 < due {
+        if now + pause_budget / 4 < elsewhere.map_or(due, |at| at.min(due)) {
             return None;
         }
         // If the verdict was put off since, or this node stood still, the answers are out of date.
