@@ -2,6 +2,7 @@
 //! they are limited to characters that are safe in all four.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
@@ -70,10 +71,16 @@ impl Visitor<'_> for NameVisitor {
     }
 }
 
+/// The order of `str`. For a few bytes, the call to `memcmp` costs more than the comparison.
+#[inline]
+fn compare(left: &[u8], right: &[u8]) -> Ordering {
+    if left.len() < 8 { left.iter().cmp(right) } else { left.cmp(right) }
+}
+
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Clone, PartialEq, Eq, Hash)]
         pub struct $name(SmolStr);
 
         impl $name {
@@ -89,6 +96,20 @@ macro_rules! name_type {
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
+            }
+        }
+
+        impl Ord for $name {
+            #[inline]
+            fn cmp(&self, other: &Self) -> Ordering {
+                compare(self.0.as_bytes(), other.0.as_bytes())
+            }
+        }
+
+        impl PartialOrd for $name {
+            #[inline]
+            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+                Some(self.cmp(other))
             }
         }
 
@@ -164,6 +185,16 @@ name_type! {
 mod tests {
     use super::*;
     use serde::de::value::StrDeserializer;
+
+    #[test]
+    fn names_are_ordered_as_their_text() {
+        let texts =
+            ["N", "n", "n1", "n10", "n2", "n234567", "n2345678", "n2345679", "n234567-longer-than-the-inline-form"];
+        for (left, right) in texts.into_iter().flat_map(|left| texts.map(|right| (left, right))) {
+            let order = NodeId::new(left).unwrap().partial_cmp(&NodeId::new(right).unwrap());
+            assert_eq!(order, Some(left.cmp(right)), "{left} {right}");
+        }
+    }
 
     #[test]
     fn a_name_that_is_read_is_checked() {

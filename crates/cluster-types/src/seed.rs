@@ -6,6 +6,7 @@
 
 const GOLDEN: u64 = 0x9E37_79B9_7F4A_7C15;
 
+#[inline]
 const fn mix(mut z: u64) -> u64 {
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
@@ -38,6 +39,7 @@ impl Seed {
 
     /// The `n`-th draw.
     #[must_use]
+    #[inline]
     pub const fn draw(self, n: u64) -> u64 {
         mix(self.0.wrapping_add(n.wrapping_add(1).wrapping_mul(GOLDEN)))
     }
@@ -50,6 +52,7 @@ impl Seed {
 
     /// The `n`-th draw as a fraction in [0, 1).
     #[must_use]
+    #[inline]
     pub const fn fraction(self, n: u64) -> f64 {
         (self.draw(n) >> 11) as f64 / (1u64 << 53) as f64
     }

@@ -25,12 +25,14 @@ impl Instant {
 
     /// The point `since_origin` after the origin.
     #[must_use]
+    #[inline]
     pub fn after_origin(since_origin: Duration) -> Self {
         Self::ORIGIN + since_origin
     }
 
     /// The span from the origin to this point.
     #[must_use]
+    #[inline]
     pub const fn since_origin(self) -> Duration {
         Duration::from_nanos(self.0)
     }
@@ -43,6 +45,7 @@ impl Instant {
 
     /// The span from `earlier` to this point, or zero if `earlier` is later.
     #[must_use]
+    #[inline]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -50,6 +53,7 @@ impl Instant {
 
 impl Add<Duration> for Instant {
     type Output = Self;
+    #[inline]
     fn add(self, span: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)))
     }
@@ -63,6 +67,7 @@ impl AddAssign<Duration> for Instant {
 
 impl Sub<Duration> for Instant {
     type Output = Self;
+    #[inline]
     fn sub(self, span: Duration) -> Self {
         Self(self.0.saturating_sub(u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)))
     }
