@@ -250,7 +250,7 @@ impl Reputation {
     pub(crate) fn judge(&mut self, around: &Around<'_>) -> Judged {
         let Around { now, config, view, links, ref observers, .. } = *around;
         let budget = config.budget;
-        let is_there = |node: &NodeId| links.has(node) || view.is_live(node);
+        let is_there = |node: &NodeId| view.is_live(node) || links.has(node);
         self.asked.retain(|node, _| is_there(node));
         self.answered.retain(|node, _| is_there(node));
         self.accusers.retain(|_, at| now.since(*at) < budget.total());
