@@ -163,6 +163,12 @@ impl Credentials {
         &self.provider
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_provider(self, provider: Arc<CryptoProvider>) -> Self {
+        Self { provider, ..self }
+    }
+
     /// The certificates of the trusted authorities: one, or two while an authority is being replaced.
     #[must_use]
     pub fn authorities(&self) -> &[CertificateDer<'static>] {

@@ -18,6 +18,7 @@ mod names;
 pub(crate) mod numbers;
 mod paths;
 mod sending;
+mod signatures;
 mod traffic;
 mod transfer;
 

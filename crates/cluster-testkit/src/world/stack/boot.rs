@@ -168,6 +168,7 @@ impl StackWorld {
         issued
             .unwrap_or_else(|e| panic!("the world needs certificates: {e}"))
             .with_secret(NodeSecret::from_bytes(secret))
+            .with_provider(super::signatures::provider())
     }
 
     fn add_host(&mut self, name: NodeId, addr: SocketAddr) {
