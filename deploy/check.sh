@@ -140,7 +140,8 @@ fi
 # Built, installed into a root of its own, tried, removed, and purged.
 package_works() {
   local package root=$work/debian
-  package=$(bash debian/build.sh "$cluster" "$work") || return
+  # The usual level of compression takes half of this script's time.
+  package=$(DPKG_DEB_COMPRESSOR_LEVEL=0 bash debian/build.sh "$cluster" "$work") || return
   mkdir -p "$root"/var/lib/dpkg/{info,updates,triggers} && touch "$root"/var/lib/dpkg/{status,available} || return
   in_root() { dpkg --root="$root" --log=/dev/null --force-not-root,depends,bad-path,script-chrootless "$@"; }
   in_root --install "$package" || return
