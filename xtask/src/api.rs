@@ -13,14 +13,13 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::shell::{self, text_of};
-use crate::tests::FEATURES;
+use crate::build::{self, Built};
 use crate::{Outcome, tidy};
 use docs::Docs;
 use listing::Scope;
 
-/// With an example among them, cargo picks the same features as for the lints, and reuses their build of the dependencies.
-const TARGETS: [&str; 5] = ["--lib", "--bin=cluster", "--bin=cluster-sim", "--bin=xtask", "--example=by_hand"];
+/// The programs whose docs are checked, as those of all libraries are.
+const PROGRAMS: [&str; 4] = ["cluster", "cluster_sim", "xtask", "by_hand"];
 
 /// The most items that rustdoc may show, so that a reader finds what is meant for applications.
 const VISIBLE_MAX: usize = 350;
@@ -69,18 +68,14 @@ fn crate_name(package: &Value) -> String {
 /// Runs rustdoc on the workspace, which also fails on any warning in the docs. Also returns the metadata that was
 /// compiled of each library.
 fn document(root: &Path, libraries: &[Value]) -> Result<(Docs, BTreeMap<String, PathBuf>), String> {
-    let rustdoc = format!("RUSTDOC={}", text_of(&root.join("xtask/rustdoc-json"))?);
-    let doc = [&rustdoc, "RUSTDOCFLAGS=--deny warnings", "cargo", "doc", "--workspace", "--no-deps", "--quiet"];
-    let json = ["--message-format=json-render-diagnostics"];
-    let messages = shell::output(root, "env", &[&doc[..], &json[..], &TARGETS[..], &FEATURES[..]].concat())?;
-    let metadata = |line: &str| {
-        let message: Value = serde_json::from_str(line).ok()?;
-        let name = libraries.iter().map(crate_name).find(|name| message["target"]["name"] == **name)?;
-        let mut files = message["filenames"].as_array()?.iter().filter_map(Value::as_str);
-        Some((name, files.find(|file| file.ends_with(".rmeta"))?.into()))
-    };
-    let docs = Docs::read(&crate::target(root).join("doc"), libraries.iter().map(crate_name))?;
-    Ok((docs, messages.lines().filter_map(metadata).collect()))
+    let (built, target) = (Built::workspace(root)?, crate::target(root));
+    let names = tidy::packages(root)?.into_iter().map(|package| crate_name(&package));
+    let compiled = BTreeMap::from_iter(names.filter_map(|name| built.metadata(&name).map(|file| (name, file))));
+    let crates = compiled.keys().map(|name| (name.as_str(), "lib"));
+    for (name, kind) in crates.chain(PROGRAMS.map(|name| (name, "bin"))) {
+        build::document(root, &target, name, kind)?;
+    }
+    Ok((Docs::read(&target.join("doc"), libraries.iter().map(crate_name))?, compiled))
 }
 
 fn write(dir: &Path, package: &Value, lines: &BTreeSet<String>) -> Outcome {

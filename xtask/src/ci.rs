@@ -2,51 +2,56 @@
 
 mod background;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
 
-use crate::cli::{CiArgs, ClusterTask, IntegrationArgs};
+use crate::build::Built;
+use crate::cli::{CiArgs, IntegrationArgs};
 use crate::shell::{self, has_cargo_command};
 use crate::{Outcome, api, integration, interrupt, play, tests, tidy};
+use Work::{Beside, InTurn};
 use background::Background;
 
 /// A named step.
-type Step = (&'static str, fn(&Path) -> Outcome);
+type Step = (&'static str, Work);
+
+#[derive(Clone, Copy)]
+enum Work {
+    InTurn(fn(&Path) -> Outcome),
+    /// A program that only computes, and its arguments. It begins after the build, beside the other steps.
+    Beside(fn(&Path) -> Result<String, String>, &'static [&'static str]),
+}
 
 /// Seeds of each scenario, enough to cover every site of the simulated worlds; campaigns with thousands of seeds are
 /// run by hand.
 const SCENARIO_SEEDS: &str = "10";
 
-const STEPS: [Step; 14] = [
-    ("format", |root| shell::run(root, "cargo", &["fmt", "--all", "--check"])),
-    ("tidy", |root| tidy::run(root, false)),
-    ("lints", lints),
-    ("api", |root| api::run(root, None)),
-    ("licences", licences),
-    ("guide", guide),
-    ("tests", |root| tests::test(root, &[])),
-    ("integration", |root| {
-        let share = IntegrationArgs { quick: true, debug: true, ..IntegrationArgs::default() };
-        integration::run(root, &share)
-    }),
-    ("examples", tests::examples),
-    ("demo", |root| shell::run(root, &released(root, "cluster")?, &["demo", "--nodes", "16", "--json"])),
+/// The agent as users build it, without the features that tests turn on. Ring's C code is compiled, but never run.
+const CHECK_DEFAULTS: [&str; 5] =
+    ["check", "--quiet", "--release", "--package=cluster-agent", "--config=profile.release.package.ring.opt-level=0"];
+
+const STEPS: [Step; 15] = [
+    ("format", InTurn(|root| shell::run(root, "cargo", &["fmt", "--all", "--check"]))),
+    ("tidy", InTurn(|root| tidy::run(root, false))),
+    (BUILDS, InTurn(|root| Built::workspace(root)?.lints())),
+    ("api", InTurn(|root| api::run(root, None))),
+    ("licences", InTurn(licences)),
+    ("guide", InTurn(guide)),
+    ("demo", InTurn(|root| shell::run(root, &agent(root)?, &["demo", "--nodes", "16", "--json"]))),
+    ("cluster", InTurn(|root| play::start_and_stop(root, agent(root)?.into(), PORTS))),
     // Deployment files, as far as the tools on this machine can check them.
-    ("deploy", |root| shell::run(root, "bash", &["deploy/check.sh", &released(root, "cluster")?])),
-    ("cluster", |root| {
-        released(root, "cluster")?;
-        let started = play::run(root, &ClusterTask::Start { nodes: 3, ports: PORTS, as_built: true });
-        // Stops the agents even if the start failed.
-        started.and(play::run(root, &ClusterTask::Stop))
-    }),
-    ("planted", |root| shell::run(root, &released(root, "cluster-sim")?, &["planted"])),
-    (IN_THE_BACKGROUND, |root| {
-        shell::run(root, &released(root, "cluster-sim")?, &["scenarios", "--each", SCENARIO_SEEDS])
-    }),
+    ("deploy", InTurn(|root| shell::run(root, "bash", &["deploy/check.sh", &agent(root)?]))),
+    ("tests", InTurn(|root| tests::test(root, &[]))),
+    ("integration", InTurn(share_of_integration)),
+    ("examples", InTurn(tests::examples)),
+    ("defaults", Beside(|_| Ok("cargo".into()), &CHECK_DEFAULTS)),
+    ("planted", Beside(simulator, &["planted"])),
+    ("scenarios", Beside(simulator, &["scenarios", "--each", SCENARIO_SEEDS])),
 ];
 
-/// Begins with the gate, beside the other steps, and so does the optimised build that it needs.
-const IN_THE_BACKGROUND: &str = "scenarios";
+/// The step that builds everything.
+const BUILDS: &str = "lints";
 
 /// Apart from the ports that people use, and below the range of ephemeral ports.
 const PORTS: u16 = 27_001;
@@ -63,15 +68,23 @@ fn chosen(args: &CiArgs) -> Vec<Step> {
 
 pub(crate) fn run(root: &Path, args: &CiArgs) -> Outcome {
     let steps = chosen(args);
-    let mut background = None;
-    if steps.len() > 1 && steps.iter().any(|(name, _)| *name == IN_THE_BACKGROUND) {
-        interrupt::listen()?;
-        background = Background::start(root, &[IN_THE_BACKGROUND]);
-    }
+    let mut unseen = if steps.len() > 1 { steps.clone() } else { Vec::new() };
+    let after_the_build = Vec::from_iter(names().into_iter().skip_while(|name| *name != BUILDS).skip(1));
+    let mut background = BTreeMap::new();
     let (began, mut table) = (Instant::now(), String::new());
-    let outcome = steps.into_iter().try_for_each(|(name, step)| {
+    let outcome = steps.into_iter().try_for_each(|(name, work)| {
         let started = Instant::now();
-        let outcome = background.take_if(|_| name == IN_THE_BACKGROUND).map_or_else(|| step(root), Background::finish);
+        for step in unseen.extract_if(.., |_| after_the_build.contains(&name)) {
+            if let (name, Beside(program, args)) = step {
+                interrupt::listen()?;
+                background.insert(name, Background::start(root, &program(root)?, args));
+            }
+        }
+        let outcome = match (background.remove(name).flatten(), work) {
+            (Some(running), _) => running.finish(),
+            (None, InTurn(run)) => run(root),
+            (None, Beside(program, args)) => program(root).and_then(|program| shell::run(root, &program, args)),
+        };
         let outcome = outcome.and_then(|()| interrupt::check());
         let verdict = if outcome.is_ok() { "ok" } else { "FAILED" };
         table += &format!("{name:<11} {verdict:<6} {:>5} s\n", started.elapsed().as_secs());
@@ -81,16 +94,16 @@ pub(crate) fn run(root: &Path, args: &CiArgs) -> Outcome {
     outcome
 }
 
-/// The path of an optimised program. Both are built together: separately, most crates would be compiled twice.
-fn released(root: &Path, program: &str) -> Result<String, String> {
-    let both = ["--package", "cluster-agent", "--package", "cluster-sim", "--features", "cluster-sim/planted"];
-    shell::run(root, "cargo", &[&["build", "--release", "--quiet"], &both[..]].concat())?;
-    shell::text_of(&crate::target(root).join("release").join(program)).map(str::to_owned)
+fn agent(root: &Path) -> Result<String, String> {
+    Built::workspace(root)?.program("cluster").map(str::to_owned)
 }
 
-fn lints(root: &Path) -> Outcome {
-    let clippy = ["clippy", "--workspace", "--all-targets", "--quiet"];
-    shell::run(root, "cargo", &[&clippy[..], &tests::FEATURES[..], &["--", "--deny", "warnings"]].concat())
+fn simulator(root: &Path) -> Result<String, String> {
+    Built::workspace(root)?.program("cluster-sim").map(str::to_owned)
+}
+
+fn share_of_integration(root: &Path) -> Outcome {
+    integration::run(root, &IntegrationArgs { quick: true, debug: true, ..IntegrationArgs::default() })
 }
 
 fn licences(root: &Path) -> Outcome {
@@ -130,7 +143,7 @@ mod choice {
     fn steps_are_chosen_by_name_and_keep_their_order() {
         assert_eq!(steps("").unwrap().len(), STEPS.len());
         assert_eq!(steps("--only tests,format --only api").unwrap(), ["format", "api", "tests"]);
-        assert_eq!(steps("--from cluster").unwrap(), ["cluster", "planted", "scenarios"]);
+        assert_eq!(steps("--from defaults").unwrap(), ["defaults", "planted", "scenarios"]);
         assert!(steps("--only test").unwrap_err().to_string().contains("possible values: format, tidy"));
         assert!(steps("--from tests --only format").is_err());
     }

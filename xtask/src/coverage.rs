@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use crate::Outcome;
+use crate::build::FEATURES;
 use crate::shell::{has_cargo_command, run};
-use crate::tests::FEATURES;
 
 /// Files of tests, and all packages but those of [`LINKS`].
 const NOT_LINKS: &str = "tests\\.rs$|crates/cluster-([^ipt]|types|testkit)|examples/|xtask/";

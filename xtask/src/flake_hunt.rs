@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::Outcome;
+use crate::build;
 use crate::cli::FlakeHuntArgs;
 use crate::shell::{self, has_cargo_command};
-use crate::tests::FEATURES;
 
 /// Tests that run in real time: links, whole nodes, and processes on loopback.
 const REAL_TIME: &str = "(package(cluster-agent) | package(cluster-manager) | package(cluster-pool)) & kind(test) \
@@ -48,7 +48,8 @@ const TIME_IS_UP: i32 = 124;
 fn stress(root: &Path, filter: &str, rounds: u32, within: Duration, mut failed: impl FnMut(String)) -> Outcome {
     let (seconds, rounds) = (within.as_secs().max(1).to_string(), rounds.to_string());
     let mut command = shell::command("timeout");
-    command.args(["--foreground", "--signal=INT", &seconds, "cargo", "nextest", "run", "--workspace"]).args(FEATURES);
+    command.args(["--foreground", "--signal=INT", &seconds, "cargo", "nextest", "run"]);
+    command.args(build::selection()).envs(build::wrappers(root));
     command.args(["--stress-count", &rounds, "--filterset", filter, "--no-fail-fast", "--color=never"]);
     command.args(["--status-level=fail", "--final-status-level=none"]);
     let started = command.current_dir(root).stdin(Stdio::null()).stderr(Stdio::piped()).spawn();

@@ -4,6 +4,7 @@
 
 mod api;
 mod bench;
+mod build;
 mod check;
 mod ci;
 mod cli;

@@ -37,6 +37,13 @@ pub(crate) fn run(root: &Path, task: &ClusterTask) -> Outcome {
     }
 }
 
+/// Three agents of this program.
+pub(crate) fn start_and_stop(root: &Path, program: PathBuf, ports: u16) -> Outcome {
+    let place = Place { program, ..Place::new(root) };
+    // Stops the agents even if the start failed.
+    place.start(None, 3, ports).and(place.stop())
+}
+
 /// The directory of the cluster's keys, logs and process list.
 #[derive(Debug)]
 struct Place {

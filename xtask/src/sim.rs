@@ -51,9 +51,12 @@ const RUNNER_OPTIONS: [(&str, bool); 21] = [
     ("--overlap", false),
 ];
 
+/// A node's greeting names the compressions that it has. With others, a seed that failed in the gate would run differently.
+const AS_IN_THE_GATE: &str = "cluster-manager/lz4,cluster-manager/zstd";
+
 pub(crate) fn run(root: &Path, args: &[String]) -> Outcome {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let base = ["run", "--quiet", "--release", "--package", "cluster-sim"];
+    let base = ["run", "--quiet", "--release", "--package", "cluster-sim", "--features", AS_IN_THE_GATE];
     // Programs that measure and judge are built without planted bugs, unless one is requested.
     let plants = args.contains(&"--plant") || args.first() == Some(&"planted");
     let features: &[&str] = if plants { &["--features", "planted", "--"] } else { &["--"] };

@@ -1,32 +1,19 @@
 //! Runs the tests, with cargo-nextest if it is installed, otherwise with cargo itself.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use crate::Outcome;
+use crate::build::{self, Built};
 use crate::shell::{has_cargo_command, run};
 
-/// The features that are tested in addition to the defaults.
-pub(crate) const FEATURES: [&str; 2] = [
-    "--features",
-    "cluster-agent/full,cluster-testkit/mocks,cluster-testkit/planted,cluster-sim/planted,cluster-pool/lz4,cluster-pool/zstd",
-];
-
-/// The variable that makes cargo build tests faster, unless the user has a wrapper of their own. Cargo shares what it
-/// builds with and without it.
-pub(crate) fn wrapper(root: &Path) -> Option<(&'static str, PathBuf)> {
-    std::env::var_os("RUSTC_WRAPPER").is_none().then(|| ("RUSTC_WRAPPER", root.join("xtask/rustc-for-tests")))
-}
-
-/// Runs cargo on the whole workspace, always with the same features, so that nothing is built twice.
+/// Runs cargo on the one build of the workspace.
 fn cargo(root: &Path, variables: &[String], command: &[&str], args: &[&str]) -> Outcome {
-    let wrapper = wrapper(root).map(|(name, path)| format!("{name}={}", path.display()));
-    let variables: Vec<&str> = variables.iter().chain(&wrapper).map(String::as_str).collect();
-    // The `protoc` that raft-rs brings does not run on Apple silicon.
-    let lacks_protoc = cfg!(all(target_os = "macos", target_arch = "aarch64")) && std::env::var_os("PROTOC").is_none();
-    let packages: &[&str] = if lacks_protoc { &["--workspace", "--exclude", "raft_rs"] } else { &["--workspace"] };
-    run(root, "env", &[&variables[..], &["cargo"], command, packages, &FEATURES[..], args].concat())
+    let wrappers =
+        Vec::from_iter(build::wrappers(root).iter().map(|(name, path)| format!("{name}={}", path.display())));
+    let variables: Vec<&str> = variables.iter().chain(&wrappers).map(String::as_str).collect();
+    run(root, "env", &[&variables[..], &["cargo"], command, &build::selection(), args].concat())
 }
 
 /// Everything that needs no privileges: unit tests, integration tests on loopback, and doctests.
@@ -38,9 +25,9 @@ fn test_with(root: &Path, variables: &[String], args: &[&str]) -> Outcome {
     if !has_cargo_command("nextest") {
         return cargo(root, variables, &["test", "--quiet"], args);
     }
-    // Half of all test time is spent waiting, so one more than there are cores.
+    // Half of all test time is spent waiting, so two more than there are cores.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = std::env::var("NEXTEST_TEST_THREADS").unwrap_or_else(|_| (cores + 1).to_string());
+    let threads = std::env::var("NEXTEST_TEST_THREADS").unwrap_or_else(|_| (cores + 2).to_string());
     cargo(root, &[variables, &[format!("NEXTEST_TEST_THREADS={threads}")]].concat(), &["nextest", "run"], args)?;
     // nextest runs no doctests. With arguments from the caller, only what was requested is run.
     if args.is_empty() { doctests(root) } else { Ok(()) }
@@ -85,10 +72,9 @@ pub(crate) fn crypto(root: &Path, library: &str) -> Outcome {
     run(root, "cargo", &[runner, &args[..]].concat())
 }
 
-/// Runs every example of every crate to its end. Builds them as the tests do, so that the build is reused.
+/// Runs every example of every crate to its end.
 pub(crate) fn examples(root: &Path) -> Outcome {
-    cargo(root, &[], &["build", "--quiet", "--examples"], &[])?;
-    let built = crate::target(root);
+    let built = Built::workspace(root)?;
     let mut found = Vec::new();
     for package in std::fs::read_dir(root.join("crates")).map_err(|e| e.to_string())?.flatten() {
         let Ok(examples) = std::fs::read_dir(package.path().join("examples")) else { continue };
@@ -101,8 +87,7 @@ pub(crate) fn examples(root: &Path) -> Outcome {
         return Err("no crate has an example".into());
     }
     for name in found {
-        let example = built.join("debug/examples").join(name);
-        run(root, &example.display().to_string(), &[])?;
+        run(root, built.program(&name)?, &[])?;
     }
     Ok(())
 }

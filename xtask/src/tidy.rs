@@ -19,7 +19,7 @@ mod workspace;
 use std::path::Path;
 
 use crate::Outcome;
-use crate::tests::FEATURES;
+use crate::build::FEATURES;
 use test_list::TestList;
 pub(crate) use workspace::packages;
 

@@ -11,25 +11,25 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::{Outcome, interrupt, shell};
 
-/// Another `cargo xtask ci`, with its output kept for later. Dropping it ends all its processes.
+/// A program, with its output kept for later. Dropping it ends all its processes.
 pub(super) struct Background {
     child: Child,
     output: File,
 }
 
 impl Background {
-    /// `None` if it cannot be started: the steps then run in their turn.
-    pub(super) fn start(root: &Path, steps: &[&str]) -> Option<Self> {
+    /// `None` if it cannot be started: the step then runs in its turn.
+    pub(super) fn start(root: &Path, program: &str, args: &[&str]) -> Option<Self> {
         let output = tempfile::tempfile().ok()?;
         let mut command = shell::command("nice");
-        command.args(["-n", "19"]).arg(std::env::current_exe().ok()?).args(["ci", "--only", &steps.join(",")]);
+        command.args(["-n", "19", program]).args(args);
         command.stdin(Stdio::null()).stdout(output.try_clone().ok()?).stderr(output.try_clone().ok()?);
         Some(Self { child: command.current_dir(root).process_group(0).spawn().ok()?, output })
     }
 
-    /// Waits for the steps, and prints their output.
+    /// Waits for the program, and prints its output.
     pub(super) fn finish(mut self) -> Outcome {
-        let failed = |error| format!("the steps in the background: {error}");
+        let failed = |error| format!("the step in the background: {error}");
         let status = loop {
             interrupt::check()?;
             match self.child.try_wait().map_err(failed)? {
@@ -38,7 +38,7 @@ impl Background {
             }
         };
         self.output.rewind().and_then(|()| std::io::copy(&mut self.output, &mut std::io::stdout())).map_err(failed)?;
-        if status.success() { Ok(()) } else { Err(format!("the steps in the background failed ({status})")) }
+        if status.success() { Ok(()) } else { Err(format!("the step in the background failed ({status})")) }
     }
 }
 

@@ -6,9 +6,9 @@ use std::process::Stdio;
 use serde_json::Value;
 
 use super::sandbox;
+use crate::build::{selection, wrappers};
 use crate::cli::IntegrationArgs;
 use crate::shell::{self, output};
-use crate::tests::{FEATURES, wrapper};
 
 /// Where the tests of a stage are, and how they are run.
 #[derive(Debug)]
@@ -165,12 +165,12 @@ fn program_of(root: &Path, place: &Place, debug: bool) -> Result<PathBuf, String
     // Without optimisation, builds exactly as `cargo xtask test` does, so that its build is reused. With optimisation,
     // builds each crate separately, so that the agent is the one that users get.
     let release = ["--release", "--package", place.package, "--test", place.target];
-    let what: Vec<&str> = if debug { [&["--workspace"], &FEATURES[..]].concat() } else { release.to_vec() };
+    let what: Vec<&str> = if debug { selection() } else { release.to_vec() };
     let base = ["test", "--quiet", "--no-run", "--message-format=json-render-diagnostics"];
     let args = [&base[..], &what].concat();
     println!("=== cargo {}", args.join(" "));
     let mut cargo = shell::command("cargo");
-    cargo.envs(wrapper(root).filter(|_| debug));
+    cargo.envs(wrappers(root).into_iter().filter(|_| debug));
     let built = cargo.args(&args).current_dir(root).stderr(Stdio::inherit()).output();
     let built = built.map_err(|e| format!("cargo cannot be started: {e}"))?;
     if !built.status.success() {

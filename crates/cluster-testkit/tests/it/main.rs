@@ -44,3 +44,7 @@ mod systems;
 mod transports;
 mod versions;
 mod worst;
+
+/// Simulated worlds run faster with it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -7,3 +7,7 @@ mod released;
 mod scheduler;
 mod store;
 mod upgrade;
+
+/// Simulated worlds run faster with it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
