@@ -73,8 +73,18 @@ impl Visitor<'_> for NameVisitor {
 
 /// The order of `str`. For a few bytes, the call to `memcmp` costs more than the comparison.
 #[inline]
-fn compare(left: &[u8], right: &[u8]) -> Ordering {
-    if left.len() < 8 { left.iter().cmp(right) } else { left.cmp(right) }
+fn compare(mut left: &[u8], mut right: &[u8]) -> Ordering {
+    if left.len() >= 8 {
+        return left.cmp(right);
+    }
+    // No iterators: they are slow in a user's unoptimised simulations.
+    while let ([l, left_rest @ ..], [r, right_rest @ ..]) = (left, right) {
+        if *l != *r {
+            return l.cmp(r);
+        }
+        (left, right) = (left_rest, right_rest);
+    }
+    left.len().cmp(&right.len())
 }
 
 macro_rules! name_type {
