@@ -14,7 +14,7 @@ pub(crate) const FEATURES: [&str; 2] = [
     "cluster-agent/full,cluster-testkit/mocks,cluster-testkit/planted,cluster-sim/planted,cluster-sim/mimalloc,cluster-pool/lz4,cluster-pool/zstd",
 ];
 
-/// The variables that make cargo use this build. A user's own `RUSTC_WRAPPER` stays, and tests need no clippy.
+/// The variables that make cargo use this build. A user's own `RUSTC_WRAPPER` stays.
 pub(crate) fn wrappers(root: &Path) -> Vec<(&'static str, PathBuf)> {
     let fast = std::env::var_os("RUSTC_WRAPPER").is_none().then_some(("RUSTC_WRAPPER", "rustc-for-tests"));
     let linting = shell::has_program("clippy-driver").then_some(("RUSTC_WORKSPACE_WRAPPER", "rustc-with-lints"));

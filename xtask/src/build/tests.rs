@@ -44,13 +44,10 @@ fn a_lint_fails_in_every_kind_of_target_and_again_when_nothing_is_rebuilt() {
 }
 
 #[test]
-fn an_error_of_rustc_or_clippy_fails_the_build() {
-    for (source, said) in
-        [("pub fn a() -> u8 {}", "E0308"), ("#[cfg(not(test))] pub fn a(b: u8) -> u8 { b * 0 }", "zero")]
-    {
-        let why = Package::with(&[("src/lib.rs", source)]).build("0").unwrap_err();
-        assert!(why.contains(said), "{why}");
-    }
+fn an_error_of_rustc_fails_the_build_and_one_of_clippy_only_the_lints() {
+    let build = |source| Package::with(&[("src/lib.rs", source)]).build("0");
+    assert!(build("#[cfg(not(test))] pub fn a() -> u8 {}").unwrap_err().contains("E0308"));
+    assert!(build("pub fn a(b: u8) -> u8 { b * 0 }").unwrap().lints().unwrap_err().contains("always return zero"));
 }
 
 #[test]
