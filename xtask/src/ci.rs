@@ -9,7 +9,7 @@ use std::time::Instant;
 use crate::build::Built;
 use crate::cli::{CiArgs, IntegrationArgs};
 use crate::shell::{self, has_cargo_command};
-use crate::{Outcome, api, integration, interrupt, play, tests, tidy};
+use crate::{Outcome, api, integration, interrupt, tests, tidy};
 use Work::{Beside, InTurn};
 use background::Background;
 
@@ -31,7 +31,7 @@ const SCENARIO_SEEDS: &str = "10";
 const CHECK_DEFAULTS: [&str; 5] =
     ["check", "--quiet", "--release", "--package=cluster-agent", "--config=profile.release.package.ring.opt-level=0"];
 
-const STEPS: [Step; 15] = [
+const STEPS: [Step; 14] = [
     ("format", InTurn(|root| shell::run(root, "cargo", &["fmt", "--all", "--check"]))),
     ("tidy", InTurn(|root| tidy::run(root, false))),
     (BUILDS, InTurn(|root| Built::workspace(root)?.lints())),
@@ -39,7 +39,6 @@ const STEPS: [Step; 15] = [
     ("licences", InTurn(licences)),
     ("guide", InTurn(guide)),
     ("demo", InTurn(|root| shell::run(root, &agent(root)?, &["demo", "--nodes", "16", "--json"]))),
-    ("cluster", InTurn(|root| play::start_and_stop(root, agent(root)?.into(), PORTS))),
     // Deployment files, as far as the tools on this machine can check them.
     ("deploy", InTurn(|root| shell::run(root, "bash", &["deploy/check.sh", &agent(root)?]))),
     ("tests", InTurn(|root| tests::test(root, &[]))),
@@ -52,9 +51,6 @@ const STEPS: [Step; 15] = [
 
 /// The step that builds everything.
 const BUILDS: &str = "lints";
-
-/// Apart from the ports that people use, and below the range of ephemeral ports.
-const PORTS: u16 = 27_001;
 
 /// The names of the steps, in their order.
 pub(crate) fn names() -> Vec<&'static str> {

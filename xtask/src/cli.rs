@@ -60,11 +60,6 @@ pub(crate) enum Task {
     },
     /// Run every example of every crate to its end
     Examples,
-    /// Start or stop a cluster of real agents on this machine, to experiment with
-    #[command(subcommand)]
-    Cluster(ClusterTask),
-    /// Run the tests repeatedly, at rest and under full load, to find flaky ones
-    FlakeHunt(FlakeHuntArgs),
     /// Measure line coverage with cargo-llvm-cov: it must exceed 90 % for the links, and 85 % in total
     Coverage {
         /// Only identity, transport and pool, with the tests that are about links
@@ -139,37 +134,6 @@ pub(crate) struct IntegrationArgs {
     /// Where the released agents are: runs the stage that needs them, and no other.
     #[arg(skip)]
     pub(crate) releases: Option<PathBuf>,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum ClusterTask {
-    /// Start agents that join each other, and return when they have formed a cluster
-    Start {
-        /// How many agents
-        #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
-        nodes: u16,
-        /// The first agent's port; node i uses this + i - 1, and its admin address is 100 above that
-        #[arg(long, value_name = "PORT", default_value_t = 7001)]
-        ports: u16,
-        /// Use the optimised agent from the last build
-        #[arg(long)]
-        as_built: bool,
-    },
-    /// Stop the agents: they leave first, and are killed after ten seconds
-    Stop,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct FlakeHuntArgs {
-    /// Rounds of the tests that run in real time
-    #[arg(long, value_name = "N", default_value_t = 20)]
-    pub(crate) real_time: u32,
-    /// Rounds of all other tests
-    #[arg(long, value_name = "N", default_value_t = 3)]
-    pub(crate) others: u32,
-    /// Stop after this long, and fail if rounds are left
-    #[arg(long, value_name = "TIME", default_value = "2h", value_parser = humantime::parse_duration)]
-    pub(crate) within: Duration,
 }
 
 #[derive(Debug, Args)]

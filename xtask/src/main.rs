@@ -11,11 +11,9 @@ mod cli;
 mod compat;
 mod coverage;
 mod crates;
-mod flake_hunt;
 mod integration;
 mod interrupt;
 mod mutants;
-mod play;
 mod release;
 mod shell;
 mod sim;
@@ -41,8 +39,6 @@ fn main() -> ExitCode {
         Task::Bench { what } => bench::run(&root, &what),
         Task::Sim { args } => sim::run(&root, &args),
         Task::Examples => tests::examples(&root),
-        Task::Cluster(task) => play::run(&root, &task),
-        Task::FlakeHunt(args) => flake_hunt::run(&root, &args),
         Task::Coverage { links } => coverage::run_all(&root, links),
         Task::Mutants(args) => mutants::run(&root, &args),
         Task::Crates { cold } => crates::run_all(&root, cold),

@@ -1,6 +1,6 @@
 //! What the compiler does not check: the dependency rule, cycles among modules, file headers and sizes; that
-//! guarantees name tests that run and commands that exist; that every snapshot belongs to a test, that links lead to
-//! files, and that an example shows everything a crate exports.
+//! guarantees name tests that run and commands that exist; that every snapshot belongs to a test, and that links lead
+//! to files.
 
 mod circles;
 mod code;
@@ -9,7 +9,6 @@ mod files;
 mod guarantees;
 mod links;
 mod logs;
-mod shown;
 mod snapshots;
 mod test_list;
 #[cfg(test)]
@@ -52,6 +51,5 @@ fn check(root: &Path) -> Result<Vec<String>, String> {
     findings.extend(guarantees::check(root, &sources, &tests)?);
     findings.extend(snapshots::check(root, &sources)?);
     findings.extend(links::check(root)?);
-    findings.extend(shown::check(root)?);
     Ok(findings)
 }

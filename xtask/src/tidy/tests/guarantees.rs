@@ -116,7 +116,7 @@ fn what_runs_and_what_is_there_is_accepted() {
     let found = found_for(&[
         "`planted_well` `cluster_types::planted_well` `hello::golden_bytes` `docs/wire.md`",
         "`cargo xtask bench` `cargo xtask bench links lock` `cargo xtask sim halves --seeds 500` `cargo xtask ci`",
-        "`cargo xtask integration soak --soak=1h` `cargo xtask cluster start --nodes 5` `cargo xtask mutants -p pool`",
+        "`cargo xtask integration soak --soak=1h` `cargo xtask check --since HEAD` `cargo xtask mutants -p pool`",
         "`cargo run --release --quiet -- demo --nodes 16 --json`",
     ]);
     assert_eq!(found, Vec::<String>::new());
