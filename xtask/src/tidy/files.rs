@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The longest permitted file, in lines. In the best codebases, the median is 90 to 250 lines, and the one file above a
-/// thousand is the one that people fear.
+/// The longest permitted file, in lines without its unit tests. In the best codebases, the median is 90 to 250 lines,
+/// and the one file above a thousand is the one that people fear.
 const LINES_MAX: usize = 400;
 
 /// Nine of ten functions are at most this long, in lines. Tests do not count.
@@ -46,12 +46,12 @@ fn collect(root: &Path, folder: &Path, sources: &mut Vec<Source>) -> Result<(), 
 /// Findings about headers and sizes.
 pub(super) fn check(sources: &[Source]) -> Vec<String> {
     let mut findings = Vec::new();
-    for Source { path, text } in sources {
+    for source @ Source { path, text } in sources {
         let path = path.display();
         if !text.starts_with("//!") {
             findings.push(format!("{path} does not begin with //! and what it is for"));
         }
-        let lines = text.lines().count();
+        let lines = code(source).count();
         if lines > LINES_MAX {
             findings.push(format!("{path} has {lines} lines, at most {LINES_MAX}: split it by topic"));
         }
@@ -109,6 +109,15 @@ pub(super) fn table(sources: &[Source]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unit_tests_do_not_count_towards_the_length_of_a_file() {
+        let found = |lines: usize| {
+            let text = format!("{}#[cfg(test)]\nmod tests {{\n{}}}\n", "//!\n".repeat(lines), "\n".repeat(500));
+            check(&[Source { path: "src/a.rs".into(), text }]).len()
+        };
+        assert_eq!([found(400), found(401)], [0, 1]);
+    }
 
     #[test]
     fn functions_that_are_too_long_are_found() {
