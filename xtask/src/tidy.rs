@@ -9,6 +9,7 @@ mod files;
 mod guarantees;
 mod links;
 mod logs;
+mod selects;
 mod snapshots;
 mod test_list;
 #[cfg(test)]
@@ -47,6 +48,7 @@ fn check(root: &Path) -> Result<Vec<String>, String> {
     let mut findings = deps::check(&packages);
     findings.extend(circles::check(&sources));
     findings.extend(files::check(&sources));
+    findings.extend(selects::check(&sources));
     findings.extend(logs::check(&sources));
     findings.extend(guarantees::check(root, &sources, &tests)?);
     findings.extend(snapshots::check(root, &sources)?);

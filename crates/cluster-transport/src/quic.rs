@@ -199,9 +199,10 @@ impl QuicTransport {
             };
             let addr = tunnel.addr();
             let ended = tokio::select! {
-                ended = tunnel.run(stream) => ended,
+                biased;
                 // No certificate is needed to connect, but one is needed to stay.
                 () = common.wait_unused(addr) => Ok(()),
+                ended = tunnel.run(stream) => ended,
             };
             tracing::debug!(target: "cluster_pool::quic", %from, ?ended, "a peer's packets no longer arrive over TCP");
         }));

@@ -17,6 +17,18 @@ pub(super) struct Source {
     pub(super) text: String,
 }
 
+impl Source {
+    /// Whether the whole file is a test.
+    pub(super) fn is_test(&self) -> bool {
+        self.path.iter().any(|part| part == "tests" || part == "tests.rs")
+    }
+
+    /// The text before its unit tests.
+    pub(super) fn without_tests(&self) -> &str {
+        self.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default()
+    }
+}
+
 /// Every Rust file of the workspace.
 pub(super) fn sources(root: &Path) -> Result<Vec<Source>, String> {
     let mut sources = Vec::new();
@@ -77,16 +89,15 @@ fn function_lengths(lines: &[&str]) -> Vec<usize> {
 }
 
 fn function_p90(sources: &[Source]) -> usize {
-    let is_test = |source: &&Source| source.path.iter().any(|part| part == "tests" || part == "tests.rs");
     let of_one = |source: &Source| function_lengths(&Vec::from_iter(code(source)));
-    let mut lengths: Vec<usize> = sources.iter().filter(|source| !is_test(source)).flat_map(of_one).collect();
+    let mut lengths: Vec<usize> = sources.iter().filter(|source| !source.is_test()).flat_map(of_one).collect();
     lengths.sort_unstable();
     lengths.get(lengths.len() * 9 / 10).copied().unwrap_or(0)
 }
 
 /// The lines of a file, without its unit tests.
 fn code(source: &Source) -> std::str::Lines<'_> {
-    source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().lines()
+    source.without_tests().lines()
 }
 
 /// An overview of the sizes: median, 90th percentile and maximum, then the ten longest files.

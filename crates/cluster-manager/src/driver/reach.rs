@@ -144,6 +144,7 @@ async fn look_for(pool: ConnectionPool, link: Link, news: mpsc::Sender<Report>) 
             break;
         }
         tokio::select! {
+            biased;
             _ended = link.closed() => break,
             () = tokio::time::sleep(AGAIN) => {}
         }

@@ -192,6 +192,8 @@ async fn serve_streams(router: Router, mut opened: mpsc::Receiver<Opened>) {
     let mut served = FuturesUnordered::new();
     loop {
         tokio::select! {
+            biased;
+            Some(()) = served.next() => {}
             next = opened.recv(), if served.len() < STREAMS_MAX => {
                 let Some((context, stream, open)) = next else { return };
                 let router = &router;
@@ -200,7 +202,6 @@ async fn serve_streams(router: Router, mut opened: mpsc::Receiver<Opened>) {
                     drop(open);
                 });
             }
-            Some(()) = served.next() => {}
         }
     }
 }

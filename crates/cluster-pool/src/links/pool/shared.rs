@@ -159,6 +159,7 @@ impl Shared {
         let mut links = self.open.of_users();
         while let Some(busy) = links.iter().find(|link| !link.is_dead() && link.active_streams() > 0) {
             tokio::select! {
+                biased;
                 () = busy.wait_idle() => {}
                 // The link has ended, and its streams with it, even if handles to them remain.
                 _over = busy.closed() => {}

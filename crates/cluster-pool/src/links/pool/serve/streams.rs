@@ -27,11 +27,13 @@ pub(super) async fn accept_streams(shared: &Arc<Shared>, link: &Link) -> Connect
         // A peer's excess streams wait in the transport.
         link.credit().wait_to_serve(shared.config.streams_served_max).await;
         let accepted = tokio::select! {
-            stream = link.accept_bi() => stream.map(Inbound::Bi),
+            biased;
+            // Long answers first: they end work, where the others begin more.
             stream = &mut uni => {
                 uni.set(link.accept_uni());
                 stream.map(Inbound::Uni)
             }
+            stream = link.accept_bi() => stream.map(Inbound::Bi),
         };
         match accepted {
             Ok(stream) => {

@@ -128,8 +128,7 @@ impl Tunnel {
             let (read, write) = split(stream)?;
             let mut read = std::pin::pin!(receive(&self.all, self.addr, read, &self.liveness));
             tokio::select! {
-                ended = &mut read => tracing::debug!(target: "cluster_pool::quic::socket::tunnels::carrying", %addr, ?ended, "a connection that carried packets has ended"),
-                ended = send(&mut self.packets, write, &self.liveness) => tracing::debug!(target: "cluster_pool::quic::socket::tunnels::carrying", %addr, ?ended, "a connection that carried packets has ended"),
+                biased;
                 another = anew => {
                     streams = Some(another);
                     continue;
@@ -141,6 +140,8 @@ impl Tunnel {
                     // The other side may still send packets here.
                     return read.await;
                 }
+                ended = send(&mut self.packets, write, &self.liveness) => tracing::debug!(target: "cluster_pool::quic::socket::tunnels::carrying", %addr, ?ended, "a connection that carried packets has ended"),
+                ended = &mut read => tracing::debug!(target: "cluster_pool::quic::socket::tunnels::carrying", %addr, ?ended, "a connection that carried packets has ended"),
             }
             streams = reconnected(own, addr).await;
         }
@@ -151,8 +152,10 @@ impl Tunnel {
     pub(in super::super::super) async fn run(&mut self, stream: TcpStream) -> io::Result<()> {
         let (read, write) = split(stream)?;
         tokio::select! {
-            ended = receive(&self.all, self.addr, read, &self.liveness) => ended,
+            biased;
+            // Sending stops by itself without acknowledgements, but receiving could keep them from being sent.
             ended = send(&mut self.packets, write, &self.liveness) => ended,
+            ended = receive(&self.all, self.addr, read, &self.liveness) => ended,
         }
     }
 }
