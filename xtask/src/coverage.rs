@@ -11,14 +11,13 @@ const NOT_LINKS: &str = "tests\\.rs$|crates/cluster-([^ipt]|types|testkit)|examp
 
 const LINKS: [&str; 3] = ["--package=cluster-identity", "--package=cluster-transport", "--package=cluster-pool"];
 
-/// The tests of these, and those of the testkit that are about links.
-const OF_LINKS: [&str; 6] = [
+/// The tests of these, and those of the manager that are about links.
+const OF_LINKS: [&str; 5] = [
     LINKS[0],
     LINKS[1],
     LINKS[2],
-    "--package=cluster-testkit",
-    "--features=cluster-testkit/planted,cluster-pool/lz4,cluster-pool/zstd",
-    "--filterset=package(/^cluster-(identity|transport|pool)$/) | binary(loopback) | binary(paths) | test(/^(storm|clients|transports|breaker|silence)::/)",
+    "--package=cluster-manager",
+    "--filterset=package(/^cluster-(identity|transport|pool)$/) | binary(loopback) | test(/^breaker::/)",
 ];
 
 pub(crate) fn run_all(root: &Path, only_links: bool) -> Outcome {

@@ -21,6 +21,13 @@ pub mod proto {
     pub mod echo {
         tonic::include_proto!("grpc.examples.echo");
     }
+    /// The service with which the tests of `cluster-grpc` compare transports.
+    pub mod interop {
+        tonic::include_proto!("interop");
+    }
+
+    /// What a reflection service tells its clients.
+    pub const DESCRIPTORS: &[u8] = tonic::include_file_descriptor_set!("descriptors");
 }
 
 pub use echo::Parrot;

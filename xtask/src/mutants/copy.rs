@@ -98,7 +98,7 @@ fn write(path: &Path, bytes: &[u8]) -> Outcome {
 fn compile(copy: &Path) -> Result<Vec<Value>, String> {
     let mut cargo = command("cargo");
     cargo.args(["build", "--tests", "--keep-going", "--message-format=json", "--target-dir=target"]);
-    cargo.args(["--features", FEATURES, "--package", "cluster-testkit"]);
+    cargo.args(["--features", FEATURES, "--package", "cluster-testkit", "--package", "cluster-identity"]);
     cargo.args(packages().into_iter().flat_map(|package| ["--package", package]));
     cargo.env("RUSTFLAGS", "--allow=warnings").env("CARGO_PROFILE_DEV_DEBUG", "0");
     let built = cargo.current_dir(copy).output().map_err(|e| format!("cargo cannot be started: {e}"))?;

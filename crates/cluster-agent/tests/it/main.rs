@@ -20,8 +20,8 @@ mod measured;
 mod network;
 #[cfg(target_os = "linux")]
 mod old_agents;
-// Creates certificates in the same way as the tests of links.
-#[path = "../../../cluster-pool/tests/it/openssl.rs"]
+// Creates certificates in the same way as the tests of `cluster-identity`.
+#[path = "../../../cluster-identity/tests/it/openssl.rs"]
 mod openssl;
 mod output;
 mod page;

@@ -16,6 +16,7 @@ mod helpers;
 mod keys;
 mod large;
 mod limits;
+mod mocked_gossip;
 mod own;
 mod pages;
 mod probing;

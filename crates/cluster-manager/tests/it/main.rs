@@ -1,16 +1,41 @@
-//! The public API over real QUIC on loopback.
+//! The public API over real QUIC on loopback, engines and whole nodes in simulated worlds, and units with mocks.
 
 mod asking;
+mod balance;
 mod blocked;
+mod breaker;
+mod clocks;
 mod discovery;
+mod engine;
+mod events;
 mod handle;
+mod isolation;
+mod kernels;
 mod keys;
+mod leaders;
+mod leaving;
 mod live;
 mod lives;
+mod majorities;
 mod messages;
+mod metadata;
+mod mocked_lifelines;
+mod mocked_manager;
 mod observed;
 mod observers;
+mod origins;
+mod readiness;
 mod refused;
 mod released;
+mod restarts;
+mod simulated_keys;
+mod stack;
+mod standings;
 mod token;
 mod typed;
+mod versions;
+mod worst;
+
+/// Simulated worlds run faster with it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

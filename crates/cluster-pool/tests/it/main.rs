@@ -1,31 +1,42 @@
-//! Links over real QUIC on loopback: what holds between two pools, and what a stranger can and cannot do.
+//! Links over real QUIC on loopback, over simulated paths and with mocks: what holds between two pools, and what a
+//! stranger can and cannot do.
 
-mod authorities;
 mod calls;
+mod client_servers;
 mod clients;
-#[cfg(all(feature = "lz4", feature = "zstd"))]
 mod compressed;
 mod contexts;
 mod corpus;
-mod directory;
 mod greeting;
 mod hostile;
 mod hosts;
+mod interleaved;
 mod lanes;
 mod limits;
 mod links;
+mod mocked;
+mod mocked_connections;
 mod node;
+#[expect(dead_code, reason = "the tests of the certificates use the rest")]
+#[path = "../../../cluster-identity/tests/it/openssl.rs"]
 mod openssl;
 mod outcomes;
 mod outlived;
+mod paths;
 mod peers;
 mod peers_at_limits;
+mod ping_pong;
 mod refusals;
-mod revoked;
 mod seam;
 mod services;
+mod silence;
 mod speakers;
+mod storm;
 mod strangers;
 mod transfers;
 mod upkeep;
 mod warnings;
+
+/// Simulated worlds run faster with it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

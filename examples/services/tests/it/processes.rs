@@ -15,7 +15,7 @@ use services::proto::routeguide::route_guide_client::RouteGuideClient;
 use services::proto::routeguide::{Point, Rectangle, RouteNote};
 use tonic::{Code, Request};
 
-use crate::{in_time, meet};
+use crate::waits::{in_time, meet};
 
 /// Killed when the test ends, even if it fails.
 struct Server(Child);

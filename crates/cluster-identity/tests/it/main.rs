@@ -1,0 +1,15 @@
+//! Certificates and revocation lists that `openssl` has made. Whether one is accepted shows in a real handshake, so
+//! these tests borrow the nodes of the pool's tests.
+
+mod authorities;
+mod directory;
+#[expect(dead_code, reason = "the tests of the pool use the rest")]
+#[path = "../../../cluster-pool/tests/it/node.rs"]
+mod node;
+mod openssl;
+mod revoked;
+#[expect(dead_code, reason = "the tests of the pool use the rest")]
+#[path = "../../../cluster-pool/tests/it/seam.rs"]
+mod seam;
+#[path = "../../../cluster-pool/tests/it/warnings.rs"]
+mod warnings;

@@ -1,0 +1,9 @@
+//! Probes and broken paths between whole nodes, over real sockets and in real time. `cargo xtask integration links`
+//! runs these tests and prints a table.
+
+#![expect(clippy::disallowed_methods, reason = "what is real here is bounded by the real clock")]
+
+mod probing;
+#[path = "../../../cluster-pool/tests/loopback/stage.rs"]
+mod stage;
+mod ways;

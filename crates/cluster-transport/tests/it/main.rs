@@ -1,0 +1,3 @@
+//! What every transport promises to the pool above it.
+
+mod transports;
