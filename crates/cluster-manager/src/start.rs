@@ -92,6 +92,10 @@ pub(crate) fn io_thread(
     links: Option<Arc<dyn Spawner>>,
     started: oneshot::Sender<Result<Parts, StartError>>,
 ) {
+    // A start that was cancelled while it waited for its port must not take that port from the next one.
+    if started.is_closed() {
+        return;
+    }
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         // The starter may have gone away.

@@ -45,6 +45,12 @@ impl Drop for Waits {
     }
 }
 
+/// The dropped nodes that may still have this port. Port 0 asks for any free port, so no node has it.
+fn dropped_on(port: u16) -> Vec<Arc<End>> {
+    let dropped = DROPPED.lock().unwrap_or_else(PoisonError::into_inner);
+    dropped.iter().filter(|(its, _)| port != 0 && *its == port).map(|(_, end)| Arc::clone(end)).collect()
+}
+
 /// A running thread.
 #[derive(Debug)]
 pub(crate) struct NodeThread {
@@ -59,10 +65,11 @@ impl NodeThread {
     pub(crate) fn spawn(name: String, port: u16, run: impl FnOnce() + Send + 'static) -> io::Result<Self> {
         let end = Arc::<End>::default();
         let reports = Reports(Arc::clone(&end));
+        // Listed before the thread exists: it then waits only for older threads, never for itself or in a circle.
+        let predecessors = dropped_on(port);
         let thread = std::thread::Builder::new().name(name).spawn(move || {
             let _reports = reports;
-            let dropped = DROPPED.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            for (_, former) in dropped.iter().filter(|(its, _)| *its == port) {
+            for former in predecessors {
                 former.wait(END_TIMEOUT);
             }
             run();
