@@ -8,7 +8,7 @@ use crate::shell::{output, run as run_visibly, text_of};
 use crate::{Outcome, integration};
 
 /// Each release and its commit.
-const RELEASES: [(&str, &str); 2] = [("0.1", "a5c2d36"), ("0.2.0", "41b66869")];
+const RELEASES: [(&str, &str); 3] = [("0.1", "a5c2d36"), ("0.2.0", "41b66869"), ("0.3.0", "221c92f6")];
 
 pub(crate) fn run(root: &Path, filter: Vec<String>, keep: bool) -> Outcome {
     // A check that is skipped must not pass.

@@ -59,3 +59,7 @@ struct Released01;
 #[cfg(doctest)]
 #[doc = include_str!("../../../compat/0.2.0/programs.md")]
 struct Released020;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../compat/0.3.0/programs.md")]
+struct Released030;

@@ -1,6 +1,7 @@
 //! What the released agents offered is still there. `compat/` has it as data: see `docs/dev/compatibility.md`.
 
 mod help;
+mod services;
 pub(crate) mod settings;
 mod surface;
 
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use surface::Facts;
 
-pub(crate) const RELEASES: [&str; 2] = ["0.1", "0.2.0"];
+pub(crate) const RELEASES: [&str; 3] = ["0.1", "0.2.0", "0.3.0"];
 
 /// Some fields have a value only after a probe or a second comparison, so a single visit may miss them.
 const VISITS: usize = 3;
@@ -51,7 +52,8 @@ fn the_fields_of_every_event_are_kept() {
     let files = snapshots.read_dir().expect("a directory").map(|file| file.expect("a file").path());
     let now: Facts =
         files.filter(|file| file.extension() == Some("snap".as_ref())).flat_map(|f| lines_of(&f)).collect();
-    let gone = &surface::of_events(&lines_of(&frozen("0.2.0", "events.jsonl"))) - &surface::of_events(&now);
+    let promised = RELEASES[1..].iter().flat_map(|release| lines_of(&frozen(release, "events.jsonl"))).collect();
+    let gone = &surface::of_events(&promised) - &surface::of_events(&now);
     assert!(gone.is_empty(), "released, and now gone or changed: {gone:#?}");
 }
 

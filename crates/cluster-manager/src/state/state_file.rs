@@ -4,6 +4,8 @@
 //! be read, or belongs to another cluster or node, is never overwritten: it is renamed and reported.
 
 mod lease;
+#[cfg(test)]
+mod released;
 
 use std::io;
 use std::net::SocketAddr;

@@ -4,14 +4,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster_manager::failure::{BackoffConfig, BreakerConfig, Jitter};
+use cluster_manager::pool::identity::Validity;
 use cluster_manager::pool::{Congestion, OverTcp, Overflow, Role};
 use cluster_manager::state_file::{Loaded, Remembered};
-use cluster_manager::{ClusterConfig, NodeId, Pki, Readiness, StateFile};
+use cluster_manager::{ClusterConfig, NodeId, Pki, Readiness, Roster, StateFile, Token, TokenSource, Tokens};
 
-const RELEASES: [&str; 2] = ["0.1", "0.2.0"];
+const RELEASES: [&str; 3] = ["0.1", "0.2.0", "0.3.0"];
 
-/// An hour after the certificates were issued.
-const THEN: u64 = 1_798_273_371;
+/// An hour after the latest certificates were issued. The earlier ones are still valid.
+const THEN: u64 = 1_798_422_857;
 
 fn stored(release: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat").join(release).join("stored")
@@ -47,7 +48,7 @@ fn state_files_open() {
         Remembered { left: true, ..first.clone() },
         Remembered { also_at: "[::1]:27102".parse().ok(), ..second.clone() },
     ];
-    for (release, peers) in [("0.1", vec![first, second]), ("0.2.0", with_more)] {
+    for (release, peers) in [("0.1", vec![first, second]), ("0.2.0", with_more.clone()), ("0.3.0", with_more)] {
         let dir = copy_of(release);
         let file = StateFile::new(dir.path().join("state.json"), "prod".parse().unwrap(), node("db-3"));
         assert_eq!(file.load().unwrap(), Loaded::Peers(peers), "{release}");
@@ -86,6 +87,45 @@ fn a_revoked_list_still_revokes_by_name_and_by_certificate() {
     }
 }
 
+#[test]
+fn a_revoked_list_of_0_3_also_revokes_by_key() {
+    let dir = copy_of("0.3.0");
+    let pki = Pki::new(dir.path().join("pki"));
+    assert!(pki.revocations().unwrap().holds(&Role::Node(node("db-9"))));
+    // A new certificate for the same key.
+    pki.issue(Role::Client(node("laptop")), THEN).unwrap();
+    let reports = pki.report(THEN).unwrap();
+    let problems =
+        reports.iter().filter_map(|report| Some((report.file.file_stem()?.to_str()?, report.problem.as_deref()?)));
+    assert_eq!(Vec::from_iter(problems), ["db-1", "intern", "laptop"].map(|name| (name, "it is revoked")));
+}
+
+/// In `token-pki`, 0.3.0 has issued `db-2` from the first token of the file, and `ops` from the second.
+#[test]
+fn tokens_yield_the_same_authorities() {
+    let dir = copy_of("0.3.0");
+    let source = TokenSource::from_file(dir.path().join("token")).holder(&node("newcomer"));
+    let tokens = source.tokens().unwrap();
+    let fingerprints = std::fs::read_to_string(dir.path().join("token.fingerprints")).unwrap();
+    assert_eq!(tokens.fingerprints(), Vec::from_iter(fingerprints.lines()));
+
+    let pki = Pki::new(dir.path().join("token-pki"));
+    let authorities = dir.path().join("token-pki/ca.crt");
+    let newcomer = source.identity().unwrap();
+    let is_trusted_both_ways = |tokens: &Tokens| {
+        // This also replaces `ca.crt` by the authorities that this version derives.
+        pki.issue_from_token(tokens, &newcomer, Validity::days(THEN, 1)).unwrap();
+        let old_node = pki.check(Role::Node(node("db-2")), THEN);
+        let old_client = pki.check(Role::Client(node("ops")), THEN);
+        std::fs::copy(stored("0.3.0").join("token-pki/ca.crt"), &authorities).unwrap();
+        let new_node = pki.check(newcomer.role.clone(), THEN);
+        [old_node.is_ok(), old_client.is_ok(), new_node.is_ok()]
+    };
+    assert_eq!(is_trusted_both_ways(&tokens), [true; 3]);
+    assert_eq!(is_trusted_both_ways(&tokens.first().clone().into()), [true, false, true]);
+    assert_eq!(is_trusted_both_ways(&Token::generate().unwrap().into()), [false; 3]);
+}
+
 fn settings(release: &str) -> ClusterConfig {
     ClusterConfig::from_toml(&std::fs::read_to_string(stored(release).join("node.toml")).unwrap()).unwrap()
 }
@@ -117,14 +157,28 @@ fn every_setting_of_0_1_keeps_its_meaning() {
 
 #[test]
 fn every_setting_that_0_2_added_keeps_its_meaning() {
-    let ClusterConfig { advertise_also, expect, readiness, swim, quic, pool, peers, .. } = settings("0.2.0");
-    assert_eq!((advertise_also, expect, readiness), ("[::1]:9".parse().ok(), Some(3), Readiness::Majority));
-    assert_eq!((swim.lifelines, swim.death_grace), (false, ms(45)));
-    assert_eq!((quic.congestion, quic.tcp, quic.mtu_max, quic.threads), (Congestion::Bbr, OverTcp::Never, 1_400, 1));
-    assert_eq!([quic.stream_window, quic.bulk_window], [3 << 20, 24 << 20]);
-    assert_eq!((quic.segmentation_offload, quic.key_log), (false, true));
-    assert_eq!((pool.max_bulk_per_peer, pool.certificate_grace), (6, ms(26 * 60_000)));
-    assert_eq!([peers.in_flight_len_max, peers.in_flight_bytes_max], [380, 2 << 20]);
+    for release in &RELEASES[1..] {
+        let ClusterConfig { advertise_also, expect, readiness, swim, quic, pool, peers, .. } = settings(release);
+        assert_eq!((advertise_also, expect, readiness), ("[::1]:9".parse().ok(), Some(3), Readiness::Majority));
+        assert_eq!((swim.lifelines, swim.death_grace), (false, ms(45)));
+        assert_eq!(
+            (quic.congestion, quic.tcp, quic.mtu_max, quic.threads),
+            (Congestion::Bbr, OverTcp::Never, 1_400, 1)
+        );
+        assert_eq!([quic.stream_window, quic.bulk_window], [3 << 20, 24 << 20]);
+        assert_eq!((quic.segmentation_offload, quic.key_log), (false, true));
+        assert_eq!((pool.max_bulk_per_peer, pool.certificate_grace), (6, ms(26 * 60_000)));
+        assert_eq!([peers.in_flight_len_max, peers.in_flight_bytes_max], [380, 2 << 20]);
+    }
     #[cfg(feature = "qlog")]
     assert_eq!(ClusterConfig::from_toml("[links]\nqlog = \".\"").unwrap().quic.qlog, Some(".".into()));
+}
+
+#[test]
+fn every_setting_that_0_3_added_keeps_its_meaning() {
+    let ClusterConfig { roster, trust_kernel, swim, pool, .. } = settings("0.3.0");
+    assert_eq!(roster, Some(Roster::new(["db-1", "db-2", "db-3"]).unwrap()));
+    assert!(trust_kernel);
+    assert!(swim.go_on_alone);
+    assert_eq!(pool.open_streams_max, 2_700);
 }

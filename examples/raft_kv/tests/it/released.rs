@@ -1,9 +1,10 @@
-//! A data directory of 0.2.0, whose process was killed after its last write, opens whole.
+//! A data directory of each release, whose process was killed after its last write, opens whole.
 
 use std::path::Path;
 use std::time::Duration;
 
 use cluster_manager::Cluster;
+use cluster_manager::state_file::{Loaded, StateFile};
 use cluster_raft::v0_10::openraft::RaftLogReader;
 use raft_kv::node::Replica;
 use raft_kv::protocol::{Answer, Asked, Operation};
@@ -11,14 +12,30 @@ use raft_kv::store::Store;
 
 #[tokio::test]
 async fn the_data_of_0_2_0_opens() {
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat/0.2.0/stored/raft_kv/store.redb");
+    assert_opens("0.2.0").await;
+}
+
+/// The first that was written through openraft 0.10.
+#[tokio::test]
+async fn the_data_of_0_3_0_opens() {
+    assert_opens("0.3.0").await;
+}
+
+async fn assert_opens(release: &str) {
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../compat/{release}/stored/raft_kv"));
     let dir = tempfile::tempdir().expect("a directory");
-    std::fs::copy(stored, dir.path().join("store.redb")).expect("copied");
+    for file in ["store.redb", "members.json"] {
+        std::fs::copy(stored.join(file), dir.path().join(file)).expect("copied");
+    }
+    let members = StateFile::new(dir.path().join("members.json"), "prod".parse().unwrap(), "a".parse().unwrap());
+    assert_eq!(members.load().expect("it is read"), Loaded::Peers(Vec::new()));
     let store = Store::open(dir.path()).expect("it opens");
     let old = cluster_raft::openraft::RaftLogReader::try_get_log_entries(&mut store.halves().0, 0..).await;
     assert_eq!(old.expect("openraft 0.9 reads the log too").len(), 9);
     // The members, the leader's first entry, and seven changes.
     assert_eq!(store.halves().0.try_get_log_entries(0..).await.expect("the log is read").len(), 9);
+    let vote = store.halves().0.read_vote().await.expect("the vote is read");
+    assert!(vote.is_some_and(|vote| vote.committed), "the node was the leader");
 
     let authority = Cluster::local_authority("prod").expect("an authority");
     let cluster = Cluster::local("a", &authority).start().await.expect("it starts");

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use super::{RELEASES, frozen};
+use super::{RELEASES, frozen, lines_of};
 use crate::admin::get;
 use crate::agent::{Agent, Site, cluster_command, command_of, text};
 
@@ -46,5 +46,36 @@ fn released_settings_with_files_of_any_authority_pass_the_check() {
     };
     run(&["pki", "issue", "pki", "--name", "db-1"]);
     run(&["pki", "revoke", "pki", "--name", "db-9"]);
-    run(&["config", "check", frozen("0.2.0", "stored/agent-with-files.toml").to_str().expect("a path")]);
+    copy_token(&site);
+    for release in &RELEASES[1..] {
+        run(&["config", "check", frozen(release, "stored/agent-with-files.toml").to_str().expect("a path")]);
+    }
+}
+
+fn copy_token(site: &Site) {
+    std::fs::copy(frozen("0.3.0", "stored/token"), site.dir.path().join("token")).expect("copied");
+}
+
+/// An agent `db-1` whose settings name the token file of 0.3.0.
+pub(crate) fn started_with_token(site: &Site) -> Agent {
+    copy_token(site);
+    started_with(site, &frozen("0.3.0", "stored/agent-with-token.toml"))
+}
+
+#[test]
+fn released_settings_with_a_token_file_start_an_agent_that_has_its_tokens() {
+    let site = Site::new("prod");
+    let agent = started_with_token(&site);
+    let (_, health) = get(agent.admin.as_deref().expect("an admin address"), "/healthz");
+    for fingerprint in lines_of(&frozen("0.3.0", "stored/token.fingerprints")) {
+        assert!(health.contains(&fingerprint), "no {fingerprint} in {health}");
+    }
+}
+
+#[test]
+fn the_roster_of_released_settings_is_in_effect() {
+    let site = Site::new("prod");
+    let agent = started_with(&site, &frozen("0.3.0", "stored/agent.toml"));
+    let (_, leaders) = get(agent.admin.as_deref().expect("an admin address"), "/leaders");
+    assert_eq!(serde_json::from_str::<Value>(&leaders).expect("JSON")["roster"], json!(["db-1", "db-2", "db-3"]));
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::help;
+use super::{help, services};
 use crate::admin::{get, http};
 use crate::agent::{Agent, Site, TIMEOUT, command_of, text};
 
@@ -84,6 +84,10 @@ pub(super) fn of(program: &Path) -> Facts {
     }
     facts.extend(first_streamed(&admin));
     endings(agents, &admin, &mut facts);
+    // Before 0.3.0, an agent does not start with a token or a roster.
+    if facts.contains("cluster token") {
+        services::visit(program, &mut facts);
+    }
     facts
 }
 
@@ -116,7 +120,7 @@ fn reads(admin: &str, facts: &mut Facts) {
     }
 }
 
-fn answer(request: &str, (status, body): (u16, String), facts: &mut Facts) {
+pub(super) fn answer(request: &str, (status, body): (u16, String), facts: &mut Facts) {
     // A route that is unknown is no promise; an unknown member is.
     if status != 404 || request.ends_with("nobody") {
         facts.insert(format!("{request} {status}"));
@@ -165,7 +169,7 @@ pub(super) fn of_events(lines: &Facts) -> Facts {
 }
 
 /// A fact for each field, and one for its type unless it is `null`.
-fn shape(path: &str, value: &Value, facts: &mut Facts) {
+pub(super) fn shape(path: &str, value: &Value, facts: &mut Facts) {
     let kind = match value {
         Value::Null => return,
         Value::Bool(_) => "boolean",
