@@ -1,5 +1,7 @@
 //! This agent beside the released ones, which `cargo xtask compat` builds from the history.
 
+mod keys;
+mod lock;
 mod rolling;
 mod traffic;
 
@@ -10,7 +12,7 @@ use cluster_testkit::lan::Lan;
 use rustix::process::Signal;
 
 use crate::agent::{Agent, Site, checked, cluster, cluster_command, new_token, text};
-use crate::released::settings::assert_in_effect;
+use crate::released::settings::{assert_in_effect, started_with_token};
 use crate::released::{RELEASES, current, frozen, lines_of, missing};
 
 /// The agent of a release.
@@ -53,7 +55,7 @@ fn what_a_released_agent_wrote_opens() {
         let _first = site.spawn("n1", &seed, &[]).ready();
         site.agent("n2", &state).until_event("joined", "n1");
     }
-    checked(2, "settings, keys and state files of 0.1 and 0.2.0 start this agent, which finds its cluster by them");
+    checked(2, "settings, keys and state files of each release start this agent, which finds its cluster by them");
 }
 
 #[test]
@@ -96,4 +98,19 @@ fn a_node_of_0_2_0_joins_with_a_certificate_issued_from_the_token() {
         assert_eq!(text(&asked.stdout), "well?\n", "{}", text(&asked.stderr));
     }
     checked(2, "0.2.0 joins a cluster of a token with files from `cluster token issue`; requests both ways");
+}
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn a_token_of_0_3_0_admits_both_versions() {
+    let _loopback = Lan::new(0);
+    let site = Site::of(&agent_of("0.3.0"), "prod");
+    let mut old = started_with_token(&site);
+    let mut command = cluster_command();
+    command.args(["agent", "--name", "new", "--bind", "127.0.0.1:0", "--join", &old.bind]);
+    command.env("CLUSTER_TOKEN_FILE", frozen("0.3.0", "stored/token"));
+    let mut new = Agent::run("new", command);
+    old.until_event("joined", "new");
+    new.until_event("joined", "db-1");
+    checked(2, "0.3.0 and this agent form a cluster with nothing but the frozen token");
 }

@@ -1,4 +1,4 @@
-//! Five agents of the last release become this version and go back, one at a time, while all talk to all.
+//! Five agents of a release become this version and go back, one at a time, while all talk to all.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,8 +7,10 @@ use cluster_testkit::lan::Lan;
 use rustix::process::Signal;
 use serde_json::Value;
 
+use super::keys::Keys;
+use super::lock::Lock;
 use super::traffic::{Round, Traffic, post};
-use super::{RELEASES, agent_of, current};
+use super::{agent_of, current};
 use crate::agent::{Agent, Site, checked, command_of_by};
 
 const NODES: usize = 5;
@@ -21,13 +23,54 @@ struct Fleet {
     ended: Vec<Value>,
     /// The member and the incarnation of each process that was killed.
     killed: Vec<(Value, u64)>,
+    services: Option<Services>,
 }
 
-fn name(i: usize) -> String {
+/// What agents have from 0.3.0 on.
+struct Services {
+    lock: Lock,
+    keys: Keys,
+}
+
+pub(super) fn name(i: usize) -> String {
     format!("n{}", i + 1)
 }
 
 impl Fleet {
+    fn new(release: &str) -> Self {
+        let site = Site::of(&agent_of(release), "prod");
+        Self {
+            lan: Lan::new(NODES),
+            site,
+            agents: BTreeMap::new(),
+            ended: Vec::new(),
+            killed: Vec::new(),
+            services: None,
+        }
+    }
+
+    fn sockets(&self) -> Vec<PathBuf> {
+        (0..NODES).map(|i| self.file(i, "admin")).collect()
+    }
+
+    fn hand_lock_to(&mut self, i: usize) {
+        if let Some(Services { lock, .. }) = &mut self.services {
+            lock.hand_to(i);
+        }
+    }
+
+    fn write_keys(&mut self) {
+        if let Some(Services { keys, .. }) = &mut self.services {
+            keys.write();
+        }
+    }
+
+    fn await_keys(&self) {
+        if let Some(Services { keys, .. }) = &self.services {
+            keys.await_convergence();
+        }
+    }
+
     fn file(&self, i: usize, kind: &str) -> PathBuf {
         self.site.dir.path().join(format!("{}.{kind}", name(i)))
     }
@@ -36,7 +79,10 @@ impl Fleet {
     fn start(&mut self, i: usize, program: &Path, seed: &[&str]) {
         let (socket, state) = (self.file(i, "admin"), self.file(i, "json"));
         let files = ["--admin", socket.to_str().expect("a path"), "--state", state.to_str().expect("a path")];
-        let command = command_of_by(program, "ip", &["netns", "exec", &name(i)]);
+        let mut command = command_of_by(program, "ip", &["netns", "exec", &name(i)]);
+        if self.services.is_some() {
+            command.env("CLUSTER_ROSTER", Vec::from_iter((0..NODES).map(name)).join(","));
+        }
         let agent =
             self.site.spawn_with(command, &name(i), &format!("{}:7000", Lan::ip(i + 1)), &[&files, seed].concat());
         self.agents.insert(i, agent.ready());
@@ -82,20 +128,28 @@ impl Fleet {
     }
 
     fn come_back(&mut self, traffic: &Traffic, i: usize, program: &Path) {
+        if let Some(Services { lock, keys }) = &mut self.services {
+            lock.await_holder_without(i);
+            keys.forget(i);
+        }
         self.start(i, program, &[]);
         self.await_members(i);
         traffic.restart_ends(i);
+        self.write_keys();
+        self.await_keys();
     }
 
     /// Cuts two agents off from the others until each side suspects the other, which is within the pause budget.
     fn partition(&mut self, traffic: &Traffic, apart: [usize; 2]) {
         let marks = self.marks();
         apart.iter().for_each(|i| self.lan.switch(i + 1, 1));
+        self.write_keys();
         for (i, agent) in &mut self.agents {
             agent.until_from(marks[i], "suspected", |line| line["event"] == "suspected");
         }
         apart.iter().for_each(|i| self.lan.switch(i + 1, 0));
         traffic.await_all_pairs();
+        self.await_keys();
     }
 
     /// Stops all agents; returns every line that any process wrote.
@@ -109,24 +163,49 @@ impl Fleet {
 #[test]
 #[ignore = "needs the released agents: cargo xtask compat"]
 fn a_cluster_rolls_forward_and_back_under_load() {
-    let (old, new) = (agent_of(RELEASES[RELEASES.len() - 1]), current());
-    let site = Site::of(&old, "prod");
-    let mut fleet =
-        Fleet { lan: Lan::new(NODES), site, agents: BTreeMap::new(), ended: Vec::new(), killed: Vec::new() };
+    roll(Fleet::new("0.2.0"));
+}
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn a_cluster_of_0_3_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() {
+    let mut fleet = Fleet::new("0.3.0");
+    let lock = Lock::new(&fleet.site.program, fleet.sockets());
+    fleet.services = Some(Services { lock, keys: Keys::new(fleet.sockets()) });
+    roll(fleet);
+}
+
+fn roll(mut fleet: Fleet) {
+    let old = fleet.site.program.clone();
+    let new = current();
     (0..NODES).for_each(|i| fleet.start(i, &old, &["--join", &format!("{}:7000", Lan::ip(1))]));
     (0..NODES).for_each(|i| fleet.await_members(i));
-    let traffic = Traffic::begin((0..NODES).map(|i| fleet.file(i, "admin")).collect());
+    let traffic = Traffic::begin(fleet.sockets());
     traffic.await_all_pairs();
+    fleet.write_keys();
+    fleet.await_keys();
     // Forward, an old agent is killed; on the way back, a new one. Each side of the partition has both versions.
     for (from, to) in [(&old, &new), (&new, &old)] {
         for i in 0..NODES {
+            // In turn the holder restarts, and a voter under a holder of the other version. The last agent has only
+            // the other version to pass the lock to.
+            fleet.hand_lock_to(i - i % 2);
             fleet.replace(&traffic, i, to);
             if i == 1 {
+                fleet.hand_lock_to(NODES - 1);
                 fleet.kill(&traffic, NODES - 1, from);
+                fleet.hand_lock_to(1);
                 fleet.partition(&traffic, [1, 2]);
             }
         }
     }
+    let services = fleet.services.as_mut().map_or_else(String::new, |Services { lock, keys }| {
+        format!(
+            "; {} terms of a lock, one at a time, with rising tokens; all read {} batches of keys",
+            lock.end(),
+            keys.batches
+        )
+    });
     let (rounds, lines) = (traffic.end(), fleet.end());
     let was_killed = |line: &Value| {
         let is_it = |(node, last): &(Value, u64)| line["node"] == *node && line["incarnation"] == *last;
@@ -134,7 +213,7 @@ fn a_cluster_rolls_forward_and_back_under_load() {
     };
     let wrong: Vec<&Value> = lines.iter().filter(|line| line["event"] == "failed" && !was_killed(line)).collect();
     assert!(wrong.is_empty(), "running nodes were declared failed: {wrong:#?}");
-    checked(NODES, &judge(&rounds, &lines));
+    checked(NODES, &(judge(&rounds, &lines) + &services));
 }
 
 /// Between two agents that run, everything arrives. During a restart a sender may be told of a failure, but what it is

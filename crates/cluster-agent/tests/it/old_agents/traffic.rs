@@ -18,12 +18,17 @@ const PAUSE: Duration = Duration::from_millis(40);
 
 /// Sends a request to an admin socket. Returns the body of a success, or else what went wrong.
 pub(super) fn post(socket: &Path, route: &str, body: &str) -> Result<String, String> {
+    request(socket, "POST", route, body)
+}
+
+/// The same with any method.
+pub(super) fn request(socket: &Path, method: &str, route: &str, body: &str) -> Result<String, String> {
     let mut answer = String::new();
     let mut ask = || {
         let mut stream = UnixStream::connect(socket)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         let head = "HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Type: application/json";
-        write!(stream, "POST {route} {head}\r\nContent-Length: {}\r\n\r\n{body}", body.len())?;
+        write!(stream, "{method} {route} {head}\r\nContent-Length: {}\r\n\r\n{body}", body.len())?;
         stream.read_to_string(&mut answer)
     };
     ask().map_err(|error| error.to_string())?;
