@@ -88,7 +88,6 @@ pub enum BreakerState {
 
 /// A change of state, for the owner to report as an event and a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Transition {
     /// Before.
     pub from: BreakerState,
@@ -99,7 +98,6 @@ pub struct Transition {
 /// The breaker refused an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the circuit breaker is open")]
-#[doc(hidden)]
 pub struct Refused {
     /// When to ask again; `None` if that depends on trials in progress.
     pub retry_at: Option<Instant>,

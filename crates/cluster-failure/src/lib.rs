@@ -19,7 +19,6 @@ pub mod exit_check;
 pub mod gap;
 #[doc(hidden)]
 pub mod gate;
-#[doc(hidden)]
 pub mod lease;
 mod normal;
 #[doc(hidden)]
@@ -35,7 +34,6 @@ pub mod suspicion;
 
 #[doc(hidden)]
 pub use arrival::ArrivalWindow;
-#[doc(hidden)]
 pub use awareness::LocalHealth;
 pub use backoff::{Backoff, BackoffConfig, Jitter};
 pub use breaker::{BreakerConfig, BreakerState, CircuitBreaker};
@@ -43,10 +41,9 @@ pub use breaker::{BreakerConfig, BreakerState, CircuitBreaker};
 #[doc(hidden)]
 pub use compat::DeathWatch;
 pub use config::ConfigError;
-pub use detector::FailureDetector;
-#[doc(hidden)]
-pub use detector::FixedTimeout;
-#[doc(hidden)]
+#[cfg(feature = "mock")]
+pub use detector::MockFailureDetector;
+pub use detector::{FailureDetector, FixedTimeout};
 pub use exit_check::{ExitCheck, LifelineEnd, PortProbe};
 #[doc(hidden)]
 pub use gap::GapRule;
@@ -55,8 +52,5 @@ pub use gate::DialGate;
 pub use phi::PhiAccrualDetector;
 #[doc(hidden)]
 pub use rtt::RttEstimator;
-#[doc(hidden)]
 pub use standing::{Electorate, STANDING_MARGIN};
-pub use suspicion::PauseBudget;
-#[doc(hidden)]
-pub use suspicion::{Case, Verdict, VoteRule, Votes};
+pub use suspicion::{Case, PauseBudget, Verdict, VoteRule, Votes};

@@ -49,6 +49,7 @@ pub struct SwimConfig {
     pub mute: Duration,
     /// The planted bug, if any: a test of the tests.
     #[cfg(feature = "planted")]
+    #[doc(hidden)]
     pub bug: Option<Bug>,
 }
 

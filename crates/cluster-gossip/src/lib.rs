@@ -34,23 +34,24 @@ pub mod views;
 #[doc(hidden)]
 pub mod wire;
 
-#[doc(hidden)]
-pub use config::PlanKind;
-pub use config::SwimConfig;
+pub use config::{PlanKind, SwimConfig};
 pub use health::{HealthChecker, HealthConfig};
-#[doc(hidden)]
+#[cfg(feature = "mock")]
+pub use plan::MockProbePlan;
 pub use plan::{ProbePlan, RingPlan, RoundRobinPlan};
-#[doc(hidden)]
-pub use registry::Statement;
-pub use registry::{MemberTable, SharedNodeRegistry};
-#[doc(hidden)]
+pub use registry::{MemberTable, SharedNodeRegistry, Statement};
 pub use seal::{CertificateTag, Checked, NoSeal, Proof, Seal};
-pub use swim::{ForgetError, Grounds, Probing, Swim, SwimStats};
-#[doc(hidden)]
-pub use swim::{Output, PeerInfo, RequestToken, Standing};
+pub use swim::{
+    ClockOffset, ForgetError, Grounds, LeaveProgress, Output, PeerInfo, Prejoined, Probing, RequestToken, Standing,
+    Swim, SwimStats, Welcome,
+};
 #[doc(hidden)]
 pub use user_broadcasts::Broadcast;
-pub use user_broadcasts::BroadcastError;
+pub use user_broadcasts::{BROADCAST_LEN_MAX, BroadcastError};
+pub use wire::Vote;
+
+/// The crates below, re-exported as a whole, so that a driver needs no other dependency.
+pub use {cluster_failure as failure, cluster_types as types};
 
 #[doc(hidden)]
 pub use user_broadcasts as user_news;

@@ -98,6 +98,7 @@ impl SharedNodeRegistry {
     /// The same registry with a planted bug: a test of the tests.
     #[cfg(feature = "planted")]
     #[must_use]
+    #[doc(hidden)]
     pub const fn with_bug(mut self, bug: Option<crate::planted::Bug>) -> Self {
         self.bug = bug;
         self

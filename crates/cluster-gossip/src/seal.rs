@@ -36,8 +36,7 @@ pub enum Checked {
 /// [`Swim::with_seal`](crate::Swim::with_seal) attaches it to a core.
 ///
 /// ```
-/// use cluster_gossip::seal::{CertificateTag, Checked, Proof};
-/// use cluster_gossip::{NoSeal, Seal};
+/// use cluster_gossip::{CertificateTag, Checked, NoSeal, Proof, Seal};
 /// use cluster_types::NodeId;
 /// use std::hash::{DefaultHasher, Hash, Hasher};
 ///

@@ -84,7 +84,16 @@ use trust::ledger::Ledger;
 use trust::parked::Parked;
 use trust::rivals::Rivals;
 
-/// The membership core of one node.
+/// The membership core of one node: SWIM with Lifeguard's local health and a pause budget.
+///
+/// A driver passes in the time and what arrived from the network (`handle_*`), carries out each
+/// [`poll_output`](Self::poll_output) until there is none left, and waits until [`next_deadline`](Self::next_deadline).
+/// The same inputs always give the same outputs.
+///
+/// The core talks over *control links*, which the driver provides. A link tells who the peer is ([`PeerInfo`]), and
+/// carries datagrams, which may be lost, and requests, each of which ends in an answer or an error. Keep a link to each
+/// of the [`wanted_links`](Self::wanted_links). To enter a cluster, report a link to any member with
+/// [`handle_link_up`](Self::handle_link_up), and call [`join`](Self::join).
 #[derive(Debug)]
 pub struct Swim {
     // This node.

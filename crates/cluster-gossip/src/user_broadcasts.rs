@@ -76,7 +76,7 @@ pub struct Broadcast {
 /// Why a broadcast was rejected.
 ///
 /// ```
-/// use cluster_gossip::user_broadcasts::BROADCAST_LEN_MAX;
+/// use cluster_gossip::BROADCAST_LEN_MAX;
 /// use cluster_gossip::{BroadcastError, Swim, SwimConfig};
 /// use cluster_types::{Claim, Incarnation, Instant, Life, Metadata, Seed};
 ///

@@ -63,7 +63,6 @@ pub use reload::ReloadError;
 pub use revocation::{Fingerprint, Revocations, RevocationsError};
 pub use secret::NodeSecret;
 #[cfg(feature = "mock")]
-#[doc(hidden)]
 pub use source::MockCredentialsSource;
 pub use source::{CredentialFiles, CredentialsSource, TokenSource};
 #[doc(hidden)]

@@ -36,7 +36,6 @@ const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 /// Why there is no lifeline to a process.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub enum HoldError {
     /// The connection failed, or the peer closed it.
     #[error("no lifeline to {addr}: {source}")]
@@ -124,7 +123,6 @@ impl Lifeline {
 ///
 /// # Cancel safety
 /// Safe.
-#[doc(hidden)]
 pub async fn port_probe(addr: SocketAddr) -> PortProbe {
     port_probe_from(ANY, addr).await
 }
@@ -145,7 +143,6 @@ pub async fn port_probe(addr: SocketAddr) -> PortProbe {
 ///
 /// # Cancel safety
 /// Safe.
-#[doc(hidden)]
 pub async fn port_probe_from(own: IpAddr, addr: SocketAddr) -> PortProbe {
     match timeout(PORT_PROBE_TIMEOUT, connect(own, addr)).await {
         Ok(Ok(_taken)) => PortProbe::Taken,

@@ -16,13 +16,11 @@ use rustix::net::{
 use tokio::io::Interest;
 
 /// The first eight bytes of such a connection.
-#[doc(hidden)]
 pub type Magic = [u8; 8];
 
 /// Receives the connections that are meant for another part of this process.
 /// [`Acceptor::listen_with_visitors`](crate::Acceptor::listen_with_visitors) has an example.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Visitors(tokio::net::UnixDatagram);
 
 /// The sending side, before it is moved to the thread with its own table.

@@ -21,7 +21,6 @@ pub mod feature;
 pub mod id;
 #[doc(hidden)]
 pub mod incarnation;
-#[doc(hidden)]
 pub mod limits;
 #[doc(hidden)]
 pub mod member;
@@ -33,8 +32,7 @@ pub mod time;
 pub use blame::{Blame, Blamed};
 #[doc(hidden)]
 pub use bus::EventBus;
-pub use bus::{Delivery, Subscription};
-#[doc(hidden)]
+pub use bus::{Delivery, Empty, Subscription};
 pub use envelope::{Envelope, EnvelopeError};
 
 pub use event::{Accusation, Event, EventKind, Evidence, Finding, HealthFault, JoinFailure};
@@ -42,8 +40,6 @@ pub use facts::{Facts, FactsError};
 pub use feature::{Feature, Features};
 pub use id::{ClusterName, IdError, NodeId};
 pub use incarnation::{Incarnation, Life};
-#[doc(hidden)]
-pub use member::Claim;
-pub use member::{Member, Metadata, MetadataError, State};
-pub use seed::Seed;
+pub use member::{Claim, Member, Metadata, MetadataError, State};
+pub use seed::{Draws, Seed};
 pub use time::Instant;

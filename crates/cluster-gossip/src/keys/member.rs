@@ -90,6 +90,7 @@ impl MemberKeys {
 
     /// These keys after `edits`, as a later version.
     #[must_use]
+    #[doc(hidden)]
     pub fn edited(&self, version: u64, edits: &[Edit]) -> Self {
         let mut next = Self { version, ..self.clone() };
         for edit @ (key, value) in edits {

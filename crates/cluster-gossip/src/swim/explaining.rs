@@ -16,7 +16,7 @@ use crate::wire::Vote;
 /// What the core knows about one member. Durations are as of the moment of the call.
 ///
 /// ```
-/// use cluster_gossip::swim::Prejoined;
+/// use cluster_gossip::Prejoined;
 /// use cluster_gossip::{Grounds, PeerInfo, Probing, SwimConfig};
 /// use cluster_types::{Claim, Incarnation, Instant, Life, NodeId, Seed, State};
 /// use std::collections::BTreeSet;

@@ -23,7 +23,7 @@ const MERGE_WINDOW: Duration = Duration::from_secs(1);
 /// Why a member cannot be forgotten before its time.
 ///
 /// ```
-/// use cluster_gossip::swim::Prejoined;
+/// use cluster_gossip::Prejoined;
 /// use cluster_gossip::{ForgetError, SwimConfig};
 /// use cluster_types::{Claim, Incarnation, Instant, Life, Seed, State};
 ///
