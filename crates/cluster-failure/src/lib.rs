@@ -1,4 +1,12 @@
 //! Pure decisions: from evidence and `now` to a verdict, a timeout or a delay.
+//!
+//! # Entry points
+//!
+//! - [`PhiAccrualDetector`] is a [`FailureDetector`] that learns the rhythm of heartbeats.
+//! - [`PauseBudget`] turns the votes and the silence in a [`Case`] into a [`Verdict`].
+//! - [`ExitCheck`] decides whether a closed connection means that a process has ended.
+//! - [`Backoff`] spaces out retries, and [`CircuitBreaker`] stops calls to a peer that keeps failing.
+//!
 #![doc = include_str!("../README.md")]
 
 #[doc(hidden)]

@@ -1,4 +1,10 @@
 //! gRPC between the members of a cluster.
+//!
+//! # Entry points
+//!
+//! - [`serve`] offers [`Services`] on a [`Cluster`](cluster_manager::Cluster).
+//! - [`channel`] and [`channel_to_any`] return the [`MemberChannel`] that a generated client takes.
+//!
 #![doc = include_str!("../README.md")]
 
 mod call;

@@ -1,4 +1,11 @@
 //! Learns from the remote kernel that a process has ended.
+//!
+//! # Entry points
+//!
+//! - The watched process listens with an [`Acceptor`], and admits the [`Keys`] of each observer.
+//! - An observer connects with [`Lifeline::hold`], and waits in [`Lifeline::ended`].
+//! - [`port_probe`] then checks that nothing listens at the address any more.
+//!
 #![doc = include_str!("../README.md")]
 
 mod acceptor;

@@ -1,4 +1,14 @@
 //! Membership and links, behind one handle.
+//!
+//! # Entry points
+//!
+//! - [`Cluster`] is a running node. [`Cluster::from_token`] and [`Cluster::local`] return the [`ClusterBuilder`] that
+//!   starts one, and [`ClusterConfig`] has its settings.
+//! - [`Cluster::join`] or a [`Discovery`] finds the other members.
+//! - [`Cluster::ask`] sends a [`TypedRequest`], which the [`Router`] of the receiver answers.
+//! - [`Cluster::lead`] elects a leader, [`Keys`] gossips small values, and [`Placement`] assigns keys to members.
+//! - [`prelude`] has the imports that most programs need.
+//!
 #![doc = include_str!("../README.md")]
 
 pub mod cluster;

@@ -1,4 +1,13 @@
 //! Links between the nodes of a cluster.
+//!
+//! # Entry points
+//!
+//! - [`ConnectionPool`] dials, accepts and shares [`Link`]s over a [`Transport`] such as [`QuicTransport`].
+//! - A [`Peer`] sends [`Message`]s and [`Request`]s to one node across reconnects, while its [`PeerDriver`] runs.
+//! - A [`Router`] passes what arrives to handlers. [`TypedMessage`], [`TypedRequest`] and [`StreamingCall`] give a
+//!   [`Channel`] its types.
+//! - [`ConnectionManager`] connects a client that is not a member.
+//!
 #![doc = include_str!("../README.md")]
 
 mod compat;

@@ -1,4 +1,12 @@
 //! Tests of whole clusters in one process, with every packet reproducible from a seed.
+//!
+//! # Entry points
+//!
+//! - A [`Simulation`] runs your program on each [`SimNode`] and your workload on a [`SimClient`], while a [`Nemesis`]
+//!   injects faults.
+//! - [`StackWorld`] and [`EngineWorld`] are clusters that a test drives step by step.
+//! - [`TestCluster`] and [`TestServer`] give you links without membership.
+//!
 #![doc = include_str!("../README.md")]
 
 pub mod assertions;

@@ -1,4 +1,11 @@
 //! Authenticated connections between nodes: the interface below every link, and QUIC.
+//!
+//! # Entry points
+//!
+//! - [`QuicTransport::bind`] opens a socket, with a [`QuicConfig`] and the credentials of a node.
+//! - A [`Transport`] dials and accepts. Each [`Connection`] carries streams and datagrams, and knows who its peer is.
+//! - A [`Spawner`] decides where background tasks run.
+//!
 #![doc = include_str!("../README.md")]
 
 pub mod quic;

@@ -2,6 +2,14 @@
 //!
 //! This crate has no clock, socket, thread or runtime. It holds one rule, the merge rule for claims
 //! ([`Claim::supersedes`]), because every part of the system must agree on it.
+//!
+//! # Entry points
+//!
+//! - [`NodeId`] names a node, [`Life`] one run of its process, and [`Incarnation`] orders what it says about itself.
+//! - A [`Claim`] is a membership update. A [`Member`] is the record of a node, with its [`State`] and [`Metadata`].
+//! - An [`Event`] reports a change, and arrives through a [`Subscription`].
+//! - [`Instant`] and [`Seed`] bring time and randomness into the sans-IO crates.
+//!
 #![doc = include_str!("../README.md")]
 
 #[doc(hidden)]
