@@ -1,6 +1,5 @@
 //! The settings of a node: profiles, validation, and the file format.
 
-#[doc(hidden)]
 pub mod file;
 pub mod readiness;
 mod units;
@@ -118,7 +117,6 @@ impl Blamed for InvalidConfig {
 /// A text that is not the name of a profile.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a profile: use lan, wan or local")]
-#[doc(hidden)]
 pub struct UnknownProfile(String);
 
 impl FromStr for Profile {
@@ -170,6 +168,7 @@ pub struct ClusterConfig {
     pub facts: Facts,
     /// A bug to plant.
     #[cfg(feature = "planted")]
+    #[doc(hidden)]
     pub bug: Option<Bug>,
 }
 

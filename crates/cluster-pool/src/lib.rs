@@ -55,9 +55,7 @@ pub use calls::{CallError, ItemReceiver, ItemSender, StreamingCall, streaming_fn
 pub use client::{ClientError, ConnectionConfig, ConnectionManager, ManagedConnection, Policy, Retry};
 pub use context::Context;
 pub use encoding::Encoding;
-#[doc(hidden)]
-pub use hello::AdmitAll;
-pub use hello::{Admission, Hello, HelloError, Refusal};
+pub use hello::{Admission, AdmitAll, Hello, HelloError, Refusal};
 pub use identity::{
     Authority, Credentials, Fingerprint, Identity, IdentityError, NodeSecret, Pki, PkiError, ReloadError, Revocations,
     Role, Token, TokenError, TokenSource, Tokens,

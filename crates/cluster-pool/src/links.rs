@@ -1,6 +1,5 @@
 //! Links: connections on which both sides have said hello, the frames on their streams, and the pool that keeps them.
 
-#[doc(hidden)]
 pub mod frame;
 #[doc(hidden)]
 pub mod hello;

@@ -77,7 +77,6 @@ where
 /// # Ok(())
 /// # }
 /// ```
-#[doc(hidden)]
 pub struct Target {
     group: Arc<Group>,
     id: RaftId,

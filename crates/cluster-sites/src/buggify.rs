@@ -28,12 +28,10 @@ thread_local! {
 /// A storm. It ends when this guard is dropped.
 #[derive(Debug)]
 #[must_use = "the storm ends when this is dropped"]
-#[doc(hidden)]
 pub struct Storm(());
 
 /// Lets the sites of this thread strike until the guard is dropped. The seed determines which sites strike, and when. A
 /// second storm replaces the first.
-#[doc(hidden)]
 pub fn storm(seed: u64) -> Storm {
     WEATHER.set(Some(Weather { seed, passed: BTreeMap::new() }));
     Storm(())

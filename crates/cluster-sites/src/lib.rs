@@ -19,13 +19,11 @@ pub use crossing::{Crossings, at_crossings, cross};
 pub use site::{Kind, Site, take_broken_here};
 
 /// Whether sites are recorded in this build.
-#[doc(hidden)]
 pub const RECORDING: bool = cfg!(feature = "record");
 
 /// Declares the sites of a crate, and a table of all of them.
 ///
 /// Each line is `NAME: Kind "description";`, with a kind of `Reachable`, `Sometimes`, `Always` or `Buggify`.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! sites {
     ($(#[$doc:meta])* $vis:vis static $all:ident; $($name:ident: $kind:ident $text:literal;)+) => {
@@ -39,7 +37,6 @@ macro_rules! sites {
 }
 
 /// At least one run must get here.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! reachable {
     ($site:expr) => {
@@ -50,7 +47,6 @@ macro_rules! reachable {
 }
 
 /// The condition must hold here in at least one run. It is only evaluated in builds that record sites.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! sometimes {
     ($site:expr, $condition:expr) => {
@@ -62,7 +58,6 @@ macro_rules! sometimes {
 
 /// The condition must hold every time this place is reached. A run that violates it fails, but continues, because what
 /// follows is often useful. The condition is only evaluated in builds that record sites.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! always {
     ($site:expr, $condition:expr) => {
@@ -73,7 +68,6 @@ macro_rules! always {
 }
 
 /// Whether to take an unusual path here: sometimes true during a [`storm`], always false otherwise.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! buggify {
     ($site:expr) => {

@@ -63,6 +63,7 @@ pub use inventory as __inventory;
 
 use compat::formerly_in_scenario;
 pub use host::disk::{BlockingFile, Disk, DiskFile};
+pub use judge::Finding;
 pub use killable::KillableNode;
 pub use links::{TestCluster, TestNode, TestServer, Wire};
 pub use memory::{MemoryNet, MemoryTransport};
@@ -72,9 +73,8 @@ pub use paths::Paths;
 pub use relay::Relay;
 pub use scenario::{Act, Level, Scenario};
 pub use simulation::{End, Nemesis, SimClient, SimNode, Simulation};
-#[doc(hidden)]
 pub use trace::Trace;
-pub use world::engine::{EngineWorld, WorldConfig};
+pub use world::engine::{EngineWorld, Traffic, WorldConfig};
 #[doc(hidden)]
 pub use world::loopback::LoopbackWorld;
 pub use world::stack::{StackConfig, StackWorld};

@@ -7,7 +7,6 @@ use cluster_types::{ClusterName, EventKind, Instant, NodeId};
 
 /// One event of the trace.
 #[derive(Debug, Clone, PartialEq)]
-#[doc(hidden)]
 pub struct Reported {
     /// When it was reported.
     pub at: Instant,
@@ -20,7 +19,6 @@ pub struct Reported {
 /// A packet of membership that a node has read: a datagram, or part of a hello, a request or an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct Packet {
     /// When it was read, in milliseconds since the start of the run.
     pub at_ms: u64,

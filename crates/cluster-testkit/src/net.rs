@@ -61,7 +61,6 @@ struct Port {
 /// Counts of what happened to packets so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct NetStats {
     /// Packets handed to the network.
     pub sent: u64,

@@ -32,7 +32,6 @@ pub use crate::formerly_in_scenario::*;
 
 /// How much of the real system runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum Level {
     /// The pure engine on an event heap.
     L0,
@@ -54,7 +53,6 @@ impl fmt::Display for Level {
 
 /// An act and the time at which it happens.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Step {
     /// Milliseconds since the start of the scenario.
     pub at_ms: u64,
@@ -66,7 +64,6 @@ pub struct Step {
 /// member that is alive and reachable is declared failed, no verdict comes less than five seconds after its cause, all
 /// nodes agree at the end, and a process that was told to stop leaves nothing behind.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Expect {
     /// No member is suspected or declared failed, except a killed process where there are lifelines.
     pub calm: bool,

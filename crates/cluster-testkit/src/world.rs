@@ -21,7 +21,6 @@ use crate::scenario::Act;
 
 /// What a node knows about a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct View {
     /// The address at which others reach it.
     pub addr: SocketAddr,
@@ -43,7 +42,6 @@ impl View {
 /// Something that was sent to a member that its sender saw alive, and that was not delivered in its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct Undelivered {
     /// The sender.
     pub from: usize,

@@ -54,7 +54,6 @@ pub trait Spawner: Send + Sync + fmt::Debug {
 
 /// Runs tasks within a span, so that their log lines show which node they belong to: one process may run several nodes.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct SpannedSpawner {
     inner: Arc<dyn Spawner>,
     span: tracing::Span,

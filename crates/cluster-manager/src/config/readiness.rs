@@ -61,7 +61,6 @@ impl fmt::Display for Readiness {
 /// A text that is not the name of a readiness policy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a readiness policy: use any, majority or always")]
-#[doc(hidden)]
 pub struct UnknownReadiness(String);
 
 impl FromStr for Readiness {

@@ -8,7 +8,6 @@ use serde::{Deserialize, Deserializer, de};
 
 /// A time span as people write it: `"500ms"`, `"1s 200ms"`, `"72h"`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Span(Duration);
 
 impl<'de> Deserialize<'de> for Span {
@@ -55,7 +54,6 @@ impl TryFrom<String> for Span {
 /// A size as people write it: `"64 MiB"`, `"1 GiB"`, or a number of bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Written")]
-#[doc(hidden)]
 pub struct Size(u64);
 
 #[derive(Deserialize)]

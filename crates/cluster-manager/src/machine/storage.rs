@@ -21,7 +21,7 @@ use files::SystemFiles;
 ///
 /// ```
 /// use async_trait::async_trait;
-/// use cluster_manager::{StateFile, Storage, SystemStorage};
+/// use cluster_manager::{Storage, SystemStorage};
 /// use std::io;
 /// use std::path::{Path, PathBuf};
 /// use std::sync::atomic::{AtomicUsize, Ordering};
@@ -56,7 +56,7 @@ use files::SystemFiles;
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let (directory, storage) = (tempfile::tempdir()?, Counted::default());
 /// let path = directory.path().join("members.json");
-/// StateFile::new(&path, "production".parse()?, "db-1".parse()?).save_to(&storage, []).await?;
+/// storage.replace(&path, b"{}".to_vec()).await?;
 /// assert_eq!(storage.written.load(Ordering::Relaxed), storage.read(&path)?.len());
 /// # Ok(())
 /// # }
@@ -99,7 +99,6 @@ const FILE_MIB_MAX: u64 = 64;
 
 /// The disk of this machine. It reads files of up to 64 MiB.
 #[derive(Debug, Clone, Copy, Default)]
-#[doc(hidden)]
 pub struct SystemStorage;
 
 #[async_trait]

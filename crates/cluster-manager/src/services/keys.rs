@@ -13,7 +13,7 @@ use cluster_gossip::keys::{KeyBatch, KeyError, MemberKeys};
 use cluster_pool::InboundRequest;
 use cluster_types::NodeId;
 
-pub use cluster_gossip::keys::{KEY_LEN_MAX, KEY_OVERHEAD, MEMBER_SIZE_MAX, TOTAL_SIZE_MAX, VALUE_LEN_MAX};
+pub use cluster_gossip::keys::{KEY_LEN_MAX, KEY_OVERHEAD, Lack, MEMBER_SIZE_MAX, TOTAL_SIZE_MAX, VALUE_LEN_MAX};
 pub use observer::KeyObserver;
 pub(crate) use observer::{ObserveKeys, PREFIX_HEADER, send_changes};
 pub(crate) use shared::KeyContext;

@@ -43,7 +43,6 @@ pub trait Resolver: Send + Sync + fmt::Debug {
 
 /// Asks the operating system, which uses its hosts file and name servers as for any other program.
 #[derive(Debug, Clone, Copy, Default)]
-#[doc(hidden)]
 pub struct SystemResolver;
 
 #[async_trait]

@@ -237,7 +237,6 @@ impl<T: DeserializeOwned> ItemReceiver<T> {
 /// Starts a call, as its caller, on a stream that was opened to the handler of the call's channel with `ends` as its
 /// deadline.
 #[must_use]
-#[doc(hidden)]
 pub fn begin<C: StreamingCall>(
     LinkStream { send, recv }: LinkStream,
     ends: Option<Instant>,

@@ -162,7 +162,6 @@ impl Request {
 ///
 /// # Errors
 /// The request cannot be encoded.
-#[doc(hidden)]
 pub fn request_body<R: TypedRequest>(request: &R) -> Result<Bytes, TypedError> {
     encode_named(R::name(), R::ENCODING, request)
 }

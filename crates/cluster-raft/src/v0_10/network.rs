@@ -66,7 +66,6 @@ impl<C: RaftTypeConfig<NodeId = RaftId>, D: SnapshotData> RaftNetworkFactory<C> 
 }
 
 /// One other member of the group, as the target of requests. Openraft creates these itself.
-#[doc(hidden)]
 pub struct Target<C: RaftTypeConfig, D> {
     member: Member,
     abilities: Abilities,

@@ -10,7 +10,6 @@ use super::model::LinkModel;
 
 /// A group of hosts, by number.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Group {
     /// All hosts, including those added later.
     All,
@@ -115,7 +114,6 @@ impl Rules {
 
 /// Removes its rule when dropped.
 #[must_use = "the fault ends when this is dropped"]
-#[doc(hidden)]
 pub struct Guard {
     net: SimNet,
     id: Option<u64>,

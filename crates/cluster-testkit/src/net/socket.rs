@@ -13,7 +13,6 @@ use super::SimNet;
 
 /// The socket of one process on a host. It is always writable; packets sent after the process's end are lost.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct SimSocket {
     net: SimNet,
     host: usize,

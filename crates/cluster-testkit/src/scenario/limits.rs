@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct Limits {
     /// The maximum number of a node's data connections.
     #[serde(skip_serializing_if = "Option::is_none")]

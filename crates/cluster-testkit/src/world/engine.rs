@@ -343,6 +343,7 @@ impl EngineWorld {
 
     /// The engine of node `i`.
     #[must_use]
+    #[doc(hidden)]
     pub fn engine(&self, i: usize) -> &Engine {
         &self.nodes[i].engine
     }

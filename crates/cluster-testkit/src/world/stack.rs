@@ -50,15 +50,12 @@ use names::Names;
 use transfer::Transfers;
 
 /// Changes the settings of a node.
-#[doc(hidden)]
 pub type Configure = Arc<dyn Fn(&mut ClusterConfig) + Send + Sync>;
 
 /// Changes the settings of one node, given its number.
-#[doc(hidden)]
 pub type ConfigureOne = Arc<dyn Fn(usize, &mut ClusterConfig) + Send + Sync>;
 
 /// Creates the handler of all streams that members open to a node, given the node's number.
-#[doc(hidden)]
 pub type Serve = Arc<dyn Fn(usize) -> Arc<dyn StreamServer> + Send + Sync>;
 
 /// The settings of a stack world.

@@ -38,7 +38,6 @@ const REFUSED_MAX: usize = 256;
 
 /// How often sending and receiving failed.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct SocketStats {
     send_errors: AtomicU64,
     recv_errors: AtomicU64,

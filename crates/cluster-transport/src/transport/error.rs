@@ -197,7 +197,6 @@ impl Blamed for ConnectError {
 /// [`stream_code`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the peer ended the stream: {0}")]
-#[doc(hidden)]
 pub struct StreamEnded(pub CloseCode);
 
 impl From<StreamEnded> for io::Error {
@@ -209,7 +208,6 @@ impl From<StreamEnded> for io::Error {
 /// The code with which the other side ended a stream; `None` if the whole connection has ended or the error is
 /// something else.
 #[must_use]
-#[doc(hidden)]
 pub fn stream_code(error: &io::Error) -> Option<CloseCode> {
     error.get_ref()?.downcast_ref::<StreamEnded>().map(|ended| ended.0)
 }

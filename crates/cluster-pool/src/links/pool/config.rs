@@ -52,9 +52,11 @@ pub struct PoolConfig {
     pub certificate_grace: Duration,
     /// The bug to plant.
     #[cfg(feature = "planted")]
+    #[doc(hidden)]
     pub bug: Option<crate::planted::Bug>,
     /// Another bug to plant.
     #[cfg(feature = "planted")]
+    #[doc(hidden)]
     pub loss: Option<crate::planted::Loss>,
 }
 

@@ -18,7 +18,6 @@ use crate::transport::CloseCode;
 
 /// A node to dial.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[doc(hidden)]
 pub struct DialTarget {
     /// Its address.
     pub addr: SocketAddr,
@@ -92,7 +91,6 @@ pub enum PoolEvent {
 /// A request that waits for its answer. Dropping it resets the stream.
 #[derive(Debug)]
 #[must_use = "dropping it rejects the request"]
-#[doc(hidden)]
 pub struct InboundRequest {
     /// The link it came on.
     pub link: Link,
@@ -152,7 +150,6 @@ pub trait StreamServer: Send + Sync + fmt::Debug {
 
 /// Refuses every stream: for owners that serve none.
 #[derive(Debug, Clone, Copy, Default)]
-#[doc(hidden)]
 pub struct NoStreams;
 
 #[async_trait]

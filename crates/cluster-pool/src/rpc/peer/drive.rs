@@ -12,7 +12,6 @@ use crate::transport::LinkClass;
 /// Runs a peer. When it ends or is dropped, the peer is closed and queued messages are reported as not sent.
 #[derive(Debug)]
 #[must_use = "a peer does nothing until its driver is run: put `driver.drive()` on your task tracker"]
-#[doc(hidden)]
 pub struct PeerDriver(Arc<Shared>);
 
 impl Drop for PeerDriver {

@@ -34,11 +34,13 @@ impl Leases {
 
 impl EngineWorld {
     /// Sets what the lease of every node that is [started](Self::start) from now on begins with.
+    #[doc(hidden)]
     pub fn set_lease_setup(&mut self, setup: LeaseSetup) {
         self.leases.setup = Some(setup);
     }
 
     /// Gives the lease of node `i` an input.
+    #[doc(hidden)]
     pub fn change_lease(&mut self, i: usize, change: impl FnOnce(&mut Lease)) {
         self.nodes[i].engine.change_lease(self.now, change);
         self.dispatch(i);
