@@ -1,41 +1,41 @@
 //! `cargo xtask api`: every line of the public API that a release listed in `compat/` is still true, and
-//! rustdoc shows no more than users need.
+//! rustdoc shows what users need.
 
 mod docs;
+mod examples;
+mod front_page;
+mod hidden;
 mod implied;
 mod listing;
+mod rustdoc;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::build::{self, Built};
 use crate::{Outcome, tidy};
-use docs::Docs;
+use docs::{Docs, Item};
 use listing::Scope;
-
-/// The programs whose docs are checked, as those of all libraries are.
-const PROGRAMS: [&str; 4] = ["cluster", "cluster_sim", "xtask", "by_hand"];
-
-/// The most items that rustdoc may show, so that a reader finds what is meant for applications.
-const VISIBLE_MAX: usize = 350;
 
 /// Checks the listings of all releases; or, with `freeze`, writes those of this tree to that directory.
 pub(crate) fn run(root: &Path, freeze: Option<&Path>) -> Outcome {
     let libraries: Vec<Value> = tidy::packages(root)?.into_iter().filter(is_published_library).collect();
-    let (docs, compiled) = document(root, &libraries)?;
+    let documented = rustdoc::run(root)?;
+    let docs = Docs::read(&documented.json, libraries.iter().map(crate_name))?;
+    let named = hidden::named(&docs, &examples::in_files(root)?)?;
     let of = |package: &Value, scope| {
         let mut lines = listing::of(&docs, &crate_name(package), scope)?;
-        let features = package["features"].as_object().into_iter().flat_map(|features| features.keys());
-        lines.extend(features.map(|feature| format!("{}: feature {feature}", crate_name(package))));
+        lines.extend(features(package).map(|feature| format!("{}: feature {feature}", crate_name(package))));
         Ok::<_, String>(lines)
     };
     if let Some(dir) = freeze {
-        return libraries.iter().try_for_each(|package| write(dir, package, &of(package, Scope::Promised)?));
+        return libraries
+            .iter()
+            .try_for_each(|package| write(dir, package, &of(package, Scope::Promised(&named.items))?));
     }
     let mut now = BTreeSet::new();
     for package in &libraries {
@@ -44,17 +44,30 @@ pub(crate) fn run(root: &Path, freeze: Option<&Path>) -> Outcome {
     let released = listings(root)?;
     let unlisted: Vec<&str> =
         released.iter().flat_map(|(_, text)| text.lines()).filter(|l| !now.contains(*l)).collect();
-    let proven = implied::auto_traits(unlisted.iter().copied(), &compiled).inspect_err(|why| println!("{why}"));
+    let proven =
+        implied::auto_traits(unlisted.iter().copied(), &documented.metadata).inspect_err(|why| println!("{why}"));
     let mut held = proven.unwrap_or_default();
     held.extend(unlisted.iter().filter(|line| implied::is_listed_under_its_type(line, &now)));
     now.extend(held.into_iter().map(str::to_owned));
-    compare(&released, &now)?;
-    let visible = listing::visible(&docs, libraries.iter().map(crate_name));
-    println!("api: rustdoc shows {visible} items");
-    if visible > VISIBLE_MAX {
-        return Err(format!("at most {VISIBLE_MAX} may show: hide what only a sibling crate or a test needs"));
+    let mut findings = named.findings;
+    for package in &libraries {
+        let name = crate_name(package);
+        let faults = front_page::check(docs.root(&name).map_or("", Item::docs), features(package));
+        findings.extend(faults.iter().map(|fault| format!("the front page of {name} {fault}")));
     }
-    Ok(())
+    compare(&released, &now).and(report(&findings))
+}
+
+fn report(findings: &BTreeSet<String>) -> Outcome {
+    findings.iter().for_each(|finding| println!("{finding}"));
+    match findings.len() {
+        0 => Ok(()),
+        count => Err(format!("rustdoc has {count} gaps: see \"Changing the API\" in docs/dev/compatibility.md")),
+    }
+}
+
+fn features(package: &Value) -> impl Iterator<Item = &str> {
+    package["features"].as_object().into_iter().flatten().map(|(name, _)| name.as_str())
 }
 
 fn is_published_library(package: &Value) -> bool {
@@ -63,19 +76,6 @@ fn is_published_library(package: &Value) -> bool {
 
 fn crate_name(package: &Value) -> String {
     package["name"].as_str().unwrap_or_default().replace('-', "_")
-}
-
-/// Runs rustdoc on the workspace, which also fails on any warning in the docs. Also returns the metadata that was
-/// compiled of each library.
-fn document(root: &Path, libraries: &[Value]) -> Result<(Docs, BTreeMap<String, PathBuf>), String> {
-    let (built, target) = (Built::workspace(root)?, crate::target(root));
-    let names = tidy::packages(root)?.into_iter().map(|package| crate_name(&package));
-    let compiled = BTreeMap::from_iter(names.filter_map(|name| built.metadata(&name).map(|file| (name, file))));
-    let crates = compiled.keys().map(|name| (name.as_str(), "lib"));
-    for (name, kind) in crates.chain(PROGRAMS.map(|name| (name, "bin"))) {
-        build::document(root, &target, name, kind)?;
-    }
-    Ok((Docs::read(&target.join("doc"), libraries.iter().map(crate_name))?, compiled))
 }
 
 fn write(dir: &Path, package: &Value, lines: &BTreeSet<String>) -> Outcome {

@@ -13,93 +13,72 @@ const INCIDENTAL: [&str; 5] = ["Freeze", "UnsafeUnpin", "UnwindSafe", "RefUnwind
 /// Deeper paths can only come from modules that re-export each other.
 const DEPTH_MAX: usize = 8;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scope {
-    /// What a release promises: no hidden items, and the members of a type only under its shortest path.
-    Promised,
+#[derive(Clone, Copy)]
+pub(super) enum Scope<'a> {
+    /// What a release promises: of the hidden items only these, and the members of a type only under its shortest path.
+    Promised(&'a HashSet<Item<'a>>),
     /// All that a program can use.
     Everything,
 }
 
-pub(super) fn of(docs: &Docs, name: &str, scope: Scope) -> Result<BTreeSet<String>, String> {
+pub(super) fn of<'a>(docs: &'a Docs, name: &str, scope: Scope<'a>) -> Result<BTreeSet<String>, String> {
     let root = docs.root(name).ok_or_else(|| format!("rustdoc did not describe {name}"))?;
-    let mut listing = Listing { docs, scope, lines: BTreeSet::new(), waiting: VecDeque::new() };
-    listing.enter(name, root);
+    let mut listing = Listing { scope, lines: BTreeSet::new() };
+    let lists_everything = matches!(scope, Scope::Everything);
     let mut listed = HashSet::new();
-    while let Some((path, item)) = listing.waiting.pop_front() {
-        listing.declare(&path, item);
-        if item.kind() == "module" {
+    // Modules with their paths, the shortest first, and whether the path is hidden.
+    let mut waiting = VecDeque::from([(name.to_owned(), root, false)]);
+    while let Some((path, module, is_hidden)) = waiting.pop_front() {
+        for export in docs.exports(module) {
+            let path = format!("{path}::{}", export.name);
+            let is_hidden = is_hidden || export.is_hidden;
+            let Some(item) = export.item else {
+                if !is_hidden || lists_everything {
+                    listing.add(&path, "re-exported from a dependency");
+                }
+                continue;
+            };
+            if !is_hidden || listing.has_although_hidden(item) {
+                listing.declare(&path, item);
+                if listed.insert(item) || lists_everything {
+                    listing.members(&path, item);
+                }
+            }
             // A crate that is re-exported as a whole has a listing of its own.
             if item.inner()["is_crate"] == false && path.split("::").count() < DEPTH_MAX {
-                listing.enter(&path, item);
+                waiting.push_back((path, item, is_hidden));
             }
-        } else if listed.insert(std::ptr::from_ref(item.json)) || scope == Scope::Everything {
-            listing.members(&path, item);
         }
     }
     Ok(listing.lines)
 }
 
-/// The number of items that rustdoc shows for these crates, each counted once under however many paths. Modules do not
-/// count, nor does what mockall generates, which a default build does not have.
-pub(super) fn visible(docs: &Docs, names: impl Iterator<Item = String>) -> usize {
-    let mut listing = Listing { docs, scope: Scope::Promised, lines: BTreeSet::new(), waiting: VecDeque::new() };
-    listing.waiting.extend(names.filter_map(|name| docs.root(&name)).map(|root| (String::new(), root)));
-    let (mut seen, mut count) = (HashSet::new(), 0);
-    while let Some((_, item)) = listing.waiting.pop_front() {
-        let is_mock = ["Mock", "__mock_"].iter().any(|start| item.name().starts_with(start));
-        if !item.is_hidden() && !is_mock && seen.insert(std::ptr::from_ref(item.json)) {
-            match item.kind() {
-                "module" => listing.enter("", item),
-                _ => count += 1,
-            }
-        }
-    }
-    count
-}
-
 struct Listing<'a> {
-    docs: &'a Docs,
-    scope: Scope,
+    scope: Scope<'a>,
     lines: BTreeSet<String>,
-    /// Items with their paths, the shortest first.
-    waiting: VecDeque<(String, Item<'a>)>,
 }
 
 impl<'a> Listing<'a> {
-    fn shows(&self, item: Item<'_>) -> bool {
-        self.scope == Scope::Everything || !item.is_hidden()
+    fn shows(&self, item: Item<'a>) -> bool {
+        !item.is_hidden() || self.has_although_hidden(item)
+    }
+
+    fn has_although_hidden(&self, item: Item<'a>) -> bool {
+        match self.scope {
+            Scope::Promised(named) => named.contains(&item),
+            Scope::Everything => true,
+        }
     }
 
     fn add(&mut self, path: &str, fact: &str) {
         self.lines.insert(format!("{path}: {fact}"));
     }
 
-    /// Queues what a module exports, or the variants of an enum that a module imports with `*`.
-    fn enter(&mut self, path: &str, module: Item<'a>) {
-        let inner = module.inner();
-        for item in module.all(&inner["items"]).chain(module.all(&inner["variants"])) {
-            if !self.shows(item) {
-                continue;
-            }
-            if item.kind() != "use" {
-                self.waiting.push_back((format!("{path}::{}", item.name()), item));
-                continue;
-            }
-            let named = format!("{path}::{}", item.inner()["name"].as_str().unwrap_or_default());
-            match self.docs.used_by(item) {
-                Some(used) if item.inner()["is_glob"] == true => self.enter(path, used),
-                Some(used) => self.waiting.push_back((named, used)),
-                None => self.add(&named, "re-exported from a dependency"),
-            }
-        }
-    }
-
-    fn declare(&mut self, path: &str, item: Item<'_>) {
+    fn declare(&mut self, path: &str, item: Item<'a>) {
         if !self.shows(item) {
             return;
         }
-        if self.scope == Scope::Promised {
+        if matches!(self.scope, Scope::Promised(_)) {
             return item.declarations().iter().take(1).for_each(|declaration| self.add(path, declaration));
         }
         for declaration in item.declarations() {

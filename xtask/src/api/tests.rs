@@ -17,8 +17,8 @@ const RELEASED: &str = "
     pub trait Clock { fn now(&self) -> u64; fn step(&self) {} }
 ";
 
-/// The listing of the crate `fabric`, which may use the crate `below`.
-fn listed(fabric: &str, below: Option<&str>, scope: Scope) -> BTreeSet<String> {
+/// The docs of the crate `fabric`, which may use the crate `below`.
+pub(super) fn documented(fabric: &str, below: Option<&str>) -> Docs {
     let dir = tempfile::tempdir().unwrap();
     let rustdoc = crate::root().join("xtask/rustdoc-json");
     let run = |program: &Path, name: &str, args: &[&str]| {
@@ -36,18 +36,27 @@ fn listed(fabric: &str, below: Option<&str>, scope: Scope) -> BTreeSet<String> {
         names.push("below".to_owned());
     }
     run(&rustdoc, "fabric", &["--extern", "below=libbelow.rmeta"]);
-    let docs = Docs::read(&dir.path().join("doc"), names.into_iter()).unwrap();
-    listing::of(&docs, "fabric", scope).unwrap()
+    Docs::read(&dir.path().join("doc"), names.into_iter()).unwrap()
+}
+
+fn listed(fabric: &str, below: Option<&str>) -> BTreeSet<String> {
+    listing::of(&documented(fabric, below), "fabric", Scope::Everything).unwrap()
+}
+
+fn promised(fabric: &str) -> BTreeSet<String> {
+    let docs = documented(fabric, None);
+    let named = hidden::named(&docs, &[]).unwrap();
+    listing::of(&docs, "fabric", Scope::Promised(&named.items)).unwrap()
 }
 
 fn lost(released: &BTreeSet<String>, from: &str, to: &str) -> Vec<String> {
     assert!(RELEASED.contains(from), "{from}");
-    released.difference(&listed(&RELEASED.replace(from, to), None, Scope::Everything)).cloned().collect()
+    released.difference(&listed(&RELEASED.replace(from, to), None)).cloned().collect()
 }
 
 #[test]
 fn what_breaks_a_program_loses_a_line() {
-    let released = listed(RELEASED, None, Scope::Promised);
+    let released = promised(RELEASED);
     for (from, to, line) in [
         ("fn join", "fn enter", "fabric::Node: fn join(&self, u16) -> bool"),
         ("port: u16)", "port: u32)", "fabric::Node: fn join(&self, u16) -> bool"),
@@ -67,7 +76,7 @@ fn what_breaks_a_program_loses_a_line() {
 
 #[test]
 fn additions_hiding_and_moves_lose_nothing() {
-    let released = listed(RELEASED, None, Scope::Promised);
+    let released = promised(RELEASED);
     for (from, to) in [
         ("{ Joined }", "{ Joined, Left }"),
         ("pub fn join(&self, port", "pub fn leave(&self) {} #[deprecated] pub const fn join(&self, at"),
@@ -78,7 +87,7 @@ fn additions_hiding_and_moves_lose_nothing() {
         assert_eq!(lost(&released, from, to), [""; 0], "{from} -> {to}");
     }
     for moved in ["pub use below::*;", "pub use below::{Change, Clock, Config, Event, Node, Port};"] {
-        assert_eq!(released.difference(&listed(moved, Some(RELEASED), Scope::Everything)).next(), None, "{moved}");
+        assert_eq!(released.difference(&listed(moved, Some(RELEASED))).next(), None, "{moved}");
     }
 }
 
@@ -89,4 +98,27 @@ fn a_lost_line_fails_and_so_does_having_no_listing() {
     assert_eq!(compare(&listing, &now(&["a: one", "a: three", "a: two"])), Ok(()));
     assert!(compare(&listing, &now(&["a: one"])).is_err_and(|why| why.starts_with("1 lines")));
     assert!(compare(&[], &now(&["a: one"])).is_err());
+}
+
+#[test]
+fn a_release_promises_the_hidden_items_that_users_are_led_to() {
+    let lines = promised(
+        "/// ```\n/// fabric::inner::tick();\n/// ```
+        pub fn start() -> inner::Driver { inner::Driver }
+        #[doc(hidden)] pub mod inner {
+            pub struct Driver;
+            impl Driver { pub fn poll(&self) -> Output { Output::Idle } #[doc(hidden)] pub fn internal(&self) {} }
+            pub enum Output { Idle }
+            pub fn tick() {}
+            pub fn internal() {}
+        }",
+    );
+    for line in [
+        "fabric::inner::Driver: fn poll(&self) -> Output",
+        "fabric::inner::Output: has exactly the variants {Idle}",
+        "fabric::inner::tick: fn tick()",
+    ] {
+        assert!(lines.contains(line), "{line}: {lines:#?}");
+    }
+    assert_eq!(lines.iter().find(|line| line.contains("internal")), None);
 }

@@ -1,0 +1,167 @@
+//! Finds where something that users read names an item that rustdoc does not show them.
+//!
+//! A crate shows an item if a path leads to it on which no module, re-export or item is `#[doc(hidden)]`. Its users can
+//! look up what it or one of its dependencies shows, but not what only a crate above it shows.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+
+use serde_json::Value;
+
+use super::docs::{Docs, Item};
+use super::examples::{self, Example, Names};
+use crate::Outcome;
+
+/// The hidden items that are named.
+#[derive(Default)]
+pub(super) struct Named<'a> {
+    /// A line for each place and item.
+    pub(super) findings: BTreeSet<String>,
+    /// The items, with those that their own signatures name, and so on.
+    pub(super) items: HashSet<Item<'a>>,
+}
+
+pub(super) fn named<'a>(docs: &'a Docs, programs: &[Example]) -> Result<Named<'a>, String> {
+    let shown: BTreeMap<&str, _> = docs.roots().map(|root| (root.name(), shown_by(docs, root))).collect();
+    let hidden_members = hidden_members(shown.values().flat_map(HashMap::keys).copied());
+    let mut search = Search { docs, hidden_members, waiting: Vec::new(), named: Named::default() };
+    let mut known: BTreeMap<&str, HashSet<Item<'_>>> = BTreeMap::new();
+    for root in docs.roots() {
+        let at_hand = root.dependencies().chain([root.name()]).filter_map(|name| shown.get(name));
+        known.insert(root.name(), at_hand.flat_map(HashMap::keys).copied().collect());
+        for (item, path) in &shown[root.name()] {
+            search.page(path, *item, &known[root.name()])?;
+        }
+    }
+    programs.iter().try_for_each(|program| search.example(program))?;
+    // Whoever needs a hidden item also needs what that one names.
+    while let Some(item) = search.waiting.pop() {
+        let with_itself = known[item.crate_name()].iter().copied().chain([item]).collect();
+        search.page(&format!("the hidden {}", item.name()), item, &with_itself)?;
+    }
+    Ok(search.named)
+}
+
+/// The items that have a page in a crate's docs, each with its shortest path.
+fn shown_by<'a>(docs: &'a Docs, root: Item<'a>) -> HashMap<Item<'a>, String> {
+    let mut shown = HashMap::from([(root, root.name().to_owned())]);
+    let mut waiting = VecDeque::from([root]);
+    while let Some(module) = waiting.pop_front() {
+        for export in docs.exports(module).into_iter().filter(|export| !export.is_hidden) {
+            let is_new = |item: &Item<'a>| !shown.contains_key(item) && item.inner()["is_crate"] != true;
+            let Some(item) = export.item.filter(is_new) else { continue };
+            shown.insert(item, format!("{}::{}", shown[&module], export.name));
+            waiting.extend((item.kind() == "module").then_some(item));
+        }
+    }
+    shown
+}
+
+/// The hidden methods and fields of these items that can be told by name, because no visible one shares it.
+fn hidden_members<'a>(items: impl Iterator<Item = Item<'a>>) -> Vec<Item<'a>> {
+    let members = Vec::from_iter(items.flat_map(members));
+    let visible: HashSet<&str> = members.iter().filter(|(_, hidden)| !hidden).map(|(item, _)| item.name()).collect();
+    members.into_iter().map(|(item, _)| item).filter(|item| !visible.contains(item.name())).collect()
+}
+
+/// The fields, variants and associated items of an item, and whether each is hidden.
+fn members(item: Item<'_>) -> Vec<(Item<'_>, bool)> {
+    let mut members = Vec::new();
+    for part in item.parts() {
+        if part.kind() == "impl" {
+            members.extend(part.parts().map(|member| (member, part.is_hidden() || member.is_hidden())));
+        } else {
+            members.push((part, part.is_hidden()));
+        }
+    }
+    members
+}
+
+struct Search<'a> {
+    docs: &'a Docs,
+    hidden_members: Vec<Item<'a>>,
+    /// Named items whose own pages are still to be read.
+    waiting: Vec<Item<'a>>,
+    named: Named<'a>,
+}
+
+impl<'a> Search<'a> {
+    /// Reads the page of an item, with all its visible parts.
+    fn page(&mut self, place: &str, item: Item<'a>, known: &HashSet<Item<'a>>) -> Outcome {
+        for (name, named) in self.unknown(item, item.inner(), known) {
+            self.report(format!("{place} names {name}"), named);
+        }
+        for example in examples::in_docs(place, item.docs()) {
+            self.example(&example)?;
+        }
+        for part in item.parts() {
+            if !part.is_hidden() && !self.is_left_out(part, known) {
+                self.page(format!("{place}::{}", part.name()).trim_end_matches("::"), part, known)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// rustdoc leaves out an `impl` whose first line names a hidden item of the same crate.
+    fn is_left_out(&self, part: Item<'a>, known: &HashSet<Item<'a>>) -> bool {
+        let mut named = ["trait", "for"].into_iter().flat_map(|key| self.unknown(part, &part.inner()[key], known));
+        named.any(|(_, item)| item.is_none_or(|item| item.crate_name() == part.crate_name()))
+    }
+
+    /// Our types and traits in a piece of a signature that are not `known`. One that is not exported has only a name.
+    fn unknown(&self, item: Item<'a>, piece: &'a Value, known: &HashSet<Item<'a>>) -> Vec<(String, Option<Item<'a>>)> {
+        let mut unknown = Vec::new();
+        let mut waiting = vec![piece];
+        while let Some(piece) = waiting.pop() {
+            waiting.extend(piece.as_array().into_iter().flatten());
+            waiting.extend(piece.as_object().into_iter().flat_map(|fields| fields.values()));
+            let Some(written) = piece["path"].as_str() else { continue };
+            let defined = item.path_of(&piece["id"]).unwrap_or_else(|| format!("{}::{written}", item.crate_name()));
+            let is_ours = defined.split("::").next().is_some_and(|name| self.docs.root(name).is_some());
+            let named = self.docs.find(item, &piece["id"]);
+            // mockall hides the types of the expectations that it generates, and documents them itself.
+            if is_ours && !defined.contains("::__mock_") && named.is_none_or(|named| !known.contains(&named)) {
+                unknown.push((defined, named));
+            }
+        }
+        unknown
+    }
+
+    fn example(&mut self, example: &Example) -> Outcome {
+        let names = Names::of(example)?;
+        let mut hidden = Vec::from_iter(names.paths().iter().flat_map(|path| self.hidden_on(path)));
+        let members = self.hidden_members.iter().filter(|member| names.members.contains(member.name()));
+        hidden.extend(members.map(|member| (format!(".{}", member.name()), *member)));
+        for (name, item) in hidden {
+            self.report(format!("an example in {} names {name}", example.place), Some(item));
+        }
+        Ok(())
+    }
+
+    /// The steps of a path, from the first hidden one on.
+    fn hidden_on(&self, path: &[String]) -> Vec<(String, Item<'a>)> {
+        let mut hidden = Vec::new();
+        let Some(mut item) = self.docs.root(&path[0]) else { return hidden };
+        for (step, name) in path.iter().enumerate().skip(1) {
+            let exports = self.docs.exports(item).into_iter().filter(|export| export.name == name);
+            let exports = exports.filter_map(|export| Some((export.item?, export.is_hidden)));
+            let found = exports.chain(members(item).into_iter().filter(|(member, _)| member.name() == name));
+            // A module and a function may share a name.
+            let is_last = step + 1 == path.len();
+            let best = found.min_by_key(|(item, is_hidden)| (!is_last && item.kind() != "module", *is_hidden));
+            let Some((next, is_hidden)) = best else { break };
+            if is_hidden || (!hidden.is_empty() && item.kind() == "module") {
+                hidden.push((path[..=step].join("::"), next));
+            }
+            item = next;
+        }
+        hidden
+    }
+
+    fn report(&mut self, finding: String, item: Option<Item<'a>>) {
+        self.named.findings.insert(format!("{finding}, which rustdoc does not show"));
+        self.waiting.extend(item.filter(|item| self.named.items.insert(*item)));
+    }
+}
+
+#[cfg(test)]
+mod tests;
