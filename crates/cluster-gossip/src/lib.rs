@@ -2,13 +2,13 @@
 //!
 //! # Entry points
 //!
-//! - [`Swim`] is the core of one node. Create it from a [`SwimConfig`] and the node's own [`Claim`](types::Claim).
+//! - [`Swim`] is the core of one node. Create it from a [`SwimConfig`] and the node's own `types::Claim`.
 //! - Tell it what happens with [`Swim::handle_link_up`], [`Swim::handle_datagram`], [`Swim::handle_request`] and
 //!   [`Swim::handle_answer`], and call [`Swim::handle_timeout`] at [`Swim::next_deadline`].
 //! - After each call, carry out every [`Output`] of [`Swim::poll_output`].
 //! - A [`Seal`] signs and verifies gossip. Without one, the core believes every member.
 //! - A [`ProbePlan`] chooses who probes whom, and a [`SharedNodeRegistry`] shares the members with other threads.
-//! - [`types`] and [`failure`] have the other types that these signatures name.
+//! - The re-exports `types` and `failure` have the other types that these signatures name.
 //!
 #![doc = include_str!("../README.md")]
 

@@ -2,7 +2,7 @@
 //!
 //! # Entry points
 //!
-//! - [`serve`] offers [`Services`] on a [`Cluster`](cluster_manager::Cluster).
+//! - [`serve`] offers [`Services`] on a `Cluster`.
 //! - [`channel`] and [`channel_to_any`] return the [`MemberChannel`] that a generated client takes.
 //!
 #![doc = include_str!("../README.md")]

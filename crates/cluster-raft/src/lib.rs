@@ -2,7 +2,7 @@
 //!
 //! # Entry points
 //!
-//! - [`RaftBuilder`] starts a [`RaftNode`] on a [`Cluster`](cluster_manager::Cluster), and [`config`] returns settings
+//! - [`RaftBuilder`] starts a [`RaftNode`] on a `Cluster`, and [`config`] returns settings
 //!   that suit it.
 //! - [`RaftId`] and [`Runtime`] go into the declaration of your openraft types.
 //! - These are for openraft 0.9. The module `v0_10` has the builder, node, settings and runtime for 0.10.
