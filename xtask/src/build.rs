@@ -1,12 +1,11 @@
-//! The one build of the workspace, from which the lints, the docs, the tests and the gate's programs all come.
+//! The build of the workspace that the tests use, and the programs in it.
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::{Outcome, shell};
+use crate::shell;
 
 /// The features that are tested in addition to the defaults.
 pub(crate) const FEATURES: [&str; 2] = [
@@ -14,12 +13,8 @@ pub(crate) const FEATURES: [&str; 2] = [
     "cluster-agent/full,cluster-testkit/mocks,cluster-testkit/planted,cluster-sim/planted,cluster-sim/mimalloc,cluster-pool/lz4,cluster-pool/zstd",
 ];
 
-/// The variables that make cargo use this build. A user's own `RUSTC_WRAPPER` stays.
-pub(crate) fn wrappers(root: &Path) -> Vec<(&'static str, PathBuf)> {
-    let fast = std::env::var_os("RUSTC_WRAPPER").is_none().then_some(("RUSTC_WRAPPER", "rustc-for-tests"));
-    let linting = shell::has_program("clippy-driver").then_some(("RUSTC_WORKSPACE_WRAPPER", "rustc-with-lints"));
-    fast.into_iter().chain(linting).map(|(name, script)| (name, root.join("xtask").join(script))).collect()
-}
+/// Selects the long campaigns, with the whole stack optimised. Assertions stay on.
+pub(crate) const CAMPAIGNS: [&str; 2] = ["--config=.cargo/optimised.toml", "--test=campaigns"];
 
 /// Always the same packages and features, so that nothing is built twice.
 pub(crate) fn selection() -> Vec<&'static str> {
@@ -29,64 +24,61 @@ pub(crate) fn selection() -> Vec<&'static str> {
     [packages, &FEATURES].concat()
 }
 
-/// What cargo said of every target. It repeats the warnings of those that it did not have to build again.
+/// What cargo said of every target that it built.
 #[derive(Debug)]
 pub(crate) struct Built(Vec<Value>);
 
+/// A program that holds tests.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TestProgram<'a> {
+    pub(crate) package: &'a str,
+    /// The file or folder in `tests`; empty for unit tests.
+    pub(crate) target: &'a str,
+    pub(crate) path: &'a str,
+}
+
 impl Built {
+    /// The tests, binaries and examples of the whole workspace.
     pub(crate) fn workspace(root: &Path) -> Result<Self, String> {
-        if !shell::has_program("clippy-driver") {
-            return Err("clippy is not installed: `rustup component add clippy`".into());
+        Self::by(root, &[&["test", "--no-run"], &selection()[..]].concat())
+    }
+
+    /// The campaigns and the simulator.
+    pub(crate) fn campaigns(root: &Path) -> Result<Self, String> {
+        Self::by(root, &[&["build", "--bin=cluster-sim"], &selection()[..], &CAMPAIGNS].concat())
+    }
+
+    /// Runs a command of cargo that builds.
+    pub(crate) fn by(root: &Path, args: &[&str]) -> Result<Self, String> {
+        let mut cargo = shell::command("cargo");
+        cargo.args(args).arg("--message-format=json-render-diagnostics").current_dir(root).stderr(Stdio::inherit());
+        let done = cargo.output().map_err(|e| format!("cargo cannot be started: {e}"))?;
+        if !done.status.success() {
+            return Err(format!("`cargo {}` failed ({})", args.join(" "), done.status));
         }
-        Self::by(shell::command("cargo").arg("build").args(selection()).envs(wrappers(root)).current_dir(root))
-    }
-
-    fn by(cargo_build: &mut Command) -> Result<Self, String> {
-        let done = cargo_build.args(["--all-targets", "--message-format=json"]).stderr(Stdio::inherit()).output();
-        let done = done.map_err(|e| format!("cargo cannot be started: {e}"))?;
-        let built = Self(String::from_utf8_lossy(&done.stdout).lines().flat_map(serde_json::from_str).collect());
-        if done.status.success() { Ok(built) } else { Err(format!("the build failed:\n{}", built.diagnostics())) }
-    }
-
-    /// Each once, although a library and its unit tests share their source.
-    fn diagnostics(&self) -> String {
-        BTreeSet::from_iter(self.0.iter().filter_map(|line| line["message"]["rendered"].as_str())).into_iter().collect()
-    }
-
-    /// Fails on any warning of rustc or clippy.
-    pub(crate) fn lints(&self) -> Outcome {
-        let said = self.diagnostics();
-        if said.is_empty() { Ok(()) } else { Err(format!("the build has warnings:\n{said}")) }
+        Ok(Self(String::from_utf8_lossy(&done.stdout).lines().flat_map(serde_json::from_str).collect()))
     }
 
     /// The path of a binary or an example.
     pub(crate) fn program(&self, name: &str) -> Result<&str, String> {
-        self.named(name).find_map(|line| line["executable"].as_str()).ok_or_else(|| format!("{name} was not built"))
+        let mut named = self.0.iter().filter(|line| line["target"]["name"] == name && line["profile"]["test"] == false);
+        named.find_map(|line| line["executable"].as_str()).ok_or_else(|| format!("{name} was not built"))
     }
 
-    /// The compiled metadata of a library.
-    pub(crate) fn metadata(&self, name: &str) -> Option<PathBuf> {
-        let files = self.named(name).filter_map(|line| line["filenames"].as_array()).flatten();
-        files.filter_map(Value::as_str).find(|file| file.ends_with(".rmeta")).map(PathBuf::from)
-    }
-
-    fn named(&self, name: &str) -> impl Iterator<Item = &Value> {
-        self.0.iter().filter(move |line| line["target"]["name"] == name && line["profile"]["test"] == false)
+    pub(crate) fn test_programs(&self) -> impl Iterator<Item = TestProgram<'_>> {
+        self.0.iter().filter(|line| line["profile"]["test"] == true).filter_map(|line| {
+            // Each package has the name of its folder.
+            let package = Path::new(line["manifest_path"].as_str()?).parent()?.file_name()?.to_str()?;
+            let target = if line["target"]["kind"][0] == "test" { line["target"]["name"].as_str()? } else { "" };
+            Some(TestProgram { package, target, path: line["executable"].as_str()? })
+        })
     }
 }
 
-/// Writes rustdoc's JSON of a crate that was built in `target` to `target/doc`, and fails on any warning. `kind` is
-/// `lib` or `bin`.
-pub(crate) fn document(dir: &Path, target: &Path, name: &str, kind: &str) -> Outcome {
-    let script = target.join(format!("debug/rustdoc/{name}.{kind}"));
-    let (rustdoc, out) = (crate::root().join("xtask/rustdoc-json"), target.join("doc"));
-    let mut args = vec![shell::text_of(&script)?, shell::text_of(&rustdoc)?, "--out-dir", shell::text_of(&out)?];
-    args.push("--deny=warnings");
-    if kind == "bin" {
-        args.extend(["--document-private-items", "--allow=rustdoc::private-intra-doc-links"]);
+impl TestProgram<'_> {
+    /// The names of its tests, with their modules. `args` choose among them.
+    pub(crate) fn names(&self, args: &[&str]) -> Result<Vec<String>, String> {
+        let listed = shell::output(Path::new("."), self.path, &[&["--list", "--format", "terse"], args].concat())?;
+        Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
     }
-    shell::output(dir, "bash", &args).map(drop)
 }
-
-#[cfg(test)]
-mod tests;

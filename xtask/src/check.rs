@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::cli::CiArgs;
+use crate::cli::{CiArgs, Step};
 use crate::shell::output;
 use crate::{Outcome, ci, tests, tidy};
 
 /// Files that tests read from outside their package, and those packages.
-const READ_BY: [(&str, &[&str]); 6] = [
+const READ_BY: [(&str, &[&str]); 7] = [
     ("README.md", &["cluster-manager"]),
     ("compat/", &["cluster-agent", "cluster-manager", "guide", "raft_kv"]),
     ("docs/guide/", &["guide"]),
-    ("docs/guide/from-tonic.md", &["services"]),
+    ("docs/guide/from-tonic.md", &["cluster-grpc"]),
+    ("examples/services/", &["cluster-grpc"]),
     ("docs/operations.md", &["cluster-manager"]),
     ("fuzz/corpus/", &["cluster-gossip", "cluster-pool"]),
 ];
@@ -23,7 +24,7 @@ pub(crate) fn run(root: &Path, since: Option<&str>) -> Outcome {
     if files.is_empty() && since.is_none() {
         files = changed(root, "HEAD~1")?;
     }
-    ci::run(root, &CiArgs { only: ["format", "tidy", "lints"].map(String::from).into(), from: None })?;
+    ci::run(root, &CiArgs { only: vec![Step::Format, Step::Tidy, Step::Lints], from: None })?;
     let folder = |package: &serde_json::Value| {
         let dir = Path::new(package["manifest_path"].as_str()?).parent()?.strip_prefix(root).ok()?;
         Some((format!("{}/", dir.display()), package["name"].as_str()?.to_owned()))

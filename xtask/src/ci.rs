@@ -1,20 +1,20 @@
-//! The gate: exactly what CI runs. Steps that fail soonest come first, and none draws a fresh seed or asks the network.
+//! The gate: exactly what CI runs. No step draws a fresh seed.
 
 mod background;
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
-use crate::build::Built;
-use crate::cli::{CiArgs, IntegrationArgs};
+use clap::ValueEnum;
+
+use crate::build::{self, Built};
+use crate::cli::{CiArgs, IntegrationArgs, Step};
 use crate::shell::{self, has_cargo_command};
 use crate::{Outcome, api, integration, interrupt, tests, tidy};
 use Work::{Beside, InTurn};
 use background::Background;
-
-/// A named step.
-type Step = (&'static str, Work);
 
 #[derive(Clone, Copy)]
 enum Work {
@@ -27,75 +27,101 @@ enum Work {
 /// run by hand.
 const SCENARIO_SEEDS: &str = "10";
 
-/// The agent as users build it, without the features that tests turn on. Ring's C code is compiled, but never run.
-const CHECK_DEFAULTS: [&str; 5] =
-    ["check", "--quiet", "--release", "--package=cluster-agent", "--config=profile.release.package.ring.opt-level=0"];
+fn work(step: Step) -> Work {
+    match step {
+        Step::Format => InTurn(|root| shell::run(root, "cargo", &["fmt", "--all", "--check"])),
+        Step::Tidy => InTurn(|root| tidy::run(root, false)),
+        Step::Lints => InTurn(lints),
+        Step::Docs => InTurn(docs),
+        Step::Api => InTurn(|root| api::run(root, None)),
+        Step::Licences => InTurn(licences),
+        Step::Guide => InTurn(guide),
+        Step::Build => InTurn(|root| Built::workspace(root).and_then(|_| Built::campaigns(root)).map(drop)),
+        Step::Guarantees => InTurn(tidy::guarantees),
+        Step::Demo => InTurn(|root| shell::run(root, &agent(root)?, &["demo", "--nodes", "16", "--json"])),
+        Step::Deploy => InTurn(|root| shell::run(root, "bash", &["deploy/check.sh", &agent(root)?])),
+        Step::Tests => InTurn(|root| tests::test(root, &[])),
+        Step::Integration => InTurn(share_of_integration),
+        Step::Campaigns => InTurn(|root| tests::campaigns(root, &[])),
+        Step::Examples => InTurn(tests::examples),
+        Step::Defaults => InTurn(|root| type_check(root, "crates/cluster-agent")),
+        Step::Bench => InTurn(|root| type_check(root, "bench/peers")),
+        Step::Fuzz => InTurn(|root| type_check(root, "fuzz")),
+        Step::Planted => Beside(simulator, &["planted"]),
+        Step::Scenarios => Beside(simulator, &["scenarios", "--each", SCENARIO_SEEDS]),
+    }
+}
 
-const STEPS: [Step; 14] = [
-    ("format", InTurn(|root| shell::run(root, "cargo", &["fmt", "--all", "--check"]))),
-    ("tidy", InTurn(|root| tidy::run(root, false))),
-    (BUILDS, InTurn(|root| Built::workspace(root)?.lints())),
-    ("api", InTurn(|root| api::run(root, None))),
-    ("licences", InTurn(licences)),
-    ("guide", InTurn(guide)),
-    ("demo", InTurn(|root| shell::run(root, &agent(root)?, &["demo", "--nodes", "16", "--json"]))),
-    // Deployment files, as far as the tools on this machine can check them.
-    ("deploy", InTurn(|root| shell::run(root, "bash", &["deploy/check.sh", &agent(root)?]))),
-    ("tests", InTurn(|root| tests::test(root, &[]))),
-    ("integration", InTurn(share_of_integration)),
-    ("examples", InTurn(tests::examples)),
-    ("defaults", Beside(|_| Ok("cargo".into()), &CHECK_DEFAULTS)),
-    ("planted", Beside(simulator, &["planted"])),
-    ("scenarios", Beside(simulator, &["scenarios", "--each", SCENARIO_SEEDS])),
-];
-
-/// The step that builds everything.
-const BUILDS: &str = "lints";
-
-/// The names of the steps, in their order.
-pub(crate) fn names() -> Vec<&'static str> {
-    STEPS.iter().map(|(name, _)| *name).collect()
+fn name(step: Step) -> String {
+    format!("{step:?}").to_lowercase()
 }
 
 fn chosen(args: &CiArgs) -> Vec<Step> {
-    let from = STEPS.into_iter().skip_while(|(name, _)| args.from.as_ref().is_some_and(|from| from != name));
-    from.filter(|(name, _)| args.only.is_empty() || args.only.iter().any(|only| only == name)).collect()
+    let from = Step::value_variants().iter().copied().filter(|step| Some(*step) >= args.from);
+    from.filter(|step| args.only.is_empty() || args.only.contains(step)).collect()
 }
 
 pub(crate) fn run(root: &Path, args: &CiArgs) -> Outcome {
     let steps = chosen(args);
     let mut unseen = if steps.len() > 1 { steps.clone() } else { Vec::new() };
-    let after_the_build = Vec::from_iter(names().into_iter().skip_while(|name| *name != BUILDS).skip(1));
     let mut background = BTreeMap::new();
-    let (began, mut table) = (Instant::now(), String::new());
-    let outcome = steps.into_iter().try_for_each(|(name, work)| {
+    let mut table = String::new();
+    let began = Instant::now();
+    let outcome = steps.into_iter().try_for_each(|step| {
         let started = Instant::now();
-        for step in unseen.extract_if(.., |_| after_the_build.contains(&name)) {
-            if let (name, Beside(program, args)) = step {
+        for later in unseen.extract_if(.., |_| step > Step::Build) {
+            if let Beside(program, args) = work(later) {
                 interrupt::listen()?;
-                background.insert(name, Background::start(root, &program(root)?, args));
+                background.insert(later, Background::start(root, &program(root)?, args));
             }
         }
-        let outcome = match (background.remove(name).flatten(), work) {
+        let outcome = match (background.remove(&step).flatten(), work(step)) {
             (Some(running), _) => running.finish(),
             (None, InTurn(run)) => run(root),
             (None, Beside(program, args)) => program(root).and_then(|program| shell::run(root, &program, args)),
         };
         let outcome = outcome.and_then(|()| interrupt::check());
         let verdict = if outcome.is_ok() { "ok" } else { "FAILED" };
-        table += &format!("{name:<11} {verdict:<6} {:>5} s\n", started.elapsed().as_secs());
-        outcome.map_err(|why| format!("{why}\nrun this step again with `cargo xtask ci --only {name}`"))
+        table += &format!("{:<11} {verdict:<6} {:>5} s\n", name(step), started.elapsed().as_secs());
+        outcome.map_err(|why| format!("{why}\nrun this step again with `cargo xtask ci --only {}`", name(step)))
     });
     println!("\n{table}{:<18} {:>5} s", "in all", began.elapsed().as_secs());
     outcome
+}
+
+fn lints(root: &Path) -> Outcome {
+    // The first leaves out tests that plain `cargo test` does not run.
+    ["--all-targets", "--test=campaigns"].into_iter().try_for_each(|targets| {
+        shell::run(root, "cargo", &[&["clippy", targets], &build::selection()[..], &["--", "-Dwarnings"]].concat())
+    })
+}
+
+fn docs(root: &Path) -> Outcome {
+    // With the examples, cargo reuses what clippy has checked. Other programs share their names with libraries.
+    let doc = ["doc", "--no-deps", "--lib", "--examples", "--bin=cluster", "--bin=cluster-sim", "--bin=xtask"];
+    shell::run_with(root, &[("RUSTDOCFLAGS", "-Dwarnings")], "cargo", &[&doc[..], &build::selection()].concat())
+}
+
+/// Runs clippy on one package alone, without the features that the workspace's tests turn on.
+fn type_check(root: &Path, dir: &str) -> Outcome {
+    let target = crate::target(root);
+    let args = ["clippy", "--locked", "--target-dir", shell::text_of(&target)?, "--", "-Dwarnings"];
+    shell::run(&root.join(dir), "cargo", &args)
 }
 
 fn agent(root: &Path) -> Result<String, String> {
     Built::workspace(root)?.program("cluster").map(str::to_owned)
 }
 
+/// The optimised simulator, under a name of its own: the next build of the tests replaces the usual one.
 fn simulator(root: &Path) -> Result<String, String> {
-    Built::workspace(root)?.program("cluster-sim").map(str::to_owned)
+    let built = Built::campaigns(root)?.program("cluster-sim")?.to_owned();
+    let kept = format!("{built}-optimised");
+    // An earlier step may be running it.
+    if fs::read(&kept).ok() != fs::read(&built).ok() {
+        fs::copy(&built, &kept).map_err(|e| format!("{kept}: {e}"))?;
+    }
+    Ok(kept)
 }
 
 fn share_of_integration(root: &Path) -> Outcome {
@@ -128,18 +154,18 @@ mod choice {
     use super::*;
     use crate::cli::{Cli, Task};
 
-    fn steps(words: &str) -> Result<Vec<&'static str>, clap::Error> {
+    fn steps(words: &str) -> Result<Vec<String>, clap::Error> {
         let Task::Ci(args) = Cli::try_parse_from(format!("xtask ci {words}").split_whitespace())?.task else {
             panic!("another task");
         };
-        Ok(chosen(&args).into_iter().map(|(name, _)| name).collect())
+        Ok(chosen(&args).into_iter().map(name).collect())
     }
 
     #[test]
     fn steps_are_chosen_by_name_and_keep_their_order() {
-        assert_eq!(steps("").unwrap().len(), STEPS.len());
+        assert_eq!(steps("").unwrap().len(), Step::value_variants().len());
         assert_eq!(steps("--only tests,format --only api").unwrap(), ["format", "api", "tests"]);
-        assert_eq!(steps("--from defaults").unwrap(), ["defaults", "planted", "scenarios"]);
+        assert_eq!(steps("--from fuzz").unwrap(), ["fuzz", "planted", "scenarios"]);
         assert!(steps("--only test").unwrap_err().to_string().contains("possible values: format, tidy"));
         assert!(steps("--from tests --only format").is_err());
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 
 /// The tasks of this project.
 #[derive(Debug, Parser)]
@@ -15,8 +15,13 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
-    /// Run every test that needs no privileges; ARGS go to the test runner
+    /// Run the tests, except the long campaigns and integration runs; ARGS go to the test runner
     Test {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        args: Vec<String>,
+    },
+    /// Run the long campaigns in simulated worlds, in an optimised build; ARGS go to the test runner
+    Campaigns {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
@@ -74,13 +79,13 @@ pub(crate) enum Task {
         #[arg(long)]
         cold: bool,
     },
-    /// Check the dependency rule, file headers and sizes, guarantees and snapshots
+    /// Check the dependency rule, file headers and sizes, links and snapshots
     Tidy {
         /// Print the sizes of all files
         #[arg(long)]
         table: bool,
     },
-    /// Check that the public API of every release still holds, and that rustdoc has no warning
+    /// Check that the public API of every release still holds, and that rustdoc hides nothing that users need
     Api {
         /// Write the listings of this tree to DIR instead, for a release: compat/VERSION/api
         #[arg(long, value_name = "DIR")]
@@ -95,11 +100,56 @@ pub(crate) enum Task {
 #[derive(Debug, Args)]
 pub(crate) struct CiArgs {
     /// Run only these steps
-    #[arg(long, value_name = "STEP", value_delimiter = ',', value_parser = crate::ci::names())]
-    pub(crate) only: Vec<String>,
+    #[arg(long, value_name = "STEP", value_delimiter = ',')]
+    pub(crate) only: Vec<Step>,
     /// Begin with this step
-    #[arg(long, value_name = "STEP", conflicts_with = "only", value_parser = crate::ci::names())]
-    pub(crate) from: Option<String>,
+    #[arg(long, value_name = "STEP", conflicts_with = "only")]
+    pub(crate) from: Option<Step>,
+}
+
+/// The steps of the gate, in their order: those that fail soonest come first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(crate) enum Step {
+    /// rustfmt
+    Format,
+    /// `cargo xtask tidy`
+    Tidy,
+    /// Clippy, on every target
+    Lints,
+    /// rustdoc has no warning
+    Docs,
+    /// `cargo xtask api`
+    Api,
+    /// cargo-deny, if it is installed
+    Licences,
+    /// mdbook builds the guide, if it is installed
+    Guide,
+    /// The builds of the tests and of the campaigns
+    Build,
+    /// Each guarantee names a test that runs
+    Guarantees,
+    /// `cluster demo` with sixteen agents
+    Demo,
+    /// The deployment files, as far as the tools on this machine can check them
+    Deploy,
+    /// `cargo xtask test`
+    Tests,
+    /// `cargo xtask integration --quick`
+    Integration,
+    /// `cargo xtask campaigns`
+    Campaigns,
+    /// `cargo xtask examples`
+    Examples,
+    /// The agent type-checks with its default features
+    Defaults,
+    /// The benchmarks in `bench` type-check
+    Bench,
+    /// The targets in `fuzz` type-check
+    Fuzz,
+    /// The simulator finds every planted bug
+    Planted,
+    /// Ten seeds of each simulated scenario
+    Scenarios,
 }
 
 #[derive(Debug, Default, Args)]

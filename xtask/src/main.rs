@@ -34,6 +34,7 @@ fn main() -> ExitCode {
     let root = root();
     let outcome = match Cli::parse().task {
         Task::Test { args } => tests::test(&root, &args),
+        Task::Campaigns { args } => tests::campaigns(&root, &args),
         Task::Crypto { library } => tests::crypto(&root, &library),
         Task::Integration(args) => integration::run(&root, &args),
         Task::Bench { what } => bench::run(&root, &what),

@@ -19,9 +19,15 @@ pub(crate) fn command(program: &str) -> Command {
 
 /// Prints the command, runs it, and fails if it fails.
 pub(crate) fn run(root: &Path, program: &str, args: &[&str]) -> Outcome {
-    let line = format!("{program} {}", args.join(" "));
+    run_with(root, &[], program, args)
+}
+
+/// The same, with these variables.
+pub(crate) fn run_with(root: &Path, variables: &[(&str, &str)], program: &str, args: &[&str]) -> Outcome {
+    let settings: String = variables.iter().map(|(name, value)| format!("{name}={value} ")).collect();
+    let line = format!("{settings}{program} {}", args.join(" "));
     println!("\n=== {line}");
-    let status = command(program).args(args).current_dir(root).status();
+    let status = command(program).args(args).envs(variables.iter().copied()).current_dir(root).status();
     let status = status.map_err(|e| format!("`{line}` cannot be started: {e}"))?;
     if status.success() { Ok(()) } else { Err(format!("`{line}` failed ({status})")) }
 }

@@ -6,29 +6,31 @@ use std::time::UNIX_EPOCH;
 
 use crate::Outcome;
 use crate::build::{self, Built};
-use crate::shell::{has_cargo_command, run};
+use crate::shell::{has_cargo_command, run, run_with};
 
-/// Runs cargo on the one build of the workspace.
-fn cargo(root: &Path, variables: &[String], command: &[&str], args: &[&str]) -> Outcome {
-    let wrappers =
-        Vec::from_iter(build::wrappers(root).iter().map(|(name, path)| format!("{name}={}", path.display())));
-    let variables: Vec<&str> = variables.iter().chain(&wrappers).map(String::as_str).collect();
-    run(root, "env", &[&variables[..], &["cargo"], command, &build::selection(), args].concat())
+/// Runs cargo on the whole workspace.
+fn cargo(root: &Path, variables: &[(&str, &str)], command: &[&str], args: &[&str]) -> Outcome {
+    run_with(root, variables, "cargo", &[command, &build::selection(), args].concat())
 }
 
-/// Everything that needs no privileges: unit tests, integration tests on loopback, and doctests.
+/// Unit tests, integration tests on loopback and in simulated worlds, and doctests.
 pub(crate) fn test(root: &Path, args: &[String]) -> Outcome {
     test_with(root, &[], &Vec::from_iter(args.iter().map(String::as_str)))
 }
 
-fn test_with(root: &Path, variables: &[String], args: &[&str]) -> Outcome {
+/// The long campaigns in simulated worlds.
+pub(crate) fn campaigns(root: &Path, args: &[String]) -> Outcome {
+    test_with(root, &[], &Vec::from_iter(build::CAMPAIGNS.into_iter().chain(args.iter().map(String::as_str))))
+}
+
+fn test_with(root: &Path, variables: &[(&str, &str)], args: &[&str]) -> Outcome {
     if !has_cargo_command("nextest") {
         return cargo(root, variables, &["test", "--quiet"], args);
     }
     // Half of all test time is spent waiting, so two more than there are cores.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = std::env::var("NEXTEST_TEST_THREADS").unwrap_or_else(|_| (cores + 2).to_string());
-    cargo(root, &[variables, &[format!("NEXTEST_TEST_THREADS={threads}")]].concat(), &["nextest", "run"], args)?;
+    cargo(root, &[variables, &[("NEXTEST_TEST_THREADS", &threads)]].concat(), &["nextest", "run"], args)?;
     // nextest runs no doctests. With arguments from the caller, only what was requested is run.
     if args.is_empty() { doctests(root) } else { Ok(()) }
 }
@@ -50,10 +52,10 @@ pub(crate) fn of_packages(root: &Path, packages: &BTreeSet<&str>) -> Outcome {
 
 /// The scenarios, the property tests and the interleavings, with seeds from the clock. A failure names its seed.
 pub(crate) fn fresh(root: &Path) -> Outcome {
-    let seed = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let seed = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().to_string();
     let scenarios = crate::sim::run(root, &["--each", "2", "--fresh"].map(String::from));
-    let variables = ["PROPTEST_RNG_SEED", "SHUTTLE_RANDOM_SEED"].map(|name| format!("{name}={seed}"));
-    test_with(root, &variables, &[]).and(scenarios)
+    let variables = ["PROPTEST_RNG_SEED", "SHUTTLE_RANDOM_SEED"].map(|name| (name, seed.as_str()));
+    test_with(root, &variables, &[]).and(test_with(root, &variables, &build::CAMPAIGNS)).and(scenarios)
 }
 
 /// The packages through which certificates and packets pass.

@@ -19,38 +19,45 @@ mod workspace;
 use std::path::Path;
 
 use crate::Outcome;
-use crate::build::FEATURES;
+use crate::build::Built;
 use test_list::TestList;
 pub(crate) use workspace::packages;
 
-/// Runs all checks and prints every finding, not only the first.
+/// Runs the checks that need no build.
 pub(crate) fn run(root: &Path, table: bool) -> Outcome {
     let sources = files::sources(root)?;
     if table {
         print!("{}", files::table(&sources));
     }
-    let findings = check(root)?;
+    report("tidy", &check(root)?)
+}
+
+/// Checks `docs/guarantees.md` against the tests that were built.
+pub(crate) fn guarantees(root: &Path) -> Outcome {
+    let tests = TestList::of(&[Built::campaigns(root)?, Built::workspace(root)?])?;
+    report("guarantees", &guarantees::check(root, &files::sources(root)?, &tests)?)
+}
+
+/// Prints every finding, not only the first.
+fn report(check: &str, findings: &[String]) -> Outcome {
     if findings.is_empty() {
-        println!("tidy: {} source files, dependency rule, guarantees, snapshots: ok", sources.len());
+        println!("{check}: ok");
         return Ok(());
     }
-    for finding in &findings {
-        println!("tidy: {finding}");
+    for finding in findings {
+        println!("{check}: {finding}");
     }
-    Err(format!("tidy: {} findings", findings.len()))
+    Err(format!("{check}: {} findings", findings.len()))
 }
 
 fn check(root: &Path) -> Result<Vec<String>, String> {
     let sources = files::sources(root)?;
     let packages = packages(root)?;
-    let [_, features] = FEATURES;
-    let tests = TestList::of(&sources, &workspace::features(&packages, features));
     let mut findings = deps::check(&packages);
     findings.extend(circles::check(&sources));
     findings.extend(files::check(&sources));
     findings.extend(selects::check(&sources));
     findings.extend(logs::check(&sources));
-    findings.extend(guarantees::check(root, &sources, &tests)?);
     findings.extend(snapshots::check(root, &sources)?);
     findings.extend(links::check(root)?);
     Ok(findings)

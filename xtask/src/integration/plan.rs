@@ -1,14 +1,10 @@
 //! Which tests exist, which stage they belong to, and what they need.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-
-use serde_json::Value;
 
 use super::sandbox;
-use crate::build::{selection, wrappers};
+use crate::build::Built;
 use crate::cli::IntegrationArgs;
-use crate::shell::{self, output};
 
 /// Where the tests of a stage are, and how they are run.
 #[derive(Debug)]
@@ -29,7 +25,7 @@ struct Place {
 /// The stage of `cargo xtask compat`.
 const COMPAT: &str = "compat";
 
-const PLACES: [Place; 5] = [
+const PLACES: [Place; 6] = [
     Place {
         stage: COMPAT,
         package: "cluster-agent",
@@ -41,7 +37,16 @@ const PLACES: [Place; 5] = [
     },
     Place {
         stage: "links",
-        package: "cluster-testkit",
+        package: "cluster-pool",
+        within: "crates",
+        target: "loopback",
+        modules: &[],
+        at_once: 1,
+        networks: false,
+    },
+    Place {
+        stage: "links",
+        package: "cluster-manager",
         within: "crates",
         target: "loopback",
         modules: &[],
@@ -125,9 +130,11 @@ pub(crate) fn stage_of(package: &str, target: &str, test: &str) -> Option<&'stat
 pub(super) fn build(root: &Path, args: &IntegrationArgs) -> Result<Vec<Stage>, String> {
     let mut stages = Vec::new();
     for place in PLACES.into_iter().filter(|place| (place.stage == COMPAT) == args.releases.is_some()) {
-        let program = program_of(root, &place, args.debug)?;
-        let all = names(&program, &[])?;
-        let ignored = names(&program, &["--ignored"])?;
+        let built = place.build(root, args.debug)?;
+        let program = built.test_programs().find(|it| it.package == place.package && it.target == place.target);
+        let program = program.ok_or_else(|| format!("{} has no test {}", place.package, place.target))?;
+        let all = program.names(&[])?;
+        let ignored = program.names(&["--ignored"])?;
         let tests = all.into_iter().filter(|name| place.has(name) && wanted(place.stage, name, &ignored, args));
         stages.push(Stage {
             name: place.stage,
@@ -136,13 +143,21 @@ pub(super) fn build(root: &Path, args: &IntegrationArgs) -> Result<Vec<Stage>, S
             at_once: if args.quick && place.stage == "processes" { 2 } else { place.at_once },
             networks: place.networks,
             tests: tests.map(|name| Test { name }).collect(),
-            program,
+            program: program.path.into(),
         });
     }
     Ok(stages)
 }
 
 impl Place {
+    /// Reuses the build of `cargo xtask test`, or builds the package alone, so that the agent is the one that users get.
+    fn build(&self, root: &Path, debug: bool) -> Result<Built, String> {
+        if debug {
+            return Built::workspace(root);
+        }
+        Built::by(root, &["test", "--no-run", "--release", "--package", self.package, "--test", self.target])
+    }
+
     fn has(&self, test: &str) -> bool {
         self.modules.is_empty() || self.modules.contains(&module(test))
     }
@@ -158,39 +173,6 @@ fn wanted(stage: &str, test: &str, ignored: &[String], args: &IntegrationArgs) -
     let in_share = !args.quick || ignored.iter().any(|name| name == test) && !is_long;
     let full = format!("{stage}::{test}");
     in_share && (args.filter.is_empty() || args.filter.iter().any(|part| full.contains(part.as_str())))
-}
-
-/// Builds a test binary, and returns its path.
-fn program_of(root: &Path, place: &Place, debug: bool) -> Result<PathBuf, String> {
-    // Without optimisation, builds exactly as `cargo xtask test` does, so that its build is reused. With optimisation,
-    // builds each crate separately, so that the agent is the one that users get.
-    let release = ["--release", "--package", place.package, "--test", place.target];
-    let what: Vec<&str> = if debug { selection() } else { release.to_vec() };
-    let base = ["test", "--quiet", "--no-run", "--message-format=json-render-diagnostics"];
-    let args = [&base[..], &what].concat();
-    println!("=== cargo {}", args.join(" "));
-    let mut cargo = shell::command("cargo");
-    cargo.envs(wrappers(root).into_iter().filter(|_| debug));
-    let built = cargo.args(&args).current_dir(root).stderr(Stdio::inherit()).output();
-    let built = built.map_err(|e| format!("cargo cannot be started: {e}"))?;
-    if !built.status.success() {
-        return Err(format!("`cargo {}` failed ({})", args.join(" "), built.status));
-    }
-    let told = String::from_utf8_lossy(&built.stdout);
-    let manifest = root.join(place.within).join(place.package).join("Cargo.toml");
-    let program = told.lines().filter_map(|line| serde_json::from_str(line).ok()).find_map(|line: Value| {
-        let here = line["target"]["name"] == place.target
-            && line["target"]["kind"][0] == "test"
-            && line["manifest_path"].as_str().map(Path::new) == Some(&manifest);
-        here.then(|| line["executable"].as_str().map(PathBuf::from)).flatten()
-    });
-    program.ok_or_else(|| format!("{} has no test {}", place.package, place.target))
-}
-
-fn names(program: &Path, args: &[&str]) -> Result<Vec<String>, String> {
-    let program = shell::text_of(program)?;
-    let listed = output(Path::new("."), program, &[&["--list", "--format", "terse"], args].concat())?;
-    Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
 }
 
 #[cfg(test)]
@@ -216,7 +198,7 @@ mod tests {
         assert_eq!(stage_of("cluster-agent", "it", "network::cut"), Some("network"));
         assert_eq!(stage_of("cluster-agent", "it", "life::meet"), Some("processes"));
         assert_eq!(stage_of("cluster-agent", "it", "commands::help"), None);
-        assert_eq!(stage_of("cluster-testkit", "loopback", "many::meet"), Some("links"));
+        assert_eq!(stage_of("cluster-pool", "loopback", "many::meet"), Some("links"));
         assert_eq!(stage_of("cluster-testkit", "it", "many::meet"), None);
     }
 

@@ -69,6 +69,11 @@ fn read(root: &Path, copy: &Path) -> Result<Vec<Source>, String> {
     for path in output(root, "git", &["ls-files", "--cached", "--others", "--exclude-standard"])?.lines() {
         // A file may be deleted and still in the index.
         let Ok(bytes) = std::fs::read(root.join(path)) else { continue };
+        if path == "crates/cluster-testkit/Cargo.toml" {
+            // The campaigns detect mutants like any other test.
+            write(&copy.join(path), String::from_utf8_lossy(&bytes).replace("test = false", "").as_bytes())?;
+            continue;
+        }
         if !(path.starts_with("crates/") && path.ends_with(".rs")) {
             write(&copy.join(path), &bytes)?;
             continue;
@@ -98,6 +103,7 @@ fn write(path: &Path, bytes: &[u8]) -> Outcome {
 fn compile(copy: &Path) -> Result<Vec<Value>, String> {
     let mut cargo = command("cargo");
     cargo.args(["build", "--tests", "--keep-going", "--message-format=json", "--target-dir=target"]);
+    cargo.arg("--config=.cargo/optimised.toml");
     cargo.args(["--features", FEATURES, "--package", "cluster-testkit", "--package", "cluster-identity"]);
     cargo.args(packages().into_iter().flat_map(|package| ["--package", package]));
     cargo.env("RUSTFLAGS", "--allow=warnings").env("CARGO_PROFILE_DEV_DEBUG", "0");

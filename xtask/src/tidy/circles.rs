@@ -22,11 +22,10 @@ type Place = Vec<String>;
 pub(super) fn check(sources: &[Source]) -> Vec<String> {
     let mut parents: BTreeMap<String, Uses> = BTreeMap::new();
     let imported: Vec<Place> = sources.iter().flat_map(imported_by_root).collect();
-    for Source { path, text } in sources {
-        let Some(module) = place(path) else { continue };
+    for source in sources {
+        let Some(module) = place(&source.path) else { continue };
         // Unit tests may use any module.
-        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        for item in used(&module, code) {
+        for item in used(&module, source.without_tests()) {
             let item = in_its_group(item, &imported);
             let Some(fork) = module.iter().zip(&item).position(|(a, b)| a != b) else { continue };
             let siblings = parents.entry(module[..fork].join("::")).or_default();
@@ -47,7 +46,9 @@ pub(super) fn check(sources: &[Source]) -> Vec<String> {
 /// The module in a file; `None` for tests, and for the root of a crate.
 fn place(path: &Path) -> Option<Place> {
     let parts: Vec<&str> = path.iter().filter_map(|part| Some(part.to_str()?.trim_end_matches(".rs"))).collect();
-    let ["crates", name, "src", modules @ ..] = &parts[..] else { return None };
+    let (["crates", name, "src", modules @ ..] | [name @ "xtask", "src", modules @ ..]) = &parts[..] else {
+        return None;
+    };
     let place = [name].into_iter().chain(modules).map(|part| (*part).to_owned());
     (!modules.contains(&"tests") && !matches!(modules, ["lib" | "main"])).then(|| place.collect())
 }

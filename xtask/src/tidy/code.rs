@@ -1,7 +1,4 @@
-//! Reads Rust code with `syn`. Text search is not enough: it also finds names in comments, strings and macro patterns.
-
-pub(super) mod attributes;
-pub(super) mod items;
+//! Reads Rust code as tokens. Text search is not enough: it also finds names in comments, strings and macro patterns.
 
 use proc_macro2::{TokenStream, TokenTree};
 
@@ -10,7 +7,7 @@ pub(super) fn tokens(text: &str) -> TokenStream {
     text.parse().unwrap_or_default()
 }
 
-/// Calls `look` with the tokens of each level of brackets, also within macros, which `syn` leaves unparsed.
+/// Calls `look` with the tokens of each level of brackets, also within macros.
 pub(super) fn each_level(tokens: TokenStream, look: &mut impl FnMut(&[TokenTree])) {
     let level = Vec::from_iter(tokens);
     look(&level);

@@ -19,8 +19,12 @@ const TESTS: &str = "tests";
 pub(super) fn check(root: &Path, sources: &[Source], tests: &TestList) -> Result<Vec<String>, String> {
     let path = root.join(PAGE);
     let page = std::fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
+    Ok(check_page(&page, root, sources, tests))
+}
+
+pub(super) fn check_page(page: &str, root: &Path, sources: &[Source], tests: &TestList) -> Vec<String> {
     let evidence = Evidence { root, sources, tests };
-    Ok(findings(&page, |name| evidence.judge(name)))
+    findings(page, |name| evidence.judge(name))
 }
 
 /// Findings about the text of a page. `judge` returns why a name does not count as evidence, if so.

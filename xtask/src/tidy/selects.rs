@@ -37,7 +37,8 @@ mod tests {
 
     #[test]
     fn an_unbiased_select_is_found_also_within_a_biased_one() {
-        let text = "// select! { a }\nfn f() { tokio::select! { // Why.\n biased;\n a = b => select! { c = d => {} } } }";
+        let text =
+            "// select! { a }\nfn f() { tokio::select! { // Why.\n biased;\n a = b => select! { c = d => {} } } }";
         let found = |path: &str| check(&[Source { path: path.into(), text: text.to_owned() }]);
         assert_eq!(found("crates/a/src/b.rs"), ["crates/a/src/b.rs:4 has a `select!` without `biased;`"]);
         assert_eq!(found("crates/a/src/b/tests.rs"), [""; 0]);

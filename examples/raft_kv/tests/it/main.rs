@@ -1,12 +1,10 @@
 //! Tests of the store's parts, and of the whole store in the simulated world.
 
+#[expect(dead_code, reason = "only the campaigns plant a faulty disk")]
 mod disk;
-mod history;
-mod linearizable;
 mod released;
 mod scheduler;
 mod store;
-mod upgrade;
 
 /// Simulated worlds run faster with it.
 #[global_allocator]

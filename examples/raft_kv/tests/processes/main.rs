@@ -7,7 +7,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "what is real here is bounded by the real clock")]
 
-#[path = "../it/history.rs"]
+#[path = "../campaigns/history.rs"]
 mod history;
 mod store;
 mod users;

@@ -47,7 +47,7 @@ fn check(task: &Task, sources: &[Source], tests: &TestList) -> Result<(), String
             let unknown = args.filter.iter().find(|part| !full.iter().any(|name| name.contains(part.as_str())));
             unknown.map_or(Ok(()), |part| Err(format!("none of its tests has {part:?} in its name")))
         }
-        Task::Test { args } => match args.first() {
+        Task::Test { args } | Task::Campaigns { args } => match args.first() {
             Some(word) => Err(format!("{word:?} goes to the test runner: name the tests themselves")),
             None => Ok(()),
         },
@@ -58,7 +58,7 @@ fn check(task: &Task, sources: &[Source], tests: &TestList) -> Result<(), String
 /// The name that a filter of the integration tests matches.
 fn full_name(test: &Test) -> Option<String> {
     let stage = integration::stage_of(&test.package, &test.target, &test.path)?;
-    test.left_out.is_none().then(|| format!("{stage}::{}", test.path))
+    Some(format!("{stage}::{}", test.path))
 }
 
 /// The catalogue defines scenarios as `("name", "what happens in it", ..)`.

@@ -2,9 +2,6 @@
 
 use std::path::{Component, Path};
 
-use proc_macro2::TokenTree;
-
-use super::super::code;
 use super::super::files::Source;
 use super::super::test_list::{Test, TestList};
 use super::commands;
@@ -50,24 +47,11 @@ impl Evidence<'_> {
     fn no_test(&self, name: &str) -> String {
         let own = name.rsplit("::").next().unwrap_or_default();
         let elsewhere = self.tests.named(own);
-        let is_function = |two: &[TokenTree]| matches!(two, [TokenTree::Ident(word), TokenTree::Ident(name)] if word == "fn" && name == own);
-        if !elsewhere.is_empty() {
-            format!("is not there: write {}", self.written(&elsewhere))
-        } else if own.is_empty() {
-            "does not exist".into()
-        } else if self.mentioning(own).any(|text| code::has::<2>(text, is_function)) {
-            "is a function, but not a test that runs".into()
-        } else if self.mentioning(own).any(|text| text.contains(&format!("fn {own}("))) {
-            "appears only in a comment or a string".into()
+        if elsewhere.is_empty() {
+            "is not a test that the gate builds".into()
         } else {
-            "does not exist".into()
+            format!("is not there: write {}", self.written(&elsewhere))
         }
-    }
-
-    /// The sources that may have a function of this name.
-    fn mentioning(&self, name: &str) -> impl Iterator<Item = &str> {
-        let head = format!("fn {name}");
-        self.sources.iter().map(|source| source.text.as_str()).filter(move |text| text.contains(&head))
     }
 
     fn written(&self, tests: &[&Test]) -> String {
@@ -78,16 +62,15 @@ impl Evidence<'_> {
 
 /// Why a test does not run, if so.
 fn obstacle(test: &Test) -> Option<String> {
-    if let Some(condition) = &test.left_out {
-        return Some(format!("is built only with {condition}, which `cargo xtask test` does not have"));
+    if !test.is_ignored {
+        return None;
     }
-    let why = test.ignored.as_ref()?;
     let module = test.path.split("::").next().unwrap_or_default();
     let command = match integration::stage_of(&test.package, &test.target, &test.path) {
         Some(_) => format!(", `cargo xtask integration {module}`"),
         None => String::new(),
     };
-    Some(format!("is ignored ({why}): name the command that runs it{command}"))
+    Some(format!("is ignored: name the command that runs it{command}"))
 }
 
 fn page(root: &Path, name: &str) -> Option<String> {

@@ -1,36 +1,37 @@
 //! Invalid evidence for guarantees: each kind is planted, and must be reported with the right reason.
 
-use super::{append, findings};
+use crate::tidy::test_list::{Test, TestList};
+use crate::tidy::{files, guarantees};
 
 const PAGE: &str = "docs/guarantees.md";
 
 /// Begins a table for planted rows.
 const HEAD: &str = "\n| guarantee | exception | tests |\n|---|---|---|\n";
 
-/// Appended to a source file. To a mere text search, each of these looks like a test that runs.
-const CODE: &str = r##"
-fn planted_helper() {}
-/* #[test]
-fn planted_in_a_comment() {} */
-// fn planted_behind_slashes() {}
-const _: &str = "#[test] fn planted_in_a_string() {}";
-#[test]
-#[ignore = "it is slow"]
-fn planted_and_ignored() {}
-#[cfg(feature = "tea")]
-#[test]
-fn planted_for_a_feature() {}
-#[tokio::test]
-async fn planted_well() {}
-"##;
+/// The findings for a page with these rows, in a workspace with five tests.
+fn findings(rows: &str) -> Vec<String> {
+    let test = |package: &str, target: &str, path: &str, is_ignored| Test {
+        package: package.into(),
+        target: target.into(),
+        path: path.into(),
+        is_ignored,
+    };
+    let tests = TestList::new(vec![
+        test("cluster-types", "", "planted_well", false),
+        test("cluster-types", "", "planted_and_ignored", true),
+        test("cluster-agent", "it", "soak::soak", true),
+        test("cluster-gossip", "", "datagram::tests::golden_bytes", false),
+        test("cluster-pool", "", "hello::tests::golden_bytes", false),
+    ]);
+    let root = crate::root();
+    let page = format!("{HEAD}| It holds. | | `planted_well` |\n{rows}");
+    guarantees::check_page(&page, &root, &files::sources(&root).unwrap(), &tests)
+}
 
 /// The findings for a page with one additional row for each piece of evidence.
 fn found_for(evidence: &[&str]) -> Vec<String> {
     let rows: String = evidence.iter().map(|evidence| format!("| It holds. | | {evidence} |\n")).collect();
-    findings(|at| {
-        append(&at("crates/cluster-types/src/lib.rs"), CODE);
-        append(&at(PAGE), &format!("{HEAD}{rows}"));
-    })
+    findings(&rows)
 }
 
 /// Puts each name in a row of its own, which must yield exactly one finding with these words.
@@ -49,17 +50,11 @@ fn assert_found(planted: &[(&str, &str)]) {
 #[test]
 fn a_planted_name_of_what_is_no_test_or_does_not_run_is_found() {
     assert_found(&[
-        ("planted_helper", "is a function, but not a test that runs"),
-        ("planted_and_ignored", "is ignored (it is slow): name the command that runs it"),
+        ("planted_and_ignored", "is ignored: name the command that runs it"),
         ("soak", "name the command that runs it, `cargo xtask integration soak`"),
-        ("planted_in_a_comment", "appears only in a comment or a string"),
-        ("planted_behind_slashes", "appears only in a comment or a string"),
-        ("planted_in_a_string", "appears only in a comment or a string"),
-        ("nothing", "appears only in a comment or a string"),
-        ("planted_for_a_feature", "is built only with feature = \"tea\""),
         ("cluster_types::elsewhere::planted_well", "is not there: write `planted_well`"),
-        ("planted_nowhere", "does not exist"),
-        ("", "does not exist"),
+        ("planted_nowhere", "is not a test"),
+        ("", "is not a test"),
     ]);
 }
 
@@ -92,14 +87,14 @@ fn a_planted_path_of_no_file_is_found() {
         ("docs/../../secret.md", "is not a path within the repository"),
         ("docs/", "is not a file in the repository"),
         ("docs/tea.md", "is not a file in the repository"),
-        ("crates", "does not exist"),
+        ("crates", "is not a test"),
     ]);
 }
 
 #[test]
 fn a_planted_row_that_is_none_is_found() {
     let rows = "| | | `planted_well` |\n| It holds. | `planted_well` |\nIt holds. | | `planted_well`\n";
-    let found = findings(|at| append(&at(PAGE), &format!("{HEAD}{rows}")));
+    let found = findings(rows);
     assert_eq!(found.len(), 3, "{found:?}");
     assert!(found.iter().all(|finding| finding.contains("is not a whole row")), "{found:?}");
 }

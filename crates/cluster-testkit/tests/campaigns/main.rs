@@ -1,0 +1,15 @@
+//! Campaigns on whole clusters in simulated worlds: `cargo xtask campaigns`.
+
+mod enumeration;
+mod levels;
+mod liars;
+mod planted;
+#[cfg(feature = "planted")]
+mod planted_stack;
+mod regressions;
+mod seeds;
+mod standings;
+
+/// Simulated worlds run faster with it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
