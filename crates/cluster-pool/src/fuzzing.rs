@@ -30,6 +30,8 @@ pub fn frames(bytes: &[u8]) {
 fn frame(kind: u16, body: Bytes) {
     match kind {
         wire::KIND_LANE => drop(wire::read_lane(body)),
+        wire::KIND_KEYED => drop(wire::keyed::read_item(body)),
+        wire::KIND_DETAIL => drop(wire::keyed::read_detail(body)),
         wire::KIND_SETTLED => drop(wire::read_settled(body)),
         wire::KIND_REFUSAL => drop(wire::read_refusal(body)),
         wire::KIND_REPLY => drop(wire::read_reply(body)),

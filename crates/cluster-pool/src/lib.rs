@@ -13,6 +13,7 @@
 mod compat;
 #[doc(hidden)]
 pub mod fuzzing;
+mod gauge;
 mod latest;
 mod limited_log;
 mod links;
@@ -63,9 +64,9 @@ pub use identity::{
 pub use link::{Link, LinkStream, RequestError};
 pub use own::Own;
 pub use peer::{
-    Channel, Compression, Fate, HeaderError, Headers, Message, Outcome, Overflow, OwnedPeer, Peer, PeerConfig,
-    PeerDriver, PeerError, PeerEvent, PeerEvents, PeerMetrics, PeerReport, PeerState, Priority, Received, Rejected,
-    Reply, Request, Ticket, TraceParent, TraceParentError,
+    Channel, Compression, Fate, HeaderError, Headers, Message, OrderKey, Outcome, Overflow, OwnedPeer, Peer,
+    PeerConfig, PeerDriver, PeerError, PeerEvent, PeerEvents, PeerMetrics, PeerReport, PeerState, Priority, Receipt,
+    Received, Rejected, Reply, Request, Ticket, TraceParent, TraceParentError,
 };
 pub use pool::{
     ConnectionPool, DialError, DialTarget, InboundRequest, Lease, NoStreams, PeerStats, PoolConfig, PoolError,
@@ -75,8 +76,8 @@ pub use quic::{BindError, Congestion, OverTcp, QuicConfig, QuicTransport};
 pub use read_budget::{MESSAGE_LEN_MAX, ReadLimits};
 pub use resolver::{Resolver, SystemResolver};
 pub use router::{
-    ChannelTaken, Handled, HandlerError, MessageHandler, RequestHandler, Router, StreamHandler, message_fn, request_fn,
-    stream_fn,
+    ChannelTaken, Handled, HandlerError, MessageHandler, RequestHandler, Router, Stall, StallKind, StreamHandler,
+    message_fn, request_fn, stream_fn,
 };
 pub use spawn::{RuntimeSpawner, SpannedSpawner, Spawner, Task};
 pub use transport::{

@@ -50,6 +50,12 @@ pub enum Loss {
     KeepsLinkToDeadLife,
     /// All streams of a link share a limited credit, which those that wait can use up.
     StreamsShareCredit,
+    /// All requests to a member wait for the same 64 permits, also those that handlers make.
+    RequestsSharePermits,
+    /// Messages wait for ever in an inbox that nobody reads.
+    InboxWaitsForEver,
+    /// A queue holds a hundred messages, and handlers wait for room in it for ever.
+    HandlersWaitToSend,
 }
 
 impl Loss {

@@ -12,4 +12,5 @@ mod revoked;
 #[path = "../../../cluster-pool/tests/it/seam.rs"]
 mod seam;
 #[path = "../../../cluster-pool/tests/it/warnings.rs"]
+#[expect(dead_code, reason = "the pool's tests use the rest")]
 mod warnings;

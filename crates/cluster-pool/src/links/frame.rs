@@ -275,6 +275,7 @@ impl FrameBuffer {
 
     /// Accounts for what has arrived of a long frame, and allocates for what comes next.
     async fn make_room(&mut self, len: usize, room: Option<Room<'_>>) {
+        let _waits = room.and_then(|room| room.waits).map(|waits| waits.raise(1));
         if let (None, Some(room)) = (&self.held, room) {
             self.held = Some(room.admit(len).await);
         }

@@ -1,10 +1,12 @@
 //! A link: a connection on which both sides have exchanged hellos. Cheap to clone; never held in a map across an await.
 
+mod clock;
 pub(crate) mod credit;
 pub(crate) mod drain;
 mod error;
 pub(crate) mod gathering;
 mod opening;
+pub(crate) mod replies;
 pub(crate) mod requests;
 mod stream;
 pub(crate) mod stripes;
@@ -23,9 +25,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::hello::Hello;
 use crate::identity::{Fingerprint, Identity};
+use crate::links::messaging::wire::COUNTS_BYTES;
 use crate::planted::Bug;
 use crate::read_budget::Sender;
 use crate::transport::{CloseCode, Connection, ConnectionError, LinkClass, PathStats, Way};
+use clock::LinkClock;
 use credit::Credit;
 use drain::Drain;
 pub use error::RequestError;
@@ -68,6 +72,7 @@ struct Inner {
     /// Small requests, which share a stream.
     requests: Requests,
     credit: Credit,
+    clock: LinkClock,
     /// A planted bug.
     bug: Option<Bug>,
 }
@@ -121,6 +126,7 @@ impl Link {
             stripes: Gathering::new(),
             requests: Requests::default(),
             credit,
+            clock: LinkClock::new(since),
             bug,
         }))
     }
@@ -184,6 +190,15 @@ impl Link {
     #[must_use]
     pub fn is_winding_down(&self) -> bool {
         self.0.winding_down.is_cancelled()
+    }
+
+    /// Whether both ends are members that limit requests by bytes, as they do from version 0.4 on.
+    pub(crate) fn counts_bytes(&self) -> bool {
+        self.0.remote.unpacks & COUNTS_BYTES != 0 && !self.0.remote.client && !self.0.credit.is_client
+    }
+
+    pub(crate) fn clock(&self) -> &LinkClock {
+        &self.0.clock
     }
 
     /// Whether new work may begin on the link.
@@ -297,6 +312,7 @@ impl Link {
     fn end(&self) {
         self.0.dead.store(true, Ordering::Release);
         self.release_place();
+        self.0.requests.end_unopened();
         self.abandon_transfer(CloseCode::CANCELLED);
     }
 
@@ -368,5 +384,9 @@ impl Link {
 impl Sender for Link {
     fn sender(&self) -> String {
         self.remote_identity().uri()
+    }
+
+    fn is_member(&self) -> bool {
+        !self.0.remote.client
     }
 }

@@ -6,6 +6,7 @@
 
 mod headers;
 mod inbox;
+mod key;
 mod message;
 mod order;
 pub(crate) mod packing;
@@ -18,8 +19,9 @@ pub(crate) use headers::TRACE;
 pub use headers::{HEADERS_LEN_MAX, HeaderError, Headers};
 pub use inbox::Received;
 pub(crate) use inbox::{Arrived, Inbox};
-pub(crate) use message::Sender;
-pub use message::{Channel, Message, NotSent, Outcome, Priority, Ticket, Unknown};
+pub use key::OrderKey;
+pub use message::{Channel, Message, NotSent, Outcome, Priority, Receipt, Ticket, Unknown};
+pub(crate) use message::{Detail, KEYED_LANE, LANES, Sender};
 pub(crate) use order::PriorityRotation;
 pub use packing::Compression;
 pub use request::Request;

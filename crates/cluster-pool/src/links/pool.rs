@@ -159,6 +159,7 @@ impl ConnectionPool {
             draining: AtomicBool::new(false),
             receives_with_links: AtomicBool::new(false),
             limited_log: RateLimitedLog::default(),
+            closing: CancellationToken::new(),
             winding_down: CancellationToken::new(),
             revoked: Latest::new(Arc::default()),
             trust_changed: Notify::new(),
@@ -220,6 +221,10 @@ impl ConnectionPool {
         self.0.config.has(bug)
     }
 
+    pub(crate) fn has_loss(&self, loss: crate::planted::Loss) -> bool {
+        self.0.config.has_loss(loss)
+    }
+
     /// Waits until there is a link of a class to a peer, whichever side dials it.
     ///
     /// # Cancel safety
@@ -263,6 +268,12 @@ impl ConnectionPool {
         let is_its = |link: &Link| link.node() == node && link.life() == life && !link.remote().client;
         let links = self.0.open.of_users().into_iter().filter(|link| is_its(link) && link.is_usable());
         links.for_each(|link| link.close(CloseCode::SUPERSEDED));
+    }
+
+    /// Closes the same links to a process that was declared failed, so that its callers need not wait for a timeout.
+    pub fn close_failed(&self, node: &NodeId, life: Life) {
+        let is_its = |link: &Link| link.node() == node && link.life() == life && !link.remote().client;
+        self.0.open.of_users().into_iter().filter(is_its).for_each(|link| link.close(CloseCode::SILENT));
     }
 
     /// Statistics of the data connections, by peer and in total.
@@ -337,6 +348,7 @@ impl ConnectionPool {
     /// Accepts no new work: hellos tell it to peers, dials fail, and users of a link learn it from
     /// [`Link::winding_down`].
     pub fn drain(&self) {
+        self.0.closing.cancel();
         self.0.draining.store(true, Ordering::Release);
         self.0.winding_down.cancel();
     }

@@ -5,11 +5,22 @@
 //! The memory of all senders is taken as bytes arrive, so that an announcement costs the others nothing.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use dashmap::DashMap;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Shorter messages are read as they come. The limit on streams limits their number.
+use crate::gauge::Gauge;
+
+/// A wait that could be circular is given up when nothing has moved for this long.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What a request or a keyed message counts on top of its body and headers: about what its idle handler takes.
+pub(crate) const ITEM_OVERHEAD: usize = 1024;
+
+const SENDER_BYTES: usize = 32 * 1024 * 1024;
+
+/// Shorter messages are read as they come.
 pub(crate) const SHORT: usize = 4 * 1024;
 
 /// The unit in which room is counted, in bytes.
@@ -40,17 +51,32 @@ const UNIT: usize = 1024;
 pub struct ReadLimits {
     /// The longest message, request or reply that is read, in bytes, up to 1 GiB. Default 64 MiB.
     pub message_len_max: usize,
-    /// Bytes per sender that may be read but not handled yet, counting those above 4 KiB: so much in messages, and so
-    /// much in requests. Default 32 MiB. A longer one is read alone.
+    /// Bytes per sender that may be read but not handled yet, counting those above 4 KiB: so much in messages, in items
+    /// with a key, and in requests. A longer one is read alone. Default 32 MiB, but 128 MiB for the requests of a
+    /// member, which limits each channel to [a part of that](crate::PeerConfig::request_bytes_max).
     pub sender_bytes_max: usize,
     /// The same for all senders together, counting the bytes that have arrived. Default 256 MiB. When they are used up,
     /// one more message or request is read to its end.
     pub bytes_max: usize,
+    /// Bytes of requests and keyed messages up to 4 KiB that are not handled yet, each counting 1 KiB more. Default
+    /// 256 MiB. One link may take half of what the others leave; further ones are refused as overloaded.
+    pub short_bytes_max: usize,
+    /// Bytes of replies that wait to be sent. Default 1 GiB. Handlers wait long before, so only many that have already
+    /// begun can exceed it. Their callers get [`ReplyTooLong`](crate::PeerError::ReplyTooLong).
+    pub reply_bytes_max: usize,
+    is_sender_limit_set: bool,
 }
 
 impl Default for ReadLimits {
     fn default() -> Self {
-        Self { message_len_max: MESSAGE_LEN_MAX, sender_bytes_max: 32 * 1024 * 1024, bytes_max: 256 * 1024 * 1024 }
+        Self {
+            message_len_max: MESSAGE_LEN_MAX,
+            sender_bytes_max: SENDER_BYTES,
+            bytes_max: 256 * 1024 * 1024,
+            short_bytes_max: 256 * 1024 * 1024,
+            reply_bytes_max: 1024 * 1024 * 1024,
+            is_sender_limit_set: false,
+        }
     }
 }
 
@@ -72,6 +98,7 @@ impl ReadLimits {
     #[must_use]
     pub const fn with_bytes_max(mut self, sender: usize, all: usize) -> Self {
         self.sender_bytes_max = sender;
+        self.is_sender_limit_set = true;
         self.bytes_max = all;
         self
     }
@@ -86,12 +113,15 @@ fn units(bytes: usize) -> u32 {
 pub(crate) trait Sender: Sync {
     /// The name in its certificate.
     fn sender(&self) -> String;
+
+    fn is_member(&self) -> bool;
 }
 
 /// What a share is for. Each has its own, so that slow handlers of requests hold up no message, and the other way round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Share {
     Messages,
+    Keyed,
     Requests,
 }
 
@@ -131,16 +161,16 @@ impl ReadBudget {
 
     /// The room of one sender.
     pub(crate) const fn of<'a>(&'a self, sender: &'a dyn Sender, share: Share) -> Room<'a> {
-        Room { budget: self, sender, share }
+        Room { budget: self, sender, share, waits: None }
     }
 
-    fn share_of(&self, sender: String, share: Share) -> Arc<Semaphore> {
+    fn share_of(&self, sender: String, share: Share, bytes_max: usize) -> Arc<Semaphore> {
         if self.senders.len() > SENDERS {
             self.senders.retain(|_, share| share.strong_count() > 0);
         }
         let mut entry = self.senders.entry((sender, share)).or_default();
         entry.upgrade().unwrap_or_else(|| {
-            let share = Arc::new(Semaphore::new(units(self.limits.sender_bytes_max) as usize));
+            let share = Arc::new(Semaphore::new(units(bytes_max) as usize));
             *entry = Arc::downgrade(&share);
             share
         })
@@ -153,14 +183,25 @@ pub(crate) struct Room<'a> {
     budget: &'a ReadBudget,
     sender: &'a dyn Sender,
     share: Share,
+    /// Raised while a frame waits for memory, rather than for its bytes.
+    pub(crate) waits: Option<&'a Gauge>,
 }
 
 impl Room<'_> {
+    fn bytes_max(self) -> usize {
+        let limits = &self.budget.limits;
+        let is_default = !limits.is_sender_limit_set && limits.sender_bytes_max == SENDER_BYTES;
+        if is_default && self.share == Share::Requests && self.sender.is_member() {
+            return 4 * SENDER_BYTES;
+        }
+        limits.sender_bytes_max
+    }
+
     /// Waits until the sender may begin a frame of this length.
     pub(crate) async fn admit(self, len: usize) -> Reservation {
-        let share = self.budget.share_of(self.sender.sender(), self.share);
+        let share = self.budget.share_of(self.sender.sender(), self.share, self.bytes_max());
         // A frame longer than the share takes all of it.
-        let of_sender = acquire(&share, units(len.min(self.budget.limits.sender_bytes_max))).await;
+        let of_sender = acquire(&share, units(len.min(self.bytes_max()))).await;
         Reservation { all: Arc::clone(&self.budget.all), of_all: None, overdraft: None, _of_sender: of_sender }
     }
 }
@@ -213,6 +254,10 @@ mod tests {
     impl Sender for &str {
         fn sender(&self) -> String {
             (*self).to_owned()
+        }
+
+        fn is_member(&self) -> bool {
+            true
         }
     }
 

@@ -6,7 +6,7 @@
 use std::any::Any;
 use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use cluster_types::NodeId;
@@ -36,7 +36,16 @@ pub(crate) enum Origin {
     Own(CancellationToken),
 }
 
+/// What a handler was given.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Work {
+    Message,
+    Request,
+    Stream,
+}
+
 struct Inner {
+    work: OnceLock<Work>,
     node: NodeId,
     from: Origin,
     channel: Channel,
@@ -62,7 +71,7 @@ impl Context {
         owner: &Owner,
     ) -> Self {
         let (node, owner, end) = (node.clone(), owner.clone(), Mutex::new(End::NotYet(None)));
-        Self(Arc::new(Inner { node, from, channel, headers, deadline, owner, end }))
+        Self(Arc::new(Inner { work: OnceLock::new(), node, from, channel, headers, deadline, owner, end }))
     }
 
     /// The sender, by its certificate.
@@ -156,8 +165,9 @@ impl Context {
         CURRENT.scope(self, future).await
     }
 
-    /// Marks the handler as over when dropped.
-    pub(crate) fn ending(&self) -> Ending {
+    /// Marks the handler as begun, and as over when the result is dropped.
+    pub(crate) fn begin(&self, work: Work) -> Ending {
+        self.0.work.get_or_init(|| work);
         Ending(self.clone())
     }
 }
@@ -184,6 +194,11 @@ impl Drop for Ending {
             token.cancel();
         }
     }
+}
+
+/// What the handler that runs here was given. A task that a handler has spawned cannot be told from any other.
+pub(crate) fn work_here() -> Option<Work> {
+    CURRENT.try_with(|context| context.0.work.get().copied()).ok().flatten()
 }
 
 /// The deadline of a request made here: no later than that of the request being handled.

@@ -8,3 +8,13 @@ use tokio::time::Instant;
 pub(crate) fn after(now: Instant, timeout: Duration) -> Instant {
     now + timeout.min(Duration::from_secs(86_400))
 }
+
+/// Whether a request has waited for four fifths of its time. Behind a queue that long, every reply would come too late.
+pub(crate) fn is_stale(since: Instant, now: Instant, deadline: Instant) -> bool {
+    4 * deadline.saturating_duration_since(now) < now.saturating_duration_since(since)
+}
+
+/// The time that is left, for the wire, where 0 stands for no deadline.
+pub(crate) fn millis(left: Duration) -> u32 {
+    u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1)
+}

@@ -6,23 +6,30 @@ use std::time::Duration;
 
 use cluster_types::{Life, NodeId};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::anywhere::anywhere;
-use crate::context::{self, Context};
+use crate::context::{self, Context, Work};
 use crate::deadline::after;
 use crate::link::LinkStream;
-use crate::messaging::{Channel, Headers, Message, Outcome, Received, Request, Sender, Ticket};
+use crate::links::read_budget::ITEM_OVERHEAD;
+use crate::messaging::{Channel, Headers, Message, OrderKey, Outcome, Received, Request, Sender, Ticket};
 use crate::peer::exchange::{refused, unserved};
 use crate::peer::{PeerError, RejectReason, Rejected, Reply};
 use crate::router::{Answer, Router};
-use crate::transport::pipe;
+use crate::rpc::key_order::{KeyOrder, Position};
+use crate::rpc::limiter::{Limiter, Permit};
+use crate::rpc::stalls::REPORT_AFTER;
+use crate::transport::{CloseCode, pipe};
 
-/// The most messages that may wait; after that their senders do. The same for streams.
+/// Bytes of messages that may wait; after that their senders do. Handlers have as much again, and do not wait.
+const QUEUE_BYTES_MAX: usize = 32 << 20;
+
+/// The most streams that may wait for their handlers; after that their callers do.
 const WAITING_MAX: usize = 100;
 
 /// The most streams open at once, as on a link to another node by default.
@@ -34,7 +41,13 @@ pub struct Own {
     router: Router,
     node: Arc<NodeId>,
     life: Life,
-    messages: mpsc::Sender<Next>,
+    messages: mpsc::Sender<Queued>,
+    room: Arc<Limiter>,
+    reserve: Arc<Limiter>,
+    /// Messages without a key are one queue.
+    order: KeyOrder<Option<OrderKey>>,
+    /// All messages that are not handled yet.
+    unhandled: KeyOrder<()>,
     streams: mpsc::Sender<Opened>,
     /// Open streams.
     open: TaskTracker,
@@ -45,42 +58,53 @@ pub struct Own {
 /// A stream on its way to its handler.
 type Opened = (Context, LinkStream, TaskTrackerToken);
 
-/// An entry of the message queue.
+/// A message on its way to its handler.
 #[derive(Debug)]
-enum Next {
-    Message(Message, Sender),
-    /// Notifies the sender once everything before it has been handled.
-    Mark(oneshot::Sender<()>),
+struct Queued {
+    context: Context,
+    received: Received,
+    outcome: Sender,
+    position: Position<Option<OrderKey>>,
+    permit: Permit,
+    _unhandled: Position<()>,
+}
+
+impl Queued {
+    async fn handle(mut self, router: &Router) {
+        self.position.first().await;
+        let life = self.received.life;
+        // Boxed, so that the messages which wait stay small.
+        self.outcome.detail = Box::pin(router.take(&self.context, self.received)).await;
+        let code = self.outcome.detail.as_ref().map_or(CloseCode::DONE, |detail| detail.0);
+        self.outcome.resolve(Outcome::of(code, life));
+        self.permit.succeed();
+    }
 }
 
 impl Own {
     /// Creates it for a node and its router. The returned future handles messages one after the other, and streams
     /// concurrently. It ends when the last clone is dropped, and open streams end with it.
     pub fn new(router: &Router, node: NodeId, life: Life) -> (Self, impl Future<Output = ()> + Send + 'static) {
-        let (messages, mut waiting) = mpsc::channel(WAITING_MAX);
+        // The limiters bound it.
+        let (messages, queued) = mpsc::channel(Semaphore::MAX_PERMITS);
         let (streams, opened) = mpsc::channel(WAITING_MAX);
-        let (node, winding_down) = (Arc::new(node), CancellationToken::new());
-        let own =
-            Self { router: router.clone(), node, life, messages, streams, open: TaskTracker::new(), winding_down };
-        // Takes no senders with it, or it would never end.
-        let (serve, router, node) = (serve_streams(router.clone(), opened), router.clone(), Arc::clone(&own.node));
-        let ending = own.winding_down.clone();
-        let handle = async move {
-            while let Some(next) = waiting.recv().await {
-                let (Message { channel, headers, body, priority, .. }, outcome) = match next {
-                    Next::Message(message, outcome) => (message, outcome),
-                    Next::Mark(reached) => {
-                        // The caller may have gone away.
-                        let _ = reached.send(());
-                        continue;
-                    }
-                };
-                let context = router.context_here((&node, &ending), channel, headers.clone(), None);
-                let received = Received { channel, headers, body, priority, life };
-                outcome.resolve(Outcome::of(router.take(&context, received).await, life));
-            }
+        let own = Self {
+            router: router.clone(),
+            node: Arc::new(node),
+            life,
+            messages,
+            room: Limiter::new(QUEUE_BYTES_MAX),
+            reserve: Limiter::new(QUEUE_BYTES_MAX),
+            order: KeyOrder::default(),
+            unhandled: KeyOrder::default(),
+            streams,
+            open: TaskTracker::new(),
+            winding_down: CancellationToken::new(),
         };
-        (own, async move { _ = tokio::join!(handle, serve) })
+        // They take no senders with them, or they would never end.
+        let handle = serve_messages(router.clone(), queued);
+        let serve = serve_streams(router.clone(), opened);
+        (own, async move { _ = anywhere(pin!(async { tokio::join!(handle, serve) })).await })
     }
 
     fn context(&self, channel: Channel, headers: Headers, deadline: Option<Instant>) -> Context {
@@ -104,11 +128,7 @@ impl Own {
     /// # Cancel safety
     /// Safe.
     pub async fn flushed(&self) {
-        let (mark, reached) = oneshot::channel();
-        if self.messages.send(Next::Mark(mark)).await.is_ok() {
-            // An error means that the node has ended.
-            let _ = reached.await;
-        }
+        self.unhandled.enter(()).first().await;
         self.open.close();
         self.open.wait().await;
         self.open.reopen();
@@ -130,7 +150,16 @@ impl Own {
         context::trace_here(&mut request.headers);
         let channel = request.channel;
         let context = self.context(channel, request.headers, Some(deadline));
-        match anywhere(pin!(self.router.handle(&context, request.body))).await {
+        let answer = async {
+            let position = request.order_key.map(|key| self.order.enter(Some(key)));
+            if let Some(position) = &position
+                && tokio::time::timeout_at(deadline, position.first()).await.is_err()
+            {
+                return Answer::Late;
+            }
+            self.router.handle(&context, request.body, Instant::now()).await
+        };
+        match anywhere(pin!(answer)).await {
             Answer::Reply(body) => Ok(Reply { life: self.life, body }),
             Answer::Refusal(code, words) => Err(refused(&self.node, code, words)),
             Answer::Nobody => Err(unserved(NodeId::clone(&self.node), channel)),
@@ -138,11 +167,11 @@ impl Own {
         }
     }
 
-    /// Like [`Peer::send`](crate::Peer::send). All messages that a node sends to itself are handled one after the
-    /// other, in order.
+    /// Like [`Peer::send`](crate::Peer::send). The messages without a key that a node sends to itself are handled one
+    /// after the other, in order. 32 MiB may wait, each counting 1 KiB more, and as much again from message handlers.
     ///
     /// # Errors
-    /// The message is too long or the node has ended. It is handed back.
+    /// The message is too long, the node has ended, or the queue is full and cannot move. It is handed back.
     ///
     /// # Cancel safety
     /// Safe: a message whose ticket was not returned was not queued.
@@ -153,10 +182,28 @@ impl Own {
             return Err(reject(RejectReason::TooLong { len, max }, message));
         }
         context::trace_here(&mut message.headers);
-        let Ok(place) = self.messages.reserve().await else { return Err(reject(RejectReason::Closed, message)) };
+        let Some(permit) = self.permit(len + message.headers.size() + ITEM_OVERHEAD).await else {
+            let bytes = self.room.in_use() + self.reserve.in_use();
+            return Err(reject(RejectReason::Full { len: self.unhandled.len(), bytes }, message));
+        };
+        let Ok(slot) = self.messages.reserve().await else { return Err(reject(RejectReason::Closed, message)) };
+        let position = self.order.enter(message.order_key);
+        let Message { channel, headers, body, priority, .. } = message;
+        let context = self.context(channel, headers.clone(), None);
+        let received = Received { channel, headers, body, priority, life: self.life };
         let (outcome, ticket) = Ticket::new();
-        place.send(Next::Message(message, outcome));
+        slot.send(Queued { context, received, outcome, position, permit, _unhandled: self.unhandled.enter(()) });
         Ok(ticket)
+    }
+
+    async fn permit(&self, weight: usize) -> Option<Permit> {
+        let is_own = || Context::current().is_some_and(|context| context.link().is_none());
+        if context::work_here() == Some(Work::Message) && is_own() {
+            // The queue waits for this handler.
+            return self.room.try_acquire(weight).or_else(|| self.reserve.try_acquire(weight));
+        }
+        let never = after(Instant::now(), Duration::MAX);
+        anywhere(pin!(self.room.acquire(never, || weight, |still_for| still_for >= REPORT_AFTER))).await.ok()
     }
 
     /// Like [`Peer::open_stream_with`](crate::Peer::open_stream_with), with both ends in this process.
@@ -184,6 +231,19 @@ impl Own {
         let stream = |(send, recv)| LinkStream { send, recv };
         place.send((context, stream(there), self.open.token()));
         Ok(stream(here))
+    }
+}
+
+/// Handles each message in its turn, until no more can be sent.
+async fn serve_messages(router: Router, mut queued: mpsc::Receiver<Queued>) {
+    let mut running = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(()) = running.next() => tokio::task::coop::consume_budget().await,
+            Some(next) = queued.recv() => running.push(next.handle(&router)),
+            else => return,
+        }
     }
 }
 

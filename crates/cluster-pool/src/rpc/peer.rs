@@ -13,12 +13,15 @@
 //! again first on the next one, and the receiver recognises duplicates: a message is handled once for as long as both
 //! processes live. If the receiving process has ended, its outcome is *maybe delivered*.
 
+mod admission;
 mod asking;
+mod call;
 mod config;
 mod drive;
 mod error;
 pub(crate) mod exchange;
 mod explain;
+mod flows;
 mod lane;
 mod lifecycle;
 mod metrics;
@@ -28,6 +31,7 @@ mod sending;
 mod session;
 mod shared;
 pub(crate) mod streams;
+mod watchdog;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -35,12 +39,12 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use cluster_types::{Life, NodeId, Seed};
-use tokio::sync::{Notify, Semaphore, broadcast};
+use tokio::sync::{Notify, broadcast};
 use tokio::time::Instant as Moment;
 
 pub use crate::messaging::{
-    Channel, Compression, HEADERS_LEN_MAX, HeaderError, Headers, Message, NotSent, Outcome, Priority, Received,
-    Request, Ticket, TraceParent, TraceParentError, Unknown,
+    Channel, Compression, HEADERS_LEN_MAX, HeaderError, Headers, Message, NotSent, OrderKey, Outcome, Priority,
+    Receipt, Received, Request, Ticket, TraceParent, TraceParentError, Unknown,
 };
 pub use config::{PeerConfig, PeerConfigError};
 pub use drive::PeerDriver;
@@ -54,9 +58,13 @@ pub use queue::Overflow;
 
 use crate::latest::Latest;
 use crate::link::Link;
+use crate::planted::Loss;
 use crate::pool::ConnectionPool;
 use crate::router::Router;
+use crate::rpc::key_order::KeyOrder;
 use crate::transport::{CloseCode, LinkClass};
+use admission::Admission;
+use flows::Flows;
 use lifecycle::Lifecycle;
 use queue::SendQueue;
 use shared::{Shared, State};
@@ -125,17 +133,21 @@ impl Peer {
         // Nodes that lost the same peer must retry at different times, even if nobody gave them seeds.
         let of_names =
             node.as_str().bytes().fold(pool.life().get(), |sum, byte| sum.wrapping_mul(31) ^ u64::from(byte));
-        let config = PeerConfig { seed: Seed::new(config.seed).derive("peer", of_names).get(), ..config };
+        let mut config = PeerConfig { seed: Seed::new(config.seed).derive("peer", of_names).get(), ..config };
+        if pool.has_loss(Loss::HandlersWaitToSend) {
+            config.queue_len_max = 100;
+        }
         let inbox = router.join_inbox(&node);
         let state = State {
             addr,
             queue: SendQueue::new(config.bounds()),
+            flows: Flows::default(),
             course: Lifecycle::new(&config),
             metrics: PeerMetrics::default(),
             callers: 0,
             reconnect: false,
             lingers: false,
-            numbers: [0; 3],
+            numbers: [0; _],
         };
         let shared = Arc::new(Shared {
             series: pool.number(),
@@ -145,11 +157,12 @@ impl Peer {
             state: Mutex::new(state),
             wake: Notify::new(),
             room: Notify::new(),
-            lines: [(); 3].map(|()| Semaphore::new(1)),
+            lines: KeyOrder::default(),
+            queued: Notify::new(),
             ended: Notify::new(),
             status: Latest::new(PeerState::Idle),
             events: broadcast::Sender::new(EVENTS_BEHIND_MAX),
-            requests: Arc::new(Semaphore::new(config.requests_max)),
+            admission: Admission::new(&config, pool.has_loss(Loss::RequestsSharePermits)),
             router: router.clone(),
             inbox,
             listens: AtomicBool::new(true),
@@ -225,6 +238,9 @@ impl Peer {
     /// sender learns that the message was taken. At most a hundred messages wait; after that their senders do. If there
     /// are several peers for one node, each message is returned by only one of them.
     ///
+    /// Until this is first called, messages wait for a minute, or for five seconds once a hundred have come. After that
+    /// they are refused, because their channel seems not to be served, until this is called.
+    ///
     /// # Cancel safety
     /// Safe: no message is lost.
     pub async fn receive(&self) -> Option<Received> {
@@ -240,6 +256,12 @@ impl Peer {
                 _ = status.changed() => {}
             }
         }
+    }
+
+    /// Notes whether the application has this peer. If not, messages wait only a second for a first `receive`.
+    #[doc(hidden)]
+    pub fn set_claimed(&self, is_claimed: bool) {
+        self.shared().inbox.set_claimed(is_claimed);
     }
 
     /// Waits until every queued message has an outcome, including any that are queued in the meantime.

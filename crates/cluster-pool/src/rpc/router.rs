@@ -1,15 +1,19 @@
 //! The router passes what peers send to the handler of its channel. A message whose channel has no handler goes to the
-//! inbox of the [`Peer`](crate::Peer) that sent it.
+//! inbox of the [`Peer`](crate::Peer) that sent it, and is refused if the application does not read there.
 //!
 //! It serves the streams of a pool. A slow handler delays only the senders of its own messages. A handler that panics
 //! is counted and reported to the sender, and affects nothing else.
 
+mod activity;
 mod answering;
 mod builder;
+mod dispatch;
 mod elsewhere;
 mod guarded;
 mod handlers;
+mod keyed;
 mod lanes;
+mod memory;
 mod ordering;
 mod read_ahead;
 mod requests;
@@ -23,15 +27,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_types::NodeId;
-use cluster_types::envelope::EnvelopeError;
 use dashmap::DashMap;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use activity::Activity;
 pub(crate) use answering::Answer;
 pub use builder::RouterBuilder;
 use elsewhere::Elsewhere;
@@ -40,20 +42,19 @@ pub use handlers::{
 };
 #[cfg(feature = "mock")]
 pub use handlers::{MockMessageHandler, MockRequestHandler, MockStreamHandler};
-use read_ahead::ReadAhead;
+use memory::Memory;
 pub use table::ChannelTaken;
 use table::Handlers;
-use unpacking::Unpacked;
 
-use crate::context::{Context, Origin, Owner};
+use crate::context::{Context, Origin, Owner, Work};
 use crate::deadline::after;
-use crate::frame::{FrameBuffer, FrameError};
 use crate::limited_log::RateLimitedLog;
-use crate::link::gathering::Missing;
 use crate::link::{Link, LinkStream};
-use crate::messaging::{Channel, Headers, Inbox, Received, wire};
-use crate::pool::StreamServer;
+use crate::messaging::{Channel, Detail, Headers, Inbox, Received, wire};
 use crate::read_budget::ReadBudget;
+use crate::rpc::limiter::Limiter;
+use crate::rpc::stalls::REPORT_AFTER;
+pub use crate::rpc::stalls::{Stall, StallKind};
 use crate::spans;
 use crate::spawn::Spawner;
 use crate::transport::CloseCode;
@@ -64,14 +65,14 @@ use stats::{Counters, add};
 #[doc(hidden)]
 pub use crate::compat::Turned;
 
-/// Default limit of requests handled at once, per channel.
-const CONCURRENCY: usize = 64;
+/// As the number of requests that are handled at once: only their bytes limit them.
+const UNLIMITED: usize = usize::MAX;
 
 #[derive(Debug)]
 struct Requests {
     handler: Arc<dyn RequestHandler>,
     /// Permits for the requests handled at once. More wait, and so do their requesters.
-    turns: Semaphore,
+    limit: Option<Arc<Limiter>>,
 }
 
 #[derive(Debug, Default)]
@@ -85,6 +86,8 @@ struct Table {
     turns: ordering::OrderingQueues,
     violation_log: RateLimitedLog,
     blocked_log: RateLimitedLog,
+    unserved_log: RateLimitedLog,
+    memory: Memory,
     /// Memory for data that has been read but not handled yet.
     room: ReadBudget,
     /// The same for unpacked bodies. It is taken only while holding `room` for the packed form, never the other way
@@ -95,7 +98,7 @@ struct Table {
 
 /// Serves what peers send. Cheap to clone; clones are the same router.
 #[derive(Debug, Clone, Default)]
-pub struct Router(Arc<Table>, Owner);
+pub struct Router(Arc<Table>, Owner, Arc<Activity>);
 
 impl Router {
     /// A router without handlers: every message goes to the inbox of its sender's peer.
@@ -125,15 +128,17 @@ impl Router {
         )
     }
 
-    /// Handles a channel's requests from now on, up to 64 at once.
+    /// Handles a channel's requests from now on, as many at once as fit into [memory](crate::ReadLimits).
     ///
     /// # Errors
     /// The channel already has a handler for requests.
     pub fn on_request(&self, channel: Channel, handler: Arc<dyn RequestHandler>) -> Result<(), ChannelTaken> {
-        self.on_request_limited(channel, handler, CONCURRENCY)
+        self.on_request_limited(channel, handler, UNLIMITED)
     }
 
     /// Handles a channel's requests from now on, up to `at_once` at a time. More wait, and so do their requesters.
+    /// Once one of them has missed its deadline, those with little more time are refused as
+    /// [overloaded](crate::PeerError::is_overloaded), so that the handlers keep doing work that is still wanted.
     ///
     /// # Errors
     /// The channel already has a handler for requests.
@@ -147,7 +152,9 @@ impl Router {
             Some(there) => Arc::new(Elsewhere::new(handler, Arc::clone(there))),
             None => handler,
         };
-        self.0.requests.add(channel, Arc::new(Requests { handler, turns: Semaphore::new(at_once.max(1)) }))
+        self.0
+            .requests
+            .add(channel, Arc::new(Requests { handler, limit: (at_once != UNLIMITED).then(|| Limiter::new(at_once)) }))
     }
 
     /// Handles a channel's streams from now on.
@@ -165,7 +172,7 @@ impl Router {
     }
 
     /// Removes all handlers of a channel, and returns whether there were any. Work in progress is finished. Later
-    /// requests and streams are refused. So are later messages, unless the sender's peer has an inbox for them.
+    /// requests and streams are refused. So are later messages, unless the inbox of the sender's peer is read.
     pub fn remove(&self, channel: Channel) -> bool {
         let removed =
             [self.0.messages.remove(channel), self.0.requests.remove(channel), self.0.streams.remove(channel)];
@@ -176,7 +183,11 @@ impl Router {
     /// returned router find `owner` in their [`Context`].
     #[must_use]
     pub fn owned_by(&self, owner: Arc<dyn Any + Send + Sync>) -> Self {
-        Self(Arc::clone(&self.0), Some(owner))
+        Self(Arc::clone(&self.0), Some(owner), Arc::default())
+    }
+
+    pub(crate) fn activity(&self) -> &Activity {
+        &self.2
     }
 
     pub(crate) fn room(&self) -> &ReadBudget {
@@ -232,24 +243,45 @@ impl Router {
         Context::new((own, Origin::Own(winding_down.clone())), channel, headers, deadline, &self.1)
     }
 
-    /// Passes a message to its handler. Returns the outcome.
-    pub(crate) async fn take(&self, context: &Context, received: Received) -> CloseCode {
+    /// Passes a message to its handler. Returns why it was not taken, if so.
+    pub(crate) async fn take(&self, context: &Context, received: Received) -> Detail {
         let Some(handler) = self.0.messages.get(context.channel()) else {
-            add(&self.0.counters.refused);
-            return CloseCode::UNSUPPORTED;
+            return self.unserved(context.node(), context.channel());
         };
         add(&self.0.counters.messages);
-        match self.guarded(context, handler.handle_message(context, received)).await {
-            Ok(Ok(())) => CloseCode::DONE,
-            Ok(Err(turned)) => {
-                self.note_handler_error(&turned);
-                turned.code()
+        let handled = tokio::select! {
+            biased;
+            handled = self.guarded(context, Work::Message, handler.handle_message(context, received)) => handled,
+            never = self.report_stall(context) => match never {},
+        };
+        match handled {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) => {
+                self.note_handler_error(&error);
+                refusal(error.code(), error.words())
             }
             Err(panicked) => {
                 self.note_panic(context, &panicked);
-                CloseCode::FAILED
+                refusal(CloseCode::FAILED, "the handler panicked")
             }
         }
+    }
+
+    async fn report_stall(&self, context: &Context) -> std::convert::Infallible {
+        let since = Instant::now();
+        tokio::time::sleep(REPORT_AFTER).await;
+        let _stalled =
+            self.activity().stalls.hold(StallKind::IncomingMessages, context.node(), context.channel(), since);
+        std::future::pending().await
+    }
+
+    /// Counts and logs a message that nobody takes, and returns its refusal.
+    pub(crate) fn unserved(&self, peer: &NodeId, channel: Channel) -> Detail {
+        add(&self.0.counters.refused);
+        self.0.unserved_log.say(|held_back| {
+            tracing::warn!(target: "cluster_pool::router", %peer, held_back, "refused a message: this node has no handler for {channel}");
+        });
+        refusal(CloseCode::UNSUPPORTED, &format!("it has no handler for {channel}"))
     }
 
     fn note_panic(&self, context: &Context, panicked: &str) {
@@ -268,7 +300,7 @@ impl Router {
     }
 
     /// Runs a handler in isolation: if it panics, the result is `Err` with the panic's message.
-    async fn guarded<T>(&self, context: &Context, handler: impl Future<Output = T>) -> Result<T, String> {
+    async fn guarded<T>(&self, context: &Context, work: Work, handler: impl Future<Output = T>) -> Result<T, String> {
         let note_held = |held: Duration| {
             add(&self.0.counters.blocked);
             let (peer, channel) = (context.node(), context.channel());
@@ -276,7 +308,9 @@ impl Router {
                 tracing::warn!(target: "cluster_pool::router", %peer, %channel, ?held, held_back, "a handler blocked its thread, delaying other tasks");
             });
         };
-        let _ending = context.ending();
+        let _ending = context.begin(work);
+        let Activity { answering, handling, .. } = self.activity();
+        let _running = if work == Work::Request { answering } else { handling }.raise(1);
         // Log lines of the handler carry the request's trace id.
         let span = context.trace().map_or_else(tracing::Span::none, |trace| {
             let (peer, channel) = (context.node(), context.channel());
@@ -295,81 +329,10 @@ impl Router {
     }
 }
 
-fn after_ms(deadline_ms: u32) -> Instant {
-    after(Instant::now(), Duration::from_millis(u64::from(deadline_ms)))
+fn refusal(code: CloseCode, reason: &str) -> Detail {
+    Some(Box::new((code, wire::keyed::reason(reason))))
 }
 
-#[async_trait]
-impl StreamServer for Router {
-    async fn serve(&self, link: &Link, mut stream: LinkStream) {
-        let missing = Missing::of(link.gathering());
-        let mut reader = FrameBuffer::reusing(link.spares());
-        let first = self.first_frame(link, &mut stream, &mut reader).await;
-        let (kind, body) = match first {
-            Ok(Some(frame)) => frame,
-            // Opened and given up again.
-            Ok(None) => return,
-            // Given up half-way, or the link has ended.
-            Err(FrameError::Io(_)) => return,
-            Err(FrameError::Envelope(EnvelopeError::TooLong { announced, .. })) => {
-                return self.refuse_long(stream, announced).await;
-            }
-            Err(error) => {
-                self.note_violation(link, &error);
-                return stream.end(CloseCode::PROTOCOL);
-            }
-        };
-        // Holds the memory until the request is handled.
-        let held = reader.take_held();
-        // Any other stream may last, and must not keep the spares.
-        let _spares = reader.take_spares().filter(|_| kind == wire::KIND_REQUEST);
-        let problem = match kind {
-            wire::KIND_REQUEST => match wire::read_request(body) {
-                // The frame limit allows for a longer head than this one's.
-                Ok(asked) if self.is_too_long(&asked.body) => return self.refuse_long(stream, asked.body.len()).await,
-                Ok(asked) => return self.serve_request(link, stream, (asked, held), None).await,
-                Err(error) => error.to_string(),
-            },
-            wire::KIND_PACKED_REQUEST => match self.read_packed(link, body, held).await {
-                Ok(Unpacked::Asked(asked, wanted, held)) => {
-                    return self.serve_request(link, stream, (asked, held), wanted).await;
-                }
-                Ok(Unpacked::TooLong(len)) => return self.refuse_long(stream, len).await,
-                Err(problem) => problem,
-            },
-            wire::KIND_LANE => match wire::read_lane(body) {
-                Ok(Some(lane)) => return lanes::serve(self, link, stream, reader, lane).await,
-                Ok(None) => return self.refuse_unknown(stream),
-                Err(error) => error.to_string(),
-            },
-            wire::KIND_REQUESTS => return requests::serve(self, link, stream, reader).await,
-            wire::KIND_STREAM => match wire::read_stream(body) {
-                Ok(wire::Opened { channel, headers, deadline_ms, open }) => {
-                    drop(held);
-                    let _handled = link.begin_handling(open as usize);
-                    let deadline = (deadline_ms > 0).then(|| after_ms(deadline_ms));
-                    let context = self.context(link, channel, headers, deadline);
-                    return self.serve_stream(link, stream, &context, &reader).await;
-                }
-                Err(error) => error.to_string(),
-            },
-            wire::KIND_STRIPE => match wire::read_stripe(body) {
-                Ok(place) => {
-                    stream.recv = Box::new(ReadAhead::new(reader.rest(), stream.recv));
-                    match missing.add(place, stream) {
-                        Ok(()) => return,
-                        Err(back) => {
-                            self.note_violation(link, &"a part of an unknown large transfer");
-                            return back.end(CloseCode::PROTOCOL);
-                        }
-                    }
-                }
-                Err(error) => error.to_string(),
-            },
-            kind if wire::is_known(kind) => format!("a stream that begins with kind {kind}"),
-            _ => return self.refuse_unknown(stream),
-        };
-        self.note_violation(link, &problem);
-        stream.end(CloseCode::PROTOCOL);
-    }
+fn after_ms(since: Instant, deadline_ms: u32) -> Instant {
+    after(since, Duration::from_millis(u64::from(deadline_ms)))
 }

@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 use crate::context::Context;
 use crate::encoding::{Encoding, Undecodable};
-use crate::messaging::{Channel, Message, Received, Request};
+use crate::messaging::{Channel, Message, OrderKey, Received, Request};
 use crate::peer::Reply;
 use crate::router::{
     ChannelTaken, HandlerError, MessageHandler, RequestHandler, Router, RouterBuilder, message_fn, request_fn,
@@ -36,6 +36,11 @@ pub trait TypedMessage: Serialize + DeserializeOwned + Send + 'static {
     /// How it is encoded. Choose [`Encoding::MessagePack`] if the type may ever change.
     const ENCODING: Encoding = Encoding::Postcard;
 
+    /// The key by which this message is [ordered](OrderKey), such as that of the actor it is for. Default: none.
+    fn order_key(&self) -> Option<OrderKey> {
+        None
+    }
+
     /// The name that both sides use: that of the type, without modules and parameters. If you rename the type, return
     /// the old name here.
     #[must_use]
@@ -52,6 +57,11 @@ pub trait TypedRequest: Serialize + DeserializeOwned + Send + 'static {
     const ENCODING: Encoding = Encoding::Postcard;
     /// The type of the reply.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
+
+    /// The key by which a member [orders](Request::with_order_key) this request. Clients ignore it. Default: none.
+    fn order_key(&self) -> Option<OrderKey> {
+        None
+    }
 
     /// The name that both sides use; see [`TypedMessage::name`].
     #[must_use]
@@ -133,7 +143,8 @@ impl Message {
     /// # Errors
     /// The value cannot be encoded.
     pub fn of<M: TypedMessage>(message: &M) -> Result<Self, TypedError> {
-        Ok(Self::new(M::CHANNEL, encode_named(M::name(), M::ENCODING, message)?))
+        let body = encode_named(M::name(), M::ENCODING, message)?;
+        Ok(Self { order_key: message.order_key(), ..Self::new(M::CHANNEL, body) })
     }
 }
 
@@ -148,6 +159,14 @@ impl Received {
 }
 
 impl Request {
+    /// A typed request. Read the reply with [`Reply::read`].
+    ///
+    /// # Errors
+    /// The value cannot be encoded.
+    pub fn of<R: TypedRequest>(request: &R, timeout: Duration) -> Result<Self, TypedError> {
+        Ok(Self { order_key: request.order_key(), ..Self::new(R::CHANNEL, request_body(request)?, timeout) })
+    }
+
     /// A request with a value in [postcard](Encoding::Postcard), which may be of a type of another crate, for the [handler](typed_request_fn)
     /// of a channel. Read the reply with [`Reply::decode`].
     ///
@@ -304,8 +323,8 @@ impl Router {
         self.on_message(M::CHANNEL, message_handler(|body| decode_named(M::name(), M::ENCODING, body), handle))
     }
 
-    /// Answers typed requests from now on, up to 64 at once. Requests that cannot be decoded are rejected with the
-    /// reason. If answers mostly wait, for a disk or for other nodes, set [another limit](Self::answer_limited).
+    /// Answers typed requests from now on. Requests that cannot be decoded are rejected with the reason. If the
+    /// handlers share something scarce, such as connections to a database, set [a limit](Self::answer_limited).
     ///
     /// # Errors
     /// The channel already has a handler for requests.

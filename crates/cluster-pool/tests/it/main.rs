@@ -22,6 +22,7 @@ mod node;
 mod openssl;
 mod outcomes;
 mod outlived;
+mod overload;
 mod paths;
 mod peers;
 mod peers_at_limits;

@@ -25,6 +25,11 @@ impl Warnings {
         Self { lines: Arc::clone(&lines.0), _listening: tracing::subscriber::set_default(lines) }
     }
 
+    /// How many contain these words.
+    pub(crate) fn count(&self, words: &str) -> usize {
+        self.lines.lock().unwrap().iter().filter(|line| line.contains(words)).count()
+    }
+
     /// Why a peer from this address was refused, as reported by the side that was dialled.
     pub(crate) async fn why_rejected(&self, from: SocketAddr) -> String {
         let (who, mut said) = (format!("from={from} "), None);

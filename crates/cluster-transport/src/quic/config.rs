@@ -44,7 +44,12 @@ const CONTROL_UNI_STREAMS: u32 = 4;
 
 /// One-way streams are limited further: they are rarely used, and each permitted one costs memory.
 pub(crate) const fn uni_streams(streams: u32) -> u32 {
-    if streams < 8 { streams } else { 8 }
+    match streams {
+        0..8 => streams,
+        8..STREAMS_RESERVED => 8,
+        // A busy link may have many long answers at once.
+        _ => 64,
+    }
 }
 
 /// The congestion control of data connections: how they react to losses and delays.

@@ -11,13 +11,19 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::Link;
+use super::replies::ReplyBacklog;
+use crate::gauge::{Gauge, Raised};
 pub(crate) use crate::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
 use crate::read_budget::SHORT;
 use crate::spares::{Spares, SparesSlot};
 use crate::transport::LinkClass;
 
-/// Requests with a stream of their own.
+/// Requests that are opening a stream of their own. Towards a node that grants no further streams for them, also those
+/// that have one.
 const REQUEST_STREAMS: usize = 80;
+
+/// Streams that a member is granted for its requests. Its budgets in bytes end long before.
+const REQUEST_STREAMS_GRANTED: usize = 1 << 17;
 
 /// How long requests take turns: those above `free` bytes count with at most `weight_max` against `total`, until the
 /// other side has received them.
@@ -43,6 +49,7 @@ const BUSY: (u64, Duration) = (16 << 10, Duration::from_millis(100));
 /// The streams of one link.
 #[derive(Debug)]
 pub(crate) struct Credit {
+    pub(super) is_client: bool,
     streams_max: usize,
     /// For the streams that this side opens to handlers.
     streams: Arc<Semaphore>,
@@ -57,12 +64,24 @@ pub(crate) struct Credit {
     /// The limit that the transport was given last.
     granted: AtomicUsize,
     spares: SparesSlot,
+    /// The most streams of handlers that have been open.
+    streams_peak: AtomicUsize,
+    /// The peer's requests that have a stream of their own.
+    request_streams: Gauge,
+    /// How many of those have got a reply.
+    pub(crate) replied: AtomicUsize,
+    /// Held to open a stream for a long answer: the transport wakes all that wait for one, for each that is freed.
+    pub(super) answer_opening: Semaphore,
+    /// The memory of the peer's short requests and keyed messages, until they are handled.
+    pub(crate) short_bytes: Gauge,
+    pub(crate) replies: ReplyBacklog,
 }
 
 impl Credit {
     pub(crate) fn new(streams_max: usize, is_client: bool) -> Self {
         let turns = if is_client { OF_CLIENTS } else { OF_MEMBERS };
         Self {
+            is_client,
             streams_max,
             streams: Arc::new(Semaphore::new(streams_max)),
             requests: Semaphore::new(REQUEST_STREAMS),
@@ -74,6 +93,12 @@ impl Credit {
             freed: Notify::new(),
             granted: AtomicUsize::new(STREAMS_AT_FIRST as usize),
             spares: SparesSlot::default(),
+            streams_peak: AtomicUsize::new(0),
+            request_streams: Gauge::default(),
+            replied: AtomicUsize::new(0),
+            answer_opening: Semaphore::new(1),
+            short_bytes: Gauge::default(),
+            replies: ReplyBacklog::default(),
         }
     }
 
@@ -94,7 +119,8 @@ impl Credit {
 
     /// Waits until fewer than `max` of the peer's streams are served, not counting those that handlers have.
     pub(crate) async fn wait_to_serve(&self, max: usize) {
-        while self.served.load(Ordering::Acquire).saturating_sub(self.handled.load(Ordering::Acquire)) >= max {
+        let handled = || self.handled.load(Ordering::Acquire) + self.request_streams.get();
+        while self.served.load(Ordering::Acquire).saturating_sub(handled()) >= max {
             self.freed.notified().await;
         }
     }
@@ -185,15 +211,25 @@ impl Link {
         Handled(credit)
     }
 
+    /// Counts a served stream as a request's and grants another, so that requests which wait take none from others.
+    pub(crate) fn begin_request(&self) -> Raised<'_> {
+        let counted = self.credit().request_streams.raise(1);
+        self.credit().freed.notify_one();
+        self.grant(0);
+        counted
+    }
+
     /// Raises the transport's limits, so that these streams of handlers leave the reserve untouched.
     pub(crate) fn grant(&self, streams: usize) {
         let credit = self.credit();
+        let peak = credit.streams_peak.fetch_max(streams, Ordering::AcqRel).max(streams);
         let in_use = streams + self.active_streams();
         if in_use < STREAMS_AT_FIRST as usize * 3 / 4 || self.class() == LinkClass::Control {
             return;
         }
+        let requests = credit.request_streams.get().min(REQUEST_STREAMS_GRANTED);
         // There may be many clients, and they are trusted less.
-        let streams = if self.remote().client { 0 } else { streams.min(credit.streams_max) };
+        let streams = if self.remote().client { 0 } else { peak.min(credit.streams_max) + requests };
         // A quarter more, for the eighth that is not announced.
         let mut limit = STREAMS_RESERVED as usize + streams + streams / 4;
         if credit.granted.fetch_max(limit, Ordering::AcqRel) >= limit {

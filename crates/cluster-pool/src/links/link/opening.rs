@@ -51,6 +51,7 @@ impl Link {
 
     /// Opens a stream for a long answer to a request from a lane, even if the link is winding down.
     pub(crate) async fn open_answer(&self, number: u64) -> Result<LinkSend, ConnectionError> {
+        let _next = self.credit().answer_opening.acquire().await;
         self.open_uni_for(Opening::new(&self.0.parting), OneWay::Answer(number)).await
     }
 

@@ -19,13 +19,14 @@ use std::task::{Context, Poll, Waker};
 use bytes::{Bytes, BytesMut};
 use slab::Slab;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::stream::LinkRecv;
 use super::{InUse, Link};
 use crate::messaging::{Channel, Request, wire};
 use crate::transport::{CloseCode, LinkClass};
 
-/// Requests of one lane that may be in flight at once. The answering side reads no more.
+/// Requests that may be in flight on a lane that is not wide. The answering side reads no more.
 pub(crate) const ASKED_MAX: usize = 256;
 
 /// Longer requests get a stream of their own, where they are read once there is room for them.
@@ -35,7 +36,7 @@ const REQUEST_LEN_MAX: usize = crate::read_budget::SHORT;
 pub(crate) const ANSWER_LEN_MAX: usize = 16 * 1024;
 
 /// Bytes that may wait on the lane for flow-control credit. Beyond that, requests get streams of their own.
-const UNWRITTEN_MAX: usize = 64 * 1024;
+const UNWRITTEN_MAX: usize = 1024 * 1024;
 
 /// After a long answer, this many requests on its channel get streams of their own, since their answers are likely to
 /// be long, too.
@@ -95,6 +96,8 @@ struct State {
     out: BytesMut,
     /// Bytes that were handed to the lane.
     given: u64,
+    /// The last stamp among them.
+    stamp: Option<u64>,
     /// The lane's writer, while it has nothing to write.
     writer: Option<Waker>,
     /// Channels with recent long answers, and how many more of their requests get streams of their own.
@@ -102,7 +105,7 @@ struct State {
 }
 
 /// The low bits of a number are the request's place in `asked`.
-const PLACES: u64 = ASKED_MAX as u64;
+const PLACES: u64 = 1 << 24;
 
 impl State {
     fn place_of(&self, number: u64) -> Option<usize> {
@@ -170,6 +173,13 @@ impl Requests {
         waker.into_iter().for_each(Waker::wake);
     }
 
+    /// Ends the requests that wait for a lane which will not be opened any more.
+    pub(super) fn end_unopened(&self) {
+        if self.state().stage == Stage::Wanted {
+            self.end_all(0, None);
+        }
+    }
+
     /// Ends the lane and every request on it.
     fn end_all(&self, written: u64, code: Option<CloseCode>) {
         let mut state = self.state();
@@ -189,7 +199,7 @@ impl Requests {
 impl Link {
     /// Sends a request on the lane. Returns `None` if there is no lane or the request does not suit it: it needs a
     /// stream of its own then.
-    pub(crate) fn ask(&self, request: &Request, deadline_ms: u32) -> Option<Asking<'_>> {
+    pub(crate) fn ask(&self, request: &Request, now: Instant, deadline_ms: u32) -> Option<Asking<'_>> {
         let Request { channel, headers, body, .. } = request;
         if body.len() + headers.size() > REQUEST_LEN_MAX || self.class() == LinkClass::Control {
             return None;
@@ -198,18 +208,22 @@ impl Link {
         let in_use = self.in_use();
         let requests = &self.0.requests;
         let mut state = requests.state();
+        let is_wide = self.counts_bytes();
         match state.stage {
             Stage::Open => {}
             Stage::Unused => state.stage = Stage::Used,
             Stage::Used => {
                 state.stage = Stage::Wanted;
+                state.out.extend_from_slice(&if is_wide { wire::wide_requests() } else { wire::requests() });
+                state.given = state.out.len() as u64;
                 requests.wanted.notify_one();
+                return None;
             }
             Stage::Wanted | Stage::Over => {}
         }
-        if state.stage != Stage::Open
-            || self.is_winding_down()
-            || state.asked.len() >= ASKED_MAX
+        if !matches!(state.stage, Stage::Wanted | Stage::Open)
+            || !self.is_usable()
+            || state.asked.len() >= if is_wide { PLACES as usize } else { ASKED_MAX }
             || state.out.len() >= UNWRITTEN_MAX
             || state.is_long(*channel)
         {
@@ -219,6 +233,10 @@ impl Link {
         let entry = state.asked.vacant_key() as u64;
         state.numbers += 1;
         let number = state.numbers * PLACES + entry;
+        let stamp = self.clock().stamp(now);
+        if is_wide && state.stamp.replace(stamp) != Some(stamp) {
+            wire::stamp(&mut state.out, stamp);
+        }
         wire::ask(&mut state.out, number, *channel, deadline_ms, headers, body);
         state.given += (state.out.len() - before) as u64;
         let end = state.given;
@@ -279,7 +297,7 @@ impl Drop for Asking<'_> {
         let mut state = self.link.0.requests.state();
         let asked = state.asked.remove(self.place);
         let writer = match asked.progress {
-            Progress::Waits(_) if state.stage == Stage::Open => {
+            Progress::Waits(_) if state.stage != Stage::Over => {
                 let before = state.out.len();
                 wire::give_up(&mut state.out, asked.number);
                 state.given += (state.out.len() - before) as u64;

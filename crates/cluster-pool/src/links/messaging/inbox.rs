@@ -1,12 +1,17 @@
 //! Messages that were received from one peer and wait to be taken. The inbox is bounded: when it is full, the lanes
 //! wait, and then the senders.
+//!
+//! Most applications never read an inbox. There a message is one for a channel that they do not serve, and it must not
+//! hold up the sender's others. So an inbox that has never been read waits only a little for its first reader.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_types::Life;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::headers::Headers;
 use super::message::{Channel, Priority};
@@ -15,9 +20,27 @@ use super::settling::Settling;
 use crate::read_budget::Reservation;
 use crate::transport::CloseCode;
 
-/// How many messages of each priority may wait here; further ones wait at their senders. As many as a sender's own
-/// queue holds.
+/// How many messages of each priority may wait here; further ones wait at their senders.
 const INBOX_LEN_MAX: usize = 100;
+
+/// How long messages wait for the first reader: if the application does not have the peer; if it has, but the inbox is
+/// full; and otherwise.
+const GRACE_UNCLAIMED: Duration = Duration::from_secs(1);
+const GRACE_FULL: Duration = Duration::from_secs(5);
+const GRACE: Duration = Duration::from_secs(60);
+
+/// Whether anybody reads an inbox.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Reader {
+    /// The application has the peer, and may begin to read.
+    #[default]
+    Expected,
+    /// The peer was made only to send.
+    Unexpected,
+    /// None came in time: messages are refused until one does.
+    Missing,
+    Present,
+}
 
 /// A message received from a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +76,10 @@ struct Waiting {
     /// Peers that share this inbox.
     peers: usize,
     closed: bool,
+    reader: Reader,
+    is_claimed: bool,
+    /// When the last message was taken, or the first came.
+    moved_at: Option<Instant>,
 }
 
 impl Waiting {
@@ -73,6 +100,7 @@ pub(crate) struct Inbox {
     waiting: Mutex<Waiting>,
     came: Notify,
     room: Notify,
+    filled: Notify,
 }
 
 impl Inbox {
@@ -80,21 +108,25 @@ impl Inbox {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a message when there is room. Returns the message if the inbox is closed.
+    /// Adds a message when there is room. Returns the message if nobody is going to read it.
     pub(crate) async fn put(&self, arrived: Arrived) -> Result<(), Arrived> {
         loop {
             let mut room = std::pin::pin!(self.room.notified());
             room.as_mut().enable();
             {
                 let mut waiting = self.waiting();
-                if waiting.closed {
+                if waiting.closed || waiting.reader == Reader::Missing {
                     return Err(arrived);
+                }
+                if waiting.len() == 0 {
+                    waiting.moved_at = Some(Instant::now());
                 }
                 let lane = &mut waiting.lanes[arrived.received.priority.index()];
                 if lane.len() < INBOX_LEN_MAX {
                     lane.push_back(arrived);
                     drop(waiting);
                     self.came.notify_one();
+                    self.filled.notify_one();
                     return Ok(());
                 }
             }
@@ -110,10 +142,13 @@ impl Inbox {
             came.as_mut().enable();
             {
                 let mut waiting = self.waiting();
+                waiting.reader = Reader::Present;
                 if let Some(arrived) = waiting.next() {
+                    waiting.moved_at = Some(Instant::now());
                     let more = waiting.len() > 0;
                     drop(waiting);
-                    self.room.notify_one();
+                    // All of them: they wait for room in different priorities.
+                    self.room.notify_waiters();
                     // Wakes another receiver for the remaining messages.
                     if more {
                         self.came.notify_one();
@@ -128,6 +163,45 @@ impl Inbox {
             }
             came.await;
         }
+    }
+
+    /// Notes whether the application has the peer, through which it could read.
+    pub(crate) fn set_claimed(&self, is_claimed: bool) {
+        let mut waiting = self.waiting();
+        if waiting.reader != Reader::Present && !waiting.is_claimed {
+            waiting.reader = if is_claimed { Reader::Expected } else { Reader::Unexpected };
+            waiting.is_claimed = is_claimed;
+        }
+    }
+
+    /// Waits until a message has been added since the last call.
+    pub(crate) async fn filled(&self) {
+        self.filled.notified().await;
+    }
+
+    /// The channel of a waiting message, and since when none has been taken.
+    pub(crate) fn unread(&self) -> Option<(Channel, Instant)> {
+        let waiting = self.waiting();
+        Some((waiting.lanes.iter().find_map(VecDeque::front)?.received.channel, waiting.moved_at?))
+    }
+
+    /// Returns the messages to refuse, if the first reader has not come in time.
+    pub(crate) fn expire(&self) -> Vec<Arrived> {
+        let mut waiting = self.waiting();
+        let grace = match waiting.reader {
+            Reader::Present | Reader::Missing => return Vec::new(),
+            Reader::Unexpected => GRACE_UNCLAIMED,
+            Reader::Expected if waiting.len() >= INBOX_LEN_MAX => GRACE_FULL,
+            Reader::Expected => GRACE,
+        };
+        if waiting.moved_at.is_none_or(|at| at.elapsed() < grace) {
+            return Vec::new();
+        }
+        waiting.reader = Reader::Missing;
+        let expired = waiting.lanes.iter_mut().flat_map(std::mem::take).collect();
+        drop(waiting);
+        self.room.notify_waiters();
+        expired
     }
 
     /// Adds a peer, unless the inbox is closed. Returns whether it was added.

@@ -11,6 +11,7 @@ use cluster_types::Life;
 use tokio::sync::oneshot;
 
 use super::headers::Headers;
+use super::key::OrderKey;
 use super::packing::Compression;
 use crate::transport::{CloseCode, StreamPriority};
 
@@ -59,6 +60,10 @@ impl Priority {
     }
 }
 
+/// The index of the lane for items with a key, after those of the priorities.
+pub(crate) const KEYED_LANE: usize = Priority::ALL.len();
+pub(crate) const LANES: usize = KEYED_LANE + 1;
+
 /// A message to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -75,6 +80,10 @@ pub struct Message {
     pub time_to_live: Option<Duration>,
     /// How a long body is compressed.
     pub compression: Option<Compression>,
+    /// The key by which it is ordered. Without one, it follows the earlier messages of its priority that have none.
+    pub order_key: Option<OrderKey>,
+    /// Whether it carries a request with a key, whose timeout is the time to live.
+    pub(crate) is_request: bool,
     /// Whether the body is compressed.
     pub(crate) is_packed: bool,
 }
@@ -84,7 +93,29 @@ impl Message {
     pub fn new(channel: Channel, body: impl Into<Bytes>) -> Self {
         let (body, headers) = (body.into(), Headers::new());
         let (priority, time_to_live, compression) = (Priority::Normal, None, None);
-        Self { channel, body, headers, priority, time_to_live, compression, is_packed: false }
+        Self {
+            channel,
+            body,
+            headers,
+            priority,
+            time_to_live,
+            compression,
+            order_key: None,
+            is_request: false,
+            is_packed: false,
+        }
+    }
+
+    /// Orders it behind the earlier messages and requests with this key, and behind no others; see [`OrderKey`].
+    #[must_use]
+    pub const fn with_order_key(mut self, key: OrderKey) -> Self {
+        self.order_key = Some(key);
+        self
+    }
+
+    /// The index of the lane that carries it.
+    pub(crate) const fn lane(&self) -> usize {
+        if self.order_key.is_some() { KEYED_LANE } else { self.priority.index() }
     }
 
     /// Replaces the headers.
@@ -204,17 +235,58 @@ impl fmt::Display for Outcome {
     }
 }
 
+/// The outcome of a message, with the receiver's reason if it was not delivered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Receipt {
+    /// The outcome.
+    pub outcome: Outcome,
+    /// What the handler said, up to 1 KiB. It is missing if the link broke, or the receiver is older than version 0.4.
+    pub reason: Option<String>,
+}
+
+impl fmt::Display for Receipt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.outcome, &self.reason) {
+            (outcome, None) => write!(f, "{outcome}"),
+            (Outcome::NotSent(NotSent::Refused(_)), Some(reason)) => {
+                write!(f, "not sent: the receiver refused it: {reason}")
+            }
+            (outcome, Some(reason)) => write!(f, "{outcome}: {reason}"),
+        }
+    }
+}
+
+/// The receiver's code, with its reason or its reply. Boxed, because most messages have none.
+pub(crate) type Detail = Option<Box<(CloseCode, Bytes)>>;
+
 /// Resolves to the outcome of one message. Dropping it does not affect the message.
 ///
 /// Two nodes that each wait for their ticket before they take the other's message wait forever.
 #[derive(Debug)]
 #[must_use = "await it to learn how the message ended, or drop it on purpose"]
-pub struct Ticket(oneshot::Receiver<Outcome>);
+pub struct Ticket(oneshot::Receiver<(Outcome, Detail)>);
+
+/// The outcome of a message that was dropped without one.
+const UNREPORTED: Outcome = Outcome::MaybeDelivered(Unknown::LinkLost);
 
 impl Ticket {
     pub(crate) fn new() -> (Sender, Self) {
-        let (sender, receiver) = oneshot::channel();
-        (Sender(Some(sender)), Self(receiver))
+        let (ticket, receiver) = oneshot::channel();
+        (Sender { ticket, detail: None }, Self(receiver))
+    }
+
+    /// Waits for the outcome, together with the reason for which a handler rejected the message or failed.
+    ///
+    /// # Cancel safety
+    /// Safe: the message is not affected.
+    pub async fn receipt(self) -> Receipt {
+        let (outcome, detail) = self.detailed().await;
+        Receipt { outcome, reason: detail.map(|detail| String::from_utf8_lossy(&detail.1).into_owned()) }
+    }
+
+    pub(crate) async fn detailed(self) -> (Outcome, Detail) {
+        self.0.await.unwrap_or((UNREPORTED, None))
     }
 }
 
@@ -222,31 +294,20 @@ impl Future for Ticket {
     type Output = Outcome;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Outcome> {
-        let resolved = std::task::ready!(Pin::new(&mut self.0).poll(cx));
-        // The sender always reports an outcome before it is dropped.
-        Poll::Ready(resolved.unwrap_or(Outcome::MaybeDelivered(Unknown::LinkLost)))
+        Pin::new(&mut self.0).poll(cx).map(|resolved| resolved.map_or(UNREPORTED, |(outcome, _)| outcome))
     }
 }
 
 /// The other end of a [`Ticket`].
 #[derive(Debug)]
-pub(crate) struct Sender(Option<oneshot::Sender<Outcome>>);
-
-impl Drop for Sender {
-    /// If no outcome was reported, it is unknown.
-    fn drop(&mut self) {
-        if let Some(sender) = self.0.take() {
-            // As below.
-            let _ = sender.send(Outcome::MaybeDelivered(Unknown::LinkLost));
-        }
-    }
+pub(crate) struct Sender {
+    ticket: oneshot::Sender<(Outcome, Detail)>,
+    pub(crate) detail: Detail,
 }
 
 impl Sender {
-    pub(crate) fn resolve(mut self, outcome: Outcome) {
-        if let Some(sender) = self.0.take() {
-            // The ticket may have been dropped.
-            let _ = sender.send(outcome);
-        }
+    pub(crate) fn resolve(self, outcome: Outcome) {
+        // The ticket may have been dropped.
+        let _ = self.ticket.send((outcome, self.detail));
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::headers::Headers;
+use super::key::OrderKey;
 use super::message::Channel;
 use super::packing::Compression;
 
@@ -22,18 +23,29 @@ pub struct Request {
     pub timeout: Duration,
     /// How a long body is compressed, and the reply to it.
     pub compression: Option<Compression>,
+    /// The key by which it is ordered. Without one, requests have no order.
+    pub order_key: Option<OrderKey>,
 }
 
 impl Request {
     /// A request without headers.
     pub fn new(channel: Channel, body: impl Into<Bytes>, timeout: Duration) -> Self {
-        Self { channel, body: body.into(), headers: Headers::new(), timeout, compression: None }
+        Self { channel, body: body.into(), headers: Headers::new(), timeout, compression: None, order_key: None }
     }
 
     /// Replaces the headers.
     #[must_use]
     pub fn with_headers(self, headers: Headers) -> Self {
         Self { headers, ..self }
+    }
+
+    /// Orders it behind the earlier messages and requests with this key; see [`OrderKey`]. Only members can send such
+    /// a request. Once it is queued, it ends with its deadline and not when its future is dropped. Its reply is not
+    /// compressed.
+    #[must_use]
+    pub const fn with_order_key(mut self, key: OrderKey) -> Self {
+        self.order_key = Some(key);
+        self
     }
 
     /// Compresses the body and the reply, each if it has more than 4 KiB, both sides can read the result, and that

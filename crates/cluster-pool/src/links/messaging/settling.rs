@@ -5,13 +5,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use bytes::{Bytes, BytesMut};
 use tokio::sync::Notify;
 
+use super::message::Detail;
+use super::wire;
 use crate::transport::CloseCode;
 
 /// How many outcomes other than a normal delivery are remembered. A sender repeats only what was in flight on one link,
 /// which is less.
 const ODD_MAX: usize = 1_024;
+
+/// Bytes of unreported reasons and replies, beyond which only the outcomes are kept.
+const DETAILS_MAX: usize = 32 << 20;
 
 #[derive(Debug, Default)]
 struct State {
@@ -25,6 +31,8 @@ struct State {
     forgotten: u64,
     /// The outcomes to report.
     settled: Vec<(u64, CloseCode)>,
+    /// The frames with their reasons and replies.
+    details: BytesMut,
     /// The number of lanes so far. The latest one reports the outcomes.
     lanes: u64,
 }
@@ -38,7 +46,7 @@ impl State {
             if self.odd.len() > ODD_MAX
                 && let Some((number, _)) = self.odd.pop_first()
             {
-                self.forgotten = number;
+                self.forgotten = self.forgotten.max(number);
             }
         }
         self.settled.push((number, code));
@@ -126,8 +134,25 @@ impl Settling {
         }
     }
 
-    /// Takes the outcomes to report, at most `max`.
-    pub(crate) fn take(&self, max: usize) -> Vec<(u64, CloseCode)> {
+    /// Records the reason or the reply for a message that is about to be settled.
+    pub(crate) fn explain(&self, number: u64, code: CloseCode, detail: &[u8]) {
+        let details = &mut self.state().details;
+        // They pile up only while there is no lane to report them.
+        if details.len() < DETAILS_MAX {
+            wire::keyed::detail(details, number, code, detail);
+        }
+    }
+
+    /// Takes up to `max` outcomes to report. Returns their number, and the frames to write.
+    pub(crate) fn report(&self, max: usize) -> (usize, Bytes) {
+        // The outcomes first, so that none is taken without its detail.
+        let settled = self.take(max);
+        let mut frames = std::mem::take(&mut self.state().details);
+        frames.extend_from_slice(&wire::settled(&settled));
+        (settled.len(), frames.freeze())
+    }
+
+    fn take(&self, max: usize) -> Vec<(u64, CloseCode)> {
         let settled = &mut self.state().settled;
         let taken = settled.len().min(max);
         let rest = settled.split_off(taken);
@@ -170,8 +195,18 @@ pub(crate) struct Handling<'a> {
 }
 
 impl Handling<'_> {
-    pub(crate) fn ended(mut self, code: CloseCode) {
-        self.code = code;
+    /// Leaves the outcome to whoever has the message now.
+    pub(crate) const fn pass_on(self) {
+        std::mem::forget(self);
+    }
+
+    /// Without a detail, the message was taken.
+    pub(crate) fn ended(mut self, detail: Detail) {
+        self.code = CloseCode::DONE;
+        if let Some((code, detail)) = detail.as_deref() {
+            self.settling.explain(self.number, *code, detail);
+            self.code = *code;
+        }
     }
 }
 

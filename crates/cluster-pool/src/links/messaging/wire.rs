@@ -10,6 +10,8 @@
 //! Later versions append fields to a head: a reader takes the fields it knows from the front and skips the rest. A
 //! frame of an unknown kind is skipped if another may follow it; if it begins a stream, the stream is refused.
 
+pub(crate) mod keyed;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster_types::envelope::{self, HEADER_LEN};
 
@@ -66,9 +68,22 @@ pub(crate) const KIND_PACKED_MESSAGE: u16 = 78;
 pub(crate) const KIND_PACKED_REQUEST: u16 = 79;
 pub(crate) const KIND_PACKED_REPLY: u16 = 80;
 
+/// Comes before an outcome: code, number, and the reason for a refusal or the reply to a request with a key.
+pub(crate) const KIND_DETAIL: u16 = 81;
+/// The sender's link clock for the requests that follow.
+pub(crate) const KIND_STAMP: u16 = 82;
+/// Begins the lane for messages and requests with keys: a number that all lanes of the same items share.
+pub(crate) const KIND_KEYED_LANE: u16 = 83;
+/// An item of that lane.
+pub(crate) const KIND_KEYED: u16 = 84;
+
+/// A bit beside the compression formats of a hello: the node limits requests by bytes instead of by number, and reads
+/// stamps.
+pub(crate) const COUNTS_BYTES: u8 = 1 << 7;
+
 /// Whether this version knows a kind. An unknown kind belongs to a later version; a known one must be in its place.
 pub(crate) const fn is_known(kind: u16) -> bool {
-    matches!(kind, KIND_LANE..=KIND_NUMBER | KIND_REQUEST..=KIND_PACKED_REPLY)
+    matches!(kind, KIND_LANE..=KIND_NUMBER | KIND_REQUEST..=KIND_KEYED)
 }
 
 /// The longest text of a refusal, in bytes.
@@ -187,6 +202,20 @@ pub(crate) fn requests() -> Bytes {
     framed(KIND_REQUESTS, &[], &[])
 }
 
+/// Begins a lane that may have any number of requests in flight.
+pub(crate) fn wide_requests() -> Bytes {
+    framed(KIND_REQUESTS, &[&[1]], &[])
+}
+
+/// Whether the first frame of a lane of requests is that of [`wide_requests`].
+pub(crate) const fn is_wide(body: &[u8]) -> bool {
+    matches!(body, [1..=u8::MAX, 1, ..])
+}
+
+pub(crate) fn stamp(out: &mut BytesMut, stamp: u64) {
+    numbered(out, KIND_STAMP, &[], stamp, &[]);
+}
+
 /// Appends a request for a lane.
 pub(crate) fn ask(out: &mut BytesMut, number: u64, channel: Channel, deadline_ms: u32, headers: &Headers, body: &[u8]) {
     let mut head = [0; 16];
@@ -293,7 +322,7 @@ pub(crate) fn read_lane(body: Bytes) -> Result<Option<(Priority, u64)>, FrameErr
     Ok(Priority::ALL.get(usize::from(priority)).map(|priority| (*priority, u64::from_le_bytes(series))))
 }
 
-/// The number of the next message.
+/// The number of the next message, a stamp, or the series of a keyed lane.
 pub(crate) fn read_number(body: Bytes) -> Result<u64, FrameError> {
     split("a number", body).map(|(number, _)| u64::from_le_bytes(number))
 }

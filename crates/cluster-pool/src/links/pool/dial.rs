@@ -128,7 +128,7 @@ async fn greet(
     let id = shared.new_link_id();
     let own = Hello { dial: id.0, ..shared.hello() };
     let remote = greet_as_client(&*connection, &own, class, target.node.as_ref()).await?;
-    Ok(Link::new(id, connection, remote, class, true, shared.for_a_link()))
+    Ok(Link::new(id, connection, remote, class, true, shared.for_a_link(true)))
 }
 
 /// Like [`run`], when it is not yet known which node will answer.

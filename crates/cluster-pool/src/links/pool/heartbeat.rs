@@ -38,10 +38,11 @@ pub(super) struct Heartbeat {
     answered: AtomicU64,
 }
 
-fn datagram(kind: u8, number: u64) -> Bytes {
-    let mut bytes = [kind; 9];
-    bytes[1..].copy_from_slice(&number.to_le_bytes());
-    Bytes::copy_from_slice(&bytes)
+fn datagram(link: &Link, kind: u8, number: u64) -> Bytes {
+    let mut bytes = [kind; 17];
+    bytes[1..9].copy_from_slice(&number.to_le_bytes());
+    bytes[9..].copy_from_slice(&link.clock().stamp(Instant::now()).to_le_bytes());
+    Bytes::copy_from_slice(if link.counts_bytes() { &bytes } else { &bytes[..9] })
 }
 
 impl Heartbeat {
@@ -55,9 +56,12 @@ impl Heartbeat {
             return;
         };
         let number = u64::from_le_bytes(*number);
+        if let (QUESTION | ANSWER, Some(stamp)) = (kind, bytes[9..].first_chunk()) {
+            link.clock().due(u64::from_le_bytes(*stamp), Instant::now());
+        }
         match kind {
             // A link that has ended needs no answer.
-            QUESTION => drop(link.send_datagram(datagram(ANSWER, number))),
+            QUESTION => drop(link.send_datagram(datagram(link, ANSWER, number))),
             ANSWER => drop(self.answered.fetch_max(number, Ordering::AcqRel)),
             _ => {}
         }
@@ -95,7 +99,7 @@ impl Heartbeat {
                 (*asked_at, *received) = (Instant::now(), now);
             }
             number += 1;
-            if let Err(error) = link.send_datagram(datagram(QUESTION, number)) {
+            if let Err(error) = link.send_datagram(datagram(link, QUESTION, number)) {
                 return error;
             }
             unanswered.get_or_insert((number, looked_at, link.bytes().1));

@@ -31,7 +31,7 @@ impl ConnectionPool {
             lease.note_reused();
             return Ok(lease);
         }
-        if self.0.draining.load(Ordering::Acquire) {
+        if !self.may_dial() {
             return Err(PoolError::Closing);
         }
         let wanted = self.0.with_room(|| match self.0.data.lease_or_dial(node, &self.0.limits) {
@@ -93,6 +93,21 @@ impl ConnectionPool {
             }
             _ => PoolError::DialAt { addr, source },
         })
+    }
+
+    /// Like [`drain`](Self::drain), but this side may still dial data links, for the calls of handlers that are running.
+    /// Returns when the work on the present links has ended.
+    ///
+    /// # Cancel safety
+    /// Safe: the pool goes on draining.
+    pub async fn drain_inbound(&self) {
+        self.0.draining.store(true, Ordering::Release);
+        self.0.winding_down.cancel();
+        self.0.streams_ended().await;
+    }
+
+    pub(crate) fn may_dial(&self) -> bool {
+        !self.0.closing.is_cancelled()
     }
 
     /// A node has a new address: its next caller must not wait for a dial of the old one.

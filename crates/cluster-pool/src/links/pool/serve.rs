@@ -135,7 +135,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, _handshake: HandshakeGua
         }
         connection.set_class(shared.settings_for(class));
         let place = gate.place.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let for_link = shared.for_a_link();
+        let for_link = shared.for_a_link(false);
         Ok::<_, Option<String>>((Link::new(shared.new_link_id(), connection, remote, class, false, for_link), place))
     };
     let outcome = tokio::select! {

@@ -27,7 +27,7 @@ use crate::latest::Latest;
 use crate::limited_log::RateLimitedLog;
 use crate::link::credit::Credit;
 use crate::link::{Link, LinkId, Terms};
-use crate::messaging::packing;
+use crate::messaging::{packing, wire};
 use crate::planted::Loss;
 use crate::sites;
 use crate::spawn::Spawner;
@@ -77,6 +77,8 @@ pub(super) struct Shared {
     pub(super) limited_log: RateLimitedLog,
     /// Cancelled when nothing new may begin; each link has a child token.
     pub(super) winding_down: CancellationToken,
+    /// The same for links that this side dials, which its handlers may need until they end.
+    pub(super) closing: CancellationToken,
     pub(super) revoked: Latest<Arc<Revocations>>,
     /// Signals that a peer accepted so far may no longer be.
     pub(super) trust_changed: Notify,
@@ -90,7 +92,11 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn hello(&self) -> Hello {
         let hello = self.hello.read().unwrap_or_else(PoisonError::into_inner).clone();
-        Hello { draining: self.draining.load(Ordering::Acquire), unpacks: packing::BUILT_IN, ..hello }
+        Hello {
+            draining: self.draining.load(Ordering::Acquire),
+            unpacks: packing::BUILT_IN | wire::COUNTS_BYTES,
+            ..hello
+        }
     }
 
     pub(super) const fn slots(&self, class: LinkClass) -> &Slots {
@@ -153,19 +159,24 @@ impl Shared {
         }
     }
 
-    /// Waits until no data link has an open stream, then until the last data has arrived: a close frame would overtake
-    /// it.
-    pub(super) async fn users_are_done(&self) {
-        let mut links = self.open.of_users();
-        while let Some(busy) = links.iter().find(|link| !link.is_dead() && link.active_streams() > 0) {
+    /// Waits until no data link that is winding down has an open stream.
+    pub(super) async fn streams_ended(&self) {
+        let is_busy = |link: &Link| link.is_winding_down() && !link.is_dead() && link.active_streams() > 0;
+        while let Some(busy) = self.open.of_users().into_iter().find(is_busy) {
             tokio::select! {
                 biased;
                 () = busy.wait_idle() => {}
                 // The link has ended, and its streams with it, even if handles to them remain.
                 _over = busy.closed() => {}
             }
-            links = self.open.of_users();
         }
+    }
+
+    /// Waits until no data link has an open stream, then until the last data has arrived: a close frame would overtake
+    /// it.
+    pub(super) async fn users_are_done(&self) {
+        self.streams_ended().await;
+        let links = self.open.of_users();
         let Some(rtt) = links.iter().map(Link::rtt).max() else { return };
         // Links close by themselves when both sides are done. A peer that does not answer is not waited for.
         let closed = async {
@@ -185,10 +196,11 @@ impl Shared {
     }
 
     /// What the pool passes to a new link.
-    pub(super) fn for_a_link(&self) -> Terms {
+    pub(super) fn for_a_link(&self, outbound: bool) -> Terms {
         let is_client = self.hello.read().unwrap_or_else(PoisonError::into_inner).client;
         let credit = Credit::new(self.config.open_streams_max, is_client);
-        Terms { winding_down: self.winding_down.child_token(), credit, bug: self.config.planted() }
+        let parent = if outbound && self.winding_down.is_cancelled() { &self.closing } else { &self.winding_down };
+        Terms { winding_down: parent.child_token(), credit, bug: self.config.planted() }
     }
 
     /// The class whose settings the transport applies to a connection.

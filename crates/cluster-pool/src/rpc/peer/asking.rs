@@ -10,14 +10,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant as Moment;
 
 use super::Peer;
+use super::call::Call;
 use super::error::PeerError;
-use super::exchange::{self, Reply};
+use super::exchange::Reply;
 use super::lifecycle::PeerState;
 use super::shared::Shared;
 use super::streams::Wanted;
 use crate::anywhere::anywhere;
-use crate::context;
-use crate::deadline::after;
 use crate::link::LinkStream;
 use crate::messaging::{Channel, Headers, Request};
 use crate::pool::Lease;
@@ -56,7 +55,7 @@ impl Peer {
 
     /// The semaphore for requests in flight.
     pub(crate) fn places(&self) -> Arc<Semaphore> {
-        Arc::clone(&self.shared().requests)
+        self.shared().admission.semaphore()
     }
 
     /// Like [`call`](Self::call). The caller may already hold a place among the requests in flight.
@@ -66,15 +65,18 @@ impl Peer {
         place: Option<OwnedSemaphorePermit>,
     ) -> Result<Reply, PeerError> {
         anywhere(pin!(async {
-            let call = self.begin_call(request.timeout)?;
-            self.check_len(&request)?;
-            let _place = self.place_for(&call, place).await?;
-            self.finish_call(&call, request).await
+            let call = Call::begin(self, request.channel, request.timeout)?;
+            call.check_len(&request.body)?;
+            if let Some(key) = request.order_key {
+                return Box::pin(call.send_keyed(request, key, place)).await;
+            }
+            let admitted = call.admit(place, || request.body.len() + request.headers.size()).await?;
+            call.send(request, admitted).await
         }))
         .await
     }
 
-    /// Like [`call`](Self::call), but the body is made only once the request has its place: callers that wait hold none.
+    /// Like [`call`](Self::call), but the body is made only once the request is the next: callers that wait hold none.
     ///
     /// # Errors
     /// That of `body`, or as for [`request`](Self::request).
@@ -89,75 +91,21 @@ impl Peer {
         timeout: Duration,
     ) -> Result<Reply, E> {
         anywhere(pin!(async {
-            let call = self.begin_call(timeout)?;
-            let _place = self.place_for(&call, None).await?;
-            let request = Request::new(channel, body()?, timeout);
-            self.check_len(&request)?;
-            Ok(self.finish_call(&call, request).await?)
+            let call = Call::begin(self, channel, timeout)?;
+            let mut make = Some(body);
+            let mut made = Ok(Bytes::new());
+            let len = || {
+                if let Some(make) = make.take() {
+                    made = make();
+                }
+                made.as_ref().map_or(0, Bytes::len)
+            };
+            let admitted = call.admit(None, len).await?;
+            let body = made?;
+            call.check_len(&body)?;
+            Ok(call.send(Request::new(channel, body, timeout), admitted).await?)
         }))
         .await
-    }
-
-    fn begin_call(&self, timeout: Duration) -> Result<Call, PeerError> {
-        let (shared, began) = (self.shared(), Moment::now());
-        let deadline = context::deadline_here(after(began, timeout));
-        let mut state = shared.state();
-        state.metrics.requests += 1;
-        if state.course.state() == PeerState::Closed {
-            return Err(PeerError::Closed { node: shared.node.clone() });
-        }
-        Ok(Call { began, deadline, timeout: deadline.saturating_duration_since(began) })
-    }
-
-    fn check_len(&self, request: &Request) -> Result<(), PeerError> {
-        let shared = self.shared();
-        let (len, max) = (request.body.len(), shared.config.message_len_max);
-        if len > max {
-            shared.state().metrics.requests_too_long += 1;
-            return Err(PeerError::TooLong { node: shared.node.clone(), len, max });
-        }
-        Ok(())
-    }
-
-    /// A place among the requests in flight, unless the caller has one.
-    async fn place_for(
-        &self,
-        call: &Call,
-        held: Option<OwnedSemaphorePermit>,
-    ) -> Result<OwnedSemaphorePermit, PeerError> {
-        let shared = self.shared();
-        if let Some(place) = held.or_else(|| self.places().try_acquire_owned().ok()) {
-            return Ok(place);
-        }
-        cluster_sites::reachable!(crate::sites::REQUESTS_BUSY);
-        let Ok(Ok(place)) = tokio::time::timeout_at(call.deadline, self.places().acquire_owned()).await else {
-            shared.state().metrics.requests_busy += 1;
-            let (node, max) = (shared.node.clone(), shared.config.requests_max);
-            return Err(PeerError::Busy { node, timeout: call.timeout, max });
-        };
-        Ok(place)
-    }
-
-    async fn finish_call(&self, call: &Call, mut request: Request) -> Result<Reply, PeerError> {
-        let shared = self.shared();
-        context::trace_here(&mut request.headers);
-        request.timeout = call.timeout;
-        let reply = loop {
-            let lease = match shared.pool.lease(&shared.node) {
-                Some(lease) => lease,
-                None => self.link_by(call.deadline, call.timeout).await?,
-            };
-            match exchange::exchange(&lease, &request, call.deadline, shared.config.message_len_max).await {
-                // The link began to end before the request was sent. Nothing was sent: take or dial another link.
-                Err(PeerError::Unwritten { .. }) if lease.is_winding_down() => {}
-                outcome => break outcome?,
-            }
-        };
-        let mut state = shared.state();
-        state.course.handle_proof();
-        state.metrics.replies += 1;
-        state.metrics.request_latency.note(call.began.elapsed());
-        Ok(reply)
     }
 
     /// Opens a stream to the handler of a channel on the other side. No outcome is reported for it. It shares the link
@@ -245,7 +193,7 @@ impl Peer {
     }
 
     /// A link to the peer: the current one, or else one from the driver.
-    async fn link_by(&self, deadline: Moment, timeout: Duration) -> Result<Lease, PeerError> {
+    pub(super) async fn link_by(&self, deadline: Moment, timeout: Duration) -> Result<Lease, PeerError> {
         let shared = self.shared();
         let there = || shared.pool.lease(&shared.node);
         if shared.state().course.state() == PeerState::Closed {
@@ -267,7 +215,8 @@ impl Peer {
             }
             let not_connected =
                 |last: &str| Err(PeerError::NotConnected { node: shared.node.clone(), timeout, last: last.to_owned() });
-            if shared.pool.is_draining() {
+            // A node that shuts down no longer follows membership, so one failed dial has to do.
+            if !shared.pool.may_dial() || shared.pool.is_draining() && status.latest() == PeerState::BackingOff {
                 return not_connected("this node is shutting down");
             }
             tokio::select! {
@@ -283,7 +232,7 @@ impl Peer {
         }
     }
 
-    fn breaker_open(&self) -> PeerError {
+    pub(super) fn breaker_open(&self) -> PeerError {
         let (shared, now) = (self.shared(), self.shared().now());
         let state = shared.state();
         PeerError::BreakerOpen {
@@ -293,13 +242,6 @@ impl Peer {
             last: state.course.last_error().unwrap_or_default().to_owned(),
         }
     }
-}
-
-/// The times of one request.
-struct Call {
-    began: Moment,
-    deadline: Moment,
-    timeout: Duration,
 }
 
 /// A caller that waits for a link.

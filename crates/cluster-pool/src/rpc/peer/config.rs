@@ -4,21 +4,23 @@ use std::time::Duration;
 
 use cluster_failure::{BackoffConfig, BreakerConfig};
 
-use super::lane::Window;
+use super::flows::KEY_BYTES_MAX;
 use super::queue::{Bounds, ENTRY, Overflow};
-use crate::messaging::Priority;
-use crate::read_budget::{MESSAGE_LEN_LIMIT, MESSAGE_LEN_MAX};
+use crate::messaging::{KEYED_LANE, LANES};
+use crate::read_budget::{ITEM_OVERHEAD, MESSAGE_LEN_LIMIT, MESSAGE_LEN_MAX};
 
 /// Settings of a [`Peer`](super::Peer).
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct PeerConfig {
-    /// Maximum number of queued messages, at least 1. Default 100: more would hide a dead peer for longer, fewer would
-    /// not last through a reconnect.
+    /// Maximum number of queued messages, at least 1. Default 1,048,576, so that only their bytes limit them.
     pub queue_len_max: usize,
     /// Maximum bytes in the queue. Each message counts as its body and headers plus 64. Default 4 MiB. A longer message
     /// waits alone.
     pub queue_bytes_max: usize,
+    /// Bytes by which handlers may exceed the queue's limits, with [`Overflow::Wait`], once it has not moved for a
+    /// second: its receiver may be waiting for them. Beyond that their messages are rejected. Default 32 MiB.
+    pub queue_reserve_bytes: usize,
     /// The longest time that a message may wait, whatever its own time to live. Default 60 s.
     pub queue_age_max: Duration,
     /// What happens to a message that finds the queue full. Default: its sender waits.
@@ -31,8 +33,13 @@ pub struct PeerConfig {
     pub in_flight_len_max: usize,
     /// The same in bytes. Default 1 MiB. A longer message is sent alone.
     pub in_flight_bytes_max: usize,
-    /// Maximum number of requests in flight. More wait until their deadlines. Default 64.
+    /// Maximum number of requests in flight, on all channels together. More wait, at most until their deadlines.
+    /// Default 1,048,576, so that only their bytes limit them.
     pub requests_max: usize,
+    /// Bytes of requests in flight on each channel, up to 1 GiB. Default 32 MiB. More wait, and a longer one goes alone.
+    /// Each counts 1 KiB more, unless `requests_max` is set. Request handlers have twice as much for their own requests,
+    /// and beyond that are refused as [overloaded](crate::PeerError::is_overloaded) at once.
+    pub request_bytes_max: usize,
     /// Delays between attempts to connect. Default 100 ms to 30 s.
     pub backoff: BackoffConfig,
     /// When to stop connecting for a while. Default: after five failures in a row, for 30 s or more.
@@ -47,14 +54,16 @@ pub struct PeerConfig {
 impl Default for PeerConfig {
     fn default() -> Self {
         Self {
-            queue_len_max: 100,
+            queue_len_max: COUNT_MAX,
+            queue_reserve_bytes: 32 * 1024 * 1024,
             queue_bytes_max: 4 * 1024 * 1024,
             queue_age_max: Duration::from_secs(60),
             overflow: Overflow::Wait,
             message_len_max: MESSAGE_LEN_MAX,
             in_flight_len_max: 256,
             in_flight_bytes_max: 1024 * 1024,
-            requests_max: 64,
+            requests_max: COUNT_MAX,
+            request_bytes_max: 32 * 1024 * 1024,
             backoff: BackoffConfig::reconnect(),
             breaker: BreakerConfig::dialling(),
             rest_after: Duration::from_secs(10),
@@ -67,7 +76,7 @@ impl Default for PeerConfig {
 const SPAN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// An upper limit for counts, beyond what any process can hold.
-const COUNT_MAX: usize = 1 << 20;
+pub(super) const COUNT_MAX: usize = 1 << 20;
 
 /// A setting with which a peer cannot work.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -88,10 +97,10 @@ impl PeerConfig {
         Self::default()
     }
 
-    /// For heavy traffic: the queue holds a thousand messages and 64 MiB.
+    /// For heavy traffic: the queue holds 64 MiB.
     #[must_use]
     pub fn bulk() -> Self {
-        Self { queue_len_max: 1_000, queue_bytes_max: 64 * 1024 * 1024, ..Self::default() }
+        Self { queue_bytes_max: 64 * 1024 * 1024, ..Self::default() }
     }
 
     /// Sets the maximum number of queued messages, and of their bytes.
@@ -137,6 +146,9 @@ impl PeerConfig {
             let value = self.requests_max.to_string();
             return wrong("requests_max", value, "it must be 1 to 1048576: with 0 no request can be made");
         }
+        if !(1..=MESSAGE_LEN_LIMIT).contains(&self.request_bytes_max) {
+            return wrong("request_bytes_max", self.request_bytes_max.to_string(), "it must be 1 to 1073741824");
+        }
         if !(1..=COUNT_MAX).contains(&self.in_flight_len_max) {
             let value = self.in_flight_len_max.to_string();
             return wrong("in_flight_len_max", value, "it must be 1 to 1048576: with 0 no message is sent");
@@ -158,7 +170,10 @@ impl PeerConfig {
         Ok(())
     }
 
-    pub(super) const fn window(&self) -> Window {
+    pub(super) const fn window(&self, lane: usize) -> Window {
+        if lane == KEYED_LANE {
+            return Window { len: 8 * KEY_BYTES_MAX / ITEM_OVERHEAD, bytes: 8 * KEY_BYTES_MAX };
+        }
         Window { len: self.in_flight_len_max, bytes: self.in_flight_bytes_max }
     }
 
@@ -167,14 +182,17 @@ impl PeerConfig {
     }
 }
 
-/// A priority's name in logs.
-pub(super) const fn label_of(priority: Priority) -> &'static str {
-    match priority {
-        Priority::High => "high",
-        Priority::Normal => "normal",
-        Priority::Low => "low",
-    }
+/// How much may be in flight on one lane.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Window {
+    /// Messages.
+    pub(super) len: usize,
+    /// Bytes of their bodies.
+    pub(super) bytes: usize,
 }
+
+/// The names of the lanes in logs.
+pub(super) const LANE_LABELS: [&str; LANES] = ["high", "normal", "low", "keyed"];
 
 #[cfg(test)]
 mod tests {
@@ -183,15 +201,16 @@ mod tests {
     #[test]
     fn the_presets_are_as_documented() {
         let ordinary = PeerConfig::new();
-        assert_eq!((ordinary.queue_len_max, ordinary.queue_bytes_max), (100, 4_194_304));
-        assert_eq!((ordinary.message_len_max, ordinary.requests_max), (67_108_864, 64));
+        assert_eq!((ordinary.queue_len_max, ordinary.queue_bytes_max), (1_048_576, 4_194_304));
+        assert_eq!((ordinary.message_len_max, ordinary.requests_max), (67_108_864, 1_048_576));
+        assert_eq!([ordinary.request_bytes_max, ordinary.queue_reserve_bytes], [33_554_432; 2]);
         assert_eq!((ordinary.queue_age_max.as_secs(), ordinary.rest_after.as_secs()), (60, 10));
         let bulk = PeerConfig::bulk();
-        assert_eq!((bulk.queue_len_max, bulk.queue_bytes_max), (1_000, 67_108_864));
+        assert_eq!((bulk.queue_len_max, bulk.queue_bytes_max), (1_048_576, 67_108_864));
         for config in [ordinary, bulk, PeerConfig::new().with_queue(1, ENTRY)] {
             assert_eq!(config.check(), Ok(()));
         }
-        assert_eq!(Priority::ALL.map(label_of), ["high", "normal", "low"]);
+        assert_eq!(crate::Priority::ALL.map(|priority| LANE_LABELS[priority.index()]), ["high", "normal", "low"]);
     }
 
     /// Values at a limit are accepted, and those one beyond it are rejected with the setting's name.

@@ -6,6 +6,7 @@ use super::lifecycle::Next;
 use super::lifecycle::PeerState;
 use super::session::{End, Session, sleep_until};
 use super::shared::Shared;
+use super::watchdog::{watch_inbox, watch_queue};
 use crate::pool::{Lease, PoolError};
 use crate::transport::LinkClass;
 
@@ -30,7 +31,30 @@ impl PeerDriver {
     ///
     /// # Cancel safety
     /// Dropping the future closes the peer.
-    pub async fn drive(self) {
+    pub async fn drive(mut self) {
+        self.resume().await;
+    }
+
+    /// Like [`drive`](Self::drive), but the peer stays open if the future is dropped, and another runtime can go on.
+    ///
+    /// # Cancel safety
+    /// Safe: messages in flight are sent again.
+    #[doc(hidden)]
+    pub async fn resume(&mut self) {
+        // Each does nothing unless an earlier call was dropped in that state.
+        self.0.steer(|course, _| {
+            course.handle_rested();
+            course.handle_abandoned();
+        });
+        tokio::select! {
+            biased;
+            () = self.run() => {}
+            never = watch_queue(&self.0) => match never {},
+            never = watch_inbox(&self.0) => match never {},
+        }
+    }
+
+    async fn run(&self) {
         loop {
             self.0.expire();
             let wanted = self.0.state().wants_a_link();

@@ -90,7 +90,7 @@ pub enum PeerError {
         /// Why the last attempt failed, or that it is still running.
         last: String,
     },
-    /// The maximum number of requests was in flight until the deadline. Nothing was sent.
+    /// The maximum number of requests was in flight for as long as this one could wait. Nothing was sent.
     #[error("{max} requests to {node} were in flight for the whole {timeout:?}")]
     Busy {
         /// The peer.
@@ -124,7 +124,8 @@ pub enum PeerError {
         /// The cause.
         reason: String,
     },
-    /// The receiver rejected the request before doing anything.
+    /// The request was refused before anything was done: by the receiver, or here because it is
+    /// [overloaded](Self::is_overloaded).
     #[error("{node} refused it ({code}): {words}")]
     Refused {
         /// The peer.
@@ -196,6 +197,13 @@ impl PeerError {
             self,
             Self::Closed { .. } | Self::BreakerOpen { .. } | Self::NotConnected { .. } | Self::Unwritten { .. }
         )
+    }
+
+    /// Whether there was no room for the request, here or at the peer. It was not handled: retry it after a pause, or
+    /// send it elsewhere.
+    #[must_use]
+    pub const fn is_overloaded(&self) -> bool {
+        matches!(self, Self::Busy { .. } | Self::Refused { code: CloseCode::OVERLOADED, .. })
     }
 
     /// Whether the peer's handler expects another type, or another version of it: unlike after a handler's rejection,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use cluster_types::envelope::EnvelopeError;
 use cluster_types::{Life, NodeId};
 use tokio::time::Instant as Moment;
@@ -12,6 +12,7 @@ use crate::frame::{FrameBuffer, FrameError, note_end};
 use crate::link::Link;
 use crate::link::requests::Answer;
 use crate::messaging::{Channel, Request, packing, wire};
+use crate::rpc::deadline::{is_stale, millis};
 use crate::transport::{CloseCode, ConnectionError, RecvHalf, StreamEnded, stream_code};
 
 /// The reply to a request.
@@ -47,11 +48,13 @@ async fn ask(link: &Link, request: &Request, deadline: Moment, len_max: usize) -
     if len > len_max {
         return Err(PeerError::TooLong { node: link.node().clone(), len, max: len_max });
     }
-    let left = || deadline.saturating_duration_since(Moment::now());
-    let deadline_ms = || u32::try_from(left().as_millis()).unwrap_or(u32::MAX).max(1);
+    let now = Moment::now();
+    if now >= deadline {
+        return Err(PeerError::Timeout { node: link.node().clone(), timeout });
+    }
     // A packed request gets a stream of its own, since it or its reply is long.
     let packed = packing::pack_request(&request.body, request.compression, link.remote().unpacks);
-    let on_lane = if packed.is_none() { link.ask(request, deadline_ms()) } else { None };
+    let on_lane = if packed.is_none() { link.ask(request, now, millis(deadline - now)) } else { None };
     if let Some(asking) = on_lane {
         let asked = async {
             let answer = asking.await;
@@ -69,9 +72,20 @@ async fn ask(link: &Link, request: &Request, deadline: Moment, len_max: usize) -
     let asked = async {
         let mut turn = link.turn(body.len() + request.headers.size()).await;
         waits_for = NO_STREAM;
-        let _place = link.credit().request_stream().await;
+        let permit = link.credit().request_stream().await;
+        if is_stale(now, Moment::now(), deadline) {
+            return Err(refused(link.node(), CloseCode::OVERLOADED, NO_TURN.to_owned()));
+        }
         let stream = opened.insert(link.open_bi().await.map_err(|e| unopened(link, &e))?);
-        for piece in wire::request_in_pieces(kind, request.channel, deadline_ms(), &request.headers, body) {
+        let _permit = (!link.counts_bytes()).then_some(permit);
+        let sent_at = Moment::now();
+        let mut stamp = BytesMut::new();
+        if link.counts_bytes() {
+            wire::stamp(&mut stamp, link.clock().stamp(sent_at));
+        }
+        let [head, rest] =
+            wire::request_in_pieces(kind, request.channel, millis(deadline - sent_at), &request.headers, body);
+        for piece in [stamp.freeze(), head, rest] {
             stream.send.write_shared(piece).await.map_err(|e| unwritten(link, &e))?;
         }
         stream.send.finish();

@@ -1,5 +1,5 @@
-//! One lane: the stream for messages of one priority. A few messages are being written, small ones together, and a
-//! limited number await the receiver's acknowledgement.
+//! One lane: the stream for messages of one priority, or for those with keys. A few messages are being written, small
+//! ones together, and a limited number await the receiver's acknowledgement.
 
 use std::collections::VecDeque;
 use std::io;
@@ -7,10 +7,15 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use cluster_types::Instant;
+
+use super::config::{PeerConfig, Window};
 use super::queue::Waiting;
 use crate::frame::{FrameBuffer, FrameError};
 use crate::link::LinkStream;
+use crate::links::messaging::wire::keyed;
 use crate::messaging::{Message, Priority, packing, wire};
+use crate::rpc::deadline::millis;
 use crate::transport::CloseCode;
 
 /// The longest frame on the way back: acknowledgements for a few hundred messages.
@@ -18,15 +23,6 @@ const ACK_LEN_MAX: usize = 8 * 1024;
 
 /// Bytes of messages that are handed to a lane at once.
 const TOGETHER_MAX: u64 = 32 * 1024;
-
-/// How much may be in flight on one lane.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Window {
-    /// Messages.
-    pub(super) len: usize,
-    /// Bytes of their bodies.
-    pub(super) bytes: usize,
-}
 
 /// A lane's progress.
 #[derive(Debug)]
@@ -63,6 +59,8 @@ pub(super) struct Lane {
     next_number: u64,
     /// The packed formats that the receiver can read.
     unpacks: u8,
+    /// The longest reply to a request with a key; 0 on the other lanes.
+    reply_len_max: usize,
 }
 
 struct Writing {
@@ -75,9 +73,14 @@ struct Writing {
 
 impl Lane {
     /// `unpacks` comes from the receiver's hello.
-    pub(super) fn new(priority: Priority, series: u64, mut stream: LinkStream, window: Window, unpacks: u8) -> Self {
-        stream.send.set_priority(priority.of_stream());
-        let head = wire::lane(priority, series);
+    pub(super) fn new(index: usize, series: u64, mut stream: LinkStream, config: &PeerConfig, unpacks: u8) -> Self {
+        let (head, reply_len_max) = match Priority::ALL.get(index) {
+            Some(priority) => {
+                stream.send.set_priority(priority.of_stream());
+                (wire::lane(*priority, series), 0)
+            }
+            None => (keyed::lane(series), config.message_len_max),
+        };
         Self {
             stream,
             reader: FrameBuffer::default(),
@@ -86,7 +89,8 @@ impl Lane {
             pieces: VecDeque::from([head]),
             gathered: BytesMut::new(),
             writing: VecDeque::new(),
-            window,
+            window: config.window(index),
+            reply_len_max,
             in_flight: VecDeque::new(),
             unsettled: 0,
             in_flight_bytes: 0,
@@ -107,8 +111,8 @@ impl Lane {
         (self.writing.is_empty() || unwritten + (len as u64) < TOGETHER_MAX) && !full && (room || in_flight == 0)
     }
 
-    /// Starts to write a message. Its number must be higher than all before it.
-    pub(super) fn write(&mut self, waiting: Waiting, number: u64) {
+    /// Starts to write a message. Its number must be higher than all before it. `stamp` is `now` on the link's clock.
+    pub(super) fn write(&mut self, waiting: Waiting, number: u64, now: Instant, stamp: u64) {
         let Message { channel, body, headers, is_packed, .. } = &waiting.message;
         if number != self.next_number {
             let word = wire::number(number);
@@ -121,7 +125,25 @@ impl Lane {
         let is_read = !is_packed || packing::is_read_by(body, self.unpacks);
         let plain = if is_read { None } else { packing::unpack(body).ok() };
         let kind = if *is_packed && plain.is_none() { wire::KIND_PACKED_MESSAGE } else { wire::KIND_MESSAGE };
-        let long = wire::add_message(&mut self.gathered, kind, *channel, headers, plain.as_ref().unwrap_or(body));
+        let carried = plain.as_ref().unwrap_or(body);
+        let long = if let Some(key) = waiting.message.order_key {
+            let timeout = waiting.message.time_to_live.filter(|_| waiting.message.is_request);
+            let [head, long] = keyed::item(&keyed::Item {
+                channel: *channel,
+                priority: waiting.message.priority,
+                is_packed: kind == wire::KIND_PACKED_MESSAGE,
+                key,
+                stamp,
+                deadline_ms: timeout.map_or(0, |timeout| millis(timeout.saturating_sub(now.since(waiting.queued_at)))),
+                reply_len_max: self.reply_len_max as u32,
+                headers: headers.clone(),
+                body: carried.clone(),
+            });
+            self.gathered.extend_from_slice(&head);
+            (!long.is_empty()).then_some(long)
+        } else {
+            wire::add_message(&mut self.gathered, kind, *channel, headers, carried)
+        };
         self.given += (self.gathered.len() - before) as u64;
         if let Some(long) = long {
             self.given += long.len() as u64;
@@ -199,10 +221,9 @@ impl Lane {
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
         loop {
-            match self.reader.take(ACK_LEN_MAX) {
+            match self.reader.take(ACK_LEN_MAX + self.reply_len_max) {
                 Ok(Some((kind, body))) => match self.word(kind, body) {
                     Some(step) => return Poll::Ready(step),
-                    // A frame of a later version.
                     None => continue,
                 },
                 Ok(None) => {}
@@ -216,7 +237,7 @@ impl Lane {
         }
     }
 
-    /// Handles a frame from the receiver. `None` if this version does not know its kind.
+    /// Handles a frame from the receiver. `None` for a detail, and if this version does not know its kind.
     fn word(&mut self, kind: u16, body: Bytes) -> Option<Step> {
         match kind {
             wire::KIND_SETTLED => Some(match wire::read_settled(body) {
@@ -226,11 +247,24 @@ impl Lane {
                 }
                 Err(error) => Step::Failed(error),
             }),
+            wire::KIND_DETAIL => {
+                keyed::read_detail(body).map(|detail| self.note_detail(detail)).err().map(Step::Failed)
+            }
             wire::KIND_GOAWAY => Some(Step::GoAway),
             found if wire::is_known(found) => {
                 Some(Step::Failed(FrameError::Unexpected { found, wanted: "an acknowledgement" }))
             }
             _ => None,
+        }
+    }
+
+    fn note_detail(&mut self, (number, code, detail): (u64, CloseCode, Bytes)) {
+        let waiting = match self.in_flight.binary_search_by_key(&number, |(number, _)| *number) {
+            Ok(at) => Some(&mut self.in_flight[at].1),
+            Err(_) => self.writing.iter_mut().find(|writing| writing.number == number).map(|it| &mut it.waiting),
+        };
+        if let Some(Some(waiting)) = waiting {
+            waiting.outcome.detail = Some(Box::new((code, detail)));
         }
     }
 
@@ -250,6 +284,10 @@ impl Lane {
         self.unsettled -= 1;
         while self.in_flight.front().is_some_and(|(_, waiting)| waiting.is_none()) {
             self.in_flight.pop_front();
+        }
+        // Behind one message that takes long, the settled ones would pile up.
+        if self.in_flight.len() > 2 * self.unsettled + 64 {
+            self.in_flight.retain(|(_, waiting)| waiting.is_some());
         }
         self.in_flight_bytes -= waiting.message.body.len();
         Some((waiting, code))

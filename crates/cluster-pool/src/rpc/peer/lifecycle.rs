@@ -295,6 +295,13 @@ impl Lifecycle {
         }
     }
 
+    /// The attempt was dropped with its runtime, and may be made again at once.
+    pub(super) fn handle_abandoned(&mut self) {
+        if let Phase::Connecting { .. } = self.phase {
+            self.phase = Phase::Idle;
+        }
+    }
+
     /// The attempt failed.
     pub(super) fn handle_failed(&mut self, now: Instant, reason: String) {
         match std::mem::replace(&mut self.phase, Phase::Idle) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster_sites::{always, sometimes};
 use cluster_types::{Instant, Life};
 
-use crate::messaging::{Message, NotSent, Outcome, Priority, PriorityRotation, Sender, Unknown};
+use crate::messaging::{KEYED_LANE, LANES, Message, NotSent, Outcome, Priority, PriorityRotation, Sender, Unknown};
 use crate::sites;
 
 /// What happens to a message that finds the queue full.
@@ -21,7 +21,8 @@ pub enum Overflow {
     DropOldest,
     /// The message is rejected and handed back.
     Refuse,
-    /// The sender waits for room: first come, first served within a priority.
+    /// The sender waits for room: first come, first served within a priority or key. A handler waits only while the
+    /// queue moves, and then uses [its reserve](crate::PeerConfig::queue_reserve_bytes).
     #[default]
     Wait,
 }
@@ -80,16 +81,25 @@ pub(super) struct Bounds {
 #[derive(Debug)]
 pub(super) struct SendQueue {
     bounds: Bounds,
-    lanes: [VecDeque<Waiting>; 3],
+    lanes: [VecDeque<Waiting>; LANES],
     bytes: usize,
     /// Nothing expires before this. Recomputed only once it has passed.
     earliest: Instant,
     turns: PriorityRotation,
+    /// Whether each lane is in the order of its expiries, as it is unless times to live differ.
+    is_sorted: [bool; LANES],
 }
 
 impl SendQueue {
     pub(super) fn new(bounds: Bounds) -> Self {
-        Self { bounds, lanes: Default::default(), bytes: 0, earliest: Instant::END, turns: PriorityRotation::default() }
+        Self {
+            bounds,
+            lanes: Default::default(),
+            bytes: 0,
+            earliest: Instant::END,
+            turns: PriorityRotation::default(),
+            is_sorted: [true; LANES],
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -100,9 +110,9 @@ impl SendQueue {
         self.lanes.iter().all(VecDeque::is_empty)
     }
 
-    /// Whether a message of this priority is queued.
-    pub(super) fn holds(&self, priority: Priority) -> bool {
-        !self.lanes[priority.index()].is_empty()
+    /// Whether a message for this lane is queued.
+    pub(super) fn holds(&self, lane: usize) -> bool {
+        !self.lanes[lane].is_empty()
     }
 
     pub(super) const fn bytes(&self) -> usize {
@@ -115,6 +125,11 @@ impl SendQueue {
             || (self.len() < self.bounds.len_max && self.bytes + weight_of(message) <= self.bounds.bytes_max)
     }
 
+    /// Whether a message fits with so many bytes beyond the limits.
+    pub(super) fn has_reserve_for(&self, message: &Message, reserve: usize) -> bool {
+        self.bytes + weight_of(message) <= self.bounds.bytes_max.saturating_add(reserve)
+    }
+
     /// Removes messages to make room for a new one: the oldest of the lowest priorities, none above its own. If that is
     /// not enough, removes nothing and returns `None`.
     pub(super) fn make_room_for(&mut self, message: &Message) -> Option<Vec<Waiting>> {
@@ -124,7 +139,8 @@ impl SendQueue {
         }
         let mut dropped = Vec::new();
         while !self.has_room_for(message) {
-            let lowest = (message.priority.index()..3).rev().find(|lane| !self.lanes[*lane].is_empty());
+            let keyed = message.order_key.map(|_| KEYED_LANE);
+            let lowest = (message.priority.index()..3).rev().chain(keyed).find(|lane| !self.lanes[*lane].is_empty());
             let Some(oldest) = lowest.and_then(|lane| self.lanes[lane].pop_front()) else {
                 // Put them back, in their order.
                 for waiting in dropped.into_iter().rev() {
@@ -140,14 +156,16 @@ impl SendQueue {
         Some(dropped)
     }
 
-    /// Adds a message that [fits](Self::has_room_for).
+    /// Adds a message for which there is room, or reserve.
     pub(super) fn push(&mut self, message: Message, outcome: Sender, now: Instant) {
-        debug_assert!(self.has_room_for(&message), "room is made before a message is added");
         let age = message.time_to_live.map_or(self.bounds.age_max, |ttl| ttl.min(self.bounds.age_max));
         let waiting = Waiting { message, outcome, queued_at: now, expires_at: now + age, sent: None };
         self.bytes += waiting.weight();
         self.earliest = self.earliest.min(waiting.expires_at);
-        self.lanes[waiting.message.priority.index()].push_back(waiting);
+        let lane = waiting.message.lane();
+        let last = self.lanes[lane].back();
+        self.is_sorted[lane] = last.is_none_or(|last| self.is_sorted[lane] && last.expires_at <= waiting.expires_at);
+        self.lanes[lane].push_back(waiting);
     }
 
     /// Puts back a message that was taken but must be sent again: it is the next of its priority. (This may exceed the
@@ -155,15 +173,16 @@ impl SendQueue {
     pub(super) fn push_front(&mut self, waiting: Waiting) {
         self.bytes += waiting.weight();
         self.earliest = self.earliest.min(waiting.expires_at);
-        let lane = &mut self.lanes[waiting.message.priority.index()];
+        let lane = &mut self.lanes[waiting.message.lane()];
         always!(sites::PUT_BACK_IN_ORDER, lane.front().is_none_or(|next| waiting.queued_at <= next.queued_at));
+        self.is_sorted[waiting.message.lane()] &= lane.front().is_none_or(|next| waiting.expires_at <= next.expires_at);
         lane.push_front(waiting);
     }
 
     /// The planted bug: puts it at the end.
     pub(super) fn push_back_again(&mut self, waiting: Waiting) {
         self.bytes += waiting.weight();
-        self.lanes[waiting.message.priority.index()].push_back(waiting);
+        self.lanes[waiting.message.lane()].push_back(waiting);
     }
 
     /// The next message among the priorities that are ready for one. `next_is_ready` is given the length of its body.
@@ -178,23 +197,33 @@ impl SendQueue {
         Some(waiting)
     }
 
+    /// The next message with a key, if its lane is ready for a body of that length.
+    pub(super) fn pop_keyed(&mut self, is_ready: impl FnOnce(usize) -> bool) -> Option<Waiting> {
+        let lane = &mut self.lanes[KEYED_LANE];
+        lane.front().filter(|next| is_ready(next.message.body.len()))?;
+        lane.pop_front().inspect(|waiting| self.bytes -= waiting.weight())
+    }
+
     /// Removes all expired messages.
     pub(super) fn expire(&mut self, now: Instant) -> Vec<Waiting> {
         if now < self.earliest {
             return Vec::new();
         }
         let mut expired = Vec::new();
-        for lane in &mut self.lanes {
-            // Times to live differ, so the next to expire may not be the next to be sent.
-            if lane.iter().any(|waiting| waiting.expires_at <= now) {
+        self.earliest = Instant::END;
+        for (lane, is_sorted) in self.lanes.iter_mut().zip(self.is_sorted) {
+            if is_sorted {
+                expired.extend(lane.drain(..lane.partition_point(|waiting| waiting.expires_at <= now)));
+            } else if lane.iter().any(|waiting| waiting.expires_at <= now) {
                 let (gone, kept) = lane.drain(..).partition(|waiting: &Waiting| waiting.expires_at <= now);
                 *lane = kept;
                 expired.extend::<VecDeque<_>>(gone);
             }
+            let candidates = lane.iter().take(if is_sorted { 1 } else { lane.len() });
+            self.earliest = candidates.map(|waiting| waiting.expires_at).fold(self.earliest, Ord::min);
         }
         sometimes!(sites::EXPIRED_WAITING, !expired.is_empty());
         self.bytes -= expired.iter().map(Waiting::weight).sum::<usize>();
-        self.earliest = self.lanes.iter().flatten().map(|w| w.expires_at).min().unwrap_or(Instant::END);
         expired
     }
 

@@ -1,17 +1,23 @@
 //! Puts messages into the queue of a peer.
 
 use std::convert::Infallible;
+use std::pin::pin;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::Peer;
 use super::error::{RejectReason, Rejected};
+use super::flows::{Flow, Jam};
 use super::lifecycle::PeerState;
 use super::queue::Overflow;
-use crate::context;
+use crate::links::read_budget::STALL_TIMEOUT;
 use crate::messaging::packing;
 use crate::messaging::{Message, NotSent, Outcome, Priority, Ticket};
-use crate::planted::Bug;
+use crate::planted::{Bug, Loss};
+use crate::rpc::anywhere::anywhere;
+use crate::rpc::context::{self, Work};
+use crate::rpc::stalls::{REPORT_AFTER, StallKind};
 use crate::transport::LinkClass;
 
 impl Peer {
@@ -25,7 +31,7 @@ impl Peer {
     /// Safe: a message whose ticket was not returned was not queued. With [`Overflow::Wait`] the caller loses its place
     /// in line.
     pub async fn send(&self, message: Message) -> Result<Ticket, Rejected> {
-        let Ok(queued) = self.send_lazily(message.priority, || Ok::<_, Infallible>(message)).await;
+        let Ok(queued) = self.queue(Flow::of(&message), None, async { Ok::<_, Infallible>(message) }).await;
         queued
     }
 
@@ -43,27 +49,71 @@ impl Peer {
         priority: Priority,
         make: impl FnOnce() -> Result<Message, E>,
     ) -> Result<Result<Ticket, Rejected>, E> {
+        self.queue(Flow::Priority(priority), None, async { make() }).await
+    }
+
+    /// Queues a message once those that came before it in its flow are queued. A request has a deadline.
+    pub(super) async fn queue<E>(
+        &self,
+        flow: Flow,
+        deadline: Option<Instant>,
+        make: impl Future<Output = Result<Message, E>>,
+    ) -> Result<Result<Ticket, Rejected>, E> {
         let shared = self.shared();
-        let _first = match shared.config.overflow {
-            // First come, first served: a later caller must not take room that an earlier one has waited for. The
-            // semaphore is never closed.
-            Overflow::Wait => shared.lines[priority.index()].acquire().await.ok(),
-            Overflow::DropOldest | Overflow::Refuse => None,
+        let waits = shared.config.overflow == Overflow::Wait;
+        let jammed = pin!(self.jammed(flow));
+        let mut jammed = pin!(anywhere(jammed));
+        // First come, first served: a later caller must not take room that an earlier one has waited for.
+        let position = shared.lines.enter(flow);
+        let mut jam = tokio::select! {
+            biased;
+            () = position.first() => None,
+            jam = &mut jammed, if waits => Some(jam),
         };
-        let (mut message, plain) = self.pack(make()?);
+        if let (Some(_), Flow::Key(_)) = (jam, flow) {
+            // Nothing may overtake within a key, so those before this caller must stop waiting too.
+            shared.state().flows.set_jam(flow, Jam::Everybody);
+            position.first().await;
+        }
+        let (mut message, plain) = self.pack(make.await?);
         loop {
-            let mut room = std::pin::pin!(shared.room.notified());
+            let mut room = pin!(shared.room.notified());
             room.as_mut().enable();
-            match self.enqueue(message) {
-                Err(Rejected { reason: RejectReason::Full { .. }, message: back, .. })
-                    if shared.config.overflow == Overflow::Wait =>
-                {
+            message.time_to_live = deadline.map(|deadline| deadline - Instant::now()).or(message.time_to_live);
+            match self.enqueue(message, jam) {
+                Err(Rejected { reason: RejectReason::Full { .. }, message: back, .. }) if waits && jam.is_none() => {
                     message = back;
                 }
                 outcome => return Ok(outcome.map_err(|rejected| self.hand_back(rejected, plain))),
             }
-            room.await;
+            jam = tokio::select! {
+                biased;
+                jam = &mut jammed => Some(jam),
+                () = room => None,
+            };
         }
+    }
+
+    /// Returns when the caller must stop waiting for a flow that does not move, because that may be waiting for it.
+    async fn jammed(&self, flow: Flow) -> Jam {
+        let shared = self.shared();
+        if shared.pool.has_loss(Loss::HandlersWaitToSend) {
+            return std::future::pending().await;
+        }
+        let (jam, timeout) = match context::work_here() {
+            Some(Work::Message | Work::Request) => (Jam::Handlers, STALL_TIMEOUT),
+            Some(Work::Stream) | None => (Jam::Everybody, REPORT_AFTER),
+        };
+        // Any task may be what a stuck handler waits for, as an actor with a full mailbox is.
+        let is_handler_stuck = || shared.router.stalls().iter().any(|stall| stall.kind == StallKind::IncomingMessages);
+        while shared.state().flows.jam(flow) < Some(jam) {
+            let is_still = shared.state().flows.moved_at(flow).is_some_and(|at| shared.now().since(at) >= timeout);
+            if is_still && (jam == Jam::Handlers || is_handler_stuck()) {
+                break;
+            }
+            tokio::time::sleep(STALL_TIMEOUT.min(timeout / 4)).await;
+        }
+        jam
     }
 
     /// Like [`send`](Self::send), but never waits: with [`Overflow::Wait`] a full queue hands the message back.
@@ -72,7 +122,7 @@ impl Peer {
     /// As for [`send`](Self::send).
     pub fn try_send(&self, message: Message) -> Result<Ticket, Rejected> {
         let (message, plain) = self.pack(message);
-        self.enqueue(message).map_err(|rejected| self.hand_back(rejected, plain))
+        self.enqueue(message, None).map_err(|rejected| self.hand_back(rejected, plain))
     }
 
     /// The message, packed if the current link's receiver can unpack it, and its plain body in case it is handed back.
@@ -96,7 +146,8 @@ impl Peer {
         rejected
     }
 
-    fn enqueue(&self, mut message: Message) -> Result<Ticket, Rejected> {
+    /// In a jam, the message may use the reserve.
+    fn enqueue(&self, mut message: Message, jam: Option<Jam>) -> Result<Ticket, Rejected> {
         let shared = self.shared();
         context::trace_here(&mut message.headers);
         let reject = |reason, message| Err(Rejected { node: shared.node.clone(), reason, message });
@@ -106,15 +157,24 @@ impl Peer {
         }
         let now = shared.now();
         let mut state = shared.state();
-        let full = RejectReason::Full { len: state.queue.len(), bytes: state.queue.bytes() };
+        let full_key = state.flows.full(&message);
+        let (len, bytes) = full_key.unwrap_or((state.queue.len(), state.queue.bytes()));
+        let full = RejectReason::Full { len, bytes };
         if state.course.state() == PeerState::Closed {
             return reject(RejectReason::Closed, message);
         }
         let mut dropped = Vec::new();
-        if !state.queue.has_room_for(&message) {
-            let made = match shared.config.overflow {
-                Overflow::DropOldest => state.queue.make_room_for(&message),
-                Overflow::Refuse | Overflow::Wait => None,
+        if full_key.is_some() || !state.queue.has_room_for(&message) {
+            let made = match (shared.config.overflow, jam) {
+                (_, Some(jam)) => {
+                    state.flows.set_jam(Flow::of(&message), jam);
+                    let reserve = shared.config.queue_reserve_bytes;
+                    // One key takes half of it at most, and so leaves room for others in the window of their lane.
+                    let fits_key = full_key.is_none() || bytes < reserve / 2;
+                    (fits_key && state.queue.has_reserve_for(&message, reserve)).then(Vec::new)
+                }
+                (Overflow::DropOldest, None) if full_key.is_none() => state.queue.make_room_for(&message),
+                (_, None) => None,
             };
             match made {
                 Some(made_room) => dropped = made_room,
@@ -125,12 +185,17 @@ impl Peer {
             }
         }
         let (outcome, ticket) = Ticket::new();
-        let (expiry, first) = (state.queue.next_expiry(), !state.queue.holds(message.priority));
+        let (expiry, first) = (state.queue.next_expiry(), !state.queue.holds(message.lane()));
+        let was_idle = state.flows.is_empty();
+        state.flows.add(&message, now);
         state.queue.push(message, outcome, now);
         let wake = first || state.queue.next_expiry() < expiry;
         state.metrics.queued += 1;
         drop(state);
         shared.end_all(dropped, Outcome::NotSent(NotSent::Dropped));
+        if was_idle {
+            shared.queued.notify_one();
+        }
         // A driver that already has messages of this priority looks again when it can send more of them.
         if wake {
             shared.wake.notify_one();

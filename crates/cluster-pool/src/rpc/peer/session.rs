@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::time::Instant as Moment;
 
-use super::config::label_of;
+use super::config::LANE_LABELS;
 use super::lane::{Lane, Step};
 use super::lifecycle::PeerState;
 use super::queue::{Sent, Waiting};
@@ -13,7 +13,7 @@ use super::shared::Shared;
 use crate::deadline::after;
 use crate::frame::FrameError;
 use crate::link::{Link, LinkStream};
-use crate::messaging::{NotSent, Outcome, Priority, Unknown};
+use crate::messaging::{KEYED_LANE, LANES, NotSent, Outcome, Unknown};
 use crate::planted::Bug;
 use crate::pool::Lease;
 use crate::transport::{CloseCode, ConnectionError, stream_code};
@@ -33,14 +33,15 @@ pub(super) enum End {
     Closed,
 }
 
+const NO_KEYS: &str = "it cannot order by key, which needs a member of version 0.4 or later";
+
 type Opening = Pin<Box<dyn Future<Output = Result<LinkStream, String>> + Send>>;
 
 pub(super) struct Session<'a> {
     shared: &'a Shared,
     lease: Lease,
-    /// By index of the priority.
-    lanes: [Option<Lane>; 3],
-    opening: Option<(Priority, Opening)>,
+    lanes: [Option<Lane>; LANES],
+    opening: Option<(usize, Opening)>,
     used_at: Moment,
     /// The lane that is polled first. It rotates, so that a busy lane does not starve the others.
     first: usize,
@@ -50,7 +51,15 @@ pub(super) struct Session<'a> {
 
 impl<'a> Session<'a> {
     pub(super) fn new(shared: &'a Shared, lease: Lease) -> Self {
-        Self { shared, lease, lanes: [None, None, None], opening: None, used_at: Moment::now(), first: 0, going: false }
+        Self {
+            shared,
+            lease,
+            lanes: [const { None }; LANES],
+            opening: None,
+            used_at: Moment::now(),
+            first: 0,
+            going: false,
+        }
     }
 
     /// Uses the link until there is a reason to stop.
@@ -100,9 +109,9 @@ impl<'a> Session<'a> {
                         return end;
                     }
                 }
-                (priority, step) = std::future::poll_fn(|cx| poll_lanes(&mut self.lanes, self.first, cx)) => {
-                    self.first = (self.first + 1) % 3;
-                    self.note_step(priority, step, link);
+                (index, step) = std::future::poll_fn(|cx| poll_lanes(&mut self.lanes, self.first, cx)) => {
+                    self.first = (self.first + 1) % LANES;
+                    self.note_step(index, step, link);
                 }
                 () = shared.wake.notified() => {}
                 () = sleep_until(wake_at) => {}
@@ -122,45 +131,49 @@ impl<'a> Session<'a> {
     /// Moves messages from the queue onto lanes that can take them, and opens a lane where one is missing.
     fn fill(&mut self) {
         let life = self.lease.life();
+        let now = self.shared.now();
+        let stamp = self.lease.clock().stamp(self.shared.origin + now.since_origin());
         let mut state = self.shared.state();
         let (mut without_lane, mut too_late) = (None, Vec::new());
         loop {
             let lanes = &self.lanes;
-            let popped = state.queue.pop(|priority, len| match &lanes[priority.index()] {
+            let mut is_ready = |index: usize, len| match &lanes[index] {
                 Some(lane) => lane.is_ready_for(len),
                 None => {
-                    without_lane.get_or_insert(priority);
+                    without_lane.get_or_insert(index);
                     false
                 }
-            });
+            };
+            let popped = state.queue.pop(|it, len| is_ready(it.index(), len));
+            let popped = popped.or_else(|| state.queue.pop_keyed(|len| is_ready(KEYED_LANE, len)));
             let Some(waiting) = popped else { break };
             if waiting.sent.is_some_and(|sent| sent.to != life) {
                 // The process that knew the message's outcome is gone.
                 too_late.push(waiting);
                 continue;
             }
-            let priority = waiting.message.priority;
-            if let Some(lane) = &mut self.lanes[priority.index()] {
-                let number = waiting.sent.map_or_else(|| state.next_number(priority), |sent| sent.number);
-                lane.write(waiting, number);
+            let index = waiting.message.lane();
+            if let Some(lane) = &mut self.lanes[index] {
+                let number = waiting.sent.map_or_else(|| state.next_number(index), |sent| sent.number);
+                lane.write(waiting, number, now, stamp);
                 self.used_at = Moment::now();
                 self.shared.room.notify_waiters();
             }
         }
         drop(state);
         self.shared.end_all(too_late, Outcome::MaybeDelivered(Unknown::Restarted));
-        if let (Some(priority), None) = (without_lane, &self.opening) {
-            self.open(priority);
+        if let (Some(index), None) = (without_lane, &self.opening) {
+            self.open(index);
         }
     }
 
-    fn open(&mut self, priority: Priority) {
+    fn open(&mut self, index: usize) {
         let link = self.lease.link().clone();
         // No timeout is needed: the messages expire by themselves, and `turn` notices when the link ends.
-        self.opening = Some((priority, Box::pin(async move { link.open_bi().await.map_err(|e| e.to_string()) })));
+        self.opening = Some((index, Box::pin(async move { link.open_bi().await.map_err(|e| e.to_string()) })));
     }
 
-    fn note_opened(&mut self, (priority, opened): (Priority, Result<LinkStream, String>)) -> Result<(), End> {
+    fn note_opened(&mut self, (index, opened): (usize, Result<LinkStream, String>)) -> Result<(), End> {
         self.opening = None;
         let stream = match opened {
             Ok(stream) => stream,
@@ -168,12 +181,12 @@ impl<'a> Session<'a> {
             Err(_refused) if self.lease.is_winding_down() => return Ok(()),
             Err(reason) => return Err(End::Lost(reason, false)),
         };
-        let (window, unpacks) = (self.shared.config.window(), self.lease.remote().unpacks);
-        self.lanes[priority.index()] = Some(Lane::new(priority, self.shared.series, stream, window, unpacks));
+        let unpacks = self.lease.remote().unpacks;
+        self.lanes[index] = Some(Lane::new(index, self.shared.series, stream, &self.shared.config, unpacks));
         Ok(())
     }
 
-    fn note_step(&mut self, priority: Priority, step: Step, link: &Link) {
+    fn note_step(&mut self, index: usize, step: Step, link: &Link) {
         match step {
             Step::Written => {}
             Step::Settled(settled) => {
@@ -188,17 +201,17 @@ impl<'a> Session<'a> {
                 }
             }
             Step::GoAway => self.go(link),
-            Step::Failed(error) => self.lose_lane(priority, &error, link),
+            Step::Failed(error) => self.lose_lane(index, &error, link),
         }
         let in_flight = self.lanes.iter().flatten().map(Lane::in_flight).sum();
         self.shared.state().metrics.in_flight = in_flight;
     }
 
     /// The receiver ended one lane, or the link is over, which `turn` notices next.
-    fn lose_lane(&mut self, priority: Priority, error: &FrameError, link: &Link) {
+    fn lose_lane(&mut self, index: usize, error: &FrameError, link: &Link) {
         let code = if let FrameError::Io(e) = error { stream_code(e) } else { None };
-        tracing::debug!(target: "cluster_pool::peer::session", peer = %self.shared.node, lane = label_of(priority), %error, "a lane ended");
-        let Some(lane) = self.lanes[priority.index()].take() else { return };
+        tracing::debug!(target: "cluster_pool::peer::session", peer = %self.shared.node, lane = LANE_LABELS[index], %error, "a lane ended");
+        let Some(lane) = self.lanes[index].take() else { return };
         let (writing, in_flight) = lane.give_up();
         if code == Some(CloseCode::DRAINING) {
             cluster_sites::reachable!(crate::sites::LANE_REJECTED);
@@ -214,9 +227,15 @@ impl<'a> Session<'a> {
         let refused = code == Some(CloseCode::UNSUPPORTED);
         let refusal = Outcome::NotSent(NotSent::Refused(CloseCode::UNSUPPORTED));
         let outcome = if refused { refusal } else { Outcome::MaybeDelivered(Unknown::LinkLost) };
-        self.shared.end_all(in_flight.into_iter().map(|(_, waiting)| waiting), outcome);
+        let explain = |mut waiting: Waiting| {
+            if refused && index == KEYED_LANE {
+                waiting.outcome.detail = Some(Box::new((CloseCode::UNSUPPORTED, NO_KEYS.into())));
+            }
+            waiting
+        };
+        self.shared.end_all(in_flight.into_iter().map(|(_, waiting)| explain(waiting)), outcome);
         if refused {
-            self.shared.end_all(writing, refusal);
+            self.shared.end_all(writing.into_iter().map(explain), refusal);
         } else {
             self.put_back(writing);
         }
@@ -272,23 +291,24 @@ impl<'a> Session<'a> {
 impl Drop for Session<'_> {
     /// The driver was dropped in mid-session.
     fn drop(&mut self) {
-        self.wrap_up(&End::Closed);
+        // The messages go back into the queue, for the next runtime or for the closing of the peer.
+        self.wrap_up(&End::Reconnect);
     }
 }
 
-async fn poll_opening(opening: &mut Option<(Priority, Opening)>) -> (Priority, Result<LinkStream, String>) {
+async fn poll_opening(opening: &mut Option<(usize, Opening)>) -> (usize, Result<LinkStream, String>) {
     match opening {
-        Some((priority, opening)) => (*priority, opening.await),
+        Some((index, opening)) => (*index, opening.await),
         None => std::future::pending().await,
     }
 }
 
-fn poll_lanes(lanes: &mut [Option<Lane>; 3], first: usize, cx: &mut Context<'_>) -> Poll<(Priority, Step)> {
-    for place in (0..3).map(|n| (first + n) % 3) {
+fn poll_lanes(lanes: &mut [Option<Lane>; LANES], first: usize, cx: &mut Context<'_>) -> Poll<(usize, Step)> {
+    for place in (0..LANES).map(|n| (first + n) % LANES) {
         if let Some(lane) = &mut lanes[place]
             && let Poll::Ready(step) = lane.poll_step(cx)
         {
-            return Poll::Ready((Priority::ALL[place], step));
+            return Poll::Ready((place, step));
         }
     }
     Poll::Pending

@@ -7,18 +7,21 @@ use std::time::Duration;
 
 use cluster_sites::crossing;
 use cluster_types::{Instant, NodeId};
-use tokio::sync::{Notify, Semaphore, broadcast};
+use tokio::sync::{Notify, broadcast};
 use tokio::time::Instant as Moment;
 
+use super::admission::Admission;
 use super::config::PeerConfig;
+use super::flows::{Flow, Flows};
 use super::lifecycle::{Lifecycle, PeerEvent, PeerState};
 use super::metrics::PeerMetrics;
 use super::queue::{SendQueue, Waiting};
 use crate::latest::Latest;
 use crate::messaging::Inbox;
-use crate::messaging::{NotSent, Outcome, Priority};
+use crate::messaging::{LANES, NotSent, Outcome, Unknown};
 use crate::pool::ConnectionPool;
 use crate::router::Router;
+use crate::rpc::key_order::KeyOrder;
 
 /// Shared by the handles and the driver.
 #[derive(Debug)]
@@ -35,14 +38,15 @@ pub(super) struct Shared {
     pub(super) wake: Notify,
     /// Notified when there is room in the queue.
     pub(super) room: Notify,
-    /// Senders that wait for room, by index of the priority: the first of each watches the queue, the others wait
-    /// behind it.
-    pub(super) lines: [Semaphore; 3],
+    /// Senders that wait for room, by flow: the first of each watches the queue, the others wait behind it.
+    pub(super) lines: KeyOrder<Flow>,
+    /// Notified when a message is queued and none was outstanding.
+    pub(super) queued: Notify,
     /// Notified when a message has an outcome.
     pub(super) ended: Notify,
     pub(super) status: Latest<PeerState>,
     pub(super) events: broadcast::Sender<PeerEvent>,
-    pub(super) requests: Arc<Semaphore>,
+    pub(super) admission: Admission,
     pub(super) router: Router,
     pub(super) inbox: Arc<Inbox>,
     /// Cleared when the peer is closed.
@@ -53,6 +57,7 @@ pub(super) struct Shared {
 pub(super) struct State {
     pub(super) addr: SocketAddr,
     pub(super) queue: SendQueue,
+    pub(super) flows: Flows,
     pub(super) course: Lifecycle,
     pub(super) metrics: PeerMetrics,
     /// Requests that wait for a link.
@@ -61,8 +66,8 @@ pub(super) struct State {
     pub(super) reconnect: bool,
     /// The peer is closed, but messages in flight still wait for their outcomes.
     pub(super) lingers: bool,
-    /// The last message number given out, by index of the priority.
-    pub(super) numbers: [u64; 3],
+    /// The last message number given out, by index of the lane.
+    pub(super) numbers: [u64; LANES],
 }
 
 impl State {
@@ -71,8 +76,8 @@ impl State {
     }
 
     /// The number for a message that is sent for the first time.
-    pub(super) const fn next_number(&mut self, priority: Priority) -> u64 {
-        let last = &mut self.numbers[priority.index()];
+    pub(super) const fn next_number(&mut self, lane: usize) -> u64 {
+        let last = &mut self.numbers[lane];
         *last += 1;
         *last
     }
@@ -120,7 +125,14 @@ impl Shared {
             return;
         }
         {
-            let metrics = &mut self.state().metrics;
+            let is_answer = matches!(
+                outcome,
+                Outcome::Delivered { .. }
+                    | Outcome::NotSent(NotSent::Refused(_))
+                    | Outcome::MaybeDelivered(Unknown::HandlerFailed)
+            );
+            let State { metrics, flows, .. } = &mut *self.state();
+            ended.iter().for_each(|waiting| flows.remove(&waiting.message, is_answer.then_some(now)));
             let took = |waiting: &Waiting| now.since(waiting.queued_at);
             ended.iter().for_each(|waiting| metrics.note_outcome(waiting.known(outcome), took(waiting)));
         }

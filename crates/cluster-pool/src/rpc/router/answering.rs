@@ -1,18 +1,22 @@
 //! Handles requests, and answers those that have a stream of their own.
 
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
-use super::{Router, add, after_ms};
-use crate::context::Context;
-use crate::frame::{FrameBuffer, FrameError, note_end};
+use super::memory::{HeldReply, NO_MEMORY};
+use super::{Requests, Router, StallKind, add, after_ms};
+use crate::context::{Context, Work};
+use crate::frame::note_end;
 use crate::link::{Link, LinkStream};
-use crate::messaging::{Compression, packing, wire};
-use crate::read_budget::{Reservation, Share};
-use crate::transport::{CloseCode, SendHalf};
+use crate::messaging::{Channel, Compression, packing, wire};
+use crate::read_budget::Reservation;
+use crate::rpc::deadline::is_stale;
+use crate::rpc::limiter::Denied;
+use crate::transport::{CloseCode, RecvHalf, SendHalf};
 
 /// The result of a request.
 #[derive(Debug)]
@@ -25,75 +29,128 @@ pub(crate) enum Answer {
     Late,
 }
 
-impl Router {
-    /// The first frame of a stream, or `None` if the stream is given up before.
-    pub(super) async fn first_frame(
-        &self,
-        link: &Link,
-        LinkStream { send, recv }: &mut LinkStream,
-        reader: &mut FrameBuffer,
-    ) -> Result<Option<(u16, Bytes)>, FrameError> {
-        let (max, room) = (self.frame_len_max(), Some(self.0.room.of(link, Share::Requests)));
-        tokio::select! {
-            biased;
-            first = reader.next(&mut **recv, max, room) => return first,
-            // A request that waits for room reads nothing, and would not notice that it was given up.
-            _stopped = std::future::poll_fn(|cx| send.poll_stopped(cx)) => {}
-        }
-        match reader.kind() {
-            Some(wire::KIND_REQUEST | wire::KIND_PACKED_REQUEST) => Ok(None),
-            // Its sender wants no answer, and may go on writing.
-            _ => reader.next(&mut **recv, max, room).await,
-        }
+/// A request that has no answer from its handler yet. Dropped at its deadline, it counts towards a stall.
+struct Unanswered<'a> {
+    router: &'a Router,
+    context: &'a Context,
+    since: Instant,
+}
+
+impl Unanswered<'_> {
+    fn note_failure(&self) {
+        let Self { router, context, since } = *self;
+        router.activity().stalls.note_failure(StallKind::IncomingRequests, context.node(), context.channel(), since);
     }
 
-    /// Runs the handler of a request that came on a link.
-    pub(super) async fn answer_on(&self, link: &Link, asked: wire::Asked) -> Answer {
-        let deadline = Some(after_ms(asked.deadline_ms));
-        self.handle(&self.context(link, asked.channel, asked.headers, deadline), asked.body).await
+    fn answered(self) {
+        let Self { router, context, .. } = self;
+        router.activity().stalls.note_progress(StallKind::IncomingRequests, context.node(), context.channel());
+        std::mem::forget(self);
+    }
+}
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        // The requester's cancellation may come a little before the deadline here.
+        if self.context.deadline().is_some_and(|deadline| is_stale(self.since, Instant::now(), deadline)) {
+            self.note_failure();
+        }
+    }
+}
+
+impl Router {
+    pub(super) fn overloaded(&self, reason: &str) -> Answer {
+        add(&self.0.counters.overloaded);
+        Answer::Refusal(CloseCode::OVERLOADED, reason.to_owned())
+    }
+
+    /// Runs the handler of a request that came on a link. Its timeout counts from `due`, and it has been in a queue
+    /// since `queued`.
+    pub(super) async fn answer_on(&self, link: &Link, asked: wire::Asked, due: Instant, queued: Instant) -> Answer {
+        let deadline = after_ms(due, asked.deadline_ms);
+        let replies = &link.credit().replies;
+        if replies.is_large() {
+            let _in_time = Box::pin(tokio::time::timeout_at(deadline, replies.room(asked.channel))).await;
+        }
+        let now = Instant::now();
+        if now < deadline && is_stale(queued, now, deadline) {
+            return self.overloaded("the request had waited for most of its time before a handler could begin");
+        }
+        self.handle(&self.context(link, asked.channel, asked.headers, Some(deadline)), asked.body, now).await
     }
 
     /// Runs the handler of a request with a context from the caller.
-    pub(crate) async fn handle(&self, context: &Context, body: Bytes) -> Answer {
-        let (counters, channel) = (&self.0.counters, context.channel());
-        let Some(requests) = self.0.requests.get(channel) else {
+    pub(crate) async fn handle(&self, context: &Context, body: Bytes, now: Instant) -> Answer {
+        let counters = &self.0.counters;
+        let Some(requests) = self.0.requests.get(context.channel()) else {
             add(&counters.refused);
             return Answer::Nobody;
         };
         add(&counters.requests);
-        let work = async {
-            let _turn = match requests.turns.try_acquire() {
-                Ok(turn) => Ok(turn),
-                Err(_all_taken) => requests.turns.acquire().await,
-            };
-            self.guarded(context, requests.handler.handle_request(context, body)).await
+        let unanswered = Unanswered { router: self, context, since: now };
+        let deadline = context.deadline().unwrap_or_else(|| after_ms(now, u32::MAX));
+        let Requests { handler, limit } = &*requests;
+        // The limit is the application's, so a slow queue is reported but not shed.
+        let is_stuck = |_| {
+            unanswered.note_failure();
+            false
         };
+        let permit = match limit {
+            _ if now >= deadline => return self.late(),
+            None => None,
+            Some(limit) => match limit.acquire(deadline, || 1, is_stuck).await {
+                Ok(permit) => Some(permit),
+                Err(Denied::Late) => return self.late(),
+                Err(Denied::Shed) => {
+                    return self.overloaded("more requests wait than the channel's handlers can answer in time");
+                }
+            },
+        };
+        let work = self.guarded(context, Work::Request, handler.handle_request(context, body));
+        let Ok(handled) = tokio::time::timeout_at(deadline, work).await else { return self.late() };
+        unanswered.answered();
+        if let Some(permit) = permit {
+            permit.succeed();
+        }
+        self.answer_of(context, handled)
+    }
+
+    fn late(&self) -> Answer {
+        add(&self.0.counters.cancelled);
+        Answer::Late
+    }
+
+    fn answer_of(&self, context: &Context, handled: Result<super::Handled, String>) -> Answer {
+        let counters = &self.0.counters;
+        let channel = context.channel();
         let max = self.0.room.limits.message_len_max;
-        let done = match context.deadline() {
-            Some(deadline) => tokio::time::timeout_at(deadline, work).await,
-            None => Ok(work.await),
-        };
-        match done {
-            Ok(Ok(Ok(reply))) if reply.len() > max => {
+        match handled {
+            Ok(Ok(reply)) if reply.len() > max => {
                 add(&counters.replies_too_long);
                 let words = format!("{} bytes, but at most {max} can be sent", reply.len());
                 tracing::warn!(target: "cluster_pool::router::answering", peer = %context.node(), %channel, "a reply is too long: {words}");
                 Answer::Refusal(CloseCode::REPLY_TOO_LARGE, words)
             }
-            Ok(Ok(Ok(reply))) => Answer::Reply(reply),
-            Ok(Ok(Err(turned))) => {
+            Ok(Ok(reply)) => Answer::Reply(reply),
+            Ok(Err(turned)) => {
                 self.note_handler_error(&turned);
                 Answer::Refusal(turned.code(), turned.words().to_owned())
             }
-            Ok(Err(panicked)) => {
+            Err(panicked) => {
                 self.note_panic(context, &panicked);
                 Answer::Refusal(CloseCode::FAILED, "the handler panicked".to_owned())
             }
-            Err(_elapsed) => {
-                add(&counters.cancelled);
-                Answer::Late
-            }
         }
+    }
+
+    /// Counts a reply until it is sent, or replaces it with a refusal if there is no memory for it.
+    pub(super) fn hold_reply<'a>(&'a self, link: &'a Link, channel: Channel, answer: &mut Answer) -> HeldReply<'a> {
+        let Answer::Reply(reply) = answer else { return None };
+        self.0.memory.hold_reply(link, channel, reply.len()).unwrap_or_else(|reason| {
+            add(&self.0.counters.replies_too_long);
+            *answer = Answer::Refusal(CloseCode::REPLY_TOO_LARGE, reason);
+            None
+        })
     }
 
     /// Serves a request on a stream of its own.
@@ -102,19 +159,32 @@ impl Router {
         link: &Link,
         mut stream: LinkStream,
         (asked, held): (wire::Asked, Option<Reservation>),
+        due: Instant,
         wanted: Option<Compression>,
     ) {
-        let deadline = after_ms(asked.deadline_ms);
+        let deadline = after_ms(due, asked.deadline_ms);
+        let channel = asked.channel;
         note_end(&mut *stream.recv).await;
-        let answer = tokio::select! {
+        let answering = async {
+            match self.0.memory.hold_item(link, asked.body.len() + asked.headers.size()) {
+                // The time that a long body took on the path was no wait in a queue.
+                Some(_memory) => self.answer_on(link, asked, due, Instant::now()).await,
+                None => self.overloaded(NO_MEMORY),
+            }
+        };
+        let mut answer = tokio::select! {
             biased;
             // Polled first: an immediate answer needs no watch on the requester.
-            answer = self.answer_on(link, asked) => answer,
+            answer = answering => answer,
             _gone = std::future::poll_fn(|cx| stream.send.poll_stopped(cx)) => {
                 return add(&self.0.counters.cancelled);
             }
         };
+        if held.is_some() && matches!(answer, Answer::Reply(_)) {
+            link.credit().replied.fetch_add(1, Ordering::Relaxed);
+        }
         drop(held);
+        let _unsent = self.hold_reply(link, channel, &mut answer);
         let pieces = match answer {
             Answer::Reply(reply) => match packing::pack(&reply, wanted, link.remote().unpacks) {
                 Some(packed) => wire::reply_in_pieces(wire::KIND_PACKED_REPLY, &packed),
@@ -125,6 +195,16 @@ impl Router {
             Answer::Late => return stream.end(CloseCode::DEADLINE),
         };
         send_answer(link, &mut *stream.send, pieces, deadline).await;
+    }
+
+    /// Refuses a request whose wait for memory may be circular.
+    pub(super) async fn refuse_stuck(&self, send: &mut dyn SendHalf, recv: &mut dyn RecvHalf) {
+        add(&self.0.counters.overloaded);
+        recv.stop(CloseCode::OVERLOADED);
+        let reason = "its memory for long requests is full (`ReadLimits`), and none of them is being answered";
+        if send.write_all(&wire::refusal(CloseCode::OVERLOADED, reason)).await.is_ok() {
+            send.finish();
+        }
     }
 
     /// Refuses a request that is too long without reading it, and tells the sender why.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{CONCURRENCY, ChannelTaken, MessageHandler, RequestHandler, Router, StreamHandler, Table};
+use super::{ChannelTaken, Memory, MessageHandler, RequestHandler, Router, StreamHandler, Table, UNLIMITED};
 use crate::messaging::Channel;
 use crate::read_budget::{ReadBudget, ReadLimits};
 use crate::spawn::Spawner;
@@ -43,7 +43,7 @@ impl RouterBuilder {
     /// See [`Router::on_request`].
     #[must_use]
     pub fn on_request(self, channel: Channel, handler: Arc<dyn RequestHandler>) -> Self {
-        self.on_request_limited(channel, handler, CONCURRENCY)
+        self.on_request_limited(channel, handler, UNLIMITED)
     }
 
     /// See [`Router::on_request_limited`].
@@ -66,8 +66,9 @@ impl RouterBuilder {
     /// A channel was given two handlers of one kind.
     pub fn build(self) -> Result<Router, ChannelTaken> {
         let (room, unpacked) = (ReadBudget::new(self.limits), ReadBudget::new(self.limits));
-        let table = Table { room, unpacked, elsewhere: self.elsewhere, ..Table::default() };
-        let router = Router(Arc::new(table), None);
+        let table =
+            Table { room, unpacked, memory: Memory::new(self.limits), elsewhere: self.elsewhere, ..Table::default() };
+        let router = Router(Arc::new(table), None, Arc::default());
         self.messages.into_iter().try_for_each(|(channel, handler)| router.on_message(channel, handler))?;
         let mut requests = self.requests.into_iter();
         requests.try_for_each(|(channel, handler, at_once)| router.on_request_limited(channel, handler, at_once))?;

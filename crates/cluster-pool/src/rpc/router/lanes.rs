@@ -18,7 +18,7 @@ use crate::transport::{CloseCode, StreamPriority, stream_code};
 
 /// Messages handled in a row before their outcomes are reported, if they have already arrived: one packet reports them
 /// all.
-const ACK_BATCH_MAX: usize = 64;
+pub(super) const ACK_BATCH_MAX: usize = 64;
 /// The longest delay of a report for that reason.
 const ACK_DELAY_MAX: Duration = Duration::from_millis(1);
 
@@ -35,7 +35,7 @@ pub(super) async fn serve(
     let turn = tokio::select! {
         biased;
         _over = link.closed() => return,
-        taken = router.0.turns.take(link, priority, series) => taken,
+        taken = router.0.turns.take(link, priority.index(), series) => taken,
     };
     let settling = Arc::clone(&turn.settling);
     let place = settling.begin_lane();
@@ -190,17 +190,17 @@ impl Serving<'_> {
             let handling = settling.handle(number);
             let mut taken = pin!(router.take(&context, received));
             let mut can_write = true;
-            let code = loop {
+            let detail = loop {
                 tokio::select! {
                     biased;
-                    code = &mut taken => break code,
+                    detail = &mut taken => break detail,
                     // The handler may be waiting for a caller that waits for the outcome of an earlier message.
                     settles_here = settling.some(self.place), if can_write => {
                         can_write = settles_here && self.write_settled().await.is_ok();
                     }
                 }
             };
-            handling.ended(code);
+            handling.ended(detail);
             return Ok(());
         }
         let arrived = Arrived { received, number, settling: Arc::clone(&self.settling), _held: held };
@@ -242,15 +242,14 @@ impl Serving<'_> {
     }
 
     fn reject(&self, arrived: &Arrived) {
-        add(&self.router.0.counters.refused);
-        self.settling.settle(arrived.number, CloseCode::UNSUPPORTED);
+        self.settling.handle(arrived.number).ended(self.router.unserved(self.link.node(), arrived.received.channel));
     }
 
     async fn write_settled(&mut self) -> std::io::Result<()> {
-        let settled = self.settling.take(ACK_BATCH_MAX);
+        let (reported, frames) = self.settling.report(ACK_BATCH_MAX);
         // Some may belong to an earlier link.
-        self.unreported = self.unreported.saturating_sub(settled.len() as u64);
-        self.stream.send.write_all(&wire::settled(&settled)).await
+        self.unreported = self.unreported.saturating_sub(reported as u64);
+        self.stream.send.write_all(&frames).await
     }
 }
 

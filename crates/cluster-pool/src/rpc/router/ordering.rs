@@ -14,10 +14,10 @@ use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use crate::link::{Link, LinkId};
-use crate::messaging::{Priority, Settling};
+use crate::messaging::Settling;
 
-/// A sender's identity in its certificate, its life and one of its priorities.
-type Sender = (String, Life, Priority);
+/// A sender's identity in its certificate, its life and the index of a lane.
+type Sender = (String, Life, usize);
 
 type Guard = Arc<OwnedMutexGuard<()>>;
 
@@ -96,8 +96,8 @@ const KEPT: Duration = Duration::from_secs(3_600);
 
 impl OrderingQueues {
     /// Waits until the lane's link has the turn. It keeps the turn until the last of its lanes is dropped.
-    pub(super) async fn take(&self, link: &Link, priority: Priority, series: u64) -> Turn<'_> {
-        let sender = (link.remote_identity().uri(), link.life(), priority);
+    pub(super) async fn take(&self, link: &Link, lane: usize, series: u64) -> Turn<'_> {
+        let sender = (link.remote_identity().uri(), link.life(), lane);
         if !self.0.contains_key(&sender) {
             self.make_room(&sender);
         }
@@ -130,10 +130,10 @@ impl OrderingQueues {
 
     /// Removes entries for a sender's earlier lives, which send nothing more, and, if there are many entries, those
     /// unused for long.
-    fn make_room(&self, (name, life, priority): &Sender) {
+    fn make_room(&self, (name, life, lane): &Sender) {
         let many = self.0.len() > SENDERS;
         self.0.retain(|(of, lived, place), entry| {
-            let is_former = of == name && place == priority && lived < life;
+            let is_former = of == name && place == lane && lived < life;
             entry.is_busy() || !(is_former || many && entry.used_at.elapsed() >= KEPT)
         });
     }
@@ -142,6 +142,7 @@ impl OrderingQueues {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::links::messaging::Priority;
 
     #[test]
     fn series_in_use_are_kept_and_of_the_others_the_latest() {
@@ -156,7 +157,7 @@ mod tests {
     }
 
     fn sender(name: &str, life: u64, priority: Priority) -> Sender {
-        (name.to_owned(), Life::new(life, 0), priority)
+        (name.to_owned(), Life::new(life, 0), priority.index())
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::{AbortHandle, Abortable};
@@ -16,6 +17,7 @@ use futures_util::stream::{FuturesUnordered, Stream};
 use tokio::time::Instant;
 
 use super::answering::{Answer, send_answer};
+use super::memory::NO_MEMORY;
 use super::{Router, add, after_ms};
 use crate::frame::{FrameBuffer, FrameError};
 use crate::link::requests::{ANSWER_LEN_MAX, ASKED_MAX};
@@ -25,12 +27,13 @@ use crate::transport::{CloseCode, stream_code};
 
 /// Requests started in a row before other tasks get their turn.
 const TOGETHER: usize = 64;
+/// The same as a time, for handlers that compute: the answers of a batch wait for its last one.
+const TOGETHER_FOR: Duration = Duration::from_millis(2);
 
 /// Unread answers, in bytes, above which no more requests are started.
 const UNREAD_MAX: usize = 64 * 1024;
 
-pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, reader: FrameBuffer) {
-    // Short requests are read without reserving memory: the number of requests limits what a lane can hold.
+pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, reader: FrameBuffer, is_wide: bool) {
     let Some(_only) = link.answer_requests() else {
         router.note_violation(link, &"a second lane of requests");
         return stream.end(CloseCode::PROTOCOL);
@@ -40,6 +43,8 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         link,
         stream,
         reader,
+        in_flight_max: if is_wide && link.counts_bytes() { usize::MAX } else { ASKED_MAX },
+        due: None,
         ended: false,
         in_flight: FuturesUnordered::new(),
         by_number: BTreeMap::new(),
@@ -86,6 +91,10 @@ struct Lane<'a> {
     link: &'a Link,
     stream: LinkStream,
     reader: FrameBuffer,
+    /// A wide lane is always read, so that no channel holds up another. What finds no memory is refused.
+    in_flight_max: usize,
+    /// When the requests after the last stamp were due here.
+    due: Option<Instant>,
     /// The requester will send nothing more.
     ended: bool,
     /// Requests that were not answered at once.
@@ -130,7 +139,7 @@ impl Lane<'_> {
     /// Whether no more requests are started until answers have been sent.
     fn is_full(&self) -> bool {
         // Reads one more than the limit: that frame may cancel one of the requests.
-        self.in_flight.len() > ASKED_MAX || self.out.len() + self.writing.len() >= UNREAD_MAX
+        self.in_flight.len() > self.in_flight_max || self.out.len() + self.writing.len() >= UNREAD_MAX
     }
 
     fn poll_answers(&mut self, cx: &mut Context<'_>) {
@@ -157,11 +166,13 @@ impl Lane<'_> {
     }
 
     fn poll_requests(&mut self, cx: &mut Context<'_>) -> Result<Requests, FrameError> {
-        for _ in 0..TOGETHER {
+        let mut began = None;
+        for taken in 1..=TOGETHER {
             if self.ended {
                 return Ok(Requests::Wait);
             }
-            if self.is_full() {
+            let is_slow = taken % 4 == 0 && began.get_or_insert_with(Instant::now).elapsed() >= TOGETHER_FOR;
+            if self.is_full() || is_slow {
                 return Ok(Requests::More);
             }
             match self.reader.take(crate::read_budget::SHORT + wire::HEAD_LEN_MAX)? {
@@ -178,6 +189,10 @@ impl Lane<'_> {
     fn take_one(&mut self, kind: u16, body: Bytes, cx: &mut Context<'_>) -> Result<(), FrameError> {
         match kind {
             wire::KIND_REQUEST => {}
+            wire::KIND_STAMP => {
+                self.due = Some(self.link.clock().due(wire::read_number(body)?, Instant::now()));
+                return Ok(());
+            }
             wire::KIND_GIVEN_UP => {
                 let given_up = self.by_number.remove(&wire::read_given_up(body)?);
                 given_up.into_iter().for_each(|request| request.abort());
@@ -193,11 +208,18 @@ impl Lane<'_> {
         }
         let (number, asked) = wire::read_ask(body)?;
         let (router, link) = (self.router, self.link);
-        let deadline = after_ms(asked.deadline_ms);
+        let due = self.due.unwrap_or_else(Instant::now);
+        let deadline = after_ms(due, asked.deadline_ms);
+        let channel = asked.channel;
         let mut work: InFlight<'_> = Box::pin(async move {
-            match router.answer_on(link, asked).await {
+            let Some(_memory) = router.0.memory.hold_item(link, asked.body.len() + asked.headers.size()) else {
+                return (number, Some(router.overloaded(NO_MEMORY)));
+            };
+            let mut answer = router.answer_on(link, asked, due, due).await;
+            let _unsent = router.hold_reply(link, channel, &mut answer);
+            match answer {
                 Answer::Reply(reply) if reply.len() > ANSWER_LEN_MAX => {
-                    (number, send_alone(link, number, reply, deadline).await)
+                    (number, Box::pin(send_alone(link, number, reply, deadline)).await)
                 }
                 answer => (number, Some(answer)),
             }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::Router;
+use super::{Router, Stall};
 
 #[derive(Debug, Default)]
 pub(super) struct Counters {
@@ -15,6 +15,7 @@ pub(super) struct Counters {
     pub(super) violations: AtomicU64,
     pub(super) replies_too_long: AtomicU64,
     pub(super) blocked: AtomicU64,
+    pub(super) overloaded: AtomicU64,
     pub(super) unknown: AtomicU64,
 }
 
@@ -49,9 +50,23 @@ pub struct RouterStats {
     pub blocked: u64,
     /// Frames and streams of a kind that this version does not know. They are skipped or refused, and are no error.
     pub unknown: u64,
+    /// Requests that were refused as overloaded: they found no room, or had waited for most of their time.
+    pub overloaded: u64,
 }
 
 impl Router {
+    /// What has made no progress for ten seconds: in the handlers of this router, and in the peers made with it.
+    #[must_use]
+    pub fn stalls(&self) -> Vec<Stall> {
+        self.activity().stalls.list()
+    }
+
+    /// The number of handlers that have begun and not returned.
+    #[must_use]
+    pub fn handlers_running(&self) -> usize {
+        self.activity().answering.get() + self.activity().handling.get()
+    }
+
     /// The router's counters.
     #[must_use]
     pub fn stats(&self) -> RouterStats {
@@ -67,6 +82,7 @@ impl Router {
             violations: read(&counters.violations),
             replies_too_long: read(&counters.replies_too_long),
             blocked: read(&counters.blocked),
+            overloaded: read(&counters.overloaded),
             unknown: read(&counters.unknown),
         }
     }

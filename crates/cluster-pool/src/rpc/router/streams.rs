@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Router;
 use super::read_ahead::ReadAhead;
 use super::stats::add;
-use crate::context::Context;
+use crate::context::{Context, Work};
 use crate::frame::FrameBuffer;
 use crate::link::stripes::join;
 use crate::link::{Link, LinkStream};
@@ -45,7 +45,7 @@ impl Router {
             add(&self.0.counters.refused);
             return stream.end(CloseCode::UNSUPPORTED);
         };
-        let handled = self.guarded(context, handler.handle_stream(context, stream));
+        let handled = self.guarded(context, Work::Stream, handler.handle_stream(context, stream));
         let ended = match context.deadline() {
             Some(deadline) => tokio::time::timeout_at(deadline, handled).await,
             None => Ok(handled.await),

@@ -22,14 +22,13 @@ impl Link {
     pub(crate) async fn run_requests(&self) {
         let requests = &self.0.requests;
         let Ok(stream) = self.open_bi().await else { return requests.end_all(0, None) };
-        let (reader, writing) = (FrameBuffer::default(), wire::requests());
-        let mut lane = Lane { link: self, stream, reader, writing, written: 0, code: None };
+        let reader = FrameBuffer::default();
+        let mut lane = Lane { link: self, stream, reader, writing: Bytes::new(), written: 0, code: None };
         // The lane stays open for later requests, so it does not count as use of the link.
         let _aside = self.set_aside();
-        {
-            let mut state = requests.state();
-            state.stage = Stage::Open;
-            state.given = lane.writing.len() as u64;
+        match &mut requests.state().stage {
+            Stage::Over => return,
+            stage => *stage = Stage::Open,
         }
         let mut going = pin!(self.winding_down());
         let mut is_going = false;

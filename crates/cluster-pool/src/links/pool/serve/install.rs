@@ -38,7 +38,9 @@ async fn end_if_silent(shared: Arc<Shared>, link: Link) {
 /// Puts a link into its slot, where a place may have been kept for it, and starts its task. Returns the link to use.
 pub(in crate::links::pool) async fn install(shared: &Arc<Shared>, link: Link, kept: Option<Arriving>) -> Link {
     let own = shared.hello().node;
-    if !link.class().is_shared() || link.remote().client {
+    // A node that shuts down dials for the calls of its last handlers, and accepts nothing in return.
+    let is_one_way = link.class() == LinkClass::Data && link.remote().draining && !link.is_outbound();
+    if !link.class().is_shared() || link.remote().client || is_one_way {
         // Unshared links take no slot, nor do those of clients, which are never dialled.
         shared.run_link(&link);
         return link;

@@ -1,0 +1,31 @@
+//! A number that rises for as long as a guard lives.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// How much of something is in use.
+#[derive(Debug, Default)]
+pub(crate) struct Gauge(AtomicUsize);
+
+impl Gauge {
+    pub(crate) fn get(&self) -> usize {
+        self.0.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn raise(&self, by: usize) -> Raised<'_> {
+        self.0.fetch_add(by, Ordering::AcqRel);
+        Raised { gauge: self, by }
+    }
+}
+
+/// Lowers its gauge again when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Raised<'a> {
+    gauge: &'a Gauge,
+    by: usize,
+}
+
+impl Drop for Raised<'_> {
+    fn drop(&mut self) {
+        self.gauge.0.fetch_sub(self.by, Ordering::AcqRel);
+    }
+}

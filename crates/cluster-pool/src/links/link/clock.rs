@@ -1,0 +1,82 @@
+//! Tells how long a request has waited on its way, in a queue or behind a lost packet, without synchronised clocks.
+//!
+//! Each side stamps what it sends with the age of the link. The smallest recent difference between arrival and stamp is
+//! that of a packet which did not wait. Whatever a request's difference has on top of that is its delay.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A minimum is kept for one or two of these, so that clocks may drift. Heartbeats, which no stream delays, renew it.
+const WINDOW_MS: i64 = 5_000;
+
+/// The clock of one end of a link.
+#[derive(Debug)]
+pub(crate) struct LinkClock {
+    origin: Instant,
+    offsets: Mutex<Offsets>,
+}
+
+/// The smallest differences of two windows, in milliseconds.
+#[derive(Debug)]
+struct Offsets {
+    window_began: i64,
+    current: i64,
+    previous: i64,
+}
+
+impl LinkClock {
+    pub(super) const fn new(origin: Instant) -> Self {
+        Self { origin, offsets: Mutex::new(Offsets { window_began: 0, current: i64::MAX, previous: i64::MAX }) }
+    }
+
+    /// The stamp for what is sent now.
+    pub(crate) fn stamp(&self, now: Instant) -> u64 {
+        now.saturating_duration_since(self.origin).as_millis() as u64
+    }
+
+    /// Notes a stamp of the peer, and returns when it would have arrived had it not waited.
+    pub(crate) fn due(&self, stamp: u64, now: Instant) -> Instant {
+        let age = self.stamp(now).cast_signed();
+        let offset = age.saturating_sub_unsigned(stamp);
+        let mut offsets = self.offsets.lock().unwrap_or_else(PoisonError::into_inner);
+        if age - offsets.window_began >= WINDOW_MS {
+            *offsets = Offsets { window_began: age, current: offset, previous: offsets.current };
+        }
+        offsets.current = offsets.current.min(offset);
+        // Both clocks are rounded, which must not pass for a delay.
+        let delay = offset.abs_diff(offsets.current.min(offsets.previous)).saturating_sub(2);
+        now - Duration::from_millis(delay.min(age.cast_unsigned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn delays(stamps_and_arrivals: &[(u64, u64)]) -> Vec<u128> {
+        let origin = Instant::now();
+        let clock = LinkClock::new(origin);
+        let delay = |&(stamp, arrival): &(u64, u64)| {
+            let now = origin + Duration::from_millis(arrival);
+            (now - clock.due(stamp, now)).as_millis()
+        };
+        stamps_and_arrivals.iter().map(delay).collect()
+    }
+
+    #[test]
+    fn only_what_exceeds_the_fastest_trip_is_a_delay() {
+        assert_eq!(delays(&[(900, 50), (1_000, 150), (1_100, 6_252), (7_200, 6_350)]), [0, 0, 6_000, 0]);
+    }
+
+    #[test]
+    fn a_clock_that_stood_still_is_believed_again_after_two_windows() {
+        assert_eq!(delays(&[(0, 0), (1_998, 5_000), (6_998, 10_000)]), [0, 3_000, 0]);
+    }
+
+    #[test]
+    fn no_stamp_dates_a_request_before_its_link() {
+        assert_eq!(delays(&[(u64::MAX, 10), (0, 20)]), [0, 20]);
+    }
+}

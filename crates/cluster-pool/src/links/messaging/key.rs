@@ -1,0 +1,38 @@
+//! The key by which messages and requests are ordered.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::num::NonZeroU64;
+
+/// Names what a message or request is about, such as an actor, an account or a shard.
+///
+/// One sender's items with one key are handled one after the other, in the order sent, whether they are messages or
+/// requests and whatever their channels and priorities. They do not wait for items with another key, or with none.
+/// A receiver before version 0.4 refuses them.
+///
+/// ```
+/// use cluster_pool::{Channel, Message, OrderKey, Request};
+/// use std::time::Duration;
+///
+/// let account = OrderKey::of("alice");
+/// let deposit = Message::new(Channel(1), "100").with_order_key(account);
+/// // If this is sent after the deposit, it sees it.
+/// let balance = Request::new(Channel(2), "", Duration::from_secs(1)).with_order_key(account);
+/// assert_eq!(deposit.order_key, balance.order_key);
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct OrderKey(pub(crate) NonZeroU64);
+
+impl OrderKey {
+    /// The key for a value. Always use the same type for one thing: `7_u32` and `7_u64` give different keys.
+    #[must_use]
+    pub fn of(value: impl Hash) -> Self {
+        // Only keys of one process are ever compared, so the hash may differ between versions.
+        let mut hasher = DefaultHasher::new();
+        value.hash(&mut hasher);
+        Self::from_raw(hasher.finish())
+    }
+
+    pub(crate) fn from_raw(raw: u64) -> Self {
+        Self(NonZeroU64::new(raw).unwrap_or(NonZeroU64::MAX))
+    }
+}

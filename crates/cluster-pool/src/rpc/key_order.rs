@@ -1,0 +1,93 @@
+//! A queue for each key: work takes its position at once, and then waits for the work before it with the same key.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Poll, Waker};
+
+/// The queues. A key without work takes no memory.
+#[derive(Debug, Clone)]
+pub(crate) struct KeyOrder<K>(Arc<Mutex<Queues<K>>>);
+
+#[derive(Debug)]
+struct Queues<K> {
+    positions: BTreeMap<(K, u64), Option<Waker>>,
+    numbers: u64,
+}
+
+impl<K> Default for KeyOrder<K> {
+    fn default() -> Self {
+        Self(Arc::new(Mutex::new(Queues { positions: BTreeMap::new(), numbers: 0 })))
+    }
+}
+
+impl<K: Ord + Clone> KeyOrder<K> {
+    fn queues(&self) -> MutexGuard<'_, Queues<K>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The last position in the key's queue.
+    pub(crate) fn enter(&self, key: K) -> Position<K> {
+        let mut queues = self.queues();
+        queues.numbers += 1;
+        let id = (key, queues.numbers);
+        queues.positions.insert(id.clone(), None);
+        Position { order: self.clone(), id }
+    }
+
+    /// The number of positions in all queues.
+    pub(crate) fn len(&self) -> usize {
+        self.queues().positions.len()
+    }
+}
+
+/// A position in a queue, which is left by dropping this.
+#[derive(Debug)]
+pub(crate) struct Position<K: Ord + Clone> {
+    order: KeyOrder<K>,
+    id: (K, u64),
+}
+
+impl<K: Ord + Clone> Position<K> {
+    /// Waits until all before it have left.
+    pub(crate) async fn first(&self) {
+        std::future::poll_fn(|cx| {
+            let positions = &mut self.order.queues().positions;
+            if positions.range(..&self.id).next_back().is_none_or(|((key, _), _)| *key != self.id.0) {
+                return Poll::Ready(());
+            }
+            positions.insert(self.id.clone(), Some(cx.waker().clone()));
+            Poll::Pending
+        })
+        .await;
+    }
+}
+
+impl<K: Ord + Clone> Drop for Position<K> {
+    fn drop(&mut self) {
+        let mut queues = self.order.queues();
+        queues.positions.remove(&self.id);
+        let next = queues.positions.range_mut(&self.id..).next().filter(|((key, _), _)| *key == self.id.0);
+        let waker = next.and_then(|(_, waker)| waker.take());
+        drop(queues);
+        waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn one_that_leaves_from_the_middle_lets_nobody_overtake() {
+        let order = KeyOrder::default();
+        let [first, middle, other, last] = ['a', 'a', 'b', 'a'].map(|key| order.enter(key));
+        let is_first = |position: &Position<char>| position.first().now_or_never().is_some();
+        assert_eq!([&first, &middle, &other, &last].map(is_first), [true, false, true, false]);
+        drop(middle);
+        assert!(!is_first(&last));
+        drop(first);
+        assert!(is_first(&last));
+    }
+}

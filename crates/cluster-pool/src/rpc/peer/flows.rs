@@ -1,0 +1,102 @@
+//! A flow is the messages to one peer that wait for each other: those of one priority, or of one key. This keeps what
+//! each has outstanding, and since when it has not moved. Pure: `now` is an argument.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use cluster_types::Instant;
+
+use crate::links::messaging::{Channel, Message, OrderKey, Priority};
+use crate::links::read_budget::ITEM_OVERHEAD;
+
+/// What one key may have outstanding: an eighth of the keyed lane's window, so that a busy key leaves room for others.
+pub(super) const KEY_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Flow {
+    Priority(Priority),
+    Key(OrderKey),
+}
+
+impl Flow {
+    pub(super) fn of(message: &Message) -> Self {
+        message.order_key.map_or(Self::Priority(message.priority), Self::Key)
+    }
+}
+
+/// The senders that must not wait for room in a flow, because the flow may be waiting for them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Jam {
+    Handlers,
+    Everybody,
+}
+
+#[derive(Debug)]
+struct Outstanding {
+    /// The channel of each message without an outcome, the oldest first.
+    channels: VecDeque<Channel>,
+    bytes: usize,
+    moved_at: Instant,
+    /// With the number of outcomes after which it is over.
+    jam: Option<(Jam, usize)>,
+}
+
+/// The flows that have messages without an outcome.
+#[derive(Debug, Default)]
+pub(super) struct Flows(BTreeMap<Flow, Outstanding>);
+
+fn weight_of(message: &Message) -> usize {
+    message.body.len() + message.headers.size() + ITEM_OVERHEAD
+}
+
+impl Flows {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// If the message's key has too much outstanding for it: that many messages and bytes.
+    pub(super) fn full(&self, message: &Message) -> Option<(usize, usize)> {
+        let flow = self.0.get(&Flow::Key(message.order_key?))?;
+        (flow.bytes + weight_of(message) > KEY_BYTES_MAX).then_some((flow.channels.len(), flow.bytes))
+    }
+
+    pub(super) fn add(&mut self, message: &Message, now: Instant) {
+        let new = || Outstanding { channels: VecDeque::new(), bytes: 0, moved_at: now, jam: None };
+        let flow = self.0.entry(Flow::of(message)).or_insert_with(new);
+        flow.channels.push_back(message.channel);
+        flow.bytes += weight_of(message);
+    }
+
+    /// Notes an outcome. It is progress only if it comes from the receiver, at `answered_at`.
+    pub(super) fn remove(&mut self, message: &Message, answered_at: Option<Instant>) {
+        let Some(flow) = self.0.get_mut(&Flow::of(message)) else { return };
+        let index = flow.channels.iter().position(|channel| *channel == message.channel);
+        flow.channels.remove(index.unwrap_or(0));
+        flow.bytes -= weight_of(message);
+        flow.moved_at = answered_at.unwrap_or(flow.moved_at);
+        flow.jam = flow.jam.and_then(|(jam, left)| Some((jam, left.checked_sub(1)?)));
+        if flow.channels.is_empty() {
+            self.0.remove(&Flow::of(message));
+        }
+    }
+
+    /// Declares a jam, which lasts until the messages that are outstanding now have their outcomes.
+    pub(super) fn set_jam(&mut self, flow: Flow, jam: Jam) {
+        if let Some(flow) = self.0.get_mut(&flow).filter(|flow| flow.jam.is_none_or(|(known, _)| known < jam)) {
+            flow.jam = Some((jam, flow.channels.len()));
+        }
+    }
+
+    pub(super) fn jam(&self, flow: Flow) -> Option<Jam> {
+        Some(self.0.get(&flow)?.jam?.0)
+    }
+
+    /// Since when a flow has not moved. An empty one waits for the others, with which it shares the queue.
+    pub(super) fn moved_at(&self, flow: Flow) -> Option<Instant> {
+        self.0.get(&flow).map(|flow| flow.moved_at).or_else(|| self.heads().map(|(_, at)| at).min())
+    }
+
+    /// For each flow, the channel of its oldest message and since when it has not moved.
+    pub(super) fn heads(&self) -> impl Iterator<Item = (Channel, Instant)> {
+        self.0.values().filter_map(|flow| Some((*flow.channels.front()?, flow.moved_at)))
+    }
+}

@@ -1,0 +1,189 @@
+//! The receiving end of the keyed lane. Items arrive in one order, take their positions in the queues of their keys,
+//! and are handled concurrently from there.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cluster_types::envelope::EnvelopeError;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::io::AsyncWriteExt;
+use tokio::time::Instant;
+
+use super::answering::Answer;
+use super::lanes::ACK_BATCH_MAX;
+use super::memory::NO_MEMORY;
+use super::{Router, add, refusal, unpacking};
+use crate::links::frame::{FrameBuffer, FrameError};
+use crate::links::link::{Link, LinkStream};
+use crate::links::messaging::wire::keyed::{Item, read_item};
+use crate::links::messaging::{Arrived, Detail, KEYED_LANE, Received, Settling, wire};
+use crate::links::read_budget::{Reservation, Share};
+use crate::transport::CloseCode;
+
+pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, reader: FrameBuffer, series: u64) {
+    let turn = tokio::select! {
+        biased;
+        _over = link.closed() => return,
+        turn = router.0.turns.take(link, KEYED_LANE, series) => turn,
+    };
+    let settling = Arc::clone(&turn.settling);
+    let receiver = Receiver { router, link, settling: &settling };
+    let mut lane = Lane { receiver, reader, number: 0, running: FuturesUnordered::new() };
+    match lane.run(&mut stream).await {
+        Ok(()) => stream.send.finish(),
+        Err(FrameError::Io(_)) => {}
+        Err(error) => {
+            router.note_violation(link, &error);
+            stream.send.reset(CloseCode::PROTOCOL);
+        }
+    }
+    // The next lane may begin at once: its items queue behind these, and it reports their outcomes.
+    drop((turn, lane.reader));
+    while lane.running.next().await.is_some() {}
+}
+
+struct Lane<'a> {
+    receiver: Receiver<'a>,
+    reader: FrameBuffer,
+    /// The number of the last item.
+    number: u64,
+    running: FuturesUnordered<BoxFuture<'a, ()>>,
+}
+
+impl Lane<'_> {
+    async fn run(&mut self, LinkStream { send, recv }: &mut LinkStream) -> Result<(), FrameError> {
+        let Receiver { router, link, settling } = self.receiver;
+        let generation = settling.begin_lane();
+        let room = Some(router.0.room.of(link, Share::Keyed));
+        let mut closed = std::pin::pin!(link.closed());
+        let mut sent_go_away = false;
+        loop {
+            tokio::select! {
+                biased;
+                _over = &mut closed => return Err(io::Error::from(io::ErrorKind::NotConnected).into()),
+                // Before the handlers, so that replies do not pile up.
+                is_latest = settling.some(generation) => match is_latest {
+                    true => send.write_all(&settling.report(ACK_BATCH_MAX).1).await?,
+                    false => return Ok(()),
+                },
+                () = link.winding_down(), if !sent_go_away => {
+                    sent_go_away = true;
+                    send.write_all(&wire::go_away()).await?;
+                }
+                Some(()) = self.running.next() => tokio::task::coop::consume_budget().await,
+                frame = self.reader.next(&mut **recv, router.frame_len_max(), room) => match frame {
+                    Ok(Some((kind, body))) => self.handle_frame(kind, body)?,
+                    Ok(None) => return Ok(()),
+                    Err(FrameError::Envelope(EnvelopeError::TooLong { .. })) => {
+                        self.reader.skip();
+                        self.refuse(CloseCode::TOO_LARGE, TOO_LONG);
+                    }
+                    Err(error) => return Err(error),
+                },
+            }
+        }
+    }
+
+    fn handle_frame(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
+        let held = self.reader.take_held();
+        match kind {
+            wire::KIND_NUMBER => self.number = wire::read_number(body)?.saturating_sub(1).min(u64::MAX / 2),
+            wire::KIND_KEYED => self.accept(read_item(body)?, held)?,
+            found if wire::is_known(found) => {
+                return Err(FrameError::Unexpected { found, wanted: "an item with a key" });
+            }
+            _ => add(&self.receiver.router.0.counters.unknown),
+        }
+        Ok(())
+    }
+
+    /// The number of the item that has arrived, unless it is a duplicate.
+    fn next_number(&mut self) -> Option<u64> {
+        self.number += 1;
+        self.receiver.settling.is_new(self.number).then_some(self.number)
+    }
+
+    fn refuse(&mut self, code: CloseCode, reason: &str) {
+        if let Some(number) = self.next_number() {
+            add(&self.receiver.router.0.counters.refused);
+            self.receiver.settling.handle(number).ended(refusal(code, reason));
+        }
+    }
+
+    fn accept(&mut self, item: Item, held: Option<Reservation>) -> Result<(), FrameError> {
+        let receiver @ Receiver { router, link, settling } = self.receiver;
+        let len = if item.is_packed { unpacking::len_of(&item.body)? } else { item.body.len() };
+        if len > router.0.room.limits.message_len_max {
+            self.refuse(CloseCode::TOO_LARGE, TOO_LONG);
+            return Ok(());
+        }
+        let Some(memory) = router.0.memory.hold_item(link, item.body.len() + item.headers.size()) else {
+            self.refuse(CloseCode::OVERLOADED, NO_MEMORY);
+            return Ok(());
+        };
+        let Some(number) = self.next_number() else { return Ok(()) };
+        settling.enter(number).arrived();
+        let handling = settling.handle(number);
+        let position = router.activity().keys.enter((link.node().clone(), item.key));
+        let due = link.clock().due(item.stamp, Instant::now());
+        self.running.push(Box::pin(async move {
+            let _memory = memory;
+            position.first().await;
+            // Boxed, so that the items which wait stay small.
+            match Box::pin(receiver.handle(item, number, due, held)).await {
+                Some(detail) => handling.ended(detail),
+                None => handling.pass_on(),
+            }
+        }));
+        Ok(())
+    }
+}
+
+const TOO_LONG: &str = "it is longer than the receiver's `message_len_max`";
+
+#[derive(Clone, Copy)]
+struct Receiver<'a> {
+    router: &'a Router,
+    link: &'a Link,
+    settling: &'a Arc<Settling>,
+}
+
+impl Receiver<'_> {
+    /// Returns `None` if the item is in the inbox, which settles it.
+    async fn handle(self, item: Item, number: u64, due: Instant, mut held: Option<Reservation>) -> Option<Detail> {
+        let Self { router, link, settling } = self;
+        let Item { channel, priority, deadline_ms, headers, mut body, .. } = item;
+        if item.is_packed {
+            (body, held) = match unpacking::unpack(router.0.unpacked.of(link, Share::Keyed), body, held).await {
+                Ok(unpacked) => unpacked,
+                Err(error) => return Some(refusal(CloseCode::MISMATCH, &error.to_string())),
+            };
+        }
+        if deadline_ms > 0 {
+            let asked = wire::Asked { channel, deadline_ms, headers, body };
+            return Some(detail_of(router.answer_on(link, asked, due, due).await, item.reply_len_max as usize));
+        }
+        let context = router.context(link, channel, headers.clone(), None);
+        let received = Received { channel, headers, body, priority, life: link.life() };
+        let Some(inbox) = router.inbox(link).filter(|_| !router.0.messages.has(channel)) else {
+            return Some(router.take(&context, received).await);
+        };
+        let put = inbox.put(Arrived { received, number, settling: Arc::clone(settling), _held: held }).await;
+        put.inspect(|()| add(&router.0.counters.messages)).err().map(|_back| router.unserved(link.node(), channel))
+    }
+}
+
+fn detail_of(answer: Answer, reply_len_max: usize) -> Detail {
+    match answer {
+        Answer::Reply(reply) if reply.len() > reply_len_max => {
+            let reason = format!("{} bytes, but at most {reply_len_max} are accepted here", reply.len());
+            refusal(CloseCode::REPLY_TOO_LARGE, &reason)
+        }
+        Answer::Reply(reply) => Some(Box::new((CloseCode::DONE, reply))),
+        Answer::Refusal(code, reason) => refusal(code, &reason),
+        Answer::Nobody => refusal(CloseCode::UNSUPPORTED, ""),
+        Answer::Late => refusal(CloseCode::DEADLINE, ""),
+    }
+}
