@@ -75,6 +75,15 @@ groups:
           description: It does not take part in its cluster and should get no work.
           action: "`cluster health` on the node says why."
 
+      - alert: ClusterCallsStuck
+        expr: sum without (what) (cluster_stuck) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.node }}: messages or requests make no progress"
+          description: A handler does not return, or a member does not answer on a channel.
+          action: "`cluster health` on the node names the member and the channel."
+
       - alert: ClusterCertificateNotRenewed
         # A certificate that lasts less than two weeks is renewed automatically.
         expr: |

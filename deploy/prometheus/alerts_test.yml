@@ -160,6 +160,7 @@ tests:
       - { series: 'cluster_claims_forged_total{job="db",node="a"}', values: 0x9 1x20 }
       - { series: 'cluster_gossip_malformed_total{job="db",node="a"}', values: 0x30 }
       - { series: 'cluster_handled_total{job="db",node="a",what="panicked"}', values: 0x9 1x20 }
+      - { series: 'cluster_stuck{job="db",node="a",what="incoming_messages"}', values: 0x9 1x20 }
     promql_expr_test:
       - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -172,3 +173,4 @@ tests:
           - { labels: '{alertname="ClusterLinksDown",node="a"}', value: 1 }
           - { labels: '{alertname="ClusterFalseClaims",node="a"}', value: 1 }
           - { labels: '{alertname="ClusterHandlerPanicked",node="a"}', value: 1 }
+          - { labels: '{alertname="ClusterCallsStuck",node="a"}', value: 1 }

@@ -109,9 +109,9 @@ impl std::ops::Deref for Inner {
 /// | from a process that is no member | [`Observer`] |
 ///
 /// Dropping the last clone without [`shutdown`](Self::shutdown) also ends the node: it tells the others that it
-/// leaves, and aborts its handlers. That takes up to half a second. The end of the tokio runtime waits for it, for at
-/// most a second, so returning from `main` is enough; outside a runtime, the drop itself waits. `std::process::exit`
-/// does not.
+/// leaves, sends its queued messages for up to 0.3 s, and aborts its handlers. That takes up to half a second. The end
+/// of the tokio runtime waits for it, for at most a second, so returning from `main` is enough; outside a runtime, the
+/// drop itself waits. `std::process::exit` does not.
 ///
 /// Its methods may be awaited on any executor.
 #[derive(Debug, Clone)]

@@ -203,6 +203,17 @@ impl MessageError {
         }
     }
 
+    /// Whether there was no room for the message or request, here or at the member. It was not handled: retry it after
+    /// a pause, or send it elsewhere.
+    #[must_use]
+    pub fn is_overloaded(&self) -> bool {
+        match self {
+            Self::Peer(error) => error.is_overloaded(),
+            Self::Rejected(rejected) => matches!(rejected.reason, cluster_pool::peer::RejectReason::Full { .. }),
+            _ => false,
+        }
+    }
+
     /// Whether the two sides have different types for the request or its reply: unlike after a handler's rejection,
     /// asking that member again does not help.
     #[must_use]

@@ -80,10 +80,10 @@ pub use cluster_gossip::{BroadcastError, ForgetError, Grounds, MemberTable, Prob
 pub use cluster_pool::{
     Authority, CallError, Channel, ChannelTaken, Compression, ConnectionConfig, ConnectionManager, Context,
     Credentials, Encoding, Fate, HandlerError, HeaderError, Headers, ItemReceiver, ItemSender, LinkStream, Message,
-    MessageHandler, Outcome, Peer, PeerConfig, PeerError, PeerReport, Pki, PkiError, Priority, Received, Reply,
-    Request, RequestHandler, Resolver, Retry, Router, StreamHandler, StreamingCall, SystemResolver, Ticket, Token,
-    TokenError, TokenSource, Tokens, TraceParent, TypedError, TypedMessage, TypedRequest, message_fn, request_fn,
-    stream_fn, streaming_fn, typed_message_fn, typed_request_fn,
+    MessageHandler, OrderKey, Outcome, Peer, PeerConfig, PeerError, PeerReport, Pki, PkiError, Priority, Receipt,
+    Received, Reply, Request, RequestHandler, Resolver, Retry, Router, Stall, StallKind, StreamHandler, StreamingCall,
+    SystemResolver, Ticket, Token, TokenError, TokenSource, Tokens, TraceParent, TypedError, TypedMessage,
+    TypedRequest, message_fn, request_fn, stream_fn, streaming_fn, typed_message_fn, typed_request_fn,
 };
 pub use cluster_types::{
     Accusation, Blame, Blamed, ClusterName, Delivery, Event, EventKind, Evidence, Facts, Feature, Features, Finding,

@@ -15,6 +15,7 @@ use cluster_pool::identity::{CredentialsSource, Renewal};
 use cluster_pool::{ConnectionPool, Credentials, QuicTransport, Role, Router, Spawner, StreamServer, Transport as _};
 use cluster_types::{Claim, ClusterName, Event, Subscription};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::certificate::{Certificate, Revoked, Users};
@@ -160,6 +161,7 @@ pub(crate) struct Node {
     pool: ConnectionPool,
     registry: SharedNodeRegistry,
     released: oneshot::Receiver<()>,
+    peers_closed: CancellationToken,
 }
 
 impl Node {
@@ -172,6 +174,7 @@ impl Node {
             Ended::Stopped => self.released.await.is_err(),
         };
         if abandoned {
+            self.peers_closed.cancelled().await;
             self.pool.close(ABANDONED_TIMEOUT).await;
             self.registry.close();
         }
@@ -234,7 +237,8 @@ pub(crate) fn assemble(
 
     let Assembly { host: Host { spawner, .. }, config, span, own, cluster, clock, registry, .. } = base;
     let (release, released) = oneshot::channel();
-    let node = Node { span, driver, pool: pool.clone(), registry: registry.clone(), released };
+    let node =
+        Node { span, driver, pool: pool.clone(), registry: registry.clone(), released, peers_closed: peers.closed() };
     let held = Handles {
         own,
         cluster,

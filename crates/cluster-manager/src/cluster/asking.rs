@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::typed::request_body;
+use cluster_pool::Request;
 use cluster_pool::{Channel, Reply, TypedRequest};
 use cluster_types::NodeId;
 use futures_util::stream::{self, Stream, StreamExt};
@@ -71,13 +71,15 @@ impl Cluster {
     ) -> Replies<R::Reply> {
         let members = self.members().into_iter().filter(|member| member.state.is_live() && filter(member));
         let nodes: Vec<NodeId> = members.map(|member| member.node).collect();
-        let (body, this) = (request_body(request), self.downgrade());
+        let request = Request::of(request, timeout);
+        let this = self.downgrade();
         let asked = stream::iter(nodes).map(move |node| {
-            let (body, this) = (body.clone(), this.upgrade());
+            let request = request.clone();
+            let this = this.upgrade();
             async move {
                 let reply = async {
                     let this = this.ok_or(MessageError::ShuttingDown)?;
-                    let reply = this.request(&node, R::CHANNEL, body?, timeout).await?;
+                    let reply = this.call(&node, request?).await?;
                     reply.read::<R>().map_err(|source| MessageError::Unreadable { node: node.clone(), source })
                 };
                 let reply = reply.await;

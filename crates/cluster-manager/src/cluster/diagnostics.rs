@@ -190,6 +190,7 @@ impl Cluster {
             tokens: certificate.tokens(),
             outdated_lists: certificate.outdated_lists(),
             unverified_list: certificate.unverified_list(),
+            stalls: self.0.peers.router().stalls(),
             keys: self.0.keys.status(),
             names_led: self.0.leading.names_led(),
             state_set_aside: self.0.peer_cache.set_aside(),

@@ -6,7 +6,6 @@ use std::time::Duration;
 use cluster_gossip::swim::LeaveProgress;
 use cluster_pool::anywhere::anywhere;
 use cluster_pool::identity::Renewal;
-use cluster_pool::{Peer, PeerEvent, PeerState};
 use tokio::sync::oneshot;
 use tokio::time::Instant as Moment;
 use tracing::Instrument;
@@ -22,20 +21,6 @@ const CLOSING_GRACE: Duration = Duration::from_millis(500);
 /// The time that a thread with nothing left to do needs to end.
 const THREAD_GRACE: Duration = Duration::from_millis(100);
 
-/// Waits until the messages of a peer have their outcomes, or it turns out not to be reached.
-async fn flush(peer: &Peer) {
-    let mut events = peer.events();
-    if matches!(peer.state(), PeerState::BackingOff | PeerState::BreakerOpen) {
-        return;
-    }
-    let unreached = async { while !matches!(events.next().await, None | Some(PeerEvent::ConnectFailed { .. })) {} };
-    tokio::select! {
-        biased;
-        () = peer.flushed() => {}
-        () = unreached => {}
-    }
-}
-
 /// How long the voters get to confirm that this node's names are free. After that, the lease runs out by itself.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -44,7 +29,7 @@ impl Cluster {
     /// always granted. A second call waits for the first and returns its report.
     ///
     /// Running handlers and open streams have all of `timeout` but its last half second, and senders learn the outcomes.
-    /// Queued messages go out first; what a handler sends to others after that is refused as `ShuttingDown`.
+    /// Queued messages go out first, and running handlers may call other members until they end.
     /// A stream that should not take so long can follow [`Context::winding_down`](cluster_pool::Context::winding_down).
     ///
     /// First, the jobs that this node [leads](Self::lead) get up to half of `timeout` to end, and their names are handed
@@ -180,14 +165,18 @@ impl Cluster {
         let until = limit - CLOSING_GRACE;
         // A draining link takes nothing new, so the queues go first, for at most half of the time.
         peers.drain_own();
-        let others = async {
-            let is_live = |peer: &&Peer| self.member(peer.node().as_str()).is_some_and(|its| its.state.is_live());
-            for peer in peers.all().iter().filter(|peer| peer.is_connected() || is_live(peer)) {
-                flush(peer).await;
+        let flushed = || async { tokio::join!(peers.own_flushed(), peers.flushed()) };
+        let _in_time = tokio::time::timeout((until - now) / 2, flushed()).await;
+        let queued = peers.totals().all.queued;
+        let handled = async {
+            pool.drain_inbound().await;
+            peers.own_flushed().await;
+            // Only for what handlers have sent meanwhile: the other messages have had their time.
+            if peers.totals().all.queued > queued {
+                peers.flushed().await;
             }
         };
-        let both = async { tokio::join!(peers.own_flushed(), others) };
-        let _in_time = tokio::time::timeout((until - now) / 2, both).await;
+        let _in_time = tokio::time::timeout_at(until, handled).await;
         let all_sent = peers.all().iter().all(|peer| !peer.is_connected() || peer.queue_size() == 0);
         peers.close_gracefully();
         // On the I/O thread, which runs the links' tasks.

@@ -26,10 +26,13 @@ impl Cluster {
     /// One member as a peer: to send many messages, to receive what no handler takes, and to follow the state of its
     /// link. All callers share one peer, which is closed when the member fails or leaves.
     ///
+    /// To [receive](Peer::receive), take the peer first: until then, a message without a handler is refused within a
+    /// second or two.
+    ///
     /// # Errors
     /// No live member has that name, it is this node's own, or the node is shutting down.
     pub fn peer(&self, node: &NodeId) -> Result<Peer, MessageError> {
-        self.0.peers.get(node)
+        self.0.peers.get(node).inspect(|peer| peer.set_claimed(true))
     }
 
     /// Sends a message to a member. Returns as soon as the message is in the member's queue; the ticket resolves to its
@@ -43,7 +46,7 @@ impl Cluster {
     pub async fn send(&self, node: &NodeId, message: Message) -> Result<Ticket, MessageError> {
         let ticket = match self.0.peers.own(node) {
             Some(own) => own.send(message).await,
-            None => self.peer(node)?.send(message).await,
+            None => self.0.peers.get(node)?.send(message).await,
         };
         Ok(ticket.map_err(Box::new)?)
     }
@@ -78,7 +81,7 @@ impl Cluster {
         let span = tracing::debug_span!("request", peer = %node, channel = %request.channel);
         match self.0.peers.own(node) {
             Some(own) => Ok(own.call(request).instrument(span).await?),
-            None => Ok(self.peer(node)?.call(request).instrument(span).await?),
+            None => Ok(self.0.peers.get(node)?.call(request).instrument(span).await?),
         }
     }
 
@@ -98,8 +101,10 @@ impl Cluster {
     pub async fn tell<M: TypedMessage + Sync>(&self, node: &NodeId, message: &M) -> Result<Ticket, MessageError> {
         let encode = || Message::of(message);
         match self.0.peers.own(node) {
-            Some(_) => self.send(node, encode()?).await,
-            None => Ok(self.peer(node)?.send_lazily(Priority::Normal, encode).await?.map_err(Box::new)?),
+            None if message.order_key().is_none() => {
+                Ok(self.0.peers.get(node)?.send_lazily(Priority::Normal, encode).await?.map_err(Box::new)?)
+            }
+            _ => self.send(node, encode()?).await,
         }
     }
 
@@ -119,8 +124,10 @@ impl Cluster {
         let encode = || request_body(request).map_err(MessageError::from);
         let span = tracing::debug_span!("request", peer = %node, channel = %R::CHANNEL);
         let reply = match self.0.peers.own(node) {
-            Some(_) => self.request(node, R::CHANNEL, encode()?, timeout).await?,
-            None => self.peer(node)?.request_lazily(R::CHANNEL, encode, timeout).instrument(span).await?,
+            None if request.order_key().is_none() => {
+                self.0.peers.get(node)?.request_lazily(R::CHANNEL, encode, timeout).instrument(span).await?
+            }
+            _ => self.call(node, Request::of(request, timeout)?).await?,
         };
         reply.read::<R>().map_err(|source| MessageError::Unreadable { node: node.clone(), source })
     }
@@ -160,7 +167,7 @@ impl Cluster {
     ) -> Result<LinkStream, MessageError> {
         match self.0.peers.own(node) {
             Some(own) => Ok(own.open_stream(channel, headers, ends, timeout).await?),
-            None => Ok(self.peer(node)?.open_stream_with(channel, headers, ends, timeout).await?),
+            None => Ok(self.0.peers.get(node)?.open_stream_with(channel, headers, ends, timeout).await?),
         }
     }
 
@@ -201,13 +208,14 @@ impl Cluster {
     ) -> Result<LinkStream, MessageError> {
         match self.0.peers.own(node) {
             Some(own) => Ok(own.open_stream(channel, Headers::new(), None, timeout).await?),
-            None => Ok(self.peer(node)?.open_bulk(channel, timeout).await?),
+            None => Ok(self.0.peers.get(node)?.open_bulk(channel, timeout).await?),
         }
     }
 
     /// Sends a message to every other member, over its link, and returns the outcome for each. Unlike
     /// [`broadcast`](Self::broadcast), which goes by gossip, the message may be long and has outcomes. A member whose
-    /// queue is full counts as having rejected it. One that is away is waited for, within the message's time to live.
+    /// queue is full (4 MiB by default) counts as having rejected it. One that is away is waited for, within the
+    /// message's time to live.
     ///
     /// # Cancel safety
     /// Safe: messages that were accepted go out.
@@ -227,7 +235,8 @@ impl Cluster {
                 continue;
             }
             // A full queue of one member must not delay the others.
-            let ticket = self.peer(&node).and_then(|peer| Ok(peer.try_send(message.clone()).map_err(Box::new)?));
+            let ticket =
+                self.0.peers.get(&node).and_then(|peer| Ok(peer.try_send(message.clone()).map_err(Box::new)?));
             ended.push(async move {
                 let outcome = match ticket {
                     Ok(ticket) => Ok(ticket.await),

@@ -91,7 +91,7 @@ impl MemberService {
         if let Some(open) = self.ready.take().filter(|(peer, _)| peer.state() != PeerState::Closed) {
             return Ok(open);
         }
-        let peer = self.cluster.peer(&self.node)?;
+        let peer = self.cluster.0.peers.get(&self.node)?;
         Ok((peer.clone(), peer.service()))
     }
 }
@@ -106,7 +106,7 @@ enum Absence {
 const BREAKER_LOOK: Duration = Duration::from_millis(100);
 
 fn absence(cluster: &Cluster, node: &NodeId) -> Option<Absence> {
-    match cluster.peer(node) {
+    match cluster.0.peers.get(node) {
         Err(MessageError::NotAMember { .. }) => Some(Absence::NotLive),
         Err(_itself_or_ending) => None,
         Ok(_) if !cluster.member(node.as_str()).is_some_and(|member| member.state.is_live()) => Some(Absence::NotLive),

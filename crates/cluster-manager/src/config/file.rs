@@ -205,6 +205,10 @@ heading! {
         /// The field of the same name.
         requests_max: usize => |config, v| config.requests_max = v;
         /// The field of the same name.
+        request_bytes_max: Size => |config, v| config.request_bytes_max = v.into();
+        /// The field of the same name.
+        queue_reserve_bytes: Size => |config, v| config.queue_reserve_bytes = v.into();
+        /// The field of the same name.
         rest_after: Span => |config, v| config.rest_after = v.into();
         /// `[peers.backoff]`
         backoff: BackoffSettings => |config, v| config.backoff = v.checked()?;

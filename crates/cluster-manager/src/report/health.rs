@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use cluster_gossip::SwimStats;
 use cluster_gossip::swim::ClockOffset;
-use cluster_pool::Way;
 use cluster_pool::identity::RenewalStatus;
+use cluster_pool::{Stall, Way};
 use cluster_types::NodeId;
 
 use crate::keys::KeyStatus;
@@ -142,6 +142,8 @@ pub struct Health {
     pub discoveries: Vec<DiscoveryStatus>,
     /// What it holds of the other members' keys, and whose it lacks.
     pub keys: KeyStatus,
+    /// Messages and requests that have made no progress for ten seconds, by member and channel.
+    pub stalls: Vec<Stall>,
     /// Counters of the membership core.
     pub stats: SwimStats,
     /// Members that are ignored for a while, because they kept making false claims about others.

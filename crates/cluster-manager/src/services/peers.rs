@@ -1,8 +1,10 @@
 //! The peers of a node: one for each member that the application has sent something to. A peer is created on first use
 //! and closed when the member fails or leaves.
 
+mod flush;
 mod itself;
 mod ledger;
+mod moving;
 mod relink;
 
 use std::collections::BTreeMap;
@@ -24,6 +26,9 @@ use self::itself::{Itself, Place};
 use self::ledger::Ledger;
 use crate::clock::Clock;
 use crate::error::MessageError;
+
+/// How long the queued messages of a dropped node get, of the half second that it takes to end.
+const DROP_TIMEOUT: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
 struct Shared {
@@ -49,7 +54,7 @@ struct Shared {
     tasks: TaskTracker,
 }
 
-/// The peers of one node. Dropping this closes them all.
+/// The peers of one node. Dropping this closes them all, once their queues are sent.
 #[derive(Debug)]
 pub(crate) struct Peers {
     shared: Arc<Shared>,
@@ -59,7 +64,15 @@ pub(crate) struct Peers {
 
 impl Drop for Peers {
     fn drop(&mut self) {
-        self.close();
+        if self.all().iter().map(Peer::metrics).all(|metrics| metrics.queued == metrics.ended()) {
+            return self.close();
+        }
+        let flushed = self.flushed();
+        let shared = Arc::clone(&self.shared);
+        self.shared.spawn(async move {
+            let _in_time = tokio::time::timeout(DROP_TIMEOUT, flushed).await;
+            shared.close();
+        });
     }
 }
 
@@ -192,9 +205,19 @@ impl Peers {
 
     /// Closes all peers; messages still in a queue are reported as not sent.
     pub(crate) fn close(&self) {
-        self.shared.stop.cancel();
-        let peers = std::mem::take(&mut *self.shared.peers());
-        peers.values().for_each(OwnedPeer::close);
+        self.shared.close();
+    }
+
+    /// Cancelled when all peers are closed.
+    pub(crate) fn closed(&self) -> CancellationToken {
+        self.shared.stop.child_token()
+    }
+
+    /// Waits for the outcomes of the messages to those members that can be reached.
+    pub(crate) fn flushed(&self) -> impl Future<Output = ()> + use<> {
+        let members = self.shared.registry.snapshot();
+        let is_live = |peer: &Peer| members.member(peer.node().as_str()).is_some_and(|its| its.state().is_live());
+        flush::flush(self.all().into_iter().filter(|peer| peer.is_connected() || is_live(peer)).collect())
     }
 
     /// Waits until no task of theirs runs any more.
@@ -204,20 +227,13 @@ impl Peers {
     }
 }
 
-/// The ledger's entry of a peer whose driver runs. It is closed when the driver ends, even if that is because its
-/// runtime has ended.
-struct Entered {
-    number: u64,
-    shared: Arc<Shared>,
-}
-
-impl Drop for Entered {
-    fn drop(&mut self) {
-        self.shared.ledger().close(self.number);
-    }
-}
-
 impl Shared {
+    fn close(&self) {
+        self.stop.cancel();
+        let peers = std::mem::take(&mut *self.peers());
+        peers.values().for_each(OwnedPeer::close);
+    }
+
     fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, OwnedPeer>> {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -236,10 +252,10 @@ impl Shared {
             return Err(MessageError::Myself);
         }
         let mut peers = self.peers();
-        if self.closing.is_cancelled() {
+        // A caller may be a task of a running handler, which may call until it ends.
+        if self.closing.is_cancelled() || self.pool.is_draining() && self.router.handlers_running() == 0 {
             return Err(MessageError::ShuttingDown);
         }
-        // A peer is created again if its driver ended together with its runtime.
         if let Some(peer) = peers.get(node).filter(|peer| peer.state() != PeerState::Closed) {
             return Ok(Peer::clone(peer));
         }
@@ -249,11 +265,8 @@ impl Shared {
         let entity = node.as_str().bytes().fold(0, |h: u64, b| h.wrapping_mul(31).wrapping_add(u64::from(b)));
         let config = self.config.clone().with_seed(self.seed.derive("peer", entity).get());
         let (peer, driver) = Peer::new(&self.pool, &self.router, node.clone(), member.claim.addr, config)?;
-        let entered = Entered { number: self.ledger().enter(&peer), shared: Arc::clone(self) };
-        self.links.spawn(Box::pin(self.tasks.track_future(async move {
-            driver.drive().await;
-            drop(entered);
-        })));
+        peer.set_claimed(false);
+        moving::start(self, &peer, driver);
         self.spawn(publish_breaker(Arc::clone(self), node.clone(), peer.events()));
         peers.insert(node.clone(), peer.clone());
         Ok(Peer::clone(&peer))
@@ -288,14 +301,15 @@ impl Shared {
             drop(peers);
             return self.refresh(member);
         }
-        let Some(gone) = peers.remove(node) else { return };
+        let gone = peers.remove(node);
         drop(peers);
+        let member = members.member(node.as_str());
         // A member says that it leaves before its handlers have finished.
-        if members.member(node.as_str()).is_some_and(|member| member.state() == State::Left) {
-            self.close_gracefully(gone);
-        } else {
-            gone.close();
+        if member.is_some_and(|member| member.state() == State::Left) {
+            return gone.into_iter().for_each(|peer| self.close_gracefully(peer));
         }
+        gone.iter().for_each(OwnedPeer::close);
+        member.iter().for_each(|member| self.pool.close_failed(node, member.claim.life));
     }
 
     fn close_gracefully(&self, peer: OwnedPeer) {

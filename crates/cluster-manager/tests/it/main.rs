@@ -4,6 +4,7 @@ mod asking;
 mod balance;
 mod blocked;
 mod breaker;
+mod calls;
 mod clocks;
 mod discovery;
 mod engine;

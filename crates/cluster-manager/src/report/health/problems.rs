@@ -18,6 +18,9 @@ const LINKS_SHOWN: usize = 3;
 /// The number of members whose missing keys are reported by name.
 const LACKING_SHOWN: usize = 10;
 
+/// The number of stalls that are reported one by one.
+const STALLS_SHOWN: usize = 10;
+
 /// More throttling in a minute than this is not just a burst that hit the limit.
 const WITHHELD_MUCH: Duration = Duration::from_secs(6);
 
@@ -38,6 +41,7 @@ impl Health {
                 self.paths(),
                 self.links(),
                 self.key_problems(),
+                self.stall_problems(),
             ]
             .concat(),
         }
@@ -190,6 +194,12 @@ impl Health {
                 format!("{what}: their signatures cannot be verified; check that their certificates are valid here")
             }),
         ])
+    }
+
+    fn stall_problems(&self) -> Vec<String> {
+        let (shown, rest) = self.stalls.split_at(self.stalls.len().min(STALLS_SHOWN));
+        let more = (!rest.is_empty()).then(|| format!("{} more channels are stuck: the log names them", rest.len()));
+        shown.iter().map(ToString::to_string).chain(more).collect()
     }
 
     fn certificate_problem(&self) -> Option<String> {

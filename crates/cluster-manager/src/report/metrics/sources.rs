@@ -1,7 +1,7 @@
 //! What the metrics are read from.
 
 use cluster_pool::peer::PeerMetrics;
-use cluster_pool::{LinkClass, PeerStats, PoolStats, router::RouterStats};
+use cluster_pool::{LinkClass, PeerStats, PoolStats, StallKind, router::RouterStats};
 use cluster_types::{EventKind, State};
 
 use super::value::{Number, Value, by};
@@ -49,6 +49,11 @@ impl Sources {
         let mut connected: Vec<_> = self.pool.peers.iter().filter(|(_, peer)| peer.connected > 0).collect();
         connected.sort_by_key(|(_, peer)| std::cmp::Reverse(peer.bytes_sent + peer.bytes_received));
         by(connected.into_iter().take(PEERS_MAX).map(|(node, peer)| (node, read(peer))))
+    }
+
+    pub(super) fn by_stall(&self) -> Value {
+        let count = |kind| self.health.stalls.iter().filter(|stall| stall.kind == kind).count();
+        by(StallKind::ALL.iter().map(|&kind| (kind.as_str(), count(kind))))
     }
 
     pub(super) fn by_discovery<N: Number>(&self, read: impl Fn(&DiscoveryStatus) -> N) -> Value {

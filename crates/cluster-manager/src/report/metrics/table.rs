@@ -133,7 +133,9 @@ metrics! { |m|
         ("blocked", m.router.blocked),
         ("not_understood", m.router.violations),
         ("unknown", m.router.unknown),
+        ("overloaded", m.router.overloaded),
     ];
+    stuck Gauge "what" "members' channels with work that has made no progress for ten seconds; the health report names them" => m.by_stall();
     keys_bytes Gauge "" "size of the other members' keys that this node holds" => m.health.keys.size;
     keys_lacking Gauge "" "members whose keys this node lacks; the health report gives the reason" => m.health.keys.lacking.len();
     keys_refused_total Counter "" "messages about member keys that could not be decoded or had no valid signature" => m.health.keys.refused;
@@ -158,7 +160,7 @@ limits! { |m|
     "control_requests" "requests of members that were refused because the loop was behind" => m.pool.limits.control_requests;
     "control_datagrams" "datagrams to members that were too long for the path, or made room for newer ones" => m.pool.limits.datagrams;
     "unreachable_hints" "unreachable-address errors from the OS that were not delivered to the loop" => m.pool.limits.unreachable_hints;
-    "requests" "requests that timed out in a member's request queue" => m.peers.requests_busy;
+    "requests" "requests that found no room among those in flight to a member" => m.peers.requests_busy;
     "request_len" "requests that were too long" => m.peers.requests_too_long;
     "reply_len" "replies of handlers here that were too long" => m.router.replies_too_long;
     "peer_events" "events of peers that this node itself missed: it looked at their breakers instead" => m.peer_events_missed;

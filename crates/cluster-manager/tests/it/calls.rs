@@ -1,0 +1,7 @@
+//! Calls as applications make them: forwarded, answered with messages, held open, and in the middle of a shutdown.
+
+mod ending;
+mod jams;
+mod limits;
+mod order;
+mod rig;

@@ -1,0 +1,92 @@
+//! Calls that are under way when a node is killed, shut down or dropped.
+
+use bytes::Bytes;
+use cluster_manager::{Cluster, Context, Fate, Message, Router, State, message_fn, request_fn, stream_fn};
+use tokio::io::AsyncReadExt;
+
+use super::rig::{Count, ECHO, Load, MS, OTHER, S, WORK, within, world};
+
+#[test]
+fn requests_and_streams_end_when_their_member_is_declared_failed() {
+    let (mut world, [a, b, _]) = world();
+    b.router().on_request(WORK, Count::default().answering_after(60 * S)).unwrap();
+    let hold = stream_fn(|_, stream| async move {
+        let _open = stream;
+        std::future::pending().await
+    });
+    b.router().on_stream(WORK, hold).unwrap();
+    let mut stream = world.block_on(a.open_stream(b.node(), WORK, S)).unwrap();
+    let mut load = Load::default();
+    world.block_on(async { load.add(&a, b.node(), &Bytes::new(), 3, MS, 30 * S) });
+    world.run_for(S);
+    drop(b);
+    world.crash(1);
+    world.run_until(500 * MS, |world| world.state(0, 1) == Some(State::Failed)).expect("its kernel reports it");
+    within(&mut world, 10 * MS, stream.read_u8()).unwrap_err();
+    let failures = load.failures(&mut world);
+    assert!(failures.iter().all(|ended| ended.took < 1_510 * MS), "{failures:?}");
+    assert_eq!(
+        Vec::from_iter(failures.into_iter().map(|ended| ended.error.unwrap().fate())),
+        [Fate::MaybeDelivered; 3]
+    );
+}
+
+#[test]
+fn running_handlers_may_call_during_a_shutdown() {
+    let (mut world, [a, b, c]) = world();
+    let told = Count::default();
+    c.router().on_message(OTHER, told.handler()).unwrap();
+    let third = c.node().clone();
+    let forward = move |context: Context| {
+        let third = third.clone();
+        async move {
+            tokio::time::sleep(500 * MS).await;
+            let node = Cluster::of(&context).unwrap();
+            node.request(&third, ECHO, "on", S).await?;
+            node.request(context.node(), ECHO, "back", S).await?;
+            drop(node.send(&third, Message::new(OTHER, "")).await?);
+            Ok(Bytes::new())
+        }
+    };
+    let of_messages = forward.clone();
+    b.router().on_request(WORK, request_fn(move |context, _| forward(context))).unwrap();
+    let of_messages = message_fn(move |context, _| futures_util::TryFutureExt::map_ok(of_messages(context), drop));
+    b.router().on_message(WORK, of_messages).unwrap();
+    let mut load = Load::default();
+    world.block_on(async {
+        load.add(&a, b.node(), &Bytes::new(), 20, MS, 5 * S);
+        for _ in 0..3 {
+            drop(a.send(b.node(), Message::new(WORK, "")).await.unwrap());
+        }
+    });
+    world.run_for(100 * MS);
+    let report = within(&mut world, 3 * S, b.shutdown(30 * S));
+    let failures = load.failures(&mut world);
+    assert!(failures.is_empty(), "{failures:?}");
+    assert_eq!(told.get(), 23);
+    assert!(report.is_clean(), "{report}");
+}
+
+/// The runtime ends right after the drop, as when `main` returns.
+#[test]
+fn a_dropped_node_sends_its_queue() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let others = tokio::runtime::Runtime::new().unwrap();
+    let authority = Cluster::local_authority("test").unwrap();
+    let arrived = Count::default();
+    let router = Router::builder().on_message(WORK, arrived.handler()).build().unwrap();
+    let a = others.block_on(Cluster::local("a", &authority).router(router).start()).unwrap();
+    for (name, has_link, expected) in [("b", false, 50), ("c", true, 101)] {
+        runtime().block_on(async {
+            let node = Cluster::local(name, &authority).start().await.unwrap();
+            node.join([a.local_addr()]).await.unwrap();
+            if has_link {
+                node.send(a.node(), Message::new(WORK, "")).await.unwrap().await;
+            }
+            for _ in 0..50 {
+                drop(node.send(a.node(), Message::new(WORK, "")).await.unwrap());
+            }
+        });
+        assert_eq!(arrived.get(), expected);
+    }
+}
