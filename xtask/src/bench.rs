@@ -38,7 +38,7 @@ static BENCHES: [Bench; 8] = [
     Bench { name: "sim", parts: &["targets", "stack", "engine"], measure: worlds },
 ];
 
-const WHOLE_NODES: [&str; 8] = ["request", "grpc", "services", "tower", "load", "saturated", "life", "agents"];
+const WHOLE_NODES: [&str; 9] = ["request", "grpc", "services", "tower", "load", "saturated", "calls", "life", "agents"];
 
 /// Comparisons with other people's programs and crates.
 const OTHERS: [&str; 5] = ["agents", "crash", "lifeguard", "rapid", "ping"];

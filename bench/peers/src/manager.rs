@@ -2,6 +2,7 @@
 //! start and to shut down, and the cost of an agent at rest.
 
 pub(crate) mod agents;
+mod calls;
 pub(crate) mod saturated;
 
 use std::path::Path;
@@ -290,13 +291,14 @@ fn begin_and_end() {
 }
 
 pub(crate) fn compare(part: Option<&str>, agent: Option<&Path>) {
-    let parts: [(&str, &str, &dyn Fn()); 8] = [
+    let parts: [(&str, &str, &dyn Fn()); 9] = [
         ("request", "A request by name and its reply, 64 bytes", &requests),
         ("grpc", "The same beside gRPC, nodes as they are started", &beside_grpc),
         ("services", "gRPC by tonic's clients and services, over links and over TLS", &services),
         ("tower", "A request as a service of tower", &tower),
         ("load", "Five members, 10,000 requests a second", &under_load),
         ("saturated", "A thousand long requests at once", &saturated::compare),
+        ("calls", "Many callers, and more load than the handlers can serve", &calls::compare),
         ("life", "Beginning and ending, five nodes in one process", &begin_and_end),
         ("agents", "Sixteen agents at rest", &|| agents::at_rest(agent)),
     ];

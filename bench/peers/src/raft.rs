@@ -9,7 +9,7 @@ mod death;
 mod group;
 pub(crate) mod node;
 mod over_tonic;
-mod path;
+pub(crate) mod path;
 mod snapshot;
 mod writes;
 

@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,6 +12,7 @@ use std::task::{Context, Poll};
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::StreamExt;
 use http::uri::PathAndQuery;
+use tokio::runtime::Handle;
 use tonic::body::Body;
 use tonic::client::GrpcService;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -198,15 +199,20 @@ pub(super) fn over_path(counted: Counted, far_at: SocketAddr) -> Ends {
 
 /// A channel to a server that runs as long as the returned tasks.
 pub(crate) async fn over_tls() -> (Channel, tokio::task::JoinSet<()>) {
+    between(Ipv4Addr::LOCALHOST, Ipv4Addr::LOCALHOST, &Handle::current()).await
+}
+
+/// The same from one address to another, with the server on that runtime.
+pub(crate) async fn between(from: Ipv4Addr, to: Ipv4Addr, far: &Handle) -> (Channel, tokio::task::JoinSet<()>) {
     let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
     let (certificate, key) = (issued.cert.pem(), issued.signing_key.serialize_pem());
     let tls = ServerTlsConfig::new().identity(Identity::from_pem(&certificate, key));
-    let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).expect("a port").with_nodelay(Some(true));
+    let incoming = TcpIncoming::bind((to, 0).into()).expect("a port").with_nodelay(Some(true));
     let addr = incoming.local_addr().expect("it is bound");
     let server = Server::builder().tls_config(tls).expect("a config").add_service(EchoService);
     let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(async move { server.serve_with_incoming(incoming).await.expect("it serves") });
+    tasks.spawn_on(async move { server.serve_with_incoming(incoming).await.expect("it serves") }, far);
     let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(certificate)).domain_name("localhost");
     let endpoint = Channel::from_shared(format!("https://{addr}")).expect("an address").tcp_nodelay(true);
-    (endpoint.tls_config(tls).expect("a config").connect().await.expect("it is there"), tasks)
+    (endpoint.local_address(Some(from.into())).tls_config(tls).expect("a config").connect().await.expect("it is there"), tasks)
 }

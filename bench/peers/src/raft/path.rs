@@ -10,7 +10,7 @@ use crate::links::paths::wire::{End, enter};
 
 const ONE_WAY: Duration = Duration::from_millis(5);
 
-pub(super) const NODES: [Ipv4Addr; 3] =
+pub(crate) const NODES: [Ipv4Addr; 3] =
     [Ipv4Addr::new(10, 8, 0, 1), Ipv4Addr::new(10, 8, 0, 2), Ipv4Addr::new(10, 8, 0, 3)];
 
 fn ip(words: &str) -> Result<(), String> {
@@ -19,7 +19,7 @@ fn ip(words: &str) -> Result<(), String> {
 }
 
 /// Moves the calling thread there, with the threads and processes that it starts later.
-pub(super) fn lay() -> Result<(), String> {
+pub(crate) fn lay() -> Result<(), String> {
     let mut device = enter(End::Near, "reno")?;
     // Packets between two of the addresses leave through the device, and come back through it later.
     ip("rule add pref 100 lookup local")?;
