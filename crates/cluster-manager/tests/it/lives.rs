@@ -232,7 +232,13 @@ async fn callers_that_wait_hold_no_copy_of_their_value() {
         }
     };
     let router = Router::builder().answer(wait.clone()).on(wait).build().expect("one handler each");
-    let (a, b) = pair(&authority(), router).await;
+    let authority = authority();
+    let a = Cluster::local("a", &authority).configure(|config| {
+        config.peers.requests_max = 64;
+        config.peers.queue_len_max = 100;
+    });
+    let a = a.start().await.expect("it starts");
+    let b = beside(&a, &authority, router).await;
     let (asked, told) = (Arc::new(Counted::default()), Arc::new(Counted::default()));
     let (mut callers, begun) = (JoinSet::new(), Arc::new(Semaphore::new(0)));
     for _ in 0..1_000 {
