@@ -155,8 +155,21 @@ impl Authority {
         key: &impl PublicKeyData,
         validity: Validity,
     ) -> Result<CertificateDer<'static>, PkiError> {
+        self.sign_in_unit(identity, None, key, validity)
+    }
+
+    fn sign_in_unit(
+        &self,
+        identity: &Identity,
+        unit: Option<&str>,
+        key: &impl PublicKeyData,
+        validity: Validity,
+    ) -> Result<CertificateDer<'static>, PkiError> {
         let (Role::Node(name) | Role::Client(name)) = &identity.role;
         let mut params = params(name.to_string(), &identity.uri(), validity)?;
+        if let Some(unit) = unit {
+            params.distinguished_name.push(DnType::OrganizationalUnitName, unit);
+        }
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
@@ -177,17 +190,19 @@ impl Authority {
     /// # Errors
     /// The system has no randomness, or the time is out of range.
     pub fn issue_identity(&self, identity: Identity, validity: Validity) -> Result<Credentials, PkiError> {
-        self.issue_named(&identity, validity, Naming::uris())
+        self.issue_named(&identity, None, validity, Naming::uris())
     }
 
+    /// `unit` is the organizational unit of the certificate's subject.
     pub(super) fn issue_named(
         &self,
         identity: &Identity,
+        unit: Option<&str>,
         validity: Validity,
         naming: Naming,
     ) -> Result<Credentials, PkiError> {
         let key = KeyPair::generate_for(&PKCS_ED25519).map_err(PkiError::issue)?;
-        let certificate = self.sign(identity, &key, validity)?;
+        let certificate = self.sign_in_unit(identity, unit, &key, validity)?;
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         Ok(Credentials::from_der(vec![certificate], key, vec![self.certificate.clone()], naming)?)
     }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
 
-use super::Identity;
 use super::chains::TlsRole;
 use super::trust::{Snapshot, Trust};
+use super::{Identity, Validity, token_name};
 
 /// The state of a connection's certificates under the current trust.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +22,9 @@ pub enum Standing {
     Untrusted,
     /// The peer's certificate is revoked.
     Revoked,
+    /// A certificate expired this long ago, but only of a side that has an accepted [token](crate::Token), and so can
+    /// issue itself another at any time.
+    Renewable(Duration),
 }
 
 /// The certificates that the two sides of a connection presented.
@@ -33,8 +36,8 @@ pub struct Shown {
     shows: TlsRole,
     /// The time of the handshake.
     at: UnixTime,
-    /// When this side's certificate expires, in seconds since 1970.
-    own_end: u64,
+    /// When this side's certificate expires.
+    own_end: Option<Expiry>,
     /// `None` until the first check, so that the handshake does not wait for it. Locked for one check.
     found: Mutex<Option<Found>>,
 }
@@ -44,8 +47,22 @@ pub struct Shown {
 struct Found {
     /// The version of the trust for which the result is valid.
     version: u64,
-    /// When the certificate or one of its intermediates expires, in seconds since 1970.
-    end: u64,
+    end: Expiry,
+}
+
+/// When a certificate or one of its intermediates expires.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Expiry {
+    unix_s: u64,
+    /// Whether its holder has the token that signed it.
+    is_renewable: bool,
+}
+
+impl Expiry {
+    /// The chain must have been verified.
+    pub(super) fn of(chain: &[CertificateDer<'_>], validity: Validity) -> Self {
+        Self { unix_s: validity.until_unix_s, is_renewable: token_name::is_of_holder(chain) }
+    }
 }
 
 impl Shown {
@@ -58,7 +75,7 @@ impl Shown {
     ) -> Self {
         // If this side's certificate is invalid under its own trust, although the peer accepted it, its expiry is
         // unknown.
-        let own_end = trust.current().own_end(at).unwrap_or(u64::MAX);
+        let own_end = trust.current().own_end(at);
         Self { identity, chain, shows, at, own_end, found: Mutex::new(None) }
     }
 
@@ -77,19 +94,20 @@ impl Shown {
                 Err(_other) => return Standing::Untrusted,
             },
         };
-        match now.as_secs().checked_sub(end.min(self.own_end)) {
-            None | Some(0) => Standing::Good,
-            Some(since) => Standing::Expired(Duration::from_secs(since)),
-        }
+        let expired = self.own_end.into_iter().chain([end]).filter(|end| end.unix_s < now.as_secs());
+        // One that its holder cannot renew counts first.
+        let Some(worst) = expired.min_by_key(|end| (end.is_renewable, end.unix_s)) else { return Standing::Good };
+        let since = Duration::from_secs(now.as_secs() - worst.unix_s);
+        if worst.is_renewable { Standing::Renewable(since) } else { Standing::Expired(since) }
     }
 
     /// Verifies the peer's chain under the current trust, but at the time of the handshake: expiry is checked
     /// separately.
-    fn end(&self, own: &Identity, snapshot: &Snapshot) -> Result<u64, Error> {
+    fn end(&self, own: &Identity, snapshot: &Snapshot) -> Result<Expiry, Error> {
         let (leaf, between) = self.chain.split_first().ok_or(Error::NoCertificatesPresented)?;
         let validity = snapshot.chains.validity(self.shows, leaf, between, self.at)?;
         match snapshot.identify(own, leaf)? == self.identity {
-            true => Ok(validity.until_unix_s),
+            true => Ok(Expiry::of(&self.chain, validity)),
             false => Err(Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure)),
         }
     }

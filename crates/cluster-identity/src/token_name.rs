@@ -12,6 +12,18 @@ use super::{Identity, cluster_of_authority};
 #[doc(hidden)]
 pub const TOKEN_SHOWN: &str = "shown: token ";
 
+/// The organizational unit of the certificates that a holder of a token issues to itself, and of no others.
+pub(super) const HOLDER_UNIT: &str = "token holder";
+
+/// Whether a verified chain shows that its subject has the token itself.
+pub(super) fn is_of_holder(chain: &[CertificateDer<'_>]) -> bool {
+    // Without intermediates, the issuer is a trusted authority, and not just named like one.
+    let [leaf] = chain else { return false };
+    CertificateFacts::of(leaf).is_ok_and(|facts| {
+        fingerprint_in(&facts.issuer).is_some() && facts.subject.starts_with(&format!("OU={HOLDER_UNIT},"))
+    })
+}
+
 /// The common name of the authority of the token with this fingerprint.
 pub(super) fn common_name(fingerprint: &str) -> String {
     format!("token {fingerprint}")

@@ -10,6 +10,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
 use super::chains::{Chains, TlsRole};
+use super::standing::Expiry;
 use super::{Credentials, Identity, Naming, ReloadError, Revocations};
 use crate::input::Secret;
 
@@ -25,7 +26,7 @@ pub struct Snapshot {
     /// Grows whenever peers accepted so far may no longer be.
     version: u64,
     /// See [`own_end`](Self::own_end). Set on first use.
-    own_end: OnceLock<Option<u64>>,
+    own_end: OnceLock<Option<Expiry>>,
 }
 
 impl Snapshot {
@@ -33,13 +34,13 @@ impl Snapshot {
         self.version
     }
 
-    /// When this side's certificate expires, in seconds since 1970, for a peer that trusts the same authorities.
+    /// When this side's certificate expires, for a peer that trusts the same authorities.
     /// Determined once, for the first `now`.
-    pub(super) fn own_end(&self, now: UnixTime) -> Option<u64> {
+    pub(super) fn own_end(&self, now: UnixTime) -> Option<Expiry> {
         *self.own_end.get_or_init(|| {
             let (leaf, between) = self.certified_key.cert.split_first()?;
             let validity = self.chains.validity(TlsRole::Server, leaf, between, now).ok()?;
-            Some(validity.until_unix_s)
+            Some(Expiry::of(&self.certified_key.cert, validity))
         })
     }
 }

@@ -11,6 +11,7 @@ use super::{CredentialsSource, apart};
 use crate::facts::CertificateFacts;
 use crate::files::{read, read_text};
 use crate::revocation::{Reading, RevocationFile};
+use crate::token_name::HOLDER_UNIT;
 use crate::{Credentials, CredentialsError, Identity, Naming, PkiError, Revocations, Role};
 use crate::{TokenError, Tokens, Validity, encoded};
 
@@ -178,7 +179,8 @@ impl TokenSource {
         if let Some(last) = last.filter(|last| is_good(last) && is_fresh(last.validity())) {
             return Ok(last);
         }
-        let issued = own[0].issue_named(&identity, Validity::days(unix_s, LIFETIME_DAYS), self.naming.clone())?;
+        let validity = Validity::days(unix_s, LIFETIME_DAYS);
+        let issued = own[0].issue_named(&identity, Some(HOLDER_UNIT), validity, self.naming.clone())?;
         let issued = trusted.into_iter().skip(1).fold(issued, Credentials::trusting);
         let issued = issued.with_secret(tokens.first().secret_of(&identity));
         *self.issued.lock().unwrap_or_else(PoisonError::into_inner) = Some(issued.clone());

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_pool::identity::{Naming, Validity};
+use cluster_pool::identity::{CredentialsSource, Naming, Role, Token, TokenSource, Validity};
 use cluster_pool::{
     Authority, CertificateFault, CloseCode, ConnectionError, Credentials, Link, LinkClass, PoolConfig, PoolError,
     PoolEvent, QuicConfig, Revocations, Serving,
 };
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 
-use crate::node::{Node, authority, echo, unix_s, until};
+use crate::node::{Node, TIMEOUT, authority, echo, echo_on, unix_s, until};
 use crate::openssl::{BOTH_USAGES, Openssl};
 
 /// The wall clock for the nodes of a test.
@@ -93,7 +94,7 @@ async fn links_whose_certificates_have_ended_are_renewed() {
         let successor = node.event("successor", next).await.expect("no moment without a control link");
         assert_ne!(successor.id(), control.id());
     }
-    tokio::time::timeout(crate::node::TIMEOUT, data.winding_down()).await.unwrap();
+    tokio::time::timeout(TIMEOUT, data.winding_down()).await.unwrap();
     let renewed = a.data(&b).await;
     assert_ne!(renewed.link().id(), data.id());
     assert_eq!(echo(renewed.link(), b"well?").await, b"well?");
@@ -105,7 +106,7 @@ async fn links_whose_certificates_have_ended_are_renewed() {
     tokio::io::AsyncReadExt::read_to_end(&mut in_flight.recv, &mut answer).await.unwrap();
     assert_eq!(answer, b"late");
     drop(in_flight);
-    let ended = tokio::time::timeout(crate::node::TIMEOUT, data.closed()).await.unwrap();
+    let ended = tokio::time::timeout(TIMEOUT, data.closed()).await.unwrap();
     assert_eq!(code_of(&ended), CloseCode::EXPIRED);
 }
 
@@ -128,7 +129,7 @@ async fn nobody_stays_for_longer_than_the_grace() {
     assert_eq!(echo(&data, b"well?").await, b"well?");
     clock.set(began + 2 * HOUR, [&a, &b]);
     for link in [control, data] {
-        tokio::time::timeout(crate::node::TIMEOUT, link.closed()).await.expect("it ends");
+        tokio::time::timeout(TIMEOUT, link.closed()).await.expect("it ends");
     }
     let Err(PoolError::Dial { source, .. }) = a.pool.get_or_create(&b.name, b.addr).await else { panic!("b is out") };
     assert!(source.chain().contains(&format!("the peer's certificate {}", CertificateFault::Expired)), "{source}");
@@ -150,7 +151,7 @@ async fn an_authority_that_is_dropped_takes_its_links_along() {
     assert!(!to_b.is_winding_down() && !to_c.is_winding_down());
     a.pool.reload(&for_an_hour(&next, "a", now)).unwrap();
     for link in [to_b, to_c] {
-        let ended = tokio::time::timeout(crate::node::TIMEOUT, link.closed()).await.expect("it ends");
+        let ended = tokio::time::timeout(TIMEOUT, link.closed()).await.expect("it ends");
         assert_eq!(code_of(&ended), CloseCode::EXPIRED);
     }
     assert_eq!(echo(a.data(&b).await.link(), b"well?").await, b"well?");
@@ -170,7 +171,7 @@ async fn a_peer_on_a_revocation_list_is_disconnected_at_once() {
     let links = linked(&mut a, &mut stolen).await;
     a.pool.revoke(Revocations::none().with_lists(&files.revocation_list("root", &["stolen"])).unwrap());
     for link in links {
-        let ended = tokio::time::timeout(crate::node::TIMEOUT, link.closed()).await.expect("it ends");
+        let ended = tokio::time::timeout(TIMEOUT, link.closed()).await.expect("it ends");
         assert_eq!(code_of(&ended), CloseCode::REVOKED);
     }
     until("no link is left", || a.pool.is_empty(LinkClass::Control) && a.pool.is_empty(LinkClass::Data)).await;
@@ -223,6 +224,93 @@ async fn certificates_that_are_on_no_way_up_change_nothing() {
     let links = linked(&mut a, &mut b).await;
     clock.set(clock.now() + 25 * HOUR + 60, [&a, &b]);
     for link in links {
-        tokio::time::timeout(crate::node::TIMEOUT, link.closed()).await.expect("it ends a day and an hour later");
+        tokio::time::timeout(TIMEOUT, link.closed()).await.expect("it ends a day and an hour later");
+    }
+}
+
+const DAY: u64 = 24 * HOUR;
+
+async fn self_issued(token: &Token, name: &str, now: u64) -> Credentials {
+    TokenSource::new(token.clone()).holder(Role::Node(name.parse().unwrap())).credentials(now).await.unwrap()
+}
+
+/// Two nodes and their data link, on which a stream has been open for ten days. `a` has the token; so has `b`, unless
+/// it is given credentials.
+async fn after_ten_days(clock: &Clock, token: &Token, issued: Option<Credentials>) -> ([Node; 2], Link) {
+    let of_b = async |now| issued.clone().unwrap_or(self_issued(token, "b", now).await);
+    let mut a = clock.node(&self_issued(token, "a", clock.now()).await);
+    let mut b = clock.node(&of_b(clock.now()).await);
+    let [control, data] = linked(&mut a, &mut b).await;
+    let stream = data.open_bi().await.unwrap();
+    let later = clock.now() + 10 * DAY;
+    a.pool.reload(&self_issued(token, "a", later).await).unwrap();
+    b.pool.reload(&of_b(later).await).unwrap();
+    clock.set(later, [&a, &b]);
+    // The control link is renewed, which also shows that the links have been checked.
+    assert_ne!(a.link_up().await.id(), control.id());
+    assert_eq!(echo_on(stream, b"still here").await, b"still here");
+    assert!(!data.is_winding_down(), "its streams would be cut in a minute");
+    ([a, b], data)
+}
+
+async fn end_of(link: &Link) -> CloseCode {
+    code_of(&tokio::time::timeout(TIMEOUT, link.closed()).await.expect("it ends"))
+}
+
+#[tokio::test]
+async fn a_link_between_holders_of_a_token_lasts_until_the_token_is_withdrawn() {
+    let clock = Clock::new();
+    let ([a, _b], data) = after_ten_days(&clock, &Token::generate().unwrap(), None).await;
+    a.pool.reload(&self_issued(&Token::generate().unwrap(), "a", clock.now()).await).unwrap();
+    assert_eq!(end_of(&data).await, CloseCode::EXPIRED);
+}
+
+#[tokio::test]
+async fn a_link_between_holders_of_a_token_lasts_until_one_is_revoked() {
+    let ([a, _b], data) = after_ten_days(&Clock::new(), &Token::generate().unwrap(), None).await;
+    a.pool.revoke("b".parse::<Revocations>().unwrap());
+    assert_eq!(end_of(&data).await, CloseCode::REVOKED);
+}
+
+#[tokio::test]
+async fn a_link_with_a_certificate_that_was_issued_from_a_token_lasts_as_long_as_that() {
+    let clock = Clock::new();
+    let token = Token::generate().unwrap();
+    let validity = Validity::days(clock.now(), 30);
+    let issued = token.authority(&"default".parse().unwrap()).unwrap().issue(&"b".parse().unwrap(), validity).unwrap();
+    let ([a, _b], data) = after_ten_days(&clock, &token, Some(issued)).await;
+    // Only `a` looks: it must not rely on `b` to leave.
+    clock.set(validity.until_unix_s + HOUR, [&a, &a]);
+    tokio::time::timeout(TIMEOUT / 2, data.winding_down()).await.expect("a ends it");
+    assert_eq!(end_of(&data).await, CloseCode::EXPIRED);
+}
+
+/// Another authority may sign any subject that it is asked for, and name an intermediate one like a token.
+#[tokio::test]
+async fn only_a_token_can_certify_its_holders() {
+    let named = |name: &str, is_ca| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = is_ca;
+        params
+    };
+    let signer = |name| named(name, IsCa::Ca(BasicConstraints::Unconstrained));
+    let root = CertifiedIssuer::self_signed(signer("root"), KeyPair::generate().unwrap()).unwrap();
+    let between = CertifiedIssuer::signed_by(signer("token 3dea751f"), KeyPair::generate().unwrap(), &root).unwrap();
+    for issuer in [&between, &root] {
+        let clock = Clock::new();
+        let [mut a, mut b] = ["a", "b"].map(|name| {
+            let mut params = named(name, IsCa::NoCa);
+            params.distinguished_name.push(DnType::OrganizationalUnitName, "token holder");
+            params.subject_alt_names = vec![SanType::URI(format!("cluster://prod/{name}").try_into().unwrap())];
+            params.not_after = time::OffsetDateTime::UNIX_EPOCH + Duration::from_secs(clock.now() + HOUR);
+            let key = KeyPair::generate().unwrap();
+            let chain = vec![params.signed_by(&key, issuer).unwrap().der().clone(), between.der().clone()];
+            let key = key.serialize_der().try_into().unwrap();
+            clock.node(&Credentials::from_der(chain, key, vec![root.der().clone()], Naming::uris()).unwrap())
+        });
+        let [_, data] = linked(&mut a, &mut b).await;
+        clock.set(clock.now() + DAY, [&a, &b]);
+        assert_eq!(end_of(&data).await, CloseCode::EXPIRED);
     }
 }

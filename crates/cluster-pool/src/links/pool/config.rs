@@ -48,7 +48,8 @@ pub struct PoolConfig {
     pub idle_check_interval: Duration,
     /// How long a link stays in use after one of its certificates, the peer's or this side's, has expired. Then a new
     /// link replaces it, and it is drained; if no new link can be made, this side loses the peer. Default 1 h: the
-    /// cluster keeps working when certificates are renewed late.
+    /// cluster keeps working when certificates are renewed late. A certificate that a holder of a token has issued to
+    /// itself ends only control links.
     pub certificate_grace: Duration,
     /// The bug to plant.
     #[cfg(feature = "planted")]

@@ -3,6 +3,9 @@
 //!
 //! Links of revoked peers close at once. In the other cases, a successor with current certificates takes over before
 //! the link is drained, so a member whose certificate was renewed loses nothing.
+//!
+//! A holder of a token can issue itself a certificate at any time, so ending its streams would keep nobody out. Only
+//! its control link is replaced, on which it must show a current certificate to stay a member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,8 +50,9 @@ pub(super) async fn watch(shared: Arc<Shared>) {
 fn look_at(shared: &Arc<Shared>, link: Link, ending: &mut BTreeSet<LinkId>) {
     let reason = match link.connection().standing() {
         Standing::Good => return,
-        Standing::Expired(since) if since < shared.config.certificate_grace => return,
-        Standing::Expired(_) => "expired",
+        Standing::Renewable(_) if link.class() != LinkClass::Control => return,
+        Standing::Expired(since) | Standing::Renewable(since) if since < shared.config.certificate_grace => return,
+        Standing::Expired(_) | Standing::Renewable(_) => "expired",
         Standing::Untrusted => "issued by an authority that is no longer trusted",
         Standing::Revoked => return link.close(CloseCode::REVOKED),
         _ => "no longer accepted",
