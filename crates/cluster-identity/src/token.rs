@@ -88,6 +88,13 @@ impl Token {
         Ok(Self(Secret(bytes)))
     }
 
+    /// The token with this key, for a program that already has a secret. The bytes must be random: anyone who can reach
+    /// a node can test guesses offline, so the hash of a passphrase is not enough.
+    #[must_use]
+    pub const fn from_bytes(key: [u8; 32]) -> Self {
+        Self(Secret(key))
+    }
+
     /// The token as text. This is the secret itself.
     #[must_use]
     pub fn reveal(&self) -> String {

@@ -11,6 +11,7 @@ mod revoked;
 #[expect(dead_code, reason = "the tests of the pool use the rest")]
 #[path = "../../../cluster-pool/tests/it/seam.rs"]
 mod seam;
+mod tokens;
 #[path = "../../../cluster-pool/tests/it/warnings.rs"]
 #[expect(dead_code, reason = "the pool's tests use the rest")]
 mod warnings;
