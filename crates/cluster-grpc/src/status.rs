@@ -55,6 +55,9 @@ pub(crate) fn unopened(error: &MessageError) -> Status {
 
 /// The status of a call whose stream ended before its trailers arrived.
 pub(crate) fn cut_short(error: &io::Error) -> Status {
+    if error.kind() == io::ErrorKind::QuotaExceeded {
+        return Status::resource_exhausted(error.to_string());
+    }
     let Some(code) = transport::stream_code(error) else {
         return Status::unavailable(format!("the link ended before the call did: {error}"));
     };

@@ -168,6 +168,10 @@ pub trait Connection: Send + Sync + fmt::Debug {
     fn path(&self) -> Option<PathStats> {
         None
     }
+    /// The bytes that the peer may send on one stream before they are read here. Default 1 MiB.
+    fn stream_window(&self) -> usize {
+        1 << 20
+    }
     /// The way that packets take now.
     fn way(&self) -> Way {
         Way::Usual

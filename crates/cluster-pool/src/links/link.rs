@@ -10,6 +10,7 @@ pub(crate) mod replies;
 pub(crate) mod requests;
 mod stream;
 pub(crate) mod stripes;
+mod unread;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -37,6 +38,7 @@ use gathering::Gathering;
 use requests::Requests;
 pub(crate) use stream::{InUse, Kept, OneWay};
 pub use stream::{LinkRecv, LinkSend, LinkStream};
+use unread::Unread;
 
 /// Tells apart the links to one peer, so that the late end of one cannot affect its successor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -73,6 +75,7 @@ struct Inner {
     requests: Requests,
     credit: Credit,
     clock: LinkClock,
+    unread: Unread,
     /// A planted bug.
     bug: Option<Bug>,
 }
@@ -127,6 +130,7 @@ impl Link {
             requests: Requests::default(),
             credit,
             clock: LinkClock::new(since),
+            unread: Unread::default(),
             bug,
         }))
     }

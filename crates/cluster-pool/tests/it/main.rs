@@ -35,6 +35,7 @@ mod speakers;
 mod storm;
 mod strangers;
 mod transfers;
+mod unread;
 mod upkeep;
 mod warnings;
 

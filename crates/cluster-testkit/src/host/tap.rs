@@ -194,6 +194,10 @@ impl Connection for Tapped {
         self.under.remote_addr()
     }
 
+    fn stream_window(&self) -> usize {
+        self.under.stream_window()
+    }
+
     fn rtt(&self) -> Duration {
         self.under.rtt()
     }

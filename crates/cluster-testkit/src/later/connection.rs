@@ -114,6 +114,10 @@ impl Connection for Later {
         self.under.remote_addr()
     }
 
+    fn stream_window(&self) -> usize {
+        self.under.stream_window()
+    }
+
     fn rtt(&self) -> Duration {
         self.under.rtt()
     }

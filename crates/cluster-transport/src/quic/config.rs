@@ -109,7 +109,8 @@ pub struct QuicConfig {
     /// own.
     pub congestion: Congestion,
     /// Bytes that a peer may send on one stream of a shared link before they are read here, 64 KiB to 1 GiB. Default 1
-    /// MiB. This is the most memory that an unread stream takes, and the most that a stream carries per round trip.
+    /// MiB. This is the most that a stream carries per round trip. When the unread streams of a link hold more than
+    /// 256 times this, and more than 256 MiB, those that have been unread longest are stopped.
     pub stream_window: u32,
     /// The same for a large transfer, which has its own connection. Default 32 MiB, for 1 Gbit/s over 250 ms. More than
     /// 32 times `stream_window` has no effect: a large transfer uses 32 streams.
@@ -289,7 +290,7 @@ impl QuicConfig {
             // There may be many clients.
             (_, true) => self.stream_window.into(),
             (LinkClass::Bulk, false) => self.bulk_window.into(),
-            // The number of streams and their windows limit it. Anything less would let some streams stop the others.
+            // The pool limits what unread streams hold. A window would let some streams stop the others.
             (LinkClass::Control | LinkClass::Data | LinkClass::Private, false) => {
                 VarInt::from_u64(UNLIMITED).unwrap_or(VarInt::MAX)
             }

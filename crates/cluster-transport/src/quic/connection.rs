@@ -200,6 +200,10 @@ impl Connection for QuicConnection {
         self.common.real(self.connection.remote_address())
     }
 
+    fn stream_window(&self) -> usize {
+        self.common.config.stream_window as usize
+    }
+
     fn rtt(&self) -> Duration {
         self.connection.rtt()
     }

@@ -160,6 +160,7 @@ limits! { |m|
     "control_requests" "requests of members that were refused because the loop was behind" => m.pool.limits.control_requests;
     "control_datagrams" "datagrams to members that were too long for the path, or made room for newer ones" => m.pool.limits.datagrams;
     "unreachable_hints" "unreachable-address errors from the OS that were not delivered to the loop" => m.pool.limits.unreachable_hints;
+    "unread_streams" "streams that were stopped because the unread streams of their link held too much: 256 MiB by default" => m.pool.limits.unread_streams;
     "requests" "requests that found no room among those in flight to a member" => m.peers.requests_busy;
     "request_len" "requests that were too long" => m.peers.requests_too_long;
     "reply_len" "replies of handlers here that were too long" => m.router.replies_too_long;

@@ -95,6 +95,7 @@ fn each_limit_has_the_number_of_its_own_count() {
     only("control_requests", |from| from.pool.limits.control_requests = 3);
     only("control_datagrams", |from| from.pool.limits.datagrams = 3);
     only("unreachable_hints", |from| from.pool.limits.unreachable_hints = 3);
+    only("unread_streams", |from| from.pool.limits.unread_streams = 3);
     only("requests", |from| from.peers.requests_busy = 3);
     only("request_len", |from| from.peers.requests_too_long = 3);
     only("reply_len", |from| from.router.replies_too_long = 3);

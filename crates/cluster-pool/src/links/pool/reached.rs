@@ -13,6 +13,7 @@ pub(super) enum Limit {
     ControlRequests,
     UnreachableHints,
     Addresses,
+    UnreadStreams,
 }
 
 /// How often each limit of a pool was reached since it was started.
@@ -37,11 +38,13 @@ pub struct LimitsReached {
     pub datagrams: u64,
     /// Packets that arrived when the socket's buffer was full; counted on Linux.
     pub packets: u64,
+    /// Streams that were stopped because the unread streams of their link held too much memory.
+    pub unread_streams: u64,
 }
 
 /// The counters.
 #[derive(Debug, Default)]
-pub(super) struct Reached([AtomicU64; 5]);
+pub(super) struct Reached([AtomicU64; 6]);
 
 impl Reached {
     pub(super) fn note(&self, limit: Limit) {
@@ -64,6 +67,7 @@ impl Reached {
             peer_counts,
             datagrams: drops.datagrams,
             packets: drops.received,
+            unread_streams: of(Limit::UnreadStreams),
         }
     }
 }

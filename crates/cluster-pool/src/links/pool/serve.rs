@@ -292,6 +292,7 @@ pub(super) async fn run_link(running: Running) {
         error = link.connection().closed() => error,
         never = watch_revocations(&shared, &link) => match never {},
         never = run_requests(&shared, &link) => match never {},
+        never = watch_unread(&shared, &link) => match never {},
         error = read_datagrams(&shared, &link, &pulse) => error,
         error = pulse.watch(&link), if link.class() != LinkClass::Control => error,
         error = drain::run_drain(&link, heartbeat::DRAIN), if link.class() != LinkClass::Control => error,
@@ -333,6 +334,18 @@ async fn watch_revocations(shared: &Shared, link: &Link) -> std::convert::Infall
         if !revoked.changed().await {
             // The pool is gone, so there are no more revocations.
             std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// Stops unread streams that hold too much, and reports it.
+async fn watch_unread(shared: &Shared, link: &Link) -> std::convert::Infallible {
+    let mut has_warned = false;
+    loop {
+        let stopped = link.sweep_unread().await;
+        shared.reached.note_many(Limit::UnreadStreams, stopped);
+        if stopped > 0 && !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(target: "cluster_pool::pool::serve", peer = %link.node(), stopped, "the unread streams of a link hold too much memory, so the oldest are stopped: read or drop each stream");
         }
     }
 }

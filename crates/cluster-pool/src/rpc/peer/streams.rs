@@ -46,7 +46,8 @@ impl Wanted {
             return Err(unsent(link, self.timeout, &why));
         };
         link.grant(credit.streams_open());
-        self.begin(link, Kept::new(place), || self.head(credit.streams_open())).await
+        let stream = self.begin(link, Kept::new(place), || self.head(credit.streams_open())).await?;
+        Ok(link.limit_unread(stream))
     }
 
     /// Opens the streams of a large transfer on a link of its own. The lease ends with the streams.

@@ -35,6 +35,8 @@ impl Router {
                     return stream.end(CloseCode::PROTOCOL);
                 }
             }
+        } else {
+            stream = link.limit_unread(stream);
         }
         self.handle_stream(context, stream).await;
     }
