@@ -86,6 +86,16 @@ fn decode<T: DeserializeOwned>(encoding: Encoding, bytes: &[u8]) -> Result<T, Ty
     })
 }
 
+/// Decodes postcard without a name. If that fails, tells whether the sender has put the type's name in front.
+fn decode_plain<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TypedError> {
+    decode(Encoding::Postcard, bytes).map_err(|error| {
+        let name = bare_name_of::<T>();
+        let is_marked = |encoding: &Encoding| bytes.starts_with(&mark_in(name, *encoding));
+        let sent_in = [Encoding::Postcard, Encoding::MessagePack].into_iter().find(is_marked);
+        sent_in.map_or(error, |encoding| TypedError::NeedsTypedHandler { name, encoding })
+    })
+}
+
 /// The two bytes for a name: FNV-1a, folded (<http://www.isthe.com/chongo/tech/comp/fnv/>).
 fn mark(name: &str) -> [u8; 2] {
     let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
@@ -205,13 +215,14 @@ impl Reply {
 
 /// Makes a function the handler of messages in postcard, as made by [`Message::encode`], for
 /// [`Router::on_message`]. Messages that cannot be decoded are rejected, and their senders are told.
+/// Serve a [`TypedMessage`] with [`Router::on`] instead.
 pub fn typed_message_fn<M, F, D>(handle: F) -> Arc<dyn MessageHandler>
 where
     M: DeserializeOwned + Send + 'static,
     F: Fn(Context, M) -> D + Send + Sync + 'static,
     D: Future<Output = Result<(), HandlerError>> + Send + 'static,
 {
-    message_handler(|body| decode(Encoding::Postcard, body), handle)
+    message_handler(decode_plain, handle)
 }
 
 fn message_handler<M, F, D>(read: fn(&[u8]) -> Result<M, TypedError>, handle: F) -> Arc<dyn MessageHandler>
@@ -232,6 +243,7 @@ where
 }
 
 /// The same for requests, as made by [`Request::encode`], with replies in postcard: for [`Router::on_request`].
+/// Serve a [`TypedRequest`] with [`Router::answer`] instead.
 pub fn typed_request_fn<R, P, F, D>(handle: F) -> Arc<dyn RequestHandler>
 where
     R: DeserializeOwned + Send + 'static,
@@ -239,7 +251,7 @@ where
     F: Fn(Context, R) -> D + Send + Sync + 'static,
     D: Future<Output = Result<P, HandlerError>> + Send + 'static,
 {
-    request_handler(Encoding::Postcard, |body| decode(Encoding::Postcard, body), handle)
+    request_handler(Encoding::Postcard, decode_plain, handle)
 }
 
 fn request_handler<R, P, F, D>(

@@ -38,6 +38,7 @@ mod transfers;
 mod unread;
 mod upkeep;
 mod warnings;
+mod wording;
 
 /// Simulated worlds run faster with it.
 #[global_allocator]

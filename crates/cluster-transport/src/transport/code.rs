@@ -15,7 +15,7 @@ use std::fmt;
 /// let error = std::io::Error::from(StreamEnded(SOLD_OUT));
 /// assert_eq!(stream_code(&error), Some(SOLD_OUT));
 /// ```
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct CloseCode(pub u32);
 
 impl CloseCode {
@@ -63,6 +63,35 @@ impl CloseCode {
     pub const EXPIRED: Self = Self(17);
     /// The handler expects another type, or another version of it. Nothing was done, and sending it again does not help.
     pub const MISMATCH: Self = Self(18);
+}
+
+impl fmt::Debug for CloseCode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = match *self {
+            Self::DONE => "DONE",
+            Self::SHUTDOWN => "SHUTDOWN",
+            Self::DUPLICATE => "DUPLICATE",
+            Self::REFUSED => "REFUSED",
+            Self::PROTOCOL => "PROTOCOL",
+            Self::CANCELLED => "CANCELLED",
+            Self::OVERLOADED => "OVERLOADED",
+            Self::UNSUPPORTED => "UNSUPPORTED",
+            Self::SUPERSEDED => "SUPERSEDED",
+            Self::REVOKED => "REVOKED",
+            Self::DEADLINE => "DEADLINE",
+            Self::TOO_LARGE => "TOO_LARGE",
+            Self::FAILED => "FAILED",
+            Self::DRAINING => "DRAINING",
+            Self::RECONNECT => "RECONNECT",
+            Self::SILENT => "SILENT",
+            Self::REPLY_TOO_LARGE => "REPLY_TOO_LARGE",
+            Self::EXPIRED => "EXPIRED",
+            Self::MISMATCH => "MISMATCH",
+            Self(code @ 0x1_0000..=0x1_ffff) => return write!(f, "CloseCode::application({})", code & 0xffff),
+            Self(code) => return write!(f, "CloseCode({code})"),
+        };
+        write!(f, "CloseCode::{name}")
+    }
 }
 
 impl fmt::Display for CloseCode {

@@ -55,12 +55,25 @@ pub enum TypedError {
         /// The encoding on this side.
         encoding: Encoding,
     },
+    /// A typed message or request has reached a handler of plain values.
+    #[error(
+        "a {name} was sent with its name in {encoding:?}, but `typed_request_fn` and `typed_message_fn` read plain \
+         postcard: serve it with `Router::answer` or `Router::on`"
+    )]
+    NeedsTypedHandler {
+        /// The name of the type.
+        name: &'static str,
+        /// The sender's encoding.
+        encoding: Encoding,
+    },
 }
 
 impl Blamed for TypedError {
     fn blame(&self) -> Blame {
         match self {
-            Self::Encode { .. } | Self::NeedsSelfDescribing { .. } => Blame::CallerMisused,
+            Self::Encode { .. } | Self::NeedsSelfDescribing { .. } | Self::NeedsTypedHandler { .. } => {
+                Blame::CallerMisused
+            }
             Self::OtherType { .. } | Self::OtherEncoding { .. } | Self::Decode { .. } => Blame::PeerIncompatible,
         }
     }
