@@ -1,10 +1,12 @@
 //! Tests of your own system on simulated machines: the system on each node, clients, faults, a nemesis, invariants and
 //! many seeds.
 
+mod drawn;
 mod environment;
 mod failure;
 mod faults;
 mod nemesis;
+pub(crate) mod recovery;
 mod run;
 mod seed_run;
 mod verify;
@@ -124,6 +126,9 @@ pub struct Simulation {
     /// Shrinking a failure keeps at least this many nodes.
     nodes_min: usize,
     covering: bool,
+    recovering: bool,
+    /// Makes the simulation of each seed, if they differ.
+    draw: Option<drawn::Draw>,
     watchdog: Duration,
     checks: Checks,
 }
@@ -158,6 +163,8 @@ impl Simulation {
             shares: Vec::new(),
             nodes_min: 1,
             covering: false,
+            recovering: false,
+            draw: None,
             watchdog: LIVELOCK,
             checks: Checks::default(),
         }

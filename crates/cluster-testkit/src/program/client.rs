@@ -22,6 +22,7 @@ use crate::host::machine::quic_seed;
 use crate::host::{SimWallClock, Values};
 use crate::naming::addr_of;
 use crate::net::SimNet;
+use crate::simulation::recovery::Successes;
 
 /// Clients' machines are numbered from here. There are always fewer nodes than this.
 pub(crate) const CLIENTS_FROM: usize = 200_000;
@@ -96,6 +97,12 @@ impl SimClient {
     #[must_use]
     pub fn shared<T: Any + Send + Sync>(&self) -> Arc<T> {
         shared(&self.shared)
+    }
+
+    /// Counts one operation towards the goodput that [`Simulation::recovering`](crate::Simulation::recovering) checks.
+    /// Do not count one that was refused, or that ended too late to be of use.
+    pub fn note_success(&self) {
+        Successes::note(&self.shared);
     }
 
     /// Writes a line to the trace, for instance a request or its reply.

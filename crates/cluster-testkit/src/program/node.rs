@@ -16,6 +16,7 @@ use crate::host::disk::Disk;
 use crate::host::gate::Gate;
 use crate::host::machine::Machine;
 use crate::naming::name_of;
+use crate::simulation::recovery::Successes;
 
 /// One process on a simulated machine. Cheap to clone; all clones are the same process.
 ///
@@ -214,6 +215,12 @@ impl SimNode {
     #[must_use]
     pub fn shared<T: Any + Send + Sync>(&self) -> Arc<T> {
         shared(&self.machine.shared)
+    }
+
+    /// Counts one operation towards the goodput that [`Simulation::recovering`](crate::Simulation::recovering) checks.
+    /// Do not count one that was refused, or that ended too late to be of use.
+    pub fn note_success(&self) {
+        Successes::note(&self.machine.shared);
     }
 
     /// Writes a line to the trace.

@@ -202,7 +202,7 @@ struct Tries<'a> {
 
 impl Attempts for Tries<'_> {
     fn fails(&self, scenario: &Scenario) -> bool {
-        if scenario.nodes() < self.simulation.nodes_min {
+        if scenario.nodes() < self.simulation.of_seed(self.seed).nodes_min {
             return false;
         }
         let plan = Plan { seed: self.seed, schedule: scenario.clone(), with_nemesis: false };

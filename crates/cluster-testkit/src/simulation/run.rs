@@ -115,7 +115,7 @@ impl Simulation {
         let Some(wanted) = self.wanted(environment).map_err(cannot)? else { return Ok(()) };
         let first = self.plan(wanted.first().ok_or_else(|| cannot("there are no seeds".into()))?);
         first.schedule.check().map_err(cannot)?;
-        if let Some((seed, Ran { outcome, played })) = self.first_failure(&wanted, environment) {
+        if let Some((seed, Ran { outcome, played, .. })) = self.first_failure(&wanted, environment) {
             let failure = Failure::new(seed, outcome.findings, played);
             return Err(Box::new(failure.of_schedule(environment.schedule.as_deref())));
         }
@@ -144,7 +144,9 @@ impl Simulation {
 
     fn plan(&self, wanted: &Wanted) -> Plan {
         match wanted {
-            Wanted::Seed(seed) => Plan { seed: *seed, schedule: self.schedule(*seed), with_nemesis: true },
+            Wanted::Seed(seed) => {
+                Plan { seed: *seed, schedule: self.of_seed(*seed).schedule(*seed), with_nemesis: true }
+            }
             Wanted::Schedule(seed, schedule) => {
                 Plan { seed: *seed, schedule: Scenario::clone(schedule), with_nemesis: false }
             }
@@ -187,9 +189,20 @@ impl Simulation {
         if verifying { verify::run_twice(self, plan) } else { self.run_apart(plan, Trace::default()) }
     }
 
+    /// Runs a plan and, if goodput must recover, its baseline.
+    pub(super) fn run_apart(&self, plan: &Plan, trace: Trace) -> Ran {
+        let this = self.of_seed(plan.seed);
+        let mut ran = this.run_watched(plan, trace);
+        if ran.successes.is_some() {
+            let findings = this.check_recovery(plan.seed, &ran);
+            ran.outcome.findings.extend(findings);
+        }
+        ran
+    }
+
     /// Runs a plan on a thread of its own, so that no thread-local state of another seed affects it and a spinning task
     /// can be reported.
-    pub(super) fn run_apart(&self, plan: &Plan, trace: Trace) -> Ran {
+    pub(super) fn run_watched(&self, plan: &Plan, trace: Trace) -> Ran {
         let (this, mine, watched) = (self.clone(), plan.clone(), trace.clone());
         let run = move || this.run_schedule(mine.seed, &mine.schedule, mine.with_nemesis, trace);
         let running = std::thread::spawn(run);
@@ -205,12 +218,16 @@ impl Simulation {
             if still >= self.watchdog {
                 let what = format!("virtual time stuck for {still:?} at {now:?}: a task spins or blocks its thread");
                 let findings = vec![Finding::new(LIVELOCKED, what)];
-                return Ran { outcome: Outcome::broken(findings, &watched), played: plan.schedule.clone() };
+                return Ran {
+                    outcome: Outcome::broken(findings, &watched),
+                    played: plan.schedule.clone(),
+                    successes: None,
+                };
             }
         }
         running.join().unwrap_or_else(|panic| {
             let findings = vec![Finding::new("the world", words(&*panic))];
-            Ran { outcome: Outcome::broken(findings, &watched), played: plan.schedule.clone() }
+            Ran { outcome: Outcome::broken(findings, &watched), played: plan.schedule.clone(), successes: None }
         })
     }
 }

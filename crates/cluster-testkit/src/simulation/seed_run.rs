@@ -7,6 +7,7 @@ use cluster_manager::ClusterConfig;
 use cluster_types::Seed;
 
 use super::nemesis::{Nemesis, NemesisRun, Request, start_again};
+use super::recovery::Successes;
 use super::{BROKEN_AT, Checks, End, Simulation};
 use crate::assertions::take_broken_here;
 use crate::judge::{Finding, check_all, excuse_closing_links};
@@ -35,6 +36,8 @@ pub(super) struct Ran {
     pub(super) outcome: Outcome,
     /// All acts, including those of the nemesis.
     pub(super) played: Scenario,
+    /// When operations succeeded, if goodput must recover and the run reached its end.
+    pub(super) successes: Option<Vec<Duration>>,
 }
 
 /// A run in progress.
@@ -57,6 +60,9 @@ impl Simulation {
         let mut settings = ClusterConfig::new(config.profile);
         self.configure.iter().for_each(|change| change(&mut settings));
         let mut world = StackWorld::with_trace(config, seed, trace);
+        if self.recovering {
+            world.shared().set(Successes::default());
+        }
         self.shares.iter().for_each(|share| share(world.shared()));
         self.system.iter().for_each(|system| world.set_system(system.clone(), schedule.nodes()));
         self.clients.iter().for_each(|client| world.start_client(schedule.nodes(), client));
@@ -204,6 +210,7 @@ impl Run<'_> {
         drop(nemesis);
         let unstarted = world.unstarted();
         world.end_workloads();
+        let successes = world.shared().get::<Successes>().map(|successes| successes.since(world.origin()));
         let end = End { nodes: world.nodes(), shared: world.shared().clone() };
         for (name, holds) in &checks.finally {
             for node in &end.nodes {
@@ -251,7 +258,7 @@ impl Run<'_> {
         });
         let findings = errors.chain(findings).collect();
         let (hash, events) = world.trace_hash();
-        Ran { outcome: Outcome { findings, hash, events, reports, peers, span, left_out: 0 }, played }
+        Ran { outcome: Outcome { findings, hash, events, reports, peers, span, left_out: 0 }, played, successes }
     }
 }
 

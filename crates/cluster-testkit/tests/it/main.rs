@@ -1,6 +1,7 @@
 //! Tests of the testkit itself.
 
 mod mocks;
+mod recovery;
 mod simulation;
 mod systems;
 

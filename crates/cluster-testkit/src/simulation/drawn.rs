@@ -1,0 +1,20 @@
+//! Simulations whose size, system and checks differ from seed to seed.
+
+use std::sync::Arc;
+
+use super::Simulation;
+
+pub(super) type Draw = Arc<dyn Fn(u64) -> Simulation + Send + Sync>;
+
+impl Simulation {
+    /// Runs the simulation that `draw` makes for each seed. Set only the name and the seeds on the result.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn drawn(draw: impl Fn(u64) -> Self + Send + Sync + 'static) -> Self {
+        Self { draw: Some(Arc::new(draw)), ..Self::new(1) }
+    }
+
+    pub(super) fn of_seed(&self, seed: u64) -> Self {
+        self.draw.as_ref().map_or_else(|| self.clone(), |draw| draw(seed).named(&self.scenario.name))
+    }
+}
