@@ -59,7 +59,7 @@ pub enum Loss {
 }
 
 impl Loss {
-    /// All of them.
+    /// Those that a scenario of the testkit's catalogue finds. The others need its drawn applications.
     pub const ALL: &[Self] = &[Self::KeepsLinkToDeadLife, Self::StreamsShareCredit];
 
     /// Whether this is the planted bug. Never true without the feature.

@@ -1,5 +1,6 @@
 //! Campaigns on whole clusters in simulated worlds: `cargo xtask campaigns`.
 
+mod applications;
 mod enumeration;
 mod levels;
 mod liars;

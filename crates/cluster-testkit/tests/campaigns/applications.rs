@@ -1,0 +1,62 @@
+//! Applications drawn from a seed, on whole nodes with default settings, under an open-loop load and drawn faults.
+//!
+//! `SIMULATION_SEED=A..B cargo xtask campaigns drawn_applications` runs other seeds.
+
+mod faults;
+mod ledger;
+mod model;
+mod process;
+mod stalls;
+
+use std::sync::Arc;
+
+use cluster_pool::planted::Loss;
+use cluster_testkit::Simulation;
+
+use ledger::Ledger;
+use model::Application;
+
+/// The seeds within which a planted bug must be found.
+const SEARCH: std::ops::Range<u64> = 0..40;
+
+fn simulation(seed: u64) -> Simulation {
+    let app = Arc::new(Application::draw(seed));
+    let cluster = Simulation::new(app.nodes).at_least(app.nodes);
+    let faulty = app.faults.iter().fold(cluster, |simulation, (at, act)| simulation.at(*at, act.clone()));
+    faulty
+        .then_quiet(app.end() - app.calm())
+        .sharing(move || Ledger::new(Arc::clone(&app)))
+        .system(process::run)
+        .recovering()
+        .at_the_end("the application", |end| end.shared::<Ledger>().check())
+}
+
+#[test]
+fn drawn_applications_keep_every_invariant() {
+    Simulation::drawn(simulation).seeds(0..10).run();
+}
+
+/// Asserts that some seed breaks this invariant with the bug, and passes without it.
+fn assert_found(loss: Loss, invariant: &str) {
+    let planted =
+        Simulation::drawn(move |seed| simulation(seed).configure(move |config| config.pool.loss = Some(loss)));
+    let mut failures = SEARCH.filter_map(|seed| planted.clone().seeds([seed]).try_run().err());
+    let jam = failures.find(|failure| failure.to_string().contains(invariant));
+    let failure = jam.expect("no seed jams");
+    Simulation::drawn(simulation).seeds([failure.seed]).run();
+}
+
+#[test]
+fn requests_that_share_permits_are_found() {
+    assert_found(Loss::RequestsSharePermits, "goodput recovers");
+}
+
+#[test]
+fn an_inbox_that_waits_for_ever_is_found() {
+    assert_found(Loss::InboxWaitsForEver, ledger::OUTCOME);
+}
+
+#[test]
+fn handlers_that_wait_to_send_are_found() {
+    assert_found(Loss::HandlersWaitToSend, ledger::OUTCOME);
+}
