@@ -105,7 +105,7 @@ async fn check_bound(reader: Reader) {
     let mut pair = Pair::new(reader);
     let long: Bytes = (0..LEN).map(|at| (at % 251) as u8).collect();
     let Ends { reader: mut waiting, writer: mut silent } = pair.open(1, &Bytes::new()).await.remove(0);
-    let waiting = tokio::spawn(async move { waiting.read_u8().await.unwrap() });
+    let waiting = tokio::task::JoinSet::from_iter([async move { waiting.read_u8().await.unwrap() }]);
     let mut short = pair.open(20, &"short".into()).await;
     short.iter_mut().for_each(|ends| ends.writer.send.finish());
     let mut oldest = pair.open(6, &long).await;
@@ -141,7 +141,7 @@ async fn check_bound(reader: Reader) {
         assert_eq!(read_all(&mut ends.reader).await.unwrap(), b"short");
     }
     silent.write_u8(9).await.unwrap();
-    assert_eq!(timeout(TIMEOUT, waiting).await.expect("its reader is woken").unwrap(), 9);
+    assert_eq!(timeout(TIMEOUT, waiting.join_all()).await.expect("its reader is woken"), [9]);
 }
 
 #[tokio::test(start_paused = true)]
