@@ -214,5 +214,14 @@ pub(crate) async fn between(from: Ipv4Addr, to: Ipv4Addr, far: &Handle) -> (Chan
     tasks.spawn_on(async move { server.serve_with_incoming(incoming).await.expect("it serves") }, far);
     let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(certificate)).domain_name("localhost");
     let endpoint = Channel::from_shared(format!("https://{addr}")).expect("an address").tcp_nodelay(true);
-    (endpoint.local_address(Some(from.into())).tls_config(tls).expect("a config").connect().await.expect("it is there"), tasks)
+    (
+        endpoint
+            .local_address(Some(from.into()))
+            .tls_config(tls)
+            .expect("a config")
+            .connect()
+            .await
+            .expect("it is there"),
+        tasks,
+    )
 }

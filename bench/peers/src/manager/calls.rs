@@ -66,7 +66,9 @@ async fn overload(a: &Cluster, b: &Cluster) {
     });
     b.router().on_request_limited(WAITS, waits, 40).expect("one handler");
     b.router().on_request(COMPUTES, computes).expect("one handler");
-    println!("| handlers | answered/s of 2,000 | of 4,000 | ratio | peak memory of both nodes |\n|---|---:|---:|---:|---:|");
+    println!(
+        "| handlers | answered/s of 2,000 | of 4,000 | ratio | peak memory of both nodes |\n|---|---:|---:|---:|---:|"
+    );
     for (what, channel) in [("40 at once that wait 20 ms", WAITS), ("that compute for 0.5 ms", COMPUTES)] {
         let peak = goodput(a, b, channel, 2_000).await;
         let overloaded = goodput(a, b, channel, 4_000).await;

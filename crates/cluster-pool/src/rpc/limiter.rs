@@ -64,6 +64,10 @@ impl Limiter {
         self.capacity - self.permits.available_permits()
     }
 
+    pub(crate) fn has_queue(&self) -> bool {
+        self.queued.get() > 0
+    }
+
     /// A permit, if there is room now. A weight above the capacity takes all of it.
     pub(crate) fn try_acquire(self: &Arc<Self>, weight: usize) -> Option<Permit> {
         let weight = weight.min(self.capacity);
@@ -79,7 +83,7 @@ impl Limiter {
         mut weigh: impl FnMut() -> usize,
         is_stuck: impl Fn(Duration) -> bool,
     ) -> Result<Permit, Denied> {
-        if self.queued.get() == 0
+        if !self.has_queue()
             && let Some(permit) = self.try_acquire(weigh())
         {
             return Ok(permit);
@@ -97,7 +101,7 @@ impl Limiter {
         cluster_sites::reachable!(crate::sites::REQUESTS_BUSY);
         let _queued = self.queued.raise(1);
         let (waiter, shed) = self.enqueue(deadline);
-        let mut permit = Permit { limiter: Arc::clone(self), weight: 0, waiter: Some(waiter) };
+        let mut permit = Permit { limiter: Arc::clone(self), weight: 0, waiter: Some(Box::new(waiter)) };
         let granted = async {
             let _head = self.head.acquire().await;
             let weight = weigh().min(self.capacity);
@@ -166,7 +170,7 @@ struct Waiter {
 pub(crate) struct Permit {
     limiter: Arc<Limiter>,
     weight: usize,
-    waiter: Option<Waiter>,
+    waiter: Option<Box<Waiter>>,
 }
 
 impl Permit {
@@ -178,8 +182,8 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        if let Some(waiter) = self.waiter {
-            self.limiter.leave(waiter);
+        if let Some(waiter) = self.waiter.take() {
+            self.limiter.leave(*waiter);
         }
         self.limiter.permits.add_permits(self.weight);
     }

@@ -51,6 +51,17 @@ impl Admission {
         self.count.semaphore()
     }
 
+    /// Admits a request if nothing but its bytes counts, and they fit. This spares most requests the futures below.
+    pub(super) fn at_once(&self, channel: Channel, len: usize) -> Option<(Counted, Permit)> {
+        if self.is_count_set || self.shared_permits.is_some() {
+            return None;
+        }
+        let is_nested = context::work_here() == Some(Work::Request);
+        let budgets = self.budgets.lock().unwrap_or_else(PoisonError::into_inner);
+        let budget = budgets.get(&(channel, is_nested)).filter(|budget| !budget.has_queue())?;
+        Some((Counted::default(), budget.try_acquire(len + ITEM_OVERHEAD)?))
+    }
+
     /// Waits until fewer than `requests_max` are in flight, unless the caller has a permit. `stalled` is called for
     /// each second without a reply.
     pub(super) async fn count(

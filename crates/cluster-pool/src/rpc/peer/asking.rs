@@ -61,7 +61,7 @@ impl Peer {
     /// Like [`call`](Self::call). The caller may already hold a place among the requests in flight.
     pub(crate) async fn call_at(
         &self,
-        request: Request,
+        mut request: Request,
         place: Option<OwnedSemaphorePermit>,
     ) -> Result<Reply, PeerError> {
         anywhere(pin!(async {
@@ -70,8 +70,12 @@ impl Peer {
             if let Some(key) = request.order_key {
                 return Box::pin(call.send_keyed(request, key, place)).await;
             }
-            let admitted = call.admit(place, || request.body.len() + request.headers.size()).await?;
-            call.send(request, admitted).await
+            let len = request.body.len() + request.headers.size();
+            let admitted = match self.shared().admission.at_once(request.channel, len) {
+                Some(admitted) => admitted,
+                None => Box::pin(call.admit(place, || len)).await?,
+            };
+            call.send(&mut request, admitted).await
         }))
         .await
     }
@@ -103,7 +107,7 @@ impl Peer {
             let admitted = call.admit(None, len).await?;
             let body = made?;
             call.check_len(&body)?;
-            Ok(call.send(Request::new(channel, body, timeout), admitted).await?)
+            Ok(call.send(&mut Request::new(channel, body, timeout), admitted).await?)
         }))
         .await
     }

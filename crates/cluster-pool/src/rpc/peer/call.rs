@@ -90,7 +90,7 @@ impl<'a> Call<'a> {
     /// Sends a request that has been admitted, and waits for its reply.
     pub(super) async fn send(
         &self,
-        mut request: Request,
+        request: &mut Request,
         (counted, permit): (Counted, Permit),
     ) -> Result<Reply, PeerError> {
         let shared = self.peer.shared();
@@ -99,12 +99,12 @@ impl<'a> Call<'a> {
         let result = loop {
             let lease = match shared.pool.lease(&shared.node) {
                 Some(lease) => lease,
-                None => match self.peer.link_by(self.deadline, self.timeout).await {
+                None => match Box::pin(self.peer.link_by(self.deadline, self.timeout)).await {
                     Ok(lease) => lease,
                     Err(error) => break Err(error),
                 },
             };
-            match exchange::exchange(&lease, &request, self.deadline, shared.config.message_len_max).await {
+            match exchange::exchange(&lease, request, self.deadline, shared.config.message_len_max).await {
                 // The link began to end before the request was sent. Nothing was sent: take or dial another link.
                 Err(PeerError::Unwritten { .. }) if lease.is_winding_down() => {}
                 result => break result,

@@ -64,6 +64,20 @@ async fn ask(link: &Link, request: &Request, deadline: Moment, len_max: usize) -
         let body = timed.unwrap_or_else(|_elapsed| Err(PeerError::Timeout { node: link.node().clone(), timeout }))?;
         return Ok(Reply { life: link.life(), body });
     }
+    // Boxed, so that the futures of short requests stay small.
+    Box::pin(ask_alone(link, request, packed, deadline, len_max)).await
+}
+
+/// Sends a request on a stream of its own.
+async fn ask_alone(
+    link: &Link,
+    request: &Request,
+    packed: Option<Bytes>,
+    deadline: Moment,
+    len_max: usize,
+) -> Result<Reply, PeerError> {
+    let timeout = request.timeout;
+    let began = Moment::now();
     let (kind, body) = match &packed {
         Some(packed) => (wire::KIND_PACKED_REQUEST, packed),
         None => (wire::KIND_REQUEST, &request.body),
@@ -73,7 +87,7 @@ async fn ask(link: &Link, request: &Request, deadline: Moment, len_max: usize) -
         let mut turn = link.turn(body.len() + request.headers.size()).await;
         waits_for = NO_STREAM;
         let permit = link.credit().request_stream().await;
-        if is_stale(now, Moment::now(), deadline) {
+        if is_stale(began, Moment::now(), deadline) {
             return Err(refused(link.node(), CloseCode::OVERLOADED, NO_TURN.to_owned()));
         }
         let stream = opened.insert(link.open_bi().await.map_err(|e| unopened(link, &e))?);
@@ -121,7 +135,7 @@ async fn heard(link: &Link, answer: Answer, timeout: Duration, len_max: usize) -
     let (kind, body) = match answer {
         Answer::Frame(kind, body) => (kind, body),
         Answer::Alone(mut stream) => {
-            let answer = read_answer(link, &mut *stream.half, len_max).await;
+            let answer = Box::pin(read_answer(link, &mut *stream.half, len_max)).await;
             note_end(&mut *stream.half).await;
             return answered(link.node(), answer.map_err(|e| unread(link.node(), e, timeout))?, len_max);
         }

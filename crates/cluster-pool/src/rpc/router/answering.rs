@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use tokio::io::AsyncWriteExt;
+use tokio::task::unconstrained;
 use tokio::time::Instant;
 
 use super::memory::{HeldReply, NO_MEMORY};
@@ -106,8 +107,13 @@ impl Router {
                 }
             },
         };
-        let work = self.guarded(context, Work::Request, handler.handle_request(context, body));
-        let Ok(handled) = tokio::time::timeout_at(deadline, work).await else { return self.late() };
+        let handled = tokio::select! {
+            biased;
+            handled = self.guarded(context, Work::Request, handler.handle_request(context, body)) => handled,
+            // In a block, so that a handler which answers at once costs no timer. Unconstrained, so that a busy one
+            // cannot keep it from firing.
+            () = async { unconstrained(tokio::time::sleep_until(deadline)).await } => return self.late(),
+        };
         unanswered.answered();
         if let Some(permit) = permit {
             permit.succeed();
