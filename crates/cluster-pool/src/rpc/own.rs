@@ -1,7 +1,8 @@
 //! What a node sends to itself: handled by the same handlers, without a link.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use cluster_types::{Life, NodeId};
@@ -29,6 +30,9 @@ use crate::transport::{CloseCode, pipe};
 /// Bytes of messages that may wait; after that their senders do. Handlers have as much again, and do not wait.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
+/// What one key may take of that, so that it leaves room for the others.
+const KEY_BYTES_MAX: usize = QUEUE_BYTES_MAX / 8;
+
 /// The most streams that may wait for their handlers; after that their callers do.
 const WAITING_MAX: usize = 100;
 
@@ -44,6 +48,7 @@ pub struct Own {
     messages: mpsc::Sender<Queued>,
     room: Arc<Limiter>,
     reserve: Arc<Limiter>,
+    keys: Arc<Mutex<KeyLimits>>,
     /// Messages without a key are one queue.
     order: KeyOrder<Option<OrderKey>>,
     /// All messages that are not handled yet.
@@ -58,6 +63,26 @@ pub struct Own {
 /// A stream on its way to its handler.
 type Opened = (Context, LinkStream, TaskTrackerToken);
 
+/// The limiters of the keys that have messages.
+#[derive(Debug, Default)]
+struct KeyLimits {
+    limiters: BTreeMap<OrderKey, Weak<Limiter>>,
+    prune_at: usize,
+}
+
+impl KeyLimits {
+    fn of(&mut self, key: OrderKey) -> Arc<Limiter> {
+        if self.limiters.len() >= self.prune_at {
+            self.limiters.retain(|_, limiter| limiter.strong_count() > 0);
+            self.prune_at = 2 * self.limiters.len() + 64;
+        }
+        let known = self.limiters.entry(key).or_default();
+        let limiter = known.upgrade().unwrap_or_else(|| Limiter::new(KEY_BYTES_MAX));
+        *known = Arc::downgrade(&limiter);
+        limiter
+    }
+}
+
 /// A message on its way to its handler.
 #[derive(Debug)]
 struct Queued {
@@ -65,7 +90,7 @@ struct Queued {
     received: Received,
     outcome: Sender,
     position: Position<Option<OrderKey>>,
-    permit: Permit,
+    permits: Vec<Permit>,
     _unhandled: Position<()>,
 }
 
@@ -77,7 +102,7 @@ impl Queued {
         self.outcome.detail = Box::pin(router.take(&self.context, self.received)).await;
         let code = self.outcome.detail.as_ref().map_or(CloseCode::DONE, |detail| detail.0);
         self.outcome.resolve(Outcome::of(code, life));
-        self.permit.succeed();
+        self.permits.into_iter().for_each(Permit::succeed);
     }
 }
 
@@ -95,6 +120,7 @@ impl Own {
             messages,
             room: Limiter::new(QUEUE_BYTES_MAX),
             reserve: Limiter::new(QUEUE_BYTES_MAX),
+            keys: Arc::default(),
             order: KeyOrder::default(),
             unhandled: KeyOrder::default(),
             streams,
@@ -182,7 +208,7 @@ impl Own {
             return Err(reject(RejectReason::TooLong { len, max }, message));
         }
         context::trace_here(&mut message.headers);
-        let Some(permit) = self.permit(len + message.headers.size() + ITEM_OVERHEAD).await else {
+        let Some(permits) = self.permits(message.order_key, len + message.headers.size() + ITEM_OVERHEAD).await else {
             let bytes = self.room.in_use() + self.reserve.in_use();
             return Err(reject(RejectReason::Full { len: self.unhandled.len(), bytes }, message));
         };
@@ -192,18 +218,26 @@ impl Own {
         let context = self.context(channel, headers.clone(), None);
         let received = Received { channel, headers, body, priority, life: self.life };
         let (outcome, ticket) = Ticket::new();
-        slot.send(Queued { context, received, outcome, position, permit, _unhandled: self.unhandled.enter(()) });
+        slot.send(Queued { context, received, outcome, position, permits, _unhandled: self.unhandled.enter(()) });
         Ok(ticket)
     }
 
-    async fn permit(&self, weight: usize) -> Option<Permit> {
+    async fn permits(&self, key: Option<OrderKey>, weight: usize) -> Option<Vec<Permit>> {
+        let of_key = key.map(|key| self.keys.lock().unwrap_or_else(PoisonError::into_inner).of(key));
+        let limiters = of_key.iter().chain([&self.room]);
         let is_own = || Context::current().is_some_and(|context| context.link().is_none());
         if context::work_here() == Some(Work::Message) && is_own() {
             // The queue waits for this handler.
-            return self.room.try_acquire(weight).or_else(|| self.reserve.try_acquire(weight));
+            let at_once: Option<Vec<Permit>> = limiters.map(|limiter| limiter.try_acquire(weight)).collect();
+            return at_once.or_else(|| Some(vec![self.reserve.try_acquire(weight)?]));
         }
         let never = after(Instant::now(), Duration::MAX);
-        anywhere(pin!(self.room.acquire(never, || weight, |still_for| still_for >= REPORT_AFTER))).await.ok()
+        let mut permits = Vec::new();
+        for limiter in limiters {
+            let permit = limiter.acquire(never, || weight, |still_for| still_for >= REPORT_AFTER);
+            permits.push(anywhere(pin!(permit)).await.ok()?);
+        }
+        Some(permits)
     }
 
     /// Like [`Peer::open_stream_with`](crate::Peer::open_stream_with), with both ends in this process.

@@ -84,7 +84,27 @@ fn a_handler_does_not_overtake_an_item_of_its_key_that_waits_to_be_queued() {
 
 #[test]
 fn a_key_with_a_full_queue_delays_no_other() {
+    flood_one_key(0);
+    flood_one_key(1);
+}
+
+#[test]
+fn a_long_poll_with_a_key_is_no_stall() {
     let (mut world, [a, b, _]) = world();
+    b.router().on_request(WORK, Count::default().answering_after(20 * S)).unwrap();
+    let poll = a.call(b.node(), Request::new(WORK, "", 30 * S).with_order_key(OrderKey::of(1)));
+    let health = async {
+        tokio::time::sleep(15 * S).await;
+        a.health().await
+    };
+    let (reply, health) = within(&mut world, 21 * S, async { tokio::join!(poll, health) });
+    assert!(reply.is_ok() && health.stalls.is_empty(), "{health}");
+}
+
+fn flood_one_key(to: usize) {
+    let (mut world, nodes) = world();
+    let a = &nodes[0];
+    let b = &nodes[to];
     b.router().on_message(WORK, message_fn(|_, _| std::future::pending())).unwrap();
     let queued = Count::default();
     let flood = async {

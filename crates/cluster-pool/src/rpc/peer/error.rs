@@ -126,7 +126,7 @@ pub enum PeerError {
     },
     /// The request was refused before anything was done: by the receiver, or here because it is
     /// [overloaded](Self::is_overloaded).
-    #[error("{node} refused it ({code}): {words}")]
+    #[error("{} ({code}): {words}", refusal_of(.node, *.code))]
     Refused {
         /// The peer.
         node: NodeId,
@@ -159,6 +159,15 @@ pub enum PeerError {
         /// What is wrong with it.
         source: FrameError,
     },
+}
+
+/// An overload may be that of this side.
+fn refusal_of(node: &NodeId, code: CloseCode) -> String {
+    if code == CloseCode::OVERLOADED {
+        format!("no room for the request to {node}")
+    } else {
+        format!("{node} refused it")
+    }
 }
 
 fn in_words(span: Duration) -> String {

@@ -32,8 +32,8 @@ pub(super) enum Jam {
 
 #[derive(Debug)]
 struct Outstanding {
-    /// The channel of each message without an outcome, the oldest first.
-    channels: VecDeque<Channel>,
+    /// The channel of each message without an outcome, the oldest first; `None` for a request.
+    channels: VecDeque<Option<Channel>>,
     bytes: usize,
     moved_at: Instant,
     /// With the number of outcomes after which it is over.
@@ -46,6 +46,10 @@ pub(super) struct Flows(BTreeMap<Flow, Outstanding>);
 
 fn weight_of(message: &Message) -> usize {
     message.body.len() + message.headers.size() + ITEM_OVERHEAD
+}
+
+fn channel_of(message: &Message) -> Option<Channel> {
+    (!message.is_request).then_some(message.channel)
 }
 
 impl Flows {
@@ -62,14 +66,14 @@ impl Flows {
     pub(super) fn add(&mut self, message: &Message, now: Instant) {
         let new = || Outstanding { channels: VecDeque::new(), bytes: 0, moved_at: now, jam: None };
         let flow = self.0.entry(Flow::of(message)).or_insert_with(new);
-        flow.channels.push_back(message.channel);
+        flow.channels.push_back(channel_of(message));
         flow.bytes += weight_of(message);
     }
 
     /// Notes an outcome. It is progress only if it comes from the receiver, at `answered_at`.
     pub(super) fn remove(&mut self, message: &Message, answered_at: Option<Instant>) {
         let Some(flow) = self.0.get_mut(&Flow::of(message)) else { return };
-        let index = flow.channels.iter().position(|channel| *channel == message.channel);
+        let index = flow.channels.iter().position(|channel| *channel == channel_of(message));
         flow.channels.remove(index.unwrap_or(0));
         flow.bytes -= weight_of(message);
         flow.moved_at = answered_at.unwrap_or(flow.moved_at);
@@ -92,11 +96,11 @@ impl Flows {
 
     /// Since when a flow has not moved. An empty one waits for the others, with which it shares the queue.
     pub(super) fn moved_at(&self, flow: Flow) -> Option<Instant> {
-        self.0.get(&flow).map(|flow| flow.moved_at).or_else(|| self.heads().map(|(_, at)| at).min())
+        self.0.get(&flow).map(|flow| flow.moved_at).or_else(|| self.0.values().map(|flow| flow.moved_at).min())
     }
 
-    /// For each flow, the channel of its oldest message and since when it has not moved.
+    /// For each flow, the channel of its oldest message and since when it has not moved. Requests alone may be long polls.
     pub(super) fn heads(&self) -> impl Iterator<Item = (Channel, Instant)> {
-        self.0.values().filter_map(|flow| Some((*flow.channels.front()?, flow.moved_at)))
+        self.0.values().filter_map(|flow| Some((*flow.channels.iter().flatten().next()?, flow.moved_at)))
     }
 }
