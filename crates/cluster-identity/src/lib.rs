@@ -23,6 +23,7 @@ pub mod credentials;
 pub mod crypto;
 mod encoded;
 mod error;
+mod expiry;
 mod facts;
 mod fault;
 mod files;

@@ -6,9 +6,10 @@ use std::time::Duration;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
 
+use super::Identity;
 use super::chains::TlsRole;
+use super::expiry::Expiry;
 use super::trust::{Snapshot, Trust};
-use super::{Identity, Validity, token_name};
 
 /// The state of a connection's certificates under the current trust.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,21 +49,6 @@ struct Found {
     /// The version of the trust for which the result is valid.
     version: u64,
     end: Expiry,
-}
-
-/// When a certificate or one of its intermediates expires.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Expiry {
-    unix_s: u64,
-    /// Whether its holder has the token that signed it.
-    is_renewable: bool,
-}
-
-impl Expiry {
-    /// The chain must have been verified.
-    pub(super) fn of(chain: &[CertificateDer<'_>], validity: Validity) -> Self {
-        Self { unix_s: validity.until_unix_s, is_renewable: token_name::is_of_holder(chain) }
-    }
 }
 
 impl Shown {

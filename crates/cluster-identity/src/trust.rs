@@ -10,7 +10,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
 use super::chains::{Chains, TlsRole};
-use super::standing::Expiry;
+use super::expiry::Expiry;
 use super::{Credentials, Identity, Naming, ReloadError, Revocations};
 use crate::input::Secret;
 

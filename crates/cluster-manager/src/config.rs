@@ -1,5 +1,6 @@
 //! The settings of a node: profiles, validation, and the file format.
 
+mod choices;
 pub mod file;
 pub mod readiness;
 mod units;

@@ -2,6 +2,7 @@
 
 pub(crate) mod client;
 pub(crate) mod node;
+pub(crate) mod successes;
 pub(crate) mod system;
 
 pub(crate) use client::{ClientProgram, SimClient};

@@ -6,7 +6,7 @@ mod environment;
 mod failure;
 mod faults;
 mod nemesis;
-pub(crate) mod recovery;
+mod recovery;
 mod run;
 mod seed_run;
 mod verify;

@@ -1,6 +1,7 @@
 //! The peers of a node: one for each member that the application has sent something to. A peer is created on first use
 //! and closed when the member fails or leaves.
 
+mod breaker;
 mod flush;
 mod itself;
 mod ledger;
@@ -22,6 +23,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::breaker::PublishedBreaker;
 use self::itself::{Itself, Place};
 use self::ledger::Ledger;
 use crate::clock::Clock;
@@ -377,31 +379,6 @@ async fn publish_breaker(shared: Arc<Shared>, node: NodeId, mut events: PeerEven
             };
             shared.registry.note(shared.clock.now(), kind);
         }
-    }
-}
-
-/// The last published state of a peer's breaker; breakers begin closed.
-struct PublishedBreaker(BreakerState);
-
-impl Default for PublishedBreaker {
-    fn default() -> Self {
-        Self(BreakerState::Closed)
-    }
-}
-
-impl PublishedBreaker {
-    /// The breaker state to publish after a peer event, unless it was the last one published. After missed events, that
-    /// is the present state, `now`. Older events that are still queued follow it, and the last of them leads to the
-    /// same state.
-    fn news(&mut self, event: &PeerEvent, now: impl FnOnce() -> Option<BreakerState>) -> Option<BreakerState> {
-        let breaker = match event {
-            PeerEvent::Breaker { to, .. } => Some(*to),
-            PeerEvent::Lagged(_) => now(),
-            _ => None,
-        };
-        let news = breaker.filter(|breaker| *breaker != self.0)?;
-        self.0 = news;
-        Some(news)
     }
 }
 

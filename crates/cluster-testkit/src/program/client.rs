@@ -22,7 +22,7 @@ use crate::host::machine::quic_seed;
 use crate::host::{SimWallClock, Values};
 use crate::naming::addr_of;
 use crate::net::SimNet;
-use crate::simulation::recovery::Successes;
+use crate::program::successes::Successes;
 
 /// Clients' machines are numbered from here. There are always fewer nodes than this.
 pub(crate) const CLIENTS_FROM: usize = 200_000;

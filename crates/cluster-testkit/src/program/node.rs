@@ -16,7 +16,7 @@ use crate::host::disk::Disk;
 use crate::host::gate::Gate;
 use crate::host::machine::Machine;
 use crate::naming::name_of;
-use crate::simulation::recovery::Successes;
+use crate::program::successes::Successes;
 
 /// One process on a simulated machine. Cheap to clone; all clones are the same process.
 ///

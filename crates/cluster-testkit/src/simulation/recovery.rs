@@ -5,15 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use cluster_types::EventKind;
-use tokio::time::Instant;
 
 use super::Simulation;
 use super::seed_run::{Plan, Ran};
-use crate::host::Values;
 use crate::judge::Finding;
 use crate::scenario::{Act, Scenario, Step};
 use crate::trace::Trace;
@@ -84,22 +81,6 @@ impl Simulation {
         };
         let calm = after_breakers(last_fault, &ran.outcome.reports);
         compare(ran.successes.as_deref().unwrap_or_default(), &expected, calm).into_iter().collect()
-    }
-}
-
-/// When the operations of one world succeeded, in order.
-#[derive(Debug, Default)]
-pub(crate) struct Successes(Mutex<Vec<Instant>>);
-
-impl Successes {
-    pub(crate) fn note(shared: &Values) {
-        if let Some(successes) = shared.get::<Self>() {
-            successes.0.lock().unwrap_or_else(PoisonError::into_inner).push(Instant::now());
-        }
-    }
-
-    pub(super) fn since(&self, origin: Instant) -> Vec<Duration> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().map(|at| *at - origin).collect()
     }
 }
 

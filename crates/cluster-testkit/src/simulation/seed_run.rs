@@ -7,12 +7,12 @@ use cluster_manager::ClusterConfig;
 use cluster_types::Seed;
 
 use super::nemesis::{Nemesis, NemesisRun, Request, start_again};
-use super::recovery::Successes;
 use super::{BROKEN_AT, Checks, End, Simulation};
 use crate::assertions::take_broken_here;
 use crate::judge::{Finding, check_all, excuse_closing_links};
 use crate::panics::catching;
 use crate::play::{Outcome, note_sites, stack_config};
+use crate::program::successes::Successes;
 use crate::scenario::{Act, Effect, Scenario, Step};
 use crate::trace::Trace;
 use crate::world::World;
