@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster_grpc::{channel, channel_to_any};
-use cluster_manager::NodeId;
+use cluster_manager::{NodeId, State};
 use cluster_testkit::net::Latency;
-use cluster_testkit::{LinkModel, SimNode, Simulation};
+use cluster_testkit::{LinkModel, SimNode, Simulation, StackConfig, StackWorld};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use services::proto::echo::EchoRequest;
 use services::proto::echo::echo_client::EchoClient;
@@ -135,4 +135,24 @@ fn a_short_deadline_is_not_used_up_by_many_members() {
         })
         .seeds(0..2)
         .run();
+}
+
+#[test]
+fn a_call_ends_when_its_member_is_declared_failed() {
+    let mut world = StackWorld::new(StackConfig { lifelines: true, ..Default::default() }, 1);
+    world.start_cluster(3);
+    world.run_for(10 * S);
+    let [caller, server] = [0, 1].map(|i| world.cluster(i).clone());
+    let mut replies = world.block_on(async move {
+        cluster_grpc::serve(&server, services()).unwrap();
+        let said = stream::iter([EchoRequest::default()]).chain(stream::pending());
+        let mut client = EchoClient::new(channel(&caller, server.node()));
+        let mut replies = client.bidirectional_streaming_echo(said).await.unwrap().into_inner();
+        replies.message().await.unwrap();
+        replies
+    });
+    world.crash(1);
+    world.run_until(S, |world| world.state(0, 1) == Some(State::Failed)).expect("its kernel reports it");
+    let ended = world.block_on(async { tokio::time::timeout(S / 100, replies.message()).await });
+    assert_eq!(ended.expect("it has ended").unwrap_err().code(), Code::Unavailable);
 }
