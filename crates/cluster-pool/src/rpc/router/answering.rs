@@ -87,9 +87,12 @@ impl Router {
             add(&counters.refused);
             return Answer::Nobody;
         };
-        add(&counters.requests);
         let unanswered = Unanswered { router: self, context, since: now };
         let deadline = context.deadline().unwrap_or_else(|| after_ms(now, u32::MAX));
+        if now >= deadline {
+            return self.late();
+        }
+        add(&counters.requests);
         let Requests { handler, limit } = &*requests;
         // The limit is the application's, so a slow queue is reported but not shed.
         let is_stuck = |_| {
@@ -97,7 +100,6 @@ impl Router {
             false
         };
         let permit = match limit {
-            _ if now >= deadline => return self.late(),
             None => None,
             Some(limit) => match limit.acquire(deadline, || 1, is_stuck).await {
                 Ok(permit) => Some(permit),
