@@ -262,18 +262,21 @@ impl ConnectionPool {
     /// Closes the links for messages, requests and streams to a process that another one has replaced. If it was
     /// killed, they would look usable until they time out. A link that it is draining may finish.
     pub fn close_superseded(&self, node: &NodeId, life: Life) {
-        if self.0.config.has_loss(crate::planted::Loss::KeepsLinkToDeadLife) {
-            return;
-        }
-        let is_its = |link: &Link| link.node() == node && link.life() == life && !link.remote().client;
-        let links = self.0.open.of_users().into_iter().filter(|link| is_its(link) && link.is_usable());
+        let links = self.links_of(node, life).into_iter().filter(Link::is_usable);
         links.for_each(|link| link.close(CloseCode::SUPERSEDED));
     }
 
     /// Closes the same links to a process that was declared failed, so that its callers need not wait for a timeout.
     pub fn close_failed(&self, node: &NodeId, life: Life) {
+        self.links_of(node, life).iter().for_each(|link| link.close(CloseCode::SILENT));
+    }
+
+    fn links_of(&self, node: &NodeId, life: Life) -> Vec<Link> {
+        if self.has_loss(crate::planted::Loss::KeepsLinkToDeadLife) {
+            return Vec::new();
+        }
         let is_its = |link: &Link| link.node() == node && link.life() == life && !link.remote().client;
-        self.0.open.of_users().into_iter().filter(is_its).for_each(|link| link.close(CloseCode::SILENT));
+        self.0.open.of_users().into_iter().filter(is_its).collect()
     }
 
     /// Statistics of the data connections, by peer and in total.
