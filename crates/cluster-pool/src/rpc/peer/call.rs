@@ -16,7 +16,7 @@ use super::flows::Flow;
 use super::lifecycle::PeerState;
 use crate::gauge::Raised;
 use crate::links::messaging::{Channel, Detail, Message, NotSent, OrderKey, Outcome, Request};
-use crate::rpc::context;
+use crate::rpc::context::{self, Work};
 use crate::rpc::deadline::after;
 use crate::rpc::limiter::{Denied, Permit};
 use crate::rpc::stalls::StallKind;
@@ -42,7 +42,9 @@ impl<'a> Call<'a> {
             return Err(PeerError::Closed { node: shared.node.clone() });
         }
         let timeout = deadline.saturating_duration_since(began);
-        Ok(Self { peer, channel, began, deadline, timeout, _calling: shared.router.activity().calling.raise(1) })
+        let activity = shared.router.activity();
+        let calls = if context::work_here() == Some(Work::Request) { &activity.forwarding } else { &activity.calling };
+        Ok(Self { peer, channel, began, deadline, timeout, _calling: calls.raise(1) })
     }
 
     pub(super) fn check_len(&self, body: &Bytes) -> Result<(), PeerError> {

@@ -14,7 +14,8 @@ pub(crate) struct Activity {
     pub(crate) answering: Gauge,
     /// Running handlers of messages and streams.
     pub(crate) handling: Gauge,
-    /// Requests to other members that have not ended.
+    /// Requests to other members that have not ended: those of request handlers, and the rest.
+    pub(crate) forwarding: Gauge,
     pub(crate) calling: Gauge,
     /// Received items with a key, by sender.
     pub(crate) keys: KeyOrder<(NodeId, OrderKey)>,

@@ -17,6 +17,7 @@ use crate::links::link::{Link, LinkStream};
 use crate::links::messaging::wire;
 use crate::links::pool::StreamServer;
 use crate::links::read_budget::{STALL_TIMEOUT, Share};
+use crate::rpc::stalls::REPORT_AFTER;
 use crate::transport::CloseCode;
 
 /// A stream up to the frame that says what it is.
@@ -75,11 +76,17 @@ impl Opening<'_> {
     /// be waiting for a call of this node.
     async fn stuck(&self, waits: impl Fn() -> bool) {
         let replied = || self.link.credit().replied.load(Ordering::Relaxed);
+        let mut unsuspected_at = Instant::now();
         loop {
             let before = replied();
             tokio::time::sleep(STALL_TIMEOUT).await;
             let activity = self.router.activity();
-            if waits() && replied() == before && activity.answering.get() > 0 && activity.calling.get() > 0 {
+            let is_still = waits() && replied() == before && activity.answering.get() > 0;
+            // A call from outside a handler is most likely unrelated, but may be that of a task which one has spawned.
+            if !is_still || activity.calling.get() == 0 {
+                unsuspected_at = Instant::now();
+            }
+            if is_still && activity.forwarding.get() > 0 || unsuspected_at.elapsed() >= REPORT_AFTER {
                 return;
             }
         }
