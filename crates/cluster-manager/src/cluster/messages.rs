@@ -26,8 +26,8 @@ impl Cluster {
     /// One member as a peer: to send many messages, to receive what no handler takes, and to follow the state of its
     /// link. All callers share one peer, which is closed when the member fails or leaves.
     ///
-    /// To [receive](Peer::receive), take the peer first: until then, a message without a handler is refused within a
-    /// second or two.
+    /// To [receive](Peer::receive), take the peer first: until then, a message without a handler may be refused after a
+    /// second.
     ///
     /// # Errors
     /// No live member has that name, it is this node's own, or the node is shutting down.

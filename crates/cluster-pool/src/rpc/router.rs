@@ -190,6 +190,10 @@ impl Router {
         &self.2
     }
 
+    pub(crate) fn handles_messages(&self) -> bool {
+        !self.0.messages.is_empty()
+    }
+
     pub(crate) fn room(&self) -> &ReadBudget {
         &self.0.room
     }

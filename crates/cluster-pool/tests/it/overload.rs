@@ -106,6 +106,18 @@ async fn an_unserved_channel_and_a_stuck_one_are_logged_once() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_without_handlers_may_begin_to_read_its_inbox_late() {
+    let (_cluster, [a, b, _]) = nodes(ReadLimits::default());
+    let sending = a.peer(&b, PeerConfig::default());
+    let reading = b.peer(&a, PeerConfig::default());
+    reading.set_claimed(false);
+    let ticket = sending.send(Message::new(WORK, "early")).await.unwrap();
+    tokio::time::sleep(50 * S).await;
+    assert_eq!(tokio::time::timeout(S, reading.receive()).await.unwrap().unwrap().body, "early");
+    assert!(matches!(ticket.await, Outcome::Delivered { .. }));
+}
+
 /// Refuses a stream as the released versions refuse one of an unknown kind.
 #[derive(Debug)]
 struct KnowsNoKeys;

@@ -185,14 +185,15 @@ impl Inbox {
         Some((waiting.lanes.iter().find_map(VecDeque::front)?.received.channel, waiting.moved_at?))
     }
 
-    /// Returns the messages to refuse, if the first reader has not come in time.
-    pub(crate) fn expire(&self) -> Vec<Arrived> {
+    /// Returns the messages to refuse, if the first reader has not come in time. A node without any handler for
+    /// messages is likely to read here, and has no others that these could hold up.
+    pub(crate) fn expire(&self, has_handlers: bool) -> Vec<Arrived> {
         let mut waiting = self.waiting();
         let grace = match waiting.reader {
             Reader::Present | Reader::Missing => return Vec::new(),
-            Reader::Unexpected => GRACE_UNCLAIMED,
-            Reader::Expected if waiting.len() >= INBOX_LEN_MAX => GRACE_FULL,
-            Reader::Expected => GRACE,
+            Reader::Unexpected if has_handlers => GRACE_UNCLAIMED,
+            _ if waiting.len() >= INBOX_LEN_MAX => GRACE_FULL,
+            _ => GRACE,
         };
         if waiting.moved_at.is_none_or(|at| at.elapsed() < grace) {
             return Vec::new();

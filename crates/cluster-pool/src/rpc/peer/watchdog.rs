@@ -35,7 +35,7 @@ pub(super) async fn watch_inbox(shared: &Shared) -> Infallible {
             if shared.pool.has_loss(Loss::InboxWaitsForEver) {
                 continue;
             }
-            for arrived in inbox.expire() {
+            for arrived in inbox.expire(router.handles_messages()) {
                 arrived.settling.handle(arrived.number).ended(router.unserved(node, arrived.received.channel));
             }
         }

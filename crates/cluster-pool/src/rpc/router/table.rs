@@ -36,6 +36,10 @@ impl<H: ?Sized> Handlers<H> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).contains_key(&channel)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).is_empty()
+    }
+
     pub(super) fn add(&self, channel: Channel, handler: Arc<H>) -> Result<(), ChannelTaken> {
         match self.0.write().unwrap_or_else(PoisonError::into_inner).entry(channel) {
             Entry::Vacant(vacant) => {
