@@ -2,6 +2,7 @@
 #![no_main]
 
 // The agent is a program, so its reader cannot be imported.
+#[expect(dead_code, reason = "the agent uses the rest")]
 #[path = "../../crates/cluster-agent/src/list.rs"]
 mod list;
 
