@@ -1,9 +1,9 @@
 //! The store under drawn faults, with its history checked: `cargo xtask campaigns`.
 
-#[path = "../it/disk.rs"]
 mod disk;
 mod history;
 mod linearizable;
+mod scheduler;
 mod upgrade;
 
 /// Simulated worlds run faster with it.
