@@ -156,3 +156,42 @@ fn compare(successes: &[Duration], baseline: &[Duration], calm: Duration) -> Opt
 fn count(times: &[Duration], window: &Range<Duration>) -> usize {
     times.partition_point(|at| *at < window.end) - times.partition_point(|at| *at < window.start)
 }
+
+#[cfg(test)]
+mod tests {
+    use cluster_types::EventKind::{BreakerClosed, BreakerOpen};
+    use cluster_types::{Instant, NodeId};
+
+    use super::*;
+
+    /// A second, and what one breaker did then.
+    type Change = (u64, fn(NodeId) -> EventKind);
+
+    /// The second at which recovery begins to count, if the last fault ends at 100 s.
+    fn calm_at(changes: &[Change]) -> u64 {
+        let report = |(at, kind): &Change| Reported {
+            at: Instant::after_origin(Duration::from_secs(*at)),
+            by: 0,
+            kind: kind(NodeId::new("b").unwrap()),
+        };
+        after_breakers(Duration::from_secs(100), &Vec::from_iter(changes.iter().map(report))).as_secs()
+    }
+
+    #[test]
+    fn an_open_breaker_gets_its_cool_down_which_doubles_until_it_closes() {
+        assert_eq!(calm_at(&[(90, BreakerOpen)]), 90 + 30);
+        assert_eq!(calm_at(&[(50, BreakerOpen), (90, BreakerOpen)]), 90 + 60);
+        assert_eq!(calm_at(&[(50, BreakerOpen), (80, BreakerClosed), (90, BreakerOpen)]), 90 + 30);
+    }
+
+    #[test]
+    fn a_breaker_excuses_nothing_once_it_has_closed_or_overstayed() {
+        assert_eq!(calm_at(&[(90, BreakerOpen), (105, BreakerClosed)]), 105);
+        assert_eq!(calm_at(&[(90, BreakerOpen), (500, BreakerClosed)]), 90 + 30);
+    }
+
+    #[test]
+    fn a_breaker_that_opens_long_after_the_faults_excuses_nothing() {
+        assert_eq!(calm_at(&[(110, BreakerOpen)]), 100);
+    }
+}
