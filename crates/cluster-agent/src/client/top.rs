@@ -1,5 +1,8 @@
 //! `cluster top`: a cluster as one agent sees it, in a terminal. Members with problems come first.
 
+#[cfg(unix)]
+mod keyboard;
+
 use std::io::{IsTerminal, stdout};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -33,6 +36,17 @@ struct State {
     problems: Vec<String>,
 }
 
+#[derive(Debug, Default, Deserialize)]
+struct Leaders {
+    leaders: Vec<Leader>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Leader {
+    name: String,
+    node: String,
+}
+
 /// Restores the terminal on drop.
 struct Screen;
 
@@ -47,7 +61,9 @@ pub(crate) async fn top(agent: &Agent, args: TopArgs) -> Result<(), Failure> {
     let look = async || -> Result<Vec<String>, Failure> {
         let Answer { body, .. } = AdminRequest::get("/readyz").of(agent).await?;
         let members = AdminRequest::get("/members").of(agent).await?.success()?;
-        Ok(lines(&parsed(&body)?, table::rows(&members)?))
+        // An agent before 0.3.0 has no locks.
+        let Leaders { leaders } = parsed(&AdminRequest::get("/leaders").of(agent).await?.body).unwrap_or_default();
+        Ok(lines(&parsed(&body)?, &leaders, table::rows(&members)?))
     };
     let mut seen = look().await?;
     if args.once || !stdout().is_terminal() {
@@ -57,6 +73,10 @@ pub(crate) async fn top(agent: &Agent, args: TopArgs) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
     print(ENTER)?;
     let _screen = Screen;
+    #[cfg(unix)]
+    let mut quit = std::pin::pin!(keyboard::quit());
+    #[cfg(not(unix))]
+    let mut quit = std::future::pending::<()>();
     loop {
         print(&drawn(&seen, size()))?;
         let again = async {
@@ -64,7 +84,9 @@ pub(crate) async fn top(agent: &Agent, args: TopArgs) -> Result<(), Failure> {
             look().await
         };
         tokio::select! {
+            biased;
             () = stop.asked() => return Ok(()),
+            () = &mut quit => return Ok(()),
             looked = again => match looked {
                 Ok(lines) => seen = lines,
                 // The last state stays on the screen, marked as old.
@@ -84,7 +106,7 @@ fn urgency(state: &str) -> usize {
     ["suspect", "failed", "alive"].iter().position(|known| *known == state).unwrap_or(3)
 }
 
-fn lines(state: &State, mut members: Vec<Row>) -> Vec<String> {
+fn lines(state: &State, leaders: &[Leader], mut members: Vec<Row>) -> Vec<String> {
     let count = |state: &str| members.iter().filter(|member| member.state == state).count();
     let counted = ["alive", "suspect", "away", "failed", "left"].map(|state| (state, count(state)));
     let counted: Vec<String> =
@@ -94,6 +116,10 @@ fn lines(state: &State, mut members: Vec<Row>) -> Vec<String> {
     let ready = if *ready { "ready" } else { "not ready" };
     let mut lines = vec![format!("{now}  {cluster}, as {node} sees it: {}; {node} is {ready}", counted.join(", "))];
     lines.extend(problems.iter().map(|problem| format!("  {}", plain(problem))));
+    if !leaders.is_empty() {
+        let held = Vec::from_iter(leaders.iter().map(|Leader { name, node }| format!("{name} on {node}")));
+        lines.push(plain(&format!("locks ({}): {}", held.len(), held.join(", "))));
+    }
     lines.push(String::new());
     members.sort_by(|a, b| (urgency(&a.state), &a.node).cmp(&(urgency(&b.state), &b.node)));
     let causes: Vec<Option<String>> = [None].into_iter().chain(members.iter().map(|row| row.why.clone())).collect();
@@ -140,7 +166,7 @@ mod tests {
             member("n4", "alive"),
             member("n5", "failed"),
         ];
-        lines(&state, table::rows(format!("[{}]", members.join(",")).as_bytes()).unwrap())
+        lines(&state, &[], table::rows(format!("[{}]", members.join(",")).as_bytes()).unwrap())
     }
 
     #[test]
