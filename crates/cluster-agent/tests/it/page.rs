@@ -156,11 +156,23 @@ fn the_status_page_says_how_the_cluster_is() {
     browser.read("document.querySelector('#show-sights').click()");
     browser.until(".matrix", "n3");
     assert_eq!(browser.read(DISAGREEMENTS), "");
+    let batch = json!({ "set": { "web/a": "v".repeat(5_000) } }).to_string();
+    assert_eq!(crate::admin::http(agents[1].admin.as_deref().expect("an address"), "POST", "/kv", &batch).0, 204);
+    browser.read("document.querySelector('#show-keys').click()");
+    browser.until("#keys", &format!("n2web/a{}…", "v".repeat(80)));
+    browser.check_fit("keys");
     agents.pop().expect("the third").signal(Signal::KILL);
     browser.until_headline("n3 has failed");
     assert!(browser.read("document.title").contains("n1"), "{}", browser.read("document.title"));
     let events = browser.read("document.body.textContent");
     assert!(events.contains("n3 failed"), "{events}");
+    // The reports of the joins arrive last, and y joined after x had failed.
+    let order = browser.read(
+        "[['failed', 'x', 2], ['joined', 'y', 3], ['joined', 'x', 1]].forEach(([event, node, at_ms], late) =>
+            remember({ event, node, at_ms, time: new Date(at_ms).toISOString() }, 100 * late))
+        ?? grouped([...page.events.values()]).slice(-3).map(line => `${line.nodes} ${line.event}`).join()",
+    );
+    assert_eq!(order, "y joined,x failed,x joined");
     // Nothing stays green when the agent stops answering.
     agents.clear();
     browser.until_headline("No answer from n1");
