@@ -30,6 +30,10 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
     for at in &settings.admin {
         places.push(Listening::for_admin(at).await?);
     }
+    if places.is_empty() && matches!(settings.keys, Keys::Token(..)) {
+        places.extend(Listening::by_default());
+    }
+    places.extend(settings.service_socket.as_deref().map(Listening::for_services).transpose()?);
     let numbers = match settings.metrics {
         Some(addr) => Some(Listening::at("metrics", addr).await?),
         None => None,

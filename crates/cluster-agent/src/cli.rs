@@ -3,6 +3,7 @@
 mod admin;
 mod kv;
 mod locks;
+mod members;
 mod pki;
 mod token;
 mod variables;
@@ -20,8 +21,9 @@ use crate::keys::KeyArgs;
 use crate::list::{List, Pairs};
 use crate::plain::{plain, shown};
 pub(crate) use admin::{AdminArgs, AdminAt, Role};
-pub(crate) use kv::{KvCommand, KvGetArgs};
+pub(crate) use kv::{KvCommand, KvGetArgs, KvSetArgs};
 pub(crate) use locks::{LockArgs, RosterArgs};
+pub(crate) use members::{OwnerArgs, TargetsArgs, WatchArgs};
 pub(crate) use pki::PkiCommand;
 pub(crate) use token::TokenCommand;
 pub(crate) use verbs::{BroadcastArgs, DebugArgs, ForgetArgs, JoinArgs, LogArgs, MetaArgs, PageArgs, TopArgs};
@@ -106,6 +108,12 @@ pub(crate) enum Command {
     /// Read and watch the keys of all members, and write those of an agent.
     #[command(subcommand)]
     Kv(KvCommand),
+    /// Run a command with the members or their keys, at first and after each change. Outlasts restarts of the agent.
+    Watch(WatchArgs),
+    /// Print the members that own a key. Agents that know the same members agree.
+    Owner(OwnerArgs),
+    /// Print the members as targets for Prometheus' service discovery.
+    Targets(TargetsArgs),
     /// Send a short text to every member, which prints it among its events. There are no replies.
     Broadcast(BroadcastArgs),
     /// Wait until the agent leads a name, and run a command for as long as it does. Exits with the command's code.
@@ -120,7 +128,7 @@ pub(crate) enum Command {
     Reload(AdminArgs),
     /// Make an agent leave its cluster and exit.
     Leave(LeaveArgs),
-    /// Show the state of a cluster, updated until Ctrl-C.
+    /// Show the state of a cluster, updated until q or Ctrl-C.
     Top(TopArgs),
     /// Serve an agent's status page on this machine, until Ctrl-C.
     Page(PageArgs),
@@ -190,12 +198,15 @@ pub(crate) struct AgentArgs {
     #[arg(long, env = "CLUSTER_TRUST_KERNEL", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) trust_kernel: Option<bool>,
     /// Answer admin commands and serve the status page here: on a loopback address, on a socket that only this user can
-    /// open, or both
+    /// open, or both [default with a token: the socket /tmp/cluster-UID/admin]
     #[arg(long, env = "CLUSTER_ADMIN", value_name = "IP:PORT|PATH")]
     pub(crate) admin: Vec<List<AdminAt>>,
     /// What every user of this machine may do through the loopback address [default: read]
     #[arg(long, env = "CLUSTER_ADMIN_ROLE", value_name = "ROLE")]
     pub(crate) admin_role: Option<Role>,
+    /// A socket for services: the users in its group may read, write keys and take locks, and nothing else
+    #[arg(long, env = "CLUSTER_SERVICE_SOCKET", value_name = "PATH")]
+    pub(crate) service_socket: Option<PathBuf>,
     /// A client that may change things from other machines; other clients with a certificate may only read
     #[arg(long, env = "CLUSTER_OPERATOR", value_name = "CLIENT")]
     pub(crate) operator: Vec<List<NodeId>>,

@@ -4,10 +4,12 @@ mod agent;
 mod ask;
 mod kv;
 mod lock;
+mod members;
 mod page;
 mod table;
 mod top;
 mod verbs;
+mod watch;
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -29,9 +31,11 @@ pub(crate) use agent::Agent;
 use ask::{AdminRequest, Answer};
 pub(crate) use kv::kv;
 pub(crate) use lock::{become_command, leaders, lock, roster};
+pub(crate) use members::{owner, targets};
 pub(crate) use page::page;
 pub(crate) use top::top;
 pub(crate) use verbs::{broadcast, debug, forget, join, log, meta, reload};
+pub(crate) use watch::watch;
 
 /// An agent with thousands of members asks them a few at a time.
 const DOCTOR_TIMEOUT: Duration = Duration::from_secs(60);
@@ -190,5 +194,10 @@ fn parsed<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
 }
 
 fn print(text: &str) -> Result<(), Failure> {
-    std::io::stdout().write_all(text.as_bytes()).map_err(|e| Failure::new(format!("standard output: {e}")))
+    print_bytes(text.as_bytes())
+}
+
+fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
+    let mut stdout = std::io::stdout();
+    stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|e| Failure::new(format!("standard output: {e}")))
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use cluster_manager::pool::{LinkClass, PeerError};
 use cluster_manager::{Channel, Cluster, Context, HandlerError, MessageError, NodeId, State, TypedRequest};
 use futures_util::{StreamExt, stream};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cause;
@@ -57,7 +58,7 @@ pub(crate) struct Checkup {
 }
 
 /// One member, as another one sees it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct PeerView {
     node: String,
     state: String,
@@ -95,7 +96,7 @@ pub(crate) enum Silence {
 }
 
 /// The result of the whole examination.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Examination {
     pub(crate) asked: usize,
     pub(crate) answered: usize,
@@ -108,7 +109,7 @@ pub(crate) struct Examination {
 }
 
 /// An agent that has answered.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Agent {
     node: String,
     version: String,

@@ -24,7 +24,7 @@ use tokio::sync::broadcast::error::RecvError;
 use crate::cli::EventFormat;
 use crate::texts::Heard;
 
-pub(crate) use json::{body, dated, evidence, streamed, streamed_lag, streamed_text};
+pub(crate) use json::{Line, body, dated, evidence, streamed, streamed_lag, streamed_text};
 
 /// The first line of the output.
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 
 use cluster_manager::Cluster;
 use cluster_manager::pool::identity::RenewalError;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::notify;
@@ -18,7 +19,7 @@ pub(crate) async fn on(mut hang_up: HangUp, cluster: &Cluster) {
 }
 
 /// The result of a reload.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct Reloaded {
     /// Whether anything has changed.

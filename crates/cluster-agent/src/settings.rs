@@ -28,6 +28,7 @@ pub(crate) struct Settings {
     pub(crate) keys: Keys,
     pub(crate) admin: Vec<AdminAt>,
     pub(crate) admin_role: Role,
+    pub(crate) service_socket: Option<PathBuf>,
     /// Clients that may change things.
     pub(crate) operators: Vec<NodeId>,
     /// The address that serves metrics and health to anyone.
@@ -74,6 +75,8 @@ struct File {
     admin: List<String>,
     #[serde(rename = "admin-role", alias = "admin_role")]
     admin_role: Option<Role>,
+    #[serde(rename = "service-socket", alias = "service_socket")]
+    service_socket: Option<PathBuf>,
     #[serde(default)]
     operator: List<String>,
     metrics: Option<SocketAddr>,
@@ -174,6 +177,7 @@ impl Settings {
             keys: keys.keys(secret)?,
             admin: if args.admin.is_empty() { places } else { list::all(args.admin) },
             admin_role: args.admin_role.or(file.admin_role).unwrap_or_default(),
+            service_socket: args.service_socket.or(file.service_socket),
             operators: if args.operator.is_empty() { operators } else { list::all(args.operator) },
             metrics: args.metrics.or(file.metrics),
             state,

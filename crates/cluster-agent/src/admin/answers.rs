@@ -4,26 +4,38 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::extract::rejection::JsonRejection;
-use axum::extract::{Path, State};
-use axum::http::{StatusCode, header};
+use axum::extract::rejection::{JsonRejection, PathRejection};
+use axum::extract::{Path, Query, State};
+use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use cluster_manager::{
-    Cluster, ExplainError, Fate, Health, MemberInfo, Message, MessageError, NodeId, Outcome, Priority,
-};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use cluster_manager::{Cluster, ExplainError, Fate, Health, Message, MessageError, NodeId, Outcome, Priority};
+use percent_encoding::percent_decode_str;
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
-use super::{Admin, Leave, Shared, Visitor, explained, process};
-use crate::cause;
+use super::explained::Explained;
+use super::{Leave, Shared, Visitor, process};
 use crate::doctor::{self, Examination};
 use crate::echo::Echo;
-use crate::spans::{micros, millis};
+use crate::spans::micros;
 use crate::texts::Text;
 
 /// The longest that a caller may wait for the outcome of a text, or for a reply.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(600);
+
+/// The pattern of a node's name, for schemas.
+pub(super) const NODE_NAME: &str = "^[a-zA-Z0-9][a-zA-Z0-9._-]{0,63}$";
+
+/// The characters that are kept at each end of a long error.
+const ERROR_END_LEN: usize = 1_000;
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct ErrorBody {
+    /// What is wrong, and what to do.
+    error: String,
+}
 
 /// An error response: a status and a sentence.
 pub(super) struct Refused(StatusCode, String);
@@ -36,8 +48,17 @@ impl Refused {
 
 impl IntoResponse for Refused {
     fn into_response(self) -> Response {
-        (self.0, Json(json!({ "error": self.1 }))).into_response()
+        (self.0, Json(ErrorBody { error: abridged(self.1) })).into_response()
     }
+}
+
+/// An error may quote a whole input. Its cause is at the start, and its remedy at the end.
+fn abridged(mut error: String) -> String {
+    let mut offsets = error.char_indices().map(|(offset, _)| offset);
+    if let Some((from, to)) = offsets.nth(ERROR_END_LEN).zip(offsets.nth_back(ERROR_END_LEN)) {
+        error.replace_range(from..to, "…");
+    }
+    error
 }
 
 pub(super) fn wrong(what: impl ToString) -> Refused {
@@ -45,6 +66,13 @@ pub(super) fn wrong(what: impl ToString) -> Refused {
 }
 
 pub(super) type Answer<T> = Result<T, Refused>;
+
+/// The parameters of a request.
+pub(super) fn query<T: DeserializeOwned>(uri: &Uri) -> Answer<T> {
+    // `Query` would replace invalid bytes, and so ask for another key.
+    percent_decode_str(uri.query().unwrap_or_default()).decode_utf8().map_err(|e| wrong(format!("the query: {e}")))?;
+    Query::try_from_uri(uri).map(|Query(query)| query).map_err(|e| wrong(e.body_text()))
+}
 
 /// The page uses only what it contains, and requests data only from this agent.
 const PAGE_POLICY: &str =
@@ -56,34 +84,11 @@ pub(super) async fn page() -> Response {
     ([policy, (header::CONTENT_TYPE, "text/html; charset=utf-8")], include_str!("page.html")).into_response()
 }
 
-pub(super) async fn members(State(shared): State<Shared>) -> Json<Vec<Value>> {
-    let with_cause = |info: &MemberInfo| {
-        let mut member = member(info);
-        member["why"] = cause::of(&shared.cluster, info).into();
-        member
-    };
-    Json(shared.cluster.members().iter().map(with_cause).collect())
-}
-
-pub(super) fn member(info: &MemberInfo) -> Value {
-    let meta: serde_json::Map<String, Value> = info.metadata.iter().map(|(k, v)| (k.to_owned(), v.into())).collect();
-    json!({
-        "node": info.node.as_str(),
-        "addr": info.addr,
-        "also_at": info.also_at,
-        "state": info.state.as_str(),
-        "for_ms": info.state_for.map(millis),
-        "incarnation": info.incarnation.get(),
-        "rtt_us": info.rtt.map(micros),
-        "meta": meta,
-        "meta_arrived": info.metadata_arrived,
-    })
-}
-
 /// The body of `POST /leave`.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LeaveBody {
+    #[schemars(range(max = u64::MAX))]
     restart_within_ms: Option<u64>,
 }
 
@@ -97,6 +102,30 @@ pub(super) async fn leave(State(shared): State<Shared>, payload: Bytes) -> Answe
     // Fails only if the agent is leaving already.
     let _ = shared.parts.leave.send(Some(Leave { restart_within }));
     Ok(StatusCode::ACCEPTED)
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct HealthReport {
+    node: String,
+    cluster: String,
+    live: bool,
+    ready: bool,
+    problems: Vec<String>,
+    /// Whether it has lost contact with all other members.
+    isolated: bool,
+    /// The same on agents that see the same members.
+    view: String,
+    /// The number of other members that take part.
+    others: usize,
+    /// The number of members that have failed.
+    lost: usize,
+    links_up: usize,
+    links_wanted: usize,
+    lifelines: usize,
+    /// How much it trusts its own judgement, from 0 (fully) to 8.
+    local_health: u8,
+    /// The fingerprints of the tokens that it accepts.
+    tokens: Vec<String>,
 }
 
 /// 200 while the process works at all.
@@ -118,22 +147,22 @@ fn health_response(cluster: &Cluster, healthy: bool, health: &Health, is_known: 
         problems.fill("not shown at this address: run `cluster health`".to_owned());
     }
     let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let answer = json!({
-        "node": cluster.node().as_str(),
-        "cluster": cluster.cluster_name().as_str(),
-        "live": health.is_live(),
-        "ready": health.is_ready(),
-        "problems": problems,
-        "isolated": health.isolated,
-        "view": cluster.view().id.to_string(),
-        "others": health.live_others,
-        "lost": health.lost,
-        "links_up": health.links_up,
-        "links_wanted": health.links_wanted,
-        "lifelines": health.lifelines,
-        "local_health": health.local_health,
-        "tokens": if is_known { &health.tokens[..] } else { &[] },
-    });
+    let answer = HealthReport {
+        node: cluster.node().to_string(),
+        cluster: cluster.cluster_name().to_string(),
+        live: health.is_live(),
+        ready: health.is_ready(),
+        problems,
+        isolated: health.isolated,
+        view: cluster.view().id.to_string(),
+        others: health.live_others,
+        lost: health.lost,
+        links_up: health.links_up,
+        links_wanted: health.links_wanted,
+        lifelines: health.lifelines,
+        local_health: health.local_health,
+        tokens: if is_known { health.tokens.clone() } else { Vec::new() },
+    };
     (status, Json(answer)).into_response()
 }
 
@@ -158,10 +187,14 @@ pub(super) async fn metrics(State(cluster): State<Cluster>) -> Response {
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page).into_response()
 }
 
-pub(super) async fn explain(State(shared): State<Shared>, Path(node): Path<String>) -> Answer<Json<Value>> {
+pub(super) async fn explain(
+    State(shared): State<Shared>,
+    node: Result<Path<String>, PathRejection>,
+) -> Answer<Json<Explained>> {
+    let Path(node) = node.map_err(|e| wrong(e.body_text()))?;
     let node = parse(&node)?;
     match shared.cluster.explain(&node).await {
-        Ok(explanation) => Ok(Json(explained::json(&explanation))),
+        Ok(explanation) => Ok(Json(Explained::new(&explanation, shared.cluster.life().boot()))),
         Err(error @ ExplainError::Unknown { .. }) => Err(Refused(StatusCode::NOT_FOUND, error.to_string())),
         Err(error) => Err(Refused(StatusCode::SERVICE_UNAVAILABLE, error.to_string())),
     }
@@ -172,14 +205,17 @@ fn parse(node: &str) -> Answer<NodeId> {
 }
 
 /// The body of `POST /send` and `POST /request`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct MessageBody {
+    #[schemars(pattern(NODE_NAME))]
     node: String,
     text: String,
     /// `high`, `normal` or `low`; for texts only.
+    #[schemars(extend("enum" = ["high", "normal", "low", null]))]
     priority: Option<String>,
     /// How long to wait for the outcome, in milliseconds; 5,000 by default.
+    #[schemars(range(max = u64::MAX))]
     timeout_ms: Option<u64>,
 }
 
@@ -204,17 +240,22 @@ fn body(payload: Result<Json<MessageBody>, JsonRejection>) -> Answer<MessageBody
     Ok(payload)
 }
 
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Sent {
+    outcome: String,
+}
+
 pub(super) async fn send(
     State(shared): State<Shared>,
     payload: Result<Json<MessageBody>, JsonRejection>,
-) -> Answer<Json<Value>> {
+) -> Answer<Json<Sent>> {
     let payload = body(payload)?;
     let (node, timeout, priority) = (parse(&payload.node)?, payload.timeout(), payload.priority()?);
     let message = Message::of(&Text(payload.text)).map_err(wrong)?.with_priority(priority).with_time_to_live(timeout);
     let ticket = shared.cluster.send(&node, message).await.map_err(|e| failed(&e))?;
     let outcome = tokio::time::timeout(timeout, ticket).await;
     match outcome {
-        Ok(outcome @ Outcome::Delivered { .. }) => Ok(Json(json!({ "outcome": outcome.to_string() }))),
+        Ok(outcome @ Outcome::Delivered { .. }) => Ok(Json(Sent { outcome: outcome.to_string() })),
         Ok(outcome) => Err(Refused(StatusCode::BAD_GATEWAY, format!("to {node}: {outcome}"))),
         Err(_elapsed) => {
             let words = format!("to {node}: no outcome within {timeout:?}; see `cluster explain {node}`");
@@ -223,17 +264,22 @@ pub(super) async fn send(
     }
 }
 
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Echoed {
+    reply: String,
+    took_us: u64,
+}
+
 pub(super) async fn request(
     State(shared): State<Shared>,
     payload: Result<Json<MessageBody>, JsonRejection>,
-) -> Answer<Json<Value>> {
+) -> Answer<Json<Echoed>> {
     let payload = body(payload)?;
     let (node, timeout) = (parse(&payload.node)?, payload.timeout());
     payload.priority()?;
     let started = tokio::time::Instant::now();
     let reply = shared.cluster.ask(&node, &Echo(payload.text), timeout).await.map_err(|e| failed(&e))?;
-    let took = micros(started.elapsed());
-    Ok(Json(json!({ "reply": reply, "took_us": took })))
+    Ok(Json(Echoed { reply, took_us: micros(started.elapsed()) }))
 }
 
 /// The response also says whether the message may have been handled.
@@ -250,19 +296,8 @@ fn failed(error: &MessageError) -> Refused {
     Refused(status, format!("{error} ({known})"))
 }
 
-/// The response for unknown paths.
-pub(super) async fn unknown(uri: axum::http::Uri) -> Refused {
-    Refused(StatusCode::NOT_FOUND, format!("unknown path {}; available: {}", uri.path(), Admin::ROUTES.join(", ")))
-}
-
-/// The same on the server for metrics and health.
-pub(super) async fn only_metrics(uri: axum::http::Uri) -> Refused {
+/// The response for unknown paths on the server for metrics and health.
+pub(super) async fn only_metrics(uri: Uri) -> Refused {
     let words = format!("unknown path {}; available: /metrics, /healthz and /readyz", uri.path());
     Refused(StatusCode::NOT_FOUND, words)
-}
-
-/// The response for a known path with the wrong method.
-pub(super) async fn wrong_method(method: axum::http::Method, uri: axum::http::Uri) -> Refused {
-    let there = Admin::ROUTES.iter().find(|route| route.ends_with(uri.path())).map_or("", |route| route);
-    Refused(StatusCode::METHOD_NOT_ALLOWED, format!("{method} {} is not understood; use {there}", uri.path()))
 }

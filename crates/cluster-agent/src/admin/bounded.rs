@@ -5,20 +5,23 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use axum::serve::Listener;
-use futures_util::task::AtomicWaker;
+use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::task::JoinSet;
 use tokio::time::Sleep;
 
 use super::BODY_LEN_MAX;
@@ -30,7 +33,7 @@ use super::listening::{Listening, Stream};
 const PLACES: usize = 64;
 
 /// How long a client may take to send the head of a request, and then its body.
-pub(super) const QUESTION: Duration = Duration::from_secs(5);
+const QUESTION: Duration = Duration::from_secs(5);
 
 /// How long a connection may last on a server without streaming responses.
 const ANSWER: Duration = Duration::from_secs(30);
@@ -41,48 +44,71 @@ const UNREAD: Duration = Duration::from_secs(30);
 /// The delay before accepting again after the system has refused a connection.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// The end of a request's head.
-const END_OF_HEAD: &[u8; 4] = b"\r\n\r\n";
+/// What some editors and shells put before a text.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// HTTP with a deadline for the head, and one request on each connection, so that the response frees its place.
+pub(super) fn http() -> http1::Builder {
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(QUESTION).keep_alive(false);
+    http
+}
 
 /// A listener with a limit on concurrent connections.
 #[derive(Debug)]
 pub(super) struct BoundedListener {
     listener: Listening,
     places: Arc<Semaphore>,
-    /// Connections that have not sent the head of a request yet, oldest first.
-    silent: VecDeque<Weak<Silent>>,
+    /// Connections that have not sent the head of a request yet, oldest first. Dropping a sender ends one.
+    silent: VecDeque<oneshot::Sender<()>>,
     /// How long a connection may last in all.
-    lasts: Option<Duration>,
-}
-
-/// A connection on which no request has arrived yet.
-#[derive(Debug, Default)]
-struct Silent {
-    /// Its place is needed for another one.
-    is_over: AtomicBool,
-    reader: AtomicWaker,
+    lasts: Duration,
 }
 
 impl BoundedListener {
     pub(super) fn new(listener: Listening) -> Self {
-        Self { listener, places: Arc::new(Semaphore::new(PLACES)), silent: VecDeque::new(), lasts: None }
+        Self { listener, places: Arc::new(Semaphore::new(PLACES)), silent: VecDeque::new(), lasts: Duration::MAX }
     }
 
     /// For any client, including those that do not read their response.
     pub(super) fn for_all(listener: Listening) -> Self {
-        Self { lasts: Some(ANSWER), ..Self::new(listener) }
+        Self { lasts: ANSWER, ..Self::new(listener) }
     }
-}
 
-impl BoundedListener {
+    pub(super) fn local_addr(&self) -> io::Result<String> {
+        self.listener.place()
+    }
+
+    /// Answers requests until `stop` gets a message or loses its sender, then finishes those in flight.
+    pub(super) async fn serve(mut self, router: Router, mut stop: oneshot::Receiver<()>) {
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                _ = &mut stop => break,
+                connection = self.accept() => connections.spawn(connection.serve(router.clone())),
+            };
+            while connections.try_join_next().is_some() {}
+            // Lets the connection read its request, before a burst of others could evict it as silent.
+            tokio::task::yield_now().await;
+        }
+        drop(self);
+        while connections.join_next().await.is_some() {}
+    }
+
+    async fn accept(&mut self) -> Connection {
+        let stream = self.next().await;
+        let place = self.place().await;
+        let (evict, evicted) = oneshot::channel();
+        self.silent.push_back(evict);
+        Connection { stream: BoundedStream { stream, unread: None, _place: place }, evicted, lasts: self.lasts }
+    }
+
     /// A place for the next connection: a free one, or that of the oldest silent connection.
     async fn place(&mut self) -> Option<OwnedSemaphorePermit> {
-        self.silent.retain(|silent| silent.strong_count() > 0);
-        if self.places.available_permits() == 0
-            && let Some(oldest) = self.silent.pop_front().and_then(|oldest| oldest.upgrade())
-        {
-            oldest.is_over.store(true, Ordering::Release);
-            oldest.reader.wake();
+        self.silent.retain(|silent| !silent.is_closed());
+        if self.places.available_permits() == 0 {
+            self.silent.pop_front();
         }
         // The semaphore is never closed.
         Arc::clone(&self.places).acquire_owned().await.ok()
@@ -120,90 +146,55 @@ fn is_of_the_caller(error: &io::Error) -> bool {
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset)
 }
 
-impl Listener for BoundedListener {
-    type Io = BoundedStream;
-    type Addr = String;
-
-    async fn accept(&mut self) -> (BoundedStream, String) {
-        let stream = self.next().await;
-        let place = self.place().await;
-        let silent = Arc::<Silent>::default();
-        self.silent.push_back(Arc::downgrade(&silent));
-        let waiting = Some((Box::pin(tokio::time::sleep(QUESTION)), silent));
-        let ends = self.lasts.map(|span| Box::pin(tokio::time::sleep(span)));
-        let inside = BoundedStream { stream, waiting, seen: 0, has_begun: false, unread: None, ends, _place: place };
-        (inside, String::new())
-    }
-
-    fn local_addr(&self) -> io::Result<String> {
-        self.listener.place()
-    }
+/// A connection that has a place.
+struct Connection {
+    stream: BoundedStream,
+    evicted: oneshot::Receiver<()>,
+    lasts: Duration,
 }
 
-/// An accepted connection, with its permit.
-pub(super) struct BoundedStream {
-    stream: Box<dyn Stream>,
-    /// Until the head of the request has arrived: its deadline, and whether the place is needed.
-    waiting: Option<(Pin<Box<Sleep>>, Arc<Silent>)>,
-    /// How many bytes of [`END_OF_HEAD`] have matched so far.
-    seen: usize,
-    /// Whether anything has arrived except empty lines, which are ignored before a request.
-    has_begun: bool,
-    /// Runs while the client does not read.
-    unread: Option<Pin<Box<Sleep>>>,
-    /// The deadline of the whole connection, on servers without streaming responses.
-    ends: Option<Pin<Box<Sleep>>>,
-    _place: Option<OwnedSemaphorePermit>,
-}
-
-impl BoundedStream {
-    /// Fails once the connection has lasted too long.
-    fn in_time(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        let is_over = self.ends.as_mut().is_some_and(|ends| ends.as_mut().poll(cx).is_ready());
-        if is_over { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
-    }
-
-    /// Looks for the end of the head in the bytes just read.
-    fn note_read(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.has_begun |= !matches!(byte, b'\r' | b'\n');
-            if !self.has_begun {
-                continue;
+impl Connection {
+    async fn serve(self, router: Router) {
+        let Self { stream, evicted, lasts } = self;
+        let asked = Notify::new();
+        let router = TowerToHyperService::new(router);
+        let service = service_fn(|request| {
+            asked.notify_one();
+            router.call(request)
+        });
+        let is_evicted = async {
+            tokio::select! {
+                biased;
+                () = asked.notified() => false,
+                _ = evicted => true,
             }
-            self.seen = match (*byte == END_OF_HEAD[self.seen], *byte) {
-                (true, _) => self.seen + 1,
-                (false, b'\r') => 1,
-                (false, _) => 0,
-            };
-            if self.seen == END_OF_HEAD.len() {
-                self.waiting = None;
-                return;
-            }
+        };
+        let answering = http().serve_connection(TokioIo::new(stream), service);
+        tokio::select! {
+            biased;
+            // A failure concerns only this client.
+            _ = tokio::time::timeout(lasts, answering) => {}
+            true = is_evicted => {}
         }
     }
+}
+
+/// A stream whose writes fail when the client has stopped reading.
+struct BoundedStream {
+    stream: Box<dyn Stream>,
+    /// Runs while the client does not read.
+    unread: Option<Pin<Box<Sleep>>>,
+    _place: Option<OwnedSemaphorePermit>,
 }
 
 impl AsyncRead for BoundedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.in_time(cx)?;
-        let before = buf.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-        if self.waiting.is_some() {
-            self.note_read(&buf.filled()[before..]);
-        }
-        if let Some((deadline, silent)) = &mut self.waiting {
-            silent.reader.register(cx.waker());
-            if silent.is_over.load(Ordering::Acquire) || deadline.as_mut().poll(cx).is_ready() {
-                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-            }
-        }
-        read
+        Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for BoundedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.in_time(cx)?;
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
         if written.is_ready() {
             self.unread = None;
@@ -225,38 +216,30 @@ impl AsyncWrite for BoundedStream {
     }
 }
 
-/// Answers one request and closes the connection, which frees its permit.
-pub(super) async fn one_request(request: Request, next: Next) -> Response {
-    closing(next.run(request).await)
-}
-
-/// Rejects requests that a browser makes for a web page: pages can reach loopback without their user's consent. Each
-/// connection carries one request, so that its permit is freed after the response.
+/// Rejects requests that a browser makes for a web page: pages can reach loopback without their user's consent.
 pub(super) async fn guard(request: Request, next: Next) -> Response {
     match judge(request.method(), request.headers()) {
         Ok(()) => whole_request(request, next).await,
-        Err(why) => closing(Refused::new(StatusCode::FORBIDDEN, why).into_response()),
+        Err(why) => Refused::new(StatusCode::FORBIDDEN, why).into_response(),
     }
 }
 
 /// The same where browsers cannot connect.
 pub(super) async fn whole_request(request: Request, next: Next) -> Response {
-    closing(match whole(request).await {
+    match whole(request).await {
         Ok(request) => next.run(request).await,
         Err(refused) => refused.into_response(),
-    })
-}
-
-fn closing(mut response: Response) -> Response {
-    response.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
-    response
+    }
 }
 
 /// Reads the whole body, which must arrive within [`QUESTION`].
 async fn whole(request: Request) -> Result<Request, Refused> {
     let (head, body) = request.into_parts();
     match tokio::time::timeout(QUESTION, to_bytes(body, BODY_LEN_MAX)).await {
-        Ok(Ok(body)) => Ok(Request::from_parts(head, Body::from(body))),
+        Ok(Ok(body)) => {
+            let text = body.slice_ref(body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&body));
+            Ok(Request::from_parts(head, Body::from(text)))
+        }
         Ok(Err(_broken_or_too_long)) => {
             let most = BODY_LEN_MAX / (1024 * 1024);
             Err(Refused::new(

@@ -4,65 +4,141 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
-use axum::http::{StatusCode, Uri};
+use axum::http::{StatusCode, Uri, header};
 use axum::response::sse::{Event, Sse};
+use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use cluster_manager::{KeyBatch, KeyChange, KeyError, KeyEvent, NodeId};
+use cluster_manager::{KeyBatch, KeyChange, KeyError, KeyEvent, MemberKeys, NodeId};
 use futures_util::stream::{Stream, StreamExt};
-use percent_encoding::percent_decode_str;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedSemaphorePermit;
 
-use super::answers::{Answer, Refused, wrong};
+use super::answers::{Answer, NODE_NAME, Refused, query, wrong};
 use super::verbs::json_body;
 use super::visitor::Visitor;
-use super::{Shared, stream};
+use super::{Shared, caught_up, stream};
 
+/// The size of the longest answer.
 const READ_MAX: usize = 32 << 20;
 
+/// An answer up to this size is built at once. Any single key fits.
+const SHORT_READ_MAX: usize = 128 << 10;
+
+/// What an entry counts for besides its key and value.
+const ENTRY_OVERHEAD: usize = 256;
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ReadQuery {
+    /// Only this member's keys. Those of the agent itself can be read before it has joined.
+    #[schemars(pattern(NODE_NAME))]
+    node: Option<String>,
+    /// Only this key.
+    key: Option<String>,
+    /// Only the keys that begin with this.
+    #[serde(default)]
+    prefix: String,
+    /// At most this many.
+    #[schemars(range(max = usize::MAX))]
+    limit: Option<usize>,
+}
+
+/// One key of one member.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct MemberEntry<'a> {
+    node: &'a str,
+    #[serde(flatten)]
+    entry: Entry<'a>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Entry<'a> {
+    key: &'a str,
+    /// Null if the value is not UTF-8.
+    value: Option<&'a str>,
+    /// The bytes of a value that is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hex: Option<String>,
+}
+
+impl<'a> Entry<'a> {
+    fn new(key: &'a str, bytes: &'a [u8]) -> Self {
+        let value = str::from_utf8(bytes).ok();
+        Self { key, value, hex: value.is_none().then(|| hex::encode(bytes)) }
+    }
+}
+
 /// The keys that match all parameters: by member, then by key.
-pub(super) async fn read(State(shared): State<Shared>, uri: Uri) -> Answer<Json<Vec<Value>>> {
-    let [node, key, prefix, limit] = parameters(&uri, ["node", "key", "prefix", "limit"])?;
-    let limit = limit.map_or(Ok(usize::MAX), |text| text.parse().map_err(|e| wrong(format!("limit={text}: {e}"))))?;
+pub(super) async fn read(State(shared): State<Shared>, uri: Uri) -> Answer<Response> {
+    let query: ReadQuery = query(&uri)?;
+    let cluster = &shared.cluster;
+    let node = query.node.as_deref().map(str::parse::<NodeId>).transpose().map_err(wrong)?;
+    if node.as_ref() != Some(cluster.node()) {
+        shared.caught_up().await?;
+    }
     let nodes = match node {
-        Some(node) => vec![node.parse::<NodeId>().map_err(wrong)?],
-        None => shared.cluster.members().into_iter().map(|member| member.node).collect(),
+        Some(node) => vec![node],
+        None => cluster.members().into_iter().map(|member| member.node).collect(),
     };
-    let (keys, prefix) = (shared.cluster.keys(), prefix.unwrap_or_default());
-    let (mut entries, mut size) = (Vec::new(), 0);
-    for (node, keys) in nodes.iter().filter_map(|node| Some((node, keys.of(node)?))) {
-        let matching = keys.scan(&prefix).filter(|(found, _)| key.as_ref().is_none_or(|key| key == found));
-        for (key, value) in matching.take(limit - entries.len()) {
-            // An entry takes far more memory as JSON than its bytes.
-            size += key.len() + value.len() + 256;
-            if size > READ_MAX {
-                return Err(wrong("more than 32 MiB of keys match: narrow them with node, prefix or limit"));
+    let members =
+        Vec::from_iter(nodes.into_iter().filter_map(|node| cluster.keys().of(&node).map(|keys| (node, keys))));
+    caught_up::check_running(cluster)?;
+    if let Some(entries) = query.select(&members, SHORT_READ_MAX) {
+        return Ok(Json(entries).into_response());
+    }
+    let place = shared.readers.admit()?;
+    let json = shared.readers.compute(move || serde_json::to_vec(&query.select(&members, READ_MAX)?).ok()).await;
+    let json = json.ok_or_else(caught_up::stopped)?;
+    let json = json.ok_or_else(|| wrong("more than 32 MiB of keys match: narrow them with node, prefix or limit"))?;
+    Ok(in_parts(json.into(), place))
+}
+
+impl ReadQuery {
+    /// `None` if the entries exceed `size_max`.
+    fn select<'a>(&'a self, members: &'a [(NodeId, MemberKeys)], size_max: usize) -> Option<Vec<MemberEntry<'a>>> {
+        let mut entries = Vec::new();
+        let mut room = size_max;
+        for (node, keys) in members {
+            // A key is the first of those that begin with it.
+            let from = keys.scan(self.key.as_ref().unwrap_or(&self.prefix));
+            let is_match =
+                |key: &str| key.starts_with(&self.prefix) && self.key.as_ref().is_none_or(|only| only == key);
+            let left = self.limit.unwrap_or(usize::MAX) - entries.len();
+            for (key, value) in from.take_while(|(key, _)| is_match(key)).take(left) {
+                room = room.checked_sub(key.len() + value.len() + ENTRY_OVERHEAD)?;
+                entries.push(MemberEntry { node: node.as_str(), entry: Entry::new(key, value) });
             }
-            entries.push(entry(json!({ "node": node.as_str(), "key": key }), value));
         }
+        Some(entries)
     }
-    Ok(Json(entries))
 }
 
-/// Adds a value to an object. A library may have written bytes that are not text.
-fn entry(mut object: Value, value: &[u8]) -> Value {
-    object["value"] = str::from_utf8(value).ok().into();
-    if object["value"].is_null() {
-        object["hex"] = value.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into();
-    }
-    object
+/// The server takes the parts as the client reads them, so a slow reader keeps counting as a reader.
+fn in_parts(json: Bytes, place: OwnedSemaphorePermit) -> Response {
+    let len = json.len();
+    let parts = (0..len).step_by(SHORT_READ_MAX).map(move |from| {
+        let _held_by_the_body = &place;
+        Ok::<_, Infallible>(json.slice(from..len.min(from + SHORT_READ_MAX)))
+    });
+    let headers = [(header::CONTENT_TYPE, "application/json".to_owned()), (header::CONTENT_LENGTH, len.to_string())];
+    (headers, Body::from_stream(futures_util::stream::iter(parts))).into_response()
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Batch {
+    /// Keys of 1 to 256 bytes, with values of at most 64 KiB.
     #[serde(default)]
     set: BTreeMap<String, String>,
+    /// None of these may also be set.
     #[serde(default)]
     remove: Vec<String>,
-    /// For the keys that are set.
+    /// The keys that are set are removed after this time: with 0 at once, and without it never.
+    #[schemars(range(max = u64::MAX))]
     ttl_ms: Option<u64>,
 }
 
@@ -89,40 +165,42 @@ pub(super) async fn write(
     Ok(StatusCode::NO_CONTENT)
 }
 
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WatchQuery {
+    /// Only the keys that begin with this.
+    #[serde(default)]
+    prefix: String,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(tag = "event", rename_all = "snake_case")]
+pub(super) enum WatchEvent<'a> {
+    /// Keys of one member were set or removed. With `departed`, they have gone with their member.
+    Changed { node: &'a str, version: u64, set: Vec<Entry<'a>>, removed: &'a [String], departed: bool },
+    /// The agent has joined, and the events so far hold all keys that it has heard of.
+    CaughtUp,
+}
+
 pub(super) async fn watch(
     State(shared): State<Shared>,
     Extension(visitor): Extension<Visitor>,
     uri: Uri,
 ) -> Answer<Sse<impl Stream<Item = Result<Event, Infallible>>>> {
-    let [prefix] = parameters(&uri, ["prefix"])?;
-    let place = stream::admit(&shared)?;
-    let events = shared.cluster.keys().watch(&prefix.unwrap_or_default()).into_stream().map(move |event| {
+    let WatchQuery { prefix } = query(&uri)?;
+    let place = shared.readers.admit()?;
+    let events = shared.cluster.keys().watch(&prefix).into_stream().map(move |event| {
         let _held_by_the_stream = &place;
-        let (name, mut data) = match event {
-            KeyEvent::Changed(change) => ("changed", changed(&change)),
-            _ => ("caught_up", json!({})),
+        let (name, data) = match &event {
+            KeyEvent::Changed(change) => ("changed", changed(change)),
+            _ => ("caught_up", WatchEvent::CaughtUp),
         };
-        data["event"] = name.into();
-        Ok(Event::default().event(name).data(data.to_string()))
+        Ok(Event::default().event(name).data(serde_json::to_string(&data).unwrap_or_default()))
     });
-    Ok(stream::served(events, visitor))
+    Ok(stream::served(shared.readers.compute_each(events), visitor))
 }
 
-fn changed(KeyChange { node, version, set, removed, departed, .. }: &KeyChange) -> Value {
-    let set = Vec::from_iter(set.iter().map(|(key, value)| entry(json!({ "key": key }), value)));
-    json!({ "node": node.as_str(), "version": version, "set": set, "removed": removed, "departed": departed })
-}
-
-/// The values of the query's parameters, in the order of `names`.
-fn parameters<const N: usize>(uri: &Uri, names: [&str; N]) -> Answer<[Option<String>; N]> {
-    let mut values = [const { None }; N];
-    for pair in uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let unknown = || wrong(format!("unknown parameter {name:?}; available: {}", names.join(", ")));
-        let place = names.iter().position(|known| *known == name).ok_or_else(unknown)?;
-        let value = value.replace('+', " ");
-        let value = percent_decode_str(&value).decode_utf8().map_err(|e| wrong(format!("the value of {name}: {e}")))?;
-        values[place] = Some(value.into_owned());
-    }
-    Ok(values)
+fn changed(KeyChange { node, version, set, removed, departed, .. }: &KeyChange) -> WatchEvent<'_> {
+    let set = set.iter().map(|(key, value)| Entry::new(key, value)).collect();
+    WatchEvent::Changed { node: node.as_str(), version: *version, set, removed, departed: *departed }
 }

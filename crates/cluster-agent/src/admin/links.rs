@@ -7,10 +7,10 @@ use axum::middleware::from_fn;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::router::ChannelTaken;
 use cluster_manager::{Channel, Cluster, Context, NodeId, stream_fn};
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 
+use super::readers::Readers;
 use super::visitor::Visitor;
 use super::{Parts, bounded, routes};
 use crate::cli::Role;
@@ -23,17 +23,18 @@ const DRAIN_GRACE: Duration = Duration::from_millis(500);
 
 /// Starts answering clients. `operators` may also change things.
 pub(crate) fn serve(cluster: &Cluster, operators: Vec<NodeId>, parts: Parts) -> Result<(), ChannelTaken> {
+    let of_operators = Readers::new();
+    let of_others = Readers::new();
     let answer = move |context: Context, stream: LinkStream| {
         let (visitor, parts) = (visitor(&context, &operators), parts.clone());
+        let readers = if visitor.role() == Role::Operate { of_operators.clone() } else { of_others.clone() };
         async move {
             // `None` if the node is about to stop.
             let Some(cluster) = Cluster::of(&context) else { return };
-            let router = routes().layer(from_fn(bounded::whole_request)).layer(Extension(visitor));
-            let router = router.with_state(parts.of(cluster));
+            let router = routes::router().layer(from_fn(bounded::whole_request)).layer(Extension(visitor));
+            let router = router.with_state(parts.of(cluster, readers));
             let service = TowerToHyperService::new(router);
-            let mut http = http1::Builder::new();
-            http.timer(TokioTimer::new()).header_read_timeout(bounded::QUESTION);
-            let mut answering = std::pin::pin!(http.serve_connection(TokioIo::new(stream), service));
+            let mut answering = std::pin::pin!(bounded::http().serve_connection(TokioIo::new(stream), service));
             let ended = tokio::select! {
                 ended = answering.as_mut() => ended,
                 () = context.winding_down() => {

@@ -1,14 +1,15 @@
-//! Where admin requests arrive: on an address, or on a Unix socket that only one user can open.
+//! Where admin requests arrive: on an address, or on a Unix socket that only one user or group can open.
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::Socket;
 use crate::Failure;
-use crate::cli::AdminAt;
+use crate::cli::{AdminAt, Role};
 
 /// A connection of either kind.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -19,7 +20,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 #[derive(Debug)]
 pub(crate) enum Listening {
     Address(TcpListener),
-    Socket(Socket),
+    /// With the role of those who can open it.
+    Socket(Socket, Role),
 }
 
 /// `[::]` means both families, whatever the system's default.
@@ -51,22 +53,41 @@ impl Listening {
     pub(crate) async fn for_admin(at: &AdminAt) -> Result<Self, Failure> {
         match at {
             AdminAt::Loopback(addr) => Self::at("admin", *addr).await,
-            AdminAt::Socket(path) => {
-                let hint = |e: &io::Error| match e.kind() {
-                    io::ErrorKind::NotFound => "; make its directory first",
-                    _ => "",
-                };
-                let failed =
-                    |e| Failure::new(format!("the admin socket {} cannot be made: {e}{}", path.display(), hint(&e)));
-                Socket::bind(path).map(Self::Socket).map_err(failed)
-            }
+            AdminAt::Socket(path) => Self::socket("admin", path, 0o600, Role::Operate),
         }
+    }
+
+    /// Binds the socket for services, which the file's group can open too.
+    pub(crate) fn for_services(path: &Path) -> Result<Self, Failure> {
+        Self::socket("service", path, 0o660, Role::Service)
+    }
+
+    /// Binds this user's default socket. Nobody has asked for it, so a failure is only logged.
+    pub(crate) fn by_default() -> Option<Self> {
+        use io::ErrorKind::{NotFound, ReadOnlyFilesystem, Unsupported};
+        let log = |error: &io::Error| match error.kind() {
+            // As in many containers.
+            NotFound | ReadOnlyFilesystem | Unsupported => {
+                tracing::info!(%error, "there is no place for a default socket")
+            }
+            _ => tracing::warn!(%error, "commands will not find this agent at the default socket: give it --admin"),
+        };
+        Socket::bind_default().inspect_err(log).ok().map(|socket| Self::Socket(socket, Role::Operate))
+    }
+
+    fn socket(what: &str, path: &Path, mode: u32, role: Role) -> Result<Self, Failure> {
+        let hint = |e: &io::Error| match e.kind() {
+            io::ErrorKind::NotFound => "; make its directory first",
+            _ => "",
+        };
+        let failed = |e| Failure::new(format!("the {what} socket {} cannot be made: {e}{}", path.display(), hint(&e)));
+        Ok(Self::Socket(Socket::bind(path, mode).map_err(failed)?, role))
     }
 
     pub(super) async fn accept(&self) -> io::Result<Box<dyn Stream>> {
         Ok(match self {
             Self::Address(listener) => Box::new(listener.accept().await?.0),
-            Self::Socket(socket) => socket.accept().await?,
+            Self::Socket(socket, _) => socket.accept().await?,
         })
     }
 
@@ -74,7 +95,7 @@ impl Listening {
     pub(super) fn place(&self) -> io::Result<String> {
         match self {
             Self::Address(listener) => Ok(listener.local_addr()?.to_string()),
-            Self::Socket(socket) => Ok(socket.path().display().to_string()),
+            Self::Socket(socket, _) => Ok(socket.path().display().to_string()),
         }
     }
 }

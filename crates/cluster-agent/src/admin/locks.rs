@@ -12,8 +12,9 @@ use axum::{Extension, Json};
 use cluster_manager::{Cluster, LeadError, Leader, Roster, Term};
 use futures_util::FutureExt as _;
 use futures_util::stream::{self, Stream, StreamExt as _};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::Shared;
@@ -25,7 +26,7 @@ use crate::spans::millis;
 /// Concurrent locks, held or waited for. With the readers of events, they leave room for eight other requests.
 pub(super) const LOCKS: usize = 24;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LockBody {
     name: String,
@@ -69,10 +70,17 @@ pub(super) async fn lock(
     Ok(Sse::new(stream.take_until(Box::pin(visitor.closing()))).keep_alive(KeepAlive::new()))
 }
 
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Held<'a> {
+    name: &'a str,
+    /// The fencing token.
+    token: u64,
+}
+
 /// The job of a lock. It lasts until the client closes the response, or the term is over. A request has one term.
 async fn report(term: Term, news: Option<mpsc::Sender<Event>>) {
     let Some(news) = news else { return };
-    let (stopping, data) = (term.stopping(), json!({ "name": term.name(), "token": term.token() }).to_string());
+    let (stopping, data) = (term.stopping(), json!(Held { name: term.name(), token: term.token() }).to_string());
     // An error means that the response has ended, and this future with it.
     let _ = news.try_send(Event::default().event("held").data(&data));
     stopping.await;
@@ -80,32 +88,51 @@ async fn report(term: Term, news: Option<mpsc::Sender<Event>>) {
     std::future::pending().await
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TermBody {
     name: String,
+    #[schemars(range(max = u64::MAX))]
     token: u64,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Left {
+    left_ms: u64,
 }
 
 /// How long a term stays valid, counted from before the request: a client needs that in case the agent hangs.
 pub(super) async fn left(
     State(cluster): State<Cluster>,
     body: Result<Json<TermBody>, JsonRejection>,
-) -> Answer<Json<Value>> {
+) -> Answer<Json<Left>> {
     let TermBody { name, token } = json_body(body, r#"{"name": NAME, "token": TOKEN}"#)?;
     let term = cluster.term_of(&name).filter(|term| term.token() == token);
-    Ok(Json(json!({ "left_ms": term.map_or(0, |term| millis(term.left())) })))
+    Ok(Json(Left { left_ms: term.map_or(0, |term| millis(term.left())) }))
 }
 
-pub(super) async fn leaders(State(cluster): State<Cluster>) -> Json<Value> {
-    let leader = |(name, Leader { node, token, .. })| json!({ "name": name, "node": node.as_str(), "token": token });
-    let leaders: Vec<Value> = cluster.leaders().into_iter().map(leader).collect();
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Leaders {
+    roster: Option<Vec<String>>,
+    leaders: Vec<LedName>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct LedName {
+    name: String,
+    node: String,
+    token: u64,
+}
+
+pub(super) async fn leaders(State(cluster): State<Cluster>) -> Json<Leaders> {
+    let leader = |(name, Leader { node, token, .. })| LedName { name, node: node.to_string(), token };
+    let leaders = cluster.leaders().into_iter().map(leader).collect();
     let roster = cluster.roster();
-    let voters = roster.as_ref().map(|roster| Vec::from_iter(roster.voters().iter().map(|voter| voter.as_str())));
-    Json(json!({ "roster": voters, "leaders": leaders }))
+    let voters = roster.as_ref().map(|roster| Vec::from_iter(roster.voters().iter().map(|voter| voter.to_string())));
+    Json(Leaders { roster: voters, leaders })
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RosterBody {
     roster: Vec<String>,

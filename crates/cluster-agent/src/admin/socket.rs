@@ -1,16 +1,20 @@
-//! The admin socket: a Unix socket that only one user can open, and that goes with its agent.
+//! The admin socket: a Unix socket that only one user or group can open, and that goes with its agent.
 
-use std::fs::{self, Permissions};
+use std::fs::{self, DirBuilder, Permissions};
 use std::io;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use rustix::process::geteuid;
 use tokio::net::{UnixListener, UnixSocket, UnixStream};
 
 use super::Stream;
+use crate::list::variable;
 
 /// Connections that may wait to be accepted.
 const BACKLOG: u32 = 128;
+
+const DEFAULT_NAME: &str = "admin";
 
 /// A bound socket.
 #[derive(Debug)]
@@ -21,7 +25,7 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    pub(super) fn bind(path: &Path) -> io::Result<Self> {
+    pub(super) fn bind(path: &Path, mode: u32) -> io::Result<Self> {
         // Removes the socket of an agent that was killed.
         if fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket()) {
             match std::os::unix::net::UnixStream::connect(path) {
@@ -34,9 +38,24 @@ impl Socket {
         socket.bind(path)?;
         let file = File::at(path);
         // Set before anyone can connect.
-        fs::set_permissions(path, Permissions::from_mode(0o600))?;
+        fs::set_permissions(path, Permissions::from_mode(mode))?;
         let listener = socket.listen(BACKLOG)?;
         Ok(Self { file, listener })
+    }
+
+    pub(super) fn bind_default() -> io::Result<Self> {
+        let dir = default_dir();
+        let made = match DirBuilder::new().mode(0o700).create(&dir) {
+            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => check_private(&dir),
+            made => made,
+        };
+        made.and_then(|()| Self::bind(&dir.join(DEFAULT_NAME), 0o600)).map_err(at_default)
+    }
+
+    pub(crate) async fn connect_default() -> io::Result<Box<dyn Stream>> {
+        let dir = default_dir();
+        check_private(&dir).map_err(at_default)?;
+        Self::connect(&dir.join(DEFAULT_NAME)).await.map_err(at_default)
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -50,6 +69,25 @@ impl Socket {
     pub(crate) async fn connect(path: &Path) -> io::Result<Box<dyn Stream>> {
         Ok(Box::new(UnixStream::connect(path).await?))
     }
+}
+
+/// Not under `XDG_RUNTIME_DIR` or `TMPDIR`: a login has them, but a cron job of the same user does not.
+fn default_dir() -> PathBuf {
+    let base = variable("CLUSTER_RUNTIME_DIR".as_ref()).unwrap_or_else(|| "/tmp".into());
+    Path::new(&base).join(format!("cluster-{}", geteuid().as_raw()))
+}
+
+fn at_default(error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", default_dir().join(DEFAULT_NAME).display()))
+}
+
+/// Another user may have made the directory first, to pose as the agent.
+fn check_private(dir: &Path) -> io::Result<()> {
+    let found = fs::symlink_metadata(dir)?;
+    if found.is_dir() && found.uid() == geteuid().as_raw() && found.mode() & 0o077 == 0 {
+        return Ok(());
+    }
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, "its directory must belong to this user and have mode 0700"))
 }
 
 /// The file of a socket, removed on drop.

@@ -2,15 +2,12 @@
 //! which have none. A reader that is too slow is told how much it missed, and slows down nothing else.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use axum::http::StatusCode;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::stream::{self, Stream, StreamExt};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::Shared;
@@ -21,14 +18,11 @@ use crate::events;
 /// How often a quiet stream sends a keep-alive.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// Concurrent readers: half of the connections that the server admits.
-pub(super) const READERS: usize = 32;
-
 pub(super) async fn events(
     State(shared): State<Shared>,
     Extension(visitor): Extension<Visitor>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Refused> {
-    let place = admit(&shared)?;
+    let place = shared.readers.admit()?;
     let boot = shared.cluster.life().boot();
     let (subscription, texts) = (shared.cluster.subscribe(), shared.parts.texts.subscribe());
     let stream = stream::unfold((subscription, texts, place), move |(mut subscription, mut texts, place)| async move {
@@ -51,15 +45,6 @@ pub(super) async fn events(
         Some((Ok(event), (subscription, texts, place)))
     });
     Ok(served(stream, visitor))
-}
-
-/// A place for one more reader of a stream.
-pub(super) fn admit(shared: &Shared) -> Result<OwnedSemaphorePermit, Refused> {
-    Arc::clone(&shared.parts.readers).try_acquire_owned().map_err(|_full| {
-        let words =
-            format!("{READERS} clients are already streaming events: more would leave no room for other requests");
-        Refused::new(StatusCode::SERVICE_UNAVAILABLE, words)
-    })
 }
 
 /// Sends events, with keep-alives, until the visitor's link closes.

@@ -9,11 +9,11 @@ use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use cluster_manager::{ForgetError, JoinSeed, SeedOutcome};
 use futures_util::StreamExt;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-use super::answers::{Answer, Refused, TIMEOUT_MAX, wrong};
-use super::{Shared, answers};
+use super::answers::{Answer, NODE_NAME, Refused, TIMEOUT_MAX, wrong};
+use super::{Shared, members};
 use crate::echo::Echo;
 use crate::plain::plain;
 use crate::{logging, reload};
@@ -24,17 +24,25 @@ pub(super) fn json_body<T>(extracted: Result<Json<T>, JsonRejection>, like: &str
     Ok(body)
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Seeds {
+    /// Each is `HOST` or `HOST:PORT`.
+    #[schemars(length(min = 1))]
     seeds: Vec<String>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Joined {
+    /// The member that has accepted this agent.
+    through: Option<String>,
 }
 
 /// Joins through the first seed that accepts this node.
 pub(super) async fn join(
     State(shared): State<Shared>,
     seeds: Result<Json<Seeds>, JsonRejection>,
-) -> Answer<Json<Value>> {
+) -> Answer<Json<Joined>> {
     let Seeds { seeds } = json_body(seeds, r#"{"seeds": ["HOST:PORT"]}"#)?;
     if seeds.is_empty() {
         return Err(wrong("no seed was given"));
@@ -43,15 +51,16 @@ pub(super) async fn join(
         seeds.iter().map(|seed| JoinSeed::with_default_port(seed)).collect::<Result<_, _>>().map_err(wrong)?;
     let report = shared.cluster.join(seeds).await.map_err(|e| Refused::new(StatusCode::BAD_GATEWAY, e))?;
     let through = report.seeds.iter().find_map(|(_, outcome)| match outcome {
-        SeedOutcome::Joined(node) => Some(node.as_str()),
+        SeedOutcome::Joined(node) => Some(node.to_string()),
         _ => None,
     });
-    Ok(Json(json!({ "through": through })))
+    Ok(Json(Joined { through }))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ForgetBody {
+    #[schemars(pattern(NODE_NAME))]
     node: String,
 }
 
@@ -69,7 +78,7 @@ pub(super) async fn forget(
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Changes {
     /// The new value of each key; null removes the key.
@@ -80,18 +89,20 @@ pub(super) struct Changes {
 pub(super) async fn change_metadata(
     State(shared): State<Shared>,
     changes: Result<Json<Changes>, JsonRejection>,
-) -> Answer<Json<Value>> {
+) -> Answer<Json<members::Meta>> {
     let Changes { meta } = json_body(changes, r#"{"meta": {"KEY": "VALUE", "OTHER": null}}"#)?;
     if !meta.is_empty() {
         shared.cluster.change_metadata(meta).await.map_err(wrong)?;
     }
     let own = shared.cluster.member(shared.cluster.node().as_str());
-    Ok(Json(own.map_or(Value::Null, |own| answers::member(&own)["meta"].clone())))
+    Ok(Json(own.as_ref().map(members::meta).unwrap_or_default()))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TextBody {
+    /// At most 200 bytes.
+    #[schemars(length(max = 200))]
     text: String,
 }
 
@@ -105,40 +116,54 @@ pub(super) async fn broadcast(
     Ok(StatusCode::ACCEPTED)
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Question {
     text: String,
     /// How long each member has, in milliseconds; 5,000 by default.
+    #[schemars(range(max = u64::MAX))]
     timeout_ms: Option<u64>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(untagged)]
+pub(super) enum Reply {
+    Answered { node: String, reply: String },
+    Failed { node: String, error: String },
 }
 
 /// Asks every live member to send a text back. Lists them by name, each with its reply or its error.
 pub(super) async fn request_all(
     State(shared): State<Shared>,
     question: Result<Json<Question>, JsonRejection>,
-) -> Answer<Json<Vec<Value>>> {
+) -> Answer<Json<Vec<Reply>>> {
     let Question { text, timeout_ms } = json_body(question, r#"{"text": TEXT}"#)?;
     let timeout = Duration::from_millis(timeout_ms.unwrap_or(5_000)).min(TIMEOUT_MAX);
     let replies: BTreeMap<_, _> = shared.cluster.ask_where(|_| true, &Echo(text), timeout).collect().await;
     let listed = replies.into_iter().map(|(node, reply)| match reply {
-        Ok(reply) => json!({ "node": node, "reply": reply }),
-        Err(error) => json!({ "node": node, "error": error.to_string() }),
+        Ok(reply) => Reply::Answered { node: node.to_string(), reply },
+        Err(error) => Reply::Failed { node: node.to_string(), error: error.to_string() },
     });
     Ok(Json(listed.collect()))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Levels {
+    /// As in `CLUSTER_LOG`, such as `info,cluster_pool=debug`.
+    levels: String,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct LevelsInEffect {
     levels: String,
 }
 
 /// Changes the log levels from now on.
-pub(super) async fn log(levels: Result<Json<Levels>, JsonRejection>) -> Answer<Json<Value>> {
+pub(super) async fn log(levels: Result<Json<Levels>, JsonRejection>) -> Answer<Json<LevelsInEffect>> {
     let Levels { levels } = json_body(levels, r#"{"levels": "info,cluster_pool=debug"}"#)?;
     logging::change(&levels).map_err(wrong)?;
-    Ok(Json(json!({ "levels": levels })))
+    Ok(Json(LevelsInEffect { levels }))
 }
 
 /// Does the same as SIGHUP.

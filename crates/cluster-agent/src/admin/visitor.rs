@@ -1,7 +1,7 @@
 //! Who is asking, and what they may do.
 
 use axum::Extension;
-use axum::extract::Request;
+use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
@@ -15,8 +15,8 @@ use crate::cli::Role;
 pub(super) enum Visitor {
     /// Any user of this machine.
     LocalUser(Role),
-    /// The user who runs the agent.
-    Owner,
+    /// A user who can open one of the agent's sockets.
+    SocketUser(Role),
     /// A client on another machine, with a certificate.
     Client(Context, Role),
 }
@@ -26,35 +26,45 @@ impl Visitor {
     pub(super) async fn closing(self) {
         match self {
             Self::Client(context, _) => context.winding_down().await,
-            Self::LocalUser(_) | Self::Owner => std::future::pending().await,
+            Self::LocalUser(_) | Self::SocketUser(_) => std::future::pending().await,
         }
     }
 
-    /// An error says how the caller can get permission.
-    fn may_operate(&self) -> Result<(), String> {
+    pub(super) const fn role(&self) -> Role {
         match self {
-            Self::Owner | Self::LocalUser(Role::Operate) | Self::Client(_, Role::Operate) => Ok(()),
-            Self::LocalUser(Role::Read) => Err(
-                "every user of this machine can reach this address, so it is read-only: give the agent a socket as well (--admin PATH) and ask there, or \
-                 start it with --admin-role operate"
-                    .to_owned(),
+            Self::LocalUser(role) | Self::SocketUser(role) | Self::Client(_, role) => *role,
+        }
+    }
+
+    /// How the caller can get a role that it lacks.
+    fn remedy(&self, needed: Role) -> String {
+        match self {
+            Self::LocalUser(role) => format!(
+                "every user of this machine can reach this address, so it is {}: give the agent a socket as well (--admin PATH) and ask there, or \
+                 start it with --admin-role {}",
+                if *role == Role::Read { "read-only" } else { "only for reading, keys and locks" },
+                needed.as_str()
             ),
-            Self::Client(context, Role::Read) => {
+            Self::SocketUser(_) => {
+                "this socket is only for reading, keys and locks: ask at the agent's --admin socket".to_owned()
+            }
+            Self::Client(context, _) => {
                 let name = context.node();
-                Err(format!("client {name} has read-only access: start the agent with --operator {name}"))
+                format!("client {name} has read-only access: start the agent with --operator {name}")
             }
         }
     }
 }
 
-/// Admits only callers that may change things.
-pub(super) async fn operators(
+/// Admits only callers with at least this role.
+pub(super) async fn require(
+    State(needed): State<Role>,
     Extension(visitor): Extension<Visitor>,
     request: Request,
     next: Next,
 ) -> Result<Response, Refused> {
-    match visitor.may_operate() {
-        Ok(()) => Ok(next.run(request).await),
-        Err(why) => Err(Refused::new(StatusCode::FORBIDDEN, why)),
+    if visitor.role() < needed {
+        return Err(Refused::new(StatusCode::FORBIDDEN, visitor.remedy(needed)));
     }
+    Ok(next.run(request).await)
 }

@@ -63,22 +63,34 @@ impl fmt::Display for AdminAt {
     }
 }
 
-/// What a caller may do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum, Deserialize)]
+/// What a caller may do. Each role includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Role {
     /// Read only
     #[default]
     Read,
+    /// Read, write keys and take locks
+    Service,
     /// Read and change things: send, join, forget, leave and so on
     Operate,
+}
+
+impl Role {
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Service => "service",
+            Self::Operate => "operate",
+        }
+    }
 }
 
 /// Which agent a command asks.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AdminArgs {
-    /// The agent's admin address or socket on this machine
-    #[arg(long, env = "CLUSTER_ADMIN", value_name = "IP:PORT|PATH", required_unless_present = "remote")]
+    /// The agent's admin address or socket on this machine [default: this user's default socket]
+    #[arg(long, env = "CLUSTER_ADMIN", value_name = "IP:PORT|PATH")]
     pub(crate) admin: Vec<List<AdminAt>>,
     /// Ask any member at its address instead, over a link and with a client's certificate (--as or --cert)
     #[arg(long, env = "CLUSTER_REMOTE", value_name = "HOST:PORT")]

@@ -11,6 +11,7 @@ pub(crate) enum KvCommand {
     /// Show a key of every member that has it, or all keys; fails if a named key is not there
     Get(KvGetArgs),
     /// Set keys of this agent, all at once. They last until it stops
+    #[command(alias = "put")]
     Set(KvSetArgs),
     /// Remove keys of this agent, all at once
     Del(KvDelArgs),
@@ -43,6 +44,9 @@ pub(crate) struct KvGetArgs {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
+    /// Print only the bytes of the value, without a line break after them
+    #[arg(long, requires_all = ["name", "node"], conflicts_with = "json")]
+    pub(crate) raw: bool,
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -50,8 +54,11 @@ pub(crate) struct KvGetArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct KvSetArgs {
     /// Keys of at most 256 bytes, with values of at most 64 KiB
-    #[arg(required = true, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(required_unless_present = "file", value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) pairs: Vec<(String, String)>,
+    /// A key whose value is the content of a UTF-8 file; may be repeated
+    #[arg(long, value_name = "KEY=FILE", value_parser = key_value)]
+    pub(crate) file: Vec<(String, String)>,
     /// Remove them after this time, unless they are set again
     #[arg(long, value_name = "SPAN")]
     pub(crate) ttl: Option<humantime::Duration>,

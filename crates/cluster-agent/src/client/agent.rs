@@ -33,6 +33,7 @@ pub(crate) struct Agent {
 enum Way {
     Address(SocketAddr),
     Socket(PathBuf),
+    DefaultSocket,
     Links(ConnectionManager),
 }
 
@@ -46,7 +47,7 @@ impl Agent {
         let is_socket = |at: &&AdminAt| matches!(at, AdminAt::Socket(_));
         let places = list::all(args.admin);
         let at = places.iter().find(is_socket).or_else(|| places.first());
-        let at = at.ok_or_else(|| Failure::missing("admin"))?;
+        let Some(at) = at else { return Ok(Self { at: "the default socket".to_owned(), way: Way::DefaultSocket }) };
         let way = match at.clone() {
             AdminAt::Loopback(addr) => Way::Address(addr),
             AdminAt::Socket(path) => Way::Socket(path),
@@ -72,11 +73,16 @@ impl Agent {
         &self.at
     }
 
+    /// The failure of a command whose stream has ended.
+    pub(super) fn stopped(&self) -> Failure {
+        Failure::new(format!("the agent at {} has stopped", self.at))
+    }
+
     /// The `Host` header of a request.
     pub(super) fn host(&self) -> &str {
         match self.way {
             Way::Address(_) => &self.at,
-            Way::Socket(_) | Way::Links(_) => "localhost",
+            Way::Socket(_) | Way::DefaultSocket | Way::Links(_) => "localhost",
         }
     }
 
@@ -85,13 +91,16 @@ impl Agent {
         let at = &self.at;
         let unreachable = |e: std::io::Error| match e.kind() {
             std::io::ErrorKind::PermissionDenied => Failure::new(format!(
-                "{at} is restricted to root and the user who runs the agent: run as one of them, or use its read-only loopback address"
+                "{at} is restricted to root and the user who runs the agent: run as one of them, use its read-only loopback address, or join the group of its --service-socket"
             )),
             _ => Failure::new(format!("no agent answers at {at}: {e}; was it started with --admin {at}?")),
         };
         Ok(match &self.way {
             Way::Address(addr) => Box::new(TcpStream::connect(addr).await.map_err(unreachable)?),
             Way::Socket(path) => Socket::connect(path).await.map_err(unreachable)?,
+            Way::DefaultSocket => Socket::connect_default().await.map_err(|e| {
+                Failure::usage(format!("no agent of this user answers at {at} ({e}): give --admin or --remote"))
+            })?,
             Way::Links(connections) => {
                 let connection = connections.get_connection().await.map_err(|e| Failure::from_error(&e))?;
                 let stream = connection.open_stream(ADMIN, Headers::new(), None, CONNECT).await;

@@ -7,6 +7,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
@@ -138,4 +139,12 @@ fn broken(agent: &Agent, e: &dyn std::fmt::Display) -> Failure {
         "{} does not respond like an agent: {e}; is this its admin address? For its cluster address, use --remote",
         agent.at()
     ))
+}
+
+/// A path with those parameters that have a value.
+pub(super) fn with_query(path: &str, query: &[(&str, Option<String>)]) -> String {
+    let given = query.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
+    let pairs =
+        Vec::from_iter(given.map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))));
+    format!("{path}?{}", pairs.join("&"))
 }

@@ -1,12 +1,18 @@
 //! `cluster kv`: the keys of the members.
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
+use std::fs::File;
+use std::io::{IsTerminal as _, Read as _, stdout};
 
-use super::ask::AdminRequest;
-use super::{Agent, parsed, print, print_stream};
+use cluster_manager::NodeId;
+use cluster_manager::keys::VALUE_LEN_MAX;
+use hyper::StatusCode;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::ask::{AdminRequest, with_query};
+use super::{Agent, parsed, print, print_bytes, print_stream};
 use crate::Failure;
-use crate::cli::{KvCommand, KvGetArgs};
+use crate::cli::{KvCommand, KvGetArgs, KvSetArgs};
 use crate::plain::{plain, plain_lines};
 use crate::spans::millis;
 
@@ -14,29 +20,78 @@ pub(crate) async fn kv(agent: &Agent, command: KvCommand) -> Result<(), Failure>
     let batch = match command {
         KvCommand::Get(args) => return get(agent, args).await,
         KvCommand::Watch(args) => {
-            return print_stream(agent, with_query("/kv/watch", &[("prefix", args.prefix)])).await;
+            print_stream(agent, with_query("/kv/watch", &[("prefix", args.prefix)])).await?;
+            return Err(agent.stopped());
         }
-        KvCommand::Set(args) => {
-            let set = serde_json::Map::from_iter(args.pairs.into_iter().map(|(key, value)| (key, value.into())));
-            json!({ "set": set, "ttl_ms": args.ttl.map(|ttl| millis(*ttl)) })
-        }
+        KvCommand::Set(args) => batch(args)?,
         KvCommand::Del(args) => json!({ "remove": args.names }),
     };
     AdminRequest::post("/kv", Some(batch)).of(agent).await?.success().map(drop)
 }
 
-async fn get(agent: &Agent, KvGetArgs { name, prefix, node, json, .. }: KvGetArgs) -> Result<(), Failure> {
+fn batch(args: KvSetArgs) -> Result<Value, Failure> {
+    let mut set = Map::from_iter(args.pairs.into_iter().map(|(key, value)| (key, value.into())));
+    for (key, path) in args.file {
+        let value = read_value(&path).map_err(|why| Failure::new(format!("--file {}: {why}", plain(&path))))?;
+        set.insert(key, value.into());
+    }
+    let ttl_ms = args.ttl.map(|ttl| millis(*ttl));
+    if ttl_ms == Some(0) {
+        tracing::warn!("with this --ttl the keys are removed at once: leave it out to keep them");
+    }
+    Ok(json!({ "set": set, "ttl_ms": ttl_ms }))
+}
+
+fn read_value(path: &str) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(VALUE_LEN_MAX as u64 + 1).read_to_end(&mut bytes));
+    if read.map_err(|e| e.to_string())? > VALUE_LEN_MAX {
+        return Err(format!("a value may have at most {} KiB", VALUE_LEN_MAX >> 10));
+    }
+    String::from_utf8(bytes).map_err(|e| format!("{e}: save it as UTF-8, or encode it with base64"))
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    node: String,
+    key: String,
+    value: Option<String>,
+    #[serde(default)]
+    hex: String,
+}
+
+impl Entry {
+    fn text(&self) -> String {
+        self.value.clone().unwrap_or_else(|| format!("0x{}", self.hex))
+    }
+
+    fn bytes(&self) -> Result<Vec<u8>, Failure> {
+        let bytes = self.value.clone().map_or_else(|| hex::decode(&self.hex), |text| Ok(text.into_bytes()));
+        bytes.map_err(|e| Failure::new(format!("the agent's answer is not understood: {e}")))
+    }
+
+    /// Only a terminal needs protection from control characters.
+    fn print_value(&self, end: &str) -> Result<(), Failure> {
+        let bytes = if stdout().is_terminal() { plain_lines(&self.text()).into_bytes() } else { self.bytes()? };
+        print_bytes(&[&bytes, end.as_bytes()].concat())
+    }
+}
+
+async fn get(agent: &Agent, KvGetArgs { name, prefix, node, json, raw, .. }: KvGetArgs) -> Result<(), Failure> {
     let query = [("key", name.clone()), ("prefix", prefix), ("node", node.as_ref().map(ToString::to_string))];
     let body = AdminRequest::get(with_query("/kv", &query)).of(agent).await?.success()?;
-    let entries: Vec<Value> = parsed(&body)?;
-    let text = |entry: &Value, field: &str| entry[field].as_str().unwrap_or_default().to_owned();
-    let value =
-        |entry: &Value| entry["value"].as_str().map_or_else(|| format!("0x{}", text(entry, "hex")), str::to_owned);
-    let line = |entry: &Value| match name.is_some() && node.is_some() {
-        true => plain_lines(&value(entry)) + "\n",
-        false => plain(&format!("{} {}={}", text(entry, "node"), text(entry, "key"), value(entry))) + "\n",
-    };
-    print(&if json { String::from_utf8_lossy(&body).into_owned() + "\n" } else { entries.iter().map(line).collect() })?;
+    let entries: Vec<Entry> = parsed(&body)?;
+    if json {
+        print(&(String::from_utf8_lossy(&body) + "\n"))?;
+    } else if name.is_some() && node.is_some() {
+        entries.iter().try_for_each(|entry| entry.print_value(if raw { "" } else { "\n" }))?;
+    } else {
+        let line = |entry: &Entry| plain(&format!("{} {}={}", entry.node, entry.key, entry.text())) + "\n";
+        print(&entries.iter().map(line).collect::<String>())?;
+    }
+    if let Some(node) = node.as_ref().filter(|_| entries.is_empty()) {
+        warn_if_unknown(agent, node).await;
+    }
     match (name.filter(|_| entries.is_empty()), node) {
         (Some(key), Some(node)) => Err(Failure::new(format!("{node} has no key {key:?}"))),
         (Some(key), None) => {
@@ -46,9 +101,9 @@ async fn get(agent: &Agent, KvGetArgs { name, prefix, node, json, .. }: KvGetArg
     }
 }
 
-fn with_query(path: &str, query: &[(&str, Option<String>)]) -> String {
-    let given = query.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-    let pairs =
-        Vec::from_iter(given.map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))));
-    format!("{path}?{}", pairs.join("&"))
+async fn warn_if_unknown(agent: &Agent, node: &NodeId) {
+    let explained = AdminRequest::get(format!("/explain/{node}")).of(agent).await;
+    if explained.is_ok_and(|answer| answer.status == StatusCode::NOT_FOUND) {
+        tracing::warn!(%node, "no member has this name: see `cluster members`");
+    }
 }

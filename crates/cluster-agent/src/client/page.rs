@@ -9,14 +9,14 @@ use axum::routing::get;
 use super::ask::AdminRequest;
 use super::{Agent, print};
 use crate::Failure;
-use crate::admin::{Admin, FOR_READERS, Listening};
+use crate::admin::{Admin, Listening, for_readers};
 use crate::cli::PageArgs;
 
 pub(crate) async fn page(agent: &Agent, args: PageArgs) -> Result<(), Failure> {
     // Fails early if the agent cannot be reached.
     AdminRequest::get("/healthz").of(agent).await?;
     // Every user of this machine can ask here, whatever this command may do at the agent.
-    let router = FOR_READERS.into_iter().fold(Router::new(), |router, path| router.route(path, get(pass_on)));
+    let router = for_readers().fold(Router::new(), |router, path| router.route(path, get(pass_on)));
     let refuse = get(|| async { (StatusCode::FORBIDDEN, "this address shows only what every reader may see\n") });
     let router = router.fallback_service(refuse).with_state(agent.clone());
     let server = Admin::start_page(Listening::at("page's", args.at).await?, router)?;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use super::ask::{AdminRequest, Answer};
@@ -57,9 +58,10 @@ pub(crate) async fn reload(agent: &Agent) -> Result<(), Failure> {
 }
 
 /// The routes that a debug bundle saves, and their files. The doctor comes last, because it causes events itself.
-const BUNDLE: [(&str, &str); 6] = [
+const BUNDLE: [(&str, &str); 7] = [
     ("/healthz", "health.json"),
     ("/metrics", "metrics.txt"),
+    ("/leaders", "leaders.json"),
     ("/debug/settings", "settings.txt"),
     ("/debug/events", "events.jsonl"),
     ("/debug/log", "log.txt"),
@@ -79,6 +81,10 @@ pub(crate) async fn debug(agent: &Agent, args: DebugArgs) -> Result<(), Failure>
     let mut unanswered = 0;
     let mut keep = async |ask: AdminRequest, file: std::path::PathBuf| {
         let (bytes, is_there) = match ask.of(agent).await {
+            Ok(Answer { status: StatusCode::FORBIDDEN, .. }) => {
+                tracing::warn!(file = %file.display(), "left out, because only operators may read it: ask at the agent's socket");
+                return Ok(true);
+            }
             Ok(Answer { body, .. }) => (body.to_vec(), true),
             Err(failure) => (format!("{failure}\n").into_bytes(), false),
         };

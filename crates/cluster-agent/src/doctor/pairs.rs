@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster_manager::pool::{PeerError, Way};
 use cluster_manager::{Channel, Cluster, Context, HandlerError, MessageError, NodeId, TypedRequest};
 use futures_util::future::join_all;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::findings::{Finding, Level, some};
@@ -29,14 +30,14 @@ impl TypedRequest for TryPaths {
 }
 
 /// One direction between two members.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Pair {
     from: String,
     to: String,
     path: Path,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum Path {
     Udp { round_trip_us: u64 },

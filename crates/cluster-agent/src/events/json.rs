@@ -5,6 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use cluster_manager::{
     Delivery, Event, EventKind, Evidence, Finding, HealthFault, Member, MemberTable, NodeId, PhaseReport,
 };
+use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -13,8 +14,9 @@ use crate::spans::{micros, millis};
 use crate::texts::Heard;
 
 /// The fields are written in this order; absent ones are left out.
-#[derive(Debug, Default, Serialize)]
-struct Line<'a> {
+#[derive(Debug, Default, Serialize, JsonSchema)]
+#[schemars(rename = "Event", description = "An event. Its further fields depend on its kind.")]
+pub(crate) struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -66,11 +68,11 @@ impl Line<'_> {
 }
 
 /// An event as in a line of the output, but without a number.
-pub(crate) fn body(event: &Event) -> Value {
-    serde_json::to_value(event_line(None, event)).unwrap_or_default()
+pub(crate) fn body(event: &Event, boot: Duration) -> Value {
+    serde_json::to_value(event_line(None, event).timed(boot)).unwrap_or_default()
 }
 
-/// The same as a line, with the time of day.
+/// The same as a line.
 pub(crate) fn dated(event: &Event, boot: Duration) -> String {
     serde_json::to_string(&event_line(None, event).timed(boot)).unwrap_or_default()
 }

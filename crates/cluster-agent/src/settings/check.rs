@@ -55,8 +55,14 @@ fn check_places(settings: &Settings) -> Result<(), Failure> {
     settings.state.iter().try_for_each(|path| check_state(path))?;
     settings.admin.iter().try_for_each(|place| match place {
         AdminAt::Loopback(addr) => check_address("admin", addr.ip()),
-        AdminAt::Socket(path) => check_socket(path),
+        AdminAt::Socket(path) => check_socket("admin", path),
     })?;
+    if let Some(path) = &settings.service_socket {
+        check_socket("service-socket", path)?;
+        if settings.admin.iter().any(|place| collide(place, &AdminAt::Socket(path.clone()))) {
+            return Err(Failure::in_file("service-socket", &"it is also the admin socket: choose another path"));
+        }
+    }
     let places: Vec<AdminAt> = settings.admin.iter().cloned().chain(settings.metrics.map(AdminAt::Loopback)).collect();
     match places.iter().enumerate().find(|(at, one)| places[at + 1..].iter().any(|other| collide(one, other))) {
         Some((_, place)) => Err(Failure::in_file("admin", &format!("{place} is given twice, in admin or metrics"))),
@@ -130,13 +136,13 @@ fn check_state(path: &Path) -> Result<(), Failure> {
 }
 
 /// A socket that is there already is no obstacle: it may be that of the agent which is to be restarted.
-fn check_socket(path: &Path) -> Result<(), Failure> {
-    check_directory_of("admin", path)?;
+fn check_socket(key: &str, path: &Path) -> Result<(), Failure> {
+    check_directory_of(key, path)?;
     #[cfg(unix)]
     {
         use std::os::unix::fs::FileTypeExt;
         let wrong = |why: &dyn std::fmt::Display| {
-            Failure::in_file("admin", &format!("the socket {} cannot be made: {why}", path.display()))
+            Failure::in_file(key, &format!("the socket {} cannot be made: {why}", path.display()))
         };
         std::os::unix::net::SocketAddr::from_pathname(path).map_err(|_long| wrong(&"its path is too long"))?;
         if matches!(path.to_string_lossy().rsplit('/').next(), Some("" | "." | "..")) {

@@ -23,6 +23,8 @@ pub(crate) fn command_of(agent: &Path) -> Command {
     for (key, _) in std::env::vars().filter(|(key, _)| key.starts_with("CLUSTER_")) {
         command.env_remove(key);
     }
+    // No test may take or ask the default socket of the user who runs it.
+    command.env("CLUSTER_RUNTIME_DIR", concat!(env!("CARGO_TARGET_TMPDIR"), "/absent"));
     // Most tests change things through the loopback address.
     command.env("CLUSTER_ADMIN_ROLE", "operate");
     command

@@ -25,6 +25,7 @@ mod old_agents;
 mod openssl;
 mod output;
 mod page;
+mod programs;
 #[cfg(target_os = "linux")]
 mod released;
 mod restarts;

@@ -2,6 +2,8 @@
 //! configuration, in one run. Ignored by default because they take long; run them with `cargo xtask integration
 //! measured`.
 
+mod readers;
+
 use std::time::{Duration, Instant, SystemTime};
 
 use rustix::process::Signal;

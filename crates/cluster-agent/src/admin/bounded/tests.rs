@@ -1,7 +1,7 @@
 //! Which requests and connections are admitted, and for how long.
 
 use futures_util::FutureExt;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::net::TcpStream;
 
 use super::*;
@@ -47,18 +47,23 @@ async fn listening() -> Listening {
     Listening::at("admin", ([127, 0, 0, 1], 0).into()).await.unwrap()
 }
 
-/// Both ends of a connection, after the server has read `sent`.
-async fn connect(listener: &mut BoundedListener, sent: &str) -> (TcpStream, BoundedStream) {
-    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+type Served = futures_util::future::BoxFuture<'static, ()>;
+
+/// Both ends of a connection, after the server has read `sent`. It never finishes a response.
+async fn connect(listener: &mut BoundedListener, sent: &str) -> (DuplexStream, Served) {
+    let _caller = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let mut connection = listener.accept().await;
+    // In memory, what is written can be read at once.
+    let (mut client, server) = tokio::io::duplex(1_024);
+    connection.stream.stream = Box::new(server);
     client.write_all(sent.as_bytes()).await.unwrap();
-    let (mut server, _) = listener.accept().await;
-    server.read_exact(&mut vec![0; sent.len()]).await.unwrap();
+    let mut server = connection.serve(Router::new().fallback(std::future::pending::<()>)).boxed();
+    assert!(!is_timed_out(&mut server), "{sent:?}");
     (client, server)
 }
 
-fn is_timed_out(server: &mut BoundedStream) -> bool {
-    let read = tokio::task::unconstrained(server.read_u8()).now_or_never();
-    read.is_some_and(|read| read.is_err_and(|error| error.kind() == io::ErrorKind::TimedOut))
+fn is_timed_out(server: &mut Served) -> bool {
+    tokio::task::unconstrained(server).now_or_never().is_some()
 }
 
 /// Lets virtual time pass, a little more than `span`.
@@ -76,10 +81,9 @@ async fn only_a_complete_head_keeps_a_connection_open() {
         ("\r\n\r\n", false),
         ("GET / HTTP/1.1\r\nHost: localhost\r\n", false),
         ("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", true),
-        ("\r\nGET / HTTP/1.1\r\r\n\r\n", true),
+        ("\r\nGET / HTTP/1.1\r\n\r\n", true),
     ] {
         let (_client, mut server) = connect(&mut listener, sent).await;
-        assert!(!is_timed_out(&mut server), "{sent:?}");
         pass(QUESTION).await;
         assert_eq!(is_timed_out(&mut server), !is_complete, "{sent:?}");
     }
@@ -104,7 +108,7 @@ async fn when_all_places_are_taken_the_oldest_silent_connection_makes_room() {
     assert!(place.as_mut().now_or_never().is_none(), "the place is not free yet");
     let ended: Vec<usize> = (0..PLACES).filter(|&at| is_timed_out(&mut open[at].1)).collect();
     assert_eq!(ended, [1]);
-    open.remove(1);
+    drop(open.remove(1));
     assert!(place.now_or_never().flatten().is_some());
 }
 

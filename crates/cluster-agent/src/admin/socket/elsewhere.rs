@@ -15,8 +15,16 @@ fn unsupported<T>() -> io::Result<T> {
 }
 
 impl Socket {
-    pub(super) fn bind(_path: &Path) -> io::Result<Self> {
+    pub(super) fn bind(_path: &Path, _mode: u32) -> io::Result<Self> {
         unsupported()
+    }
+
+    pub(super) fn bind_default() -> io::Result<Self> {
+        unsupported()
+    }
+
+    pub(crate) fn connect_default() -> Ready<io::Result<Box<dyn Stream>>> {
+        ready(unsupported())
     }
 
     pub(super) fn path(&self) -> &Path {

@@ -1,0 +1,32 @@
+//! `cluster owner` and `cluster targets`.
+
+use serde::Deserialize;
+
+use super::ask::{AdminRequest, with_query};
+use super::table::Row;
+use super::{Agent, parsed, print};
+use crate::Failure;
+use crate::cli::{OwnerArgs, TargetsArgs};
+use crate::plain::plain;
+
+pub(crate) async fn owner(agent: &Agent, args: OwnerArgs) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Answered {
+        owners: Vec<Row>,
+    }
+    let query = [("key", Some(args.name)), ("count", Some(args.count.to_string())), ("meta", args.filter.pair())];
+    let body = AdminRequest::get(with_query("/owners", &query)).of(agent).await?.success()?;
+    let Answered { owners } = parsed(&body)?;
+    if args.json {
+        print(&(String::from_utf8_lossy(&body) + "\n"))?;
+    } else {
+        owners.iter().try_for_each(|owner| print(&(plain(&owner.node) + "\n")))?;
+    }
+    if owners.is_empty() { Err(Failure::new("no live member matches: see `cluster members`")) } else { Ok(()) }
+}
+
+pub(crate) async fn targets(agent: &Agent, args: TargetsArgs) -> Result<(), Failure> {
+    let query = [("port", args.port.map(|port| port.to_string())), ("meta", args.filter.pair())];
+    let body = AdminRequest::get(with_query("/prometheus/targets", &query)).of(agent).await?.success()?;
+    print(&(String::from_utf8_lossy(&body) + "\n"))
+}

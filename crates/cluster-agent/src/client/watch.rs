@@ -1,0 +1,148 @@
+//! `cluster watch`: runs a command with the members or the keys, at first and after each change.
+//!
+//! The agent's stream only says when to look. The command always gets a whole answer, which the agent refuses while it
+//! cannot speak for the other members. So an agent that restarts never shows the command an empty cluster.
+
+use std::convert::Infallible;
+use std::process::Stdio;
+use std::time::Duration;
+
+use http_body_util::BodyExt as _;
+use serde_json::{Map, Value};
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::{Child, Command};
+
+use super::ask::{AdminRequest, Streaming, with_query};
+use super::{Agent, parsed};
+use crate::Failure;
+use crate::cli::WatchArgs;
+use crate::signals::Stop;
+
+/// Changes within this time lead to one run.
+const SETTLE: Duration = Duration::from_millis(100);
+
+/// The pause after the agent or the command has failed.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// A long answer waits for its turn behind those of other readers.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The fields of a member that change while nothing happens to it.
+const VOLATILE: [&str; 5] = ["for_ms", "rtt_us", "incarnation", "meta_arrived", "why"];
+
+pub(crate) async fn watch(agent: &Agent, args: WatchArgs) -> Result<(), Failure> {
+    let mut stop = Stop::listen()?;
+    let mut watcher = Watcher::new(agent, args)?;
+    tokio::select! {
+        biased;
+        () = stop.asked() => {}
+        failure = watcher.run() => return Err(failure),
+    }
+    // A command that has all its input may finish, unless a second signal comes.
+    if let Some(mut running) = watcher.running.take_if(|child| child.stdin.is_none()) {
+        tokio::select! {
+            biased;
+            () = stop.asked() => {}
+            _ = running.wait() => {}
+        }
+    }
+    // Killed before its input is closed, so that it never takes a part for the whole.
+    if let Some(running) = &mut watcher.running {
+        let _ = running.kill().await;
+    }
+    Ok(())
+}
+
+struct Watcher<'a> {
+    agent: &'a Agent,
+    changes_path: String,
+    list_path: String,
+    command: Command,
+    running: Option<Child>,
+    /// The list that the command has last handled with success.
+    handled: Option<Vec<Map<String, Value>>>,
+    /// The last warning, which is not repeated.
+    warning: String,
+}
+
+enum Interruption {
+    Temporary(Failure),
+    Fatal(Failure),
+}
+
+impl From<Failure> for Interruption {
+    fn from(failure: Failure) -> Self {
+        Self::Temporary(failure)
+    }
+}
+
+impl<'a> Watcher<'a> {
+    fn new(agent: &'a Agent, args: WatchArgs) -> Result<Self, Failure> {
+        let (changes_path, list_path) = if args.prefix.is_some() {
+            let query = [("prefix", args.prefix)];
+            (with_query("/kv/watch", &query), with_query("/kv", &query))
+        } else {
+            let query = [("complete", Some("true".to_owned())), ("meta", args.filter.pair())];
+            ("/events".to_owned(), with_query("/members", &query))
+        };
+        let (program, arguments) =
+            args.command.split_first().ok_or_else(|| Failure::usage("the command is missing"))?;
+        let mut command = Command::new(program);
+        command.args(arguments).stdin(Stdio::piped()).kill_on_drop(true);
+        Ok(Self { agent, changes_path, list_path, command, running: None, handled: None, warning: String::new() })
+    }
+
+    async fn run(&mut self) -> Failure {
+        loop {
+            match self.follow().await {
+                Err(Interruption::Fatal(failure)) => return failure,
+                Err(Interruption::Temporary(failure)) => {
+                    if std::mem::replace(&mut self.warning, failure.to_string()) != self.warning {
+                        tracing::warn!(%failure, "trying again every second");
+                    }
+                }
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    async fn follow(&mut self) -> Result<Infallible, Interruption> {
+        // Opened before the first look, so that no change falls between the two.
+        let mut changes = AdminRequest::get(&self.changes_path).stream(self.agent).await?;
+        loop {
+            let body = AdminRequest::get(&self.list_path).with_timeout(READ_TIMEOUT).of(self.agent).await?.success()?;
+            let mut list: Vec<Map<String, Value>> = parsed(&body)?;
+            list.iter_mut().for_each(|item| item.retain(|field, _| !VOLATILE.contains(&field.as_str())));
+            if self.handled.as_ref() != Some(&list) {
+                // A run that fails may have done half of its work, so the next one is due whatever the list is then.
+                self.handled = None;
+                self.run_command(&[&body[..], b"\n"].concat()).await?;
+                self.handled = Some(list);
+            }
+            self.warning.clear();
+            next_change(&mut changes).await.ok_or_else(|| self.agent.stopped())?;
+        }
+    }
+
+    async fn run_command(&mut self, input: &[u8]) -> Result<(), Interruption> {
+        let program = self.command.as_std().get_program().display().to_string();
+        let fatal = |e| Interruption::Fatal(Failure::new(format!("{program} cannot be run: {e}")));
+        let child = self.running.insert(self.command.spawn().map_err(fatal)?);
+        if let Some(stdin) = &mut child.stdin {
+            // A command need not read its input.
+            let _ = stdin.write_all(input).await;
+        }
+        // This closes the input.
+        let status = child.wait().await.map_err(fatal)?;
+        self.running = None;
+        if status.success() { Ok(()) } else { Err(Failure::new(format!("{program} has failed ({status})")).into()) }
+    }
+}
+
+/// `None` when the stream has ended.
+async fn next_change(changes: &mut Streaming) -> Option<()> {
+    // A keep-alive is an empty comment.
+    while changes.body.frame().await?.ok()?.data_ref().is_some_and(|data| data.trim_ascii() == b":") {}
+    let drain = async { while let Some(Ok(_)) = changes.body.frame().await {} };
+    tokio::time::timeout(SETTLE, drain).await.is_err().then_some(())
+}
