@@ -41,6 +41,8 @@ pub(crate) enum Task {
     },
     /// Run the simulations and the tests with seeds that no run has tried; the gate uses fixed ones
     Fresh,
+    /// Compare the agent's answers with its OpenAPI description; needs schemathesis, and is not part of the gate
+    Openapi,
     /// Run the tests of links, nodes and agents with another cryptography library than ring
     Crypto {
         /// The library; the FIPS build needs CMake, Go and a C compiler

@@ -49,6 +49,7 @@ fn main() -> ExitCode {
         Task::Check { since } => check::run(&root, since.as_deref()),
         Task::Compat { filter, keep } => compat::run(&root, filter, keep),
         Task::Fresh => tests::fresh(&root),
+        Task::Openapi => tests::openapi(&root),
         Task::Ci(args) => ci::run(&root, &args),
     };
     match outcome {

@@ -93,3 +93,8 @@ pub(crate) fn examples(root: &Path) -> Outcome {
     }
     Ok(())
 }
+
+/// Lets schemathesis compare an agent's answers with its description.
+pub(crate) fn openapi(root: &Path) -> Outcome {
+    run(root, "bash", &["crates/cluster-agent/tests/openapi/check.sh", Built::workspace(root)?.program("cluster")?])
+}
