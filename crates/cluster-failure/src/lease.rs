@@ -6,15 +6,23 @@
 //! voter. A voter that starts waits until the grants that it has forgotten must have ended. `docs/leases.md` has the
 //! whole argument, and the tests in `model.rs` check this code against it.
 
+mod agenda;
 mod campaign;
 mod candidate;
-mod charter;
 mod config;
+mod exchange;
+mod history;
 mod line;
 mod message;
 #[cfg(test)]
 mod model;
+mod packet;
+mod page;
+mod part;
+mod quorum;
+mod recovery;
 mod roster;
+mod view;
 mod voter;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -24,12 +32,17 @@ use cluster_types::{Instant, Life, NodeId};
 
 pub use campaign::Held;
 pub use config::LeaseConfig;
+pub use history::Abstention;
 pub use message::{Ack, Ask, Claim, Era, Message, Name, Record, Stamp, Status, Vote};
+pub use packet::{Packet, Presence, Remark, Ticket};
+pub use part::Part;
+pub use recovery::{Recovery, RecoveryError};
 pub use roster::{Roster, RosterError};
+pub use view::View;
 
 use crate::planted::Bug;
 use candidate::Candidate;
-use charter::Charter;
+use exchange::StatusExchange;
 use voter::{Limits, Voter};
 
 /// The most names for which one node may campaign.
@@ -63,16 +76,14 @@ pub const NAME_LEN_MAX: usize = 128;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Lease {
     own: NodeId,
-    config: LeaseConfig,
-    started: Instant,
-    charter: Charter,
+    exchange: StatusExchange,
     voter: Voter,
     candidate: Candidate,
+    /// Whether it campaigns even if it does not vote.
+    is_client: bool,
     /// The voters that this node leaves out; `None` if it wants no standing.
     leaves_out: Option<BTreeSet<NodeId>>,
-    /// The status that the other voters were last sent, and when it is repeated to those that differ.
-    told: (Option<Status>, Instant),
-    outbox: VecDeque<(NodeId, Message)>,
+    outbox: VecDeque<(NodeId, Packet)>,
     deadline: Instant,
 }
 
@@ -80,26 +91,36 @@ impl Lease {
     /// The lease of a process that starts now. `saved` is what its former process last saved.
     #[must_use]
     pub fn new(own: NodeId, life: Life, config: LeaseConfig, saved: Record, now: Instant) -> Self {
-        // Without a record, the wall clock is the best guess at what is above all earlier tokens.
-        let by_clock = u64::try_from(life.boot().as_micros()).unwrap_or(0);
-        let floor = if config.has(Bug::ForgetsTokens) { by_clock } else { by_clock.max(saved.ceiling) };
+        let mut voter = Voter::new(life, config);
+        voter.floors.note(if config.has(Bug::ForgetsTokens) { 0 } else { saved.ceiling });
+        voter.floors.bind();
         Self {
-            charter: Charter::new(own.clone(), config, saved),
-            voter: Voter::new(life, floor),
-            candidate: Candidate::new(own.clone(), life, config),
+            deadline: if saved.era.is_some() { now } else { Instant::END },
+            exchange: StatusExchange::new(own.clone(), life, config, saved, now),
+            voter,
+            candidate: Candidate::new(life, config),
             own,
-            config,
-            started: now,
+            is_client: false,
             leaves_out: None,
-            told: (None, now),
             outbox: VecDeque::new(),
-            deadline: Instant::END,
         }
     }
 
     /// Sets the roster that this node wishes to be in force.
     pub fn set_roster(&mut self, roster: Roster) {
-        self.charter.set_wish(roster);
+        self.exchange.history.set_wish(roster);
+        self.deadline = Instant::ORIGIN;
+    }
+
+    /// Sets the members that say that they [vote](Self::is_voter). A node without a roster learns the era from them.
+    pub fn set_announced_voters(&mut self, voters: BTreeSet<NodeId>) {
+        self.exchange.announced = voters;
+        self.deadline = Instant::ORIGIN;
+    }
+
+    /// Lets this node campaign even if it does not vote or was given no roster.
+    pub const fn become_client(&mut self) {
+        self.is_client = true;
         self.deadline = Instant::ORIGIN;
     }
 
@@ -109,9 +130,21 @@ impl Lease {
         self.deadline = Instant::ORIGIN;
     }
 
+    /// Asks the voters who holds a name that this node campaigns for; see [`refused_for`](Self::refused_for).
+    pub fn inquire(&mut self, name: &Name) {
+        self.candidate.inquire(name);
+        self.deadline = Instant::ORIGIN;
+    }
+
     /// Stops trying, and releases the name. Nothing may rely on its term any more.
     pub fn resign(&mut self, name: &str) {
         self.candidate.resign(name);
+        self.deadline = Instant::ORIGIN;
+    }
+
+    /// Begins to recover from the loss of a majority or, with `None`, gives that up.
+    pub fn recover(&mut self, now: Instant, order: Option<Recovery>) {
+        self.exchange.recover(now, order);
         self.deadline = Instant::ORIGIN;
     }
 
@@ -125,38 +158,49 @@ impl Lease {
 
     /// A node has become reachable: compares rosters with it.
     pub fn greet(&mut self, now: Instant, node: &NodeId) {
-        if self.charter.wish().is_some() {
-            self.tell(now, node.clone(), true);
+        if self.wish().is_some() || self.peers().contains(node) {
+            self.exchange.tell(node, true);
             self.candidate.ask_now(node);
-            self.deadline = Instant::ORIGIN;
+            self.deadline = self.deadline.min(now);
         }
     }
 
     /// Forgets which roster a node follows, because it is gone. Its grants stay.
     pub fn forget(&mut self, node: &NodeId) {
-        if self.charter.has_heard(node) {
-            self.charter.forget(node);
+        if self.exchange.history.reports().last(node).is_some() {
+            self.exchange.history.forget(node);
             self.deadline = Instant::ORIGIN;
         }
     }
 
+    /// Lets other waiters go before a process that seems to be gone. Its grants stay.
+    pub fn skip_waiter(&mut self, now: Instant, node: &NodeId, life: Life) {
+        self.voter.skip(now, &(node.clone(), life));
+        self.deadline = self.deadline.min(self.voter.next_deadline());
+    }
+
     /// Ends the grants of a process before their time. Safe only if the process has ended.
     pub fn handle_exit(&mut self, now: Instant, node: &NodeId, life: Life) {
-        self.voter.end_session(&(node.clone(), life));
+        self.voter.end_session(now, &(node.clone(), life));
         self.handle_timeout(now);
     }
 
-    /// A message has come from another node.
+    /// As [`handle_packet`](Self::handle_packet), for a driver that uses [`poll_message`](Self::poll_message).
     pub fn handle_message(&mut self, now: Instant, from: &NodeId, message: Message) {
+        self.handle_packet(now, from, message.into());
+    }
+
+    /// A packet has come from another node.
+    pub fn handle_packet(&mut self, now: Instant, from: &NodeId, packet: Packet) {
         self.voter.expire(now);
         self.candidate.expire(now);
-        self.receive(now, from, message);
+        self.receive(now, from, packet);
         self.handle_timeout(now);
     }
 
     /// The record from [`poll_save`](Self::poll_save) is on disk.
     pub fn handle_saved(&mut self, now: Instant, record: Record) {
-        self.charter.handle_saved(record);
+        self.exchange.history.handle_saved(record);
         self.handle_timeout(now);
     }
 
@@ -165,13 +209,15 @@ impl Lease {
         self.voter.expire(now);
         self.candidate.expire(now);
         loop {
-            let status_at = self.settle_roster(now);
-            let claims_at = self.candidate.begin_claims(now, &self.voter);
-            let asks_at = self.candidate.ask(now, |to, ask| self.outbox.push_back((to.clone(), Message::Ask(ask))));
+            self.follow_history(now);
+            let status_at = self.exchange.flush(now, &self.voter, &mut self.outbox);
+            let claims_at = self.candidate.begin_claims(now, self.voter.floors.highest());
+            let asks_at = self.candidate.ask(now, |to, ask| self.outbox.push_back((to.clone(), ask)));
+            self.outbox.extend(std::iter::from_fn(|| self.voter.poll_notices(now)));
             self.deadline = status_at.min(claims_at).min(asks_at).min(self.voter.next_deadline());
             let own = self.outbox.iter().position(|(to, _)| *to == self.own);
-            let Some((own, message)) = own.and_then(|place| self.outbox.remove(place)) else { return };
-            self.receive(now, &own, message);
+            let Some((own, packet)) = own.and_then(|index| self.outbox.remove(index)) else { return };
+            self.receive(now, &own, packet);
         }
     }
 
@@ -181,14 +227,30 @@ impl Lease {
         self.deadline
     }
 
-    /// The next message to send.
-    pub fn poll_message(&mut self) -> Option<(NodeId, Message)> {
+    /// The next packet to send.
+    pub fn poll_packet(&mut self) -> Option<(NodeId, Packet)> {
         self.outbox.pop_front()
+    }
+
+    /// As [`poll_packet`](Self::poll_packet), but others take this node for one of version 0.3: it has no turn in their
+    /// queues, and no part in a recovery.
+    pub fn poll_message(&mut self) -> Option<(NodeId, Message)> {
+        std::iter::from_fn(|| self.poll_packet()).find_map(|(to, packet)| Some((to, packet.into_message()?)))
     }
 
     /// A record to write to disk. There is no other until [`handle_saved`](Self::handle_saved).
     pub fn poll_save(&mut self) -> Option<Record> {
-        self.charter.poll_save()
+        self.exchange.history.poll_save()
+    }
+
+    /// The outcome of [`recover`](Self::recover), once.
+    pub fn poll_recovery(&mut self) -> Option<Result<(), RecoveryError>> {
+        self.exchange.poll_recovery()
+    }
+
+    /// The names whose term, leader or inquiry may have changed since the last call. A renewal is no change.
+    pub fn take_changes(&mut self) -> BTreeSet<Name> {
+        self.candidate.take_changes().into_iter().chain(self.voter.take_changes()).collect()
     }
 
     /// This node's term for a name. It may have lapsed since the last input: compare its end with the clock.
@@ -197,10 +259,22 @@ impl Lease {
         self.candidate.term(name)
     }
 
+    /// Until when all terms with these [backers](Held::backers) are valid.
+    #[must_use]
+    pub fn renewed_until(&self, backers: u16) -> Instant {
+        self.candidate.quorum().renewed_until(backers)
+    }
+
+    /// The holder that a voter has named since [`inquire`](Self::inquire).
+    #[must_use]
+    pub fn refused_for(&self, name: &str) -> Option<&NodeId> {
+        self.candidate.refused_for(name)
+    }
+
     /// Whether a voter that answers has not yet confirmed all releases.
     #[must_use]
     pub fn is_releasing(&self, now: Instant) -> bool {
-        self.candidate.is_releasing(now)
+        self.candidate.quorum().those(|line| line.is_releasing(now)) != 0
     }
 
     /// The leaders that this voter knows: name, node and token.
@@ -208,120 +282,109 @@ impl Lease {
         self.voter.leaders()
     }
 
+    /// One of the [`leaders`](Self::leaders).
+    #[must_use]
+    pub fn leader_of(&self, name: &str) -> Option<(&NodeId, u64)> {
+        self.voter.leader_of(name)
+    }
+
     /// Until when no other node with standing leaves this one out, or is left out by it; and a number that rises after
     /// each time in which one could.
     #[must_use]
     pub fn standing(&self) -> (Instant, u64) {
-        self.candidate.standing()
+        self.candidate.quorum().standing()
     }
 
     /// The roster that this node was given.
     #[must_use]
     pub const fn wish(&self) -> Option<&Roster> {
-        self.charter.wish()
+        self.exchange.history.wish()
     }
 
     /// The roster in force, as far as this node knows.
     #[must_use]
     pub fn in_force(&self) -> Option<&Roster> {
-        self.charter.era().map(|era| &era.roster)
+        self.view().era().map(|era| &era.roster)
+    }
+
+    /// Whether the roster in force, or the one that this node was given, names it.
+    #[must_use]
+    pub fn is_voter(&self) -> bool {
+        self.exchange.history.is_named()
     }
 
     /// The nodes that this one has to reach.
     #[must_use]
     pub fn peers(&self) -> BTreeSet<&NodeId> {
-        self.charter.peers()
+        self.exchange.peers()
     }
 
     /// Whether a voter has answered lately.
     #[must_use]
     pub fn reaches(&self, now: Instant, voter: &NodeId) -> bool {
-        let is_asked = self.in_force().is_some_and(|roster| roster.contains(voter) && roster.contains(&self.own));
-        *voter == self.own
-            || if is_asked { self.candidate.reached_until(voter) > now } else { self.charter.has_heard(voter) }
+        let was_heard = || self.exchange.history.reports().last(voter).is_some();
+        let line = self.candidate.quorum().line(voter);
+        *voter == self.own || line.map_or_else(was_heard, |(_, line)| line.reached_until() > now)
     }
 
     /// The nodes that were given another roster, with that roster.
     pub fn differing(&self) -> impl Iterator<Item = (&NodeId, &Roster)> {
-        self.charter.differing()
+        self.exchange.history.differing()
     }
 
-    /// A node at which another roster came into force independently. This node does not lead while there is one.
+    /// A node with another history, to which this one gives way. It neither votes nor leads while there is one.
     #[must_use]
     pub fn rival(&self) -> Option<(&NodeId, &Roster)> {
-        self.charter.rival()
+        self.exchange.history.rival().map(|(node, era)| (node, &era.roster))
     }
 
-    /// When the grants of this node's former process must have ended.
-    fn votes_from(&self) -> Instant {
-        let era = self.charter.era().filter(|_| !self.config.has(Bug::GrantsAfterRestart));
-        self.started + era.map_or(Duration::ZERO, |era| era.longest)
+    /// What a report on this node's health needs.
+    #[must_use]
+    pub const fn view(&self) -> View<'_> {
+        View::new(&self.exchange, self.candidate.quorum())
     }
 
-    fn status(&self, now: Instant) -> Status {
-        self.charter.status(now >= self.votes_from() && self.voter.has_no_grants())
-    }
-
-    fn tell(&mut self, now: Instant, to: NodeId, wants_reply: bool) {
-        let status = Status { floor: self.voter.floor(), wants_reply, ..self.status(now) };
-        self.outbox.push_back((to, Message::Status(status)));
-    }
-
-    /// Moves the roster on, and tells the others of it. Returns when to do so again.
-    fn settle_roster(&mut self, now: Instant) -> Instant {
-        let status = self.status(now);
-        self.charter.decide(&status);
-        self.charter.reserve(self.voter.floor());
-        let era = self.charter.era().filter(|era| era.roster.contains(&self.own) && self.charter.wish().is_some());
-        let is_open = self.charter.pledge().is_none() && self.charter.rival().is_none();
-        self.candidate.set_era(era, is_open);
-        let leaves_out = era.zip(self.leaves_out.as_ref()).filter(|_| is_open);
+    fn follow_history(&mut self, now: Instant) {
+        self.exchange.note_client(now, self.is_client && !self.candidate.is_idle());
+        self.exchange.decide(now, &mut self.voter, self.candidate.quorum().is_voting(now));
+        let history = &self.exchange.history;
+        self.candidate.set_era(self.exchange.asked_era(), history.is_open());
+        let leaves_out = history.own_era().zip(self.leaves_out.as_ref()).filter(|_| history.is_open());
         self.candidate.set_leaves_out(leaves_out.map(|(era, out)| era.roster.bits(|voter| out.contains(voter))));
-
-        let is_news = self.told.0.as_ref() != Some(&status);
-        if is_news || now >= self.told.1 {
-            let receivers = if is_news { self.charter.peers() } else { self.charter.unsettled() };
-            for to in receivers.into_iter().cloned().collect::<Vec<_>>() {
-                self.tell(now, to, true);
-            }
-            self.told = (Some(status), now + self.config.renewal());
-        }
-        if self.charter.unsettled().is_empty() { Instant::END } else { self.told.1 }
     }
 
-    fn receive(&mut self, now: Instant, from: &NodeId, message: Message) {
-        match message {
-            Message::Status(status) => {
-                let wants_reply = status.wants_reply;
-                self.voter.raise_floor(status.floor);
-                self.charter.handle_status(from, status);
-                if wants_reply {
-                    self.tell(now, from.clone(), false);
+    fn receive(&mut self, now: Instant, from: &NodeId, packet: Packet) {
+        match packet {
+            Packet::Status(status, presence) => {
+                // The floor of a bystander of version 0.3 is only its wall clock.
+                if status.era.is_some() || status.is_pledged {
+                    self.voter.floors.note(status.floor);
+                }
+                if self.exchange.handle_status(now, from, status, presence) {
+                    self.candidate.ask_now(from);
                 }
             }
-            Message::Ask(ask) => self.answer(now, from, ask),
-            Message::Ack(ack) => {
-                self.voter.raise_floor(ack.floor);
-                self.candidate.handle_ack(now, from, &ack);
+            Packet::Ask(ask, tickets) => self.answer(now, from, ask, &tickets.unwrap_or_default()),
+            Packet::Ack(ack, remarks) => {
+                self.voter.floors.note(ack.floor);
+                self.candidate.handle_ack(now, from, &ack, remarks.as_deref());
             }
+            Packet::Free(names) => self.candidate.handle_free(from, &names),
         }
     }
 
-    fn answer(&mut self, now: Instant, from: &NodeId, ask: Ask) {
-        let era = self.charter.era().filter(|era| era.id() == ask.era && era.roster.contains(from));
-        let Some(bit) = era.map(|era| era.roster.bits(|voter| voter == from)) else {
-            return self.tell(now, from.clone(), true);
+    fn answer(&mut self, now: Instant, from: &NodeId, ask: Ask, tickets: &[Ticket]) {
+        let history = &mut self.exchange.history;
+        let Some(era) = history.own_era().filter(|era| era.id() == ask.era) else {
+            return self.exchange.tell(from, true);
         };
-        self.charter.reserve(ask.claims.iter().map(|claim| claim.token).max().unwrap_or(0));
-        let voting = self.charter.voting_era().filter(|_| now >= self.votes_from());
         let limits = Limits {
-            term: voting.map_or(Duration::ZERO, |era| era.longest),
-            ceiling: self.charter.ceiling(),
-            bit,
-            endorses_anyone: self.config.has(Bug::EndorsesAnyone),
+            term: if history.abstention(now).is_none() { era.longest } else { Duration::ZERO },
+            ceiling: history.ceiling(),
+            bit: era.roster.bits(|voter| voter == from),
         };
-        if let Some(ack) = self.voter.handle_ask(now, from, ask, limits) {
-            self.outbox.push_back((from.clone(), Message::Ack(ack)));
-        }
+        history.reserve(ask.claims.iter().map(|claim| claim.token).max().unwrap_or(0));
+        let ack = self.voter.handle_ask(now, from, ask, tickets, limits);
+        self.outbox.extend(ack.map(|ack| (from.clone(), ack)));
     }
 }

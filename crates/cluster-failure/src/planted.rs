@@ -17,6 +17,12 @@ pub enum Bug {
     ChangesAtOnce,
     /// A voter endorses nodes that leave each other out.
     EndorsesAnyone,
+    /// A voter without its record votes in any era that another node reports.
+    TrustsLostRecord,
+    /// A node adopts the era with the highest number, whatever its history.
+    AdoptsAnyHistory,
+    /// A voter grants parts of two layouts of one group.
+    IgnoresLayouts,
 }
 
 impl Bug {

@@ -1,11 +1,10 @@
-//! A candidate's effort for one name: it waits until the name is free, claims it with a new token, and holds it.
-
-use std::collections::BTreeMap;
+//! A candidate's effort for one name: it claims the name with a new token, waits for its turn if it must, and holds it.
 
 use cluster_types::{Instant, NodeId};
 
-use super::config::{LeaseConfig, Retry};
-use super::message::{Claim, Name, Vote};
+use super::config::Retry;
+use super::message::{Claim, Name};
+use super::packet::Ticket;
 
 /// A term of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -17,142 +16,87 @@ pub struct Held {
     pub until: Instant,
     /// Whether it is no longer renewed, because the roster changes. Resigning speeds that up.
     pub is_ending: bool,
+    /// No earlier term of the name had a higher token than this. Just after a release it is usually that term's token.
+    pub previous: u64,
+    /// The voters that renew it, one bit each; see [`Lease::renewed_until`](super::Lease::renewed_until).
+    pub backers: u16,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-enum Phase {
+pub(super) enum Phase {
     #[default]
     Waiting,
-    Claiming {
-        token: u64,
+    Claiming,
+    /// It lasts at least until then, and longer while its backers renew it.
+    Holding {
+        until: Instant,
+        is_ending: bool,
     },
-    Holding(Held),
 }
 
-/// The claim at one voter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-struct Ballot {
-    /// Set once it is granted: whether the voter knows that the term has begun.
-    granted: Option<bool>,
-    retry: Retry,
+/// Whether a caller wants to know who is in the way.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub(super) enum Inquiry {
+    #[default]
+    None,
+    Open,
+    Answered(NodeId),
 }
 
-/// The state of one name.
+/// The state of one name. Sets of voters have a bit for each, in the order of the roster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct Campaign {
-    phase: Phase,
-    /// The voters that were asked with the present token.
-    ballots: BTreeMap<NodeId, Ballot>,
-    /// When to claim again, after yielding.
-    backoff: Retry,
+    pub(super) phase: Phase,
+    pub(super) token: u64,
+    /// Kept from the first claim until the name is won; 0 before and after.
+    pub(super) ticket: u64,
+    /// The voters that were sent the present token.
+    pub(super) asked: u16,
+    pub(super) backers: u16,
+    pub(super) previous: u64,
+    /// The voter that refused the last claim, if it will say when that has changed.
+    pub(super) awaited: u16,
+    /// When to claim again on the word of any other voter.
+    pub(super) backoff: Retry,
+    pub(super) inquiry: Inquiry,
 }
 
 impl Campaign {
-    pub(super) const fn held(&self) -> Option<Held> {
-        if let Phase::Holding(held) = self.phase { Some(held) } else { None }
+    pub(super) const fn is_held(&self) -> bool {
+        matches!(self.phase, Phase::Holding { .. })
     }
 
-    pub(super) const fn token(&self) -> Option<u64> {
-        match self.phase {
-            Phase::Waiting => None,
-            Phase::Claiming { token } | Phase::Holding(Held { token, .. }) => Some(token),
+    /// Whether it wants the votes that it lacks.
+    pub(super) const fn seeks_votes(&self) -> bool {
+        matches!(self.phase, Phase::Claiming | Phase::Holding { is_ending: false, .. })
+    }
+
+    pub(super) fn held(&self, renewed_until: Instant) -> Option<Held> {
+        let Phase::Holding { until, is_ending } = self.phase else { return None };
+        let Self { token, previous, backers, .. } = *self;
+        Some(Held { token, until: until.max(renewed_until), is_ending, previous, backers })
+    }
+
+    pub(super) fn claim(&self, name: &Name) -> Claim {
+        Claim { name: name.clone(), token: self.token, is_held: self.is_held() }
+    }
+
+    pub(super) fn ticket(&self) -> Ticket {
+        Ticket { number: self.ticket, wants_holder: self.inquiry == Inquiry::Open }
+    }
+
+    /// These voters no longer renew the term. What they have promised so far stays.
+    pub(super) fn lose_backers(&mut self, voters: u16, renewed_until: Instant) {
+        if let Phase::Holding { until, .. } = &mut self.phase {
+            *until = renewed_until.max(*until);
         }
+        self.backers &= !voters;
     }
 
-    /// When it may claim, if it waits.
-    pub(super) fn waits_until(&self) -> Option<Instant> {
-        (self.phase == Phase::Waiting).then_some(self.backoff.at)
-    }
-
-    /// Another node leads the name. When it is free again, there is no reason to wait.
-    pub(super) fn note_taken(&mut self) {
+    pub(super) fn win(&mut self, until: Instant) {
+        self.phase = Phase::Holding { until, is_ending: false };
+        self.ticket = 0;
         self.backoff = Retry::default();
-    }
-
-    pub(super) const fn begin(&mut self, token: u64) {
-        self.phase = Phase::Claiming { token };
-    }
-
-    /// Ends the claim or the term. Returns the voters to tell, each with what to release.
-    pub(super) fn give_up(&mut self, name: &Name) -> Vec<(NodeId, Claim)> {
-        let Some(token) = self.token() else { return Vec::new() };
-        let claim = Claim { name: name.clone(), token, is_held: self.held().is_some() };
-        self.phase = Phase::Waiting;
-        std::mem::take(&mut self.ballots).into_keys().map(|voter| (voter, claim.clone())).collect()
-    }
-
-    /// Stops renewing the term. Returns whether there is one.
-    pub(super) const fn wind_down(&mut self) -> bool {
-        let Phase::Holding(held) = &mut self.phase else { return false };
-        held.is_ending = true;
-        true
-    }
-
-    /// When to send the claim to a voter, if it lacks it.
-    pub(super) fn claim_at(&self, voter: &NodeId) -> Option<Instant> {
-        let is_held = match self.phase {
-            Phase::Waiting | Phase::Holding(Held { is_ending: true, .. }) => return None,
-            phase => matches!(phase, Phase::Holding(_)),
-        };
-        let ballot = self.ballots.get(voter).copied().unwrap_or_default();
-        (ballot.granted != Some(is_held)).then_some(ballot.retry.at)
-    }
-
-    pub(super) fn claim(&mut self, now: Instant, name: &Name, voter: &NodeId, config: &LeaseConfig) -> Option<Claim> {
-        self.ballots.entry(voter.clone()).or_default().retry.put_off(now, config.retry, config.renewal());
-        Some(Claim { name: name.clone(), token: self.token()?, is_held: self.held().is_some() })
-    }
-
-    /// A voter has dropped its grants.
-    pub(super) fn note_dropped(&mut self, voter: &NodeId) {
-        if let Some(ballot) = self.ballots.get_mut(voter).filter(|ballot| ballot.granted.is_some()) {
-            *ballot = Ballot::default();
-        }
-    }
-
-    /// Takes a vote. Returns whether the claim is to be given up.
-    pub(super) fn handle_vote(
-        &mut self,
-        now: Instant,
-        voter: &NodeId,
-        vote: (&Claim, Vote),
-        config: &LeaseConfig,
-    ) -> bool {
-        let (claim, vote) = vote;
-        if self.token() != Some(claim.token) {
-            return false;
-        }
-        match (vote, self.phase) {
-            (Vote::Granted, _) => {
-                self.ballots.entry(voter.clone()).or_default().granted = Some(claim.is_held);
-                false
-            }
-            (Vote::Yield, Phase::Claiming { .. }) => {
-                // Longer than the rival waits before it asks again.
-                self.backoff.put_off(now, config.retry * 4, config.renewal() * 2);
-                true
-            }
-            (Vote::Stale, Phase::Claiming { .. }) => true,
-            _ => false,
-        }
-    }
-
-    /// The voters that have granted the name.
-    pub(super) fn backers(&self) -> impl Iterator<Item = &NodeId> {
-        self.ballots.iter().filter(|(_, ballot)| ballot.granted.is_some()).map(|(voter, _)| voter)
-    }
-
-    /// A majority has granted the name until then.
-    pub(super) fn note_majority(&mut self, now: Instant, until: Instant) {
-        match &mut self.phase {
-            Phase::Claiming { token } if until > now => {
-                self.phase = Phase::Holding(Held { token: *token, until, is_ending: false });
-                self.backoff = Retry::default();
-                // The voters are told at once who has won.
-                self.ballots.values_mut().for_each(|ballot| ballot.retry = Retry::default());
-            }
-            Phase::Holding(held) if !held.is_ending => held.until = held.until.max(until),
-            _ => {}
-        }
+        self.inquiry = Inquiry::None;
     }
 }

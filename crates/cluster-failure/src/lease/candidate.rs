@@ -1,220 +1,333 @@
 //! The candidate: it keeps one session with each voter, and claims and releases names within them.
 //!
-//! Every candidate is a voter, and claims a name only when its own voter has not granted it to another. So waiting for a
-//! name costs no traffic, and ends as soon as the release arrives.
+//! A claim that is refused leaves a ticket with the voters, which say when its turn has come, so waiting costs no
+//! traffic. A message touches only the names in it. All names are visited when a voter comes or goes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_types::{Instant, Life, NodeId};
 
-use super::campaign::{Campaign, Held};
-use super::config::LeaseConfig;
+use super::agenda::{Agenda, Changes};
+use super::campaign::{Campaign, Held, Inquiry, Phase};
+use super::config::{LeaseConfig, Retry};
 use super::line::Line;
-use super::message::{Ack, Ask, Era, Name, Stamp};
-use super::voter::Voter;
+use super::message::{Ack, Ask, Claim, Era, Name, Stamp, Vote};
+use super::packet::{Packet, Remark, Ticket};
+use super::part::Part;
+use super::quorum::Quorum;
+
+const ALL: u16 = u16::MAX;
 
 /// What one node asks for and holds.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Candidate {
-    own: NodeId,
     life: Life,
     config: LeaseConfig,
-    /// The era in which it asks.
-    era: Option<Era>,
-    /// Whether it may hold anything in that era, or only give back.
+    quorum: Quorum,
+    /// Whether it may hold anything in its era, or only give back.
     is_open: bool,
-    lines: BTreeMap<NodeId, Line>,
+    /// The voters whose sessions last, if they are enough. Claims that cannot win would only keep others from winning.
+    granting: u16,
     campaigns: BTreeMap<Name, Campaign>,
+    /// When names are claimed. One that waits and is not here waits for a voter's word.
+    starts: Agenda<Name>,
+    /// No term ends before its time here.
+    lapses: Agenda<Name>,
+    changes: Changes,
     stamp: Stamp,
     /// No token is used twice, so that a late vote cannot count for a later claim.
     last_token: u64,
-    /// What the questions after the stamp leave out.
-    leaves_out: (Option<u16>, Stamp),
-    /// Until when a majority endorses this node, leaving out anything; and how often that has begun.
-    endorsed: (Instant, u64),
+    /// The highest floor that is known. It rises as terms end, so tickets that are drawn from it are in order of time.
+    floor: u64,
+    /// Puts this node behind those that waited while it led.
+    ticket_min: u64,
 }
 
 impl Candidate {
-    pub(super) fn new(own: NodeId, life: Life, config: LeaseConfig) -> Self {
+    pub(super) fn new(life: Life, config: LeaseConfig) -> Self {
         Self {
-            own,
             life,
             config,
-            era: None,
+            quorum: Quorum::new(config),
             is_open: false,
-            lines: BTreeMap::new(),
+            granting: 0,
             campaigns: BTreeMap::new(),
+            starts: Agenda::default(),
+            lapses: Agenda::default(),
+            changes: Changes::default(),
             stamp: Stamp::default(),
             last_token: 0,
-            leaves_out: (None, Stamp::default()),
-            endorsed: (Instant::ORIGIN, 0),
+            floor: 0,
+            ticket_min: 1,
         }
     }
 
+    pub(super) const fn quorum(&self) -> &Quorum {
+        &self.quorum
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.campaigns.is_empty()
+    }
+
     pub(super) fn campaign(&mut self, name: Name) {
-        self.campaigns.entry(name).or_default();
+        if !self.campaigns.contains_key(&name) {
+            self.starts.set(&name, Instant::ORIGIN, ());
+            self.campaigns.insert(name, Campaign::default());
+        }
+    }
+
+    pub(super) fn inquire(&mut self, name: &Name) {
+        if let Some(campaign) = self.campaigns.get_mut(name).filter(|campaign| !campaign.is_held()) {
+            campaign.inquiry = Inquiry::Open;
+            self.wake(name, ALL);
+        }
+    }
+
+    pub(super) fn refused_for(&self, name: &str) -> Option<&NodeId> {
+        if let Inquiry::Answered(holder) = &self.campaigns.get(name)?.inquiry { Some(holder) } else { None }
     }
 
     pub(super) fn resign(&mut self, name: &str) {
-        if let Some((name, mut campaign)) = self.campaigns.remove_entry(name) {
-            give_up(&mut self.lines, &name, &mut campaign);
+        if let Some(name) = self.campaigns.get_key_value(name).map(|(name, _)| name.clone()) {
+            self.give_up(&name);
+            self.campaigns.remove(&name);
+            self.starts.remove(&name);
         }
     }
 
     pub(super) fn term(&self, name: &str) -> Option<Held> {
-        self.campaigns.get(name)?.held()
+        let campaign = self.campaigns.get(name)?;
+        campaign.held(self.quorum.renewed_until(campaign.backers))
     }
 
-    pub(super) fn is_releasing(&self, now: Instant) -> bool {
-        self.lines.values().any(|line| line.is_releasing(now))
+    pub(super) fn take_changes(&mut self) -> BTreeSet<Name> {
+        self.changes.take(self.campaigns.keys())
     }
 
     pub(super) fn ask_now(&mut self, voter: &NodeId) {
-        self.lines.get_mut(voter).into_iter().for_each(Line::ask_now);
-    }
-
-    /// Follows the charter. Nothing is carried from one era into the next.
-    pub(super) fn set_era(&mut self, era: Option<&Era>, is_open: bool) {
-        let is_new = self.era.as_ref().map(Era::id) != era.map(Era::id);
-        if is_new || (self.is_open && !is_open) {
-            self.set_leaves_out(None);
-            for (name, campaign) in &mut self.campaigns {
-                if !campaign.wind_down() {
-                    give_up(&mut self.lines, name, campaign);
-                }
-            }
-        }
-        if is_new {
-            let mut former = std::mem::take(&mut self.lines);
-            for voter in era.iter().flat_map(|era| era.roster.voters()) {
-                let mut line = former.remove(voter).unwrap_or_default();
-                line.ask_now();
-                self.lines.insert(voter.clone(), line);
-            }
-        }
-        (self.era, self.is_open) = (era.cloned(), is_open && era.is_some());
+        self.quorum.each(self.quorum.line(voter).map_or(0, |(bit, _)| bit), Line::ask_now);
     }
 
     pub(super) fn set_leaves_out(&mut self, leaves_out: Option<u16>) {
-        if self.leaves_out.0 != leaves_out {
-            self.leaves_out = (leaves_out, self.stamp);
-            self.lines.values_mut().for_each(|line| line.narrow(leaves_out));
-            self.endorsed.0 = self.majority_until(|line| line.endorsed_until(0));
+        self.quorum.set_leaves_out(leaves_out, self.stamp);
+    }
+
+    fn names(&self) -> Vec<Name> {
+        self.campaigns.keys().cloned().collect()
+    }
+
+    /// Follows the history. Nothing is carried from one era into the next.
+    pub(super) fn set_era(&mut self, era: Option<&Era>, is_open: bool) {
+        if !Era::is_same(self.quorum.era(), era) || (self.is_open && !is_open) {
+            self.set_leaves_out(None);
+            self.names().iter().for_each(|name| self.wind_down(name));
+            self.granting = 0;
         }
+        self.quorum.set_era(era);
+        self.is_open = is_open && era.is_some();
     }
 
-    fn majority_until(&self, until: impl Fn(&Line) -> Option<Instant>) -> Instant {
-        let each = self.lines.values().filter_map(until);
-        self.era.as_ref().map_or(Instant::ORIGIN, |era| self.config.majority_until(&era.roster, each))
+    /// Stops renewing a term, or gives up a claim.
+    fn wind_down(&mut self, name: &Name) {
+        let Some((held, campaign)) = self.term(name).zip(self.campaigns.get_mut(name)) else {
+            return self.give_up(name);
+        };
+        campaign.phase = Phase::Holding { until: held.until, is_ending: true };
+        campaign.backers = 0;
+        // The bits will stand for other voters.
+        campaign.asked = ALL;
+        self.quorum.each(ALL, |line| line.drop_claim(name));
+        self.changes.note(name);
     }
 
-    /// Until when a majority endorses this node with all that it leaves out, and the epoch of that.
-    pub(super) fn standing(&self) -> (Instant, u64) {
-        (self.majority_until(|line| line.endorsed_until(self.leaves_out.0?)), self.endorsed.1)
+    /// Ends a claim or a term, and tells the voters whether this node still waits.
+    fn give_up(&mut self, name: &Name) {
+        let Some(campaign) = self.campaigns.get_mut(name) else { return };
+        if campaign.is_held() {
+            self.ticket_min = self.floor.max(campaign.token) + 1;
+            self.lapses.remove(name);
+            self.changes.note(name);
+        }
+        self.quorum.each(ALL, |line| line.drop_claim(name));
+        self.quorum.each(campaign.asked, |line| line.release(campaign.claim(name)));
+        if campaign.ticket != 0 {
+            self.quorum.each(self.granting, |line| line.mention(name));
+        }
+        campaign.phase = Phase::Waiting;
+        campaign.asked = 0;
+        campaign.backers = 0;
     }
 
-    pub(super) fn reached_until(&self, voter: &NodeId) -> Instant {
-        self.lines.get(voter).map_or(Instant::ORIGIN, Line::reached_until)
+    /// Lets a name that waits be claimed again, on the word of these voters.
+    fn wake(&mut self, name: &Name, voters: u16) {
+        if let Some(campaign) = self.campaigns.get_mut(name).filter(|campaign| campaign.phase == Phase::Waiting) {
+            if campaign.awaited & voters != 0 {
+                campaign.backoff = Retry::default();
+            }
+            self.starts.set(name, campaign.backoff.at, ());
+        }
     }
 
     /// Ends the terms that have lapsed. Comes before any answer, which must not revive them.
     pub(super) fn expire(&mut self, now: Instant) {
-        for (name, campaign) in &mut self.campaigns {
-            if campaign.held().is_some_and(|held| held.until <= now) {
-                give_up(&mut self.lines, name, campaign);
+        while let Some(name) = self.lapses.pop(now) {
+            if let Some(held) = self.term(&name).filter(|held| held.until > now) {
+                self.lapses.set(&name, held.until, ());
+            } else {
+                self.give_up(&name);
+                self.wake(&name, ALL);
+            }
+        }
+        self.follow_voters(now);
+    }
+
+    fn follow_voters(&mut self, now: Instant) {
+        let can_win = self.is_open && self.quorum.renewed_until(ALL) > now;
+        let granting = self.quorum.those(|line| can_win && line.until() > now);
+        if std::mem::replace(&mut self.granting, granting) == granting {
+            return;
+        }
+        for name in self.names() {
+            if can_win {
+                self.count_votes(now, &name);
+                self.wake(&name, ALL);
+            } else if self.term(&name).is_none() {
+                self.give_up(&name);
             }
         }
     }
 
-    pub(super) fn handle_ack(&mut self, now: Instant, from: &NodeId, ack: &Ack) {
+    pub(super) fn handle_free(&mut self, from: &NodeId, names: &[Name]) {
+        let Some((voter, _)) = self.quorum.line(from) else { return };
+        for name in names {
+            if self.granting != 0 && self.campaigns.get(name).is_some_and(|campaign| !campaign.is_held()) {
+                self.wake(name, voter);
+            } else {
+                self.quorum.each(voter, |line| line.mention(name));
+            }
+        }
+    }
+
+    pub(super) fn handle_ack(&mut self, now: Instant, from: &NodeId, ack: &Ack, remarks: Option<&[Remark]>) {
         let is_ours = ack.asker == self.life && ack.stamp <= self.stamp;
-        let Some(line) = self.lines.get_mut(from).filter(|_| is_ours) else { return };
-        let Some(has_dropped) = line.handle_ack(ack, &self.config) else { return };
-        if let (Some(leaves_out), since) = self.leaves_out
-            && ack.stamp > since
-            && !ack.term.is_zero()
-        {
-            line.note_endorsement(now, ack.is_endorsed.then_some(leaves_out), &self.config);
-            let until = self.majority_until(|line| line.endorsed_until(0));
-            self.endorsed = (until, self.endorsed.1 + u64::from(self.endorsed.0 <= now && until > now));
-        }
-        if has_dropped {
-            self.campaigns.values_mut().for_each(|campaign| campaign.note_dropped(from));
-        }
-        // A rival may have a longer term than this node, and ask less often.
-        let slowest =
-            LeaseConfig { term: self.era.as_ref().map_or(self.config.term, |era| era.longest), ..self.config };
-        for (claim, vote) in &ack.votes {
-            if let Some(campaign) = self.campaigns.get_mut(&claim.name)
-                && campaign.handle_vote(now, from, (claim, *vote), &slowest)
-            {
-                give_up(&mut self.lines, &claim.name, campaign);
+        let Some((voter, line)) = self.quorum.line(from).filter(|(_, line)| is_ours && !line.is_late(ack)) else {
+            return;
+        };
+        let forgotten = if line.is_new_run(ack) { self.names() } else { Vec::new() };
+        if !forgotten.is_empty() {
+            for campaign in self.campaigns.values_mut() {
+                campaign.lose_backers(voter, self.quorum.renewed_until(campaign.backers));
             }
         }
-        let Some(era) = &self.era else { return };
-        for campaign in self.campaigns.values_mut().filter(|campaign| campaign.token().is_some()) {
-            let each = campaign.backers().filter_map(|voter| self.lines.get(voter)).map(Line::until);
-            let until = self.config.majority_until(&era.roster, each);
-            campaign.note_majority(now, until);
+        self.quorum.handle_ack(now, from, ack, remarks.is_some());
+        for name in &forgotten {
+            if self.campaigns.get(name).is_some_and(Campaign::seeks_votes) {
+                self.quorum.each(voter, |line| line.claim(name));
+                self.changes.note(name);
+            }
+            self.wake(name, voter);
+        }
+        for (index, (claim, vote)) in ack.votes.iter().enumerate() {
+            self.handle_vote(now, voter, claim, *vote, remarks.and_then(|remarks| remarks.get(index)));
         }
     }
 
-    /// Claims the names that are free, and returns when the next one may be.
-    pub(super) fn begin_claims(&mut self, now: Instant, voter: &Voter) -> Instant {
-        let mut next = Instant::END;
-        // Claims that cannot win would only keep others from winning.
-        let can_win = self.is_open && self.majority_until(|line| Some(line.until())) > now;
-        for (name, campaign) in &mut self.campaigns {
-            let rival_leads = voter.holder_of(name).filter(|(holder, _)| **holder != self.own).map(|(_, leads)| leads);
-            match campaign.waits_until() {
-                Some(_) if rival_leads == Some(true) => campaign.note_taken(),
-                Some(_) if rival_leads == Some(false) => {}
-                Some(at) if at > now => next = next.min(at),
-                Some(_) if can_win => {
-                    self.last_token = self.last_token.max(voter.floor()).saturating_add(1);
-                    campaign.begin(self.last_token);
-                }
-                None if !can_win && campaign.held().is_none() => give_up(&mut self.lines, name, campaign),
-                _ => next = next.min(campaign.held().map_or(Instant::END, |held| held.until)),
-            }
+    fn handle_vote(&mut self, now: Instant, voter: u16, claim: &Claim, vote: Vote, remark: Option<&Remark>) {
+        let name = &claim.name;
+        let Some(campaign) = self.campaigns.get_mut(name).filter(|campaign| campaign.token == claim.token) else {
+            return;
+        };
+        if let Some(holder) = remark.and_then(|remark| remark.holder.clone()).filter(|_| vote == Vote::Yield) {
+            campaign.inquiry = Inquiry::Answered(holder);
+            self.changes.note(name);
         }
-        next
+        match (vote, campaign.phase) {
+            // A voter of version 0.3 does not compare layouts.
+            (Vote::Granted, _) if campaign.seeks_votes() && (remark.is_some() || Part::of(name).is_none()) => {
+                campaign.backers |= voter;
+                if !campaign.is_held() {
+                    let previous = remark.map_or(claim.token - 1, |remark| remark.previous);
+                    campaign.previous = campaign.previous.max(previous);
+                }
+                if claim.is_held == campaign.is_held() {
+                    self.quorum.each(voter, |line| line.drop_claim(name));
+                }
+                self.changes.note(name);
+                self.count_votes(now, name);
+            }
+            (Vote::Yield, Phase::Claiming) => {
+                // Longer than the rival waits before it asks again. It may have a longer term than this node.
+                let longest = self.quorum.era().map_or(self.config.term, |era| era.longest);
+                campaign.backoff.put_off(now, self.config.retry * 4, longest / self.config.renewals * 2);
+                campaign.awaited = if remark.is_some_and(|remark| remark.is_queued) { voter } else { 0 };
+                let must_poll =
+                    campaign.inquiry == Inquiry::Open || self.quorum.those(Line::has_queues) & self.granting == 0;
+                self.give_up(name);
+                if must_poll {
+                    self.wake(name, 0);
+                }
+            }
+            (Vote::Stale, Phase::Claiming) => {
+                self.give_up(name);
+                self.wake(name, 0);
+            }
+            _ => {}
+        }
+    }
+
+    fn count_votes(&mut self, now: Instant, name: &Name) {
+        let Some(campaign) = self.campaigns.get_mut(name).filter(|campaign| campaign.phase == Phase::Claiming) else {
+            return;
+        };
+        let until = self.quorum.renewed_until(campaign.backers);
+        if until > now {
+            campaign.win(until);
+            self.lapses.set(name, until, ());
+            self.changes.note(name);
+            // The voters are told at once who has won.
+            self.quorum.each(ALL, |line| line.claim(name));
+        }
+    }
+
+    /// Claims the names whose time has come, and returns when to look again.
+    pub(super) fn begin_claims(&mut self, now: Instant, floor: u64) -> Instant {
+        self.floor = floor;
+        self.follow_voters(now);
+        // Without a majority they are dropped: all names are woken when it returns.
+        while let Some(name) = self.starts.pop(now) {
+            let Some(campaign) = self.campaigns.get_mut(&name).filter(|_| self.granting != 0) else { continue };
+            self.last_token = self.last_token.max(floor).saturating_add(1);
+            campaign.phase = Phase::Claiming;
+            campaign.token = self.last_token;
+            campaign.previous = 0;
+            if campaign.ticket == 0 {
+                campaign.ticket = floor.max(self.ticket_min);
+            }
+            self.quorum.each(ALL, |line| line.claim(&name));
+        }
+        self.starts.next_deadline().min(self.lapses.next_deadline())
     }
 
     /// Passes the questions that are due to `send`, and returns when the next one is.
-    pub(super) fn ask(&mut self, now: Instant, mut send: impl FnMut(&NodeId, Ask)) -> Instant {
-        let Some(era) = &self.era else { return Instant::END };
-        let (config, mut next) = (&self.config, Instant::END);
-        let granted = LeaseConfig { term: config.term.min(era.longest), ..*config };
-        for (voter, line) in &mut self.lines {
-            // A silent voter is sent no claims, so the releases that wait for it cannot pile up.
-            let is_granting = line.until() > now;
-            let claim_at = |campaign: &Campaign| campaign.claim_at(voter).filter(|_| is_granting);
-            let due = |line: &Line, all: &BTreeMap<Name, Campaign>| {
-                line.next_deadline(all.values().filter_map(claim_at).min().unwrap_or(Instant::END))
-            };
-            if due(line, &self.campaigns) <= now {
-                let (mut page, releases) = line.begin_page(now, config);
-                let claims = self.campaigns.iter_mut().filter_map(|(name, campaign)| {
-                    let is_sent = claim_at(campaign).is_some_and(|at| at <= now) && page.takes(name);
-                    is_sent.then(|| campaign.claim(now, name, voter, &granted))?
-                });
-                let claims = claims.collect();
-                line.note_asked(now, &page, granted.renewal());
-                self.stamp = self.stamp.next(now);
-                let (life, stamp, leaves_out) = (self.life, self.stamp, self.leaves_out.0);
-                send(voter, Ask { life, stamp, era: era.id(), term: config.term, leaves_out, claims, releases });
+    pub(super) fn ask(&mut self, now: Instant, mut send: impl FnMut(&NodeId, Packet)) -> Instant {
+        let Some(era) = self.quorum.era().cloned() else { return Instant::END };
+        let term = self.config.term;
+        let granted = LeaseConfig { term: term.min(era.longest), ..self.config };
+        let leaves_out = self.quorum.leaves_out();
+        for (bit, voter, line) in self.quorum.lines_mut().filter(|(.., line)| line.next_deadline(now) <= now) {
+            let (releases, claims) = line.next_page(now, &self.campaigns, &granted);
+            for claim in &claims {
+                self.campaigns.get_mut(&claim.name).into_iter().for_each(|campaign| campaign.asked |= bit);
             }
-            next = next.min(due(line, &self.campaigns));
+            // A node that does not hear the answers must not have names reserved again and again.
+            let waiting = |claim: &Claim| self.campaigns.get(&claim.name).filter(|_| self.granting & bit != 0);
+            let ticket = |claim: &Claim| waiting(claim).map_or_else(Ticket::default, Campaign::ticket);
+            let tickets = releases.iter().chain(&claims).map(ticket).collect();
+            self.stamp = self.stamp.next(now);
+            let ask = Ask { life: self.life, stamp: self.stamp, era: era.id(), term, leaves_out, claims, releases };
+            send(voter, Packet::Ask(ask, Some(tickets)));
         }
-        next
-    }
-}
-
-fn give_up(lines: &mut BTreeMap<NodeId, Line>, name: &Name, campaign: &mut Campaign) {
-    for (voter, claim) in campaign.give_up(name) {
-        if let Some(line) = lines.get_mut(&voter) {
-            line.release(claim);
-        }
+        self.quorum.lines().map(|(.., line)| line.next_deadline(now)).min().unwrap_or(Instant::END)
     }
 }

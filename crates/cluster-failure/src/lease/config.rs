@@ -39,6 +39,11 @@ impl LeaseConfig {
         self.term / self.renewals
     }
 
+    /// How long a status or an answer says something about the present.
+    pub(super) fn freshness(&self) -> Duration {
+        self.term / 2
+    }
+
     /// How much of a grant its holder may count on.
     pub(super) fn usable(&self, granted: Duration) -> Duration {
         if self.has(Bug::IgnoresDrift) { granted } else { granted - granted / self.drift_one_in }

@@ -1,39 +1,17 @@
-//! A candidate's session with one voter: how long the voter's grants last, and when to ask again.
+//! A candidate's session with one voter: how long the voter's grants last, and what to ask it when.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster_types::limits::NAME_LEN_MAX as NODE_LEN_MAX;
 use cluster_types::{Instant, Life};
 
+use super::agenda::Agenda;
+use super::campaign::Campaign;
 use super::config::{LeaseConfig, Retry};
 use super::message::{Ack, Claim, Name, Stamp};
-
-/// The bytes of names and tokens in one question. With the rest, it and its answer fit into a datagram.
-const PAGE_LEN: usize = 950;
-
-/// What a claim or a release takes besides its name.
-const ITEM_LEN: usize = 15;
-
-/// The time after a full page, so that thousands of names do not crowd out the probes.
-const PAGES_APART: Duration = Duration::from_millis(1);
-
-/// The room that is left in a question.
-#[derive(Debug)]
-pub(super) struct Page {
-    left: usize,
-    is_full: bool,
-}
-
-impl Page {
-    /// Makes room for a name, if there is any.
-    pub(super) fn takes(&mut self, name: &str) -> bool {
-        match self.left.checked_sub(name.len() + ITEM_LEN) {
-            Some(left) if !self.is_full => self.left = left,
-            _ => self.is_full = true,
-        }
-        !self.is_full
-    }
-}
+use super::page::{PAGES_APART, Page};
+use super::part::Part;
 
 /// What a candidate knows of its session with a voter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -45,12 +23,19 @@ pub(super) struct Line {
     until: Instant,
     /// Until when the voter counts as reachable, whether it grants anything or not.
     reached_until: Instant,
+    /// Until when it counts as voting.
+    voting_until: Instant,
+    /// Whether it keeps queues and knows of parts, as voters do from version 0.4.
+    has_queues: bool,
+    /// The first wait for an answer.
+    patience: Duration,
     /// Whom this node may leave out by the voter's endorsement, and until when.
     endorsed: Option<(u16, Instant)>,
     refused: Retry,
     renew_at: Instant,
     page_at: Instant,
-    releases: BTreeMap<Name, (Claim, Retry)>,
+    claims: Agenda<Name, Retry>,
+    releases: Agenda<Name, (Claim, Retry)>,
 }
 
 impl Line {
@@ -60,6 +45,14 @@ impl Line {
 
     pub(super) const fn reached_until(&self) -> Instant {
         self.reached_until
+    }
+
+    pub(super) const fn voting_until(&self) -> Instant {
+        self.voting_until
+    }
+
+    pub(super) const fn has_queues(&self) -> bool {
+        self.has_queues
     }
 
     /// Until when the voter endorses this node, if it leaves out these voters.
@@ -78,58 +71,103 @@ impl Line {
         self.renew_at = Instant::ORIGIN;
     }
 
+    pub(super) const fn begin_era(&mut self) {
+        self.voting_until = Instant::ORIGIN;
+        self.ask_now();
+    }
+
+    /// Sends the claim of a name until it is [dropped](Self::drop_claim).
+    pub(super) fn claim(&mut self, name: &Name) {
+        if self.has_queues || Part::of(name).is_none() {
+            self.claims.set(name, Instant::ORIGIN, Retry::default());
+        }
+    }
+
+    pub(super) fn drop_claim(&mut self, name: &Name) {
+        self.claims.remove(name);
+    }
+
     pub(super) fn release(&mut self, claim: Claim) {
-        self.releases.insert(claim.name.clone(), (claim, Retry::default()));
+        self.releases.set(&claim.name.clone(), Instant::ORIGIN, (claim, Retry::default()));
+    }
+
+    /// Sends the name's ticket, with a release of nothing.
+    pub(super) fn mention(&mut self, name: &Name) {
+        if self.has_queues && self.releases.get(name).is_none() {
+            self.release(Claim { name: name.clone(), token: 0, is_held: false });
+        }
     }
 
     /// Whether the voter answers, and has not confirmed all releases yet.
     pub(super) fn is_releasing(&self, now: Instant) -> bool {
-        self.until > now && !self.releases.is_empty()
+        self.until > now && self.releases.len() > 0
     }
 
-    /// When the next question is due, if the next claim is due at `claims_at`.
-    pub(super) fn next_deadline(&self, claims_at: Instant) -> Instant {
-        let items_at = self.releases.values().map(|(_, retry)| retry.at).fold(claims_at, Ord::min);
-        self.renew_at.min(items_at).max(self.page_at)
+    /// When the next question is due. A silent voter is sent no claims, so that releases cannot pile up for it.
+    pub(super) fn next_deadline(&self, now: Instant) -> Instant {
+        let claims_at = if self.until > now { self.claims.next_deadline() } else { Instant::END };
+        let releases_at = if self.reached_until > now { self.releases.next_deadline() } else { Instant::END };
+        self.renew_at.min(claims_at).min(releases_at).max(self.page_at)
     }
 
-    /// Begins a question with the releases that are due.
-    pub(super) fn begin_page(&mut self, now: Instant, config: &LeaseConfig) -> (Page, Vec<Claim>) {
-        let (mut page, mut releases) = (Page { left: PAGE_LEN, is_full: false }, Vec::new());
-        for (name, (claim, retry)) in &mut self.releases {
-            if retry.at <= now && page.takes(name) {
-                retry.put_off(now, config.retry, config.renewal());
-                releases.push(claim.clone());
-            }
+    /// The releases and the claims of the next question.
+    pub(super) fn next_page(
+        &mut self,
+        now: Instant,
+        campaigns: &BTreeMap<Name, Campaign>,
+        config: &LeaseConfig,
+    ) -> (Vec<Claim>, Vec<Claim>) {
+        let patience = self.patience.max(config.retry);
+        let mut page = Page::default();
+        let mut releases = Vec::new();
+        while let Some((name, (claim, mut retry))) = self.releases.pop_if(now, |name| page.takes(name.len())) {
+            retry.put_off(now, patience, config.renewal());
+            releases.push(claim.clone());
+            self.releases.set(&name, retry.at, (claim, retry));
         }
-        (page, releases)
-    }
-
-    pub(super) fn note_asked(&mut self, now: Instant, page: &Page, renewal: Duration) {
-        self.renew_at = now + renewal;
-        if page.is_full {
+        let wants_holder = |name: &Name| campaigns.get(name).is_some_and(|campaign| campaign.ticket().wants_holder);
+        let len = |name: &Name| name.len() + if wants_holder(name) { NODE_LEN_MAX + 1 } else { 0 };
+        let mut claims = Vec::new();
+        while let Some((name, mut retry)) = self.claims.pop_if(now, |name| self.until > now && page.takes(len(name))) {
+            retry.put_off(now, patience, config.renewal());
+            claims.extend(campaigns.get(&name).map(|campaign| campaign.claim(&name)));
+            self.claims.set(&name, retry.at, retry);
+        }
+        self.renew_at = now + config.renewal();
+        if page.is_full() {
             self.page_at = now + PAGES_APART;
         }
+        (releases, claims)
     }
 
-    /// Takes an answer. `None` if a later one has come; otherwise whether the voter has dropped the earlier grants.
-    pub(super) fn handle_ack(&mut self, ack: &Ack, config: &LeaseConfig) -> Option<bool> {
-        if ack.stamp <= self.acked {
-            return None;
-        }
-        (self.acked, self.reached_until) = (ack.stamp, ack.stamp.at + config.term);
+    pub(super) fn is_late(&self, ack: &Ack) -> bool {
+        ack.stamp <= self.acked
+    }
+
+    /// Whether the answer shows that the voter has dropped the earlier grants.
+    pub(super) fn is_new_run(&self, ack: &Ack) -> bool {
+        !ack.term.is_zero() && self.run != Some((ack.life, ack.run))
+    }
+
+    pub(super) fn handle_ack(&mut self, now: Instant, ack: &Ack, has_queues: bool, config: &LeaseConfig) {
+        self.acked = ack.stamp;
+        self.reached_until = ack.stamp.at + config.term;
+        self.voting_until = if ack.term.is_zero() { Instant::ORIGIN } else { ack.stamp.at + config.freshness() };
+        self.patience = (now.since(ack.stamp.at) * 2).max(config.retry).min(config.renewal());
         for claim in &ack.released {
             if self.releases.get(&claim.name).is_some_and(|(released, _)| released == claim) {
                 self.releases.remove(&claim.name);
             }
         }
-        if ack.term.is_zero() {
-            return Some(false);
+        if self.is_new_run(ack) {
+            self.run = Some((ack.life, ack.run));
+            self.until = Instant::ORIGIN;
+            self.has_queues = has_queues;
+            self.claims = Agenda::default();
         }
-        let is_new = self.run.replace((ack.life, ack.run)) != self.run;
-        let until = ack.stamp.at + config.usable(ack.term.min(config.term));
-        self.until = if is_new { until } else { until.max(self.until) };
-        Some(is_new)
+        if !ack.term.is_zero() {
+            self.until = self.until.max(ack.stamp.at + config.usable(ack.term.min(config.term)));
+        }
     }
 
     /// Takes the voter's answer to a question that left out what this node leaves out now.

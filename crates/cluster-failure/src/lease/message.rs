@@ -24,7 +24,7 @@ pub enum Message {
 /// A roster that is in force.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Era {
-    /// 1 for the first, and one more with each change.
+    /// One more with each change. Its high bits identify the [history](Self::history).
     pub number: u64,
     /// Its voters.
     pub roster: Roster,

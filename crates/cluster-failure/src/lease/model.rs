@@ -2,6 +2,9 @@
 //! waves of messages within a window of time. After the window the faults stay until all grants have expired, and then
 //! end. `cargo test --release -p cluster-failure full_size -- --ignored --nocapture` checks one fault more.
 
+mod fleet;
+mod operators;
+mod scenarios;
 mod world;
 
 use stateright::{Checker, Model, Property};

@@ -12,6 +12,9 @@ const VOTERS_MAX: usize = 15;
 /// The most bytes in the names of a roster, so that two rosters fit into a datagram.
 const NAMES_LEN_MAX: usize = 480;
 
+/// The most characters of a bad name that an error repeats.
+const QUOTED_MAX: usize = 128;
+
 /// The names of the nodes that vote on leases. Their order does not matter. Cheap to clone.
 ///
 /// ```
@@ -63,7 +66,10 @@ impl Roster {
     /// # Errors
     /// See [`RosterError`].
     pub fn new(names: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self, RosterError> {
-        let node = |name: &str| NodeId::new(name).map_err(|source| RosterError::Name { name: name.into(), source });
+        let node = |name: &str| {
+            NodeId::new(name)
+                .map_err(|source| RosterError::Name { name: name.chars().take(QUOTED_MAX).collect(), source })
+        };
         let mut voters = names.into_iter().map(|name| node(name.as_ref())).collect::<Result<Vec<_>, _>>()?;
         voters.sort_unstable();
         let len = voters.iter().map(|voter| voter.as_str().len()).sum();

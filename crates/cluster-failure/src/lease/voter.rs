@@ -1,13 +1,35 @@
 //! The voter: it grants each name to one process at a time. All grants of a process last as long as its session, which
 //! each of its questions renews.
 
-use std::collections::BTreeMap;
+mod endorsements;
+mod floors;
+mod queues;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::time::Duration;
 
 use cluster_types::{Instant, Life, NodeId};
 
 use super::NAMES_MAX;
+use super::agenda::{Agenda, Changes};
+use super::config::LeaseConfig;
 use super::message::{Ack, Ask, Claim, Name, Stamp, Vote};
+use super::packet::{Packet, Remark, Ticket};
+use super::part::Part;
+use crate::planted::Bug;
+use endorsements::{Endorsement, Endorsements};
+use floors::Floors;
+use queues::Queues;
+
+/// Leaves room for names whose release is late.
+const NAMES_PER_SESSION_MAX: usize = 4 * NAMES_MAX;
+
+/// Beyond this many sessions, only voters get a new one.
+const SESSIONS_MAX: usize = 16_384;
+
+/// A session that has ended is remembered for this many durations of a grant, so that its late questions are ignored.
+const REMEMBERED_TERMS: u32 = 100;
 
 /// One run of a node.
 type Process = (NodeId, Life);
@@ -16,9 +38,15 @@ type Process = (NodeId, Life);
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Voter {
     life: Life,
+    config: LeaseConfig,
     sessions: BTreeMap<Process, Session>,
+    /// When each session lapses or, if it has, is forgotten.
+    expiries: Agenda<Process>,
+    endorsements: Endorsements,
     grants: BTreeMap<Name, Grant>,
-    floor: u64,
+    pub(super) floors: Floors,
+    queues: Queues,
+    changes: Changes,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -28,25 +56,7 @@ struct Session {
     run: Stamp,
     /// `None` once it has lapsed.
     until: Option<Instant>,
-    endorsed: Option<Endorsement>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Endorsement {
-    era: u64,
-    /// The endorsed node's own bit in the roster.
-    bit: u16,
-    leaves_out: u16,
-    until: Instant,
-}
-
-impl Endorsement {
-    const fn excludes(&self, other: &Self) -> bool {
-        self.era != other.era
-            || self.bit == other.bit
-            || self.leaves_out & other.bit != 0
-            || other.leaves_out & self.bit != 0
-    }
+    names: BTreeSet<Name>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -62,146 +72,233 @@ pub(super) struct Limits {
     /// Zero if nothing.
     pub(super) term: Duration,
     pub(super) ceiling: u64,
-    /// The asker's bit in the roster.
+    /// The asker's bit in the roster; 0 if it does not vote.
     pub(super) bit: u16,
-    /// A planted bug.
-    pub(super) endorses_anyone: bool,
 }
 
 impl Voter {
-    pub(super) const fn new(life: Life, floor: u64) -> Self {
-        Self { life, sessions: BTreeMap::new(), grants: BTreeMap::new(), floor }
-    }
-
-    pub(super) const fn floor(&self) -> u64 {
-        self.floor
-    }
-
-    pub(super) fn raise_floor(&mut self, floor: u64) {
-        self.floor = self.floor.max(floor);
+    pub(super) fn new(life: Life, config: LeaseConfig) -> Self {
+        Self {
+            life,
+            config,
+            sessions: BTreeMap::new(),
+            expiries: Agenda::default(),
+            endorsements: Endorsements::default(),
+            grants: BTreeMap::new(),
+            floors: Floors::default(),
+            queues: Queues::new(config.renewal()),
+            changes: Changes::default(),
+        }
     }
 
     pub(super) fn has_no_grants(&self) -> bool {
-        self.grants.is_empty() && self.sessions.values().all(|session| session.endorsed.is_none())
+        self.grants.is_empty() && self.endorsements.is_empty()
     }
 
-    /// The node to which a name is granted, and whether its term has begun.
-    pub(super) fn holder_of(&self, name: &str) -> Option<(&NodeId, bool)> {
-        self.grants.get(name).map(|grant| (&grant.holder.0, grant.is_held))
+    /// The node and the token of a grant whose term is known to have begun.
+    pub(super) fn leader_of(&self, name: &str) -> Option<(&NodeId, u64)> {
+        self.grants.get(name).filter(|grant| grant.is_held).map(|grant| (&grant.holder.0, grant.token))
     }
 
-    /// The grants whose terms are known to have begun.
     pub(super) fn leaders(&self) -> impl Iterator<Item = (&Name, &NodeId, u64)> {
         self.grants.iter().filter(|(_, grant)| grant.is_held).map(|(name, grant)| (name, &grant.holder.0, grant.token))
     }
 
+    pub(super) fn take_changes(&mut self) -> BTreeSet<Name> {
+        self.changes.take(self.grants.keys())
+    }
+
+    /// The nodes whose sessions last.
+    pub(super) fn askers(&self) -> impl Iterator<Item = &NodeId> {
+        self.sessions.iter().filter(|(_, session)| session.until.is_some()).map(|((node, _), _)| node)
+    }
+
     pub(super) fn next_deadline(&self) -> Instant {
-        let ends = |session: &Session| [session.until, session.endorsed.map(|endorsed| endorsed.until)];
-        self.sessions.values().flat_map(ends).flatten().min().unwrap_or(Instant::END)
+        self.expiries.next_deadline().min(self.endorsements.next_deadline()).min(self.queues.next_deadline())
+    }
+
+    pub(super) fn poll_notices(&mut self, now: Instant) -> Option<(NodeId, Packet)> {
+        self.queues.poll_notices(now).map(|(to, names)| (to, Packet::Free(names)))
     }
 
     /// Ends what was not renewed in time.
     pub(super) fn expire(&mut self, now: Instant) {
-        for session in self.sessions.values_mut() {
-            session.endorsed.take_if(|endorsed| endorsed.until <= now);
+        self.endorsements.expire(now);
+        while let Some(process) = self.expiries.pop(now) {
+            if self.sessions.get(&process).is_some_and(|session| session.until.is_some()) {
+                self.end_session(now, &process);
+            } else {
+                self.sessions.remove(&process);
+            }
         }
-        let lapsed = self.sessions.iter().filter(|(_, session)| session.until.is_some_and(|until| until <= now));
-        for process in lapsed.map(|(process, _)| process.clone()).collect::<Vec<_>>() {
-            self.end_session(&process);
-        }
+        self.queues.expire(now);
     }
 
-    pub(super) fn end_session(&mut self, process: &Process) {
+    pub(super) fn end_session(&mut self, now: Instant, process: &Process) {
         let Some(session) = self.sessions.get_mut(process) else { return };
-        (session.until, session.endorsed) = (None, None);
-        self.grants.retain(|_, grant| {
-            let ends = grant.holder == *process;
-            self.floor = self.floor.max(if ends { grant.token } else { 0 });
-            !ends
-        });
+        session.until = None;
+        let granted = std::mem::take(&mut session.names);
+        self.expiries.set(process, now + self.config.term * REMEMBERED_TERMS, ());
+        self.endorsements.narrow(process, None);
+        let awaited = self.queues.remove(now, process);
+        granted.iter().for_each(|name| self.end_grant(now, name, true));
+        granted.iter().chain(&awaited).for_each(|name| self.offer(now, name));
+    }
+
+    /// Lets others go before a process that seems to be gone.
+    pub(super) fn skip(&mut self, now: Instant, process: &Process) {
+        self.queues.skip(now, process).iter().for_each(|name| self.offer(now, name));
     }
 
     /// Answers a question, unless a later one was answered.
-    pub(super) fn handle_ask(&mut self, now: Instant, from: &NodeId, ask: Ask, limits: Limits) -> Option<Ack> {
+    pub(super) fn handle_ask(
+        &mut self,
+        now: Instant,
+        from: &NodeId,
+        ask: Ask,
+        tickets: &[Ticket],
+        limits: Limits,
+    ) -> Option<Packet> {
         let asker = (from.clone(), ask.life);
-        self.sessions.retain(|process, session| process.0 != *from || *process == asker || session.until.is_some());
-        let mut session = self.sessions.get(&asker).cloned().unwrap_or_default();
-        if ask.stamp <= session.last {
+        if limits.bit == 0 && self.sessions.len() >= SESSIONS_MAX && !self.sessions.contains_key(&asker) {
             return None;
         }
-        session.last = ask.stamp;
-        ask.releases.iter().for_each(|claim| self.release(&asker, claim));
-        // The asker no longer relies on leaving out anyone else.
-        let narrowed = |(old, out): (Endorsement, u16)| Endorsement { leaves_out: old.leaves_out & out, ..old };
-        session.endorsed = session.endorsed.zip(ask.leaves_out).map(narrowed);
         let term = ask.term.min(limits.term);
-        let (mut votes, mut is_endorsed) = (Vec::new(), false);
-        if !term.is_zero() {
-            if session.until.is_none() {
-                session.run = ask.stamp;
+        let (run, until) = self.renew(now, &asker, ask.stamp, term)?;
+        let mut tickets = tickets.iter().copied();
+        for claim in &ask.releases {
+            self.release(now, &asker, claim);
+            if let Some(ticket) = tickets.next().filter(|_| until.is_some()) {
+                self.queues.set_ticket(&asker, &claim.name, ticket.number);
             }
-            let until = session.until.unwrap_or(now).max(now + term);
-            session.until = Some(until);
-            let wanted =
-                ask.leaves_out.map(|leaves_out| Endorsement { era: ask.era, bit: limits.bit, leaves_out, until });
-            let allowed = wanted.filter(|wanted| limits.endorses_anyone || self.may_endorse(&asker, wanted));
-            (is_endorsed, session.endorsed) = (allowed.is_some(), allowed.or(session.endorsed));
-            for claim in ask.claims {
-                let vote = self.vote(&asker, &claim, limits.ceiling);
-                votes.push((claim, vote));
-            }
+            self.offer(now, &claim.name);
         }
-        let (life, run, floor) = (self.life, session.run, self.floor);
-        self.sessions.insert(asker, session);
-        Some(Ack {
-            life,
+        self.endorsements.narrow(&asker, ask.leaves_out);
+        let wanted = ask.leaves_out.zip(until).filter(|_| !term.is_zero() && limits.bit != 0);
+        let endorsement = wanted
+            .map(|(leaves_out, until)| Endorsement { era: ask.era, bit: limits.bit, leaves_out, until })
+            .filter(|wanted| self.config.has(Bug::EndorsesAnyone) || self.endorsements.allows(&asker, wanted));
+        endorsement.into_iter().for_each(|endorsement| self.endorsements.insert(&asker, endorsement));
+        let answers = ask.claims.into_iter().filter(|_| !term.is_zero()).map(|claim| {
+            let (vote, remark) = self.answer(now, &asker, &claim, tickets.next(), limits.ceiling);
+            ((claim, vote), remark)
+        });
+        let (votes, remarks) = answers.unzip();
+        let ack = Ack {
+            life: self.life,
             asker: ask.life,
             stamp: ask.stamp,
             run,
             term,
-            floor,
-            is_endorsed,
+            floor: self.floors.highest(),
+            is_endorsed: endorsement.is_some(),
             votes,
             released: ask.releases,
-        })
+        };
+        Some(Packet::Ack(ack, Some(remarks)))
     }
 
-    fn may_endorse(&self, asker: &Process, wanted: &Endorsement) -> bool {
-        let others = self.sessions.iter().filter(|(process, _)| *process != asker);
-        others.filter_map(|(_, session)| session.endorsed).all(|endorsed| !endorsed.excludes(wanted))
+    /// Returns the session's run and end, or `None` if the question is late.
+    fn renew(
+        &mut self,
+        now: Instant,
+        asker: &Process,
+        stamp: Stamp,
+        term: Duration,
+    ) -> Option<(Stamp, Option<Instant>)> {
+        if stamp <= self.sessions.get(asker).map_or_else(Stamp::default, |session| session.last) {
+            return None;
+        }
+        let session = self.sessions.entry(asker.clone()).or_default();
+        session.last = stamp;
+        if !term.is_zero() {
+            if session.until.is_none() {
+                session.run = stamp;
+            }
+            session.until = session.until.max(Some(now + term));
+        }
+        self.expiries.set(asker, session.until.unwrap_or(now + self.config.term * REMEMBERED_TERMS), ());
+        Some((session.run, session.until))
+    }
+
+    fn offer(&mut self, now: Instant, name: &Name) {
+        self.queues.update(now, name, !self.grants.contains_key(name));
     }
 
     /// Ends the asker's grant of a name, if it has this token or an earlier one.
-    fn release(&mut self, asker: &Process, claim: &Claim) {
+    fn release(&mut self, now: Instant, asker: &Process, claim: &Claim) {
         let is_meant = |grant: &&Grant| grant.holder == *asker && grant.token <= claim.token;
-        let Some(grant) = self.grants.get(&claim.name).filter(is_meant) else { return };
-        // A claim that never became a term leaves the floor alone, or rivals would outbid each other for ever.
-        if claim.is_held || grant.token < claim.token {
-            self.floor = self.floor.max(grant.token);
+        if let Some(grant) = self.grants.get(&claim.name).filter(is_meant) {
+            // A claim that never became a term leaves the floor alone, or rivals would outbid each other for ever.
+            self.end_grant(now, &claim.name, claim.is_held || grant.token < claim.token);
         }
-        self.grants.remove(&claim.name);
     }
 
-    fn vote(&mut self, asker: &Process, claim: &Claim, ceiling: u64) -> Vote {
+    fn end_grant(&mut self, now: Instant, name: &Name, may_be_term: bool) {
+        let Some(grant) = self.grants.remove(name) else { return };
+        if let Some(session) = self.sessions.get_mut(&grant.holder) {
+            session.names.remove(name);
+        }
+        if may_be_term {
+            self.floors.note_ended(now, name, grant.token, self.config.term);
+        }
+        if Part::of(name).is_some_and(|part| self.layout_of(&part).is_none()) {
+            // Another layout may follow.
+            self.floors.bind();
+        }
+        self.changes.note(name);
+    }
+
+    /// The layout of the parts of this group that are granted.
+    fn layout_of(&self, part: &Part<'_>) -> Option<u64> {
+        let prefix = part.group_prefix();
+        let (name, _) = self.grants.range::<str, _>((Bound::Included(prefix.as_str()), Bound::Unbounded)).next()?;
+        Part::of(name).filter(|granted| granted.group == part.group).map(|granted| granted.layout)
+    }
+
+    fn answer(
+        &mut self,
+        now: Instant,
+        asker: &Process,
+        claim: &Claim,
+        ticket: Option<Ticket>,
+        ceiling: u64,
+    ) -> (Vote, Remark) {
+        let name = &claim.name;
         // The release of an earlier claim may be late. That one may have been a term.
-        self.release(asker, &Claim { name: claim.name.clone(), token: claim.token.saturating_sub(1), is_held: true });
-        let is_full = self.grants.len() >= NAMES_MAX * self.sessions.len().max(1);
+        self.release(now, asker, &Claim { name: name.clone(), token: claim.token.saturating_sub(1), is_held: true });
+        if let Some(ticket) = ticket {
+            self.queues.set_ticket(asker, name, ticket.number);
+        }
+        let is_other_layout = !self.config.has(Bug::IgnoresLayouts)
+            && Part::of(name).is_some_and(|part| self.layout_of(&part).is_some_and(|layout| layout != part.layout));
+        // A node of version 0.3 has no ticket, and would never get a turn.
+        let is_reserved = ticket.is_some() && self.queues.first(name).is_some_and(|first| first != asker);
+        let vote = if is_other_layout { Vote::Yield } else { self.vote(asker, claim, is_reserved, ceiling) };
+        self.offer(now, name);
+        let holder = self.leader_of(name).filter(|_| ticket.is_some_and(|ticket| ticket.wants_holder));
+        let holder = holder.map(|(node, _)| node.clone());
+        (vote, Remark { previous: self.floors.previous(name), holder, is_queued: !is_other_layout })
+    }
+
+    fn vote(&mut self, asker: &Process, claim: &Claim, is_reserved: bool, ceiling: u64) -> Vote {
+        let Some(session) = self.sessions.get_mut(asker) else { return Vote::Retry };
         match self.grants.get_mut(&claim.name) {
-            Some(grant) if grant.holder == *asker && grant.token == claim.token => {
-                grant.is_held |= claim.is_held;
-                Vote::Granted
-            }
+            Some(grant) if grant.holder == *asker && grant.token == claim.token => grant.is_held |= claim.is_held,
             // Of rivals that have split the votes, the first by name goes on.
-            Some(grant) if grant.is_held || grant.holder < *asker => Vote::Yield,
-            Some(_) => Vote::Retry,
-            // A term that has begun has passed the floors of a majority.
-            None if claim.token <= self.floor && !claim.is_held => Vote::Stale,
-            None if claim.token > ceiling || is_full => Vote::Retry,
+            Some(grant) if grant.is_held || grant.holder < *asker => return Vote::Yield,
+            Some(_) => return Vote::Retry,
+            // A term that has begun has passed the queues and the floors of a majority.
+            None if !claim.is_held && is_reserved => return Vote::Yield,
+            None if !claim.is_held && claim.token <= self.floors.of(&claim.name) => return Vote::Stale,
+            None if claim.token > ceiling || session.names.len() >= NAMES_PER_SESSION_MAX => return Vote::Retry,
             None => {
                 let grant = Grant { holder: asker.clone(), token: claim.token, is_held: claim.is_held };
                 self.grants.insert(claim.name.clone(), grant);
-                Vote::Granted
+                session.names.insert(claim.name.clone());
             }
         }
+        self.changes.note(&claim.name);
+        Vote::Granted
     }
 }

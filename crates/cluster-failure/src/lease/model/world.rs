@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cluster_types::{Instant, Life, NodeId};
 
-use crate::lease::{Lease, LeaseConfig, Message, Record, Roster};
+use crate::lease::{Lease, LeaseConfig, Packet, Record, Roster};
 use crate::planted::Bug;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -65,9 +65,9 @@ pub(super) struct Setup {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct World {
     nodes: Vec<Node>,
-    in_flight: Vec<(usize, usize, Message)>,
+    in_flight: Vec<(usize, usize, Packet)>,
     /// By sender, receiver and whether it is an answer.
-    last: BTreeMap<(usize, usize, bool), Message>,
+    last: BTreeMap<(usize, usize, bool), Packet>,
     cut: Nodes,
     has_drifted: bool,
     /// The node, life and token of the latest term.
@@ -81,11 +81,11 @@ pub(super) struct World {
     pub(super) had_two_views: bool,
 }
 
-fn name_of(node: usize) -> NodeId {
+pub(super) fn name_of(node: usize) -> NodeId {
     NodeId::new(&"abcdefgh"[node..=node]).unwrap()
 }
 
-fn index_of(node: &NodeId) -> usize {
+pub(super) fn index_of(node: &NodeId) -> usize {
     usize::from(node.as_str().as_bytes()[0] - b'a')
 }
 
@@ -137,7 +137,7 @@ impl World {
         for (from, to, message) in wave {
             if self.is_open(from, to) {
                 let node = &mut self.nodes[to];
-                node.lease.handle_message(node.now, &name_of(from), message);
+                node.lease.handle_packet(node.now, &name_of(from), message);
                 self.flush(to);
             }
         }
@@ -179,8 +179,8 @@ impl World {
             node.disk = record.clone();
             node.lease.handle_saved(node.now, record);
         }
-        while let Some((to, message)) = node.lease.poll_message() {
-            self.last.insert((from, index_of(&to), matches!(message, Message::Ack(_))), message.clone());
+        while let Some((to, message)) = node.lease.poll_packet() {
+            self.last.insert((from, index_of(&to), matches!(message, Packet::Ack(..))), message.clone());
             self.in_flight.push((from, index_of(&to), message));
         }
         self.check();

@@ -1,0 +1,79 @@
+//! Deadlines and changes by key, so that no turn has to look at every name.
+
+use std::borrow::Borrow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_types::Instant;
+
+use super::message::Name;
+
+/// At most one deadline for each key, with a value.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Agenda<K, V = ()> {
+    by_key: BTreeMap<K, (Instant, V)>,
+    by_time: BTreeSet<(Instant, K)>,
+}
+
+impl<K, V> Default for Agenda<K, V> {
+    fn default() -> Self {
+        Self { by_key: BTreeMap::new(), by_time: BTreeSet::new() }
+    }
+}
+
+impl<K: Ord + Clone, V> Agenda<K, V> {
+    pub(super) fn set(&mut self, key: &K, at: Instant, value: V) {
+        if let Some((former, _)) = self.by_key.insert(key.clone(), (at, value)) {
+            self.by_time.remove(&(former, key.clone()));
+        }
+        self.by_time.insert((at, key.clone()));
+    }
+
+    pub(super) fn get(&self, key: &K) -> Option<&V> {
+        self.by_key.get(key).map(|(_, value)| value)
+    }
+
+    pub(super) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q)
+    where
+        K: Borrow<Q>,
+    {
+        if let Some((key, (at, _))) = self.by_key.remove_entry(key) {
+            self.by_time.remove(&(at, key));
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.by_key.len()
+    }
+
+    pub(super) fn next_deadline(&self) -> Instant {
+        self.by_time.first().map_or(Instant::END, |(at, _)| *at)
+    }
+
+    pub(super) fn pop(&mut self, now: Instant) -> Option<K> {
+        self.pop_if(now, |_| true).map(|(key, _)| key)
+    }
+
+    /// Takes the earliest entry, if it is due and `fits`.
+    pub(super) fn pop_if(&mut self, now: Instant, fits: impl FnOnce(&K) -> bool) -> Option<(K, V)> {
+        self.by_time.first().filter(|(at, key)| *at <= now && fits(key))?;
+        let (_, key) = self.by_time.pop_first()?;
+        self.by_key.remove(&key).map(|(_, value)| (key, value))
+    }
+}
+
+/// The names that have changed. Nothing is kept for a driver that never asks.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub(super) struct Changes(Option<BTreeSet<Name>>);
+
+impl Changes {
+    pub(super) fn note(&mut self, name: &Name) {
+        if let Some(names) = &mut self.0 {
+            names.insert(name.clone());
+        }
+    }
+
+    /// The first call returns `all`.
+    pub(super) fn take<'a>(&mut self, all: impl Iterator<Item = &'a Name>) -> BTreeSet<Name> {
+        self.0.replace(BTreeSet::new()).unwrap_or_else(|| all.cloned().collect())
+    }
+}

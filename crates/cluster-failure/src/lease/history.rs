@@ -1,0 +1,355 @@
+//! Which roster is in force. A node pledges itself to one successor of its era, on disk, and stops voting. The first era
+//! needs the pledges of all its voters, and a later one those of a majority of the era before.
+//!
+//! A record may be lost, old or another cluster's. The roster that the node was given and the reports of the others
+//! decide whether it is believed.
+
+mod adoption;
+mod number;
+pub(super) mod reports;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cluster_types::{Instant, NodeId};
+
+use super::config::LeaseConfig;
+use super::message::{Era, Record, Status};
+use super::packet::Presence;
+use super::roster::Roster;
+use crate::planted::Bug;
+use adoption::Adoption;
+use reports::{Report, Reports};
+
+/// How many tokens one write reserves.
+const TOKENS_RESERVED: u64 = 1 << 20;
+
+/// Why a voter grants nothing at present.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Abstention {
+    /// Grants of its former process may last until then.
+    Starting(Instant),
+    /// It knows of no roster in force that names it.
+    NoEra,
+    /// It has pledged itself to the next roster.
+    Pledged,
+    /// It was started with another roster, and too few voters have confirmed that this one is still in force.
+    Unconfirmed,
+    /// Voters with another history elect leaders, or could.
+    Rival,
+    /// Its era is not on disk yet.
+    Unsaved,
+}
+
+/// What one node knows about rosters.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct History {
+    own: NodeId,
+    config: LeaseConfig,
+    started: Instant,
+    /// The roster that this node was given.
+    wish: Option<Roster>,
+    /// What it has decided. It refrains from things by this,
+    record: Record,
+    /// and does and says things by this, which is on disk.
+    saved: Record,
+    is_saving: bool,
+    /// Whether this process has reason to believe that no forgotten pledge has ended the record's era.
+    is_confirmed: bool,
+    /// The era of the voters, while this node is not one. It is neither saved nor passed on.
+    observed: Option<Era>,
+    reports: Reports,
+}
+
+impl History {
+    pub(super) fn new(own: NodeId, config: LeaseConfig, saved: Record, started: Instant) -> Self {
+        Self {
+            own,
+            config,
+            started,
+            wish: None,
+            observed: saved.era.clone(),
+            record: saved.clone(),
+            saved,
+            is_saving: false,
+            is_confirmed: false,
+            reports: Reports::default(),
+        }
+    }
+
+    pub(super) const fn wish(&self) -> Option<&Roster> {
+        self.wish.as_ref()
+    }
+
+    pub(super) fn set_wish(&mut self, roster: Roster) {
+        if self.wish.replace(roster) != self.wish {
+            // The others may have been given new rosters, too, and a pledge cannot be taken back.
+            self.reports.outdate(Instant::END);
+        }
+    }
+
+    /// The era of the record, if this node is one of its voters.
+    pub(super) fn own_era(&self) -> Option<&Era> {
+        self.record.era.as_ref().filter(|era| era.roster.contains(&self.own))
+    }
+
+    /// The era in force, as far as this node knows.
+    pub(super) fn era(&self) -> Option<&Era> {
+        self.own_era().or(self.observed.as_ref())
+    }
+
+    pub(super) const fn pledge(&self) -> Option<&Roster> {
+        self.record.pledge.as_ref()
+    }
+
+    pub(super) const fn started(&self) -> Instant {
+        self.started
+    }
+
+    pub(super) const fn reports(&self) -> &Reports {
+        &self.reports
+    }
+
+    /// Whether a roster that matters to this node names it.
+    pub(super) fn is_named(&self) -> bool {
+        self.rosters().any(|roster| roster.contains(&self.own))
+    }
+
+    /// When the grants of this node's former process must have ended.
+    pub(super) fn votes_from(&self) -> Instant {
+        let longest = self.era().map_or(self.config.term, |era| era.longest);
+        self.started + if self.config.has(Bug::GrantsAfterRestart) { Duration::ZERO } else { longest }
+    }
+
+    pub(super) fn abstention(&self, now: Instant) -> Option<Abstention> {
+        let reasons = [
+            (now < self.votes_from(), Abstention::Starting(self.votes_from())),
+            (!self.era().is_some_and(|era| era.roster.contains(&self.own)), Abstention::NoEra),
+            (self.rival().is_some(), Abstention::Rival),
+            (self.own_era().is_some() && self.pledge().is_some(), Abstention::Pledged),
+            (self.own_era().is_none() || self.is_in_doubt(), Abstention::Unconfirmed),
+            (!self.is_era_saved(), Abstention::Unsaved),
+        ];
+        reasons.into_iter().find_map(|(holds, reason)| holds.then_some(reason))
+    }
+
+    fn is_in_doubt(&self) -> bool {
+        self.wish.is_some() && !self.is_confirmed && !self.config.has(Bug::TrustsLostRecord)
+    }
+
+    pub(super) fn is_era_saved(&self) -> bool {
+        Era::is_same(self.saved.era.as_ref(), self.record.era.as_ref())
+    }
+
+    /// Whether terms may begin and be renewed.
+    pub(super) fn is_open(&self) -> bool {
+        match (self.own_era(), &self.observed) {
+            (Some(_), _) => self.pledge().is_none() && self.rival().is_none(),
+            (None, Some(era)) => {
+                self.reports.count(&era.roster, |_, report| report.follows(era) && report.status.is_pledged) == 0
+            }
+            (None, None) => false,
+        }
+    }
+
+    /// The highest token that may be granted.
+    pub(super) const fn ceiling(&self) -> u64 {
+        self.saved.ceiling
+    }
+
+    /// Raises the ceiling well before tokens reach it.
+    pub(super) fn reserve(&mut self, token: u64) {
+        if self.record.era.is_some() && token.saturating_add(TOKENS_RESERVED / 2) > self.record.ceiling {
+            self.record.ceiling = token.saturating_add(TOKENS_RESERVED);
+        }
+    }
+
+    pub(super) fn poll_save(&mut self) -> Option<Record> {
+        let is_due = !self.is_saving && self.record != self.saved;
+        self.is_saving |= is_due;
+        is_due.then(|| self.record.clone())
+    }
+
+    pub(super) fn handle_saved(&mut self, record: Record) {
+        self.saved = record;
+        self.is_saving = false;
+    }
+
+    /// This node's status, without its floor.
+    pub(super) fn status(&self, now: Instant, has_no_grants: bool) -> Status {
+        let is_pledged = self.saved.pledge.is_some();
+        let has_no_grants = has_no_grants && (self.saved.era.is_none() || now >= self.votes_from());
+        Status {
+            era: self.saved.era.clone(),
+            next: self.saved.pledge.clone().or_else(|| self.wish.clone()),
+            is_pledged,
+            is_quiet: is_pledged && (has_no_grants || self.config.has(Bug::ChangesAtOnce)),
+            term: self.config.term,
+            floor: 0,
+            wants_reply: false,
+        }
+    }
+
+    pub(super) fn handle_status(&mut self, now: Instant, from: &NodeId, status: Status, presence: Option<Presence>) {
+        let report = Report { status: Status { floor: 0, wants_reply: false, ..status }, presence, at: Some(now) };
+        if let Some((era, theirs)) = self.record.era.as_mut().zip(report.status.era.as_ref())
+            && report.follows(era)
+        {
+            era.longest = era.longest.max(theirs.longest);
+        }
+        self.reports.insert(from, report);
+    }
+
+    pub(super) fn forget(&mut self, node: &NodeId) {
+        self.reports.remove(node);
+    }
+
+    /// Adopts an era, pledges or begins an era, as far as the reports allow.
+    pub(super) fn decide(&mut self, now: Instant, has_quorum: bool) {
+        self.reports.outdate(now - self.config.freshness());
+        let Self { started, own, config, wish, record, reports, .. } = &*self;
+        let adoption = Adoption { now, started: *started, own, config, wish: wish.as_ref(), record, reports };
+        if let Some(era) = adoption.choose().cloned() {
+            self.enter(era);
+        }
+        self.observe(has_quorum);
+        if let Some((era, wish)) = self.own_era().zip(self.wish()).filter(|_| !self.is_confirmed) {
+            self.is_confirmed = era.roster == *wish || self.reports.confirm(&self.own, era, wish, self.votes_from());
+        }
+        if self.pledge().is_none() {
+            self.record.pledge = self.pledge_to_join().or_else(|| self.pledge_to_offer()).cloned();
+        } else if let Some(era) = self.successor() {
+            self.enter(era);
+        }
+    }
+
+    fn enter(&mut self, era: Era) {
+        self.is_confirmed = self.wish() == Some(&era.roster);
+        if self.observed.as_ref().is_none_or(|observed| !observed.succeeds(&era)) {
+            self.observed = Some(era.clone());
+        }
+        self.record.era = Some(era);
+        self.record.pledge = None;
+    }
+
+    /// A node that does not vote may follow any era: only its voters' grants make a term.
+    fn observe(&mut self, has_quorum: bool) {
+        let eras = || self.reports.eras().filter(|(from, _, era)| **from != self.own && era.roster.contains(from));
+        let is_better = |(from, report, theirs): &(&NodeId, &Report, &Era)| match &self.observed {
+            None => true,
+            Some(era) if report.follows(era) || era.surely_succeeds(theirs) => false,
+            Some(era) if theirs.surely_succeeds(era) => true,
+            Some(era) if theirs.succeeds(era) && era.roster.contains(from) => true,
+            Some(era) => !has_quorum && self.reports.strength(theirs).is_above(self.reports.strength(era)),
+        };
+        if let Some((.., era)) = eras().filter(is_better).max_by_key(|(.., era)| era.number) {
+            self.observed = Some(era.clone());
+        }
+    }
+
+    /// A pledge cannot be taken back, so the change is finished even if this node has another wish by now.
+    fn pledge_to_join(&self) -> Option<&Roster> {
+        let era = self.record.era.as_ref();
+        let peers = self.reports.all_fresh().filter(|(_, report)| Era::is_same(era, report.status.era.as_ref()));
+        peers.filter_map(|(_, report)| report.pledge()).find(|pledge| era.is_some() || pledge.contains(&self.own))
+    }
+
+    fn pledge_to_offer(&self) -> Option<&Roster> {
+        let wish = self.wish()?;
+        let era = self.record.era.as_ref();
+        let agrees = |node: &NodeId, report: &Report| match &report.status.next {
+            Some(next) => next == wish,
+            None => era.is_none_or(|era| !era.roster.contains(node)),
+        };
+        let is_allowed = match era {
+            None => self.reports.all().all(|(node, report)| {
+                let takes_part = report.status.next.is_some() || wish.contains(node);
+                agrees(node, report) && !(takes_part && report.status.era.is_some())
+            }),
+            // A longer duration needs an era of its own, from which restarted voters learn how long to wait.
+            Some(era) if era.roster == *wish => {
+                self.reports.is_unanimous(wish, |_, report| report.upholds(era) && report.status.term > era.longest)
+            }
+            Some(era) => {
+                let agreed =
+                    self.reports.count(&era.roster, |node, report| agrees(node, report) && report.follows(era));
+                agreed >= era.roster.majority() && self.is_confirmed && self.rival().is_none()
+            }
+        };
+        (is_allowed && self.reports.is_unanimous(wish, agrees)).then_some(wish)
+    }
+
+    fn successor(&self) -> Option<Era> {
+        let pledge = self.pledge()?;
+        let era = self.record.era.as_ref();
+        let is_done = |_: &NodeId, report: &Report| {
+            report.status.is_quiet && report.pledge() == Some(pledge) && Era::is_same(era, report.status.era.as_ref())
+        };
+        let is_due = match era {
+            Some(era) => self.reports.count(&era.roster, is_done) >= era.roster.majority(),
+            None => self.reports.is_unanimous(pledge, is_done),
+        };
+        is_due.then(|| self.new_era(pledge, era.map(|era| era.number.saturating_add(1))))
+    }
+
+    /// Without a number, it is the first of a history.
+    fn new_era(&self, roster: &Roster, number: Option<u64>) -> Era {
+        let reports = || roster.voters().iter().filter_map(|voter| self.reports.last(voter));
+        let longest = reports().map(|report| report.status.term).fold(self.config.term, Ord::max);
+        let first = || number::first(reports().map(|report| report.presence.map(|presence| presence.nonce)));
+        Era { number: number.unwrap_or_else(first), roster: roster.clone(), longest }
+    }
+
+    /// Begins an era without the consent of the present one, in which no term may be left.
+    pub(super) fn force(&mut self, roster: &Roster) {
+        self.wish = Some(roster.clone());
+        self.enter(self.new_era(roster, self.era().map(Era::number_after_recovery)));
+    }
+
+    /// Ends all terms by a change to the same roster.
+    pub(super) fn renew_era(&mut self) {
+        self.record.pledge = self.pledge().or(self.own_era().map(|era| &era.roster)).cloned();
+    }
+
+    pub(super) fn rosters(&self) -> impl Iterator<Item = &Roster> {
+        [self.wish(), self.era().map(|era| &era.roster), self.pledge()].into_iter().flatten()
+    }
+
+    /// Those of `peers` with which this node has something to settle, and the nodes that disagree with it.
+    pub(super) fn unsettled<'a>(&'a self, mut peers: BTreeSet<&'a NodeId>) -> BTreeSet<&'a NodeId> {
+        let is_given = |era: &&Era| self.wish().is_none_or(|wish| era.roster == *wish);
+        if let Some(era) = self.era().filter(is_given).filter(|_| self.is_open() && self.strangers().next().is_none()) {
+            let agrees = |peer: &NodeId, report: &Report| report.upholds(era) || !era.roster.contains(peer);
+            peers.retain(|peer| !self.reports.last(peer).is_some_and(|report| agrees(peer, report)));
+        }
+        peers.extend(self.differing().map(|(node, _)| node));
+        peers.extend(self.strangers().map(|(node, _)| node));
+        peers
+    }
+
+    /// The nodes that were given another roster than this one.
+    pub(super) fn differing(&self) -> impl Iterator<Item = (&NodeId, &Roster)> {
+        let others = self.reports.all().filter(|(node, report)| **node != self.own && !report.status.is_pledged);
+        let wishes = others.filter_map(|(node, report)| Some((node, report.status.next.as_ref()?)));
+        wishes.filter(|(_, theirs)| self.wish().is_some_and(|wish| wish != *theirs))
+    }
+
+    /// The voters of other rosters that this node's era is not known to have superseded.
+    pub(super) fn strangers(&self) -> impl Iterator<Item = (&NodeId, &Era)> {
+        let eras = self.reports.all().filter_map(|(node, report)| Some((node, report.status.era.as_ref()?)));
+        eras.filter(|(node, theirs)| {
+            let is_unrelated = |era: &Era| era.roster != theirs.roster && !era.surely_succeeds(theirs);
+            **node != self.own && theirs.roster.contains(node) && self.own_era().is_some_and(is_unrelated)
+        })
+    }
+
+    /// A stranger to which this node gives way. If neither is stronger, both stop.
+    pub(super) fn rival(&self) -> Option<(&NodeId, &Era)> {
+        let own = self.own_era()?;
+        self.strangers().find(|(_, era)| {
+            let theirs = self.reports.strength(era);
+            theirs.has_majority && theirs >= self.reports.strength(own)
+        })
+    }
+}

@@ -1,0 +1,195 @@
+//! Single courses of events that once went wrong.
+
+use std::time::Duration;
+
+use super::fleet::{Fleet, MS, P, nodes};
+use super::roster;
+use super::world::name_of;
+use crate::lease::{Abstention, Record, Recovery, RecoveryError};
+
+/// a leads "x", and the other voters wait for it.
+fn led(voters: &str, prepare: impl FnOnce(&mut Fleet)) -> Fleet {
+    let mut fleet = Fleet::formed(voters, prepare);
+    for i in nodes(voters) {
+        fleet.campaign(i, "x");
+        fleet.run(P / 8);
+    }
+    fleet
+}
+
+fn order(voters: &str, stopped: &str) -> Recovery {
+    Recovery::new(roster(voters), nodes(stopped).map(name_of))
+}
+
+#[test]
+fn a_node_that_once_ran_alone_neither_leads_nor_stops_the_leader() {
+    for (i, keeps_flags) in [(3, false), (3, true), (1, true)] {
+        let mut fleet = led("abc", |_| {});
+        let alone = Fleet::formed(name_of(i).as_str(), |_| {});
+        fleet.machines[i].disk = alone.machines[i].disk.clone();
+        fleet.machines[i].flags = alone.machines[i].flags.clone().filter(|_| keeps_flags);
+        fleet.start(i);
+        fleet.campaign(i, "x");
+        fleet.run(4 * P);
+        assert_eq!((fleet.holder("x"), fleet.terms["x"].len(), fleet.had_two_leaders), (Some(0), 1, false));
+        assert_eq!(fleet.lease(0).view().strangers().count(), 1);
+        let now = fleet.now;
+        assert_eq!(fleet.lease(i).view().abstention(now), Some(Abstention::Rival));
+    }
+}
+
+#[test]
+fn a_recovery_waits_out_the_last_term_and_old_voters_cannot_undo_it() {
+    let mut fleet = Fleet::formed("abc", |_| {});
+    nodes("def").for_each(|i| fleet.start(i));
+    // Only the voters that are about to be lost know of this term.
+    fleet.cuts.extend(nodes("ade").flat_map(|i| [(i, 5), (5, i)]));
+    fleet.campaign(5, "x");
+    fleet.run(P);
+    assert_eq!(fleet.holder("x"), Some(5));
+    nodes("bc").for_each(|i| fleet.kill(i));
+    nodes("abc").for_each(|i| fleet.campaign(i, "x"));
+    let floor = 4_000_000_000_000_000;
+    fleet.recover(0, Recovery { token_floor: Some(floor), ..order("ade", "bc") }).unwrap();
+    fleet.run(P / 4);
+    assert!(fleet.valid_term(0, "x").unwrap().token > floor);
+    nodes("bc").for_each(|i| fleet.start(i));
+    fleet.run(4 * P);
+    assert_eq!((fleet.holder("x"), fleet.terms["x"].len(), fleet.had_two_leaders), (Some(0), 2, false));
+    assert_eq!(fleet.lease(0).differing().count(), 2);
+}
+
+#[test]
+fn a_recovery_that_could_make_a_second_leader_is_refused() {
+    let mut fleet = led("abc", |_| {});
+    assert_eq!(fleet.recover(0, order("a", "")), Err(RecoveryError::HasMajority(roster("abc"))));
+    assert_eq!(fleet.recover(0, order("a", "bc")), Err(RecoveryError::Running(name_of(1))));
+    assert_eq!(fleet.recover(0, order("abc", "")), Ok(()));
+    assert_eq!(fleet.terms["x"].len(), 1);
+    fleet.isolate("a");
+    assert_eq!(fleet.recover(0, order("a", "b")), Err(RecoveryError::Unaccounted(name_of(2))));
+    assert_eq!(fleet.recover(0, order("ad", "bc")), Err(RecoveryError::Absent(name_of(3))));
+    assert_eq!(fleet.recover(0, order("d", "bc")), Err(RecoveryError::NotAVoter(name_of(0))));
+    assert_eq!(fleet.lease(0).in_force(), Some(&roster("abc")));
+}
+
+#[test]
+fn an_old_voter_does_not_stop_a_cluster_that_was_rebuilt_without_files() {
+    for has_identity in [true, false] {
+        let mut fleet = led("abcd", |fleet| fleet.machines[0].is_old = !has_identity);
+        nodes("abcd").for_each(|i| fleet.give(i, &roster("abc")));
+        fleet.run(2 * P);
+        nodes("abcd").for_each(|i| fleet.kill(i));
+        for i in nodes("ade") {
+            fleet.machines[i].disk = Record::default();
+            fleet.start_with(i, "ade");
+        }
+        fleet.run(2 * P);
+        let terms = fleet.terms.clone();
+        fleet.start(1);
+        fleet.run(3 * P);
+        assert!(fleet.holder("x").is_some() && fleet.terms == terms, "{has_identity}");
+    }
+}
+
+#[test]
+fn rosters_that_are_swapped_during_a_cut_leave_no_pledges_behind() {
+    let mut fleet = led("abc", |_| {});
+    fleet.kill(2);
+    nodes("de").for_each(|i| fleet.start(i));
+    for (side, rosters) in [("", ["abd", "abe"]), ("a", ["abe", "abd"]), ("", ["abd", "abd"])] {
+        fleet.isolate(side);
+        (0..2).for_each(|i| fleet.give(i, &roster(rosters[i])));
+        fleet.run(P / 6);
+    }
+    fleet.run(2 * P);
+    assert_eq!(fleet.lease(0).in_force(), Some(&roster("abd")));
+    assert!(fleet.holder("x").is_some());
+}
+
+#[test]
+fn pledges_that_differ_are_resolved_by_a_recovery() {
+    let mut fleet = led("abc", |_| {});
+    fleet.kill(2);
+    fleet.machines[0].disk.pledge = Some(roster("abd"));
+    fleet.machines[1].disk.pledge = Some(roster("abe"));
+    nodes("abd").for_each(|i| fleet.start_with(i, "abd"));
+    fleet.run(3 * P);
+    assert_eq!(fleet.holder("x"), None);
+    fleet.recover(0, order("abd", "c")).unwrap();
+    fleet.run(P / 4);
+    assert!(fleet.holder("x").is_some());
+}
+
+#[test]
+fn busy_names_do_not_delay_another() {
+    let mut fleet = Fleet::formed("abc", |fleet| fleet.latency = 75 * MS);
+    let busy = Vec::from_iter((0..20).map(|n| format!("busy {n}")));
+    busy.iter().for_each(|name| fleet.campaign(0, name));
+    for step in 0..1_050 {
+        if step == 1_000 {
+            fleet.campaign(2, "quiet");
+        }
+        fleet.pass_on(&busy[step % 20]);
+        fleet.run(10 * MS);
+    }
+    assert!(fleet.terms["busy 0"].len() > 20);
+    assert_eq!(fleet.holder("quiet"), Some(2), "within half a second");
+}
+
+#[test]
+fn waiters_take_turns_whether_they_vote_or_not() {
+    let mut fleet = led("abc", |_| {});
+    fleet.start(3);
+    fleet.campaign(3, "x");
+    fleet.run(P / 4);
+    for _ in 0..39 {
+        fleet.pass_on("x");
+        fleet.run(15 * MS);
+    }
+    let turns = Vec::from_iter(fleet.terms["x"].iter().map(|(i, _)| *i));
+    assert_eq!(turns, [0, 1, 2, 3].repeat(10));
+}
+
+#[test]
+fn the_clock_of_a_node_that_does_not_vote_has_no_effect_on_tokens() {
+    let mut fleet = led("abc", |fleet| fleet.machines[3].clock_ahead = Duration::from_secs(120));
+    fleet.start_with(3, "abc");
+    fleet.run(P);
+    fleet.kill(3);
+    fleet.pass_on("x");
+    fleet.run(P);
+    for i in nodes("abc") {
+        fleet.machines[i].disk = Record::default();
+        fleet.start(i);
+    }
+    fleet.run(2 * P);
+    assert_eq!((fleet.terms["x"].len(), fleet.had_falling_token), (3, false));
+}
+
+#[test]
+fn a_longer_duration_takes_effect_when_all_voters_have_it() {
+    let mut fleet = led("abc", |_| {});
+    for i in nodes("abc") {
+        fleet.machines[i].term = 3 * P;
+        fleet.start(i);
+        fleet.run(4 * P);
+    }
+    let leader = fleet.holder("x").unwrap();
+    fleet.machines[leader].is_paused = true;
+    fleet.run(2 * P);
+    assert_eq!(fleet.holder("x"), Some(leader));
+}
+
+#[test]
+fn ten_times_the_names_take_ten_times_the_messages() {
+    let messages = |names: usize| {
+        let mut fleet = Fleet::formed("abc", |_| {});
+        let before = fleet.sent;
+        (0..names).for_each(|n| fleet.lease(0).campaign(format!("{n:05}").into()));
+        fleet.run(P / 4);
+        assert_eq!(fleet.terms.len(), names);
+        fleet.sent - before
+    };
+    assert!(messages(10_000) <= 11 * messages(1_000));
+}

@@ -1,0 +1,74 @@
+//! A [`Message`] with the fields that version 0.4 has added. They are `None` if the sender is older.
+
+use cluster_types::NodeId;
+
+use super::message::{Ack, Ask, Message, Name, Status};
+
+/// What one node sends to another.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Packet {
+    /// Which roster the sender follows.
+    Status(Status, Option<Presence>),
+    /// A question, with a ticket for each release and then one for each claim.
+    Ask(Ask, Option<Vec<Ticket>>),
+    /// An answer, with a remark for each vote.
+    Ack(Ack, Option<Vec<Remark>>),
+    /// From a voter: it is the receiver's turn to claim these names.
+    Free(Vec<Name>),
+}
+
+/// What the sender of a status says about its process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[non_exhaustive]
+pub struct Presence {
+    /// Its share in the identity of a new history.
+    pub nonce: u64,
+    /// Whether a majority of its era's voters grants to it.
+    pub has_quorum: bool,
+}
+
+/// The asker's position among those that wait for a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[non_exhaustive]
+pub struct Ticket {
+    /// The lowest goes first. 0 if the asker does not wait.
+    pub number: u64,
+    /// Whether the answer is to name the holder.
+    pub wants_holder: bool,
+}
+
+/// What a voter adds to a vote.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+#[non_exhaustive]
+pub struct Remark {
+    /// No earlier term of the name that this voter granted had a higher token.
+    pub previous: u64,
+    /// The node whose term is in the way, if the ticket asked for it.
+    pub holder: Option<NodeId>,
+    /// Whether the voter will send [`Packet::Free`] when its reason to refuse has ended, and not before.
+    pub is_queued: bool,
+}
+
+impl Packet {
+    /// The part that version 0.3 reads.
+    #[must_use]
+    pub fn into_message(self) -> Option<Message> {
+        match self {
+            Self::Status(status, _) => Some(Message::Status(status)),
+            Self::Ask(ask, _) => Some(Message::Ask(ask)),
+            Self::Ack(ack, _) => Some(Message::Ack(ack)),
+            Self::Free(_) => None,
+        }
+    }
+}
+
+impl From<Message> for Packet {
+    fn from(message: Message) -> Self {
+        match message {
+            Message::Status(status) => Self::Status(status, None),
+            Message::Ask(ask) => Self::Ask(ask, None),
+            Message::Ack(ack) => Self::Ack(ack, None),
+        }
+    }
+}

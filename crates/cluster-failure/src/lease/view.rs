@@ -1,0 +1,66 @@
+//! What a lease knows about its voters, for people.
+
+use cluster_types::{Instant, NodeId};
+
+use super::exchange::StatusExchange;
+use super::history::Abstention;
+use super::message::Era;
+use super::quorum::Quorum;
+use super::roster::Roster;
+
+/// The state of a [`Lease`](super::Lease)'s voters and rosters.
+#[derive(Debug, Clone, Copy)]
+pub struct View<'a> {
+    exchange: &'a StatusExchange,
+    quorum: &'a Quorum,
+}
+
+impl<'a> View<'a> {
+    pub(super) const fn new(exchange: &'a StatusExchange, quorum: &'a Quorum) -> Self {
+        Self { exchange, quorum }
+    }
+
+    /// Whether this node has a roster, votes, or asks for names.
+    #[must_use]
+    pub fn takes_part(self) -> bool {
+        self.exchange.takes_part()
+    }
+
+    /// The era in force. A node that takes no part does not keep up with it, and has none.
+    #[must_use]
+    pub fn era(self) -> Option<&'a Era> {
+        self.exchange.history.era().filter(|_| self.takes_part())
+    }
+
+    /// Why this node grants nothing; `None` if it does, or if no roster names it.
+    #[must_use]
+    pub fn abstention(self, now: Instant) -> Option<Abstention> {
+        self.exchange.history.abstention(now).filter(|_| self.exchange.history.is_named())
+    }
+
+    /// Whether a voter has granted to this node lately or, if this node does not ask, has said that it follows the era.
+    #[must_use]
+    pub fn is_voting(self, now: Instant, voter: &NodeId) -> bool {
+        let report = self.exchange.history.reports().last(voter).filter(|report| report.pledge().is_none());
+        let follows = report.zip(self.era()).is_some_and(|(report, era)| report.follows(era));
+        self.quorum.line(voter).map_or(follows, |(_, line)| line.voting_until() > now)
+    }
+
+    /// Whether a node has sent its status lately.
+    #[must_use]
+    pub fn hears(self, node: &NodeId) -> bool {
+        self.exchange.history.reports().fresh(node).is_some()
+    }
+
+    /// The nodes that have pledged themselves to a next roster, this one included.
+    pub fn pledges(self) -> impl Iterator<Item = (&'a NodeId, &'a Roster)> {
+        let reports = self.exchange.history.reports().all();
+        let peers = reports.filter(move |(_, report)| Era::is_same(self.era(), report.status.era.as_ref()));
+        peers.filter_map(|(node, report)| Some((node, report.pledge()?)))
+    }
+
+    /// The voters of other histories, with their rosters.
+    pub fn strangers(self) -> impl Iterator<Item = (&'a NodeId, &'a Roster)> {
+        self.exchange.history.strangers().map(|(node, era)| (node, &era.roster))
+    }
+}
