@@ -297,6 +297,7 @@ impl Driver {
             Command::Resign => {
                 self.engine.resign(now);
                 self.keys.sign_again();
+                self.leases.announcements().sign_again();
             }
             Command::SetHealth(healthy) => self.engine.set_application_health(healthy),
             // The caller may have gone away.

@@ -183,6 +183,7 @@ impl Engine {
             isolated: swim.is_isolated(self.last_turn),
             missing: swim.missing(),
             has_majority: self.leases.has_majority(self.last_turn, swim),
+            quorum: self.leases.quorum(self.last_turn, swim),
             roster_problems: self.leases.problems(self.last_turn, swim),
             clock_offset: swim.clock_offset(),
             live_others,
@@ -383,6 +384,9 @@ impl Engine {
             self.outputs.push_back(output);
         }
         self.leases.step(now, &self.swim, &mut self.outputs);
+        if self.leases.has_new_peers() {
+            self.links.look_now();
+        }
         // A node that others have joined has joined, too.
         self.has_joined |= self.swim.live_others() > 0;
         self.most_seen = self.most_seen.max(self.swim.live_others() + 1);

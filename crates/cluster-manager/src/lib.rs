@@ -58,22 +58,23 @@ pub use discovery::{Discovery, DiscoveryError, DiscoveryStatus, FileDiscovery, F
 pub use engine::Engine;
 pub use error::{JoinError, MessageError, StartError};
 pub use explain::{ExplainError, Explanation, LinkReport};
-pub use health::Health;
+pub use health::{Health, Quorum};
 pub use host::{Host, WallClock};
 pub use join::{JoinReport, Seed as JoinSeed, SeedError, SeedFailure, SeedOutcome};
 pub use keys::{KeyEntry, KeyEvent, KeyObserver, KeyWatch, Keys};
-pub use leading::{LeadError, Leader, Term};
+pub use leading::{LeadError, Leader, StopReason, Term};
 pub use lifelines::{LifelineEnded, Lifelines};
 pub use metrics::Metrics;
 pub use placement::{Placement, PlacementId};
 pub use readiness::Readiness;
+pub use services::shards;
 pub use shutdown::{Phase, PhaseReport, ShutdownError, ShutdownReport};
 pub use standing::Standing;
 #[doc(hidden)]
 pub use state_file::StateFile;
 pub use storage::{Storage, SystemStorage};
 
-pub use cluster_failure::lease::{Roster, RosterError};
+pub use cluster_failure::lease::{RecoveryError, Roster, RosterError};
 pub use cluster_gossip::keys::{KeyBatch, KeyChange, KeyError, MemberKeys};
 pub use cluster_gossip::views::{ViewChange, ViewId};
 pub use cluster_gossip::{BroadcastError, ForgetError, Grounds, MemberTable, Probing, SharedNodeRegistry, SwimStats};

@@ -4,3 +4,4 @@ pub mod keys;
 pub(crate) mod leading;
 pub(crate) mod peers;
 pub(crate) mod placement;
+pub mod shards;

@@ -26,7 +26,7 @@ use crate::driver::{COMMANDS_MAX, Command, Driver, DriverContext, Ended};
 use crate::error::StartError;
 use crate::host::Host;
 use crate::join::Seed as JoinSeed;
-use crate::keys::Keys;
+use crate::keys::{KeySpace, Keys};
 use crate::leading::Leading;
 use crate::peer_cache::PeerCache;
 use crate::peers::Peers;
@@ -199,10 +199,11 @@ pub(crate) fn assemble(
     let (pool, pool_events) = base.pool(credentials, &options);
     let mut engine = base.engine(&seal);
     let (whereabouts, watched) = base.begin_joining(&mut engine, options.seeds, &peer_cache);
-    let (leading, leases) = base.lease(&mut engine, &mut peer_cache);
+    let (leading, leases) = base.lease(&mut engine, &mut peer_cache, base.keys(KeySpace::FABRIC, &pool, &seal));
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
     let (name_lost_sender, name_lost) = watch::channel(None);
-    let (standing, keys) = (Arc::new(OwnStanding::new(base.clock.clone())), base.keys(&pool, &seal));
+    let (standing, keys) =
+        (Arc::new(OwnStanding::new(base.clock.clone())), base.keys(KeySpace::APPLICATION, &pool, &seal));
     let users = Users {
         pool: pool.downgrade(),
         signatures: Arc::clone(&seal.signatures),

@@ -32,8 +32,8 @@ impl Cluster {
     /// Queued messages go out first, and running handlers may call other members until they end.
     /// A stream that should not take so long can follow [`Context::winding_down`](cluster_pool::Context::winding_down).
     ///
-    /// First, the jobs that this node [leads](Self::lead) get up to half of `timeout` to end, and their names are handed
-    /// over. So do not call this within such a job.
+    /// First, this node's shards get up to half of `timeout` to move. The jobs that it [leads](Self::lead) then get half
+    /// of the rest to end, and their names are handed over. So do not call this within such a job.
     ///
     /// # Cancel safety
     /// Not safe: if the future is dropped half way, the rest is done when the handle is dropped.
@@ -69,6 +69,8 @@ impl Cluster {
     async fn run_phases(&self, timeout: Duration, back_within: Option<Duration>) -> ShutdownReport {
         // More than a year counts as a year, because some clocks would overflow.
         let deadline = Moment::now() + timeout.min(Duration::from_secs(365 * 24 * 60 * 60));
+        let _ =
+            tokio::time::timeout(deadline.saturating_duration_since(Moment::now()) / 2, self.0.leading.drain()).await;
         self.0.leading.stop();
         // A job that does not end keeps its name until the lease has run out.
         let half = deadline.saturating_duration_since(Moment::now()) / 2;

@@ -1,14 +1,17 @@
 //! One leader for each name: running a job on exactly one node, and finding that node.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
 
-use cluster_failure::lease::{NAME_LEN_MAX, Roster};
+use cluster_failure::lease::{NAME_LEN_MAX, Name, Recovery, RecoveryError, Roster};
+use cluster_types::NodeId;
 
 use super::Cluster;
-use crate::leading::{LeadError, Leader, Leading, Term};
+use crate::services::leading::{Candidacy, LeadError, Leader, Leading, Mode, Term};
+use crate::services::shards::ShardHost;
+
+/// How often within the pause budget a single attempt checks whether it has a majority to wait for.
+const QUORUM_CHECKS: u32 = 4;
 
 /// The changes of a name's leader. A slow reader skips to the latest. This does not keep the node alive.
 #[derive(Debug)]
@@ -38,9 +41,12 @@ impl Cluster {
     /// name, on all nodes, at most one has a valid [`Term`] at any time.
     ///
     /// A leader needs a lease from a majority of the roster, and stays until its job completes, its node shuts down, it
-    /// loses that majority or the roster changes. In the last three cases the job's future is dropped, unless it waits
-    /// for [`Term::stopping`]; if the node is elected again, `job` is called again. The name is handed over as soon as
-    /// the future has ended. A leader that hangs, crashes or is cut off is replaced after P (6.3 s in `lan`).
+    /// loses that majority or the roster changes. In the last three cases the job's future is dropped; one that waits for
+    /// [`Term::stopping`] may finish first, while its term is valid. If the node is elected again, `job` is called
+    /// again. The name is handed over as soon as the future has ended, and waiters take turns.
+    ///
+    /// A leader that crashes or is cut off is replaced after the pause budget P (6.3 s in `lan`). So is one whose task
+    /// has not run for P, because it blocks or its runtime hangs. A job that awaits keeps its term however long it takes.
     ///
     /// The first election needs every voter, and a voter grants nothing in its first P. [`health`](Self::health) says
     /// which voters are missing, too old or have another roster. `docs/leases.md` lists the assumptions.
@@ -67,38 +73,75 @@ impl Cluster {
     ///
     /// # Errors
     /// The name is invalid, the roster lacks this node or is not the one that the node has, or the node shuts down. A
-    /// job that completes after it was asked to stop still returns its result.
+    /// job that completes after it was asked to stop still returns its result: [`Term::stop_reason`] tells it whether
+    /// to call `lead` again.
     ///
     /// # Cancel safety
     /// Safe: dropping the future drops the job, and then hands the name over.
+    #[doc(alias = "leader election")]
     pub async fn lead<F: Future>(
         &self,
         name: &str,
         roster: &Roster,
-        mut job: impl FnMut(Term) -> F,
+        job: impl FnMut(Term) -> F,
     ) -> Result<F::Output, LeadError> {
-        if name.is_empty() || name.len() > NAME_LEN_MAX || name.contains(char::is_control) {
-            return Err(LeadError::Name { name: name.chars().take(NAME_LEN_MAX).collect() });
-        }
+        let name = checked(name)?;
         if !roster.contains(self.node()) {
             return Err(LeadError::NotAVoter { node: self.node().clone(), roster: roster.clone() });
         }
-        let candidacy = self.0.leading.campaign(name.into(), roster)?;
+        self.0.leading.expect_roster(roster)?;
+        self.run_in_terms(name, Mode::AsVoter, job).await
+    }
+
+    /// As [`lead`](Self::lead), on any member. It needs no roster of its own: it finds the members that were given one,
+    /// and they grant the lease. While there are none, it waits, and [`health`](Self::health) says so.
+    ///
+    /// # Errors
+    /// The name is invalid, or the node shuts down.
+    ///
+    /// # Cancel safety
+    /// As [`lead`](Self::lead).
+    #[doc(alias = "lock")]
+    pub async fn hold<F: Future>(&self, name: &str, job: impl FnMut(Term) -> F) -> Result<F::Output, LeadError> {
+        self.run_in_terms(checked(name)?, Mode::Wait, job).await
+    }
+
+    async fn run_in_terms<F: Future>(
+        &self,
+        name: Name,
+        mode: Mode,
+        mut job: impl FnMut(Term) -> F,
+    ) -> Result<F::Output, LeadError> {
+        let candidacy = Candidacy::new(&self.0.leading, name, mode)?;
         loop {
-            // Declared first, so that it is dropped after the job.
-            let tenure = candidacy.elected().await?;
-            if !tenure.term.is_valid() {
-                continue;
-            }
-            let (mut running, mut expelled) = (pin!(job(tenure.term.clone())), pin!(tenure.term.expelled()));
-            // Timers stand still while the machine is suspended, so the clock is asked before each step of the job.
-            let ended =
-                std::future::poll_fn(|cx| match tenure.term.is_valid() && expelled.as_mut().poll(cx).is_pending() {
-                    true => running.as_mut().poll(cx).map(Some),
-                    false => Poll::Ready(None),
-                });
-            if let Some(output) = ended.await {
+            if let Some(output) = candidacy.elected().await?.run(&mut job).await {
                 return Ok(output);
+            }
+        }
+    }
+
+    /// As [`hold`](Self::hold), but it does not wait for a name that is taken, and runs `job` at most once. The voters'
+    /// answer usually takes a round trip, and at most P.
+    ///
+    /// # Errors
+    /// Those of `hold`, and [`Taken`](LeadError::Taken), [`NoQuorum`](LeadError::NoQuorum) or
+    /// [`Expired`](LeadError::Expired).
+    ///
+    /// # Cancel safety
+    /// As [`lead`](Self::lead).
+    #[doc(alias = "try_lock")]
+    pub async fn try_hold<F: Future>(&self, name: &str, job: impl FnOnce(Term) -> F) -> Result<F::Output, LeadError> {
+        let candidacy = Candidacy::new(&self.0.leading, checked(name)?, Mode::Try)?;
+        let patience = self.0.config.swim.budget.total() / QUORUM_CHECKS;
+        let mut checks = 0;
+        loop {
+            if let Ok(tenure) = tokio::time::timeout(patience, candidacy.elected()).await {
+                return tenure?.run(job).await.ok_or(LeadError::Expired);
+            }
+            checks += 1;
+            let quorum = self.health().await.quorum.unwrap_or_default();
+            if !quorum.has_majority() || checks == QUORUM_CHECKS {
+                return Err(LeadError::NoQuorum { missing: quorum.missing });
             }
         }
     }
@@ -110,7 +153,7 @@ impl Cluster {
     }
 
     /// The leader of a name, as far as this node knows: a hint where to send work, which the leader checks with
-    /// [`term_of`](Self::term_of). Only voters know leaders, from P after their start.
+    /// [`term_of`](Self::term_of). Voters know it at once, and other members when the leader's announcement arrives.
     #[must_use]
     pub fn leader_of(&self, name: &str) -> Option<Leader> {
         self.0.leading.leader_of(name)
@@ -134,11 +177,57 @@ impl Cluster {
         self.0.leading.roster()
     }
 
+    /// What `cluster-shards` needs of this node for one group.
+    ///
+    /// # Errors
+    /// The name has a control character, or is empty or longer than 64 bytes.
+    pub fn shard_host(&self, group: &str) -> Result<ShardHost, LeadError> {
+        let fits = checked(group)?.len() <= NAME_LEN_MAX / 2;
+        let host = fits.then(|| ShardHost::new(Arc::clone(&self.0.leading), group));
+        host.ok_or_else(|| LeadError::Name { name: group.to_owned() })
+    }
+
+    /// The live members that say that they vote. Voters of version 0.3 do not say so.
+    #[must_use]
+    pub fn voters(&self) -> Vec<NodeId> {
+        self.0.leading.directory.voters()
+    }
+
+    /// Brings `roster` into force after a majority of the voters is lost for good. Call it on one voter of the new
+    /// roster while all of them run. It takes P, in which the last terms run out.
+    ///
+    /// The caller vouches that the voters in `stopped` do not run: if they are only cut off, there will be two leaders.
+    /// New tokens are above this node's wall clock in microseconds, and above `token_floor`, which should be the highest
+    /// token that a store has seen. `docs/voters.md` has the steps.
+    ///
+    /// # Errors
+    /// A majority still answers, a missing voter is not in `stopped`, or a new voter cannot take part.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the recovery, unless the roster has already come into force.
+    pub async fn recover_roster(
+        &self,
+        roster: Roster,
+        stopped: &[NodeId],
+        token_floor: Option<u64>,
+    ) -> Result<(), RecoveryError> {
+        let mut order = Recovery::new(roster, stopped.iter().cloned());
+        order.token_floor = token_floor;
+        self.0.leading.recover(order).await
+    }
+
     /// Gives this node another roster. It comes into force when all its voters and a majority of the present ones have
     /// it; until then the present one goes on, and [`health`](Self::health) says so. The change ends all terms, and
-    /// running calls of [`lead`](Self::lead) go on under the new roster. Change the node's settings, too, for its next
-    /// start.
+    /// running calls of [`lead`](Self::lead) go on under the new roster, unless their jobs return or it lacks this
+    /// node. Change the node's settings, too, for its next start.
     pub fn set_roster(&self, roster: Roster) {
         self.0.leading.set_roster(roster);
     }
+}
+
+fn checked(name: &str) -> Result<Name, LeadError> {
+    if name.is_empty() || name.len() > NAME_LEN_MAX || name.contains(char::is_control) {
+        return Err(LeadError::Name { name: name.chars().take(NAME_LEN_MAX).collect() });
+    }
+    Ok(name.into())
 }

@@ -112,6 +112,9 @@ impl Driver {
         if request.frame.kind == cluster_gossip::keys::KIND {
             return self.keys.handle_request(request);
         }
+        if request.frame.kind == crate::services::keys::KeySpace::FABRIC.kind {
+            return self.leases.announcements().handle_request(request);
+        }
         let peer = peer_info(&request.link);
         let answer = self.engine.handle_request(now, &peer, request.frame.kind, &request.frame.body);
         // A request that cannot be answered is dropped, which resets its stream.

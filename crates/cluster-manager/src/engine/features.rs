@@ -17,12 +17,13 @@ use cluster_gossip::seal::PROOFS;
 use cluster_types::{EventKind, Facts, Feature, Features, Instant, Member, NodeId};
 
 use super::leases::LEASES;
+use crate::services::keys::ANNOUNCEMENTS;
 
 /// The features of a node as the application sees them. [`PROOFS`] is not among them: if it went off when a member
-/// lacks it, a liar could switch it off. Nor is [`KEYS`], which neighbours use without waiting for others,
-/// or [`LEASES`], which concerns the voters alone.
+/// lacks it, a liar could switch it off. Nor are [`KEYS`] and [`ANNOUNCEMENTS`], which neighbours use without waiting for
+/// others, or [`LEASES`], which concerns the voters alone.
 pub(crate) fn reported_features(facts: &Facts) -> Features {
-    facts.features().without(Features::NONE.with(PROOFS).with(KEYS).with(LEASES))
+    facts.features().without(Features::NONE.with(PROOFS).with(KEYS).with(LEASES).with(ANNOUNCEMENTS))
 }
 
 /// One node's view of the features of all members.

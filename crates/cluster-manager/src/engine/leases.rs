@@ -14,6 +14,7 @@ use cluster_gossip::{PeerInfo, Standing, Statement, Swim};
 use cluster_types::{Feature, Finding, Instant, NodeId, State};
 
 use super::output::Output;
+use crate::report::health::Quorum;
 use admission::Admission;
 use wire::Datagram;
 
@@ -53,6 +54,8 @@ pub(super) struct Leases {
     keeps_standing: bool,
     /// The roster that the neighbours were last told of.
     greeted: Option<Roster>,
+    /// The nodes that the lease wanted links to, and in which turn.
+    peers: (BTreeSet<NodeId>, u64),
     leaves_out: Option<BTreeSet<NodeId>>,
     admission: Admission,
     /// Whether another process has this node's name, and with it its vote.
@@ -72,6 +75,7 @@ impl Leases {
             needs_majority: setup.needs_majority,
             keeps_standing: false,
             greeted: None,
+            peers: (BTreeSet::new(), 0),
             leaves_out: None,
             admission: Admission::default(),
             is_silenced: false,
@@ -84,6 +88,10 @@ impl Leases {
 
     pub(super) const fn lease_mut(&mut self) -> &mut Lease {
         self.turns += 1;
+        &mut self.lease
+    }
+
+    pub(super) const fn outputs(&mut self) -> &mut Lease {
         &mut self.lease
     }
 
@@ -117,7 +125,7 @@ impl Leases {
     /// The control links to keep: to the neighbours, and to the other voters.
     pub(super) fn wanted_links(&self, swim: &Swim) -> Vec<(NodeId, SocketAddr)> {
         let mut wanted = swim.wanted_links();
-        let voters = self.lease.peers().into_iter().filter(|voter| self.is_peer(voter) && !swim.is_neighbour(voter));
+        let voters = self.lease.peers().into_iter().filter(|voter| !swim.is_neighbour(voter));
         let live = voters.filter_map(|voter| swim.member(voter)).filter(|member| member.state().is_live());
         wanted.extend(live.map(|member| (member.node().clone(), member.claim.addr)));
         wanted
@@ -125,7 +133,7 @@ impl Leases {
 
     /// Whether this node needs a link to another one for its lease.
     pub(super) fn is_peer(&self, node: &NodeId) -> bool {
-        self.lease.wish().is_some() && self.lease.peers().contains(node)
+        self.lease.peers().contains(node)
     }
 
     pub(super) fn handle_link_up(&mut self, now: Instant, peer: &PeerInfo) {
@@ -137,6 +145,7 @@ impl Leases {
     pub(super) fn note_statement(&mut self, now: Instant, Statement { member, evidence, .. }: &Statement) {
         if !member.state().is_live() {
             self.lease.forget(member.node());
+            self.lease.skip_waiter(now, member.node(), member.claim.life);
         }
         let has_ended = evidence.as_ref().is_some_and(|evidence| evidence.finding == Some(Finding::ProcessEnded));
         if self.trusts_kernel && has_ended && member.state() == State::Failed {
@@ -155,7 +164,7 @@ impl Leases {
         match Datagram::decode(bytes) {
             None => return false,
             Some(_) if *from == swim.own().node => {}
-            Some(Datagram::Lease(message)) => self.lease_mut().handle_message(now, from, message),
+            Some(Datagram::Lease(message)) => self.lease_mut().handle_packet(now, from, message),
             Some(Datagram::CountedIn) => {
                 self.send(
                     swim,
@@ -187,7 +196,7 @@ impl Leases {
         if now >= self.lease.next_deadline() {
             self.lease_mut().handle_timeout(now);
         }
-        while let Some((to, message)) = self.lease.poll_message() {
+        while let Some((to, message)) = self.lease.poll_packet() {
             self.send(swim, to, &Datagram::Lease(message), outputs);
         }
         if now >= self.admission.ask_at && self.seeks_admission(swim) {
@@ -196,6 +205,16 @@ impl Leases {
             self.admission.decide(&neighbours);
             neighbours.into_iter().for_each(|node| self.send(swim, node, &Datagram::CountedIn, outputs));
         }
+    }
+
+    /// Whether the lease wants links to other nodes than at the last call.
+    pub(super) fn has_new_peers(&mut self) -> bool {
+        let is_new = std::mem::replace(&mut self.peers.1, self.turns) != self.turns
+            && !self.lease.peers().into_iter().eq(&self.peers.0);
+        if is_new {
+            self.peers.0 = self.lease.peers().into_iter().cloned().collect();
+        }
+        is_new
     }
 
     fn send(&self, swim: &Swim, to: NodeId, datagram: &Datagram, outputs: &mut VecDeque<Output>) {
@@ -248,6 +267,10 @@ impl Leases {
             }
             None => (self.admission.is_refused() || swim.is_outnumbered()).then_some(false),
         }
+    }
+
+    pub(super) fn quorum(&self, now: Instant, swim: &Swim) -> Option<Quorum> {
+        problems::quorum(now, &self.lease, swim)
     }
 
     pub(super) fn problems(&self, now: Instant, swim: &Swim) -> Vec<String> {

@@ -22,12 +22,13 @@ impl Engine {
 
     /// Gives the lease an input: a roster, a name to campaign for or to resign from, a record that was saved.
     pub fn change_lease(&mut self, now: Instant, change: impl FnOnce(&mut Lease)) {
-        let wish = self.lease().0.wish().cloned();
         change(self.leases.lease_mut());
-        if wish.as_ref() != self.lease().0.wish() {
-            self.links.look_now();
-        }
         self.drain_swim(now);
+    }
+
+    /// The lease, for taking what it has to report. Inputs go through [`change_lease`](Self::change_lease).
+    pub(crate) const fn lease_outputs(&mut self) -> &mut Lease {
+        self.leases.outputs()
     }
 
     /// A record of the lease to write to disk; see [`Lease::poll_save`].

@@ -2,6 +2,7 @@
 
 mod discovery;
 mod problems;
+mod quorum;
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -16,7 +17,9 @@ use cluster_types::NodeId;
 
 use crate::keys::KeyStatus;
 use crate::readiness::Readiness;
+use crate::services::shards::ShardGroup;
 pub use discovery::DiscoveryStatus;
+pub use quorum::Quorum;
 
 /// A node's health. Its `Display` is one line, followed by one for each problem.
 ///
@@ -65,10 +68,14 @@ pub struct Health {
     /// Whether it is with a majority: of its roster, or of the expected members, or of those before any newcomers.
     /// `None` if only the numbers of live and missing members decide.
     pub has_majority: Option<bool>,
+    /// The state of the voters; `None` if this node neither has a roster nor asks for leases.
+    pub quorum: Option<Quorum>,
     /// What is wrong with its [roster](crate::Cluster::roster), in words.
     pub roster_problems: Vec<String>,
     /// The number of names that it [leads](crate::Cluster::lead).
     pub names_led: usize,
+    /// The groups of shards that members serve.
+    pub shards: Vec<ShardGroup>,
     /// How much of its cluster it must reach to be ready.
     pub readiness: Readiness,
     /// How far its wall clock is from those of most other members, if by more than a minute.
@@ -170,6 +177,7 @@ impl Health {
             && self.reaches_enough()
             && self.application_healthy
             && !expired
+            && !matches!(self.quorum, Some(Quorum { is_catching_up: true, .. }))
     }
 
     const fn reaches_enough(&self) -> bool {

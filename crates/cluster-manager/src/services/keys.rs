@@ -2,6 +2,7 @@
 
 mod observer;
 mod shared;
+mod space;
 mod task;
 mod watch;
 
@@ -19,6 +20,8 @@ pub(crate) use observer::{ObserveKeys, PREFIX_HEADER, send_changes};
 pub(crate) use shared::KeyContext;
 pub use shared::KeyStatus;
 use shared::Shared;
+pub use space::ANNOUNCEMENTS;
+pub(crate) use space::KeySpace;
 pub use watch::{KeyEvent, KeyWatch};
 
 /// The keys of all members, and the way to write this node's own. Cheap to clone; it does not keep the node alive.

@@ -2,20 +2,31 @@
 //! that the lease has won, and the leaders that it knows. A caller that is dropped cannot wait for room in a queue, so
 //! this is state behind a lock, with at most one entry for each name.
 
+mod candidacy;
+mod directory;
 mod error;
+mod seats;
 mod term;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use cluster_failure::lease::{Lease, NAMES_MAX, Name, Roster};
+use cluster_failure::lease::{Lease, Name, Part, Recovery, RecoveryError, Roster};
 use cluster_types::{Instant, NodeId};
-use tokio::sync::Notify;
+use futures_util::FutureExt as _;
+use tokio::sync::{Notify, oneshot};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
+pub(crate) use candidacy::{Candidacy, Mode};
 pub use error::LeadError;
-pub use term::Term;
+pub use term::{StopReason, Term};
 
 use crate::clock::Clock;
+use crate::services::keys::Keys;
+use directory::Directory;
+use seats::{Seat, Seats};
 
 /// The node that leads a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,52 +41,63 @@ pub struct Leader {
 /// The meeting place of the callers and the loop.
 #[derive(Debug)]
 pub(crate) struct Leading {
+    own: NodeId,
     clock: Clock,
+    pause_budget: Duration,
     state: Mutex<State>,
+    pub(crate) directory: Directory,
+    /// Cancelled when a shutdown begins, before any term is asked to end.
+    pub(crate) draining: CancellationToken,
+    /// Those that have shards to move then.
+    pub(crate) movers: TaskTracker,
     /// Wakes the loop.
     pub(crate) requested: Notify,
-    /// Wakes the callers.
+    /// Wakes those that wait for another leader or for the end of a shutdown.
     changed: Notify,
 }
+
+type RecoveryCaller = oneshot::Sender<Result<(), RecoveryError>>;
 
 #[derive(Debug, Default)]
 struct State {
     roster: Option<Roster>,
-    seats: BTreeMap<Name, Seat>,
-    /// The names whose seats have changed since the loop looked.
-    touched: BTreeSet<Name>,
+    is_roster_new: bool,
+    seats: Seats,
+    /// How many callers there have been.
+    callers: u64,
+    /// Whether one of them wanted a name even if this node does not vote.
+    is_client: bool,
+    is_voter: bool,
+    /// Whether this node grants leases, and so knows `leaders` at first hand.
+    is_voting: bool,
     leaders: BTreeMap<Name, Leader>,
+    /// The order, until the loop takes it, and the way to its caller.
+    recovery: Option<(Option<Recovery>, RecoveryCaller)>,
+    /// Until when a majority of the voters keeps this node's sessions.
+    granted_until: Instant,
     is_releasing: bool,
     is_stopping: bool,
 }
 
-/// One name at this node.
-#[derive(Debug, Default)]
-struct Seat {
-    callers: usize,
-    term: Option<Term>,
-    /// Whether one of the callers runs its job in that term.
-    is_taken: bool,
-}
-
-/// A caller's wish to lead a name, for as long as this lives.
-#[derive(Debug)]
-pub(crate) struct Candidacy<'a> {
-    leading: &'a Leading,
-    name: Name,
-}
-
-/// The right to run a job in a term. Dropping it ends the term.
-#[derive(Debug)]
-pub(crate) struct Tenure<'a> {
-    candidacy: &'a Candidacy<'a>,
-    pub(crate) term: Term,
-}
-
 impl Leading {
-    pub(crate) fn new(clock: Clock, roster: Option<Roster>) -> Self {
-        let state = Mutex::new(State { roster, ..State::default() });
-        Self { clock, state, requested: Notify::new(), changed: Notify::new() }
+    pub(crate) fn new(
+        own: NodeId,
+        clock: Clock,
+        pause_budget: Duration,
+        roster: Option<Roster>,
+        announcements: Keys,
+    ) -> Self {
+        Self {
+            own,
+            clock,
+            pause_budget,
+            state: Mutex::new(State { roster, ..State::default() }),
+            directory: Directory::new(announcements),
+            draining: CancellationToken::new(),
+            movers: TaskTracker::new(),
+            requested: Notify::new(),
+            changed: Notify::new(),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -98,24 +120,47 @@ impl Leading {
     }
 
     pub(crate) fn set_roster(&self, roster: Roster) {
-        self.lock().roster = Some(roster);
+        let mut state = self.lock();
+        state.roster = Some(roster);
+        state.is_roster_new = true;
         self.requested.notify_one();
     }
 
-    pub(crate) fn campaign(&self, name: Name, roster: &Roster) -> Result<Candidacy<'_>, LeadError> {
+    /// Gives this node a roster if it has none.
+    pub(crate) fn expect_roster(&self, roster: &Roster) -> Result<(), LeadError> {
         let mut state = self.lock();
-        if let Some(own) = state.roster.as_ref().filter(|own| *own != roster) {
-            return Err(LeadError::OtherRoster { given: roster.clone(), own: own.clone() });
+        state.is_roster_new |= state.roster.is_none();
+        match state.roster.get_or_insert_with(|| roster.clone()) {
+            own if own == roster => Ok(()),
+            own => Err(LeadError::OtherRoster { given: roster.clone(), own: own.clone() }),
         }
-        if state.seats.len() >= NAMES_MAX && !state.seats.contains_key(&name) {
-            return Err(LeadError::TooManyNames);
+    }
+
+    pub(crate) async fn recover(&self, order: Recovery) -> Result<(), RecoveryError> {
+        let (done, outcome) = oneshot::channel();
+        match &mut *self.lock() {
+            State { is_stopping: true, .. } => return Err(RecoveryError::Unfinished),
+            State { recovery: Some((_, caller)), .. } if !caller.is_closed() => return Err(RecoveryError::Busy),
+            state => state.recovery = Some((Some(order), done)),
         }
-        state.roster = Some(roster.clone());
-        state.seats.entry(name.clone()).or_default().callers += 1;
-        state.touched.insert(name.clone());
-        drop(state);
         self.requested.notify_one();
-        Ok(Candidacy { leading: self, name })
+        outcome.await.unwrap_or(Err(RecoveryError::Unfinished))
+    }
+
+    /// `roster` is the one that the lease follows now.
+    pub(crate) fn end_recovery(&self, outcome: Result<(), RecoveryError>, roster: Option<&Roster>) {
+        let mut state = self.lock();
+        if outcome.is_ok() && !state.is_roster_new {
+            state.roster = roster.cloned();
+        }
+        if let Some((_, caller)) = state.recovery.take_if(|(order, _)| order.is_none()) {
+            // The caller may have gone away.
+            let _ = caller.send(outcome);
+        }
+    }
+
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.lock().granted_until > self.clock.now()
     }
 
     pub(crate) fn term_of(&self, name: &str) -> Option<Term> {
@@ -123,50 +168,81 @@ impl Leading {
     }
 
     pub(crate) fn names_led(&self) -> usize {
-        self.lock().seats.values().filter(|seat| seat.term.as_ref().is_some_and(Term::is_valid)).count()
+        let is_led = |term: &&Term| term.is_valid() && Part::of(term.name()).is_none();
+        self.lock().seats.all().filter_map(|seat| seat.term.as_ref()).filter(is_led).count()
     }
 
     pub(crate) fn leader_of(&self, name: &str) -> Option<Leader> {
-        self.lock().leaders.get(name).cloned()
+        let state = self.lock();
+        let granted = state.is_voting.then(|| state.leaders.get(name).cloned());
+        drop(state);
+        granted.unwrap_or_else(|| self.directory.leaders(Some(name)).remove(name))
     }
 
     pub(crate) fn leaders(&self) -> BTreeMap<String, Leader> {
-        self.lock().leaders.iter().map(|(name, leader)| (name.to_string(), leader.clone())).collect()
+        let state = self.lock();
+        let granted = state.leaders.iter().map(|(name, leader)| (name.to_string(), leader.clone()));
+        let granted = state.is_voting.then(|| granted.collect());
+        drop(state);
+        granted.unwrap_or_else(|| self.directory.leaders(None))
     }
 
     /// Waits until the leader of a name is not `known`.
     pub(crate) async fn other_leader(&self, name: &str, known: Option<&Leader>) -> Result<Option<Leader>, LeadError> {
-        self.until(|state| match state.leaders.get(name) {
-            _ if state.is_stopping => Some(Err(LeadError::Stopped)),
-            leader => (leader != known).then(|| Ok(leader.cloned())),
-        })
-        .await
+        let mut announced = self.directory.watch_leader(name);
+        loop {
+            let changed = self.changed.notified();
+            // The watch has to have seen a term in order to report its end.
+            while announced.next().now_or_never().flatten().is_some() {}
+            if self.lock().is_stopping {
+                return Err(LeadError::Stopped);
+            }
+            let leader = self.leader_of(name);
+            if leader.as_ref() != known {
+                return Ok(leader);
+            }
+            tokio::select! {
+                biased;
+                () = changed => {}
+                Some(_) = announced.next() => {}
+            }
+        }
+    }
+
+    /// Waits until this node's shards have moved to others.
+    pub(crate) async fn drain(&self) {
+        self.draining.cancel();
+        self.movers.close();
+        self.movers.wait().await;
     }
 
     /// Tells all jobs to end, and lets no other begin.
     pub(crate) fn stop(&self) {
         let mut state = self.lock();
         state.is_stopping = true;
-        let terms: Vec<Term> = state.seats.values().filter_map(|seat| seat.term.clone()).collect();
+        for seat in state.seats.all() {
+            seat.term.iter().for_each(|term| term.ask_to_stop(StopReason::Shutdown));
+            seat.wake();
+        }
         drop(state);
-        terms.iter().for_each(Term::ask_to_stop);
         self.changed.notify_waiters();
     }
 
     /// The loop has ended.
     pub(crate) fn close(&self) {
+        self.draining.cancel();
         self.stop();
         let mut state = self.lock();
-        let seats = std::mem::take(&mut state.seats);
-        (state.leaders, state.is_releasing) = (BTreeMap::new(), false);
+        state.seats.all().filter_map(|seat| seat.term.as_ref()).for_each(Term::end);
+        *state = State { roster: state.roster.take(), is_stopping: true, ..State::default() };
         drop(state);
-        seats.into_values().filter_map(|seat| seat.term).for_each(|term| term.end());
+        self.directory.keys().stop();
         self.changed.notify_waiters();
     }
 
     /// Waits until no job runs, and the lease has been told.
     pub(crate) async fn resigned(&self) {
-        self.until(|state| state.seats.values().all(|seat| seat.term.is_none()).then_some(())).await;
+        self.until(|state| (!state.seats.has_terms()).then_some(())).await;
     }
 
     /// Waits until the voters have been told, too.
@@ -175,95 +251,62 @@ impl Leading {
     }
 
     /// Passes what the callers want to the lease.
-    pub(crate) fn apply_requests(&self, lease: &mut Lease) {
+    pub(crate) fn apply_requests(&self, now: Instant, lease: &mut Lease) {
         let state = &mut *self.lock();
-        if let Some(roster) = state.roster.as_ref().filter(|roster| lease.wish() != Some(roster)) {
+        if let Some(roster) = state.roster.as_ref().filter(|_| std::mem::take(&mut state.is_roster_new)) {
             lease.set_roster(roster.clone());
         }
-        for name in std::mem::take(&mut state.touched) {
-            let Some(seat) = state.seats.get_mut(&name) else { continue };
-            if seat.term.take_if(|term| term.is_over() || seat.callers == 0).is_some() || seat.callers == 0 {
-                lease.resign(&name);
-                state.is_releasing = true;
-            }
-            if seat.callers == 0 {
-                state.seats.remove(&name);
-            } else if !state.is_stopping {
-                lease.campaign(name);
-            }
+        if state.is_client {
+            lease.become_client();
         }
+        if let Some(order) = state.recovery.as_mut().and_then(|(order, _)| order.take()) {
+            tracing::warn!(roster = %order.roster, stopped = ?order.stopped, "recovering the roster by order");
+            lease.recover(now, Some(order));
+        }
+        state.seats.apply_requests(lease, state.is_stopping);
+        state.is_releasing = lease.is_releasing(now);
     }
 
     /// Takes over what the lease knows now.
-    pub(crate) fn follow(&self, now: Instant, lease: &Lease) {
+    pub(crate) fn follow(&self, now: Instant, lease: &mut Lease) {
         let mut guard = self.lock();
         let state = &mut *guard;
-        let (mut is_news, mut stopping) = (false, Vec::new());
-        for (name, seat) in &mut state.seats {
-            let held = lease.term(name);
-            // A term that was not taken before the shutdown has no job to wait for.
-            let held = held.filter(|_| !state.is_stopping || seat.term.is_some());
-            if held.map(|held| held.token) != seat.term.as_ref().map(Term::token) {
-                // The former one has lapsed, and knows it by the clock.
-                seat.term = held.map(|held| Term::new(name.clone(), held.token, self.clock.clone()));
-                (seat.is_taken, is_news) = (false, true);
-            }
-            if let Some((held, term)) = held.zip(seat.term.as_ref()) {
-                term.extend(held.until);
-                stopping.extend(held.is_ending.then(|| term.clone()));
-            }
+        if state.recovery.take_if(|(_, caller)| caller.is_closed()).is_some() {
+            lease.recover(now, None);
         }
-        let known = state.leaders.iter().map(|(name, leader)| (name, &leader.node, leader.token));
-        if !known.eq(lease.leaders()) {
-            let leader =
-                |(name, node, token): (&Name, &NodeId, u64)| (name.clone(), Leader { node: node.clone(), token });
-            (state.leaders, is_news) = (lease.leaders().map(leader).collect(), true);
+        let is_voting = lease.is_voter() && lease.view().abstention(now).is_none();
+        let mut is_news = std::mem::replace(&mut state.is_voting, is_voting) != is_voting || state.is_stopping;
+        for name in lease.take_changes() {
+            state
+                .seats
+                .follow(now, &name, lease, |held| Term::new(name.clone(), held, self.clock.clone(), self.pause_budget));
+            let leader = lease.leader_of(&name).filter(|_| Part::of(&name).is_none());
+            is_news |= match leader.map(|(node, token)| Leader { node: node.clone(), token }) {
+                Some(leader) => state.leaders.insert(name, leader.clone()) != Some(leader),
+                None => state.leaders.remove(&name).is_some(),
+            };
+        }
+        state.seats.renew(lease);
+        state.granted_until = lease.renewed_until(u16::MAX);
+        if std::mem::replace(&mut state.is_voter, lease.is_voter()) != state.is_voter {
+            state.seats.all().for_each(Seat::wake);
+        }
+        let stalled = state.seats.expel_stalled(now);
+        if state.seats.has_requests() {
+            self.requested.notify_one();
         }
         state.is_releasing = lease.is_releasing(now);
-        is_news |= state.is_stopping;
         drop(guard);
-        stopping.iter().for_each(Term::ask_to_stop);
+        if let Some(term) = stalled.first() {
+            tracing::warn!(
+                name = term.name(),
+                terms = stalled.len(),
+                "terms are given up, because their tasks have not run for the pause budget"
+            );
+        }
+        stalled.iter().for_each(|term| self.directory.announce_term(term, false));
         if is_news {
             self.changed.notify_waiters();
         }
-    }
-}
-
-impl Candidacy<'_> {
-    /// Waits for a term that no other caller has.
-    pub(crate) async fn elected(&self) -> Result<Tenure<'_>, LeadError> {
-        let take = |state: &mut State| {
-            if state.is_stopping {
-                return Some(Err(LeadError::Stopped));
-            }
-            let seat = state.seats.get_mut(&self.name).filter(|seat| !seat.is_taken)?;
-            let term = seat.term.clone()?;
-            seat.is_taken = true;
-            Some(Ok(term))
-        };
-        Ok(Tenure { candidacy: self, term: self.leading.until(take).await? })
-    }
-
-    fn touch(&self, change: impl FnOnce(&mut Seat)) {
-        let state = &mut *self.leading.lock();
-        if let Some(seat) = state.seats.get_mut(&self.name) {
-            change(seat);
-            state.touched.insert(self.name.clone());
-        }
-    }
-}
-
-impl Drop for Candidacy<'_> {
-    fn drop(&mut self) {
-        self.touch(|seat| seat.callers = seat.callers.saturating_sub(1));
-        self.leading.requested.notify_one();
-    }
-}
-
-impl Drop for Tenure<'_> {
-    fn drop(&mut self) {
-        self.term.end();
-        self.candidacy.touch(|_| {});
-        self.candidacy.leading.requested.notify_one();
     }
 }

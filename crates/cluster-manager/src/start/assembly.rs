@@ -23,7 +23,7 @@ use crate::engine::{Engine, LEASES, LeaseSetup};
 use crate::error::StartError;
 use crate::host::Host;
 use crate::join::Seed as JoinSeed;
-use crate::keys::{KeyContext, Keys};
+use crate::keys::{ANNOUNCEMENTS, KeyContext, KeySpace, Keys};
 use crate::leading::Leading;
 use crate::name_guard::NameGuard;
 use crate::peer_cache::PeerCache;
@@ -150,18 +150,26 @@ impl Assembly {
     }
 
     /// Gives the engine the lease that the state file holds.
-    pub(super) fn lease(&self, engine: &mut Engine, peer_cache: &mut PeerCache) -> (Arc<Leading>, LeaseKeeper) {
+    pub(super) fn lease(
+        &self,
+        engine: &mut Engine,
+        peer_cache: &mut PeerCache,
+        announcements: Keys,
+    ) -> (Arc<Leading>, LeaseKeeper) {
         let (saved, writer) = peer_cache.take_lease();
         let ClusterConfig { trust_kernel, expect, .. } = self.config;
         let (roster, needs_majority) = (self.config.roster.clone(), self.config.readiness == Readiness::Majority);
-        let leading = Arc::new(Leading::new(self.clock.clone(), roster.clone()));
+        let pause_budget = self.config.swim.budget.total();
+        let own = self.own.node.clone();
+        let leading = Arc::new(Leading::new(own, self.clock.clone(), pause_budget, roster.clone(), announcements));
         let setup = LeaseSetup { saved, roster, trust_kernel, expect, needs_majority, bug: None };
         engine.set_up_lease(self.clock.now(), setup);
         (Arc::clone(&leading), LeaseKeeper::new(leading, writer))
     }
 
-    pub(super) fn keys(&self, pool: &ConnectionPool, seal: &Arc<CertificateSeal>) -> Keys {
+    pub(super) fn keys(&self, space: KeySpace, pool: &ConnectionPool, seal: &Arc<CertificateSeal>) -> Keys {
         Keys::new(KeyContext {
+            space,
             own: self.own.node.clone(),
             life: self.own.life,
             seal: Arc::clone(seal) as _,
@@ -230,7 +238,7 @@ fn first_claim(node: &NodeId, addr: SocketAddr, config: &ClusterConfig, boot_uni
         // Unchanged to the byte: a node of a later version may include facts unknown here.
         None => config.facts.clone(),
     };
-    let facts = facts.with_feature(PROOFS).with_feature(KEYS).with_feature(LEASES);
+    let facts = facts.with_feature(PROOFS).with_feature(KEYS).with_feature(LEASES).with_feature(ANNOUNCEMENTS);
     let (life, incarnation) = (Life::new(boot_unix_ms, random as u32), Incarnation::from_unix_ms(boot_unix_ms));
     Claim { facts, ..Claim::alive(node.clone(), life, incarnation, addr) }
 }

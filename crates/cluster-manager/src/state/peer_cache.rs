@@ -29,6 +29,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// failure: often enough to notice free space on a full disk, without wearing it out.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
+/// The same while a voter waits for its record: locks may be waiting, too.
+const RECORD_RETRY_MAX: Duration = Duration::from_secs(4);
+
 /// The saved addresses of one node; without a file, nothing is saved. Dropping this stops it.
 #[derive(Debug)]
 pub(crate) struct PeerCache {
@@ -278,7 +281,8 @@ impl Writer {
     /// When to retry a failed write, even if nothing changes until then.
     fn again_in(&self) -> Option<Duration> {
         let doublings = self.failures.checked_sub(1)?;
-        Some(INTERVAL.saturating_mul(2_u32.saturating_pow(doublings)).min(RETRY_MAX))
+        let most = if self.is_record_awaited { RECORD_RETRY_MAX } else { RETRY_MAX };
+        Some(INTERVAL.saturating_mul(2_u32.saturating_pow(doublings)).min(most))
     }
 }
 

@@ -202,15 +202,15 @@ impl StateFile {
         })
     }
 
-    /// Replaces the file, on the disk of this machine. What a voter has saved in it about leases is lost.
+    /// Replaces the members in the file, on the disk of this machine. What a voter has saved about leases stays.
     ///
     /// # Errors
     /// The error of the system; the old file then stays.
     pub fn save(&self, peers: impl IntoIterator<Item = Remembered>) -> io::Result<()> {
-        storage::replace_now(&self.path, &self.contents(State::of(peers))?)
+        storage::replace_now(&self.path, &self.contents(self.with_members(&SystemStorage, peers)?)?)
     }
 
-    /// Replaces the file.
+    /// Replaces the members in the file.
     ///
     /// # Errors
     /// As for [`save`](Self::save).
@@ -218,7 +218,12 @@ impl StateFile {
     /// # Cancel safety
     /// Safe: the file has either the old content or the new one.
     pub async fn save_to(&self, storage: &dyn Storage, peers: impl IntoIterator<Item = Remembered>) -> io::Result<()> {
-        self.write_to(storage, State::of(peers)).await
+        self.write_to(storage, self.with_members(storage, peers)?).await
+    }
+
+    fn with_members(&self, storage: &dyn Storage, peers: impl IntoIterator<Item = Remembered>) -> io::Result<State> {
+        let lease = self.read_from(storage)?.ok().flatten().unwrap_or_default().lease;
+        Ok(State { lease, ..State::of(peers) })
     }
 
     pub(crate) async fn write_to(&self, storage: &dyn Storage, state: State) -> io::Result<()> {

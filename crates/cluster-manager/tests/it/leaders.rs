@@ -1,5 +1,8 @@
 //! `Cluster::lead` on whole nodes, in virtual time.
 
+mod holders;
+mod operations;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -41,7 +44,9 @@ impl Office {
         (office, leader)
     }
 
-    fn campaign(&mut self, i: usize, roster: Roster) {
+    /// Without a roster, the node holds the name as any member may.
+    fn campaign(&mut self, i: usize, roster: impl Into<Option<Roster>>) {
+        let roster = roster.into();
         let (cluster, terms) = (self.world.cluster(i).clone(), Arc::clone(&self.terms));
         self.world.spawn_on(i, async move {
             let job = |term: Term| {
@@ -50,7 +55,16 @@ impl Office {
                 terms.push((i, term));
                 std::future::pending::<()>()
             };
-            assert_eq!(cluster.lead("job", &roster, job).await, Err(LeadError::Stopped));
+            let ended = match &roster {
+                Some(roster) => cluster.lead("job", roster, job).await,
+                None => cluster.hold("job", job).await,
+            };
+            let node = cluster.node().clone();
+            let removed_by = cluster.roster().filter(|roster| !roster.contains(&node));
+            assert_eq!(
+                ended,
+                Err(removed_by.map_or(LeadError::Stopped, |roster| LeadError::NotAVoter { node, roster }))
+            );
         });
     }
 

@@ -173,6 +173,9 @@ fn complete_nodes_announce_that_they_demand_proofs() {
     let announced = reports.iter().filter_map(|r| r.kind.member()).map(|member| member.claim.facts.features());
     assert_eq!(
         announced.take(6).collect::<Vec<_>>(),
-        [PROOFS.with(cluster_manager::engine::LEASES).with(cluster_gossip::keys::KEYS); 6]
+        [PROOFS
+            .with(cluster_manager::engine::LEASES)
+            .with(cluster_gossip::keys::KEYS)
+            .with(cluster_manager::keys::ANNOUNCEMENTS); 6]
     );
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster_gossip::keys::KEYS;
 use cluster_gossip::seal::PROOFS;
 use cluster_manager::engine::LEASES;
+use cluster_manager::keys::ANNOUNCEMENTS;
 use cluster_testkit::{EngineWorld, StackConfig, StackWorld, WorldConfig, later};
 use cluster_types::{EventKind, Facts, Feature, Features, Instant, Metadata, State};
 
@@ -232,7 +233,11 @@ fn whole_nodes_of_three_versions_talk() {
     assert_eq!((world.count("suspected"), world.count("failed")), (0, 0));
     for (i, j) in (0..6).flat_map(|i| (0..6).map(move |j| (i, j))) {
         let held = world.member(i, j).map(|member| member.claim.facts.clone());
-        assert_eq!(held, Some(facts(j).with_feature(PROOFS).with_feature(KEYS).with_feature(LEASES)), "of {j} at {i}");
+        assert_eq!(
+            held,
+            Some(facts(j).with_feature(PROOFS).with_feature(KEYS).with_feature(LEASES).with_feature(ANNOUNCEMENTS)),
+            "of {j} at {i}"
+        );
     }
     world.crash(5);
     world.run_for(secs(10));

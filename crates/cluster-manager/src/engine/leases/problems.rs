@@ -1,25 +1,112 @@
-//! What is wrong with a node's roster, in words.
+//! The state of a node's voters, and what is wrong with it in words. `docs/voters.md` has the steps for each advice.
 
-use cluster_failure::lease::{Lease, Roster};
+use cluster_failure::lease::{Abstention, Lease, Roster};
 use cluster_gossip::Swim;
 use cluster_types::{Instant, NodeId};
 
 use super::LEASES;
+use crate::report::health::Quorum;
+use crate::services::keys::ANNOUNCEMENTS;
 
-/// Empty if all is well, or if the node has no roster.
+/// `None` if the node has nothing to do with leases.
+pub(super) fn quorum(now: Instant, lease: &Lease, swim: &Swim) -> Option<Quorum> {
+    let view = Some(lease.view()).filter(|view| view.takes_part())?;
+    let voters = lease.in_force().or(lease.wish()).into_iter().flat_map(Roster::voters).cloned();
+    let is_gone = |voter: &NodeId| swim.member(voter).is_some_and(|member| !member.state().is_live());
+    let (answering, missing) = voters.partition(|voter| view.is_voting(now, voter) && !is_gone(voter));
+    let mut quorum = Quorum { in_force: lease.in_force().cloned(), answering, missing, is_catching_up: false };
+    quorum.is_catching_up = match view.abstention(now) {
+        Some(Abstention::Starting(_)) => true,
+        // Without a majority there is no term to protect, and a start in order has to go on.
+        Some(Abstention::Unconfirmed | Abstention::Unsaved) => quorum.has_majority(),
+        _ => false,
+    };
+    Some(quorum)
+}
+
+/// Empty if all is well, or if the node has nothing to do with leases.
 pub(super) fn problems(now: Instant, lease: &Lease, swim: &Swim) -> Vec<String> {
-    let Some(wish) = lease.wish() else { return Vec::new() };
-    let own = &swim.own().node;
-    let mut problems = Vec::new();
+    let Some(quorum) = quorum(now, lease, swim) else { return Vec::new() };
+    let mut problems = Vec::from_iter(abstention(now, lease));
+    problems.extend(lost_majority(now, lease, &quorum));
+    problems.extend(rosters(lease, &swim.own().node));
+    let named = lease.wish().or(lease.in_force());
+    for (roster, voter) in named.iter().flat_map(|roster| roster.voters().iter().map(move |voter| (roster, voter))) {
+        let is_gone = swim.member(voter).is_some_and(|member| !member.state().is_live());
+        if is_gone || !lease.reaches(now, voter) {
+            problems.push(why_absent(voter, roster, lease, swim, quorum.has_majority()));
+        }
+    }
+    let term = swim.config().budget.total();
+    problems.extend(lease.view().era().filter(|era| era.longest < term).map(|era| {
+        format!(
+            "leases last {:.1?}, less than this node's pause budget of {term:.1?}: give all voters the same profile",
+            era.longest
+        )
+    }));
+    problems
+}
+
+fn abstention(now: Instant, lease: &Lease) -> Option<String> {
+    match lease.view().abstention(now)? {
+        Abstention::Starting(until) => Some(format!(
+            "this voter has just started, and votes in {:.1?}: restart no other voter until then",
+            until.since(now)
+        )),
+        Abstention::Unconfirmed => Some(format!(
+            "this voter does not vote: it was given the roster {}, and cannot tell whether {} is still in force; let it \
+             reach the other voters of both",
+            lease.wish()?,
+            lease.in_force()?
+        )),
+        _ => None,
+    }
+}
+
+fn lost_majority(now: Instant, lease: &Lease, quorum: &Quorum) -> Option<String> {
+    let roster = quorum.in_force.as_ref().filter(|_| !quorum.has_majority())?;
+    let list = |voters: &[&NodeId]| Vec::from_iter(voters.iter().map(|voter| voter.as_str())).join(",");
+    let is_silent = |voter: &&NodeId| !lease.reaches(now, voter) && !lease.view().hears(voter);
+    let silent = Vec::from_iter(quorum.missing.iter().filter(is_silent));
+    let stopped = if silent.is_empty() { String::new() } else { format!(" --stopped {}", list(&silent)) };
+    let recover = format!("run `cluster recover NEW_ROSTER{stopped}` on a voter of the new roster");
+    let pledges = Vec::from_iter(lease.view().pledges().map(|(_, pledge)| pledge));
+    let advice = if roster.voters().len() - silent.len() < roster.majority() {
+        format!("bring them back or, if they have stopped for good, {recover}")
+    } else if pledges.iter().any(|pledge| *pledge != pledges[0]) {
+        format!("they have accepted different next rosters, so {recover}")
+    } else if let Some(next) = pledges.first() {
+        format!("the roster is changing to {next}, which waits for the running terms to end")
+    } else {
+        "if that lasts, see their health".to_owned()
+    };
+    let missing = list(&Vec::from_iter(&quorum.missing));
+    Some(format!(
+        "no majority of the roster {roster} votes, so this node cannot lead: votes of {missing} are missing; {advice}"
+    ))
+}
+
+fn rosters(lease: &Lease, own: &NodeId) -> Vec<String> {
+    let mut problems = Vec::from_iter(lease.view().strangers().map(|(node, theirs)| match lease.rival() {
+        Some(_) => format!(
+            "another roster, {theirs}, came into force at {node}, so this node neither votes nor leads: restart the \
+             voters of the wrong roster with the right one and without their state files"
+        ),
+        None => format!(
+            "{node} follows the roster {theirs} of another history, and is ignored: restart it with this cluster's \
+             roster and without its state file"
+        ),
+    }));
+    let Some(wish) = lease.wish() else {
+        let words = "no roster is in force at the members that this node knows, so it cannot lead: start three or five \
+                     members of version 0.4 with the same roster";
+        problems.extend(lease.in_force().is_none().then(|| words.to_owned()));
+        return problems;
+    };
     if !wish.contains(own) {
         problems.push(format!(
-            "the roster {wish} lacks this node, so it cannot lead and is never in good standing: add {own} to the \
+            "the roster {wish} lacks this node, so it does not vote and is never in good standing: add {own} to the \
              roster, or give this node none"
-        ));
-    }
-    if let Some((node, theirs)) = lease.rival() {
-        problems.push(format!(
-            "another roster, {theirs}, came into force at {node}, so no node leads: give all nodes the same roster"
         ));
     }
     problems.extend(lease.differing().map(|(node, theirs)| {
@@ -35,20 +122,20 @@ pub(super) fn problems(now: Instant, lease: &Lease, swim: &Swim) -> Vec<String> 
             "the roster {wish} is not in force yet, so no node leads: all its voters must meet once and agree to it"
         )),
     }
-    let absent = wish.voters().iter().filter(|voter| !lease.reaches(now, voter));
-    problems.extend(absent.map(|voter| why_absent(voter, wish, swim)));
     problems
 }
 
-fn why_absent(voter: &NodeId, roster: &Roster, swim: &Swim) -> String {
-    match swim.member(voter) {
-        None => format!("voter {voter} is not a member of this cluster: start it, or correct the roster {roster}"),
-        Some(member) if !member.claim.facts.features().has(LEASES) => {
-            format!("voter {voter} runs a version without leases: upgrade it")
-        }
-        Some(member) => {
-            let state = member.state().as_str();
-            format!("voter {voter} ({state}) does not answer: bring it back, or replace it in the roster")
-        }
+fn why_absent(voter: &NodeId, roster: &Roster, lease: &Lease, swim: &Swim, has_majority: bool) -> String {
+    let Some(member) = swim.member(voter) else {
+        return format!("voter {voter} is not a member of this cluster: start it, or correct the roster {roster}");
+    };
+    let features = member.claim.facts.features();
+    if !features.has(LEASES) {
+        format!("voter {voter} runs a version without leases: upgrade it")
+    } else if !features.has(ANNOUNCEMENTS) && !lease.is_voter() && member.state().is_live() {
+        format!("voter {voter} runs a version that grants leases only to voters: upgrade it")
+    } else {
+        let replace = if has_majority { ", or replace it in the roster" } else { "" };
+        format!("voter {voter} ({}) does not answer: bring it back{replace}", member.state().as_str())
     }
 }

@@ -1,11 +1,13 @@
-//! The datagrams of leases and of admission, kinds 47 to 51. A body may have more fields at its end, which are skipped.
+//! The datagrams of leases and of admission, kinds 47 to 51 and 53. A body may have more fields at its end, which are skipped.
 
 use std::time::Duration;
 
-use cluster_failure::lease::{Ack, Ask, Claim, Era, Message, NAME_LEN_MAX, Roster, Stamp, Status, Vote};
+use cluster_failure::lease::{
+    Ack, Ask, Claim, Era, NAME_LEN_MAX, Packet, Presence, Remark, Roster, Stamp, Status, Ticket, Vote,
+};
 use cluster_gossip::swim::Welcome;
 use cluster_types::limits::DATAGRAM_LEN_MAX;
-use cluster_types::{Envelope, Instant, Life};
+use cluster_types::{Envelope, Instant, Life, NodeId};
 use serde::{Deserialize, Serialize};
 
 const STATUS: u16 = 47;
@@ -13,6 +15,7 @@ const ASK: u16 = 48;
 const ACK: u16 = 49;
 const COUNTED_IN: u16 = 50;
 const WELCOME: u16 = 51;
+const FREE: u16 = 53;
 
 /// Tokens and era numbers stay below this, so that they are exact in JSON and can always rise.
 const NUMBER_MAX: u64 = 1 << 53;
@@ -23,7 +26,7 @@ const WELCOMES: [Welcome; 3] = [Welcome::Counted, Welcome::Pending, Welcome::Ref
 /// One of these datagrams.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Datagram {
-    Lease(Message),
+    Lease(Packet),
     /// Does the receiver count the sender towards its majority?
     CountedIn,
     /// The answer, and whether the sender is admitted itself.
@@ -36,27 +39,34 @@ type WireClaim<'a> = (&'a str, u64, bool);
 type WireStatus<'a> = (Option<(u64, Names<'a>, u64)>, Option<Names<'a>>, bool, bool, u64, u64, bool);
 type WireAsk<'a> = (Life, WireStamp, u64, u64, Option<u16>, Vec<WireClaim<'a>>, Vec<WireClaim<'a>>);
 type WireAck<'a> = (Life, Life, WireStamp, WireStamp, u64, u64, bool, Vec<(WireClaim<'a>, u8)>, Vec<WireClaim<'a>>);
+type WireRemark<'a> = (u64, Option<&'a str>, bool);
 
 impl Datagram {
     pub(super) fn encode(&self) -> Vec<u8> {
         match self {
-            Self::Lease(Message::Status(status)) => {
+            Self::Lease(Packet::Status(status, presence)) => {
                 let era = status.era.as_ref().map(|era| (era.number, names(&era.roster), nanos(era.longest)));
                 let Status { is_pledged, is_quiet, term, floor, wants_reply, .. } = *status;
                 let next = status.next.as_ref().map(names);
-                envelope::<WireStatus<'_>>(STATUS, &(era, next, is_pledged, is_quiet, nanos(term), floor, wants_reply))
+                let body: WireStatus<'_> = (era, next, is_pledged, is_quiet, nanos(term), floor, wants_reply);
+                extended(STATUS, &body, presence.map(|presence| (presence.nonce, presence.has_quorum)))
             }
-            Self::Lease(Message::Ask(Ask { life, stamp: sent, era, term, leaves_out, claims, releases })) => {
+            Self::Lease(Packet::Ask(Ask { life, stamp: sent, era, term, leaves_out, claims, releases }, tickets)) => {
                 let (claims, releases) = (claims.iter().map(claim).collect(), releases.iter().map(claim).collect());
-                envelope::<WireAsk<'_>>(ASK, &(*life, stamp(*sent), *era, nanos(*term), *leaves_out, claims, releases))
+                let body: WireAsk<'_> = (*life, stamp(*sent), *era, nanos(*term), *leaves_out, claims, releases);
+                let ticket = |ticket: &Ticket| (ticket.number, ticket.wants_holder);
+                extended(ASK, &body, tickets.as_ref().map(|tickets| Vec::from_iter(tickets.iter().map(ticket))))
             }
-            Self::Lease(Message::Ack(ack)) => {
+            Self::Lease(Packet::Ack(ack, remarks)) => {
                 let votes = ack.votes.iter().map(|(of, vote)| (claim(of), code(&VOTES, vote))).collect();
                 let released = ack.released.iter().map(claim).collect();
                 let (sent, run, term) = (stamp(ack.stamp), stamp(ack.run), nanos(ack.term));
-                let body = (ack.life, ack.asker, sent, run, term, ack.floor, ack.is_endorsed, votes, released);
-                envelope::<WireAck<'_>>(ACK, &body)
+                let body: WireAck<'_> =
+                    (ack.life, ack.asker, sent, run, term, ack.floor, ack.is_endorsed, votes, released);
+                extended(ACK, &body, remarks.as_ref().map(|remarks| Vec::from_iter(remarks.iter().map(remark))))
             }
+            Self::Lease(Packet::Free(names)) => envelope(FREE, &Vec::from_iter(names.iter().map(|name| &**name))),
+            Self::Lease(other) => unreachable!("the lease of this version sends no {other:?}"),
             Self::CountedIn => envelope(COUNTED_IN, &()),
             Self::Welcome(welcome, is_admitted) => envelope(WELCOME, &(code(&WELCOMES, welcome), is_admitted)),
         }
@@ -66,9 +76,22 @@ impl Datagram {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (Envelope { kind, body }, _) = Envelope::parse(bytes, DATAGRAM_LEN_MAX).ok()?;
         match kind {
-            STATUS => read_status(read(body)?).map(Message::Status).map(Self::Lease),
-            ASK => read_ask(read(body)?).map(Message::Ask).map(Self::Lease),
-            ACK => read_ack(read(body)?).map(Message::Ack).map(Self::Lease),
+            STATUS => {
+                let (status, rest) = postcard::take_from_bytes(body).ok()?;
+                Some(Self::Lease(Packet::Status(read_status(status)?, read(rest).map(read_presence))))
+            }
+            ASK => {
+                let (ask, rest) = postcard::take_from_bytes(body).ok()?;
+                Some(Self::Lease(Packet::Ask(read_ask(ask)?, read_list(rest, read_ticket))))
+            }
+            ACK => {
+                let (ack, rest) = postcard::take_from_bytes(body).ok()?;
+                Some(Self::Lease(Packet::Ack(read_ack(ack)?, read_list(rest, read_remark))))
+            }
+            FREE => {
+                let names = read_list(body, |name: &str| (name.len() <= NAME_LEN_MAX).then(|| name.into()))?;
+                Some(Self::Lease(Packet::Free(names)))
+            }
             COUNTED_IN => Some(Self::CountedIn),
             WELCOME => {
                 let (code, is_admitted): (u8, bool) = read(body)?;
@@ -81,6 +104,15 @@ impl Datagram {
 
 fn envelope<T: Serialize>(kind: u16, body: &T) -> Vec<u8> {
     Envelope { kind, body: &postcard::to_stdvec(body).expect("numbers and texts can be encoded") }.encode()
+}
+
+/// With the fields of version 0.4 at the end.
+fn extended(kind: u16, body: &impl Serialize, added: Option<impl Serialize>) -> Vec<u8> {
+    added.map_or_else(|| envelope(kind, body), |added| envelope(kind, &(body, added)))
+}
+
+fn remark(remark: &Remark) -> WireRemark<'_> {
+    (remark.previous, remark.holder.as_ref().map(NodeId::as_str), remark.is_queued)
 }
 
 fn code<T: PartialEq>(all: &[T], one: &T) -> u8 {
@@ -105,6 +137,32 @@ fn claim(claim: &Claim) -> WireClaim<'_> {
 
 fn read<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Option<T> {
     postcard::take_from_bytes(body).ok().map(|(value, _later_fields)| value)
+}
+
+fn read_list<'a, W: Deserialize<'a>, T>(body: &'a [u8], item: impl Fn(W) -> Option<T>) -> Option<Vec<T>> {
+    read::<Vec<W>>(body)?.into_iter().map(item).collect()
+}
+
+fn read_presence((nonce, has_quorum): (u64, bool)) -> Presence {
+    let mut presence = Presence::default();
+    presence.nonce = nonce;
+    presence.has_quorum = has_quorum;
+    presence
+}
+
+fn read_ticket((number, wants_holder): (u64, bool)) -> Option<Ticket> {
+    let mut ticket = Ticket::default();
+    ticket.number = read_number(number)?;
+    ticket.wants_holder = wants_holder;
+    Some(ticket)
+}
+
+fn read_remark((previous, holder, is_queued): WireRemark<'_>) -> Option<Remark> {
+    let mut remark = Remark::default();
+    remark.previous = read_number(previous)?;
+    remark.holder = holder.map(NodeId::new).transpose().ok()?;
+    remark.is_queued = is_queued;
+    Some(remark)
 }
 
 fn read_number(number: u64) -> Option<u64> {
@@ -152,15 +210,18 @@ mod tests {
     use super::*;
 
     fn ask(token: u64) -> Datagram {
-        Datagram::Lease(Message::Ask(Ask {
-            life: Life::from_raw(9),
-            stamp: read_stamp((300, 1)),
-            era: 7,
-            term: Duration::from_nanos(5),
-            leaves_out: Some(0b100),
-            claims: vec![Claim { name: "job".into(), token, is_held: true }],
-            releases: Vec::new(),
-        }))
+        Datagram::Lease(Packet::Ask(
+            Ask {
+                life: Life::from_raw(9),
+                stamp: read_stamp((300, 1)),
+                era: 7,
+                term: Duration::from_nanos(5),
+                leaves_out: Some(0b100),
+                claims: vec![Claim { name: "job".into(), token, is_held: true }],
+                releases: Vec::new(),
+            },
+            None,
+        ))
     }
 
     /// The bytes follow from the table in `docs/wire.md`.
@@ -177,12 +238,23 @@ mod tests {
     }
 
     #[test]
+    fn the_fields_of_version_0_4_follow_the_older_ones() {
+        let Datagram::Lease(Packet::Ask(old, _)) = ask(2) else { panic!("a question") };
+        let new = Datagram::Lease(Packet::Ask(old, Some(vec![read_ticket((5, true)).unwrap()])));
+        assert_eq!(new.encode()[7..], [&ask(2).encode()[7..], &[1, 5, 1]].concat());
+        assert_eq!(Datagram::decode(&new.encode()), Some(new));
+        let free = Datagram::Lease(Packet::Free(vec!["x".into()]));
+        assert_eq!(free.encode(), [1, 53, 0, 3, 0, 0, 0, 1, 1, b'x']);
+        assert_eq!(Datagram::decode(&free.encode()), Some(free));
+    }
+
+    #[test]
     fn the_largest_rosters_fit_into_a_datagram() {
         let roster = Roster::new((0..15).map(|n| format!("{n:032}"))).unwrap();
         let (number, term) = (NUMBER_MAX - 1, Duration::from_nanos(u64::MAX));
         let (era, next) = (Some(Era { number, roster: roster.clone(), longest: term }), Some(roster));
         let status = Status { era, next, is_pledged: true, is_quiet: false, term, floor: number, wants_reply: true };
-        let status = Datagram::Lease(Message::Status(status));
+        let status = Datagram::Lease(Packet::Status(status, Some(read_presence((u64::MAX, true)))));
         assert!(status.encode().len() <= DATAGRAM_LEN_MAX);
         assert_eq!(Datagram::decode(&status.encode()), Some(status));
     }

@@ -6,6 +6,7 @@ use cluster_types::{EventKind, State};
 
 use super::value::{Number, Value, by};
 use crate::health::{DiscoveryStatus, Health};
+use crate::services::shards::ShardMember;
 
 /// The number of members with series of their own: each series costs the metrics database something.
 const PEERS_MAX: usize = 64;
@@ -33,6 +34,11 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
+    /// This node's part in each group of shards.
+    pub(super) fn own_shards(&self) -> impl Iterator<Item = (&str, &ShardMember)> {
+        self.health.shards.iter().filter_map(|group| Some((group.name.as_str(), group.member(&self.node)?)))
+    }
+
     /// What only the membership loop knows; `None` while it does not answer: a counter that falls to 0 would be wrong.
     pub(super) fn of_loop(&self) -> Option<&Health> {
         self.health.loop_answers.then_some(&self.health)

@@ -69,6 +69,11 @@ metrics! { |m|
     suspicions_refuted_total Counter "" "suspicions of this node that it refuted: others did not hear it for a while" => m.of_loop()?.stats.refuted;
     good_standing Gauge "" "1 while a majority answers this node, so that nobody has taken over from it; missing where its application never asks" => m.good_standing?;
     names_led Gauge "" "names for which this node has a valid term" => m.health.names_led;
+    voters Gauge "" "voters of the roster; missing where this node has nothing to do with leases" => m.health.quorum.as_ref().map(|quorum| quorum.answering.len() + quorum.missing.len())?;
+    voters_answering Gauge "" "voters that grant leases to this node: more than half are needed" => m.health.quorum.as_ref()?.answering.len();
+    shards_owned Gauge "group" "shards that this node serves" => by(m.own_shards().map(|(group, own)| (group, own.owned)));
+    shards_unowned Gauge "group" "shards that no member serves" => by(m.health.shards.iter().map(|group| (&group.name, group.unowned)));
+    shard_moves_total Counter "group" "shards that this node has handed over to other members" => by(m.own_shards().map(|(group, own)| (group, own.moves)));
     lifelines Gauge "" "members with a lifeline, whose kernel would report a crash immediately" => m.health.lifelines;
     lifelines_proxied Gauge "" "members whose lifeline goes through a proxy, so that a crash takes seconds to detect" => m.health.lifelines_proxied;
     lifelines_kept Gauge "" "lifelines that other members hold to this node" => m.health.lifelines_kept;

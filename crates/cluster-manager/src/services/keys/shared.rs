@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cluster_gossip::keys::{KeyError, KeyTable, Lack, MESSAGE_LEN_MAX, Replica, TOTAL_SIZE_MAX, Writer};
 use cluster_gossip::{Seal, SharedNodeRegistry};
-use cluster_pool::identity::sha256;
 use cluster_pool::{InboundRequest, Spawner, WeakPool};
 use cluster_types::{Instant, Life, NodeId};
 use tokio::sync::Notify;
 
+use super::space::KeySpace;
 use crate::clock::Clock;
 
 /// The messages that may wait for the task. A neighbour has one in flight, so only a seed that hundreds join through at
@@ -31,6 +31,7 @@ pub struct KeyStatus {
 /// The parts of a node that its keys need.
 #[derive(Debug)]
 pub(crate) struct KeyContext {
+    pub(crate) space: KeySpace,
     pub(crate) own: NodeId,
     pub(crate) life: Life,
     pub(crate) seal: Arc<dyn Seal>,
@@ -80,7 +81,7 @@ impl Shared {
             caught_up: 0,
             is_stopped: false,
         };
-        let replica = Mutex::new(Replica::new(context.own.clone(), Arc::clone(&context.seal), sha256));
+        let replica = Mutex::new(Replica::new(context.own.clone(), Arc::clone(&context.seal), context.space.hash));
         let (requests, is_running) = (Mutex::default(), AtomicBool::new(false));
         Self {
             context,

@@ -5,13 +5,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_gossip::MemberTable;
-use cluster_gossip::keys::{KEYS, KIND, Outgoing, Replica};
+use cluster_gossip::keys::{Outgoing, Replica};
 use cluster_pool::{ConnectionPool, InboundRequest, Link, LinkClass};
 use cluster_types::{Delivery, Event, EventKind, Instant, Life, NodeId, Subscription};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use super::shared::{KeyStatus, Shared};
+use super::space::KeySpace;
 
 /// Enough for a full message at 100 kbit/s. A link that ends fails its message at once.
 const SEND_TIMEOUT: Duration = Duration::from_secs(40);
@@ -86,11 +87,18 @@ impl Task {
         };
         replica.set_size_max(now, size_max);
         self.follow(&mut replica, &pool, now, input);
-        shared.take_requests().into_iter().for_each(|request| handle_request(&mut replica, &pool, now, request));
+        shared
+            .take_requests()
+            .into_iter()
+            .for_each(|request| handle_request(&mut replica, shared.context.space, &pool, now, request));
         let write_deadline = self.publish(&mut replica, now)?;
         replica.handle_timeout(now);
         while let Some(message) = replica.poll_message() {
-            self.sending.push(Box::pin(send(pool.current(LinkClass::Control, &message.to), message)));
+            self.sending.push(Box::pin(send(
+                shared.context.space,
+                pool.current(LinkClass::Control, &message.to),
+                message,
+            )));
         }
         self.show(&mut replica, watches);
         Some(replica.next_deadline().map_or(write_deadline, |deadline| deadline.min(write_deadline)))
@@ -111,7 +119,9 @@ impl Task {
             links_changed |= self.handle_membership(replica, now, &delivery);
         }
         if links_changed {
-            let links = Vec::from_iter(pool.links(LinkClass::Control).into_iter().filter(has_keys));
+            let links = Vec::from_iter(
+                pool.links(LinkClass::Control).into_iter().filter(|link| has_keys(link, self.shared.context.space)),
+            );
             let gone = replica.neighbours().filter(|peer| links.iter().all(|link| link.node() != *peer));
             Vec::from_iter(gone.cloned()).iter().for_each(|peer| replica.handle_link_down(now, peer));
             links.iter().for_each(|link| replica.handle_link_up(now, link.node(), link.life()));
@@ -176,26 +186,32 @@ fn life_of(members: &MemberTable, node: &NodeId) -> Option<Life> {
     members.member(node.as_str()).filter(|member| member.state().is_live()).map(|member| member.claim.life)
 }
 
-fn has_keys(link: &Link) -> bool {
-    !link.remote().client && link.remote().facts.features().has(KEYS)
+fn has_keys(link: &Link, space: KeySpace) -> bool {
+    !link.remote().client && link.remote().facts.features().has(space.feature)
 }
 
-fn handle_request(replica: &mut Replica, pool: &ConnectionPool, now: Instant, request: InboundRequest) {
+fn handle_request(
+    replica: &mut Replica,
+    space: KeySpace,
+    pool: &ConnectionPool,
+    now: Instant,
+    request: InboundRequest,
+) {
     let (peer, life) = (request.link.node(), request.link.life());
-    if !pool.current(LinkClass::Control, peer).is_some_and(|link| link.life() == life && has_keys(&link)) {
+    if !pool.current(LinkClass::Control, peer).is_some_and(|link| link.life() == life && has_keys(&link, space)) {
         return;
     }
     replica.handle_link_up(now, peer, life);
     match replica.handle_message(now, peer, &request.frame.body) {
-        Ok(()) => request.answer(KIND, Vec::new()),
+        Ok(()) => request.answer(space.kind, Vec::new()),
         Err(error) => {
             tracing::debug!(target: "cluster_manager::keys::task", %peer, %error, "a message about keys cannot be read")
         }
     }
 }
 
-async fn send(link: Option<Link>, Outgoing { to, number, bytes, .. }: Outgoing) -> Sent {
+async fn send(space: KeySpace, link: Option<Link>, Outgoing { to, number, bytes, .. }: Outgoing) -> Sent {
     let Some(link) = link else { return (to, number, false) };
-    let answer = link.request(KIND, &bytes, ANSWER_LEN_MAX, SEND_TIMEOUT).await;
-    (to, number, answer.is_ok_and(|frame| frame.kind == KIND))
+    let answer = link.request(space.kind, &bytes, ANSWER_LEN_MAX, SEND_TIMEOUT).await;
+    (to, number, answer.is_ok_and(|frame| frame.kind == space.kind))
 }

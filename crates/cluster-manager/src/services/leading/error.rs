@@ -13,7 +13,7 @@ pub enum LeadError {
         /// The beginning of the name.
         name: String,
     },
-    /// Only voters can lead.
+    /// [`lead`](crate::Cluster::lead) is for voters; any member can [`hold`](crate::Cluster::hold) a name.
     #[error("the roster {roster} lacks this node, {node}: add it, or lead on one of the voters")]
     NotAVoter {
         /// This node.
@@ -35,10 +35,35 @@ pub enum LeadError {
     /// The node shuts down, or has ended.
     #[error("the node has stopped")]
     Stopped,
+    /// A single attempt found the name taken.
+    #[error("{name:?} is held by {holder}")]
+    Taken {
+        /// The name.
+        name: String,
+        /// The node that holds it.
+        holder: NodeId,
+    },
+    /// A single attempt got no answer from a majority of the voters.
+    #[error("no majority of the voters answers{}; this node's health says more", lacking(missing))]
+    NoQuorum {
+        /// The voters that do not vote. Empty if none is known.
+        missing: Vec<NodeId>,
+    },
+    /// The term of a single attempt ended before its job, which was dropped.
+    #[error("the term ended before its job did")]
+    Expired,
+}
+
+fn lacking(missing: &[NodeId]) -> String {
+    let names = Vec::from_iter(missing.iter().map(NodeId::as_str)).join(", ");
+    if names.is_empty() { names } else { format!(" (missing: {names})") }
 }
 
 impl Blamed for LeadError {
     fn blame(&self) -> Blame {
-        Blame::CallerMisused
+        match self {
+            Self::Taken { .. } | Self::NoQuorum { .. } | Self::Expired => Blame::EnvironmentFailed,
+            _ => Blame::CallerMisused,
+        }
     }
 }

@@ -1,36 +1,89 @@
 //! One term of leadership, readable from any thread.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use cluster_failure::lease::Name;
+use cluster_failure::lease::{Held, Name};
 use cluster_types::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 
+/// How often within the pause budget a job's task shows that it still runs.
+const CONFIRMATIONS: u32 = 8;
+
 /// The time for which this node leads a name; see [`Cluster::lead`](crate::Cluster::lead). Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Term(Arc<Shared>);
+
+/// Why a job is asked to end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StopReason {
+    /// The node shuts down.
+    Shutdown,
+    /// The roster changes. The node may be elected again under the new one.
+    RosterChange,
+    /// The term is no longer valid.
+    Over,
+}
 
 #[derive(Debug)]
 struct Shared {
     name: Name,
     token: u64,
+    previous: u64,
     clock: Clock,
-    /// Nanoseconds since [`Instant::ORIGIN`].
-    until: AtomicU64,
-    is_over: AtomicBool,
+    pause_budget: Duration,
+    validity: Mutex<Validity>,
     stopping: CancellationToken,
+    reason: OnceLock<StopReason>,
     /// Whether the job ends by itself when it is asked to.
     is_graceful: AtomicBool,
 }
 
+#[derive(Debug)]
+struct Validity {
+    until: Instant,
+    /// `None` once the term is over.
+    renewal: Option<Arc<Renewal>>,
+    /// The term ends then, unless its task runs before.
+    confirmed_until: Instant,
+}
+
+/// Until when some voters renew their terms, in nanoseconds since [`Instant::ORIGIN`].
+#[derive(Debug, Default)]
+pub(super) struct Renewal(AtomicU64);
+
+impl Renewal {
+    pub(super) fn set(&self, until: Instant) {
+        self.0.store(u64::try_from(until.since_origin().as_nanos()).unwrap_or(u64::MAX), Ordering::Release);
+    }
+
+    fn until(&self) -> Instant {
+        Instant::after_origin(Duration::from_nanos(self.0.load(Ordering::Acquire)))
+    }
+}
+
 impl Term {
-    pub(super) fn new(name: Name, token: u64, clock: Clock) -> Self {
-        let (until, is_over, stopping, is_graceful) = Default::default();
-        Self(Arc::new(Shared { name, token, clock, until, is_over, stopping, is_graceful }))
+    pub(super) fn new(name: Name, held: Held, clock: Clock, pause_budget: Duration) -> Self {
+        let confirmed_until = clock.now() + pause_budget;
+        Self(Arc::new(Shared {
+            name,
+            token: held.token,
+            previous: held.previous,
+            clock,
+            pause_budget,
+            validity: Mutex::new(Validity { until: held.until, renewal: Some(Arc::default()), confirmed_until }),
+            stopping: CancellationToken::new(),
+            reason: OnceLock::new(),
+            is_graceful: AtomicBool::new(false),
+        }))
+    }
+
+    fn validity(&self) -> MutexGuard<'_, Validity> {
+        self.0.validity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The name that is led.
@@ -46,9 +99,16 @@ impl Term {
         self.0.token
     }
 
+    /// Whether it is certain that no other term of this name came between the one with `token` and this one. The voters
+    /// know that only for a short while after a hand-over, so `false` proves nothing.
+    #[must_use]
+    pub fn directly_follows(&self, token: u64) -> bool {
+        (self.0.previous..self.0.token).contains(&token)
+    }
+
     /// Whether this node leads at this moment. If so, no other does. Once it is false, it stays so.
     ///
-    /// Costs two atomic loads and reads the clock, which keeps running while the process is stopped or the machine is
+    /// It reads the clock, which keeps running while the process is stopped or the machine is
     /// suspended. The process can still be paused between this check and what follows it: only the [token](Self::token)
     /// guards a write.
     #[must_use]
@@ -59,19 +119,28 @@ impl Term {
     /// How long the term stays valid if it is not renewed, and its job goes on.
     #[must_use]
     pub fn left(&self) -> Duration {
-        let until = Instant::after_origin(Duration::from_nanos(self.0.until.load(Ordering::Acquire)));
+        let mut validity = self.validity();
+        let Some(renewal) = &validity.renewal else { return Duration::ZERO };
+        let until = validity.until.max(renewal.until()).min(validity.confirmed_until);
         // After that load: a thread that is stopped between the two reads the later time.
         let left = until.since(self.0.clock.now());
         if left.is_zero() {
             // A renewal may be on its way from the loop, which must not revive the term.
-            self.0.is_over.store(true, Ordering::SeqCst);
+            validity.renewal = None;
         }
-        if self.is_over() { Duration::ZERO } else { left }
+        left
+    }
+
+    /// Why the job should end, once it should.
+    #[must_use]
+    pub fn stop_reason(&self) -> Option<StopReason> {
+        self.0.reason.get().copied().or_else(|| (!self.is_valid()).then_some(StopReason::Over))
     }
 
     /// Completes when the job should end: the node shuts down, the roster changes, or the term is over.
     ///
     /// A job that has called this is left to finish, for as long as its term is valid. Any other is dropped at once.
+    /// A term that runs out gives no warning, so the job may be dropped before it sees this.
     ///
     /// # Cancel safety
     /// Safe.
@@ -80,36 +149,40 @@ impl Term {
         self.0.stopping.clone().cancelled_owned()
     }
 
-    /// Completes when the job must be dropped.
-    pub(crate) async fn expelled(&self) {
+    /// Keeps the term for as long as this is polled, and completes when the job must be dropped.
+    pub(super) async fn confirm_until_expelled(&self) {
         let mut is_asked = false;
         loop {
             let left = self.left();
             if left.is_zero() || (is_asked && !self.0.is_graceful.load(Ordering::Acquire)) {
                 return;
             }
+            self.validity().confirmed_until = self.0.clock.now() + self.0.pause_budget;
             tokio::select! {
                 biased;
                 () = self.0.stopping.cancelled(), if !is_asked => is_asked = true,
-                () = tokio::time::sleep(left) => {}
+                () = tokio::time::sleep(left.min(self.0.pause_budget / CONFIRMATIONS)) => {}
             }
         }
     }
 
-    pub(super) fn extend(&self, until: Instant) {
-        self.0.until.store(u64::try_from(until.since_origin().as_nanos()).unwrap_or(u64::MAX), Ordering::Release);
+    pub(super) fn confirmed_until(&self) -> Instant {
+        self.validity().confirmed_until
     }
 
-    pub(super) fn is_over(&self) -> bool {
-        self.0.is_over.load(Ordering::SeqCst)
+    pub(super) fn extend(&self, until: Instant, renewal: Arc<Renewal>) {
+        let mut validity = self.validity();
+        validity.until = until;
+        validity.renewal = validity.renewal.as_ref().map(|_| renewal);
     }
 
-    pub(super) fn ask_to_stop(&self) {
+    pub(super) fn ask_to_stop(&self, reason: StopReason) {
+        self.0.reason.get_or_init(|| reason);
         self.0.stopping.cancel();
     }
 
     pub(super) fn end(&self) {
-        self.0.is_over.store(true, Ordering::SeqCst);
-        self.ask_to_stop();
+        self.validity().renewal = None;
+        self.ask_to_stop(StopReason::Over);
     }
 }

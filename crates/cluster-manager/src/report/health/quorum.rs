@@ -1,0 +1,26 @@
+//! The voters of leases, as one node sees them.
+
+use cluster_failure::lease::Roster;
+use cluster_types::NodeId;
+
+/// Which voters grant leases to this node.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Quorum {
+    /// The roster in force. Until there is one, the lists are about the roster that this node was given.
+    pub in_force: Option<Roster>,
+    /// The voters that have voted lately.
+    pub answering: Vec<NodeId>,
+    /// The others: they are gone or cut off, have just started, or abstain.
+    pub missing: Vec<NodeId>,
+    /// Whether this node is a voter that does not vote yet. It is not ready, so that a rolling restart waits for it.
+    pub is_catching_up: bool,
+}
+
+impl Quorum {
+    /// Whether enough voters answer for this node to lead.
+    #[must_use]
+    pub const fn has_majority(&self) -> bool {
+        self.answering.len() > self.missing.len()
+    }
+}

@@ -1,0 +1,80 @@
+//! Who votes and who leads, as members announce it. All of it is a hint: only a lease gives a right.
+
+use std::collections::BTreeMap;
+
+use cluster_failure::lease::Part;
+use cluster_types::NodeId;
+
+use super::{Leader, Term};
+use crate::services::keys::{KeyWatch, Keys};
+
+const VOTER: &str = "voter";
+
+/// Followed by the name, a NUL and the token, so that the end of a term cannot withdraw the next one.
+const LEADER: &str = "leader/";
+
+/// Enough for the largest roster, its successor and those of another history.
+const VOTERS_MAX: usize = 64;
+
+/// The announcements about leases.
+#[derive(Debug)]
+pub(crate) struct Directory(Keys);
+
+impl Directory {
+    pub(super) const fn new(announcements: Keys) -> Self {
+        Self(announcements)
+    }
+
+    pub(crate) const fn keys(&self) -> &Keys {
+        &self.0
+    }
+
+    fn announce(&self, key: &str, is_so: bool) {
+        if is_so {
+            // It fails only once the node has stopped: the most names that a node may lead take half of the room.
+            let _ = self.0.set(key, []);
+        } else {
+            self.0.remove(key);
+        }
+    }
+
+    pub(crate) fn announce_voter(&self, is_voter: bool) {
+        self.announce(VOTER, is_voter);
+    }
+
+    pub(crate) fn voters(&self) -> Vec<NodeId> {
+        self.0.scan(VOTER).into_iter().map(|entry| entry.node).take(VOTERS_MAX).collect()
+    }
+
+    pub(crate) fn watch_voters(&self) -> KeyWatch {
+        self.0.watch(VOTER)
+    }
+
+    pub(super) fn announce_term(&self, term: &Term, is_held: bool) {
+        if Part::of(term.name()).is_none() {
+            self.announce(&format!("{LEADER}{}\0{}", term.name(), term.token()), is_held);
+        }
+    }
+
+    /// The announced leaders of one name or, with `None`, of all.
+    pub(super) fn leaders(&self, name: Option<&str>) -> BTreeMap<String, Leader> {
+        let terms = self.0.scan(&prefix(name)).into_iter().filter_map(|entry| {
+            let (name, token) = entry.key.strip_prefix(LEADER)?.split_once('\0')?;
+            Some((name.to_owned(), Leader { node: entry.node, token: token.parse().ok()? }))
+        });
+        let mut terms = Vec::from_iter(terms);
+        // The last of a name stays.
+        terms.sort_by_key(|(_, leader)| leader.token);
+        let mut leaders = BTreeMap::new();
+        leaders.extend(terms);
+        leaders
+    }
+
+    pub(super) fn watch_leader(&self, name: &str) -> KeyWatch {
+        self.0.watch(&prefix(Some(name)))
+    }
+}
+
+fn prefix(name: Option<&str>) -> String {
+    name.map_or_else(|| LEADER.to_owned(), |name| format!("{LEADER}{name}\0"))
+}

@@ -1,0 +1,153 @@
+//! The names that callers on this node want, each with its queue of callers and its term.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cluster_failure::lease::{Held, Lease, Name};
+use cluster_types::{Instant, NodeId};
+use tokio::sync::Notify;
+
+use super::term::{Renewal, StopReason, Term};
+
+/// The most names that one turn of the loop passes to the lease, so that no probe waits for thousands.
+const REQUESTS_PER_TURN: usize = 256;
+
+#[derive(Debug, Default)]
+pub(super) struct Seats {
+    by_name: BTreeMap<Name, Seat>,
+    /// The names whose seats have changed since the loop looked.
+    touched: BTreeSet<Name>,
+    /// When to check whether each term's caller still runs.
+    checks: BTreeSet<(Instant, Name)>,
+    /// One for all terms with the same backers, so that a renewal costs the same for any number of names.
+    renewals: BTreeMap<u16, Arc<Renewal>>,
+}
+
+/// One name at this node.
+#[derive(Debug, Default)]
+pub(super) struct Seat {
+    /// The callers that wait, in order. The first gets the next term.
+    pub(super) queue: BTreeMap<u64, Arc<Notify>>,
+    pub(super) term: Option<Term>,
+    /// Whether a caller runs its job in that term.
+    pub(super) is_taken: bool,
+    /// Whether the voters are yet to be asked who holds the name.
+    pub(super) wants_holder: bool,
+    pub(super) holder: Option<NodeId>,
+    check_at: Instant,
+}
+
+impl Seat {
+    pub(super) fn wake(&self) {
+        self.queue.values().for_each(|caller| caller.notify_one());
+    }
+}
+
+impl Seats {
+    pub(super) fn len(&self) -> usize {
+        self.by_name.len()
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Seat> {
+        self.by_name.values()
+    }
+
+    pub(super) fn has_terms(&self) -> bool {
+        !self.checks.is_empty()
+    }
+
+    pub(super) fn has_requests(&self) -> bool {
+        !self.touched.is_empty()
+    }
+
+    pub(super) fn get(&mut self, name: &str) -> Option<&mut Seat> {
+        self.by_name.get_mut(name)
+    }
+
+    /// The seat of a name, for a change that the loop has to see.
+    pub(super) fn touch(&mut self, name: &Name) -> &mut Seat {
+        self.touched.insert(name.clone());
+        self.by_name.entry(name.clone()).or_default()
+    }
+
+    /// Passes what the callers want to the lease.
+    pub(super) fn apply_requests(&mut self, lease: &mut Lease, is_stopping: bool) {
+        for name in std::iter::from_fn(|| self.touched.pop_first()).take(REQUESTS_PER_TURN) {
+            let Some(seat) = self.by_name.get_mut(&name) else { continue };
+            let is_wanted = !seat.queue.is_empty() && !is_stopping;
+            if seat.term.take_if(|term| !term.is_valid() || !(seat.is_taken || is_wanted)).is_some() {
+                self.checks.remove(&(seat.check_at, name.clone()));
+                lease.resign(&name);
+            }
+            if is_wanted {
+                lease.campaign(name.clone());
+                if std::mem::take(&mut seat.wants_holder) {
+                    lease.inquire(&name);
+                }
+            } else if seat.term.is_none() {
+                lease.resign(&name);
+                self.by_name.remove(&name);
+            }
+        }
+    }
+
+    /// Takes over what the lease says about one name.
+    pub(super) fn follow(&mut self, now: Instant, name: &Name, lease: &Lease, new_term: impl FnOnce(Held) -> Term) {
+        let Some(seat) = self.by_name.get_mut(name) else { return };
+        let held = lease.term(name);
+        if held.map(|held| held.token) != seat.term.as_ref().map(Term::token) {
+            seat.term.iter().for_each(Term::end);
+            seat.term = held.map(new_term);
+            seat.is_taken = false;
+            self.checks.remove(&(seat.check_at, name.clone()));
+            seat.check_at = now;
+            self.checks.extend(held.map(|_| (now, name.clone())));
+            if seat.queue.is_empty() {
+                self.touched.insert(name.clone());
+            }
+            seat.wake();
+        }
+        if let Some((held, term)) = held.zip(seat.term.as_ref()) {
+            term.extend(held.until, Arc::clone(self.renewals.entry(held.backers).or_default()));
+            if held.is_ending {
+                term.ask_to_stop(StopReason::RosterChange);
+            }
+        }
+        if !seat.wants_holder && seat.holder.as_ref() != lease.refused_for(name) {
+            seat.holder = lease.refused_for(name).cloned();
+            seat.wake();
+        }
+    }
+
+    /// Extends all terms. Comes after [`follow`](Self::follow) for every name whose backers have changed.
+    pub(super) fn renew(&mut self, lease: &Lease) {
+        self.renewals.retain(|backers, renewal| {
+            renewal.set(lease.renewed_until(*backers));
+            Arc::strong_count(renewal) > 1
+        });
+    }
+
+    /// Gives up the terms whose callers have not run for too long, and returns them.
+    pub(super) fn expel_stalled(&mut self, now: Instant) -> Vec<Term> {
+        let mut stalled = Vec::new();
+        while self.checks.first().is_some_and(|(at, _)| *at <= now) {
+            let Some((_, name)) = self.checks.pop_first() else { break };
+            let Some(seat) = self.by_name.get_mut(&name) else { continue };
+            let Some(term) = &seat.term else { continue };
+            seat.check_at = term.confirmed_until();
+            if seat.check_at <= now {
+                seat.check_at = Instant::END;
+                term.end();
+                stalled.push(term.clone());
+                if !seat.is_taken {
+                    // It queues again when it runs.
+                    seat.wake();
+                    seat.queue.pop_first();
+                }
+                self.touched.insert(name.clone());
+            }
+            self.checks.insert((seat.check_at, name));
+        }
+        stalled
+    }
+}

@@ -1,0 +1,142 @@
+//! What a node knows about groups of shards, and what the crate `cluster-shards` needs of it. Applications use that crate.
+
+mod group;
+
+use std::sync::Arc;
+
+use cluster_failure::lease::Part;
+use cluster_types::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::keys::{KeyEvent, KeyWatch};
+use super::leading::{Candidacy, LeadError, Leading, Mode, Term};
+pub(crate) use group::groups;
+pub use group::{ShardGroup, ShardMember};
+
+/// Followed by the group's name and a NUL.
+const PREFIX: &str = "shards/";
+
+/// The most shards in a group.
+pub const SHARDS_MAX: u32 = 65_536;
+
+/// What one member says about its part in a group. It is a hint: only a lease gives the right to serve.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Announcement {
+    /// The version of the functions that map keys to shards and shards to members.
+    pub version: u32,
+    /// The number of shards.
+    pub count: u32,
+    /// Its share of them, relative to the others; 0 if it wants none.
+    pub weight: u32,
+    /// The shards that it serves, in ascending order.
+    pub owned: Vec<u32>,
+    /// How many it has handed over to other members.
+    pub moves: u64,
+    /// Why it cannot serve a shard, in words.
+    pub problem: Option<String>,
+}
+
+impl Announcement {
+    /// Later fields are skipped.
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (said, _): (Self, _) = postcard::take_from_bytes(bytes).ok()?;
+        let is_in_range = said.count <= SHARDS_MAX && said.owned.last().is_none_or(|last| *last < said.count);
+        (is_in_range && said.owned.is_sorted_by(|a, b| a < b)).then_some(said)
+    }
+}
+
+/// One group's access to the leases, the announcements and the shutdown of its node. It does not keep the node alive.
+#[derive(Debug)]
+pub struct ShardHost {
+    leading: Arc<Leading>,
+    group: String,
+    key: String,
+}
+
+/// The announcements of all members about one group.
+#[derive(Debug)]
+pub struct AnnouncementWatch(KeyWatch);
+
+/// What an [`AnnouncementWatch`] reports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Announced {
+    /// A member's latest announcement; `None` if it has gone.
+    By(NodeId, Option<Announcement>),
+    /// This node has joined, and has heard what the others had announced by then.
+    CaughtUp,
+}
+
+impl AnnouncementWatch {
+    /// The next change; `None` once the node has stopped.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn next(&mut self) -> Option<Announced> {
+        Some(match self.0.next().await? {
+            KeyEvent::CaughtUp => Announced::CaughtUp,
+            KeyEvent::Changed(change) => {
+                Announced::By(change.node, change.set.first().and_then(|(_, value)| Announcement::decode(value)))
+            }
+        })
+    }
+}
+
+impl ShardHost {
+    pub(crate) fn new(leading: Arc<Leading>, group: &str) -> Self {
+        Self { leading, group: group.to_owned(), key: format!("{PREFIX}{group}\0") }
+    }
+
+    /// Replaces or withdraws this node's announcement.
+    pub fn announce(&self, announcement: Option<&Announcement>) {
+        let keys = self.leading.directory.keys();
+        match announcement.and_then(|announcement| postcard::to_stdvec(announcement).ok()) {
+            // The most shards that a node may hold take half of a value, so it fails only once the node has stopped.
+            Some(value) => drop(keys.set(&self.key, value)),
+            None => keys.remove(&self.key),
+        }
+    }
+
+    /// Follows the announcements of all members, this node included.
+    #[must_use]
+    pub fn watch(&self) -> AnnouncementWatch {
+        AnnouncementWatch(self.leading.directory.keys().watch(&self.key))
+    }
+
+    /// Waits for one term of a shard, and runs `job` in it. `None` means that the term ended first. Shards with
+    /// different values of `layout` are never held at the same time.
+    ///
+    /// # Errors
+    /// The node shuts down, or wants too many leases.
+    ///
+    /// # Cancel safety
+    /// Safe: dropping the future drops the job, and then hands the shard over.
+    pub async fn hold<F: Future>(
+        &self,
+        layout: u64,
+        index: u32,
+        job: impl FnOnce(Term) -> F,
+    ) -> Result<Option<F::Output>, LeadError> {
+        let candidacy = Candidacy::new(&self.leading, Part { group: &self.group, layout, index }.name(), Mode::Wait)?;
+        Ok(candidacy.elected().await?.run(job).await)
+    }
+
+    /// Whether a majority of the voters grants leases to this node.
+    #[must_use]
+    pub fn has_quorum(&self) -> bool {
+        self.leading.has_quorum()
+    }
+
+    /// Completes when a shutdown begins.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn draining(&self) {
+        self.leading.draining.cancelled().await;
+    }
+
+    /// Makes a shutdown wait for `work`, for up to half of its timeout.
+    pub fn delay_shutdown<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        self.leading.movers.track_future(work)
+    }
+}

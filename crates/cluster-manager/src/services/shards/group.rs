@@ -1,0 +1,87 @@
+//! The state of a group of shards, put together from its members' announcements.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_types::NodeId;
+
+use super::{Announcement, PREFIX};
+use crate::services::keys::Keys;
+
+/// A group of shards. Every member knows all groups, whether it serves them or not.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShardGroup {
+    /// Its name.
+    pub name: String,
+    /// The number of its shards. If members disagree, it is that of the member that serves most.
+    pub count: usize,
+    /// How many of them no member serves.
+    pub unowned: usize,
+    /// The members that serve it, by name.
+    pub members: Vec<ShardMember>,
+    /// What is wrong, in words.
+    pub problems: Vec<String>,
+}
+
+/// One member's part in a [`ShardGroup`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShardMember {
+    /// The member.
+    pub node: NodeId,
+    /// Its weight; 0 while it gives its shards away.
+    pub weight: u32,
+    /// How many shards it serves.
+    pub owned: usize,
+    /// How many it has handed over since its start.
+    pub moves: u64,
+}
+
+impl ShardGroup {
+    /// The part of one member.
+    #[must_use]
+    pub fn member(&self, node: &str) -> Option<&ShardMember> {
+        self.members.iter().find(|member| member.node.as_str() == node)
+    }
+}
+
+pub(crate) fn groups(announcements: &Keys) -> Vec<ShardGroup> {
+    let mut by_name = BTreeMap::<String, Vec<(NodeId, Announcement)>>::new();
+    for entry in announcements.scan(PREFIX) {
+        let name = entry.key[PREFIX.len()..].trim_end_matches('\0').to_owned();
+        by_name.entry(name).or_default().extend(Announcement::decode(&entry.value).map(|said| (entry.node, said)));
+    }
+    by_name.into_iter().filter_map(|(name, all)| group(name, &all)).collect()
+}
+
+fn group(name: String, all: &[(NodeId, Announcement)]) -> Option<ShardGroup> {
+    let (largest, layout) = all.iter().max_by_key(|(_, said)| said.owned.len())?;
+    let agrees = |said: &Announcement| (said.version, said.count) == (layout.version, layout.count);
+    let agreeing = || all.iter().map(|(_, said)| said).filter(|said| agrees(said));
+    let count = layout.count as usize;
+    let unowned = count - BTreeSet::from_iter(agreeing().flat_map(|said| &said.owned)).len();
+    let disagreement = all.iter().find(|(_, said)| !agrees(said)).map(|(node, said)| {
+        format!(
+            "{node} divides the group {name:?} into {} shards, and {largest} into {count}, so only one of them can \
+             serve: give all members the same number",
+            said.count
+        )
+    });
+    let lack = if agreeing().all(|said| said.weight == 0) {
+        Some(format!("no member takes shards of the group {name:?}: let one serve it with a weight above 0"))
+    } else {
+        (unowned > 0).then(|| {
+            format!("{unowned} of {count} shards of the group {name:?} have no owner: if that lasts, see the health of its members and of the voters")
+        })
+    };
+    let failure =
+        all.iter().find_map(|(node, said)| Some(format!("{node}, group {name:?}: {}", said.problem.as_ref()?)));
+    let member = |(node, said): &(NodeId, Announcement)| ShardMember {
+        node: node.clone(),
+        weight: said.weight,
+        owned: said.owned.len(),
+        moves: said.moves,
+    };
+    let problems = [disagreement, lack, failure].into_iter().flatten().collect();
+    Some(ShardGroup { name, count, unowned, members: all.iter().map(member).collect(), problems })
+}
