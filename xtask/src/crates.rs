@@ -9,7 +9,7 @@ use crate::shell::{output, run};
 
 /// The crates and arguments to build with. Crates that support another cryptography library are built with all features
 /// except that one: the validated library needs CMake and Go, and `cargo xtask crypto` tests it.
-const ALONE: [(&str, &[&str]); 21] = [
+const ALONE: [(&str, &[&str]); 22] = [
     ("cluster-sites", &["--all-features"]),
     ("cluster-types", &[]),
     ("cluster-failure", &[]),
@@ -27,6 +27,7 @@ const ALONE: [(&str, &[&str]); 21] = [
     ("cluster-agent", &[]),
     ("cluster-agent", &["--features", "full"]),
     ("cluster-grpc", &[]),
+    ("cluster-shards", &[]),
     ("cluster-raft", &[]),
     ("cluster-raft", &["--features", "openraft-0-10"]),
     ("cluster-testkit", &[]),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Which crates of the workspace each crate may use.
-const EDGES: [(&str, &[&str]); 21] = [
+const EDGES: [(&str, &[&str]); 22] = [
     ("cluster-sites", &[]),
     ("cluster-types", &[]),
     ("cluster-failure", &["cluster-types"]),
@@ -20,6 +20,7 @@ const EDGES: [(&str, &[&str]); 21] = [
     ),
     ("cluster-agent", &["cluster-manager"]),
     ("cluster-grpc", &["cluster-manager"]),
+    ("cluster-shards", &["cluster-manager"]),
     ("cluster-raft", &["cluster-manager"]),
     ("services", &["cluster-manager", "cluster-grpc"]),
     ("raft_kv", &["cluster-manager", "cluster-raft"]),

@@ -1,0 +1,100 @@
+//! What the callers and the server of one group share on a node, and the task that keeps its table current.
+
+use std::sync::atomic::AtomicU32;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use cluster_manager::shards::{Announced, ShardHost};
+use cluster_manager::{Cluster, NodeId, WeakCluster};
+use futures_util::FutureExt as _;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::assignment::{VERSION, hash};
+use crate::planted::Bug;
+use crate::table::Table;
+
+/// The time between two assignments for each shard, so that a cluster that starts does not spend its time on them.
+const REASSIGN_PAUSE: Duration = Duration::from_micros(50);
+
+#[derive(Debug)]
+pub(crate) struct Group {
+    pub(crate) name: String,
+    pub(crate) count: u32,
+    /// Stands for the name, the count and the version in each request.
+    pub(crate) fingerprint: [u8; 8],
+    pub(crate) own: NodeId,
+    pub(crate) pause_budget: Duration,
+    pub(crate) cluster: WeakCluster,
+    pub(crate) host: ShardHost,
+    pub(crate) weight: AtomicU32,
+    table: Mutex<Table>,
+    /// Wakes the server.
+    pub(crate) changed: Notify,
+    pub(crate) bug: OnceLock<Bug>,
+}
+
+impl Group {
+    pub(crate) fn new(cluster: &Cluster, host: ShardHost, name: &str, count: u32) -> Self {
+        Self {
+            name: name.to_owned(),
+            count,
+            fingerprint: hash(format!("{VERSION} {count} {name}").as_bytes()).to_le_bytes(),
+            own: cluster.node().clone(),
+            pause_budget: cluster.config().swim.budget.total(),
+            cluster: cluster.downgrade(),
+            host,
+            weight: AtomicU32::new(0),
+            table: Mutex::new(Table::new(name, count, cluster.node().clone())),
+            changed: Notify::new(),
+            bug: OnceLock::new(),
+        }
+    }
+
+    /// What the voters compare.
+    pub(crate) fn layout(&self) -> u64 {
+        u64::from(self.count) << 8 | u64::from(VERSION)
+    }
+
+    pub(crate) fn table(&self) -> MutexGuard<'_, Table> {
+        lock(&self.table)
+    }
+
+    pub(crate) fn has(&self, bug: Bug) -> bool {
+        bug.is(self.bug.get())
+    }
+
+    /// Runs until the node stops.
+    pub(crate) async fn follow(&self) {
+        let mut watch = self.host.watch();
+        let mut tick_at = Instant::now() + self.pause_budget;
+        // A node that has not heard the others yet would assign every shard to itself.
+        let mut reassign_at = None;
+        loop {
+            let due = reassign_at.filter(|_| self.table().is_outdated()).map_or(tick_at, |at| tick_at.min(at));
+            let first = tokio::time::timeout_at(due, watch.next()).await.ok();
+            let now = Instant::now();
+            for event in first.into_iter().chain(std::iter::from_fn(|| watch.next().now_or_never())) {
+                match event {
+                    Some(Announced::By(node, said)) => self.table().handle_announcement(node, said),
+                    Some(Announced::CaughtUp) => reassign_at = Some(now),
+                    None => return,
+                }
+            }
+            let mut table = self.table();
+            if table.is_outdated() && reassign_at.is_some_and(|at| at <= now) {
+                table.reassign();
+                reassign_at = Some(now + REASSIGN_PAUSE * self.count);
+            }
+            if now >= tick_at {
+                table.tick();
+                tick_at = now + self.pause_budget;
+            }
+            self.changed.notify_one();
+        }
+    }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

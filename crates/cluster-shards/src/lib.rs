@@ -1,0 +1,25 @@
+//! Exactly one owner for each shard.
+//!
+//! # Entry points
+//!
+//! - [`Shards`] is a group of shards: it sends requests by key, and serves this node's share.
+//! - [`Service`] is what you implement.
+//!
+#![doc = include_str!("../README.md")]
+
+mod assignment;
+mod error;
+mod group;
+mod planted;
+mod server;
+mod service;
+mod shards;
+mod table;
+mod wire;
+
+pub use error::ShardError;
+#[cfg(feature = "planted")]
+#[doc(hidden)]
+pub use planted::Bug;
+pub use service::{Service, Shard};
+pub use shards::Shards;

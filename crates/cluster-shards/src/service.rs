@@ -1,0 +1,87 @@
+//! What the user writes: how a shard is loaded, served and saved.
+
+use std::time::Duration;
+
+use cluster_manager::{HandlerError, Term, TypedRequest};
+
+/// The life of a shard on its owner: one `load`, any number of `handle`, one at a time, and a `save` if the shard is
+/// given up in order. Different shards run concurrently. Write the methods as `async fn`, and do not block in them.
+pub trait Service: Send + Sync + 'static {
+    /// What callers ask; an enum, if there are several things. The group takes its channel, for requests and streams.
+    type Request: TypedRequest + Sync;
+
+    /// One shard in memory.
+    type State: Send + 'static;
+
+    /// How long each of these may take: a `load`, a `handle` after its caller has given up, and the last requests with
+    /// the `save`. After that the state is dropped, and the shard is loaded anew.
+    const TIMEOUT: Duration = Duration::from_secs(30);
+
+    /// Makes a shard ready. First tell your store to refuse tokens below [`Shard::token`], and only then read from it:
+    /// a former owner may still have a write on its way.
+    ///
+    /// `passed` is what the last owner's [`save`](Self::save) returned, if it is certain that no other came between.
+    /// It spares reading the store, but any load must work without it.
+    ///
+    /// # Errors
+    /// The load is repeated under a new token, after a pause, and health shows the error.
+    fn load(
+        &self,
+        shard: &Shard,
+        passed: Option<Vec<u8>>,
+    ) -> impl Future<Output = Result<Self::State, HandlerError>> + Send;
+
+    /// Answers a request. Unlike other handlers, it runs to its end even if its caller gives up. It must not ask its
+    /// own shard, which would wait for it.
+    ///
+    /// # Errors
+    /// [`HandlerError::rejected`] says that nothing was done. After [`HandlerError::failed`] or a panic, the state may
+    /// differ from the store, so it is dropped and the shard is loaded anew.
+    fn handle(
+        &self,
+        shard: &Shard,
+        state: &mut Self::State,
+        request: Self::Request,
+    ) -> impl Future<Output = Result<<Self::Request as TypedRequest>::Reply, HandlerError>> + Send;
+
+    /// Runs after the last request, when the shard moves, the node shuts down or the roster changes. It does not run
+    /// when the lease is lost. It may return up to 256 MiB for the next owner's [`load`](Self::load).
+    ///
+    /// # Errors
+    /// The error is logged, and the shard is given up all the same.
+    fn save(
+        &self,
+        shard: &Shard,
+        state: Self::State,
+    ) -> impl Future<Output = Result<Option<Vec<u8>>, HandlerError>> + Send {
+        let _ = (shard, state);
+        async { Ok(None) }
+    }
+}
+
+/// A shard for as long as this node owns it without a break.
+#[derive(Debug, Clone)]
+pub struct Shard {
+    pub(crate) index: u32,
+    pub(crate) term: Term,
+}
+
+impl Shard {
+    /// Its number in the group, from 0.
+    #[must_use]
+    pub const fn index(&self) -> u32 {
+        self.index
+    }
+
+    /// The fencing token: higher than that of every earlier owner. Pass it to your store with each write.
+    #[must_use]
+    pub fn token(&self) -> u64 {
+        self.term.token()
+    }
+
+    /// The lease, for work of your own that must end with the ownership.
+    #[must_use]
+    pub const fn term(&self) -> &Term {
+        &self.term
+    }
+}

@@ -1,0 +1,243 @@
+//! The pure core: from the members' announcements, where to send each shard's requests and which shards this node should
+//! ask for. Any of it may be wrong. That costs time or a move, because only a lease lets a node serve.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cluster_manager::NodeId;
+use cluster_manager::shards::Announcement;
+use cluster_manager::types::Seed;
+
+use crate::assignment::{VERSION, assign};
+
+/// The ticks for which a shard has no owner before a second member asks for it, and for which that one keeps asking.
+const PATIENCE: u8 = 3;
+
+/// A third of the size of a name, in each of thousands of entries.
+pub(crate) type Member = Arc<NodeId>;
+
+#[derive(Debug)]
+pub(crate) struct Table {
+    group: String,
+    own: NodeId,
+    members: BTreeMap<Member, Announcement>,
+    /// Those with a weight, at the last assignment.
+    servers: Vec<Member>,
+    is_outdated: bool,
+    shards: Vec<Entry>,
+    /// The shards that this node asks for in place of another member, with the ticks that are left.
+    standing_in: BTreeMap<u32, u8>,
+    /// Rises whenever what this node should do may have changed.
+    revision: u64,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Entry {
+    assigned: Option<Member>,
+    /// The member that last said that it serves the shard, or that a former owner named.
+    owner: Option<Member>,
+    /// Whether the last request there was not answered.
+    is_silent: bool,
+    /// How many members say that they serve it.
+    announcers: u16,
+    unowned_ticks: u8,
+}
+
+/// Where to send a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Route {
+    pub(crate) to: Member,
+    /// Whether the receiver should ask for the shard, because its owner does not answer.
+    pub(crate) is_rescue: bool,
+}
+
+impl Table {
+    pub(crate) fn new(group: &str, count: u32, own: NodeId) -> Self {
+        Self {
+            group: group.to_owned(),
+            own,
+            members: BTreeMap::new(),
+            servers: Vec::new(),
+            is_outdated: false,
+            shards: vec![Entry::default(); count as usize],
+            standing_in: BTreeMap::new(),
+            revision: 0,
+        }
+    }
+
+    fn agrees(&self, said: &Announcement) -> bool {
+        said.version == VERSION && said.count as usize == self.shards.len()
+    }
+
+    pub(crate) fn handle_announcement(&mut self, node: NodeId, said: Option<Announcement>) {
+        let (member, former) =
+            self.members.remove_entry(&node).unwrap_or_else(|| (Arc::new(node), Announcement::default()));
+        let nothing = Announcement::default();
+        let old = if self.agrees(&former) { &former } else { &nothing };
+        let new = said.as_ref().filter(|said| self.agrees(said)).unwrap_or(&nothing);
+        self.is_outdated |= old.weight != new.weight || said.is_none();
+        for shard in new.owned.iter().filter(|shard| old.owned.binary_search(shard).is_err()) {
+            let entry = &mut self.shards[*shard as usize];
+            entry.announcers += 1;
+            entry.owner = Some(Arc::clone(&member));
+            entry.is_silent = false;
+            entry.unowned_ticks = 0;
+        }
+        for shard in old.owned.iter().filter(|shard| new.owned.binary_search(shard).is_err()) {
+            self.shards[*shard as usize].announcers -= 1;
+            self.handle_redirect(*shard, &member, None);
+        }
+        self.members.extend(said.map(|said| (member, said)));
+    }
+
+    fn announcer(&self, shard: u32) -> Option<Member> {
+        let serves = |said: &Announcement| self.agrees(said) && said.owned.binary_search(&shard).is_ok();
+        let find = || self.members.iter().find(|(_, said)| serves(said)).map(|(member, _)| Arc::clone(member));
+        (self.shards[shard as usize].announcers > 0).then(find)?
+    }
+
+    pub(crate) const fn is_outdated(&self) -> bool {
+        self.is_outdated
+    }
+
+    /// Takes the announcements so far into the assignment.
+    pub(crate) fn reassign(&mut self) {
+        let servers = Vec::from_iter(self.members.iter().filter(|(_, said)| self.agrees(said) && said.weight > 0));
+        let weights = Vec::from_iter(servers.iter().map(|(member, said)| (member.as_str(), said.weight)));
+        let mut assigned = assign(&self.group, self.shards.len() as u32, &weights).into_iter();
+        self.servers = servers.into_iter().map(|(member, _)| Arc::clone(member)).collect();
+        for entry in &mut self.shards {
+            entry.assigned = assigned.next().map(|index| Arc::clone(&self.servers[index]));
+            entry.owner.take_if(|_| entry.announcers == 0);
+        }
+        self.is_outdated = false;
+        self.revision += 1;
+    }
+
+    /// A pause budget has passed.
+    pub(crate) fn tick(&mut self) {
+        self.revision += u64::from(!self.standing_in.is_empty());
+        self.standing_in.retain(|_, ticks| {
+            *ticks -= 1;
+            *ticks > 0
+        });
+        for shard in 0..self.shards.len() as u32 {
+            let entry = &mut self.shards[shard as usize];
+            entry.unowned_ticks = if entry.announcers == 0 { entry.unowned_ticks.wrapping_add(1) } else { 0 };
+            let round = entry.unowned_ticks / PATIENCE;
+            if round > 0 && self.substitute(shard, round).is_some_and(|member| **member == self.own) {
+                self.stand_in(shard);
+            }
+        }
+    }
+
+    /// Another server than the one that is expected to serve the shard.
+    fn substitute(&self, shard: u32, round: u8) -> Option<&Member> {
+        let first = Seed::new(shard.into()).draw(0) as u32 as usize / 2 + usize::from(round);
+        let from_first = self.servers.iter().cycle().skip(first.checked_rem(self.servers.len())?);
+        from_first.take(2).find(|member| Some(*member) != self.expected(shard))
+    }
+
+    pub(crate) fn stand_in(&mut self, shard: u32) {
+        self.revision += u64::from(self.standing_in.insert(shard, PATIENCE).is_none());
+    }
+
+    pub(crate) const fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    pub(crate) fn assigned(&self, shard: u32) -> Option<&Member> {
+        self.shards[shard as usize].assigned.as_ref()
+    }
+
+    /// The shards that this node should ask for.
+    pub(crate) fn wanted(&self) -> BTreeSet<u32> {
+        let Some(own) = self.servers.iter().find(|member| ***member == self.own) else { return BTreeSet::new() };
+        let assigned = (0..self.shards.len() as u32).filter(|shard| self.assigned(*shard) == Some(own));
+        assigned.chain(self.standing_in.keys().copied()).collect()
+    }
+
+    pub(crate) fn owner(&self, shard: u32) -> Option<&Member> {
+        self.shards[shard as usize].owner.as_ref()
+    }
+
+    pub(crate) fn expected(&self, shard: u32) -> Option<&Member> {
+        self.owner(shard).or_else(|| self.assigned(shard))
+    }
+
+    pub(crate) fn route(&mut self, shard: u32) -> Option<Route> {
+        let is_silent = std::mem::take(&mut self.shards[shard as usize].is_silent);
+        let substitute = is_silent.then(|| self.substitute(shard, 0)).flatten();
+        Some(Route { to: Arc::clone(substitute.or_else(|| self.expected(shard))?), is_rescue: substitute.is_some() })
+    }
+
+    /// A member does not serve a shard, and may know which does.
+    pub(crate) fn handle_redirect(&mut self, shard: u32, from: &NodeId, to: Option<&NodeId>) {
+        if self.expected(shard).is_some_and(|expected| **expected == *from) {
+            let named = to.and_then(|to| self.members.get_key_value(to)).map(|(member, _)| Arc::clone(member));
+            self.shards[shard as usize].owner = named.or_else(|| self.announcer(shard));
+        }
+    }
+
+    /// A member did not answer in time. If its application hangs, its lease ends while its announcement stays.
+    pub(crate) fn handle_silence(&mut self, shard: u32, from: &NodeId) {
+        self.shards[shard as usize].is_silent = self.expected(shard).is_some_and(|expected| **expected == *from);
+    }
+
+    /// Why a shard is not served, as far as the announcements say.
+    pub(crate) fn obstacle(&self, shard: u32) -> Option<String> {
+        if let Some((member, said)) = self.members.iter().find(|(_, said)| !self.agrees(said)) {
+            let count = self.shards.len();
+            return Some(format!("{member} divides the group into {} shards, and this node into {count}", said.count));
+        }
+        let Some(member) = self.expected(shard) else { return Some("no member serves the group".to_owned()) };
+        self.members.get(member)?.problem.as_ref().map(|problem| format!("{member} says: {problem}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn announce(table: &mut Table, node: &str, weight: u32, owned: &[u32]) {
+        let mut said = Announcement::default();
+        said.version = VERSION;
+        said.count = 8;
+        said.weight = weight;
+        said.owned = owned.to_vec();
+        table.handle_announcement(node.parse().unwrap(), Some(said));
+        table.reassign();
+    }
+
+    fn route(table: &mut Table) -> String {
+        table.route(3).map_or_else(String::new, |route| route.to.to_string())
+    }
+
+    #[test]
+    fn requests_follow_the_owner_in_whichever_order_a_move_is_announced() {
+        let mut table = Table::new("g", 8, "x".parse().unwrap());
+        assert_eq!(route(&mut table), "");
+        announce(&mut table, "a", 1, &[]);
+        assert_eq!(route(&mut table), "a");
+        announce(&mut table, "c", 0, &[3]);
+        announce(&mut table, "b", 0, &[3]);
+        announce(&mut table, "b", 0, &[]);
+        assert_eq!(route(&mut table), "c");
+        table.handle_announcement("c".parse().unwrap(), None);
+        assert_eq!(route(&mut table), "a");
+    }
+
+    #[test]
+    fn a_node_stands_in_only_while_shards_have_no_owner() {
+        let mut table = Table::new("g", 8, "a".parse().unwrap());
+        ["a", "b"].into_iter().for_each(|node| announce(&mut table, node, 1, &[]));
+        let own = table.wanted();
+        (1..PATIENCE).for_each(|_| table.tick());
+        assert!(table.wanted() == own && own.len() <= 5);
+        table.tick();
+        assert_eq!(table.wanted().len(), 8);
+        announce(&mut table, "b", 1, &Vec::from_iter(0..8));
+        (0..PATIENCE).for_each(|_| table.tick());
+        assert_eq!(table.wanted(), own);
+    }
+}

@@ -1,0 +1,92 @@
+//! Wrong settings and failing services give a clear error, and other shards go on.
+
+use cluster_manager::{Cluster, Fate, HandlerError};
+use cluster_shards::{Service, Shard, ShardError, Shards};
+
+use crate::fleet::{Ask, COUNT, Fleet, P, S};
+
+#[test]
+fn members_that_disagree_on_the_number_of_shards_never_both_serve() {
+    let mut fleet = Fleet::new(1, false);
+    let other = fleet.start(4, 8);
+    fleet.world.run_for(2 * P);
+    assert!(fleet.health().to_string().contains("give all members the same number"));
+    assert_eq!(fleet.ask("k", Ask::Count, S).unwrap(), 1);
+    let error = fleet.world.block_on(other.ask("k", Ask::Count, S)).unwrap_err();
+    assert!(error.to_string().contains("into 32 shards, and this node into 8"), "{error}");
+    fleet.world.leave(3);
+    assert_eq!(fleet.world.block_on(other.ask("k", Ask::Count, P)).unwrap(), 1);
+}
+
+#[test]
+fn without_a_serving_member_a_request_is_not_sent() {
+    let error = Fleet::new(0, false).ask("k", Ask::Count, S).unwrap_err();
+    assert!(error.fate() == Fate::NotSent && error.to_string().ends_with("no member serves the group"), "{error}");
+}
+
+#[test]
+fn a_load_that_fails_or_hangs_is_reported_and_repeated() {
+    for (end, words) in [(Ask::Fail, "loading failed: the store is down"), (Ask::Hang, "loading did not end within 5s")]
+    {
+        let mut fleet = Fleet::new(0, false);
+        let keys = fleet.keys();
+        fleet.script.lock().unwrap().loads.insert(7, end);
+        fleet.start(3, COUNT);
+        fleet.world.run_for(P);
+        let error = fleet.ask(&keys[7], Ask::Count, S).unwrap_err();
+        assert!(error.fate() == Fate::NotSent && error.to_string().contains(words), "{error}");
+        assert!(fleet.health().to_string().contains(words));
+        assert_eq!(fleet.ask(&keys[8], Ask::Count, S).unwrap(), 1);
+        fleet.script.lock().unwrap().loads.clear();
+        assert!(fleet.outage(&keys[7]) <= P + S);
+    }
+}
+
+#[test]
+fn the_state_survives_a_rejection_and_a_caller_that_gives_up_but_no_failure() {
+    let mut fleet = Fleet::new(1, false);
+    assert_eq!(fleet.ask("k", Ask::Slow, S / 2).unwrap_err().fate(), Fate::MaybeDelivered);
+    assert_eq!(fleet.ask("k", Ask::Reject, S).unwrap_err().fate(), Fate::NotSent);
+    assert_eq!(fleet.ask("k", Ask::Count, S).unwrap(), 3);
+    for ask in [Ask::Fail, Ask::Hang] {
+        assert_eq!(fleet.ask("k", ask, S).unwrap_err().fate(), Fate::MaybeDelivered);
+        assert_eq!(fleet.ask("k", Ask::Count, 2 * P).unwrap(), 1);
+    }
+}
+
+/// Answers with its token.
+struct Panicking;
+
+impl Service for Panicking {
+    type Request = Ask;
+    type State = ();
+
+    async fn load(&self, _: &Shard, _: Option<Vec<u8>>) -> Result<(), HandlerError> {
+        Ok(())
+    }
+
+    async fn handle(&self, shard: &Shard, (): &mut (), ask: Ask) -> Result<u64, HandlerError> {
+        assert!(matches!(ask, Ask::Count), "on purpose");
+        Ok(shard.token())
+    }
+}
+
+#[tokio::test]
+async fn bad_groups_are_refused_and_a_panic_reloads_only_its_shard() {
+    let cluster = Cluster::local("a", &Cluster::local_authority("test").unwrap()).start().await.unwrap();
+    cluster.set_roster("a".parse().unwrap());
+    for name in ["", "a\u{1f}b", &"x".repeat(65)] {
+        assert!(matches!(Shards::<Ask>::new(&cluster, name, 1), Err(ShardError::Name(_))));
+    }
+    for count in [0, 65_537] {
+        assert!(matches!(Shards::<Ask>::new(&cluster, "g", count), Err(ShardError::Count(_))));
+    }
+    let shards = Shards::new(&cluster, "g", COUNT).unwrap();
+    shards.serve(Panicking, 1).unwrap();
+    assert!(matches!(shards.serve(Panicking, 1), Err(ShardError::ChannelTaken(_))));
+    let token = async |key| shards.ask(key, Ask::Count, 60 * S).await.unwrap();
+    let before = [token("a").await, token("b").await];
+    assert!(shards.ask("a", Ask::Fail, 60 * S).await.unwrap_err().to_string().contains("it panicked"));
+    assert!(token("a").await > before[0] && token("b").await == before[1]);
+    assert!(cluster.shutdown(20 * S).await.is_clean());
+}

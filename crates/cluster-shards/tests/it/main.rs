@@ -1,0 +1,5 @@
+//! Shards on whole nodes, in virtual time.
+
+mod bad_input;
+mod fleet;
+mod moves;
