@@ -78,7 +78,8 @@ impl StatusExchange {
 
     pub(super) fn peers(&self) -> BTreeSet<&NodeId> {
         let rosters = self.history.rosters().chain(self.recovery.iter().map(|attempt| &attempt.order.roster));
-        let voters = rosters.flat_map(Roster::voters).chain(&self.announced);
+        let pledged = self.history.pledges().map(|(_, roster)| roster);
+        let voters = rosters.chain(pledged).flat_map(Roster::voters).chain(&self.announced);
         if self.takes_part() { voters.filter(|voter| **voter != self.own).collect() } else { BTreeSet::new() }
     }
 

@@ -103,6 +103,13 @@ impl History {
         self.record.pledge.as_ref()
     }
 
+    /// The nodes that have pledged themselves to a successor of this era, this one included.
+    pub(super) fn pledges(&self) -> impl Iterator<Item = (&NodeId, &Roster)> {
+        self.reports.all().filter_map(|(node, report)| {
+            Some((node, report.pledge().filter(|_| Era::is_same(self.era(), report.status.era.as_ref()))?))
+        })
+    }
+
     pub(super) const fn started(&self) -> Instant {
         self.started
     }
@@ -192,11 +199,13 @@ impl History {
     }
 
     pub(super) fn handle_status(&mut self, now: Instant, from: &NodeId, status: Status, presence: Option<Presence>) {
-        let report = Report { status: Status { floor: 0, wants_reply: false, ..status }, presence, at: Some(now) };
-        if let Some((era, theirs)) = self.record.era.as_mut().zip(report.status.era.as_ref())
-            && report.follows(era)
+        let mut report = Report { status: Status { floor: 0, wants_reply: false, ..status }, presence, at: Some(now) };
+        if let Some((era, theirs)) = self.record.era.as_mut().zip(report.status.era.as_mut())
+            && Era::is_same(Some(era), Some(theirs))
         {
             era.longest = era.longest.max(theirs.longest);
+            // Each turn compares the two, which is cheap if they are one.
+            theirs.roster = era.roster.clone();
         }
         self.reports.insert(from, report);
     }
@@ -338,9 +347,10 @@ impl History {
     /// The voters of other rosters that this node's era is not known to have superseded.
     pub(super) fn strangers(&self) -> impl Iterator<Item = (&NodeId, &Era)> {
         let eras = self.reports.all().filter_map(|(node, report)| Some((node, report.status.era.as_ref()?)));
-        eras.filter(|(node, theirs)| {
+        let own = self.own_era();
+        eras.filter(move |(node, theirs)| {
             let is_unrelated = |era: &Era| era.roster != theirs.roster && !era.surely_succeeds(theirs);
-            **node != self.own && theirs.roster.contains(node) && self.own_era().is_some_and(is_unrelated)
+            own.is_some_and(is_unrelated) && **node != self.own && theirs.roster.contains(node)
         })
     }
 

@@ -144,7 +144,7 @@ impl Attempt {
             return Err(RecoveryError::HasMajority(roster.clone()));
         }
         // A roster that was pledged may have come into force elsewhere.
-        let mut old = roster.into_iter().chain(history.pledge()).flat_map(Roster::voters);
+        let mut old = roster.into_iter().chain(history.pledges().map(|(_, roster)| roster)).flat_map(Roster::voters);
         let unaccounted = old.find(|voter| answer(voter).is_none() && !self.order.stopped.contains(*voter));
         unaccounted.map_or(Ok(()), |voter| Err(RecoveryError::Unaccounted(voter.clone())))
     }

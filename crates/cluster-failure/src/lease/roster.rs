@@ -1,6 +1,7 @@
 //! The voters by name, and what counts as a majority of them.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ const QUOTED_MAX: usize = 128;
 /// assert_eq!("".parse::<Roster>(), Err(RosterError::Empty));
 /// # Ok::<(), RosterError>(())
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Eq)]
 pub struct Roster(Arc<[NodeId]>);
 
 /// Why names are not a roster.
@@ -104,6 +105,18 @@ impl Roster {
     /// The voters for which `is_in` holds, one bit each.
     pub(super) fn bits(&self, is_in: impl Fn(&NodeId) -> bool) -> u16 {
         self.0.iter().enumerate().fold(0, |bits, (place, voter)| bits | u16::from(is_in(voter)) << place)
+    }
+}
+
+impl PartialEq for Roster {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0
+    }
+}
+
+impl Hash for Roster {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.hash(state);
     }
 }
 

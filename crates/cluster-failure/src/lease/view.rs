@@ -54,9 +54,7 @@ impl<'a> View<'a> {
 
     /// The nodes that have pledged themselves to a next roster, this one included.
     pub fn pledges(self) -> impl Iterator<Item = (&'a NodeId, &'a Roster)> {
-        let reports = self.exchange.history.reports().all();
-        let peers = reports.filter(move |(_, report)| Era::is_same(self.era(), report.status.era.as_ref()));
-        peers.filter_map(|(node, report)| Some((node, report.pledge()?)))
+        self.exchange.history.pledges()
     }
 
     /// The voters of other histories, with their rosters.

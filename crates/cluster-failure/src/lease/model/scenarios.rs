@@ -116,7 +116,8 @@ fn pledges_that_differ_are_resolved_by_a_recovery() {
     nodes("abd").for_each(|i| fleet.start_with(i, "abd"));
     fleet.run(3 * P);
     assert_eq!(fleet.holder("x"), None);
-    fleet.recover(0, order("abd", "c")).unwrap();
+    assert_eq!(fleet.recover(0, order("abd", "c")), Err(RecoveryError::Unaccounted(name_of(4))));
+    fleet.recover(0, order("abd", "ce")).unwrap();
     fleet.run(P / 4);
     assert!(fleet.holder("x").is_some());
 }

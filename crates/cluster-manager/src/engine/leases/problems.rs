@@ -1,5 +1,7 @@
 //! The state of a node's voters, and what is wrong with it in words. `docs/voters.md` has the steps for each advice.
 
+use std::collections::BTreeSet;
+
 use cluster_failure::lease::{Abstention, Lease, Roster};
 use cluster_gossip::Swim;
 use cluster_types::{Instant, NodeId};
@@ -68,9 +70,11 @@ fn lost_majority(now: Instant, lease: &Lease, quorum: &Quorum) -> Option<String>
     let list = |voters: &[&NodeId]| Vec::from_iter(voters.iter().map(|voter| voter.as_str())).join(",");
     let is_silent = |voter: &&NodeId| !lease.reaches(now, voter) && !lease.view().hears(voter);
     let silent = Vec::from_iter(quorum.missing.iter().filter(is_silent));
-    let stopped = if silent.is_empty() { String::new() } else { format!(" --stopped {}", list(&silent)) };
-    let recover = format!("run `cluster recover NEW_ROSTER{stopped}` on a voter of the new roster");
     let pledges = Vec::from_iter(lease.view().pledges().map(|(_, pledge)| pledge));
+    let involved = BTreeSet::from_iter(pledges.iter().flat_map(|pledge| pledge.voters()).chain(&quorum.missing));
+    let stopped = list(&Vec::from_iter(involved.into_iter().filter(is_silent)));
+    let stopped = if stopped.is_empty() { stopped } else { format!(" --stopped {stopped}") };
+    let recover = format!("run `cluster recover NEW_ROSTER{stopped}` on a voter of the new roster");
     let advice = if roster.voters().len() - silent.len() < roster.majority() {
         format!("bring them back or, if they have stopped for good, {recover}")
     } else if pledges.iter().any(|pledge| *pledge != pledges[0]) {
