@@ -49,6 +49,8 @@ const KEY: &str = "private key";
 const LIST: &str = "revocation list";
 const REQUEST: &str = "certificate request";
 
+const BOM: &[u8] = b"\xef\xbb\xbf";
+
 const NOT_DER: &str = "it is binary data that is cut short, or holds something else, or more than one object";
 
 /// Archives that other tools unpack, and how.
@@ -69,7 +71,16 @@ pub(super) fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>,
             Err(_) => Err(damaged(CERTIFICATE, NOT_DER)),
         };
     }
-    some_of(bytes, CERTIFICATE, "")
+    if is_badly_joined(bytes) { in_any_form(bytes, CERTIFICATE, "") } else { some_of(bytes, CERTIFICATE, "") }
+}
+
+/// Whether `cat` has added a certificate that would pass for a comment: its BEGIN is not at the start of a line, or it is
+/// in UTF-16 or DER.
+fn is_badly_joined(bytes: &[u8]) -> bool {
+    let lines = bytes.strip_prefix(BOM).unwrap_or(bytes).split(|byte| matches!(byte, b'\r' | b'\n'));
+    let count = |start: &[u8]| lines.clone().filter(|line| line.starts_with(start)).count();
+    count(b"-----BEGIN ") != count(b"-----END ")
+        || bytes.windows(4).any(|run| matches!(run, b"-\0-\0" | [0x30, 0x82, 1..=8, _]))
 }
 
 /// The first private key.
@@ -151,11 +162,13 @@ fn text_of(bytes: &[u8], wanted: &'static str) -> Result<Secret<String>, Encodin
 /// The objects of one kind in PEM: at least one. Blocks in the standard form come first, and then all else in the file is
 /// a comment: to indent a certificate is a way to stop trusting it.
 fn some_of<T: PemObject>(bytes: &[u8], wanted: &'static str, hint: &'static str) -> Result<Vec<T>, EncodingError> {
-    let standard: Result<Vec<T>, _> = T::pem_slice_iter(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes)).collect();
+    let standard: Result<Vec<T>, _> = T::pem_slice_iter(bytes.strip_prefix(BOM).unwrap_or(bytes)).collect();
     // The error is dropped, because it may quote a key.
-    if let Some(all) = standard.ok().filter(|all| !all.is_empty()) {
-        return Ok(all);
-    }
+    standard.ok().filter(|all| !all.is_empty()).map_or_else(|| in_any_form(bytes, wanted, hint), Ok)
+}
+
+/// Reads every block, or refuses the file.
+fn in_any_form<T: PemObject>(bytes: &[u8], wanted: &'static str, hint: &'static str) -> Result<Vec<T>, EncodingError> {
     let text = text_of(bytes, wanted)?;
     let blocks = armour::blocks(&text).map_err(|reason| damaged(wanted, reason))?;
     let found = [all_of(blocks.iter().filter(|block| !block.is_indented)), all_of(&blocks)];
@@ -198,6 +211,26 @@ mod tests {
 
     fn behind(mark: &str, body: &str) -> String {
         ONE.replace("AQID", body).lines().map(|line| format!("{mark}{line}\n")).collect()
+    }
+
+    #[test]
+    fn certificates_that_cat_has_joined_are_all_read_or_refused() {
+        let second = behind("", "BAUG");
+        for first in [ONE, ONE.trim_end(), &ONE.replace('\n', "\r\n")] {
+            for mark in ["", "\u{feff}"] {
+                let file = format!("{mark}{first}{mark}{second}");
+                assert_eq!(
+                    certificates(file.as_bytes()),
+                    Ok(vec![vec![1, 2, 3].into(), vec![4, 5, 6].into()]),
+                    "{file}"
+                );
+            }
+        }
+        let wide = Vec::from_iter(second.encode_utf16().flat_map(u16::to_le_bytes));
+        for rest in [format!("# no line end{second}").as_bytes(), &wide, &[0x30, 0x82, 1, 0x80, 0x30]] {
+            let read = certificates(&[ONE.as_bytes(), rest].concat());
+            assert!(matches!(read, Err(EncodingError::Damaged { .. })), "{rest:?}: {read:?}");
+        }
     }
 
     #[test]

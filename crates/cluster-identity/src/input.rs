@@ -53,7 +53,9 @@ pub enum NotText {
     #[error("it begins as UTF-16 text, but is cut short or goes on in another encoding: save all of it as UTF-8")]
     BrokenUtf16,
     /// A line has bytes that no text has.
-    #[error("line {0} is binary data or in another encoding, as PowerShell's `>>` adds it: save all of it as UTF-8")]
+    #[error(
+        "line {0} is binary data or in another encoding, as PowerShell's `>>` adds it: save all of it as UTF-8, or restore it if a crash has left zeros"
+    )]
     Binary(usize),
 }
 
@@ -66,8 +68,9 @@ pub fn text(bytes: &[u8]) -> Result<Secret<String>, NotText> {
         Some(unit) => utf16(bytes, unit).ok_or(NotText::BrokenUtf16)?,
         None => utf8_or_latin1(bytes),
     };
-    // C programs and DOS mark the end of a text.
-    let mut chars = decoded.trim_end_matches(['\0', '\u{1a}']).chars().peekable();
+    // C programs and DOS mark the end of a text. More zeros, or nothing else, are what a crash leaves of its lines.
+    let unmarked = decoded.strip_suffix('\0').filter(|rest| !rest.is_empty()).unwrap_or(&decoded);
+    let mut chars = unmarked.trim_end_matches('\u{1a}').chars().peekable();
     let mut text = String::with_capacity(decoded.len());
     while let Some(c) = chars.next() {
         match c {
@@ -218,6 +221,14 @@ mod tests {
         assert_eq!(text(&[narrow, wide].concat()).unwrap_err(), NotText::Binary(2));
         assert_eq!(text(&[wide, narrow].concat()).unwrap_err(), NotText::BrokenUtf16);
         assert_eq!(text(&[wide, &narrow[1..]].concat()).unwrap_err(), NotText::BrokenUtf16);
+    }
+
+    #[test]
+    fn zeros_in_place_of_lines_are_refused() {
+        for (left, line) in [(&[0][..], 1), (&[0; 4_096], 1), (b"db-1\n\0\0\0\0\0", 2)] {
+            assert_eq!(text(left).unwrap_err(), NotText::Binary(line));
+        }
+        assert_eq!(*text(b"").unwrap(), "");
     }
 
     #[test]

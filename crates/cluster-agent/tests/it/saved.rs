@@ -73,6 +73,18 @@ fn assert_kept_out(files: &Openssl, by: &Agent) {
 }
 
 #[test]
+fn a_list_that_a_crash_has_zeroed_lifts_no_revocation() {
+    let files = authority();
+    files.write("revoked", "b\n");
+    let a = Agent::new("a", agent_with(&files, "a", "revoked = 'revoked'\nadmin = '127.0.0.1:0'")).ready();
+    files.write("revoked", "\0\0");
+    let said = said_by(&["reload", "--admin", a.admin.as_deref().expect("an address")]);
+    assert!(said.contains("a crash has left zeros"), "{said}");
+    assert_kept_out(&files, &a);
+    assert_refused(&files, "revoked = 'revoked'", "a crash has left zeros");
+}
+
+#[test]
 fn a_list_that_cannot_be_verified_stops_a_start_and_lets_nobody_back_in() {
     let files = authority();
     files.root("other", "ec:P-256");
