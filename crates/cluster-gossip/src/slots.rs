@@ -8,6 +8,7 @@ use std::cell::Cell;
 
 use cluster_types::{NodeId, Seed};
 use hashbrown::HashTable;
+use slab::Slab;
 
 /// An item that is identified by a node's name.
 pub(crate) trait Named {
@@ -17,8 +18,7 @@ pub(crate) trait Named {
 /// Named items in numbered slots.
 #[derive(Debug, Clone)]
 pub(crate) struct Slots<T> {
-    items: Vec<Option<T>>,
-    free: Vec<u32>,
+    items: Slab<T>,
     index: HashTable<u32>,
     /// Keys the hash, so that an attacker cannot choose names that collide.
     key: Seed,
@@ -28,7 +28,7 @@ pub(crate) struct Slots<T> {
 
 impl<T: Named> Slots<T> {
     pub(crate) fn new(key: Seed) -> Self {
-        Self { items: Vec::new(), free: Vec::new(), index: HashTable::new(), key, recent: Cell::new(0) }
+        Self { items: Slab::new(), index: HashTable::new(), key, recent: Cell::new(0) }
     }
 
     fn hash(&self, name: &str) -> u64 {
@@ -49,11 +49,11 @@ impl<T: Named> Slots<T> {
 
     pub(crate) fn get_mut(&mut self, name: &NodeId) -> Option<&mut T> {
         let slot = self.find(name)?;
-        self.items[slot as usize].as_mut()
+        self.items.get_mut(slot as usize)
     }
 
     pub(crate) fn at(&self, slot: u32) -> Option<&T> {
-        self.items.get(slot as usize)?.as_ref()
+        self.items.get(slot as usize)
     }
 
     pub(crate) fn contains(&self, name: &NodeId) -> bool {
@@ -63,18 +63,16 @@ impl<T: Named> Slots<T> {
     /// Inserts an item, replacing one of the same name; returns its slot.
     pub(crate) fn insert(&mut self, item: T) -> u32 {
         if let Some(slot) = self.find(item.name()) {
-            self.items[slot as usize] = Some(item);
+            self.items[slot as usize] = item;
             return slot;
         }
         let hash = self.hash(item.name().as_str());
-        let slot = self.free.pop().unwrap_or_else(|| {
-            make_room(&mut self.items);
-            self.items.push(None);
-            u32::try_from(self.items.len() - 1).unwrap_or(u32::MAX)
-        });
-        self.items[slot as usize] = Some(item);
+        if self.items.len() == self.items.capacity() {
+            self.items.reserve_exact(growth(self.items.len()));
+        }
+        let slot = u32::try_from(self.items.insert(item)).unwrap_or(u32::MAX);
         let (items, key) = (&self.items, self.key);
-        let rehash = |slot: &u32| items[*slot as usize].as_ref().map_or(0, |item| hash_of(key, item.name().as_str()));
+        let rehash = |slot: &u32| items.get(*slot as usize).map_or(0, |item| hash_of(key, item.name().as_str()));
         self.index.insert_unique(hash, slot, rehash);
         slot
     }
@@ -85,28 +83,31 @@ impl<T: Named> Slots<T> {
         if let Ok(entry) = self.index.find_entry(self.hash(name.as_str()), |s| *s == slot) {
             entry.remove();
         }
-        self.free.push(slot);
-        self.items[slot as usize].take()
+        self.items.try_remove(slot as usize)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
-        self.items.iter().flatten()
+        self.items.iter().map(|(_, item)| item)
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.items.iter_mut().flatten()
+        self.items.iter_mut().map(|(_, item)| item)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.items.len() - self.free.len()
+        self.items.len()
     }
 }
 
 /// Makes room for one more item. Vectors with an item for each member grow by an eighth, instead of doubling.
 pub(crate) fn make_room<T>(items: &mut Vec<T>) {
     if items.len() == items.capacity() {
-        items.reserve_exact(items.len() / 8 + 4);
+        items.reserve_exact(growth(items.len()));
     }
+}
+
+const fn growth(len: usize) -> usize {
+    len / 8 + 4
 }
 
 /// Hashes eight bytes at a time; names are at most 64 bytes long.

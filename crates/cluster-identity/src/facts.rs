@@ -59,11 +59,10 @@ impl CertificateFacts {
         let is_for = |usage: &str| {
             usages.as_ref().is_none_or(|all| all.iter().map(ToString::to_string).any(|u| u == usage || u == ANY_USAGE))
         };
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         Ok(Self {
             subject: body.subject.to_string(),
             issuer: body.issuer.to_string(),
-            serial: hex(body.serial_number.as_bytes()),
+            serial: hex::encode(body.serial_number.as_bytes()),
             uris: names.iter().filter_map(uri).collect(),
             dns_names: names.iter().filter_map(dns).collect(),
             validity: Validity {

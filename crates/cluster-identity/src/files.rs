@@ -3,8 +3,10 @@
 
 use std::fs;
 use std::io::{self, ErrorKind, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
+
+use tempfile::TempPath;
 
 use super::PkiError;
 use crate::input::{self, Secret};
@@ -52,17 +54,14 @@ pub(crate) fn read_text(path: &Path) -> Result<Secret<String>, PkiError> {
 
 /// Replaces a file, or creates it.
 pub(crate) fn place(path: &Path, bytes: &[u8], access: Access) -> Result<(), PkiError> {
-    let temporary = write_beside(path, bytes, access)?;
-    let placed = fs::rename(&temporary, path).and_then(|()| sync_directory_of(path));
-    placed.map_err(|e| file_error(path, e))
+    let placed = write_beside(path, bytes, access).and_then(|temporary| Ok(temporary.persist(path)?));
+    placed.and_then(|()| sync_directory_of(path)).map_err(|e| file_error(path, e))
 }
 
 /// Creates a file. Returns `false` if there already is one, which then stays.
 pub(crate) fn place_new(path: &Path, bytes: &[u8], access: Access) -> Result<bool, PkiError> {
-    let temporary = write_beside(path, bytes, access)?;
-    let linked = fs::hard_link(&temporary, path);
-    fs::remove_file(&temporary).map_err(|e| file_error(&temporary, e))?;
-    match linked.and_then(|()| sync_directory_of(path)) {
+    let placed = write_beside(path, bytes, access).and_then(|temporary| Ok(temporary.persist_noclobber(path)?));
+    match placed.and_then(|()| sync_directory_of(path)) {
         Ok(()) => Ok(true),
         Err(e) if e.kind() == ErrorKind::AlreadyExists => Ok(false),
         Err(e) => Err(file_error(path, e)),
@@ -73,35 +72,30 @@ pub(crate) fn place_new(path: &Path, bytes: &[u8], access: Access) -> Result<boo
 fn sync_directory_of(path: &Path) -> io::Result<()> {
     // On other systems a directory cannot be opened, and need not be synced.
     if cfg!(unix) {
-        let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
-        fs::File::open(directory.unwrap_or(Path::new(".")))?.sync_all()?;
+        fs::File::open(directory_of(path))?.sync_all()?;
     }
     Ok(())
 }
 
-fn write_beside(path: &Path, bytes: &[u8], access: Access) -> Result<PathBuf, PkiError> {
-    let mut unique = [0; 8];
-    getrandom::fill(&mut unique).map_err(|e| PkiError::Issue { reason: e.to_string() })?;
-    let temporary = path.with_extension(format!("{UNFINISHED}{:016x}", u64::from_le_bytes(unique)));
-    let write = || {
-        let mut options = fs::OpenOptions::new();
-        options.write(true).create_new(true);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, access.mode());
-        #[cfg(not(unix))]
-        let _ = access;
-        let mut file = options.open(&temporary)?;
-        file.write_all(bytes)?;
-        file.sync_all()
-    };
-    match write() {
-        Ok(()) => Ok(temporary),
-        Err(e) => {
-            // The write's own error is the one to report; what it left is removed if it can be.
-            let _ = fs::remove_file(&temporary);
-            Err(file_error(path, e))
-        }
-    }
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn write_beside(path: &Path, bytes: &[u8], access: Access) -> io::Result<TempPath> {
+    let mut options = fs::OpenOptions::new();
+    options.write(true).create_new(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, access.mode());
+    #[cfg(not(unix))]
+    let _ = access;
+    let unfinished = path.with_extension(UNFINISHED);
+    let prefix = unfinished.file_name().unwrap_or_default();
+    // The errors of `tempfile_in` would quote the path, which may be a key.
+    let made = tempfile::Builder::new().prefix(prefix).make_in(directory_of(path), |path| options.open(path))?;
+    let (mut file, temporary) = made.into_parts();
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    Ok(temporary)
 }
 
 /// Removes unfinished files of processes that were killed. A file that cannot be removed does no harm.

@@ -50,7 +50,7 @@ impl NodeSecret {
     /// The file cannot be read or written, or contains something else.
     pub fn kept_in(path: &Path) -> Result<Self, PkiError> {
         if !path.exists() {
-            place_new(path, hex(&Self::generate()?.0).as_bytes(), Access::Owner)?;
+            place_new(path, hex::encode(Self::generate()?.0).as_bytes(), Access::Owner)?;
         }
         let unusable =
             || PkiError::Unusable { path: path.to_owned(), reason: "it must hold 64 hexadecimal digits".into() };
@@ -87,19 +87,8 @@ impl fmt::Debug for NodeSecret {
     }
 }
 
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 pub(super) fn parse_hex(text: &str) -> Option<[u8; 32]> {
-    if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
-    let mut bytes = [0; 32];
-    for (byte, at) in bytes.iter_mut().zip((0..64).step_by(2)) {
-        *byte = u8::from_str_radix(&text[at..at + 2], 16).ok()?;
-    }
-    Some(bytes)
+    hex::FromHex::from_hex(text).ok()
 }
 
 #[cfg(test)]

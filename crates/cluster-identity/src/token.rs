@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use cluster_types::{Blame, Blamed, ClusterName};
 
-use super::secret::{hex, parse_hex};
+use super::secret::parse_hex;
 use super::{Authority, Identity, NodeSecret, PkiError, token_name};
 use crate::crypto::{digest, hkdf};
 use crate::input::{self, Secret, TOKEN_PREFIX};
@@ -98,13 +98,13 @@ impl Token {
     /// The token as text. This is the secret itself.
     #[must_use]
     pub fn reveal(&self) -> String {
-        format!("{TOKEN_PREFIX}{}{}", hex(&*self.0), self.checksum())
+        format!("{TOKEN_PREFIX}{}{}", hex::encode(*self.0), self.checksum())
     }
 
     /// Eight digits that tell tokens apart, and are no secret.
     #[must_use]
     pub fn fingerprint(&self) -> String {
-        hex(&self.derive("fingerprint")[..4])
+        hex::encode(&self.derive("fingerprint")[..4])
     }
 
     /// The authority that every holder derives for a cluster of this name.
@@ -122,7 +122,7 @@ impl Token {
     }
 
     fn checksum(&self) -> String {
-        hex(&digest::digest(&digest::SHA256, &*self.0).as_ref()[..CHECK_DIGITS / 2])
+        hex::encode(&digest::digest(&digest::SHA256, &*self.0).as_ref()[..CHECK_DIGITS / 2])
     }
 
     fn derive(&self, purpose: &str) -> [u8; 32] {
@@ -217,7 +217,7 @@ mod tests {
     fn a_token_gives_the_same_authority_everywhere_and_always() {
         let token: Token = KNOWN.parse().unwrap();
         assert_eq!((token.reveal().as_str(), token.fingerprint().as_str()), (KNOWN, "3dea751f"));
-        let of = |cluster: &str| hex(token.authority(&cluster.parse().unwrap()).unwrap().certificate());
+        let of = |cluster: &str| hex::encode(token.authority(&cluster.parse().unwrap()).unwrap().certificate());
         let public_key = "c214c99540c7d85fd50e16830ba83e01fae07ada7b40a562e777146b62c4d102";
         assert!(of("prod").contains(public_key) && !of("test").contains(public_key));
         assert_eq!(of("prod"), of("prod"));

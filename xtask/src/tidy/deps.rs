@@ -50,7 +50,10 @@ const PURE: [(&str, &[&str]); 4] = [
     ("cluster-sites", &[]),
     ("cluster-types", &["thiserror", "tokio", "serde", "smol_str"]),
     ("cluster-failure", &["thiserror", "mockall"]),
-    ("cluster-gossip", &["thiserror", "serde", "postcard", "mockall", "hashbrown", "immutable-chunkmap", "bytes"]),
+    (
+        "cluster-gossip",
+        &["thiserror", "serde", "postcard", "mockall", "hashbrown", "immutable-chunkmap", "bytes", "slab"],
+    ),
 ];
 
 /// Findings in the manifests of these packages.

@@ -107,8 +107,7 @@ impl List {
         let known: BTreeSet<_> =
             former.iter().filter(|old| old.contents.issuer == *issuer).flat_map(Self::serials).collect();
         let new = &self.serials() - &known;
-        let hex = |serial: &Vec<u8>| serial.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        let first = new.iter().take(SERIALS_MAX).map(|serial| format!("serial {}", hex(serial)));
+        let first = new.iter().take(SERIALS_MAX).map(|serial| format!("serial {}", hex::encode(serial)));
         let others = (new.len() > SERIALS_MAX).then(|| format!("{} more", new.len() - SERIALS_MAX));
         first.chain(others).map(|what| format!("{what} on the list of {issuer}")).collect()
     }
