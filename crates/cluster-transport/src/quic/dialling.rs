@@ -60,7 +60,7 @@ impl QuicTransport {
             biased;
             true = over_udp, if tcp != OverTcp::Always => Some(Way::OtherPort),
             true = over_tcp, if tcp != OverTcp::Never => Some(Way::Tcp),
-            () = tokio::time::sleep(ANSWER_TIMEOUT) => reply.has_come().then_some(Way::Usual),
+            () = tokio::time::sleep(ANSWER_TIMEOUT) => reply.has_any_come().then_some(Way::Usual),
         }
     }
 

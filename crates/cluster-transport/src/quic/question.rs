@@ -35,6 +35,10 @@ pub(super) fn answers(packet: &[u8], number: u64) -> bool {
     packet.strip_prefix(&ANSWERED) == Some(&number.to_le_bytes())
 }
 
+pub(super) fn is_question_or_answer(packet: &[u8]) -> bool {
+    packet.starts_with(&ASKED) || packet.starts_with(&ANSWERED)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -160,7 +160,7 @@ impl NodeSocket {
     /// Inspects received packets before QUIC does.
     fn note_received(&self, io: &tokio::net::UdpSocket, bufs: &[IoSliceMut<'_>], meta: &mut [RecvMeta]) {
         for (buf, meta) in bufs.iter().zip(meta) {
-            self.replies.note(meta.addr);
+            self.replies.note(meta.addr, &buf[..meta.len]);
             if self.tunnels.is_impostor(meta.addr) {
                 meta.len = 0;
             }

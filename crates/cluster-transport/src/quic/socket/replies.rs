@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::quic::question;
+
 /// All addresses from which packets are expected.
 #[derive(Debug, Default)]
 pub(super) struct Replies(Arc<Inner>);
@@ -14,7 +16,13 @@ struct Inner {
     /// The number of waiting dials. It is nearly always 0, and then packets cost nothing extra.
     waiting: AtomicUsize,
     /// The dials that wait for each address. Locked for one read or write, never across an await.
-    expected: Mutex<BTreeMap<SocketAddr, Vec<Arc<AtomicBool>>>>,
+    expected: Mutex<BTreeMap<SocketAddr, Vec<Arc<Heard>>>>,
+}
+
+#[derive(Debug, Default)]
+struct Heard {
+    anything: AtomicBool,
+    quic: AtomicBool,
 }
 
 /// Registers one waiting dial until dropped.
@@ -22,7 +30,7 @@ struct Inner {
 pub(in super::super) struct Reply {
     all: Arc<Inner>,
     addr: SocketAddr,
-    has_come: Arc<AtomicBool>,
+    heard: Arc<Heard>,
 }
 
 /// Converts the mapped address of an IPv4 peer on a dual-stack socket.
@@ -32,28 +40,36 @@ fn canonical(addr: SocketAddr) -> SocketAddr {
 
 impl Replies {
     pub(super) fn expect(&self, addr: SocketAddr) -> Reply {
-        let (addr, has_come) = (canonical(addr), Arc::new(AtomicBool::new(false)));
+        let addr = canonical(addr);
+        let heard = Arc::default();
         let mut expected = self.0.expected.lock().unwrap_or_else(PoisonError::into_inner);
-        expected.entry(addr).or_default().push(Arc::clone(&has_come));
+        expected.entry(addr).or_default().push(Arc::clone(&heard));
         self.0.waiting.fetch_add(1, Ordering::Relaxed);
-        Reply { all: Arc::clone(&self.0), addr, has_come }
+        Reply { all: Arc::clone(&self.0), addr, heard }
     }
 
     /// Notes that a packet came from this address.
-    pub(super) fn note(&self, from: SocketAddr) {
+    pub(super) fn note(&self, from: SocketAddr, packet: &[u8]) {
         if self.0.waiting.load(Ordering::Relaxed) == 0 {
             return;
         }
         let expected = self.0.expected.lock().unwrap_or_else(PoisonError::into_inner);
-        for has_come in expected.get(&canonical(from)).into_iter().flatten() {
-            has_come.store(true, Ordering::Relaxed);
+        for heard in expected.get(&canonical(from)).into_iter().flatten() {
+            heard.anything.store(true, Ordering::Relaxed);
+            heard.quic.fetch_or(!question::is_question_or_answer(packet), Ordering::Relaxed);
         }
     }
 }
 
 impl Reply {
+    /// Whether any packet has come, even the answer to a path question.
+    pub(in super::super) fn has_any_come(&self) -> bool {
+        self.heard.anything.load(Ordering::Relaxed)
+    }
+
+    /// Whether a packet of QUIC has come. Short questions and their answers also pass a path that is too narrow for it.
     pub(in super::super) fn has_come(&self) -> bool {
-        self.has_come.load(Ordering::Relaxed)
+        self.heard.quic.load(Ordering::Relaxed)
     }
 }
 
@@ -61,7 +77,7 @@ impl Drop for Reply {
     fn drop(&mut self) {
         let mut expected = self.all.expected.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(dials) = expected.get_mut(&self.addr) {
-            dials.retain(|dial| !Arc::ptr_eq(dial, &self.has_come));
+            dials.retain(|dial| !Arc::ptr_eq(dial, &self.heard));
             if dials.is_empty() {
                 expected.remove(&self.addr);
             }
@@ -78,12 +94,16 @@ mod tests {
     fn each_dial_knows_whether_its_own_peer_has_answered() {
         let replies = Replies::default();
         let [a, b]: [SocketAddr; 2] = ["10.0.0.1:7", "10.0.0.2:7"].map(|addr| addr.parse().unwrap());
-        replies.note(a);
+        replies.note(a, b"QUIC");
         let dials = [replies.expect(a), replies.expect(a), replies.expect(b)];
         let heard = || dials.each_ref().map(Reply::has_come);
         assert_eq!(heard(), [false; 3], "what came before is no answer");
-        replies.note("[::ffff:10.0.0.1]:7".parse().unwrap());
+        replies.note("[::ffff:10.0.0.1]:7".parse().unwrap(), b"QUIC");
+        let asked = question::ask(0, 0);
+        replies.note(b, &asked);
+        replies.note(b, &question::answer(&asked).unwrap());
         assert_eq!(heard(), [true, true, false]);
+        assert!(dials[2].has_any_come());
         drop(dials);
         assert!(replies.0.expected.lock().unwrap().is_empty());
         assert_eq!(replies.0.waiting.load(Ordering::Relaxed), 0);
