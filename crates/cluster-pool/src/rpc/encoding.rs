@@ -42,6 +42,9 @@ pub enum Encoding {
     Postcard,
     /// [MessagePack](https://docs.rs/rmp-serde) with the names of fields and variants. Unknown fields are ignored, and
     /// missing ones that are optional or have a `default` are filled in. All of serde's attributes work.
+    ///
+    /// `Some(None)`, `Some(())` and `Some(Value::Null)` arrive as `None`: use an enum to tell "clear" from "leave". A
+    /// `Vec<u8>` is written as a list of numbers: use `Bytes`.
     MessagePack,
 }
 
