@@ -146,6 +146,8 @@ pub struct Swim {
     outbox: Outbox,
     draws: Draws,
     stats: SwimStats,
+    has_whole_view: bool,
+    has_admitted: bool,
 }
 
 impl Swim {
@@ -217,6 +219,8 @@ impl Swim {
             outbox: Outbox::default(),
             draws,
             stats: SwimStats::default(),
+            has_whole_view: false,
+            has_admitted: false,
         };
         swim.publish_own();
         swim
@@ -265,6 +269,19 @@ impl Swim {
     #[must_use]
     pub const fn live_others(&self) -> usize {
         self.view.live()
+    }
+
+    /// Whether this node has ever known all members that another one knew: it has joined, or a comparison has brought
+    /// no news. A link alone tells of one member.
+    #[must_use]
+    pub const fn has_whole_view(&self) -> bool {
+        self.has_whole_view
+    }
+
+    /// Whether another node has joined through this one.
+    #[must_use]
+    pub const fn has_admitted(&self) -> bool {
+        self.has_admitted
     }
 
     /// Counters since the start.

@@ -165,6 +165,7 @@ impl Cluster {
     /// let token = TokenSource::from_env()?; // CLUSTER_TOKEN, from `cluster token new`
     /// let node = Cluster::from_token(token, Profile::Lan).await?;
     /// let cluster = node.seeds(["db.internal"]).start().await?;
+    /// cluster.ready().await?;
     /// # Ok(())
     /// # }
     /// ```

@@ -9,6 +9,8 @@ mod context;
 #[cfg(feature = "dns")]
 mod dns;
 mod file;
+#[cfg(feature = "dns")]
+mod name_servers;
 mod search;
 mod seed_watch;
 mod unknown_addrs;
@@ -22,6 +24,8 @@ use cluster_types::{Blame, Blamed};
 use crate::join::{Seed, SeedError};
 
 pub use crate::health::DiscoveryStatus;
+#[doc(hidden)]
+pub use crate::joining::lookups::Lookups;
 pub(crate) use context::SearchContext;
 #[cfg(feature = "dns")]
 pub use dns::DnsDiscovery;

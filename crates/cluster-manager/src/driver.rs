@@ -5,6 +5,7 @@ mod background;
 mod command;
 mod dispatch;
 mod health;
+mod join_progress;
 mod lease_keeper;
 mod lifeline_set;
 mod links;
@@ -31,6 +32,7 @@ use tokio_util::task::TaskTracker;
 use crate::clock::Clock;
 use crate::engine::{Engine, HEARTBEAT};
 use crate::join::JoinReport;
+use crate::joining::lookups::Lookups;
 use crate::keys::Keys;
 use crate::lifelines::OwnLifelines;
 use crate::planted::Bug;
@@ -39,6 +41,7 @@ use crate::seal::CertificateSeal;
 use crate::standing::OwnStanding;
 use cluster_pool::Resolver;
 pub(crate) use command::{COMMANDS_MAX, Command};
+pub(crate) use join_progress::JoinProgress;
 pub(crate) use lease_keeper::LeaseKeeper;
 use lifeline_set::{LifelineSet, Report};
 use log::log;
@@ -110,7 +113,7 @@ pub(crate) struct Driver {
     commands: mpsc::Receiver<Command>,
     answers: mpsc::Receiver<Answered>,
     answer_sender: mpsc::Sender<Answered>,
-    resolver: Arc<dyn Resolver>,
+    lookups: Arc<Lookups>,
     resolved: mpsc::Receiver<Resolved>,
     resolved_sender: mpsc::Sender<Resolved>,
     rivals: mpsc::Receiver<Rival>,
@@ -122,6 +125,7 @@ pub(crate) struct Driver {
     lifelines: LifelineSet,
     reach: Reach,
     whereabouts: Whereabouts,
+    join_progress: JoinProgress,
     tasks: TaskTracker,
     /// The callers that wait for a join; `true` if the join retries until it succeeds.
     joining: Vec<(bool, oneshot::Sender<JoinReport>)>,
@@ -148,6 +152,7 @@ pub(crate) struct DriverContext {
     pub(crate) keys: Keys,
     pub(crate) lifelines: OwnLifelines,
     pub(crate) whereabouts: Whereabouts,
+    pub(crate) join_progress: JoinProgress,
     pub(crate) name_lost: watch::Sender<Option<SocketAddr>>,
 }
 
@@ -175,7 +180,7 @@ impl Driver {
             commands: context.commands,
             answers,
             answer_sender,
-            resolver: context.resolver,
+            lookups: Arc::new(Lookups::new(context.resolver)),
             resolved,
             resolved_sender,
             rivals,
@@ -186,6 +191,7 @@ impl Driver {
             lifelines: LifelineSet::new(context.lifelines),
             reach: Reach::new(own),
             whereabouts: context.whereabouts,
+            join_progress: context.join_progress,
             tasks: TaskTracker::new(),
             joining: Vec::new(),
             leaving: None,
@@ -284,6 +290,7 @@ impl Driver {
             }
             Command::Discovered { seeds } => self.engine.discovered(now, seeds),
             Command::Withdrawn { seeds } => self.engine.withdrawn(&seeds),
+            Command::Queried { is_first, is_answered } => self.join_progress.note_query(is_first, is_answered),
             Command::SetMetadata(metadata_change) => {
                 let finished = metadata_change.begin(&mut self.engine, now);
                 self.dispatch();

@@ -125,6 +125,12 @@ pub enum JoinError {
     /// The node is shutting down, or has lost its name.
     #[error("this node is shutting down")]
     ShuttingDown,
+    /// Another live process had this node's name first. Only from [`ready`](crate::Cluster::ready); end this node.
+    #[error("another live process at {holder} has this node's name: stop that one, or give this one another name")]
+    NameTaken {
+        /// The address of that process.
+        holder: std::net::SocketAddr,
+    },
 }
 
 /// Why a member was not reached.
@@ -249,7 +255,7 @@ impl Blamed for JoinError {
     fn blame(&self) -> Blame {
         match self {
             Self::AllFailed { .. } => Blame::EnvironmentFailed,
-            Self::ShuttingDown => Blame::CallerMisused,
+            Self::ShuttingDown | Self::NameTaken { .. } => Blame::CallerMisused,
         }
     }
 }

@@ -22,10 +22,11 @@ use crate::certificate::{Certificate, Revoked, Users};
 use crate::clock::Clock;
 use crate::config::ClusterConfig;
 use crate::discovery::{Discovery, Searches};
-use crate::driver::{COMMANDS_MAX, Command, Driver, DriverContext, Ended};
+use crate::driver::{COMMANDS_MAX, Command, Driver, DriverContext, Ended, JoinProgress};
 use crate::error::StartError;
 use crate::host::Host;
 use crate::join::Seed as JoinSeed;
+use crate::joining::first_join::FirstJoin;
 use crate::keys::{KeySpace, Keys};
 use crate::leading::Leading;
 use crate::peer_cache::PeerCache;
@@ -55,6 +56,7 @@ pub(crate) struct Handles {
     pub(crate) spawner: Arc<dyn Spawner>,
     pub(crate) peers: Peers,
     pub(crate) keys: Keys,
+    pub(crate) first_join: Arc<FirstJoin>,
     pub(crate) searches: Searches,
     pub(crate) certificate: Arc<Certificate>,
     /// If the credentials come from a source.
@@ -79,6 +81,7 @@ pub(crate) struct Options {
     pub(crate) state: Option<PathBuf>,
     /// If the node joins by itself: through these, and through the members in its state file.
     pub(crate) seeds: Option<Vec<JoinSeed>>,
+    pub(crate) first_join: Arc<FirstJoin>,
     /// The address to advertise, with the bound port, unless the settings name one.
     pub(crate) found_ip: Option<IpAddr>,
     /// If the host is this machine.
@@ -199,11 +202,11 @@ pub(crate) fn assemble(
     let (pool, pool_events) = base.pool(credentials, &options);
     let mut engine = base.engine(&seal);
     let (whereabouts, watched) = base.begin_joining(&mut engine, options.seeds, &peer_cache);
-    let (leading, leases) = base.lease(&mut engine, &mut peer_cache, base.keys(KeySpace::FABRIC, &pool, &seal));
+    let keys_of = |space| base.keys(space, &pool, &seal, &options.first_join);
+    let (leading, leases) = base.lease(&mut engine, &mut peer_cache, keys_of(KeySpace::FABRIC));
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
     let (name_lost_sender, name_lost) = watch::channel(None);
-    let (standing, keys) =
-        (Arc::new(OwnStanding::new(base.clock.clone())), base.keys(KeySpace::APPLICATION, &pool, &seal));
+    let (standing, keys) = (Arc::new(OwnStanding::new(base.clock.clone())), keys_of(KeySpace::APPLICATION));
     let users = Users {
         pool: pool.downgrade(),
         signatures: Arc::clone(&seal.signatures),
@@ -226,6 +229,11 @@ pub(crate) fn assemble(
         keys: keys.clone(),
         lifelines: base.host.lifelines.clone(),
         whereabouts,
+        join_progress: JoinProgress::new(
+            Arc::clone(&options.first_join),
+            base.config.expect,
+            options.discoveries.len(),
+        ),
         name_lost: name_lost_sender,
     });
     // Publish this node first, so that its handle finds it among the members.
@@ -249,6 +257,7 @@ pub(crate) fn assemble(
         spawner,
         peers,
         keys,
+        first_join: options.first_join,
         searches,
         certificate,
         renewal,

@@ -1,28 +1,26 @@
 //! Builds and starts a node from credentials and settings.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 
 use cluster_pool::anywhere::anywhere;
 use cluster_pool::identity::CredentialsSource;
-use cluster_pool::{
-    Credentials, Identity, PkiError, Revocations, Router, RuntimeSpawner, Spawner, StreamServer, SystemResolver,
-};
+use cluster_pool::{Credentials, Identity, PkiError, Revocations, Router, RuntimeSpawner, Spawner, StreamServer};
 use cluster_types::{Facts, Feature, Features, Metadata, MetadataError};
 use tokio::sync::oneshot;
 
 use super::observer;
 use super::weak::{OwnHandle, Served};
 use super::{Cluster, Events, Running};
-use crate::address;
 use crate::certificate::Revoked;
 use crate::config::{ClusterConfig, Profile};
 use crate::discovery::Discovery;
 use crate::error::StartError;
 use crate::host::Host;
 use crate::join::{Seed, SeedError};
+use crate::joining::address_search::AddressSearch;
 use crate::node_thread::NodeThread;
 use crate::start::{Options, assemble, io_thread};
 
@@ -61,6 +59,7 @@ pub struct ClusterBuilder {
     seeds: Option<Result<Vec<Seed>, SeedError>>,
     /// If the node is to find its address: what to route to, besides the seeds.
     towards: Option<Vec<Seed>>,
+    found_ip: Option<IpAddr>,
     /// Why the metadata is invalid; reported by the start.
     metadata_error: Option<MetadataError>,
 }
@@ -78,6 +77,7 @@ impl ClusterBuilder {
             state: None,
             seeds: None,
             towards: None,
+            found_ip: None,
             metadata_error: None,
         }
     }
@@ -137,6 +137,8 @@ impl ClusterBuilder {
     /// blocks its thread or computes for long delays the others there, but no probe. If yours do, give links [threads
     /// of their own](cluster_pool::QuicConfig::threads). Handlers that blocked are logged and counted
     /// (`cluster_handled_total`, `blocked`).
+    ///
+    /// After a restart, members' calls wait for up to 2 s until this node knows its cluster, so that handlers can forward.
     #[must_use]
     pub fn router(mut self, router: Router) -> Self {
         self.router = router;
@@ -169,7 +171,8 @@ impl ClusterBuilder {
 
     /// Joins by itself from the start, through these seeds and the members in its [state file](Self::state), as
     /// [`Cluster::join_retrying`] does. Each is an address or a name, with the [default port](Seed::DEFAULT_PORT) unless
-    /// it has one. This node may be among them, so all nodes can share one list.
+    /// it has one. This node may be among them, so all nodes can share one list. The start does not wait for the
+    /// join: [`Cluster::ready`] does.
     #[must_use]
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
         self.seeds = Some(seeds.into_iter().map(|seed| Seed::with_default_port(&seed.to_string())).collect());
@@ -177,11 +180,35 @@ impl ClusterBuilder {
     }
 
     /// If the node is bound to every interface and has no address to advertise, the start finds one: the source of the
-    /// route to a [seed](Self::seeds) or to one of these, or else the machine's only address. No packet is sent to them.
+    /// route to a [seed](Self::seeds) or to one of these, or else the machine's only address, not counting
+    /// bridges for containers. No packet is sent to them.
     #[must_use]
     pub fn find_address(mut self, towards: impl IntoIterator<Item = Seed>) -> Self {
         self.towards.get_or_insert_default().extend(towards);
         self
+    }
+
+    /// [Finds the address](Self::find_address) now, and waits for as long as the machine's network may still be coming
+    /// up, where the start would fail or guess. Logs what it waits for. Call it after the seeds and addresses are set.
+    ///
+    /// # Errors
+    /// The machine has several addresses, and no seed can tell which one others reach.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn wait_for_network(mut self) -> Result<Self, StartError> {
+        if let Some(search) = self.address_search()? {
+            self.found_ip = Some(anywhere(pin!(search.wait())).await?);
+        }
+        Ok(self)
+    }
+
+    /// `None` if there is no address to find.
+    fn address_search(&self) -> Result<Option<AddressSearch>, SeedError> {
+        let bound = self.config.bind.ip();
+        let is_open = bound.is_unspecified() && self.config.advertise.is_none() && self.found_ip.is_none();
+        let seeds = self.seeds.clone().transpose()?.unwrap_or_default();
+        Ok(self.towards.clone().filter(|_| is_open).map(|towards| AddressSearch::new(bound, [seeds, towards].concat())))
     }
 
     /// Saves the addresses of all members in this file; see [`Cluster::remembered`]. A file that is damaged or belongs
@@ -217,21 +244,25 @@ impl ClusterBuilder {
             source,
             state,
             seeds,
+            found_ip,
             metadata_error,
             ..
         } = self;
-        let (seeds, found_ip, tcp_port) = (seeds.transpose()?, None, Weak::new());
+        let seeds = seeds.transpose()?;
+        let tcp_port = Weak::new();
+        let first_join = Arc::default();
         metadata_error.map_or(Ok(()), Err)?;
         config.check()?;
         let handle = Arc::new(OwnHandle::new());
         observer::serve(&router);
         let router = router.owned_by(Arc::clone(&handle) as _);
-        let served = Served { router: router.clone(), handle: Arc::clone(&handle) };
+        let served =
+            Served { router: router.clone(), handle: Arc::clone(&handle), first_join: Arc::clone(&first_join) };
         let streams = streams.unwrap_or_else(|| Arc::new(served));
         Ok((
             credentials?,
             config,
-            Options { streams, router, discoveries, revoked, source, state, seeds, found_ip, tcp_port },
+            Options { streams, router, discoveries, revoked, source, state, seeds, first_join, found_ip, tcp_port },
             handle,
         ))
     }
@@ -290,11 +321,10 @@ impl ClusterBuilder {
     }
 
     async fn start_thread(self) -> Result<(Cluster, Events), StartError> {
-        let towards = self.towards.clone();
+        let search = self.address_search()?;
         let (credentials, config, mut options, handle) = self.parts()?;
-        if let Some(towards) = towards.filter(|_| config.advertise.is_none() && config.bind.ip().is_unspecified()) {
-            let towards = [options.seeds.clone().unwrap_or_default(), towards].concat();
-            options.found_ip = Some(address::find(config.bind.ip(), &towards, &SystemResolver).await?);
+        if let Some(search) = search {
+            options.found_ip = Some(search.find().await?);
         }
         // Links with threads of their own do not use this runtime.
         let links = (config.quic.threads == 0).then(|| Arc::new(RuntimeSpawner::current()) as Arc<dyn Spawner>);

@@ -1,5 +1,9 @@
 //! Joining a cluster through seeds.
 
+use std::pin::pin;
+use std::time::Duration;
+
+use cluster_pool::anywhere::anywhere;
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
@@ -9,7 +13,37 @@ use crate::error::JoinError;
 use crate::join::{JoinReport, Seed as JoinSeed};
 use crate::state_file::Remembered;
 
+/// The first and the longest pause between two looks at the health, whose many inputs announce no change.
+const LOOK_FIRST: Duration = Duration::from_millis(2);
+const LOOK_MAX: Duration = Duration::from_millis(100);
+
 impl Cluster {
+    /// Waits until this node [is ready](crate::Health::is_ready) and knows the members of its cluster, or that it is the
+    /// first. There is no timeout; meanwhile, [`health`](Self::health) says what is missing.
+    ///
+    /// # Errors
+    /// The node's name is taken, or it is shutting down.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn ready(&self) -> Result<(), JoinError> {
+        let mut pause = LOOK_FIRST;
+        loop {
+            let health = self.health().await;
+            if let Some(holder) = *self.0.name_lost.borrow() {
+                return Err(JoinError::NameTaken { holder });
+            }
+            if health.leaving {
+                return Err(JoinError::ShuttingDown);
+            }
+            if health.is_ready() && !self.0.first_join.is_pending() {
+                return Ok(());
+            }
+            anywhere(pin!(async { tokio::time::sleep(pause).await })).await;
+            pause = (pause * 2).min(LOOK_MAX);
+        }
+    }
+
     /// Joins through the seeds, trying all at once; returns when the first has accepted this node. Names are resolved
     /// again in each round. After a success, the node looks at these seeds again for as long as it runs, and joins any
     /// node there that it does not know.

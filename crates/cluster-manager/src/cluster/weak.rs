@@ -4,10 +4,11 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use cluster_pool::link::LinkStream;
-use cluster_pool::{Context, Link, Router, StreamServer};
+use cluster_pool::{Context, Link, LinkClass, Router, StreamServer};
 use tokio::sync::SetOnce;
 
 use super::{Cluster, Inner};
+use crate::joining::first_join::FirstJoin;
 
 /// A handle that does not keep its node alive. Cheap to clone.
 ///
@@ -78,6 +79,7 @@ pub(crate) type OwnHandle = SetOnce<WeakCluster>;
 pub(crate) struct Served {
     pub(crate) router: Router,
     pub(crate) handle: Arc<OwnHandle>,
+    pub(crate) first_join: Arc<FirstJoin>,
 }
 
 #[async_trait]
@@ -85,6 +87,10 @@ impl StreamServer for Served {
     async fn serve(&self, link: &Link, stream: LinkStream) {
         // If the start was cancelled, the pool ends, and this task with it.
         self.handle.wait().await;
+        // A client's call does not show that there is a cluster, and may be the one that tells this node to join.
+        if !link.remote().client && link.class() != LinkClass::Private {
+            self.first_join.hold_call().await;
+        }
         self.router.serve(link, stream).await;
     }
 }

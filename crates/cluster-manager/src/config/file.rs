@@ -137,6 +137,7 @@ heading! {
         /// The field of the same name.
         bulk_window: Size => |config, v| config.bulk_window = v.into();
         /// The field of the same name.
+        #[serde(deserialize_with = "super::units::packet_len")]
         mtu_max: u16 => |config, v| config.mtu_max = v;
         /// The field of the same name.
         segmentation_offload: bool => |config, v| config.segmentation_offload = v;

@@ -97,3 +97,8 @@ impl TryFrom<Written> for Size {
         }
     }
 }
+
+/// Reads a [`Size`] into a field of 16 bits. A larger one becomes the largest possible one, which no setting accepts.
+pub(super) fn packet_len<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u16>, D::Error> {
+    Ok(Option::<Size>::deserialize(deserializer)?.map(|size| size.0.try_into().unwrap_or(u16::MAX)))
+}

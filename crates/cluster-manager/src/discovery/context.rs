@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_gossip::SharedNodeRegistry;
-use cluster_pool::{Resolver, Spawner, WeakPool};
+use cluster_pool::{Spawner, WeakPool};
 use cluster_types::{Claim, Seed as RandomSeed};
 use futures_util::future::join_all;
 use tokio::sync::mpsc;
@@ -15,6 +15,7 @@ use crate::address::OwnAddrs;
 use crate::clock::Clock;
 use crate::driver::Command;
 use crate::join::Seed;
+use crate::joining::lookups::Lookups;
 
 /// The timeout for resolving a name in an answer. It does not affect the other names.
 const NAME_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,7 +31,7 @@ pub(crate) struct SearchContext {
     pub(crate) own_addrs: OwnAddrs,
     pub(crate) pool: WeakPool,
     pub(crate) registry: SharedNodeRegistry,
-    pub(crate) resolver: Arc<dyn Resolver>,
+    pub(crate) lookups: Lookups,
     /// Weak, so that a search does not keep an abandoned node alive.
     pub(crate) commands: mpsc::WeakSender<Command>,
     pub(crate) spawner: Arc<dyn Spawner>,
@@ -71,8 +72,7 @@ impl SearchContext {
         }
         let mut left_out = names.len().saturating_sub(NAMES_MAX);
         let resolved = names.into_iter().take(NAMES_MAX).map(|name| async move {
-            let lookup = tokio::time::timeout(NAME_TIMEOUT, self.resolver.resolve(&name)).await;
-            let found = lookup.unwrap_or_else(|_elapsed| Err(format!("no answer within {NAME_TIMEOUT:?}")));
+            let found = self.lookups.resolve(&name, NAME_TIMEOUT).await;
             found.map_err(|reason| format!("{name} cannot be resolved: {reason}"))
         });
         let mut doubt = None;

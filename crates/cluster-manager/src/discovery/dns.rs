@@ -2,16 +2,14 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use hickory_resolver::TokioResolver;
-use hickory_resolver::config::{ConnectionConfig, NameServerConfig, ResolverConfig};
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{RData, RecordType};
 
+use super::name_servers::{Miss, NameServers};
 use super::{Discovery, DiscoveryError};
 use crate::join::Seed;
 
@@ -46,7 +44,7 @@ pub struct DnsDiscovery {
     name_server: Option<SocketAddr>,
     /// Created on first use, in the runtime that uses it, and again after every query that failed or found no address:
     /// the system may have other name servers by then.
-    resolver: Mutex<Option<TokioResolver>>,
+    resolver: Mutex<Option<Arc<NameServers>>>,
     /// The number of targets skipped and not yet reported.
     left_out: AtomicUsize,
 }
@@ -90,33 +88,14 @@ impl DnsDiscovery {
         DiscoveryError::Unavailable { what: self.describe(), reason: reason.to_string() }
     }
 
-    fn resolver(&self) -> Result<TokioResolver, DiscoveryError> {
+    fn resolver(&self) -> Result<Arc<NameServers>, DiscoveryError> {
         let mut resolver = self.resolver.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(resolver) = &*resolver {
-            return Ok(resolver.clone());
+            return Ok(Arc::clone(resolver));
         }
-        let made = self.make();
+        let made = self.name_server.map_or_else(NameServers::of_system, NameServers::at);
         let made = made.map_err(|e| self.failed(format!("cannot determine the system's name servers: {e}")))?;
-        Ok(resolver.insert(made).clone())
-    }
-
-    fn make(&self) -> Result<TokioResolver, hickory_resolver::net::NetError> {
-        let mut builder = match self.name_server {
-            None => TokioResolver::builder_tokio()?,
-            Some(addr) => {
-                let mut connections = [ConnectionConfig::udp(), ConnectionConfig::tcp()];
-                connections.iter_mut().for_each(|connection| connection.port = addr.port());
-                let server = NameServerConfig::new(addr.ip(), true, connections.into());
-                let config = ResolverConfig::from_name_servers(vec![server]);
-                TokioResolver::builder_with_config(config, TokioRuntimeProvider::default())
-            }
-        };
-        let options = builder.options_mut();
-        options.timeout = Duration::from_secs(2);
-        // Periodic queries need fresh answers.
-        options.positive_max_ttl = Some(Duration::from_secs(60));
-        options.negative_max_ttl = Some(Duration::from_secs(5));
-        builder.build()
+        Ok(Arc::clone(resolver.insert(Arc::new(made))))
     }
 
     /// Queries both record types, since a name may have only one of them. An empty result is only returned if both
@@ -128,14 +107,14 @@ impl DnsDiscovery {
         let (mut found, mut failure) = (Vec::new(), None);
         for answer in [v4, v6] {
             match answer {
-                Ok(records) => found.extend(records.answers().iter().filter_map(|record| match &record.data {
+                Ok(records) => found.extend(records.iter().filter_map(|record| match record {
                     RData::A(ip) => Some(IpAddr::V4(ip.0)),
                     RData::AAAA(ip) => Some(IpAddr::V6(ip.0)),
                     _ => None,
                 })),
-                Err(error) if error.is_nx_domain() => failure = Some(self.failed(format!("there is no name {name}"))),
-                Err(error) if error.is_no_records_found() => {}
-                Err(error) => failure = Some(self.failed(error)),
+                Err(Miss::NoSuchName) => failure = Some(self.failed(format!("there is no name {name}"))),
+                Err(Miss::NoRecords) => {}
+                Err(Miss::Failed(error)) => failure = Some(self.failed(error)),
             }
         }
         match failure {
@@ -173,14 +152,16 @@ impl DnsDiscovery {
             Asked::Addresses { name, port } => return self.addresses_of(name, *port).await,
             Asked::Services { name } => name,
         };
-        let records = match self.resolver()?.srv_lookup(name.as_str()).await {
-            Err(error) if error.is_nx_domain() => return Err(self.failed("there is no such name")),
+        let records = match self.resolver()?.lookup(name, RecordType::SRV).await {
+            Err(Miss::NoSuchName) => return Err(self.failed("there is no such name")),
             // An empty answer is valid: the service has no members yet.
-            Err(error) if error.is_no_records_found() => return Ok(Vec::new()),
-            records => records.map_err(|e| self.failed(e))?,
+            Err(Miss::NoRecords) => return Ok(Vec::new()),
+            Err(Miss::Failed(error)) => return Err(self.failed(error)),
+            Ok(records) => records,
         };
-        let services = records.answers().iter().filter_map(|record| match &record.data {
-            RData::SRV(service) => Some((service.target.to_string(), service.port)),
+        let services = records.iter().filter_map(|record| match record {
+            // The target "." says that there is no such service (RFC 2782).
+            RData::SRV(service) if !service.target.is_root() => Some((service.target.to_string(), service.port)),
             _ => None,
         });
         let targets = self.some_of(services.collect()).into_iter().map(|(target, port)| async move {

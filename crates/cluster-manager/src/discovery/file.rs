@@ -13,8 +13,8 @@ use crate::join::Seed;
 const FILE_MIB_MAX: u64 = 1;
 
 /// Reads a file every two seconds. This notices every change, even a symbolic link with a new target, or a change on a
-/// network disk. Each line is an address or a name, with a port; `#` starts a comment. If any line is invalid, the
-/// whole file is rejected, because it may be half written.
+/// network disk. Each line is an address or a name, with the [default port](Seed::DEFAULT_PORT) unless it has one;
+/// `#` starts a comment. If any line is invalid, the whole file is rejected, because it may be half written.
 ///
 /// ```no_run
 /// use cluster_manager::{Cluster, Credentials, FileDiscovery, Profile};
@@ -47,7 +47,10 @@ impl FileDiscovery {
             }
             false => DiscoveryError::Malformed { what: format!("{} line {line}", self.describe()), source },
         };
-        input::entries(&text).map(|(line, entry)| entry.parse().map_err(|source| wrong(line, source))).collect()
+        // A line of a key may look like a name, and would be sent to the name servers.
+        let may_be_secret = input::may_hold_key(&text) || input::is_hexadecimal_secret(&text);
+        let read = if may_be_secret { str::parse } else { Seed::with_default_port };
+        input::entries(&text).map(|(line, entry)| read(entry).map_err(|source| wrong(line, source))).collect()
     }
 }
 
@@ -80,12 +83,12 @@ mod tests {
         let discovery = FileDiscovery::new(&path);
         let missing = discovery.find().await.unwrap_err().to_string();
         assert!(missing.contains("seeds: No such file"), "{missing}");
-        std::fs::write(&path, "# ours\n10.0.0.1:7946\n\n  db-1.internal:7946  # the old one\n").unwrap();
+        std::fs::write(&path, "# ours\n10.0.0.1\n\n  db-1.internal:7946  # the old one\n").unwrap();
         let found = discovery.find().await.unwrap();
         assert_eq!(found, ["10.0.0.1:7946", "db-1.internal:7946"].map(|s| s.parse::<Seed>().unwrap()));
-        std::fs::write(&path, "10.0.0.1:7946\n10.0.0.2\n").unwrap();
+        std::fs::write(&path, "10.0.0.1:7946\n10.0.0\n").unwrap();
         let wrong = discovery.find().await.unwrap_err().to_string();
-        assert!(wrong.contains("seeds line 2: \"10.0.0.2\" is not a valid seed"), "{wrong}");
+        assert!(wrong.contains("seeds line 2: \"10.0.0\" is not a valid seed"), "{wrong}");
         std::fs::write(&path, "#".repeat(1024 * 1024 + 1)).unwrap();
         assert!(discovery.find().await.unwrap_err().to_string().contains("longer than 1 MiB"));
         std::fs::write(&path, [0xff, 0xfe, b'a']).unwrap();

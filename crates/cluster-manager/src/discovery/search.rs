@@ -115,8 +115,16 @@ impl Search {
         let alone = BackoffConfig::new(ALONE_FIRST.min(period), period, Jitter::Equal);
         let mut alone = Backoff::new(alone.unwrap_or_else(|_| BackoffConfig::join()), seed);
         let mut draws = seed.derive("period", 0).stream();
+        let mut is_first = true;
+        let mut was_answered = false;
         loop {
             self.look().await;
+            if !was_answered {
+                let is_answered = lock(&self.status).last_error.is_none();
+                self.context.send(Command::Queried { is_first, is_answered }).await;
+                is_first = false;
+                was_answered = is_answered;
+            }
             let now = self.context.clock.now();
             let wait = if self.context.has_peers() {
                 alone.reset();

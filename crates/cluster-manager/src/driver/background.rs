@@ -14,8 +14,11 @@ use crate::join::Seed;
 /// A request to a peer fails if it is not answered within this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The timeout of a name lookup.
+/// How long a round waits for a name. A later round uses a late answer.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The same if a caller waits for one round only: the system takes 10 s to get past two silent name servers.
+const ONLY_LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// How long a process at an address has to identify itself: enough for a handshake over the longest path, with a lost
 /// packet.
@@ -51,10 +54,12 @@ impl Driver {
     }
 
     pub(super) fn spawn_lookup(&self, name: String) {
-        let (resolver, resolved) = (Arc::clone(&self.resolver), self.resolved_sender.clone());
+        let lookups = Arc::clone(&self.lookups);
+        let resolved = self.resolved_sender.clone();
+        let all_retry = self.joining.iter().all(|(retries, _)| *retries);
+        let timeout = if all_retry { LOOKUP_TIMEOUT } else { ONLY_LOOKUP_TIMEOUT };
         self.spawner.spawn(Box::pin(self.tasks.track_future(async move {
-            let found = tokio::time::timeout(LOOKUP_TIMEOUT, resolver.resolve(&name)).await;
-            let found = found.unwrap_or_else(|_elapsed| Err(format!("no answer within {LOOKUP_TIMEOUT:?}")));
+            let found = lookups.resolve(&name, timeout).await;
             let found = found.map_err(|why| name.parse::<Seed>().map_or_else(|invalid| invalid.to_string(), |_| why));
             // As below.
             let _ = resolved.send((name, found)).await;

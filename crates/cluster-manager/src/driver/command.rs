@@ -30,6 +30,11 @@ pub(crate) enum Command {
     Withdrawn {
         seeds: Vec<Seed>,
     },
+    /// A discovery that had no answer before has ended a query, and has passed on what it found.
+    Queried {
+        is_first: bool,
+        is_answered: bool,
+    },
     SetMetadata(MetadataChange),
     SetHealth(bool),
     Broadcast {

@@ -99,5 +99,6 @@ impl Driver {
                 }
             }
         }
+        self.join_progress.follow(&self.engine, [&self.keys, self.leases.announcements()]);
     }
 }

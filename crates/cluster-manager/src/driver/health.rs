@@ -20,6 +20,7 @@ impl Driver {
             lifelines,
             lifelines_missing,
             detours,
+            remembers_others: !self.whereabouts.absentees.places().is_empty(),
             address_gone: self.reach.own_gone(),
             not_reached: self.reach.not_reached(),
             unreached_by: self.reach.unreached_by(),

@@ -1,5 +1,6 @@
 //! Passes what happens on control links to the engine.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cluster_gossip::seal::Proof;
@@ -47,7 +48,7 @@ impl Driver {
                 let by_stranger = self.is_of_failed(&target) && outcome.as_ref().is_err_and(|error| is_stranger(error));
                 let outcome = match outcome {
                     Ok(link) => self.apart(&link).map_or_else(|| Ok(link.node().clone()), Err),
-                    Err(error) => Err(failure(&error)),
+                    Err(error) => Err(self.confined(target.addr, &error).unwrap_or_else(|| failure(&error))),
                 };
                 if let Err(error) = &outcome {
                     tracing::debug!(addr = %target.addr, ?error, "dial failed");
@@ -81,6 +82,17 @@ impl Driver {
         let own = &self.engine.swim().own().node;
         let reason = clock_skew::reason(link.remote(), own, self.clock.latest_unix_ms())?;
         Some(DialFailure::Reason(SeedFailure { failure: JoinFailure::Clock, reason }))
+    }
+
+    /// Why a dial had to fail, if this node is bound to loopback and the address is on another machine.
+    fn confined(&self, addr: SocketAddr, error: &DialError) -> Option<DialFailure> {
+        let bound = self.pool.local_addr();
+        (bound.ip().is_loopback() && !addr.ip().is_loopback() && !self.clock.has_address(addr.ip())).then(|| {
+            let reason = format!(
+                "this node is bound to {bound}, and loopback reaches no other machine: bind an address of the network"
+            );
+            DialFailure::Reason(SeedFailure { reason, ..error.into() })
+        })
     }
 
     fn handle_link_up(&mut self, now: Instant, link: Link) {

@@ -50,9 +50,16 @@ impl Engine {
 
     /// Whether this node was told of other members and has not found any yet.
     pub(super) fn is_joining(&self) -> bool {
-        if self.has_joined {
-            return false;
-        }
+        !self.has_joined && self.awaits_seeds()
+    }
+
+    /// Whether a round has failed, or there is none to wait for.
+    pub(crate) const fn has_failed_round(&self) -> bool {
+        self.join.is_none() || !self.seeds_failed.is_empty()
+    }
+
+    /// Whether this node was told of members that it must find before it counts as the first one.
+    pub(crate) fn awaits_seeds(&self) -> bool {
         let waited = self.joins_since.map_or(Duration::ZERO, |since| self.last_turn.since(since));
         let is_awaited = |seed: &JoinSeed| waited < FIRST_AFTER || !self.awaited.is_optional(seed);
         !self.awaited.displaced.is_empty() || self.joined_through.iter().any(is_awaited)

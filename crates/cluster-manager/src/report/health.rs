@@ -88,6 +88,8 @@ pub struct Health {
     pub lost_because: Option<(NodeId, String)>,
     /// Why the first seeds of the last round failed, while a join is in progress.
     pub seeds_failed: Vec<(String, String)>,
+    /// Whether its state file names members that it has not heard of since its start.
+    pub remembers_others: bool,
     /// A seed that seems to be this node itself but may stand for others, while this node has met none.
     pub only_itself_at: Option<String>,
     /// The new name of a state file that could not be read: the members listed in it are unknown to this node.

@@ -135,7 +135,8 @@ impl Keys {
         self.0.state().table.get(node).cloned()
     }
 
-    /// The keys of all members, this node included, that begin with `prefix`: by member, then by key.
+    /// The keys of all members, this node included, that begin with `prefix`: by member, then by key. After a
+    /// start, those of others may be missing until a [watch](Self::watch) has caught up.
     #[must_use]
     pub fn scan(&self, prefix: &str) -> Vec<KeyEntry> {
         let members = Vec::from_iter(self.0.state().table.iter().map(|(node, keys)| (node.clone(), keys.clone())));
@@ -155,6 +156,11 @@ impl Keys {
     /// held stay until they grow.
     pub fn set_total_size_max(&self, bytes: usize) {
         self.0.state().size_max = bytes;
+        self.0.wake.notify_one();
+    }
+
+    /// Makes the task take a turn, if it runs.
+    pub(crate) fn wake(&self) {
         self.0.wake.notify_one();
     }
 

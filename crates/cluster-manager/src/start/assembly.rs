@@ -23,6 +23,8 @@ use crate::engine::{Engine, LEASES, LeaseSetup};
 use crate::error::StartError;
 use crate::host::Host;
 use crate::join::Seed as JoinSeed;
+use crate::joining::first_join::FirstJoin;
+use crate::joining::lookups::Lookups;
 use crate::keys::{ANNOUNCEMENTS, KeyContext, KeySpace, Keys};
 use crate::leading::Leading;
 use crate::name_guard::NameGuard;
@@ -167,8 +169,15 @@ impl Assembly {
         (Arc::clone(&leading), LeaseKeeper::new(leading, writer))
     }
 
-    pub(super) fn keys(&self, space: KeySpace, pool: &ConnectionPool, seal: &Arc<CertificateSeal>) -> Keys {
+    pub(super) fn keys(
+        &self,
+        space: KeySpace,
+        pool: &ConnectionPool,
+        seal: &Arc<CertificateSeal>,
+        first_join: &Arc<FirstJoin>,
+    ) -> Keys {
         Keys::new(KeyContext {
+            first_join: Arc::clone(first_join),
             space,
             own: self.own.node.clone(),
             life: self.own.life,
@@ -200,7 +209,7 @@ impl Assembly {
             own_addrs: self.own_addrs.clone(),
             pool: pool.downgrade(),
             registry: self.registry.clone(),
-            resolver: Arc::clone(&self.host.resolver),
+            lookups: Lookups::new(Arc::clone(&self.host.resolver)),
             commands: commands.downgrade(),
             spawner: Arc::clone(&self.host.spawner),
             clock: self.clock.clone(),

@@ -304,6 +304,7 @@ mod dns {
             (name("_cluster._udp.test."), service(7_001, "db.test.")),
             (name("_cluster._udp.test."), service(7_002, "nowhere.test.")),
             (name("_gone._udp.test."), service(7_003, "nowhere.test.")),
+            (name("_off._udp.test."), service(0, ".")),
             (name("broken.test."), RData::A(A(LOOPBACK))),
         ];
         let (_records, watched) = watch::channel(records);
@@ -321,6 +322,7 @@ mod dns {
         assert_eq!(found, ["127.0.0.1:7001", "127.0.0.2:7001", "[::1]:7001"]);
         // An empty answer is valid: the name has no such records.
         assert_eq!(find(DnsDiscovery::services("db.test.")).await.expect("an answer"), Vec::<String>::new());
+        assert_eq!(find(DnsDiscovery::services("_off._udp.test.")).await.expect("an answer"), Vec::<String>::new());
         // A name that does not exist is most likely a typo.
         for nowhere in [
             DnsDiscovery::addresses("nowhere.test.", 9),

@@ -110,6 +110,15 @@ impl SimNode {
         Ok(cluster)
     }
 
+    /// Like [`start`](Self::start), but returns at once and joins in the background, as a real node does with
+    /// [`ClusterBuilder::seeds`]. It tests what your system does before its node [is ready](Cluster::ready).
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn start_joining(&self, builder: ClusterBuilder) -> Result<Cluster, StartError> {
+        self.start_alone(builder.seeds(&self.seeds))
+    }
+
     /// Like [`start`](Self::start), but does not join any node.
     ///
     /// # Errors

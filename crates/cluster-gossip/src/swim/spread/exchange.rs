@@ -37,6 +37,7 @@ impl Swim {
                     return None;
                 }
                 self.learn_entry(now, entry, &peer.node, Arrival::Single);
+                self.has_admitted = true;
                 // Gossip would hold back the news of a second newcomer. With more links, many are joining at once.
                 if self.links.peers().count() <= 2 * self.config.observers {
                     self.pace.hurry(Urgency::AllLinks);
@@ -93,9 +94,10 @@ impl Swim {
                 Err(reason) if comparison.joins => self.outbox.emit(join_failed(to, reason)),
                 Err(_) => {}
             },
+            (Purpose::Sync, Ok(Answer::Same)) => self.has_whole_view = true,
             (Purpose::Sync, Ok(Answer::Entries(entries))) => {
                 let theirs = claims_of(&entries);
-                self.learn_comparing(now, entries, &to, false);
+                self.has_whole_view |= !self.learn_comparing(now, entries, &to, false);
                 self.push_lacking(now, &to, &theirs, ALL_BUCKETS);
             }
             (Purpose::Sync, Ok(Answer::Buckets(theirs))) => {
@@ -149,6 +151,7 @@ impl Swim {
         } else if joins {
             // A node that has just joined should find every member that it was told of.
             self.bodies.take_unintroduced(Instant::END).iter().for_each(|node| self.publish(now, node));
+            self.has_whole_view = true;
             self.outbox.emit(Output::Joined { via: to.clone() });
         }
     }
@@ -156,7 +159,7 @@ impl Swim {
     /// Merges one page of a comparison, and asks for the next.
     fn merge_page(&mut self, now: Instant, to: &NodeId, comparison: Comparison, Page { entries, next }: Page) {
         let forgotten = self.lists(now).forgotten_of(entries.iter().map(|entry| &entry.update.claim));
-        self.learn_comparing(now, entries, to, comparison.joins);
+        let had_news = self.learn_comparing(now, entries, to, comparison.joins);
         if !forgotten.is_empty() {
             self.outbox.request(to, &Request::Push(forgotten));
         }
@@ -164,17 +167,20 @@ impl Swim {
         // Whatever the peer says, each page completes a bucket, so the comparison ends.
         asked.pop_first();
         later.extend(split_at(&mut asked, next));
+        self.has_whole_view |= later.is_empty() && !had_news;
         self.compare(now, to, later, joins);
     }
 
     /// Merges the result of a comparison. Where two views differ, a third may differ as well, so another comparison
-    /// follows soon. (Not if the difference could not be merged.)
-    fn learn_comparing(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId, joins: bool) {
+    /// follows soon. (Not if the difference could not be merged.) Returns whether there was news.
+    fn learn_comparing(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId, joins: bool) -> bool {
         let before = self.lists(now).digest();
         self.learn_all(now, entries, from, joins);
-        if self.lists(now).digest() != before {
+        let had_news = self.lists(now).digest() != before;
+        if had_news {
             self.timers.sync_soon(now, &mut self.draws);
         }
+        had_news
     }
 
     /// `joins` if the entries are a page of the list of this node's seed.

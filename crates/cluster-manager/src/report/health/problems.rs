@@ -89,7 +89,13 @@ impl Health {
             );
         }
         let failed: String = self.seeds_failed.iter().map(|(seed, reason)| format!("; {seed}: {reason}")).collect();
-        format!("no seed has let this node in yet{failed}; check the seeds, or expect 1 member to start a new cluster")
+        let remedy = match self.remembers_others {
+            true => {
+                "it also waits for the members in its state file: start them without waiting for this one, forget them"
+            }
+            false => "check the seeds",
+        };
+        format!("no seed has let this node in yet{failed}; {remedy}, or expect 1 member to start a new cluster")
     }
 
     fn partition_problem(&self) -> Option<String> {

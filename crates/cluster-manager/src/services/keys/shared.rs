@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use super::space::KeySpace;
 use crate::clock::Clock;
+use crate::joining::first_join::FirstJoin;
 
 /// The messages that may wait for the task. A neighbour has one in flight, so only a seed that hundreds join through at
 /// once gets this many. More are refused, and their senders begin again.
@@ -37,6 +38,7 @@ pub(crate) struct KeyContext {
     pub(crate) seal: Arc<dyn Seal>,
     pub(crate) clock: Clock,
     pub(crate) registry: SharedNodeRegistry,
+    pub(crate) first_join: Arc<FirstJoin>,
     pub(crate) pool: WeakPool,
     /// That of data links: hashes and signatures must not delay probes.
     pub(crate) spawner: Arc<dyn Spawner>,

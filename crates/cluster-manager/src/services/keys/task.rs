@@ -24,7 +24,7 @@ const ANSWER_LEN_MAX: usize = 1_024;
 pub(super) fn wake(shared: &Arc<Shared>) {
     if !shared.is_running.swap(true, Ordering::AcqRel) {
         let events = shared.context.registry.subscribe();
-        let task = Task { shared: Arc::clone(shared), events, sending: FuturesUnordered::new() };
+        let task = Task { shared: Arc::clone(shared), events, sending: FuturesUnordered::new(), has_heard: false };
         shared.context.spawner.spawn(Box::pin(task.run()));
     }
     shared.wake.notify_one();
@@ -45,6 +45,8 @@ struct Task {
     events: Subscription<MemberTable, Event>,
     /// At most one for each neighbour.
     sending: FuturesUnordered<BoxFuture<'static, Sent>>,
+    /// Whether this node has ever caught up with a neighbour.
+    has_heard: bool,
 }
 
 /// If the task's runtime ends before the node, the next use starts it again on the node's own.
@@ -81,6 +83,7 @@ impl Task {
         let (pool, now) = (shared.context.pool.upgrade()?, shared.context.clock.now());
         let mut replica = shared.replica();
         // Before the events: a watch that begins after a join must wait for the members that the join has brought.
+        let is_joining = shared.context.first_join.is_pending();
         let (watches, size_max) = {
             let state = shared.state();
             (state.watches, state.size_max)
@@ -100,8 +103,21 @@ impl Task {
                 message,
             )));
         }
-        self.show(&mut replica, watches);
+        let may_catch_up = !is_joining && !self.awaits_link(&replica, &pool);
+        self.show(&mut replica, if may_catch_up { watches } else { 0 });
         Some(replica.next_deadline().map_or(write_deadline, |deadline| deadline.min(write_deadline)))
+    }
+
+    /// Whether the node knows of members, but has lost its links before it heard of their keys.
+    fn awaits_link(&mut self, replica: &Replica, pool: &ConnectionPool) -> bool {
+        if replica.neighbours().next().is_some() {
+            self.has_heard = self.has_heard || replica.is_caught_up();
+            return false;
+        }
+        // A neighbour of a version without keys will never tell of any.
+        !self.has_heard
+            && replica.members().next().is_some()
+            && pool.links(LinkClass::Control).iter().all(|link| has_keys(link, self.shared.context.space))
     }
 
     /// Tells the replica about members and links.
@@ -160,7 +176,7 @@ impl Task {
         Some(self.shared.state().writer.next_deadline().unwrap_or(Instant::END))
     }
 
-    /// Shows what has arrived to readers. `watches` had begun before this turn.
+    /// Shows what has arrived to readers. `watches` had begun before this turn, and may catch up.
     fn show(&self, replica: &mut Replica, watches: u64) {
         let updates = Vec::from_iter(std::iter::from_fn(|| replica.poll_update()));
         let lacking = replica.lacking().iter().map(|(node, lack)| (node.clone(), *lack)).collect();

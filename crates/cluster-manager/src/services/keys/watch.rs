@@ -15,7 +15,10 @@ pub enum KeyEvent {
     /// Keys of one member were set or removed.
     Changed(KeyChange),
     /// The changes so far include all that this node held when the watch began and, if it has only just joined, all that
-    /// one of its neighbours held. It comes once. A node without neighbours has caught up at once, so join first.
+    /// one of its neighbours held. It comes once.
+    ///
+    /// It does not come while a node with seeds, a discovery or [expected](crate::ClusterConfig::expect) members has yet
+    /// to join. A node that was told of no others is the first of its cluster, and has caught up at once.
     CaughtUp,
 }
 

@@ -1,0 +1,52 @@
+//! Decides when a node knows its cluster, or knows that it is the first.
+
+use std::sync::Arc;
+
+use crate::engine::Engine;
+use crate::joining::first_join::FirstJoin;
+use crate::keys::Keys;
+
+pub(crate) struct JoinProgress {
+    first_join: Arc<FirstJoin>,
+    expect: Option<usize>,
+    /// The number of discoveries that have not ended a query, and of those that have not had an answer.
+    untried: usize,
+    unanswered: usize,
+    is_done: bool,
+}
+
+impl JoinProgress {
+    pub(crate) const fn new(first_join: Arc<FirstJoin>, expect: Option<usize>, discoveries: usize) -> Self {
+        Self { first_join, expect, untried: discoveries, unanswered: discoveries, is_done: false }
+    }
+
+    /// A discovery that had no answer before has ended a query.
+    pub(super) fn note_query(&mut self, is_first: bool, is_answered: bool) {
+        self.untried -= usize::from(is_first);
+        self.unanswered -= usize::from(is_answered);
+    }
+
+    /// Call it when the engine's members are published.
+    pub(super) fn follow(&mut self, engine: &Engine, keys: [&Keys; 2]) {
+        if self.is_done {
+            return;
+        }
+        self.is_done = engine.swim().has_whole_view();
+        let is_pending = !self.is_done && self.expects_others(engine);
+        if self.first_join.set_pending(is_pending) {
+            keys.into_iter().for_each(Keys::wake);
+        }
+        if self.is_done || !is_pending && engine.swim().has_admitted() {
+            self.first_join.release_calls();
+        }
+    }
+
+    fn expects_others(&self, engine: &Engine) -> bool {
+        match self.expect {
+            None => self.unanswered > 0 || engine.awaits_seeds(),
+            // It may start a cluster, but looks for one first.
+            Some(0 | 1) => self.untried > 0 || engine.awaits_seeds() && !engine.has_failed_round(),
+            Some(_) => true,
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Finds the address to advertise for a node that is bound to every interface. Sends nothing but lookups of names.
+//!
+//! The route to a seed decides. The first node is its own seed, so it takes the machine's only address. While a machine
+//! boots, it may have neither, or only the bridge of its containers.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_pool::SystemResolver;
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::address::AddressError;
+use super::join::Seed;
+use super::lookups::Lookups;
+
+/// How long one look waits for a seed's name, which may not exist before the first node runs.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause between two looks.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// How long other interfaces and the name server get to follow the first address that comes up.
+const SETTLE: Duration = Duration::from_secs(5);
+
+/// The number of seeds whose routes are tried.
+const SEEDS_MAX: usize = 16;
+
+/// How Docker, Podman, libvirt, LXC and Kubernetes begin the names of interfaces that other machines do not reach.
+const HOST_LOCAL: [&str; 10] =
+    ["docker", "podman", "cni", "virbr", "lxcbr", "lxdbr", "incusbr", "flannel", "kube-", "nodelocaldns"];
+
+pub(crate) struct AddressSearch {
+    bound: IpAddr,
+    seeds: Vec<Seed>,
+    lookups: Lookups,
+}
+
+/// What a seed tells about this machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Route {
+    From(IpAddr),
+    /// A name, not `localhost`, for loopback or an own bridge: machines resolve their own name so, and others do not.
+    OwnName,
+    Unresolved,
+    Unreachable,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Choice {
+    Routed(IpAddr),
+    Only(IpAddr),
+    /// The network may still be coming up. It has the only address so far, if there is one.
+    NotYet(Option<IpAddr>),
+    Ambiguous,
+}
+
+impl AddressSearch {
+    pub(crate) fn new(bound: IpAddr, mut seeds: Vec<Seed>) -> Self {
+        seeds.truncate(SEEDS_MAX);
+        Self { bound, seeds, lookups: Lookups::new(Arc::new(SystemResolver)) }
+    }
+
+    /// The best address now.
+    pub(crate) async fn find(&self) -> Result<IpAddr, AddressError> {
+        match self.look(true).await {
+            (Choice::Routed(ip) | Choice::Only(ip) | Choice::NotYet(Some(ip)), _) => Ok(ip),
+            (Choice::NotYet(None) | Choice::Ambiguous, error) => Err(error),
+        }
+    }
+
+    /// The address once the network is up.
+    pub(crate) async fn wait(&self) -> Result<IpAddr, AddressError> {
+        let mut logged = None;
+        let mut settled_at = Instant::now();
+        loop {
+            match self.look(logged.is_none()).await {
+                (Choice::Routed(ip), _) => return Ok(ip),
+                (Choice::NotYet(_), error) => {
+                    if logged.as_ref() != Some(&error) {
+                        tracing::warn!("waiting for the network: {error}");
+                    }
+                    logged = Some(error);
+                    settled_at = Instant::now() + SETTLE;
+                }
+                _ if Instant::now() < settled_at => {}
+                (Choice::Only(ip), _) => return Ok(ip),
+                (Choice::Ambiguous, error) => return Err(error),
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// The choice, and what to say if it is none.
+    async fn look(&self, is_first: bool) -> (Choice, AddressError) {
+        let interfaces = if_addrs::get_if_addrs();
+        let unlisted = interfaces.as_ref().err().map(ToString::to_string);
+        let usable = interfaces.iter().flatten().filter(|at| !at.is_loopback() && !at.is_link_local());
+        let candidates = Vec::from_iter(usable.map(|at| (at.name.clone(), at.ip())).filter(|(_, ip)| self.serves(*ip)));
+        // The usual machine starts without waiting for a name server.
+        let resolves = !(is_first && matches!(&candidates[..], [(name, _)] if !is_host_local(name)));
+        let routes = join_all(self.seeds.iter().map(|seed| self.routes(seed, resolves, &candidates))).await.concat();
+        (choose(&routes, unlisted.is_none().then_some(&candidates)), AddressError { candidates, unlisted })
+    }
+
+    const fn serves(&self, ip: IpAddr) -> bool {
+        match ip {
+            IpAddr::V4(_) => true,
+            IpAddr::V6(ip) => self.bound.is_ipv6() && !ip.is_unicast_link_local(),
+        }
+    }
+
+    async fn routes(&self, seed: &Seed, resolves: bool, interfaces: &[(String, IpAddr)]) -> Vec<Route> {
+        let places = match seed {
+            Seed::Addr(addr) => Some(vec![*addr]),
+            Seed::Name(name) if resolves => self.lookups.resolve(name, LOOKUP_TIMEOUT).await.ok(),
+            Seed::Name(_) => None,
+        };
+        let is_shared_name = matches!(seed, Seed::Name(name) if !name.starts_with("localhost:"));
+        let is_bridge = |ip| interfaces.iter().any(|(name, own)| *own == ip && is_host_local(name));
+        let route = |place: SocketAddr| match source_towards(place) {
+            Some(ip) if is_shared_name && (ip.is_loopback() || is_bridge(place.ip())) => Some(Route::OwnName),
+            Some(ip) => self.serves(ip).then_some(Route::From(ip)),
+            None => Some(Route::Unreachable),
+        };
+        places.map_or_else(|| vec![Route::Unresolved], |places| places.into_iter().filter_map(route).collect())
+    }
+}
+
+/// Connecting a UDP socket only looks up the route.
+fn source_towards(there: SocketAddr) -> Option<IpAddr> {
+    let any = if there.is_ipv4() { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(there).ok()?;
+    Some(socket.local_addr().ok()?.ip().to_canonical())
+}
+
+fn is_host_local(interface: &str) -> bool {
+    // Docker names a network's bridge after its id. A name such as `br-lan` is the machine's own network.
+    let is_id = |id: &str| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    HOST_LOCAL.iter().any(|start| interface.starts_with(start)) || interface.strip_prefix("br-").is_some_and(is_id)
+}
+
+/// `interfaces` is `None` if the system does not list them.
+fn choose(routes: &[Route], interfaces: Option<&[(String, IpAddr)]>) -> Choice {
+    let (looped, routed): (Vec<IpAddr>, Vec<IpAddr>) = routes
+        .iter()
+        .filter_map(|route| if let Route::From(ip) = route { Some(*ip) } else { None })
+        .partition(IpAddr::is_loopback);
+    let outer =
+        Vec::from_iter(interfaces.into_iter().flatten().filter(|(name, _)| !is_host_local(name)).map(|at| at.1));
+    if let Some(ip) = routed.iter().find(|ip| outer.contains(ip)).or(routed.first()) {
+        return Choice::Routed(*ip);
+    }
+    let reaches_none = !routes.is_empty() && routes.iter().all(|route| *route == Route::Unreachable);
+    let may_learn = routes.iter().any(|route| matches!(route, Route::Unresolved | Route::Unreachable));
+    let (four, six): (Vec<IpAddr>, Vec<IpAddr>) = outer.into_iter().partition(IpAddr::is_ipv4);
+    match (&four[..], &six[..], looped.first()) {
+        ([only], _, _) | ([], [only], _) if reaches_none => Choice::NotYet(Some(*only)),
+        ([only], _, _) | ([], [only], _) | ([], [], Some(only)) => Choice::Only(*only),
+        ([], [], None) if interfaces.is_some() => Choice::NotYet(None),
+        _ if may_learn => Choice::NotYet(None),
+        _ => Choice::Ambiguous,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Choice::{Ambiguous, NotYet, Only, Routed};
+    use super::Route::{OwnName, Unreachable, Unresolved};
+    use super::*;
+
+    #[test]
+    fn the_route_decides_then_the_only_address_and_loopback_last() {
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+        let from = |text| Route::From(ip(text));
+        for (routes, has, meant) in [
+            (&[from("127.0.0.1"), from("10.0.0.2")][..], "eth0=10.0.0.1 eth1=10.0.0.2", Routed(ip("10.0.0.2"))),
+            (&[from("fd00::1")], "eth0=10.0.0.1 eth0=fd00::1", Routed(ip("fd00::1"))),
+            (&[from("172.17.0.1")], "eth0=10.0.0.1 docker0=172.17.0.1", Routed(ip("172.17.0.1"))),
+            (&[from("127.0.0.1")], "eth0=203.0.113.5 eth0=fd00::1 eth0=fd00::2", Only(ip("203.0.113.5"))),
+            (&[], "eth0=fd00::1", Only(ip("fd00::1"))),
+            (&[from("127.0.0.1")], "", Only(ip("127.0.0.1"))),
+            (&[OwnName], "br-lan=10.0.0.1 docker0=172.17.0.1 br-0123456789ab=172.18.0.1", Only(ip("10.0.0.1"))),
+            (&[Unresolved], "eth0=10.0.0.1", Only(ip("10.0.0.1"))),
+            (&[Unreachable], "wg0=10.9.0.1", NotYet(Some(ip("10.9.0.1")))),
+            (&[], "", NotYet(None)),
+            (&[OwnName], "docker0=172.17.0.1", NotYet(None)),
+            (&[Unresolved], "eth0=10.0.0.1 eth1=10.1.0.1", NotYet(None)),
+            (&[OwnName], "eth0=10.0.0.1 eth1=10.1.0.1", Ambiguous),
+        ] {
+            let pairs = has.split_whitespace().map(|pair| pair.split_once('=').unwrap());
+            let interfaces = Vec::from_iter(pairs.map(|(name, addr)| (name.to_owned(), ip(addr))));
+            assert_eq!(choose(routes, Some(&interfaces)), meant, "{routes:?} | {has}");
+        }
+    }
+
+    #[test]
+    fn a_system_that_lists_no_interfaces_is_reported_and_not_waited_for() {
+        assert_eq!(choose(&[OwnName], None), Ambiguous);
+        let error = AddressError { candidates: Vec::new(), unlisted: Some("not supported".into()) };
+        assert!(error.to_string().contains("cannot be listed: not supported; allow AF_NETLINK"), "{error}");
+    }
+}

@@ -1,0 +1,45 @@
+//! What a node holds back until it knows its cluster.
+//!
+//! Members dial a restarted node at once, and its application asks at once. Until the node has another member's list,
+//! "no keys" and "not a member" would be guesses.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+/// How long members' calls wait in all. A join takes a few round trips, and a node without seeds needs two comparisons,
+/// each within half a second.
+const HOLD_MAX: Duration = Duration::from_secs(2);
+
+/// Written by the loop after it has published the members.
+#[derive(Debug, Default)]
+pub(crate) struct FirstJoin {
+    is_pending: AtomicBool,
+    calls_released: CancellationToken,
+}
+
+impl FirstJoin {
+    /// Whether the node was told of other members, and does not know them yet.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.is_pending.load(Ordering::Acquire)
+    }
+
+    /// Returns whether that is a change.
+    pub(crate) fn set_pending(&self, is_pending: bool) -> bool {
+        self.is_pending.swap(is_pending, Ordering::AcqRel) != is_pending
+    }
+
+    pub(crate) fn release_calls(&self) {
+        self.calls_released.cancel();
+    }
+
+    /// Waits until a handler would find the members that its caller knows. The caller shows that there is a cluster, even
+    /// if this node has not been told to join yet.
+    pub(crate) async fn hold_call(&self) {
+        if !self.calls_released.is_cancelled() {
+            let _in_time = tokio::time::timeout(HOLD_MAX, self.calls_released.cancelled()).await;
+            self.release_calls();
+        }
+    }
+}
