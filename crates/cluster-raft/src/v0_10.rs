@@ -4,6 +4,7 @@
 //! openraft 0.9 whose types have the same shape. Ids, encodings and traffic reports are those of the crate's root.
 
 mod answering;
+mod guards;
 mod handover;
 mod member;
 mod network;

@@ -17,6 +17,7 @@ use openraft_0_10::vote::RaftVote;
 use openraft_0_10::{LogIdOptionExt, Raft, RaftTypeConfig, Snapshot};
 use tokio::sync::Notify;
 
+use super::guards::Guards;
 use super::wire::{self, Asked};
 use crate::RaftId;
 use crate::consensus::{Consensus, SnapshotData, Unstored, unstored};
@@ -33,6 +34,7 @@ pub(super) type Room<D> = Box<dyn Fn() -> BoxFuture<'static, io::Result<D>> + Se
 pub(super) struct Answering<C: RaftTypeConfig, M: RaftStateMachine<C>> {
     raft: Raft<C, M>,
     group: Arc<Group>,
+    guards: Arc<Guards<C>>,
     room: Room<M::SnapshotData>,
     turns: Turns,
 }
@@ -67,8 +69,13 @@ impl Turns {
 }
 
 impl<C: RaftTypeConfig, M: RaftStateMachine<C>> Answering<C, M> {
-    pub(super) fn new(raft: Raft<C, M>, group: Arc<Group>, room: Room<M::SnapshotData>) -> Self {
-        Self { raft, group, room, turns: Turns::default() }
+    pub(super) fn new(
+        raft: Raft<C, M>,
+        group: Arc<Group>,
+        guards: Arc<Guards<C>>,
+        room: Room<M::SnapshotData>,
+    ) -> Self {
+        Self { raft, group, guards, room, turns: Turns::default() }
     }
 
     async fn append(&self, request: AppendEntriesRequest<C>, behind: bool) -> Result<Bytes, Failed> {
@@ -105,9 +112,18 @@ where
         }
         match asked {
             Asked::Append { request, behind } => self.append(request, behind).await,
-            Asked::Vote(request) => wire::write_reply(self.raft.vote(request).await),
+            Asked::Vote(mut request) => {
+                // With early elections, nobody may rely on a lease.
+                if request.leadership_transfer && !self.group.settings.early_elections {
+                    request.leadership_transfer = self.guards.is_handed_over(&self.raft, &request.vote).await;
+                }
+                wire::write_reply(self.raft.vote(request).await)
+            }
             Asked::PreVote(request) => wire::write_reply(self.raft.pre_vote(request).await),
-            Asked::Lead(request) => wire::write_reply(self.raft.handle_transfer_leader(request).await),
+            Asked::Lead(request) => {
+                self.guards.note_handover(&request);
+                wire::write_reply(self.raft.handle_transfer_leader(request).await)
+            }
             Asked::WouldLead => {
                 let runs = self.raft.metrics().borrow_watched().running_state.clone();
                 wire::write_reply(runs.map(|()| self.group.may_stand.load(Ordering::Relaxed)))

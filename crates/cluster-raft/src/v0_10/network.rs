@@ -16,6 +16,7 @@ use openraft_0_10::raft::{
 };
 use openraft_0_10::{ErrorSubject, ErrorVerb, OptionalSend, RaftNetworkFactory, RaftTypeConfig, StorageError};
 
+use super::guards::Guards;
 use super::member::Member;
 use super::pipeline::{Abilities, OwnLog, Pipeline};
 use super::wire;
@@ -30,18 +31,24 @@ pub struct Network<C: RaftTypeConfig, D> {
     pub(super) group: Arc<Group>,
     /// Set before Raft runs.
     pub(super) own_log: Arc<OnceLock<OwnLog<C>>>,
+    pub(super) guards: Arc<Guards<C>>,
     data: PhantomData<fn(D)>,
 }
 
 impl<C: RaftTypeConfig, D> Network<C, D> {
     pub(super) fn new(group: Arc<Group>) -> Self {
-        Self { group, own_log: Arc::default(), data: PhantomData }
+        Self { group, own_log: Arc::default(), guards: Arc::new(Guards::new()), data: PhantomData }
     }
 }
 
 impl<C: RaftTypeConfig, D> Clone for Network<C, D> {
     fn clone(&self) -> Self {
-        Self { group: Arc::clone(&self.group), own_log: Arc::clone(&self.own_log), data: PhantomData }
+        Self {
+            group: Arc::clone(&self.group),
+            own_log: Arc::clone(&self.own_log),
+            guards: Arc::clone(&self.guards),
+            data: PhantomData,
+        }
     }
 }
 
@@ -59,6 +66,7 @@ impl<C: RaftTypeConfig<NodeId = RaftId>, D: SnapshotData> RaftNetworkFactory<C> 
             member: Member::new(&self.group, target),
             abilities: Abilities { choice: Choice::new(self.group.settings.encoding), one_at_a_time: false },
             own_log: self.own_log.get().cloned(),
+            guards: Arc::clone(&self.guards),
             pause: Pause::default(),
             data: PhantomData,
         }
@@ -70,6 +78,7 @@ pub struct Target<C: RaftTypeConfig, D> {
     member: Member,
     abilities: Abilities,
     own_log: Option<OwnLog<C>>,
+    guards: Arc<Guards<C>>,
     pause: Pause,
     data: PhantomData<fn(D)>,
 }
@@ -110,6 +119,8 @@ impl<C: RaftTypeConfig<NodeId = RaftId>, D: SnapshotData> RaftNetworkV2<C> for T
     where
         S: futures_util::Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
     {
+        let guards = Arc::clone(&self.guards);
+        let input = input.take_while(move |request| guards.may_send(request));
         let to = (&self.member, &mut self.abilities);
         let pipeline = Pipeline::new(to, self.own_log.clone(), input.boxed(), option.hard_ttl());
         Box::pin(std::future::ready(Ok(pipeline.outcomes())))
@@ -133,6 +144,7 @@ impl<C: RaftTypeConfig<NodeId = RaftId>, D: SnapshotData> RaftNetworkV2<C> for T
         request: TransferLeaderRequest<C>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<C>, RPCError<C>> {
+        self.guards.note_handover(&request);
         let reply = self.member.ask(wire::LEAD, &request, option.hard_ttl()).await;
         reply.map_err(|failed| self.member.failed(&failed, RPCTypes::TransferLeader, option.hard_ttl()))
     }

@@ -56,7 +56,8 @@ impl RaftBuilder {
     /// Uses these settings instead of [`config`].
     ///
     /// `enable_leader_restore` is off unless it is `Some(true)`. With it, a leader that restarts can miss the last
-    /// acknowledged writes in a linearizable read, unless the store syncs what it applies.
+    /// acknowledged writes in a linearizable read, unless the store syncs what it applies. Writes are slower too: the
+    /// leader sends an entry only once its own disk has it, or it could reuse the log id after a restart.
     pub fn config(self, config: Config) -> Self {
         Self { config, ..self }
     }
@@ -87,7 +88,7 @@ impl RaftBuilder {
     /// If the future is dropped, everything that it has started ends.
     pub async fn start<C, M, F>(
         self,
-        log: impl RaftLogStorage<C>,
+        mut log: impl RaftLogStorage<C>,
         machine: M,
         room: impl Fn() -> F + Send + Sync + 'static,
     ) -> Result<RaftNode<C, M>, StartError<C>>
@@ -97,7 +98,7 @@ impl RaftBuilder {
         F: Future<Output = io::Result<M::SnapshotData>> + Send + 'static,
     {
         let Self { cluster, channel, mut config, settings } = self;
-        config.enable_leader_restore.get_or_insert(false);
+        let restores = *config.enable_leader_restore.get_or_insert(false);
         let config = Arc::new(config.validate()?);
         // Without its ticks, openraft never stands by itself.
         let may_stand = config.enable_elect && config.enable_tick;
@@ -107,8 +108,13 @@ impl RaftBuilder {
         let group = Arc::new(Group::new((&cluster, channel), settings, soonest, may_stand));
         let network = Network::new(Arc::clone(&group));
         let start = async {
+            // Raft reads it again, and reports a failure.
+            let stored = if restores { log.get_log_state().await.ok() } else { None };
             let raft = Raft::build(group.id, config, network.clone(), log, machine).await?;
             network.own_log.get_or_init(|| raft.data_metrics());
+            if restores {
+                network.guards.flush_before_sending(&raft, stored.and_then(|state| state.last_log_id));
+            }
             let metrics = raft.server_metrics();
             let voters = move || metrics.borrow_watched().membership_config.membership().get_joint_config().clone();
             group.hearing.begin(voters, election_timeout);
@@ -116,7 +122,12 @@ impl RaftBuilder {
             Ok(raft)
         };
         let raft = Place::of(&cluster).run(start).await.map_err(|fatal| StartError::Fatal(Box::new(fatal)))?;
-        let answering = Answering::new(raft.clone(), Arc::clone(&group), Box::new(move || room().boxed()));
+        let answering = Answering::new(
+            raft.clone(),
+            Arc::clone(&group),
+            Arc::clone(&network.guards),
+            Box::new(move || room().boxed()),
+        );
         serving::begin(&cluster, &group, answering).await?;
         Ok(RaftNode { raft, network })
     }

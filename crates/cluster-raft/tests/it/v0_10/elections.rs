@@ -93,6 +93,28 @@ async fn nobody_speaks_for_another_and_nonsense_is_refused() {
     assert_eq!(node.status().term, 0);
 }
 
+/// The test speaks for the leader "a", for its successor "c", and for "b", which may be elected in between.
+#[tokio::test]
+async fn a_late_handover_does_not_override_the_lease_of_a_later_leader() {
+    type Ballot = Vote<vote::leader_id_adv::LeaderId<u64, cluster_raft::RaftId>>;
+    for (is_late, leader) in [(false, "c"), (true, "b")] {
+        let [a, b, c, d] = clusters().await;
+        let voter = replica(&d, only_by_handover).await;
+        let send = async |from: &cluster_manager::Cluster, body: postcard::Result<Vec<u8>>| {
+            from.request(d.node(), GROUP, body.expect("written"), TIMEOUT).await.expect("answered")
+        };
+        let heartbeat = |vote: Ballot| postcard::to_allocvec(&(0_u8, vote, None::<u8>, None::<u8>));
+        let first = Ballot::new_committed(1, id("a"));
+        send(&a, heartbeat(first)).await;
+        send(&a, postcard::to_allocvec(&(6_u8, first, id("c"), None::<u8>))).await;
+        send(if is_late { &b } else { &a }, heartbeat(if is_late { Ballot::new_committed(2, id("b")) } else { first }))
+            .await;
+        send(&c, postcard::to_allocvec(&(1_u8, Ballot::new(2, id("c")), None::<u8>, true))).await;
+        let held = voter.raft().with_raft_state(|state| *state.vote_ref()).await.expect("it runs");
+        assert_eq!(held.leader_id.node_id, id(leader));
+    }
+}
+
 fn a_follower_is_cut_off(pre_vote: bool) -> Simulation {
     let serve = move |node: SimNode| async move {
         let cluster = node.start(node.builder()).await?;

@@ -10,7 +10,7 @@ use cluster_raft::v0_10::openraft::alias::LogIdOf;
 use cluster_raft::v0_10::openraft::network::{RPCOption, RaftNetworkV2};
 use cluster_raft::v0_10::openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError};
 use cluster_raft::v0_10::openraft::testing::log_id;
-use cluster_raft::v0_10::openraft::{Entry, EntryPayload, RaftNetworkFactory, Vote};
+use cluster_raft::v0_10::openraft::{Config, Entry, EntryPayload, RaftNetworkFactory, Vote};
 use cluster_testkit::net::Latency;
 use cluster_testkit::{LinkModel, SimNode, Simulation};
 use futures_util::StreamExt;
@@ -22,7 +22,7 @@ use raft_kv::store::Scratch;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::{clusters, found, id, patient, replica, store, write};
+use super::{Settings, clusters, found, id, patient, replica, store, write};
 use crate::{TIMEOUT, put};
 
 type Append = AppendEntriesRequest<LogTypes>;
@@ -65,8 +65,12 @@ impl Asked {
 
 impl Script {
     async fn new() -> Self {
+        Self::with(|builder| builder.config(patient())).await
+    }
+
+    async fn with(settings: Settings) -> Self {
         let all = clusters().await;
-        let a = replica(&all[0], |builder| builder.config(patient())).await;
+        let a = replica(&all[0], settings).await;
         found(&a, &all[..1]).await;
         for _ in 0..40 {
             write(&a, "k", Vec::new()).await.expect("written");
@@ -125,6 +129,31 @@ async fn a_conflict_is_reported_unless_the_append_may_have_overtaken_another() {
         second(Ok(SUCCESS));
     };
     assert_eq!(script.run(singly(5..8), overtaken).await, ["5", "6"]);
+}
+
+#[tokio::test]
+async fn an_append_with_the_commit_of_a_later_leader_is_not_sent() {
+    let mut script = Script::new().await;
+    let own = Append { leader_commit: Some(at(4)), ..append(5..6, 0) };
+    let stale = Append { leader_commit: Some(log_id::<LogTypes>(2, id("c"), 6)), ..append(6..7, 0) };
+    assert_eq!(script.run(vec![own, stale], async |asked| asked.next(0).await(Ok(SUCCESS))).await, ["5"]);
+    assert!(script.asked.0.is_empty());
+}
+
+#[tokio::test]
+async fn a_leader_that_may_be_restored_sends_only_what_its_own_disk_has() {
+    let restoring: Settings = |builder| builder.config(Config { enable_leader_restore: Some(true), ..patient() });
+    let Script { mut b, mut asked, _running: (_all, a) } = Script::with(restoring).await;
+    let sent = a.raft().traffic().entries;
+    let member = async {
+        assert_eq!(a.raft().traffic().entries, sent, "its log does not go that far");
+        for _ in 0..10 {
+            write(&a, "k", Vec::new()).await.expect("written");
+        }
+        asked.next(0).await(Ok(SUCCESS));
+    };
+    let both = async { tokio::join!(biased; b.append_entries(append(50..51, 0), RPCOption::new(TIMEOUT)), member).0 };
+    assert_eq!(timeout(TIMEOUT, both).await.expect("an end").expect("answered"), AppendEntriesResponse::Success);
 }
 
 /// Openraft would count the reply to entry 6 for the empty append, which it made later: perhaps after a read began, and
