@@ -82,7 +82,7 @@ make_root() {
   printf 'root:x:0:\nnogroup:x:65534:\n' >"$root/etc/group"
   printf 'passwd: files systemd\ngroup: files systemd\n' >"$root/etc/nsswitch.conf"
   sed 's,/usr/bin/cluster,/cluster,' systemd/cluster-agent.service >"$root/etc/systemd/system/cluster-agent.service"
-  sed 's/^CLUSTER_BIND=.*/CLUSTER_BIND=127.0.0.1:7946/; s/^CLUSTER_METRICS=.*/CLUSTER_METRICS=127.0.0.1:8002/; /^CLUSTER_JOIN/d' systemd/agent.env >"$root/etc/cluster/agent.env"
+  sed 's/^#CLUSTER_BIND=.*/CLUSTER_BIND=127.0.0.1:7946/; s/^#CLUSTER_METRICS=.*/CLUSTER_METRICS=127.0.0.1:8002/; /^CLUSTER_JOIN/d' systemd/agent.env >"$root/etc/cluster/agent.env"
   "$cluster" pki init "$work/node" --cluster test && "$cluster" pki issue "$work/node" --name node && cp "$work"/node/{ca.crt,node.crt,node.key} "$root/etc/cluster"
   cat >"$root/etc/systemd/system/try.service" <<'UNIT'
 [Unit]
@@ -113,6 +113,15 @@ sleep 2
 systemctl restart cluster-agent
 systemctl stop cluster-agent
 [ "$(state Result)" = success ]
+# With only a token, and an address that comes after the start.
+rm /etc/cluster/{ca.crt,node.crt,node.key}
+echo "CLUSTER_TOKEN=$(/cluster token new)" >/etc/cluster/agent.env
+systemctl start --no-block cluster-agent
+timeout 10 sh -c 'until journalctl -u cluster-agent | grep -q "waiting for the network"; do sleep 0.2; done'
+ip link add eth0 up type bridge
+ip addr add 10.77.0.1/16 dev eth0
+systemctl start cluster-agent
+/cluster members | grep -F 10.77.0.1:7946
 touch /root/done
 TRY
 }
@@ -126,7 +135,7 @@ if able "systemd: the unit is valid" "$cluster" systemd-analyze; then
   check "systemd: the unit is valid" unit_is_valid
   check "systemd: the unit is hardened" timeout 20 systemd-analyze security --offline=true --threshold=15 "$work/cluster-agent.service"
 fi
-if able "systemd: the agent runs as a service" "$cluster" systemd-nspawn; then
+if able "systemd: the agent runs as a service" "$cluster" systemd-nspawn ip; then
   if make_root >/dev/null 2>&1 && container /bin/true >/dev/null; then
     check "systemd: the agent runs as a service" unit_runs
   else

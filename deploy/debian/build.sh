@@ -15,7 +15,7 @@ chmod 755 "$package"
 install -D -m 755 "$binary" "$package/usr/bin/cluster-fabric"
 sed 's,/usr/bin/cluster ,/usr/bin/cluster-fabric ,' systemd/cluster-agent.service |
   install -D -m 644 /dev/stdin "$package/usr/lib/systemd/system/cluster-agent.service"
-install -D -m 644 systemd/agent.env "$package/etc/cluster/agent.env"
+install -D -m 600 systemd/agent.env "$package/etc/cluster/agent.env"
 cat ../LICENSE-MIT ../LICENSE-APACHE | install -D -m 644 /dev/stdin "$package/usr/share/doc/cluster-agent/copyright"
 "$binary" man "$package/usr/share/man/man1"
 mv "$package"/usr/share/man/man1/cluster{,-fabric}.1
@@ -51,8 +51,8 @@ Priority: optional
 Description: who is in the cluster and alive
  An agent that is a member of a cluster, and the tools around it. It finds the
  others, knows within milliseconds when one of them dies, and says why it holds
- what it holds. Set CLUSTER_BIND and CLUSTER_JOIN in /etc/cluster/agent.env, put
- the keys beside it, and enable the service cluster-agent.
+ what it holds. Set CLUSTER_TOKEN and CLUSTER_JOIN in /etc/cluster/agent.env,
+ and enable the service cluster-agent.
 CONTROL
 dpkg-deb --root-owner-group --build "$package" "$out/cluster-agent_${version}_$architecture.deb" >/dev/null
 echo "$out/cluster-agent_${version}_$architecture.deb"

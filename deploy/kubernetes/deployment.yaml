@@ -3,6 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: cluster
+  labels: { app: cluster }
 spec:
   clusterIP: None
   # Agents must find each other before they are ready.
@@ -11,6 +12,7 @@ spec:
   ports:
     - { name: cluster, port: 7946, protocol: UDP }
     - { name: cluster-tcp, port: 7946, protocol: TCP }
+    - { name: metrics, port: 8002, protocol: TCP }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -46,6 +48,8 @@ spec:
       containers:
         - name: agent
           image: cluster
+          ports:
+            - { name: metrics, containerPort: 8002 }
           env:
             # A file, so that a change of the Secret reaches running pods.
             - { name: CLUSTER_TOKEN_FILE, value: /token/token }
