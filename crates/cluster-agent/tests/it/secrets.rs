@@ -218,7 +218,10 @@ fn a_key_in_any_form_is_refused_as_a_path() {
                 let output = command.env(format!("CLUSTER_{}", flag.to_uppercase()), &form).output().expect("it runs");
                 assert_eq!(
                     text(&output.stderr),
-                    format!("error: --{flag} is a private key, which is not shown: give a path\n")
+                    format!(
+                        "error: CLUSTER_{} is a private key, which is not shown: give a path\n",
+                        flag.to_uppercase()
+                    )
                 );
             }
         }
