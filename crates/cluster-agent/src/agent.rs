@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::{Cluster, Events, NodeId, Profile, ShutdownReport, StartError};
+use cluster_manager::{Cluster, ClusterBuilder, ClusterConfig, Events, NodeId, Profile, ShutdownReport, StartError};
 use tokio::sync::{broadcast, watch};
 
 use crate::admin::{self, Admin, Leave, Listening, Parts};
@@ -12,6 +12,7 @@ use crate::cli::AgentArgs;
 use crate::discover::Discover;
 use crate::events::{Ready, Writer};
 use crate::keys::{Keys, other_name};
+use crate::origin::origin;
 use crate::settings::Settings;
 use crate::signals::{HangUp, Stop};
 use crate::texts::{self, Heard};
@@ -26,6 +27,12 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
     let settings = Arc::new(Settings::load(*args)?);
     let mut stop = Stop::listen()?;
     let hang_up = HangUp::listen()?;
+    // Before the admin addresses are bound: a command would wait for an answer.
+    let builder = tokio::select! {
+        biased;
+        () = stop.asked() => return Ok(ExitCode::SUCCESS),
+        builder = prepare(&settings) => builder?,
+    };
     let mut places = Vec::new();
     for at in &settings.admin {
         places.push(Listening::for_admin(at).await?);
@@ -38,7 +45,7 @@ pub(crate) async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
         Some(addr) => Some(Listening::at("metrics", addr).await?),
         None => None,
     };
-    let Started { cluster, events, texts, heard } = start(&settings).await?;
+    let Started { cluster, events, texts, heard } = start(builder, &settings.config).await?;
     let (leave, mut asked_to_leave) = watch::channel(None);
     let parts = Parts::new(leave, texts, Arc::clone(&settings));
     admin::serve_clients(&cluster, settings.operators.clone(), parts.clone()).map_err(|e| Failure::from_error(&e))?;
@@ -96,7 +103,8 @@ struct Started {
     heard: broadcast::Receiver<Arc<Heard>>,
 }
 
-async fn start(settings: &Settings) -> Result<Started, Failure> {
+/// Reads the keys, and waits for the network if the address is to be found.
+async fn prepare(settings: &Settings) -> Result<ClusterBuilder, Failure> {
     let source = settings.keys.source(settings.name.as_ref())?;
     let builder =
         Cluster::from_source(source, Profile::Lan).await.map_err(|e| pki::advice(&e, settings.name.as_ref()))?;
@@ -107,9 +115,7 @@ async fn start(settings: &Settings) -> Result<Started, Failure> {
             builder.identity().map_or_else(ToString::to_string, |holder| other_name(name, holder)),
         ));
     }
-    let (router, texts) = texts::router()?;
-    let heard = texts.subscribe();
-    let builder = builder.config(settings.config.clone()).router(router).seeds(&settings.join);
+    let builder = builder.config(settings.config.clone()).seeds(&settings.join);
     let builder = match settings.keys {
         Keys::Token(..) => builder.find_address(settings.discover.iter().filter_map(Discover::towards)),
         Keys::Directory(_) | Keys::Files(_) => builder,
@@ -124,13 +130,30 @@ async fn start(settings: &Settings) -> Result<Started, Failure> {
         Some(path) => builder.state(path),
         None => builder,
     };
-    let started = builder.start_subscribed().await.map_err(|e| match e {
-        StartError::NotDialable { .. } => Failure::usage(format!("{e}: give it as --advertise IP:PORT")),
-        StartError::Address(_) => Failure::usage(format!("{e}: --advertise IP:PORT, or --bind IP:PORT")),
-        other => Failure::from_error(&other),
-    });
-    let (cluster, events) = started?;
+    builder.wait_for_network().await.map_err(|e| not_started(&e, &settings.config))
+}
+
+async fn start(builder: ClusterBuilder, config: &ClusterConfig) -> Result<Started, Failure> {
+    let (router, texts) = texts::router()?;
+    let heard = texts.subscribe();
+    let (cluster, events) = builder.router(router).start_subscribed().await.map_err(|e| not_started(&e, config))?;
     Ok(Started { cluster, events, texts, heard })
+}
+
+fn not_started(error: &StartError, config: &ClusterConfig) -> Failure {
+    let undialable = |key, addr| {
+        Failure::usage(format!(
+            "{}: {addr} cannot be dialled by others: give the address and port that they reach",
+            origin(key)
+        ))
+    };
+    match *error {
+        StartError::NotDialable { addr } if config.advertise == Some(addr) => undialable("advertise", addr),
+        StartError::NotDialable { addr } if config.advertise_also == Some(addr) => undialable("advertise-also", addr),
+        StartError::NotDialable { .. } => Failure::usage(format!("{error}: give it as --advertise IP:PORT")),
+        StartError::Address(_) => Failure::usage(format!("{error}: --advertise IP, or --bind IP")),
+        _ => Failure::from_error(error),
+    }
 }
 
 /// The node was not told to stop: one of its threads has panicked, and has printed why.

@@ -1,5 +1,6 @@
 //! The command line and its help.
 
+mod address;
 mod admin;
 mod kv;
 mod locks;
@@ -12,6 +13,7 @@ mod verbs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use clap::builder::BoolishValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use cluster_manager::{NodeId, Profile, Readiness};
@@ -20,6 +22,7 @@ use crate::discover::{Discover, Seed};
 use crate::keys::KeyArgs;
 use crate::list::{List, Pairs};
 use crate::plain::{plain, shown};
+pub(crate) use address::{Address, with_port};
 pub(crate) use admin::{AdminArgs, AdminAt, Role};
 pub(crate) use kv::{KvCommand, KvGetArgs, KvSetArgs};
 pub(crate) use locks::{LockArgs, RosterArgs};
@@ -53,7 +56,7 @@ impl Cli {
     pub(crate) fn from_command_line() -> Self {
         let (command, args) = variables::applied(Self::whole());
         let parsed = command.try_get_matches_from(args).and_then(|matches| Self::from_arg_matches(&matches));
-        parsed.map_err(with_plain_values).unwrap_or_else(|error| {
+        parsed.map_err(with_plain_values).map_err(variables::named_in).unwrap_or_else(|error| {
             let (said, shown) = (error.to_string(), shown(&error.to_string()));
             match error.kind() {
                 ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => error.exit(),
@@ -166,15 +169,15 @@ pub(crate) struct AgentArgs {
     pub(crate) name: Option<NodeId>,
     /// The address to bind, for UDP and TCP; port 0 picks a free port [default with a token: port 7946 of every
     /// interface]
-    #[arg(long, env = "CLUSTER_BIND", value_name = "IP:PORT")]
-    pub(crate) bind: Option<SocketAddr>,
+    #[arg(long, env = "CLUSTER_BIND", value_name = "IP[:PORT]")]
+    pub(crate) bind: Option<Address>,
     /// The address that other members dial, if it is not the bound one [default with a token: found by the route to a
     /// seed]
-    #[arg(long, env = "CLUSTER_ADVERTISE", value_name = "IP:PORT")]
-    pub(crate) advertise: Option<SocketAddr>,
+    #[arg(long, env = "CLUSTER_ADVERTISE", value_name = "IP[:PORT]")]
+    pub(crate) advertise: Option<Address>,
     /// A second address at which other members reach this node, such as an IPv6 address in addition to an IPv4 one
-    #[arg(long, env = "CLUSTER_ADVERTISE_ALSO", value_name = "IP:PORT")]
-    pub(crate) advertise_also: Option<SocketAddr>,
+    #[arg(long, env = "CLUSTER_ADVERTISE_ALSO", value_name = "IP[:PORT]")]
+    pub(crate) advertise_also: Option<Address>,
     /// A member to join through, on port 7946 unless another is given; may be repeated, any one is enough. Looked at
     /// again for as long as the agent runs
     #[arg(long, env = "CLUSTER_JOIN", value_name = "HOST[:PORT]")]
@@ -196,6 +199,7 @@ pub(crate) struct AgentArgs {
     /// Free an agent's locks as soon as a kernel reports that its process has ended; a forged report gives a lock two
     /// holders [default: false]
     #[arg(long, env = "CLUSTER_TRUST_KERNEL", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new())]
     pub(crate) trust_kernel: Option<bool>,
     /// Answer admin commands and serve the status page here: on a loopback address, on a socket that only this user can
     /// open, or both [default with a token: the socket /tmp/cluster-UID/admin]

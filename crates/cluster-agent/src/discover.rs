@@ -3,9 +3,12 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster_manager::{ClusterBuilder, Discovery, DiscoveryError, FileDiscovery, JoinSeed, SeedError};
+use cluster_manager::discovery::Lookups;
+use cluster_manager::{ClusterBuilder, Discovery, DiscoveryError, FileDiscovery, JoinSeed, SeedError, SystemResolver};
 use serde::Deserialize;
 
 /// A seed, with or without its port.
@@ -61,8 +64,10 @@ impl FromStr for Discover {
         let (kind, rest) = text.split_once(':').ok_or_else(wrong)?;
         match kind {
             "dns" => {
-                let (name, port) = rest.rsplit_once(':').ok_or_else(wrong)?;
-                let port = port.parse().ok().filter(|port| *port > 0).ok_or_else(wrong)?;
+                let (name, port) = match rest.rsplit_once(':') {
+                    Some((name, port)) => (name, port.parse().ok().filter(|port| *port > 0).ok_or_else(wrong)?),
+                    None => (rest, JoinSeed::with_default_port(rest).map(|_| JoinSeed::DEFAULT_PORT).or(Err(wrong()))?),
+                };
                 if name.is_empty() { Err(wrong()) } else { Ok(Self::Addresses(name.to_owned(), port)) }
             }
             #[cfg(feature = "srv")]
@@ -93,7 +98,7 @@ impl Discover {
     /// Adds this source to the node.
     pub(crate) fn add_to(&self, builder: ClusterBuilder) -> ClusterBuilder {
         match self {
-            Self::Addresses(name, port) => builder.discover(SystemDns { name: name.clone(), port: *port }),
+            Self::Addresses(name, port) => builder.discover(SystemDns::new(name, *port)),
             #[cfg(feature = "srv")]
             Self::Services(name) => builder.discover(cluster_manager::DnsDiscovery::services(name)),
             Self::File(path) => builder.discover(FileDiscovery::new(path)),
@@ -108,21 +113,31 @@ const NO_ADDRESS: [&str; 2] = ["No address associated with hostname", "Name has 
 /// The addresses of a name, from the resolver of the operating system, as for `--join`.
 #[derive(Debug)]
 struct SystemDns {
+    /// With its port.
     name: String,
-    port: u16,
+    lookups: Lookups,
+}
+
+impl SystemDns {
+    /// Less than the 10 s after which a discovery is cancelled, so that the lookup is kept for the next query.
+    const TIMEOUT: Duration = Duration::from_secs(9);
+
+    fn new(name: &str, port: u16) -> Self {
+        Self { name: format!("{name}:{port}"), lookups: Lookups::new(Arc::new(SystemResolver)) }
+    }
 }
 
 #[async_trait]
 impl Discovery for SystemDns {
     fn describe(&self) -> String {
-        format!("dns {}:{}", self.name, self.port)
+        format!("dns {}", self.name)
     }
 
     async fn find(&self) -> Result<Vec<JoinSeed>, DiscoveryError> {
-        match tokio::net::lookup_host((self.name.as_str(), self.port)).await {
-            Ok(found) => Ok(found.map(JoinSeed::from).collect()),
-            Err(error) if NO_ADDRESS.iter().any(|text| error.to_string().ends_with(text)) => Ok(Vec::new()),
-            Err(error) => Err(DiscoveryError::Unavailable { what: self.describe(), reason: error.to_string() }),
+        match self.lookups.resolve(&self.name, Self::TIMEOUT).await {
+            Ok(found) => Ok(found.into_iter().map(JoinSeed::from).collect()),
+            Err(error) if NO_ADDRESS.iter().any(|text| error.ends_with(text)) => Ok(Vec::new()),
+            Err(error) => Err(DiscoveryError::Unavailable { what: self.describe(), reason: error }),
         }
     }
 }
@@ -134,8 +149,10 @@ mod tests {
     #[test]
     fn each_kind_is_understood_and_the_rest_is_refused_with_what_there_is() {
         assert_eq!("dns:db.internal:7946".parse(), Ok(Discover::Addresses("db.internal".into(), 7946)));
+        assert_eq!("dns:db".parse(), Ok(Discover::Addresses("db".into(), 7946)));
         assert_eq!("file:/etc/seeds".parse(), Ok(Discover::File("/etc/seeds".into())));
-        for wrong in ["", "dns", "dns:", "dns:db", "dns::7", "dns:db:0", "dns:db:70000", "file:", "consul:x", "db:7946"]
+        for wrong in
+            ["", "dns", "dns:", "dns:7946", "dns::7", "dns:db:0", "dns:db:70000", "file:", "consul:x", "db:7946"]
         {
             let error = wrong.parse::<Discover>().unwrap_err().to_string();
             assert!(error.starts_with(&format!("{wrong:?} is not a discovery source: use dns:NAME:PORT")), "{error}");
@@ -154,7 +171,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_addresses_of_a_name_get_the_port() {
-        let dns = SystemDns { name: "localhost".into(), port: 9 };
+        let dns = SystemDns::new("localhost", 9);
         assert_eq!(dns.describe(), "dns localhost:9");
         let found = dns.find().await.unwrap();
         assert!(found.iter().any(|seed| seed.to_string() == "127.0.0.1:9"), "{found:?}");

@@ -11,6 +11,7 @@ use cluster_manager::{ClusterName, NodeId, Pki, TokenSource};
 
 use crate::Failure;
 use crate::list::{self, List};
+use crate::origin::origin;
 use crate::token;
 
 /// The options for keys, from the command line, the environment or the settings file.
@@ -148,22 +149,23 @@ impl KeyArgs {
 
     pub(crate) fn naming(&self) -> Result<Naming, Failure> {
         let cluster: Option<ClusterName> = match &self.cluster {
-            Some(cluster) => Some(cluster.parse().map_err(|e| Failure::usage(format!("--cluster: {e}")))?),
+            Some(cluster) => Some(cluster.parse().map_err(|e| Failure::usage(format!("{}: {e}", origin("cluster"))))?),
             None => None,
         };
         let (members, clients) = (list::all(self.identity.clone()), list::all(self.client_identity.clone()));
         let Some(cluster) = cluster else {
             return match members.iter().chain(&clients).next() {
                 Some(pattern) => Err(Failure::usage(format!(
-                    "--identity {pattern}: this pattern does not include the cluster name, so --cluster is required"
+                    "{} {pattern}: this pattern does not include the cluster name, so --cluster is required",
+                    origin(if members.is_empty() { "client-identity" } else { "identity" })
                 ))),
                 None => Ok(Naming::uris()),
             };
         };
-        let wrong = |e| Failure::usage(format!("--identity: {e}"));
+        let wrong = |key| move |e| Failure::usage(format!("{}: {e}", origin(key)));
         let naming = members.iter().try_fold(Naming::of(cluster), |naming, pattern| naming.members(pattern));
-        let naming = naming.map_err(wrong)?;
-        clients.iter().try_fold(naming, |naming, pattern| naming.clients(pattern)).map_err(wrong)
+        let naming = naming.map_err(wrong("identity"))?;
+        clients.iter().try_fold(naming, |naming, pattern| naming.clients(pattern)).map_err(wrong("client-identity"))
     }
 }
 
@@ -190,7 +192,8 @@ impl Keys {
     /// Whether an agent could start with these keys now, and whom it would refuse. Writes nothing.
     pub(crate) fn check(&self, name: Option<&NodeId>) -> Result<Revocations, Failure> {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let of_token = |e| Failure::in_file("token-file", &Failure::from_error(&e));
+        // The error names its file or the host's name, and the token may come from a variable.
+        let of_token = |e| Failure::usage(Failure::from_error(&e));
         match (self, name) {
             (Self::Token(token, Some(other)), name) => token.tokens().map_err(of_token).and_then(|_| other.check(name)),
             (Self::Token(token, None), name) => {
@@ -224,7 +227,7 @@ pub(crate) fn refuse_key(flag: &str, path: &Path) -> Result<(), Failure> {
     // Eight characters look like a key only if they are the beginning of one.
     let is_body = is_base64 && text.len() >= 64 && may_hold_key(&text[..8]);
     match (is_body || LABELS.iter().any(|label| text.contains(label))) && !path.exists() {
-        true => Err(Failure::usage(format!("--{flag} is a private key, which is not shown: give a path"))),
+        true => Err(Failure::usage(format!("{} is a private key, which is not shown: give a path", origin(flag)))),
         false => Ok(()),
     }
 }

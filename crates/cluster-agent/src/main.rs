@@ -19,6 +19,7 @@ mod list;
 mod logging;
 #[cfg_attr(not(unix), path = "notify/elsewhere.rs")]
 mod notify;
+mod origin;
 mod pki;
 mod plain;
 mod reload;

@@ -124,11 +124,13 @@ pub(crate) fn advice(error: &PkiError, name: Option<&NodeId>) -> Failure {
     if has_authority {
         return Failure::new(format!(
             "{error}\non the machine that has ca.key, issue a certificate for this node:\n  cluster pki issue DIR --name {name}\n\
-             and copy {name}.crt, {name}.key and {name}.secret to {dir}"
+             and copy {name}.crt, {name}.key and {name}.secret to {dir}\n\
+             if the cluster has a token, use `cluster token issue` on a machine that has it"
         ));
     }
     Failure::new(format!(
         "{error}\nmake an authority once, and a certificate for this node:\n  \
-         cluster pki init {dir} --cluster NAME\n  cluster pki issue {dir} --name {name}"
+         cluster pki init {dir} --cluster NAME\n  cluster pki issue {dir} --name {name}\n\
+         if the cluster has a token, leave --pki out, or use `cluster token issue`"
     ))
 }

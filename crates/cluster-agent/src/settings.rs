@@ -11,10 +11,11 @@ use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Readiness, Roste
 use serde::Deserialize;
 
 use crate::Failure;
-use crate::cli::{AdminAt, AgentArgs, EventFormat, Role};
+use crate::cli::{Address, AdminAt, AgentArgs, EventFormat, Role};
 use crate::discover::{Discover, Seed};
 use crate::keys::{KeyArgs, Keys, refuse_key};
 use crate::list::{self, List};
+use crate::origin::{given_as, origin};
 pub(crate) use check::check;
 use file::read;
 
@@ -44,10 +45,10 @@ pub(crate) struct Settings {
 #[serde(deny_unknown_fields)]
 struct File {
     name: Option<String>,
-    bind: Option<SocketAddr>,
-    advertise: Option<SocketAddr>,
+    bind: Option<Address>,
+    advertise: Option<Address>,
     #[serde(rename = "advertise-also", alias = "advertise_also")]
-    advertise_also: Option<SocketAddr>,
+    advertise_also: Option<Address>,
     expect: Option<usize>,
     readiness: Option<Readiness>,
     roster: Option<List<NodeId>>,
@@ -135,6 +136,7 @@ impl Settings {
         let places = places.map_err(|e| Failure::in_file("admin", &e))?;
         let operators: Result<Vec<NodeId>, _> = file.operator.0.iter().map(|name| name.parse()).collect();
         let operators = operators.map_err(|e| Failure::in_file("operator", &e))?;
+        let has_filed_metadata = !file.meta.is_empty() || file.zone.is_some();
         let mut metadata: Vec<(String, String)> = file.meta.into_iter().collect();
         metadata.extend(args.meta.into_iter().flat_map(|pairs| pairs.0));
         metadata.extend(args.zone.or(file.zone).map(|zone| ("zone".to_owned(), zone)));
@@ -154,17 +156,19 @@ impl Settings {
         config.bind = args
             .bind
             .or(file.bind)
+            .map(|addr| addr.or_port(JoinSeed::DEFAULT_PORT))
             .or_else(|| has_token.then(address::everywhere))
             .ok_or_else(|| Failure::missing("bind"))?;
-        config.advertise = args.advertise.or(file.advertise);
-        config.advertise_also = args.advertise_also.or(file.advertise_also);
+        config.advertise = args.advertise.or(file.advertise).map(|addr| addr.or_port(config.bind.port()));
+        config.advertise_also =
+            args.advertise_also.or(file.advertise_also).map(|addr| addr.or_port(config.bind.port()));
         config.expect = args.expect.or(file.expect);
         config.readiness = args.readiness.or(file.readiness).unwrap_or_default();
         let voters = if args.roster.is_empty() { file.roster.map(|list| list.0) } else { Some(list::all(args.roster)) };
         let roster = voters.map(|voters| Roster::new(voters.iter().map(NodeId::as_str)));
-        config.roster = roster.transpose().map_err(|e| Failure::usage(format!("--roster: {e}")))?;
+        config.roster = roster.transpose().map_err(|e| Failure::usage(format!("{}: {e}", origin("roster"))))?;
         config.trust_kernel = args.trust_kernel.or(file.trust_kernel).unwrap_or_default();
-        config.set_metadata(metadata).map_err(|e| Failure::usage(format!("the metadata (--meta, --zone): {e}")))?;
+        config.set_metadata(metadata).map_err(|e| invalid_metadata(&e, has_filed_metadata))?;
         let invalid = |e| Failure::usage(format!("the --config file: {e}"));
         tuning.apply(&mut config).map_err(invalid)?;
         config.check().map_err(invalid)?;
@@ -184,6 +188,12 @@ impl Settings {
             events: args.events.or(file_events).unwrap_or_default(),
         })
     }
+}
+
+/// Metadata is merged from several places, and its size is that of all.
+fn invalid_metadata(error: &cluster_manager::MetadataError, is_in_file: bool) -> Failure {
+    let origins = [given_as("meta"), given_as("zone"), is_in_file.then(|| "the --config file".to_owned())];
+    Failure::usage(format!("the metadata ({}): {error}", Vec::from_iter(origins.into_iter().flatten()).join(", ")))
 }
 
 fn event_format(text: &str) -> Result<EventFormat, Failure> {
@@ -234,6 +244,24 @@ mod tests {
         assert_eq!(settings.join, ["127.0.0.1:3".parse().unwrap()]);
         assert_eq!(settings.events, EventFormat::None);
         assert_eq!(settings.config.bind, "127.0.0.1:1".parse().unwrap());
+    }
+
+    #[test]
+    fn a_port_that_is_left_out_is_the_default_or_the_bound_one() {
+        for (lines, bind, advertise) in [
+            ("bind = '0.0.0.0'\nadvertise = '10.0.0.1'", "0.0.0.0:7946", "10.0.0.1:7946"),
+            ("bind = '[::]:7000'\nadvertise = '[fd00::1]'", "[::]:7000", "[fd00::1]:7000"),
+            ("bind = '[::]:7000'\nadvertise = '10.0.0.1:7946'", "[::]:7000", "10.0.0.1:7946"),
+        ] {
+            let config = merge(AgentArgs::default(), &format!("name = 'a'\npki = 'x'\n{lines}")).unwrap().config;
+            assert_eq!((config.bind, config.advertise), (bind.parse().unwrap(), advertise.parse().ok()));
+        }
+    }
+
+    #[test]
+    fn the_length_of_packets_may_have_a_unit() {
+        let settings = merge(AgentArgs::default(), &format!("{COMPLETE}[links]\nmtu_max = '1400 B'")).unwrap();
+        assert_eq!(settings.config.quic.mtu_max, 1_400);
     }
 
     #[test]

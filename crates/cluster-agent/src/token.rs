@@ -10,6 +10,7 @@ use cluster_manager::{TokenSource, Tokens};
 
 use crate::Failure;
 use crate::list::variable;
+use crate::origin::origin;
 
 /// What `cluster health` and `cluster token show` say of every token.
 pub(crate) const CAUTION: &str = "whoever has it can take any name";
@@ -39,8 +40,11 @@ pub(crate) fn source(
 ) -> Result<Option<TokenSource>, Failure> {
     if let Some(file) = file {
         if file.to_string_lossy().contains(TOKEN_PREFIX) && !file.exists() {
-            let words =
-                format!("--token-file is a token, not a path: put it into a file, or into {}", TokenSource::VARIABLE);
+            let words = format!(
+                "{} is a token, not a path: put it into a file, or into {}",
+                origin("token-file"),
+                TokenSource::VARIABLE
+            );
             return Err(Failure::usage(words));
         }
         return Ok(Some(TokenSource::from_file(file)));

@@ -93,7 +93,7 @@ pub(crate) struct AdminArgs {
     #[arg(long, env = "CLUSTER_ADMIN", value_name = "IP:PORT|PATH")]
     pub(crate) admin: Vec<List<AdminAt>>,
     /// Ask any member at its address instead, over a link and with a client's certificate (--as or --cert)
-    #[arg(long, env = "CLUSTER_REMOTE", value_name = "HOST:PORT")]
+    #[arg(long, env = "CLUSTER_REMOTE", value_name = "HOST[:PORT]")]
     pub(crate) remote: Option<String>,
     /// The client to act as; its certificate is in the --pki directory
     #[arg(long = "as", env = "CLUSTER_AS", value_name = "CLIENT", help_heading = "Identity")]

@@ -25,7 +25,7 @@ pub(crate) enum PkiCommand {
         #[command(flatten)]
         whom: Subject,
         /// How long the certificate is valid [default: as long as the previous one, or a year]
-        #[arg(long = "for", value_name = "SPAN")]
+        #[arg(long = "for", value_name = "SPAN", value_parser = lifetime)]
         lifetime: Option<humantime::Duration>,
     },
     /// Create a key and a certificate signing request (CSR) for another authority
@@ -55,7 +55,7 @@ pub(crate) enum PkiCommand {
         #[arg(long, value_name = "NAME")]
         client: Option<NodeId>,
         /// How long the certificate is valid
-        #[arg(long = "for", value_name = "SPAN", default_value = "365days")]
+        #[arg(long = "for", value_name = "SPAN", default_value = "365days", value_parser = lifetime)]
         lifetime: humantime::Duration,
     },
     /// Show the holder, expiry and problems of certificates; fails if there are any problems
@@ -91,5 +91,13 @@ impl Subject {
     pub(crate) fn role(self) -> Result<Role, Failure> {
         let holder = self.name.map(Role::Node).or_else(|| self.client.map(Role::Client));
         holder.ok_or_else(|| Failure::usage("give --name or --client"))
+    }
+}
+
+/// Certificates count whole seconds.
+pub(super) fn lifetime(text: &str) -> Result<humantime::Duration, String> {
+    match text.parse::<humantime::Duration>() {
+        Ok(span) if span.as_secs() == 0 => Err("the certificate would expire at once: give 1s or more".into()),
+        parsed => parsed.map_err(|e| e.to_string()),
     }
 }

@@ -3,9 +3,11 @@
 use std::ffi::OsString;
 use std::io::Write;
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use cluster_manager::pool::input::may_hold_key;
 
 use crate::list::{Pairs, variable, word};
+use crate::origin::{self, given_as};
 
 /// Prepares a command and its arguments for the variables of this process.
 pub(super) fn applied(command: clap::Command) -> (clap::Command, Vec<OsString>) {
@@ -16,10 +18,33 @@ pub(super) fn applied(command: clap::Command) -> (clap::Command, Vec<OsString>) 
     while let Some(below) = args.get(at).and_then(|name| asked.find_subcommand(name)) {
         (asked, at) = (below, at + 1);
     }
+    origin::record(asked.get_arguments().filter_map(|arg| source_of(arg, &args)).collect());
     if at > 1 {
         args.splice(at..at, flags_for(asked, &args));
     }
     (command, args)
+}
+
+/// The long name of an argument that is given, and its flag or variable.
+fn source_of(arg: &clap::Arg, args: &[OsString]) -> Option<(String, String)> {
+    let long = arg.get_long()?;
+    let source = match is_given(args, &[long]) {
+        true => format!("--{long}"),
+        false => arg.get_env().filter(|name| variable(name).is_some())?.display().to_string(),
+    };
+    Some((long.to_owned(), source))
+}
+
+/// clap names the flag even if the wrong value is that of its variable.
+pub(super) fn named_in(mut error: clap::Error) -> clap::Error {
+    if matches!(error.kind(), ErrorKind::InvalidValue | ErrorKind::ValueValidation)
+        && let Some(ContextValue::String(usage)) = error.get(ContextKind::InvalidArg)
+        && let Some(long) = usage.strip_prefix("--").and_then(|usage| usage.split([' ', '[']).next())
+        && let Some(name) = given_as(long).filter(|name| !name.starts_with("--"))
+    {
+        error.insert(ContextKind::InvalidArg, ContextValue::String(name));
+    }
+    error
 }
 
 fn is_given(args: &[OsString], flags: &[&str]) -> bool {

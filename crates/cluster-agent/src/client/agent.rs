@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 
 use crate::Failure;
 use crate::admin::{ADMIN, Socket, Stream};
-use crate::cli::{AdminArgs, AdminAt};
+use crate::cli::{AdminArgs, AdminAt, with_port};
 use crate::keys::Keys;
 use crate::list;
 
@@ -42,7 +42,7 @@ impl Agent {
     /// request.
     pub(crate) async fn of(args: AdminArgs) -> Result<Self, Failure> {
         if let Some(host) = args.remote.clone() {
-            return Self::remote(host, args).await;
+            return Self::remote(with_port(&host), args).await;
         }
         let is_socket = |at: &&AdminAt| matches!(at, AdminAt::Socket(_));
         let places = list::all(args.admin);
@@ -124,7 +124,7 @@ async fn credentials(args: AdminArgs) -> Result<Credentials, Failure> {
         (Keys::Directory(pki), Some(client)) => pki.load(Role::Client(client)),
         (Keys::Directory(_), None) => {
             return Err(Failure::usage(
-                "--as is missing: name a client whose certificate was issued with `cluster pki issue --client`",
+                "--as is missing: name a client whose certificate was issued with `cluster pki issue --client` or `cluster token issue --client`",
             ));
         }
         (Keys::Token(token, _), Some(client)) => token.holder(Role::Client(client)).credentials(now).await,

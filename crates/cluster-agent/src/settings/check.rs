@@ -31,7 +31,7 @@ pub(crate) fn check(path: &Path) -> Result<String, Failure> {
     // Placeholders for the values that the command line will provide.
     let args = AgentArgs {
         name: has_no_name.then(|| "unnamed".parse().ok()).flatten(),
-        bind: has_no_bind.then(|| SocketAddr::from(([127, 0, 0, 1], 0))),
+        bind: has_no_bind.then(|| SocketAddr::from(([127, 0, 0, 1], 1)).into()),
         keys: KeyArgs { token, pki: has_no_keys.then(PathBuf::new), ..KeyArgs::default() },
         ..AgentArgs::default()
     };

@@ -23,6 +23,7 @@ mod old_agents;
 // Creates certificates in the same way as the tests of `cluster-identity`.
 #[path = "../../../cluster-identity/tests/it/openssl.rs"]
 mod openssl;
+mod origins;
 mod output;
 mod page;
 mod programs;

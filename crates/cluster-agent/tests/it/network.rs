@@ -4,6 +4,7 @@
 //! They run only in network namespaces created for the test, where they can damage nothing: use `cargo xtask
 //! integration network`.
 
+mod booting;
 mod churn;
 mod detection;
 mod disks;

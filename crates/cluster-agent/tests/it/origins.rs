@@ -1,0 +1,57 @@
+//! A value is read alike from a flag, a variable and the settings file, and its error names where it came from.
+
+use crate::agent::{cluster_command, new_token, text};
+
+/// The error of a command that has a token, these variables, and these lines in `a.toml`.
+fn error(args: &str, variables: &[(&str, &str)], lines: &str) -> String {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    std::fs::write(dir.path().join("a.toml"), lines).expect("written");
+    let mut command = cluster_command();
+    command.args(args.split(' ')).env("CLUSTER_TOKEN", new_token()).envs(variables.iter().copied());
+    let output = command.current_dir(dir.path()).output().expect("it runs");
+    assert_eq!(output.status.code(), Some(2), "{args}: {output:?}");
+    text(&output.stderr)
+}
+
+const AGENT: &str = "agent --name a --bind 127.0.0.1:0 --admin 127.0.0.1:0 --config a.toml";
+
+#[test]
+fn an_error_names_the_flag_the_variable_or_the_file() {
+    for (key, value) in [
+        ("advertise", "db"),
+        ("advertise", "0.0.0.0:1"),
+        ("roster", "a,a"),
+        ("cluster", "a/b"),
+        ("trust-kernel", "maybe"),
+    ] {
+        let flag = format!("--{key}");
+        let variable = format!("CLUSTER_{}", key.to_uppercase().replace('-', "_"));
+        let origins = [flag.as_str(), variable.as_str(), "--config file"];
+        let said = [
+            error(&format!("{AGENT} {flag} {value}"), &[(&variable, value)], ""),
+            error(AGENT, &[(&variable, value)], ""),
+            error(AGENT, &[], &format!("{key} = '{value}'")),
+        ];
+        for (said, meant) in said.iter().zip(origins) {
+            assert_eq!(Vec::from_iter(origins.into_iter().filter(|origin| said.contains(origin))), [meant], "{said}");
+        }
+    }
+    let said = error("config check a.toml", &[], "name = 'a'\nrevoked = 'gone'");
+    assert!(said.starts_with("error: gone cannot be used"), "{said}");
+}
+
+#[test]
+fn a_boolean_may_be_written_in_the_usual_ways() {
+    for value in ["1", "0", "True", "yes", "off"] {
+        let said = error(AGENT, &[("CLUSTER_TRUST_KERNEL", value)], "profile = 'moon'");
+        assert!(said.contains("use lan, wan or local"), "only the file is wrong: {said}");
+    }
+}
+
+#[test]
+fn no_certificate_is_issued_for_no_time() {
+    for command in ["token", "pki"] {
+        let said = error(&format!("{command} issue keys --name a --for 0s"), &[], "");
+        assert!(said.contains("would expire at once"), "{said}");
+    }
+}
