@@ -13,7 +13,8 @@ use cluster_manager::{Cluster, ExplainError, Fate, Health, Message, MessageError
 use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 use super::explained::Explained;
 use super::{Leave, Shared, Visitor, process};
@@ -74,6 +75,13 @@ pub(super) fn query<T: DeserializeOwned>(uri: &Uri) -> Answer<T> {
     Query::try_from_uri(uri).map(|Query(query)| query).map_err(|e| wrong(e.body_text()))
 }
 
+/// Reads an integer as JSON Schema defines it: `1500.0`, which Python makes of `1.5 * 1000`, is one too.
+pub(super) fn integer<'de, D: Deserializer<'de>, T: DeserializeOwned>(deserializer: D) -> Result<T, D::Error> {
+    let value = Value::deserialize(deserializer)?;
+    let whole = value.as_f64().filter(|n| value.is_f64() && n.fract() == 0.0 && (0.0..u64::MAX as f64).contains(n));
+    T::deserialize(whole.map_or(value, |n| Value::from(n as u64))).map_err(serde::de::Error::custom)
+}
+
 /// The page uses only what it contains, and requests data only from this agent.
 const PAGE_POLICY: &str =
     "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; img-src data:";
@@ -88,6 +96,7 @@ pub(super) async fn page() -> Response {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LeaveBody {
+    #[serde(default, deserialize_with = "integer")]
     #[schemars(range(max = u64::MAX))]
     restart_within_ms: Option<u64>,
 }
@@ -215,6 +224,7 @@ pub(super) struct MessageBody {
     #[schemars(extend("enum" = ["high", "normal", "low", null]))]
     priority: Option<String>,
     /// How long to wait for the outcome, in milliseconds; 5,000 by default.
+    #[serde(default, deserialize_with = "integer")]
     #[schemars(range(max = u64::MAX))]
     timeout_ms: Option<u64>,
 }

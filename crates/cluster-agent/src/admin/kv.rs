@@ -11,13 +11,14 @@ use axum::http::{StatusCode, Uri, header};
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use cluster_manager::keys::KEY_LEN_MAX;
 use cluster_manager::{KeyBatch, KeyChange, KeyError, KeyEvent, MemberKeys, NodeId};
 use futures_util::stream::{Stream, StreamExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::answers::{Answer, NODE_NAME, Refused, query, wrong};
+use super::answers::{Answer, NODE_NAME, Refused, integer, query, wrong};
 use super::verbs::json_body;
 use super::visitor::Visitor;
 use super::{Shared, caught_up, stream};
@@ -132,12 +133,14 @@ fn in_parts(json: Bytes, place: OwnedSemaphorePermit) -> Response {
 #[serde(deny_unknown_fields)]
 pub(super) struct Batch {
     /// Keys of 1 to 256 bytes, with values of at most 64 KiB.
+    #[schemars(extend("propertyNames" = { "minLength": 1, "maxLength": KEY_LEN_MAX }))]
     #[serde(default)]
     set: BTreeMap<String, String>,
     /// None of these may also be set.
     #[serde(default)]
     remove: Vec<String>,
     /// The keys that are set are removed after this time: with 0 at once, and without it never.
+    #[serde(default, deserialize_with = "integer")]
     #[schemars(range(max = u64::MAX))]
     ttl_ms: Option<u64>,
 }

@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::answers::{Answer, NODE_NAME, Refused, TIMEOUT_MAX, wrong};
+use super::answers::{Answer, NODE_NAME, Refused, TIMEOUT_MAX, integer, wrong};
 use super::{Shared, members};
 use crate::echo::Echo;
 use crate::plain::plain;
@@ -121,6 +121,7 @@ pub(super) async fn broadcast(
 pub(super) struct Question {
     text: String,
     /// How long each member has, in milliseconds; 5,000 by default.
+    #[serde(default, deserialize_with = "integer")]
     #[schemars(range(max = u64::MAX))]
     timeout_ms: Option<u64>,
 }

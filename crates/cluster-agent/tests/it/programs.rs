@@ -147,7 +147,7 @@ fn watch_runs_its_command_for_each_change_and_again_after_a_failure() {
 }
 
 #[test]
-fn errors_are_short_json_and_a_byte_order_mark_is_ignored() {
+fn errors_are_short_json_and_bodies_are_read_as_they_are_meant() {
     let agent = Site::new("prod").agent("a", &ADMIN);
     let admin = admin(&agent);
     let long = "ü".repeat(500_000);
@@ -156,13 +156,14 @@ fn errors_are_short_json_and_a_byte_order_mark_is_ignored() {
         ("GET", "/kv?key=%ff", String::new(), "utf-8"),
         ("GET", "/kv?prefx=a", String::new(), "prefix"),
         ("POST", "/kv", json!({ "set": long }).to_string(), "; send {"),
+        ("POST", "/kv", json!({ "ttl_ms": 1.5 }).to_string(), "ttl_ms"),
         ("POST", "/roster", json!({ "roster": [long] }).to_string(), "no node can be called"),
     ] {
         let (status, answer) = http(admin, method, path, &body);
         let error = answer.parse::<Value>().expect("JSON")["error"].to_string();
         assert!(status == 400 && error.len() < 5_000 && error.contains(words), "{path}: {status} {error:.200}");
     }
-    assert_eq!(http(admin, "POST", "/kv", "\u{feff}{\"set\": {\"k\": \"v\"}}").0, 204);
+    assert_eq!(http(admin, "POST", "/kv", "\u{feff}{\"set\": {\"k\": \"v\"}, \"ttl_ms\": 1500.0}").0, 204);
 }
 
 /// `cargo xtask openapi` compares the schemas with the answers.
