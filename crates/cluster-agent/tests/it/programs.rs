@@ -57,6 +57,38 @@ pub(crate) fn open_stream(admin: &str, path: &str) -> BufReader<TcpStream> {
 }
 
 #[test]
+fn an_agent_says_nothing_about_others_before_it_has_heard_them() {
+    let site = Site::new("prod");
+    let seed = site.agent("seed", &ADMIN);
+    run(&seed, &["kv", "set", "web/seed=1"]);
+    assert_eq!(nodes(&get_json(&seed, "/kv")), ["seed"], "a first node answers");
+    seed.signal(Signal::STOP);
+
+    let late = site.agent("late", &["--admin", "127.0.0.1:0", "--join", &seed.bind]);
+    let mut events = spawn(&late, &["kv", "watch", "web/"]);
+    let mut keys = spawn(&late, &["watch", "--prefix", "web/", "--", "cat"]);
+    let mut members = spawn(&late, &["watch", "--", "cat"]);
+    run(&late, &["kv", "set", "own=1"]);
+    assert_eq!(run(&late, &["kv", "get", "own", "--node", "late"]), "1\n");
+    assert_eq!(nodes(&get_json(&late, "/members")), ["late"], "an operator can still look");
+    let admin = admin(&late);
+    std::thread::scope(|threads| {
+        for path in ["/kv", "/kv?node=seed", "/owners?key=k", "/prometheus/targets?port=1", "/members?complete=true"] {
+            threads.spawn(move || {
+                let (status, body) = get(admin, path);
+                assert!(status == 503 && body.contains("has not joined"), "{path}: {status} {body}");
+            });
+        }
+    });
+
+    seed.signal(Signal::CONT);
+    assert_eq!(events.until("anything", |_| true)["node"], "seed");
+    events.until("caught_up", |line| line["event"] == "caught_up");
+    assert_eq!(nodes(&keys.until("anything", |_| true)), ["seed"]);
+    assert_eq!(nodes(&members.until("anything", |_| true)), ["late", "seed"]);
+}
+
+#[test]
 fn filters_owners_and_targets_follow_the_members() {
     let site = Site::new("prod");
     let mut agents = site.cluster(3, &ADMIN);

@@ -18,7 +18,13 @@ fn timed(admin: &str, path: &str) -> Duration {
 
 fn summary(mut times: Vec<Duration>) -> String {
     times.sort_unstable();
-    format!("median {:.2?}, worst of {} {:.2?}", times[times.len() / 2], times.len(), times[times.len() - 1])
+    format!(
+        "best {:.2?}, median {:.2?}, worst of {} {:.2?}",
+        times[0],
+        times[times.len() / 2],
+        times.len(),
+        times[times.len() - 1]
+    )
 }
 
 #[test]
@@ -28,13 +34,13 @@ fn thirty_watchers_of_many_keys_measured() {
     let site = Site::of(Path::new(&program), "prod");
     let agents = site.cluster(2, &["--admin", "127.0.0.1:0"]);
     let admins = [0, 1].map(|i| agents[i].admin.as_deref().expect("an admin address"));
-    let [admin, _] = admins;
+    let [admin, other] = admins;
     for count in [500, 50_000] {
         let set = serde_json::Map::from_iter((1..=count).map(|i| (format!("{i:05}"), json!("value"))));
         let batch = json!({ "set": set }).to_string();
         admins.iter().for_each(|admin| assert_eq!(http(admin, "POST", "/kv", &batch).0, 204));
         let last = format!("/kv?key={count:05}");
-        within(TIMEOUT, || has(get(admin, &last).1, "n2"));
+        within(TIMEOUT, || has(get(admin, &last).1, "n2").and(has(get(other, &last).1, "n1")));
         checked(2, &format!("one key of {}: {}", 2 * count, summary((0..101).map(|_| timed(admin, &last)).collect())));
     }
     let began = Instant::now();
