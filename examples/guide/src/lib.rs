@@ -25,6 +25,10 @@ struct WhoKeepsWhat;
 struct OneLeader;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/shards.md")]
+struct Shards;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/streams.md")]
 struct Streams;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Which crates of the workspace each crate may use.
-const EDGES: [(&str, &[&str]); 22] = [
+const EDGES: [(&str, &[&str]); 23] = [
     ("cluster-sites", &[]),
     ("cluster-types", &[]),
     ("cluster-failure", &["cluster-types"]),
@@ -24,6 +24,7 @@ const EDGES: [(&str, &[&str]); 22] = [
     ("cluster-raft", &["cluster-manager"]),
     ("services", &["cluster-manager", "cluster-grpc"]),
     ("raft_kv", &["cluster-manager", "cluster-raft"]),
+    ("counter", &["cluster-manager", "cluster-shards"]),
     ("raft_rs", &["cluster-manager"]),
     ("systems", &["cluster-manager"]),
     ("traces", &["cluster-manager"]),

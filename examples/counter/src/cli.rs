@@ -1,0 +1,38 @@
+//! The command line.
+
+mod cost;
+mod demo;
+mod fleet;
+mod ledger;
+mod member;
+mod remote;
+
+use clap::{Parser, value_parser};
+
+/// Sharded counters as real processes on 127.0.0.1.
+#[derive(Debug, Parser)]
+pub(crate) enum Cli {
+    /// Counts through a scale-out, a rolling restart and a kill, and checks every answer.
+    Demo {
+        /// The members that serve, after the scale-out. Three voters run beside them.
+        #[arg(long, default_value_t = 4, value_parser = value_parser!(u32).range(2..=32))]
+        servers: u32,
+        #[command(flatten)]
+        settings: member::Settings,
+    },
+    /// Compares the CPU time of a request by key with that of one by name. Needs Linux.
+    Cost(member::Settings),
+    /// One process of the other commands. It shuts down when its standard input ends.
+    #[command(hide = true)]
+    Member(member::Member),
+}
+
+impl Cli {
+    pub(crate) async fn run(self) -> Result<(), member::Failure> {
+        match self {
+            Self::Demo { servers, settings } => demo::run(servers, settings).await,
+            Self::Cost(settings) => cost::run(settings).await,
+            Self::Member(member) => member.run().await,
+        }
+    }
+}

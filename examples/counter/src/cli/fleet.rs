@@ -1,0 +1,100 @@
+//! Starts and stops the processes. This process is a member too: it sends the requests and has the database.
+
+use std::collections::BTreeMap;
+use std::process::Stdio;
+use std::time::{Duration, UNIX_EPOCH};
+
+use cluster_manager::shards::ShardGroup;
+use cluster_manager::{Cluster, Pki};
+use cluster_shards::Shards;
+use counter::Add;
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::member::{Failure, GROUP, Settings, VOTERS};
+use super::remote;
+
+/// The bound of every wait.
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+
+pub(super) struct Fleet {
+    pub(super) cluster: Cluster,
+    pub(super) counters: Shards<Add>,
+    settings: Settings,
+    processes: BTreeMap<String, Child>,
+    dir: TempDir,
+}
+
+impl Fleet {
+    /// Starts the voters and the first servers.
+    pub(super) async fn new(settings: Settings, servers: &[String]) -> Result<Self, Failure> {
+        let dir = tempfile::tempdir()?;
+        Pki::new(dir.path().join("pki")).init("demo".parse()?, UNIX_EPOCH.elapsed()?.as_secs())?;
+        let cluster = settings.builder(&remote::HOST.parse()?, dir.path())?.start().await?;
+        remote::host(&cluster)?;
+        let counters = Shards::new(&cluster, GROUP, settings.shards)?;
+        let mut fleet = Self { cluster, counters, settings, processes: BTreeMap::new(), dir };
+        VOTERS.into_iter().chain(servers.iter().map(String::as_str)).try_for_each(|name| fleet.start(name))?;
+        fleet.settle().await?;
+        Ok(fleet)
+    }
+
+    pub(super) fn start(&mut self, name: &str) -> Result<(), Failure> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["member", name]).arg(self.dir.path()).arg(self.cluster.local_addr().to_string());
+        command.arg(format!("--shards={}", self.settings.shards));
+        command.args(self.settings.trust_kernel.then_some("--trust-kernel"));
+        self.processes.insert(name.to_owned(), command.stdin(Stdio::piped()).kill_on_drop(true).spawn()?);
+        Ok(())
+    }
+
+    pub(super) async fn stop(&mut self, name: &str) -> Result<(), Failure> {
+        // Waiting closes its standard input.
+        let status = timeout(PATIENCE, self.take(name)?.wait()).await??;
+        if status.success() { Ok(()) } else { Err(format!("{name} ended with {status}").into()) }
+    }
+
+    pub(super) async fn kill(&mut self, name: &str) -> Result<(), Failure> {
+        Ok(self.take(name)?.kill().await?)
+    }
+
+    fn take(&mut self, name: &str) -> Result<Child, String> {
+        self.processes.remove(name).ok_or_else(|| format!("{name} does not run"))
+    }
+
+    pub(super) fn pid(&self, name: &str) -> Option<u32> {
+        self.processes.get(name)?.id()
+    }
+
+    /// A key of each shard.
+    pub(super) fn keys(&self) -> Vec<String> {
+        let mut by_shard = BTreeMap::new();
+        for key in (0_u64..).map(|n| format!("key-{n}")) {
+            by_shard.entry(self.counters.shard_of(&key)).or_insert(key);
+            if by_shard.len() == self.settings.shards as usize {
+                break;
+            }
+        }
+        by_shard.into_values().collect()
+    }
+
+    /// Waits until all servers take part, every shard has an owner, and none has moved for half a second.
+    pub(super) async fn settle(&self) -> Result<(), Failure> {
+        let began = Instant::now();
+        let servers = self.processes.len() - VOTERS.len();
+        let is_whole = |group: &ShardGroup| group.problems.is_empty() && group.members.len() == servers;
+        let mut before = Vec::new();
+        loop {
+            let health = self.cluster.health().await;
+            if health.shards == before && before.first().is_some_and(is_whole) {
+                return Ok(());
+            }
+            if began.elapsed() > PATIENCE {
+                return Err(format!("the shards did not settle within {PATIENCE:?}:\n{health}").into());
+            }
+            before = health.shards;
+            sleep(Duration::from_millis(500)).await;
+        }
+    }
+}

@@ -1,0 +1,3 @@
+//! The counters as real processes, and under faults in simulated worlds.
+
+mod processes;
