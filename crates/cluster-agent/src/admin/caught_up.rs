@@ -47,7 +47,7 @@ pub(super) fn stopped() -> Refused {
     Refused::new(StatusCode::SERVICE_UNAVAILABLE, "the agent is stopping: ask again when it is back")
 }
 
-/// No key is as long as this prefix, so the only event is `CaughtUp`.
+/// No key is as long as this prefix, so the only event is `CaughtUp`. It sorts first, so no keys are skipped.
 fn watch_nothing(cluster: &Cluster) -> KeyWatch {
-    cluster.keys().watch(&"-".repeat(KEY_LEN_MAX + 1))
+    cluster.keys().watch(&"\0".repeat(KEY_LEN_MAX + 1))
 }

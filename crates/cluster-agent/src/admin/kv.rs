@@ -104,12 +104,12 @@ impl ReadQuery {
         let mut entries = Vec::new();
         let mut room = size_max;
         for (node, keys) in members {
-            // A key is the first of those that begin with it.
-            let from = keys.scan(self.key.as_ref().unwrap_or(&self.prefix));
-            let is_match =
-                |key: &str| key.starts_with(&self.prefix) && self.key.as_ref().is_none_or(|only| only == key);
+            // Finding the start of a scan takes longer the more keys come before it, so a single key is looked up.
+            let named = self.key.as_deref().filter(|key| key.starts_with(&self.prefix));
+            let named = named.and_then(|key| Some((key, keys.get(key)?)));
+            let scanned = self.key.is_none().then(|| keys.scan(&self.prefix));
             let left = self.limit.unwrap_or(usize::MAX) - entries.len();
-            for (key, value) in from.take_while(|(key, _)| is_match(key)).take(left) {
+            for (key, value) in scanned.into_iter().flatten().chain(named).take(left) {
                 room = room.checked_sub(key.len() + value.len() + ENTRY_OVERHEAD)?;
                 entries.push(MemberEntry { node: node.as_str(), entry: Entry::new(key, value) });
             }
