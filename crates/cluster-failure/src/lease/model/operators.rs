@@ -140,9 +140,14 @@ impl Site {
             self.fleet.start(i);
         }
         self.fleet.run(3 * P);
-        let voters = self.latest().era.clone().expect("the cluster has formed").roster;
-        (0..NODES).for_each(|i| self.fleet.give(i, &voters));
-        self.fleet.run(3 * P);
+        let in_force = |site: &Self| site.latest().era.clone().expect("the cluster has formed").roster;
+        // The first time may complete a change that was pledged before.
+        for _ in 0..2 {
+            let voters = in_force(self);
+            (0..NODES).for_each(|i| self.fleet.give(i, &voters));
+            self.fleet.run(3 * P / 2);
+        }
+        let voters = in_force(self);
         let pledges = Vec::from_iter(self.fleet.machines.iter().filter_map(|machine| machine.disk.pledge.as_ref()));
         if pledges.iter().any(|pledge| *pledge != pledges[0]) {
             self.fleet.recover(index_of(&voters.voters()[0]), Recovery::new(voters, [])).unwrap();
