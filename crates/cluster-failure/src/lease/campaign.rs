@@ -1,5 +1,7 @@
 //! A candidate's effort for one name: it claims the name with a new token, waits for its turn if it must, and holds it.
 
+use std::time::Duration;
+
 use cluster_types::{Instant, NodeId};
 
 use super::config::Retry;
@@ -91,6 +93,13 @@ impl Campaign {
             *until = renewed_until.max(*until);
         }
         self.backers &= !voters;
+    }
+
+    /// Leaves the queues for a while.
+    pub(super) fn step_back(&mut self, now: Instant, pause: Duration) {
+        self.ticket = 0;
+        self.awaited = 0;
+        self.backoff.put_off(now, pause, pause);
     }
 
     pub(super) fn win(&mut self, until: Instant) {

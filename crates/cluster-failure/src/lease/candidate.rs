@@ -31,7 +31,7 @@ pub(super) struct Candidate {
     campaigns: BTreeMap<Name, Campaign>,
     /// When names are claimed. One that waits and is not here waits for a voter's word.
     starts: Agenda<Name>,
-    /// No term ends before its time here.
+    /// No term ends before its time here. A claim is given up then.
     lapses: Agenda<Name>,
     changes: Changes,
     stamp: Stamp,
@@ -146,9 +146,9 @@ impl Candidate {
         let Some(campaign) = self.campaigns.get_mut(name) else { return };
         if campaign.is_held() {
             self.ticket_min = self.floor.max(campaign.token) + 1;
-            self.lapses.remove(name);
             self.changes.note(name);
         }
+        self.lapses.remove(name);
         self.quorum.each(ALL, |line| line.drop_claim(name));
         self.quorum.each(campaign.asked, |line| line.release(campaign.claim(name)));
         if campaign.ticket != 0 {
@@ -174,10 +174,14 @@ impl Candidate {
         while let Some(name) = self.lapses.pop(now) {
             if let Some(held) = self.term(&name).filter(|held| held.until > now) {
                 self.lapses.set(&name, held.until, ());
-            } else {
-                self.give_up(&name);
-                self.wake(&name, ALL);
+                continue;
             }
+            // A claim that cannot be completed, as with a voter's full disk, must leave its votes to one that can.
+            if let Some(campaign) = self.campaigns.get_mut(&name).filter(|campaign| !campaign.is_held()) {
+                campaign.step_back(now, self.config.renewal() * 2);
+            }
+            self.give_up(&name);
+            self.wake(&name, ALL);
         }
         self.follow_voters(now);
     }
@@ -304,6 +308,7 @@ impl Candidate {
             if campaign.ticket == 0 {
                 campaign.ticket = floor.max(self.ticket_min);
             }
+            self.lapses.set(&name, now + self.config.freshness(), ());
             self.quorum.each(ALL, |line| line.claim(&name));
         }
         self.starts.next_deadline().min(self.lapses.next_deadline())

@@ -269,6 +269,11 @@ fn long_walks_of_operators_and_faults_keep_every_promise() {
 }
 
 #[test]
+fn walks_that_once_ended_without_a_leader() {
+    walks([871, 877].into_iter());
+}
+
+#[test]
 #[ignore = "takes minutes"]
 fn full_size() {
     walks(100..3_000);
