@@ -260,7 +260,9 @@ impl History {
     /// A pledge cannot be taken back, so the change is finished even if this node has another wish by now.
     fn pledge_to_join(&self) -> Option<&Roster> {
         let era = self.record.era.as_ref();
-        let peers = self.reports.all_fresh().filter(|(_, report)| Era::is_same(era, report.status.era.as_ref()));
+        // A removed voter of version 0.3 may pledge its old roster on old statuses.
+        let voters = self.reports.all_fresh().filter(|(node, _)| era.is_none_or(|era| era.roster.contains(node)));
+        let peers = voters.filter(|(_, report)| Era::is_same(era, report.status.era.as_ref()));
         peers.filter_map(|(_, report)| report.pledge()).find(|pledge| era.is_some() || pledge.contains(&self.own))
     }
 

@@ -108,6 +108,15 @@ fn rosters_that_are_swapped_during_a_cut_leave_no_pledges_behind() {
 }
 
 #[test]
+fn the_pledge_of_a_node_that_does_not_vote_changes_nothing() {
+    let mut fleet = led("abc", |_| {});
+    fleet.machines[3].disk = Record { pledge: Some(roster("abcd")), ..fleet.machines[0].disk.clone() };
+    fleet.start_with(3, "abcd");
+    fleet.run(3 * P);
+    assert_eq!((fleet.holder("x"), fleet.terms["x"].len()), (Some(0), 1));
+}
+
+#[test]
 fn pledges_that_differ_are_resolved_by_a_recovery() {
     let mut fleet = led("abc", |_| {});
     fleet.kill(2);
