@@ -90,7 +90,9 @@ pub(super) fn visit(program: &Path, facts: &mut Facts) {
     // The batch that also removes a key.
     watch.next(facts);
 
-    let refused = http(other.admin.as_deref().expect("an admin address"), "POST", "/lock", r#"{"name": "free"}"#);
+    let without_voters = Agent::run("n3", command(&format!("{agent} --name n3")));
+    let refused =
+        http(without_voters.admin.as_deref().expect("an admin address"), "POST", "/lock", r#"{"name": "free"}"#);
     answer("POST /lock without a roster", refused, facts);
     other.signal(Signal::STOP);
     let unanswered = http(admin, "POST", "/request/all", r#"{"text": "hello", "timeout_ms": 200}"#);
