@@ -29,7 +29,7 @@ use axum::middleware::from_fn;
 use axum::routing::get;
 use axum::{Extension, Router};
 use cluster_manager::Cluster;
-use tokio::sync::{Semaphore, broadcast, oneshot, watch};
+use tokio::sync::{broadcast, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::Failure;
@@ -65,8 +65,7 @@ pub(crate) struct Parts {
     texts: broadcast::Sender<Arc<Heard>>,
     settings: Arc<Settings>,
     caught_up: Arc<CaughtUp>,
-    /// Permits for holders of locks.
-    locks: Arc<Semaphore>,
+    locks: locks::clients::Clients,
 }
 
 impl Parts {
@@ -75,8 +74,7 @@ impl Parts {
         texts: broadcast::Sender<Arc<Heard>>,
         settings: Arc<Settings>,
     ) -> Self {
-        let locks = Arc::new(Semaphore::new(locks::LOCKS));
-        Self { leave, texts, settings, caught_up: Arc::default(), locks }
+        Self { leave, texts, settings, caught_up: Arc::default(), locks: locks::clients::Clients::default() }
     }
 
     fn of(self, cluster: Cluster, readers: Readers) -> Shared {

@@ -25,7 +25,7 @@ use crate::plain::{plain, shown};
 pub(crate) use address::{Address, with_port};
 pub(crate) use admin::{AdminArgs, AdminAt, Role};
 pub(crate) use kv::{KvCommand, KvGetArgs, KvSetArgs};
-pub(crate) use locks::{LockArgs, RosterArgs};
+pub(crate) use locks::{LockArgs, RecoverArgs, RosterArgs};
 pub(crate) use members::{OwnerArgs, TargetsArgs, WatchArgs};
 pub(crate) use pki::PkiCommand;
 pub(crate) use token::TokenCommand;
@@ -121,10 +121,12 @@ pub(crate) enum Command {
     Broadcast(BroadcastArgs),
     /// Wait until the agent leads a name, and run a command for as long as it does. Exits with the command's code.
     Lock(LockArgs),
-    /// List the names that have a leader, as a voter knows them.
+    /// Show the roster in force, the voters that are missing, and the names that have a leader.
     Leaders(MembersArgs),
     /// Give an agent another roster, until it stops.
     Roster(RosterArgs),
+    /// Put a new roster in force after a majority of the voters is lost for good.
+    Recover(RecoverArgs),
     /// Change what an agent logs, until it stops.
     Log(LogArgs),
     /// Make an agent reload its keys, certificates and revocations now, as SIGHUP does.

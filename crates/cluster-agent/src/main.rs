@@ -40,13 +40,13 @@ use cli::{AdminArgs, Cli, Command, ConfigCommand};
 #[derive(Debug)]
 pub(crate) struct Failure {
     message: String,
-    usage: bool,
+    code: u8,
 }
 
 impl Failure {
     /// The command failed.
     pub(crate) fn new(message: impl fmt::Display) -> Self {
-        Self { message: plain::shown(&message.to_string()), usage: false }
+        Self { message: plain::shown(&message.to_string()), code: 1 }
     }
 
     /// An error and all of its sources, in one line.
@@ -65,7 +65,12 @@ impl Failure {
 
     /// The command was not understood.
     pub(crate) fn usage(message: impl fmt::Display) -> Self {
-        Self { usage: true, ..Self::new(message) }
+        Self::new(message).with_code(2)
+    }
+
+    /// The same failure with another exit code.
+    pub(crate) fn with_code(self, code: u8) -> Self {
+        Self { code, ..self }
     }
 
     /// A required option is missing.
@@ -89,6 +94,11 @@ impl fmt::Display for Failure {
 fn main() -> ExitCode {
     let outcome = client::become_command().and_then(|()| {
         let cli = Cli::from_command_line();
+        if matches!(cli.command, Command::Lock(_))
+            && let Some(code) = client::delegate_to_watcher()?
+        {
+            return Ok(code);
+        }
         logging::start().and_then(|()| run(cli.command))
     });
     logging::finish();
@@ -96,7 +106,7 @@ fn main() -> ExitCode {
         Ok(code) => code,
         Err(failure) => {
             eprintln!("error: {failure}");
-            ExitCode::from(if failure.usage { 2 } else { 1 })
+            ExitCode::from(failure.code)
         }
     }
 }
@@ -122,6 +132,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Lock(args) => ask(args.admin.clone(), async |agent| client::lock(agent, args).await),
         Command::Leaders(args) => ask(args.admin.clone(), async |agent| client::leaders(agent, args).await),
         Command::Roster(args) => ask(args.admin.clone(), async |agent| client::roster(agent, args).await),
+        Command::Recover(args) => ask(args.admin.clone(), async |agent| client::recover(agent, args).await),
         Command::Log(args) => ask(args.admin.clone(), async |agent| client::log(agent, args).await),
         Command::Reload(args) => ask(args, client::reload),
         Command::Leave(args) => ask(args.admin.clone(), async |agent| client::leave(agent, args).await),

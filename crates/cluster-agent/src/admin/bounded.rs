@@ -30,7 +30,7 @@ use super::listening::{Listening, Stream};
 
 /// Concurrent connections. A further one takes the place of the oldest that has not asked anything yet; if all have, it
 /// waits.
-const PLACES: usize = 64;
+const PLACES: usize = 64 + super::locks::clients::CLIENTS_MAX;
 
 /// How long a client may take to send the head of a request, and then its body.
 const QUESTION: Duration = Duration::from_secs(5);

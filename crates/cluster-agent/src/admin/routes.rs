@@ -92,21 +92,27 @@ fn leaders() -> Vec<Route> {
     vec![
         Route::get("/leaders", Read, locks::leaders)
             .summary("List the names that have a leader")
-            .json::<locks::Leaders>(200, "The leaders, as a voter knows them."),
+            .json::<locks::Leaders>(200, "The leaders and the voters, as this agent knows them."),
         Route::post("/lock", Service, locks::lock)
             .summary("Hold a name for as long as the response is open")
             .body::<locks::LockBody>()
             .events::<locks::Held<'static>>("`held`, then perhaps `stopping`. The response ends with the term.")
-            .error(409, "The agent is not a voter, or the caller is on another machine.")
-            .error(503, "Too many clients hold or wait for locks."),
+            .error(409, "The agent knows of no voters, or the caller is on another machine.")
+            .error(423, "With `try`: the name is taken.")
+            .error(503, "Too many clients hold or wait for locks or, with `try`, too few voters answer."),
         Route::post("/lock/left", Service, locks::left)
-            .summary("Ask how long a term stays valid")
+            .summary("Ask how long a term stays valid, and confirm it")
             .body::<locks::TermBody>()
             .json::<locks::Left>(200, "The time, counted from before the request."),
         Route::post("/roster", Operate, locks::set_roster)
             .summary("Give this agent another roster")
             .body::<locks::RosterBody>()
             .empty(202, "It comes into force when enough voters have it."),
+        Route::post("/roster/recover", Operate, locks::recover)
+            .summary("Put a roster in force after the majority of the voters is lost")
+            .body::<locks::RecoveryBody>()
+            .empty(204, "The longest lease has run out, and the roster is in force.")
+            .error(409, "It is not needed, would not be safe, or a new voter cannot take part."),
     ]
 }
 

@@ -3,9 +3,10 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use cluster_manager::Roster;
+use cluster_manager::{NodeId, Roster};
 
 use super::admin::AdminArgs;
+use crate::list::List;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LockArgs {
@@ -20,6 +21,40 @@ pub(crate) struct LockArgs {
     /// Fail if the lock is not acquired within this time [default: wait for ever]
     #[arg(long, value_name = "SPAN")]
     pub(crate) timeout: Option<humantime::Duration>,
+    /// Make one attempt, and use distinct exit codes: 75 if the lock is taken, 69 if the agent or the voters do not
+    /// answer, 74 if the lock is lost, 126 or 127 if the command cannot be run
+    #[arg(long = "try", conflicts_with = "timeout")]
+    pub(crate) try_once: bool,
+    /// Use the exit codes of --try, with this one if the lock is taken; 0 also silences the message
+    #[arg(long, short = 'E', value_name = "CODE")]
+    pub(crate) conflict_exit_code: Option<u8>,
+    /// Keep the lock for this long even if the command ends sooner, so that a machine whose cron is late finds it taken
+    #[arg(long, value_name = "SPAN")]
+    pub(crate) hold_at_least: Option<humantime::Duration>,
+    /// Kill the command this long after it was sent SIGTERM [default: only before the lock can be lost]
+    #[arg(long, value_name = "SPAN")]
+    pub(crate) kill_after: Option<humantime::Duration>,
+}
+
+impl LockArgs {
+    pub(crate) const fn has_distinct_codes(&self) -> bool {
+        self.try_once || self.conflict_exit_code.is_some()
+    }
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RecoverArgs {
+    /// The new voters, with commas between them. All must be running, and this agent must be one of them
+    #[arg(value_name = "NEW_ROSTER")]
+    pub(crate) roster: Roster,
+    /// The lost voters, which you have made sure are not running. If they only are cut off, locks get two holders
+    #[arg(long, value_name = "NAMES")]
+    pub(crate) stopped: Vec<List<NodeId>>,
+    /// Make all new tokens higher than this one: the highest that your stores have seen
+    #[arg(long, value_name = "N")]
+    pub(crate) token_floor: Option<u64>,
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
 }
 
 #[derive(Debug, Clone, Args)]

@@ -87,16 +87,24 @@ impl AdminRequest {
 
     /// Sends a request whose response has no end.
     pub(super) async fn stream(self, agent: &Agent) -> Result<Streaming, Failure> {
+        self.stream_or_refusal(agent).await?.map_err(|(_status, why)| why)
+    }
+
+    /// The same, for callers that tell refusals apart.
+    pub(super) async fn stream_or_refusal(
+        self,
+        agent: &Agent,
+    ) -> Result<Result<Streaming, (StatusCode, Failure)>, Failure> {
         let timeout = self.timeout;
         let late = || Err(Failure::new(format!("the agent at {} did not answer within {timeout:?}", agent.at())));
         let begun = tokio::time::timeout(timeout, self.begin(agent)).await.unwrap_or_else(|_elapsed| late());
         let (response, connection) = begun?;
         if response.status().is_success() {
-            return Ok(Streaming { body: response.into_body(), _connection: connection });
+            return Ok(Ok(Streaming { body: response.into_body(), _connection: connection }));
         }
         let status = response.status();
         let body = Limited::new(response.into_body(), ANSWER_MAX).collect().await.map_err(|e| broken(agent, &e))?;
-        Err(refused(status, &body.to_bytes()))
+        Ok(Err((status, refused(status, &body.to_bytes()))))
     }
 
     /// Sends a request for another client, which gets the response as it arrives.

@@ -1,146 +1,101 @@
-//! `cluster lock`, which runs a command while the agent leads a name for it; and `cluster leaders` and `cluster roster`.
-//!
-//! The agent may hang, so this process keeps its own deadline: it asks how long the term is valid, counts from before
-//! the question, and kills the command shortly before that time is over.
+//! `cluster lock`, which runs a command while the agent leads a name for it. The name is released only after the
+//! command and all that it has started have ended.
 
+mod exit;
+#[cfg_attr(not(target_os = "linux"), path = "lock/job/elsewhere.rs")]
 mod job;
+mod term;
 
+use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use http_body_util::BodyExt as _;
-use serde::Deserialize;
-use serde_json::json;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::ask::{AdminRequest, Streaming};
-use super::{Agent, parsed, print};
+use super::Agent;
 use crate::Failure;
-use crate::cli::{LockArgs, MembersArgs, RosterArgs};
-use crate::plain::plain;
-use crate::signals::{HangUp, Stop};
-use job::Job;
-pub(crate) use job::become_command;
-
-/// The time that killing the command may take.
-const KILL_MARGIN: Duration = Duration::from_millis(100);
-
-/// How often the agent is asked within the time that is left.
-const QUESTIONS: u32 = 8;
+use crate::cli::LockArgs;
+use exit::LockError;
+use job::{Job, Signals};
+pub(crate) use job::{become_command, delegate_to_watcher};
+use term::Term;
 
 pub(crate) async fn lock(agent: &Agent, args: LockArgs) -> Result<ExitCode, Failure> {
-    let (name, mut stop) = (args.name.as_str(), Stop::listen()?);
-    let failed = |why: &str| Failure::new(format!("the lock {} {why}", plain(name)));
-    let stream = AdminRequest::post("/lock", Some(json!({ "name": name }))).stream(agent).await?;
-    let mut news = News { stream, unread: Vec::new() };
-    let token = tokio::select! {
+    run(agent, &args).await.or_else(|error| error.exit(&args))
+}
+
+async fn run(agent: &Agent, args: &LockArgs) -> Result<ExitCode, LockError> {
+    let mut signals = Signals::listen()?;
+    let mut term = tokio::select! {
         biased;
-        () = stop.asked() => return Err(failed("was not acquired before the signal")),
-        token = news.next() => token.ok_or_else(|| failed("was not acquired: the agent has stopped"))?,
-        () = tokio::time::sleep(args.timeout.map_or(Duration::MAX, Into::into)) => {
-            return Err(failed("was not acquired in time: see `cluster leaders` and `cluster health`"));
-        }
+        _ = signals.next() => return Err(LockError::Interrupted),
+        term = Term::acquire(agent, args) => term?,
     };
-    let mut deadline = valid_until(agent, name, token, Duration::ZERO).await?;
-    if deadline <= Instant::now() {
-        return Err(failed("was lost before the command could start: try again"));
-    }
-    let mut hang_up = HangUp::listen()?;
-    let mut job = Job::start(&args.command, name, token)?;
-    let renewal =
-        |deadline: Instant| Box::pin(valid_until(agent, name, token, (deadline - Instant::now()) / QUESTIONS));
-    let (mut renewed, mut is_given_up) = (renewal(deadline), false);
-    let lost = loop {
+    let began = Instant::now();
+    let mut job = Job::start(args, term.token())?;
+    let ending = supervise(&mut job, &mut term, &mut signals, args.kill_after.map(Into::into)).await;
+    let was_asked_to_end = job.is_asked_to_end();
+    let survivors = job.kill().await;
+    let code = ending.exit_code(survivors)?;
+    if let Some(least) = args.hold_at_least.filter(|_| !was_asked_to_end) {
         tokio::select! {
             biased;
-            code = job.ended() => match code {
-                Ok(_) if is_given_up => return Err(failed("was given up: the agent stops, or its roster changes")),
-                code => return code,
-            },
-            () = tokio::time::sleep_until(deadline) => break "the agent has no majority, or does not answer",
-            event = news.next() => match event {
-                Some(_stopping) => {
+            _ = signals.next() => {}
+            _ = term.changed() => {}
+            () = sleep(least.saturating_sub(began.elapsed())) => {}
+        }
+    }
+    Ok(code)
+}
+
+/// Returns when whatever is left of the job is to be killed.
+async fn supervise(job: &mut Job, term: &mut Term<'_>, signals: &mut Signals, kill_after: Option<Duration>) -> Ending {
+    let mut overdue = pin!(sleep(Duration::MAX));
+    let mut is_given_up = false;
+    let code = loop {
+        let was_asked_to_end = job.is_asked_to_end();
+        tokio::select! {
+            biased;
+            code = job.ended() => break code,
+            change = term.changed() => match change {
+                term::Change::Lost(why) => return Ending::Lost(why),
+                term::Change::Stopping => {
                     is_given_up = true;
                     job.ask_to_end();
                 }
-                None => break "its term is over, or the agent has ended",
             },
-            () = stop.asked() => job.ask_to_end(),
-            () = hang_up.next() => job.ask_to_end(),
-            until = &mut renewed => {
-                // After a question that failed, the last answer still holds.
-                deadline = until.unwrap_or(deadline);
-                renewed = renewal(deadline);
-            }
+            () = &mut overdue => break exit::KILLED.into(),
+            signal = signals.next() => if job.handle_signal(signal).is_break() {
+                break exit::KILLED.into();
+            },
+        }
+        if let Some(span) = kill_after.filter(|_| job.is_asked_to_end() && !was_asked_to_end) {
+            overdue.set(sleep(span));
         }
     };
-    job.kill().await;
-    Err(failed(&format!("was lost, and the command was killed: {lost}")))
+    if is_given_up { Ending::GivenUp } else { Ending::Exited(code) }
 }
 
-/// Asks, after a pause, by when the command must be killed.
-async fn valid_until(agent: &Agent, name: &str, token: u64, pause: Duration) -> Result<Instant, Failure> {
-    #[derive(Deserialize)]
-    struct Left {
-        left_ms: u32,
-    }
-    if !pause.is_zero() {
-        tokio::time::sleep(pause).await;
-    }
-    let (asked, question) = (Instant::now(), json!({ "name": name, "token": token }));
-    let Left { left_ms } = parsed(&AdminRequest::post("/lock/left", Some(question)).of(agent).await?.success()?)?;
-    Ok(asked + Duration::from_millis(left_ms.into()).saturating_sub(KILL_MARGIN))
+/// Why a job is over.
+enum Ending {
+    Exited(ExitCode),
+    GivenUp,
+    Lost(&'static str),
 }
 
-/// The events of a lock: first `held`, then perhaps `stopping`.
-struct News {
-    stream: Streaming,
-    unread: Vec<u8>,
-}
-
-impl News {
-    /// The token in the next event; `None` when the response has ended. Cancel safe.
-    async fn next(&mut self) -> Option<u64> {
-        loop {
-            while let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.unread.drain(..=end).collect();
-                if let Some(data) = line.strip_prefix(b"data: ") {
-                    return parsed::<serde_json::Value>(data).ok()?["token"].as_u64();
-                }
+impl Ending {
+    /// `survivors` describes the processes that could not be killed.
+    fn exit_code(self, survivors: Option<String>) -> Result<ExitCode, LockError> {
+        let what = match (self, survivors) {
+            (Self::Exited(code), survivors) => {
+                survivors.inspect(|survivors| tracing::warn!("{survivors}"));
+                return Ok(code);
             }
-            self.unread.extend(self.stream.body.frame().await?.ok()?.into_data().unwrap_or_default());
-        }
+            (Self::GivenUp, None) => "was given up: the agent stops, or its roster changes".to_owned(),
+            (Self::GivenUp, Some(survivors)) => format!("was given up, and {survivors}"),
+            (Self::Lost(why), None) => format!("was lost, and the command was killed: {why}"),
+            (Self::Lost(why), Some(survivors)) => format!("was lost: {why}; {survivors}"),
+        };
+        Err(LockError::Lost(what))
     }
-}
-
-pub(crate) async fn leaders(agent: &Agent, args: MembersArgs) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct Answered {
-        roster: Option<Vec<String>>,
-        leaders: Vec<Leader>,
-    }
-    #[derive(Deserialize)]
-    struct Leader {
-        name: String,
-        node: String,
-        token: u64,
-    }
-    let body = AdminRequest::get("/leaders").of(agent).await?.success()?;
-    if args.json {
-        return print(&(String::from_utf8_lossy(&body).into_owned() + "\n"));
-    }
-    let Answered { roster, leaders } = parsed(&body)?;
-    let mut lines =
-        vec![roster.map_or("this agent has no roster".into(), |voters| format!("roster: {}", voters.join(",")))];
-    lines.extend(leaders.iter().map(|Leader { name, node, token }| format!("{name} is led by {node}, token {token}")));
-    print(&lines.iter().map(|line| plain(line) + "\n").collect::<String>())
-}
-
-pub(crate) async fn roster(agent: &Agent, args: RosterArgs) -> Result<(), Failure> {
-    let voters: Vec<&str> = args.roster.voters().iter().map(|voter| voter.as_str()).collect();
-    AdminRequest::post("/roster", Some(json!({ "roster": voters }))).of(agent).await?.success()?;
-    print(&format!(
-        "{} comes into force when all its voters and a majority of the present ones have it; change --roster, too\n",
-        args.roster
-    ))
 }

@@ -1,11 +1,20 @@
 //! `cluster lock` between agents as processes.
 
-use std::process::Stdio;
+mod clients;
+mod processes;
+mod recipes;
+
+use std::fs::File;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::agent::{Agent, Site, cluster, cluster_command, text};
+use crate::agent::{Agent, Site, cluster, cluster_command, cluster_command_by, text};
+
+/// The pause budget of the profile `local`.
+pub(crate) const P: Duration = Duration::from_secs(2);
 
 const VOTERS: [&str; 6] = ["--profile", "local", "--admin", "127.0.0.1:0", "--roster", "n1,n2,n3"];
 
@@ -20,8 +29,41 @@ fn admin(agent: &Agent) -> &str {
 fn lock(agent: &Agent, script: &str) -> Agent {
     let mut command = cluster_command();
     command.args(["lock", "job", "--admin", admin(agent), "--", "sh", "-c", script]);
+    started(command)
+}
+
+pub(crate) fn started(mut command: Command) -> Agent {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    Agent::new(&format!("lock at {}", agent.name), command)
+    Agent::new("lock", command)
+}
+
+/// An agent that is its own majority.
+struct Voter {
+    agent: Agent,
+    site: Site,
+}
+
+impl Voter {
+    fn start() -> Self {
+        let site = Site::new("demo");
+        Self { agent: site.agent("n1", &[&VOTERS[..5], &["n1"]].concat()), site }
+    }
+
+    fn lock(&self, flags: &[&str], script: &str) -> Agent {
+        started(self.command(&[], flags, script))
+    }
+
+    /// In a session of its own, so that it does not matter whether the test has a terminal.
+    fn command(&self, wrapper: &[&str], flags: &[&str], script: &str) -> Command {
+        let mut command = cluster_command_by("setsid", wrapper);
+        command.args(["lock", "job", "--admin", admin(&self.agent)]).args(flags).args(["--", "sh", "-c", script]);
+        command.current_dir(self.site.dir.path());
+        command
+    }
+
+    fn is_unlocked(&self, file: &str) -> bool {
+        File::open(self.site.dir.path().join(file)).expect("the job has made it").try_lock().is_ok()
+    }
 }
 
 fn token(lock: &mut Agent) -> u64 {

@@ -1,115 +1,143 @@
-//! The command of `cluster lock`, as a child process that must not outlive the lock.
+//! The command of `cluster lock` and all its descendants, on Linux. This runs in the [`watcher`].
 
-use std::ffi::OsString;
-use std::process::{ExitCode, ExitStatus};
+mod descendants;
+mod watcher;
 
-use tokio::process::{Child, Command};
+use std::ops::ControlFlow;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
+use std::time::Duration;
 
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::{SigSet, Signal, kill, killpg};
+use nix::unistd::Pid;
+use procfs::process::Stat;
+use tokio::time::{Instant, timeout};
+
+use super::exit::{cannot_run, code_of};
 use crate::Failure;
+use crate::cli::LockArgs;
+use descendants::Descendants;
+pub(crate) use watcher::delegate_to_watcher;
+pub(super) use watcher::{Signals, is_suspended};
 
 /// The first argument with which this program replaces itself by the command.
 const BECOME: &str = "--become-command-of-lock";
 
+/// How long the steps of a script may clean up after a signal has ended its shell, without `--kill-after`.
+const CLEANUP: Duration = Duration::from_secs(10);
+
+/// Signals within this time are one request: `timeout` and systemd send one to the process and one to its group.
+const REPEAT_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
 /// A running command.
-#[derive(Debug)]
 pub(super) struct Job {
-    child: Child,
-    /// Its process id, and whether it leads a group of its own.
-    #[cfg(unix)]
-    process: Option<(rustix::process::Pid, bool)>,
+    descendants: Descendants,
+    /// The caller's process group, if the command has joined it to use the terminal. Otherwise it leads its own.
+    shared_group: Option<i32>,
+    cleanup: Duration,
+    ended_at: Option<Instant>,
+    signalled_at: Option<Instant>,
     is_asked_to_end: bool,
+    is_interrupted: bool,
 }
 
 impl Job {
-    pub(super) fn start(words: &[OsString], name: &str, token: u64) -> Result<Self, Failure> {
-        let (program, args) = words.split_first().ok_or_else(|| Failure::usage("the command is missing"))?;
-        let mut command = Command::new(program);
-        if cfg!(target_os = "linux") {
-            command = Command::new("/proc/self/exe");
-            command.arg(BECOME).arg(program);
-        }
-        command.args(args).env("CLUSTER_LOCK_NAME", name).env("CLUSTER_LOCK_TOKEN", token.to_string());
-        // A group takes its children along. But only the foreground group may read a terminal.
-        #[cfg(unix)]
-        let is_group = !std::io::IsTerminal::is_terminal(&std::io::stdin());
-        #[cfg(unix)]
-        if is_group {
-            command.process_group(0);
-        }
-        let child = command.kill_on_drop(true).spawn().map_err(|e| cannot_run(program, &e))?;
+    pub(super) fn start(args: &LockArgs, token: u64) -> Result<Self, Failure> {
+        let shared_group = watcher::terminal_group();
+        let mut command = Command::new("/proc/self/exe");
+        command.arg(BECOME).arg(args.has_distinct_codes().to_string()).args(&args.command);
+        command.env("CLUSTER_LOCK_NAME", &args.name).env("CLUSTER_LOCK_TOKEN", token.to_string());
+        command.env_remove(watcher::PARENT).process_group(shared_group.unwrap_or(0));
         Ok(Self {
-            #[cfg(unix)]
-            process: child.id().and_then(|id| Some((rustix::process::Pid::from_raw(id.try_into().ok()?)?, is_group))),
-            child,
+            descendants: Descendants::spawn(command)?,
+            shared_group,
+            cleanup: args.kill_after.map_or(CLEANUP, Into::into),
+            ended_at: None,
+            signalled_at: None,
             is_asked_to_end: false,
+            is_interrupted: false,
         })
     }
 
-    /// Waits for its end, and returns its exit code. Cancel safe.
-    pub(super) async fn ended(&mut self) -> Result<ExitCode, Failure> {
-        let status = self.child.wait().await.map_err(|e| Failure::new(format!("cannot wait for the command: {e}")))?;
-        // What it has started must not go on without the lock.
-        self.signal(true);
-        Ok(code_of(status))
+    /// Waits for the command's end and, after a signal, for its descendants to clean up. Cancel safe.
+    pub(super) async fn ended(&mut self) -> ExitCode {
+        let status = self.descendants.child_ended(|_running| {}).await;
+        if self.is_interrupted && !std::mem::replace(&mut self.is_asked_to_end, true) {
+            let group = self.shared_group;
+            self.terminate(|it| Some(it.pgrp) != group || watcher::is_in_mask(Signal::SIGINT, it.sigignore));
+        }
+        if self.is_asked_to_end {
+            let left = self.cleanup.saturating_sub(self.ended_at.get_or_insert_with(Instant::now).elapsed());
+            // Those that are late are killed next.
+            let _ = timeout(left, self.descendants.all_ended()).await;
+        }
+        code_of(status)
     }
 
-    /// Sends SIGTERM, once.
+    /// Breaks if the job is to be killed.
+    pub(super) fn handle_signal(&mut self, signal: Signal) -> ControlFlow<()> {
+        match signal {
+            watcher::ORPHANED => return ControlFlow::Break(()),
+            watcher::KEYBOARD => self.is_interrupted = true,
+            Signal::SIGINT | Signal::SIGTERM | Signal::SIGHUP => {
+                if self.signalled_at.get_or_insert_with(Instant::now).elapsed() > REPEAT_INTERVAL_MIN {
+                    return ControlFlow::Break(());
+                }
+                self.ask_to_end();
+            }
+            other => {
+                // It may belong to another user by now.
+                let _ = self.descendants.child().map(|command| kill(command, other));
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    pub(super) const fn is_asked_to_end(&self) -> bool {
+        self.is_asked_to_end
+    }
+
+    /// Sends SIGTERM to every process, once.
     pub(super) fn ask_to_end(&mut self) {
         if !std::mem::replace(&mut self.is_asked_to_end, true) {
-            self.signal(false);
+            let group = self.signal_group(Signal::SIGTERM).and_then(|_| self.signal_group(Signal::SIGCONT));
+            self.terminate(|it| Some(it.pgrp) != group);
         }
     }
 
-    pub(super) async fn kill(mut self) {
-        self.signal(true);
-        // An error means that it has ended already.
-        let _ = self.child.kill().await;
+    /// Kills what is left, and describes what has survived.
+    pub(super) async fn kill(mut self) -> Option<String> {
+        self.signal_group(Signal::SIGKILL);
+        self.descendants.kill().await
     }
 
-    #[cfg(unix)]
-    fn signal(&mut self, kills: bool) {
-        use rustix::process::{Signal, kill_process, kill_process_group};
-        let signal = if kills { Signal::KILL } else { Signal::TERM };
-        // An error means that it has ended already.
-        let _ = match self.process {
-            Some((group, true)) => kill_process_group(group, signal),
-            Some((process, false)) if matches!(self.child.try_wait(), Ok(None)) => kill_process(process, signal),
-            _ => Ok(()),
-        };
+    /// Reaches most processes at once, without a search. Returns the group, if the command has its own.
+    fn signal_group(&self, signal: Signal) -> Option<i32> {
+        let group = self.descendants.child().filter(|_| self.shared_group.is_none())?;
+        killpg(group, signal).ok().map(|()| group.as_raw())
     }
 
-    #[cfg(not(unix))]
-    fn signal(&mut self, _kills: bool) {
-        // An error means that it has ended already.
-        let _ = self.child.start_kill();
+    fn terminate(&self, is_chosen: impl Fn(&Stat) -> bool) {
+        for process in self.descendants.list().into_iter().filter(is_chosen) {
+            let pid = Pid::from_raw(process.pid);
+            // A stopped process handles no signal. One that refuses it is reported when it is to be killed.
+            let _ = kill(pid, Signal::SIGTERM).and_then(|()| kill(pid, Signal::SIGCONT));
+        }
     }
 }
 
-fn cannot_run(program: &OsString, error: &std::io::Error) -> Failure {
-    Failure::new(format!("cannot run {}: {error}", program.display()))
-}
-
-/// As in a shell: 128 and the number of the signal, if one has ended it.
-fn code_of(status: ExitStatus) -> ExitCode {
-    #[cfg(unix)]
-    let code = status.code().or_else(|| std::os::unix::process::ExitStatusExt::signal(&status).map(|n| 128 + n));
-    #[cfg(not(unix))]
-    let code = status.code();
-    code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
-}
-
-/// If this process was started by [`Job::start`], has the kernel kill it when `cluster lock` dies, and replaces it by
-/// the command. Only the child itself can ask for that, and asking between fork and exec would need `unsafe`.
+/// If this process was started by [`Job::start`], unblocks its signals, has the kernel kill it when the watcher dies,
+/// and replaces it by the command. Doing that between fork and exec would need `unsafe`.
 pub(crate) fn become_command() -> Result<(), Failure> {
-    #[cfg(target_os = "linux")]
-    {
-        use std::os::unix::process::CommandExt as _;
-        let mut args = std::env::args_os().skip(1);
-        if let (true, Some(program)) = (args.next().is_some_and(|first| first == BECOME), args.next()) {
-            let tied = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
-            tied.map_err(|e| cannot_run(&program, &e.into()))?;
-            return Err(cannot_run(&program, &std::process::Command::new(&program).args(args).exec()));
-        }
+    let args = Vec::from_iter(std::env::args_os());
+    let [_, first, has_distinct_codes, program, rest @ ..] = &args[..] else { return Ok(()) };
+    if first != BECOME {
+        return Ok(());
     }
-    Ok(())
+    let error = match set_pdeathsig(Signal::SIGKILL).and_then(|()| SigSet::empty().thread_set_mask()) {
+        Ok(()) => Command::new(program).args(rest).exec(),
+        Err(error) => error.into(),
+    };
+    Err(cannot_run(program, &error, has_distinct_codes == "true"))
 }

@@ -1,0 +1,106 @@
+//! `cluster leaders`, `cluster roster` and `cluster recover`.
+
+use std::time::Duration;
+
+use cluster_manager::NodeId;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::ask::AdminRequest;
+use super::{Agent, parsed, print};
+use crate::cli::{MembersArgs, RecoverArgs, RosterArgs};
+use crate::plain::plain;
+use crate::{Failure, list};
+
+/// A recovery waits out the longest lease, which only the agent knows.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The answer to `GET /leaders`.
+#[derive(Default, Deserialize)]
+pub(super) struct Leaders {
+    roster: Option<Vec<String>>,
+    /// An agent of 0.3.0 tells neither these nor the quorum.
+    #[serde(default)]
+    voters: Vec<String>,
+    quorum: Option<Quorum>,
+    leaders: Vec<Leader>,
+}
+
+#[derive(Deserialize)]
+struct Quorum {
+    in_force: Option<Vec<String>>,
+    answering: Vec<String>,
+    missing: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Leader {
+    name: String,
+    node: String,
+    token: u64,
+}
+
+impl Leaders {
+    pub(super) async fn of(agent: &Agent) -> Result<Self, Failure> {
+        parsed(&AdminRequest::get("/leaders").of(agent).await?.success()?)
+    }
+
+    pub(super) fn holder_of(&self, name: &str) -> Option<&str> {
+        self.leaders.iter().find(|leader| leader.name == name).map(|leader| leader.node.as_str())
+    }
+
+    /// Names the missing voters, if the others are too few.
+    pub(super) fn lost_majority(&self) -> Option<String> {
+        let Quorum { in_force, answering, missing } = self.quorum.as_ref().filter(|it| !it.missing.is_empty())?;
+        let is_lost = in_force.is_none() || answering.len() <= missing.len();
+        is_lost.then(|| format!("too few voters answer; missing: {}", missing.join(",")))
+    }
+
+    fn roster_lines(&self) -> Vec<String> {
+        let given = self.roster.as_ref().map(|voters| format!("this agent was given the roster {}", voters.join(",")));
+        let Some(Quorum { in_force, missing, .. }) = &self.quorum else {
+            let voters = if self.voters.is_empty() { "none".into() } else { self.voters.join(",") };
+            return vec![
+                given.unwrap_or_else(|| format!("this agent has no roster; live voters that it knows: {voters}")),
+            ];
+        };
+        let mut lines =
+            vec![in_force.as_ref().map_or("no roster is in force".into(), |it| format!("roster: {}", it.join(",")))];
+        lines.extend(given.filter(|_| self.roster != *in_force).map(|given| given + ", which is not in force"));
+        if !missing.is_empty() {
+            lines.push(self.lost_majority().unwrap_or_else(|| format!("missing: {}", missing.join(","))));
+        }
+        lines
+    }
+}
+
+pub(crate) async fn leaders(agent: &Agent, args: MembersArgs) -> Result<(), Failure> {
+    let body = AdminRequest::get("/leaders").of(agent).await?.success()?;
+    if args.json {
+        return print(&(String::from_utf8_lossy(&body).into_owned() + "\n"));
+    }
+    let answer: Leaders = parsed(&body)?;
+    let mut lines = answer.roster_lines();
+    lines.extend(answer.leaders.iter().map(|it| format!("{} is led by {}, token {}", it.name, it.node, it.token)));
+    print(&lines.iter().map(|line| plain(line) + "\n").collect::<String>())
+}
+
+pub(crate) async fn roster(agent: &Agent, args: RosterArgs) -> Result<(), Failure> {
+    let voters: Vec<&str> = args.roster.voters().iter().map(|voter| voter.as_str()).collect();
+    AdminRequest::post("/roster", Some(json!({ "roster": voters }))).of(agent).await?.success()?;
+    print(&format!(
+        "{} comes into force when all its voters and a majority of the present ones have it; change --roster, too\n",
+        args.roster
+    ))
+}
+
+pub(crate) async fn recover(agent: &Agent, args: RecoverArgs) -> Result<(), Failure> {
+    let names = |nodes: &[NodeId]| Vec::from_iter(nodes.iter().map(NodeId::to_string));
+    let body = json!({
+        "roster": names(args.roster.voters()),
+        "stopped": names(&list::all(args.stopped)),
+        "token_floor": args.token_floor,
+    });
+    AdminRequest::post("/roster/recover", Some(body)).with_timeout(RECOVERY_TIMEOUT).of(agent).await?.success()?;
+    print(&format!("{} is in force; change --roster on its voters, too\n", args.roster))
+}
