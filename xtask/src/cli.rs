@@ -38,6 +38,8 @@ pub(crate) enum Task {
         /// Keep the output of every node, even if the test passes
         #[arg(long)]
         keep: bool,
+        #[command(flatten)]
+        random: RandomArgs,
     },
     /// Run the simulations and the tests with seeds that no run has tried; the gate uses fixed ones
     Fresh,
@@ -170,10 +172,8 @@ pub(crate) struct IntegrationArgs {
     /// Block UDP in the tests' own networks, so that everything goes over TCP
     #[arg(long)]
     pub(crate) no_udp: bool,
-    /// How long the soak test runs; `--soak` alone means an hour [default: a minute]
-    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
-        value_parser = humantime::parse_duration)]
-    pub(crate) soak: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) random: RandomArgs,
     /// Run only the share of the gate: tests that `cargo xtask test` skips, except those that take minutes
     #[arg(long)]
     pub(crate) quick: bool,
@@ -186,6 +186,17 @@ pub(crate) struct IntegrationArgs {
     /// Where the released agents are: runs the stage that needs them, and no other.
     #[arg(skip)]
     pub(crate) releases: Option<PathBuf>,
+}
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct RandomArgs {
+    /// How long the soak test and the random history run; `--soak` alone means an hour [default: a minute]
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
+        value_parser = humantime::parse_duration)]
+    pub(crate) soak: Option<Duration>,
+    /// The seed of the random history [default: 1]
+    #[arg(long, value_name = "N")]
+    pub(crate) seed: Option<u64>,
 }
 
 #[derive(Debug, Args)]

@@ -3,14 +3,14 @@
 use std::fs;
 use std::path::Path;
 
-use crate::cli::IntegrationArgs;
+use crate::cli::{IntegrationArgs, RandomArgs};
 use crate::shell::{output, run as run_visibly, text_of};
 use crate::{Outcome, integration};
 
 /// Each release and its commit.
 const RELEASES: [(&str, &str); 3] = [("0.1", "a5c2d36"), ("0.2.0", "41b66869"), ("0.3.0", "221c92f6")];
 
-pub(crate) fn run(root: &Path, filter: Vec<String>, keep: bool) -> Outcome {
+pub(crate) fn run(root: &Path, filter: Vec<String>, keep: bool, random: RandomArgs) -> Outcome {
     // A check that is skipped must not pass.
     if let Some(obstacle) = integration::obstacle() {
         return Err(obstacle);
@@ -21,7 +21,10 @@ pub(crate) fn run(root: &Path, filter: Vec<String>, keep: bool) -> Outcome {
             build(root, commit, &built.join(release))?;
         }
     }
-    integration::run(root, &IntegrationArgs { filter, keep, debug: true, releases: Some(built), ..Default::default() })
+    integration::run(
+        root,
+        &IntegrationArgs { filter, keep, random, debug: true, releases: Some(built), ..Default::default() },
+    )
 }
 
 /// Leaves the agent of a commit in `dir`, and nothing else.

@@ -47,7 +47,7 @@ fn main() -> ExitCode {
         Task::Tidy { table } => tidy::run(&root, table),
         Task::Release { checks } => release::run_all(&root, &checks),
         Task::Check { since } => check::run(&root, since.as_deref()),
-        Task::Compat { filter, keep } => compat::run(&root, filter, keep),
+        Task::Compat { filter, keep, random } => compat::run(&root, filter, keep, random),
         Task::Fresh => tests::fresh(&root),
         Task::Openapi => tests::openapi(&root),
         Task::Ci(args) => ci::run(&root, &args),

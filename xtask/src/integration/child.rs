@@ -52,7 +52,7 @@ impl Running {
         } else {
             Command::new(&stage.program)
         };
-        let soak = args.soak.unwrap_or(if args.quick { QUICK_SOAK } else { SOAK });
+        let soak = args.random.soak.unwrap_or(if args.quick { QUICK_SOAK } else { SOAK });
         command
             .args(["--exact", &test.name, "--include-ignored", "--nocapture", "--test-threads=1"])
             .env("INTEGRATION_OUTPUT", &output)
@@ -63,6 +63,7 @@ impl Running {
             .stdout(log)
             .process_group(0);
         command.envs(args.releases.iter().map(|dir| ("INTEGRATION_RELEASES", dir)));
+        command.envs(args.random.seed.map(|seed| ("INTEGRATION_SEED", seed.to_string())));
         if args.no_udp {
             command.env("INTEGRATION_NO_UDP", "1");
         }
@@ -71,7 +72,7 @@ impl Running {
         }
         let child = command.spawn().map_err(|e| format!("{} cannot be started: {e}", stage.program.display()))?;
         let limit = match &test.name {
-            name if name.starts_with("soak") => LIMIT + soak,
+            name if name.starts_with("soak") || name.contains("random_history") => LIMIT + soak,
             name if name.ends_with("_measured") => LIMIT + MEASURING,
             _ => LIMIT,
         };

@@ -25,7 +25,7 @@ struct Place {
 /// The stage of `cargo xtask compat`.
 const COMPAT: &str = "compat";
 
-const PLACES: [Place; 6] = [
+const PLACES: [Place; 7] = [
     Place {
         stage: COMPAT,
         package: "cluster-agent",
@@ -69,6 +69,15 @@ const PLACES: [Place; 6] = [
         target: "it",
         modules: &["network"],
         at_once: 3,
+        networks: true,
+    },
+    Place {
+        stage: "voters",
+        package: "cluster-agent",
+        within: "crates",
+        target: "it",
+        modules: &["voters"],
+        at_once: 6,
         networks: true,
     },
     Place {

@@ -37,4 +37,6 @@ mod sidecar;
 mod soak;
 mod talking;
 mod verbs;
+#[cfg(target_os = "linux")]
+mod voters;
 mod ways;

@@ -114,3 +114,15 @@ fn a_token_of_0_3_0_admits_both_versions() {
     new.until_event("joined", "db-1");
     checked(2, "0.3.0 and this agent form a cluster with nothing but the frozen token");
 }
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn a_random_history_with_voters_of_0_3_0_has_one_holder_at_a_time() {
+    crate::voters::history::check(Some(agent_of("0.3.0")));
+}
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn old_voters_are_upgraded_as_health_advises() {
+    crate::voters::advice::upgrade_old_voters(agent_of("0.2.0"), agent_of("0.3.0"));
+}
