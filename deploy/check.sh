@@ -176,8 +176,14 @@ make_secret() {
 }
 
 able "kubernetes: the manifests fit the schema" kubernetes-validate &&
-  check "kubernetes: the manifests fit the schema" timeout 60 kubernetes-validate --strict kubernetes/cluster.yaml kubernetes/deployment.yaml
+  check "kubernetes: the manifests fit the schema" timeout 60 kubernetes-validate --strict kubernetes/*.yaml
 able "kubernetes: the secret" "$cluster" kubectl && check "kubernetes: the secret" make_secret
+
+# --- Python
+
+python=(recipes/cluster_lock.py ../bench/leader/handover.py)
+able "python: ruff" ruff && check "python: ruff" ruff check --no-cache --target-version py310 "${python[@]}"
+able "python: mypy" mypy && check "python: mypy" timeout 120 mypy --strict --cache-dir /dev/null "${python[@]}"
 
 # --- Prometheus, Grafana
 
@@ -195,7 +201,7 @@ start_all() {
   local node line join=()
   "$cluster" pki init "$work/pki" --cluster test >/dev/null || return
   for node in n1 n2 n3; do
-    "$cluster" agent --name $node --bind 127.0.0.1:0 --admin 127.0.0.1:0 --admin-role operate --pki "$work/pki" --events json "${join[@]}" >"$work/$node" 2>&1 &
+    "$cluster" agent --name $node --bind 127.0.0.1:0 --admin 127.0.0.1:0 --admin-role operate --roster n1,n2,n3 --profile local --pki "$work/pki" --events json "${join[@]}" >"$work/$node" 2>&1 &
     pids+=($!)
     within 10 grep -qs '"event":"ready"' "$work/$node" || { cat "$work/$node"; return 1; }
     line=$(head -1 "$work/$node")
@@ -211,7 +217,7 @@ scrape_configs:
 CONFIG
   prometheus --config.file="$work/prometheus.yml" --storage.tsdb.path="$work/data" --web.listen-address="$prometheus" >"$work/prometheus.log" 2>&1 &
   pids+=($!)
-  within 20 has_result 'count(cluster_ready == 1) == 3' 2>/dev/null || { tail -n 5 "$work/prometheus.log"; return 1; }
+  within 20 has_result 'count(cluster_ready == 1 and cluster_voters_answering == 3) == 3' 2>/dev/null || { tail -n 5 "$work/prometheus.log"; return 1; }
 }
 
 metrics_are_valid() {
@@ -250,7 +256,13 @@ crash_raises_alert() {
   kill -KILL "${pids[2]}"
   within 15 has_result 'ALERTS{alertname="ClusterMemberFailed",alertstate="firing"}'
   query ALERTS
-  has_result 'ALERTS{alertname="ClusterMemberFailed",alertstate="firing"}' && ! has_result 'ALERTS{alertname!="ClusterMemberFailed",alertstate="firing"}'
+  has_result 'ALERTS{alertname="ClusterMemberFailed",alertstate="firing"}' && ! has_result 'ALERTS{alertname!~"ClusterMemberFailed|ClusterVoterMissing",alertstate="firing"}' &&
+    within 15 has_result 'ALERTS{alertname="ClusterVoterMissing",alertstate="firing"}'
+}
+
+lost_majority_pages() {
+  kill -KILL "${pids[1]}"
+  within 15 has_result 'ALERTS{alertname="ClusterVotersWithoutMajority",alertstate="firing"}'
 }
 
 if able "prometheus and grafana with three agents" "$cluster" promtool prometheus curl jq; then
@@ -260,8 +272,9 @@ if able "prometheus and grafana with three agents" "$cluster" promtool prometheu
     check "agents: they export every metric used here" metrics_exist
     check "grafana: every query returns data" queries_answer
     check "prometheus: a healthy cluster raises no alert" no_alert_is_active
-    disown "${pids[2]}"
+    disown "${pids[1]}" "${pids[2]}"
     check "prometheus: a killed agent raises the right alert" crash_raises_alert
+    check "prometheus: a lost majority of voters pages" lost_majority_pages
   else
     check "prometheus and grafana with three agents" grep -v . "$work/said"
   fi

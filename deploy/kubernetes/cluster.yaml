@@ -27,8 +27,10 @@ metadata:
 spec:
   serviceName: cluster
   replicas: 3
-  # A pod that cannot start must not keep the others from starting.
+  # After a power cut a pod waits for the members in its state file, so all must start at once.
   podManagementPolicy: Parallel
+  # Longer than the pause budget, so that a restarted voter votes before the next one goes, whatever its version.
+  minReadySeconds: 20
   selector:
     matchLabels: { app: cluster }
   template:
@@ -61,6 +63,7 @@ spec:
             - { name: CLUSTER_KEY, value: "/keys/$(POD_NAME).key" }
             - { name: CLUSTER_CA, value: /keys/ca.crt }
             - { name: CLUSTER_STATE, value: /state/members.json }
+            # For locks: - { name: CLUSTER_ROSTER, value: "cluster-0,cluster-1,cluster-2" }
             - { name: CLUSTER_EVENTS, value: json }
           # Not httpGet: the admin address is on loopback, inside the pod.
           livenessProbe:
@@ -87,5 +90,10 @@ spec:
       volumes:
         - name: keys
           secret: { secretName: cluster-keys, defaultMode: 0440 }
-        - name: state
-          emptyDir: {}
+  # A voter must remember its roster and its tokens.
+  volumeClaimTemplates:
+    - metadata: { name: state }
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 1Gi }

@@ -17,6 +17,20 @@ groups:
           action: >-
             Start the nodes that are down. On each node that runs, `cluster health` says why it is not ready.
 
+      - alert: ClusterVotersWithoutMajority
+        # Voters that have all gone export nothing, so the last hour tells that there were some.
+        expr: |
+          count by (job) (max_over_time(cluster_voters[1h]) > 0)
+          unless count by (job) (cluster_voters_answering > 0.5 * cluster_voters)
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.job }}: no node reaches a majority of the voters"
+          description: No lock is granted and no node leads. Jobs that held a lock have been ended.
+          action: >-
+            `cluster leaders` on a voter names the missing ones: start them. If they are gone for good, follow "Lose the
+            majority" in docs/voters.md.
+
       - alert: ClusterSplit
         expr: count by (job) (cluster_live == 1) > min by (job) (cluster_members{state="alive"})
         for: 2m
@@ -65,6 +79,16 @@ groups:
           action: >-
             `cluster members` names them, `cluster explain NODE` says what happened. Start them again. `cluster forget NODE`
             takes out one that will not return.
+
+      - alert: ClusterVoterMissing
+        expr: max by (job) (cluster_voters - cluster_voters_answering) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.job }}: voters that do not answer: {{ $value }}"
+          description: Locks stop once half of the voters are missing.
+          action: >-
+            `cluster health` on a voter names them. Start them, or follow "Replace a voter" in docs/voters.md.
 
       - alert: ClusterNodeNotReady
         expr: cluster_ready == 0

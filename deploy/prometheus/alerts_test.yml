@@ -174,3 +174,21 @@ tests:
           - { labels: '{alertname="ClusterFalseClaims",node="a"}', value: 1 }
           - { labels: '{alertname="ClusterHandlerPanicked",node="a"}', value: 1 }
           - { labels: '{alertname="ClusterCallsStuck",node="a"}', value: 1 }
+
+  - name: of three voters one goes, then another, then the last, while other members stay
+    interval: 1m
+    input_series:
+      - { series: 'cluster_live{job="db",node="d"}', values: 1x40 }
+      - { series: 'cluster_voters{job="db",node="a"}', values: 3x29 stale }
+      - { series: 'cluster_voters_answering{job="db",node="a"}', values: 3x4 2x14 1x9 stale }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
+      - expr: ALERTS
+        eval_time: 19m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="ClusterVoterMissing",alertstate="firing",job="db",severity="ticket"}', value: 1 }
+      - expr: ALERTS{severity="page"}
+        eval_time: 21m
+        exp_samples: &without_majority
+          - { labels: 'ALERTS{alertname="ClusterVotersWithoutMajority",alertstate="firing",job="db",severity="page"}', value: 1 }
+      - { expr: ALERTS, eval_time: 40m, exp_samples: *without_majority }
