@@ -20,7 +20,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::Shared;
-use super::answers::{Answer, Refused, wrong};
+use super::answers::{Answer, NODE_NAME, Refused, integer, wrong};
 use super::verbs::json_body;
 use super::visitor::Visitor;
 use crate::spans::millis;
@@ -141,6 +141,7 @@ async fn report(term: Term, news: Option<mpsc::Sender<Event>>, unconfirmed: impl
 pub(super) struct TermBody {
     name: String,
     #[schemars(range(max = u64::MAX))]
+    #[serde(deserialize_with = "integer")]
     token: u64,
 }
 
@@ -204,6 +205,7 @@ pub(super) async fn leaders(State(cluster): State<Cluster>) -> Json<Leaders> {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RosterBody {
+    #[schemars(length(min = 1, max = 15), inner(pattern(NODE_NAME)))]
     roster: Vec<String>,
 }
 
@@ -219,12 +221,15 @@ pub(super) async fn set_roster(
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RecoveryBody {
+    #[schemars(length(min = 1, max = 15), inner(pattern(NODE_NAME)))]
     roster: Vec<String>,
     /// The lost voters, which the operator has made sure are not running.
     #[serde(default)]
+    #[schemars(inner(pattern(NODE_NAME)))]
     stopped: Vec<String>,
     /// All new tokens are higher than this one.
     #[schemars(range(max = u64::MAX))]
+    #[serde(default, deserialize_with = "integer")]
     token_floor: Option<u64>,
 }
 
