@@ -1,5 +1,6 @@
 //! The handlers of the admin routes, one function each. Errors are JSON with one key, `error`, that says what to do.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -72,7 +73,11 @@ pub(super) type Answer<T> = Result<T, Refused>;
 pub(super) fn query<T: DeserializeOwned>(uri: &Uri) -> Answer<T> {
     // `Query` would replace invalid bytes, and so ask for another key.
     percent_decode_str(uri.query().unwrap_or_default()).decode_utf8().map_err(|e| wrong(format!("the query: {e}")))?;
-    Query::try_from_uri(uri).map(|Query(query)| query).map_err(|e| wrong(e.body_text()))
+    // Of a parameter that is repeated, the last value counts.
+    let pairs = uri.query().unwrap_or_default().split('&');
+    let last = BTreeMap::from_iter(pairs.map(|pair| (pair.split('=').next(), pair)));
+    let uri: Uri = format!("/?{}", Vec::from_iter(last.into_values()).join("&")).parse().map_err(wrong)?;
+    Query::try_from_uri(&uri).map(|Query(query)| query).map_err(|e| wrong(e.body_text()))
 }
 
 /// Reads an integer as JSON Schema defines it: `1500.0`, which Python makes of `1.5 * 1000`, is one too.

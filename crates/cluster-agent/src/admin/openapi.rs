@@ -1,19 +1,15 @@
 //! The OpenAPI 3.1 description. Its schemas are JSON Schema, which schemars derives from the types that the handlers
 //! read and write; this file only arranges them by route.
 
-use axum::body::{Body, Bytes};
-use axum::extract::Request;
 use axum::handler::Handler;
 use axum::http::Method;
-use axum::http::request::Parts;
-use axum::middleware::map_request;
 use axum::routing::{self, MethodRouter};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use super::Shared;
-use super::answers::{Answer, ErrorBody, NODE_NAME, wrong};
+use super::answers::{ErrorBody, NODE_NAME};
 use crate::cli::Role;
 
 const JSON: &str = "application/json";
@@ -75,8 +71,7 @@ impl Route {
     }
 
     pub(super) fn body<T: JsonSchema>(self) -> Self {
-        let handler = self.handler.route_layer(map_request(refuse_array));
-        Self { handler, body: Some(SchemaGenerator::subschema_for::<T>), ..self }
+        Self { body: Some(SchemaGenerator::subschema_for::<T>), ..self }
             .error(400, "The body or its Content-Type is invalid.")
     }
 
@@ -145,14 +140,6 @@ impl Route {
         }
         parameters
     }
-}
-
-/// serde would take the items of an array for the fields of a struct, which no schema allows.
-async fn refuse_array(head: Parts, body: Bytes) -> Answer<Request> {
-    if body.trim_ascii_start().starts_with(b"[") {
-        return Err(wrong("the body is an array: send an object, as /openapi.json describes it"));
-    }
-    Ok(Request::from_parts(head, Body::from(body)))
 }
 
 impl Response {

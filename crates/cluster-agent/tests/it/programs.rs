@@ -189,7 +189,6 @@ fn errors_are_short_json_and_bodies_are_read_as_they_are_meant() {
         ("GET", "/kv?prefx=a", String::new(), "prefix"),
         ("POST", "/kv", json!({ "set": long }).to_string(), "; send {"),
         ("POST", "/kv", json!({ "ttl_ms": 1.5 }).to_string(), "ttl_ms"),
-        ("POST", "/kv", json!([{ "key": "k", "value": "v" }]).to_string(), "send an object"),
         ("POST", "/roster", json!({ "roster": [long] }).to_string(), "no node can be called"),
     ] {
         let (status, answer) = http(admin, method, path, &body);
@@ -197,6 +196,13 @@ fn errors_are_short_json_and_bodies_are_read_as_they_are_meant() {
         assert!(status == 400 && error.len() < 5_000 && error.contains(words), "{path}: {status} {error:.200}");
     }
     assert_eq!(http(admin, "POST", "/kv", "\u{feff}{\"set\": {\"k\": \"v\"}, \"ttl_ms\": 1500.0}").0, 204);
+}
+
+#[test]
+fn fields_by_position_and_repeated_parameters_are_read_as_in_version_0_3() {
+    let agent = Site::new("prod").agent("a", &["--admin", "127.0.0.1:0", "--admin-role", "service"]);
+    assert_eq!(http(admin(&agent), "POST", "/kv", r#"[{"k": "v"}, [], null]"#).0, 204);
+    assert_eq!(get_json(&agent, "/kv?key=other&key=k")[0]["value"], "v");
 }
 
 /// `cargo xtask openapi` compares the schemas with the answers.
