@@ -20,4 +20,5 @@ export CLUSTER_TOKEN CLUSTER_LOG=error CLUSTER_ADMIN_ROLE=operate no_proxy=127.0
 curl -fs --retry 30 --retry-delay 1 --retry-all-errors -o /dev/null http://127.0.0.1:8002/readyz || { cat n1.log; exit 1; }
 "$agent" kv set web/a=1 --admin 127.0.0.1:8002
 
+export SCHEMATHESIS_HOOKS=hooks PYTHONPATH=$here PYTHONDONTWRITEBYTECODE=1
 timeout 600 schemathesis --config-file "$here/schemathesis.toml" run http://127.0.0.1:8001/openapi.json "$@"
