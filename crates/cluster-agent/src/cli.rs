@@ -228,7 +228,7 @@ pub(crate) struct AgentArgs {
     /// Metadata that this node publishes; may be repeated, or several with commas between them
     #[arg(long, env = "CLUSTER_META", value_name = "KEY=VALUE")]
     pub(crate) meta: Vec<Pairs>,
-    /// Remember the members in this file, to find them again after a restart without seeds
+    /// Remember the members in this file, to find them again after a restart without seeds. Voters need it
     #[arg(long, env = "CLUSTER_STATE", value_name = "FILE")]
     pub(crate) state: Option<PathBuf>,
     /// Read settings from this TOML file; its keys are the names of the long flags

@@ -101,7 +101,7 @@ async fn get(agent: &Agent, KvGetArgs { name, prefix, node, json, raw, .. }: KvG
     }
 }
 
-async fn warn_if_unknown(agent: &Agent, node: &NodeId) {
+pub(super) async fn warn_if_unknown(agent: &Agent, node: &NodeId) {
     let explained = AdminRequest::get(format!("/explain/{node}")).of(agent).await;
     if explained.is_ok_and(|answer| answer.status == StatusCode::NOT_FOUND) {
         tracing::warn!(%node, "no member has this name: see `cluster members`");

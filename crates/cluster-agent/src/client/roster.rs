@@ -88,8 +88,11 @@ pub(crate) async fn leaders(agent: &Agent, args: MembersArgs) -> Result<(), Fail
 pub(crate) async fn roster(agent: &Agent, args: RosterArgs) -> Result<(), Failure> {
     let voters: Vec<&str> = args.roster.voters().iter().map(|voter| voter.as_str()).collect();
     AdminRequest::post("/roster", Some(json!({ "roster": voters }))).of(agent).await?.success()?;
+    for voter in args.roster.voters() {
+        super::kv::warn_if_unknown(agent, voter).await;
+    }
     print(&format!(
-        "{} comes into force when all its voters and a majority of the present ones have it; change --roster, too\n",
+        "{} comes into force when all its voters and a majority of the old roster have it; change --roster, too\n",
         args.roster
     ))
 }

@@ -132,6 +132,8 @@ impl Logged {
         let Some(era) = view.era() else { return };
         if self.era.replace(era.clone()) != self.era {
             tracing::info!(roster = %era.roster, history = era.history(), lease = ?era.longest, "roster in force");
+            // Its voters have not been asked yet.
+            self.has_majority = false;
         }
         let voting = era.roster.voters().iter().filter(|voter| view.is_voting(now, voter)).count();
         match (std::mem::replace(&mut self.has_majority, voting >= era.roster.majority()), self.has_majority) {

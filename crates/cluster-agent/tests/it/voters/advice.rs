@@ -49,14 +49,14 @@ fn rosters_that_are_incomplete_or_differ() {
     fleet.until_advised("a", "voter b is not a member of this cluster: start it, or correct the roster");
     fleet.until_said("a", "leaders", |said| said.starts_with("no roster is in force\n"));
     "bcd".chars().for_each(|name| fleet.start_with(name, "a,b,c"));
-    fleet.until_advised("ab", "give all nodes the same roster");
+    fleet.until_advised("ab", "give all voters the same roster");
     fleet.change_roster("a", "a,b,c");
     fleet.until_no_problem("abc");
     assert_eq!(waiter.wait().0, Some(0));
 
     fleet.until_advised("d", "add d to the roster, or give this node none");
     fleet.change_roster("ad", "a,b,c,d");
-    fleet.until_advised("a", "give it to all its voters and to a majority of the present ones");
+    fleet.until_advised("a", "give that roster to them and to a majority of a,b,c");
     let truth = "roster: a,b,c\nthis agent was given the roster a,b,c,d, which is not in force\n";
     fleet.until_said("a", "leaders", |said| said == truth);
 

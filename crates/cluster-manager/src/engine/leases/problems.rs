@@ -32,7 +32,7 @@ pub(super) fn problems(now: Instant, lease: &Lease, swim: &Swim) -> Vec<String> 
     let mut problems = Vec::from_iter(abstention(now, lease));
     problems.extend(lost_majority(now, lease, &quorum));
     problems.extend(rosters(lease, &swim.own().node));
-    let named = lease.wish().or(lease.in_force());
+    let named = lease.in_force().or(lease.wish());
     for (roster, voter) in named.iter().flat_map(|roster| roster.voters().iter().map(move |voter| (roster, voter))) {
         let is_gone = swim.member(voter).is_some_and(|member| !member.state().is_live());
         if is_gone || !lease.reaches(now, voter) {
@@ -74,7 +74,7 @@ fn lost_majority(now: Instant, lease: &Lease, quorum: &Quorum) -> Option<String>
     let involved = BTreeSet::from_iter(pledges.iter().flat_map(|pledge| pledge.voters()).chain(&quorum.missing));
     let stopped = list(&Vec::from_iter(involved.into_iter().filter(is_silent)));
     let stopped = if stopped.is_empty() { stopped } else { format!(" --stopped {stopped}") };
-    let recover = format!("run `cluster recover NEW_ROSTER{stopped}` on a voter of the new roster");
+    let recover = format!("start the new voters, and run `cluster recover NEW_ROSTER{stopped}` on one of them");
     let advice = if roster.voters().len() - silent.len() < roster.majority() {
         format!("bring them back or, if they have stopped for good, {recover}")
     } else if pledges.iter().any(|pledge| *pledge != pledges[0]) {
@@ -114,13 +114,14 @@ fn rosters(lease: &Lease, own: &NodeId) -> Vec<String> {
         ));
     }
     problems.extend(lease.differing().map(|(node, theirs)| {
-        format!("{node} has the roster {theirs}, and this node has {wish}: give all nodes the same roster")
+        format!("{node} has the roster {theirs}, and this node has {wish}: give all voters the same roster, and other members none")
     }));
     match lease.in_force() {
         Some(roster) if roster == wish => {}
         Some(roster) => problems.push(format!(
-            "the roster {wish} is not in force yet, {roster} is: give it to all its voters and to a majority of the \
-             present ones"
+            "this node was given the roster {wish}, but {roster} is in force: if its setting is out of date, give it \
+             {roster} or no roster; to change the roster, start the voters of {wish}, and give that roster to them and \
+             to a majority of {roster}"
         )),
         None => problems.push(format!(
             "the roster {wish} is not in force yet, so no node leads: all its voters must meet once and agree to it"

@@ -56,7 +56,11 @@ pub enum LeadError {
 
 fn lacking(missing: &[NodeId]) -> String {
     let names = Vec::from_iter(missing.iter().map(NodeId::as_str)).join(", ");
-    if names.is_empty() { names } else { format!(" (missing: {names})") }
+    if names.is_empty() {
+        ", or they have not all met for their first election".to_owned()
+    } else {
+        format!(" (missing: {names})")
+    }
 }
 
 impl Blamed for LeadError {

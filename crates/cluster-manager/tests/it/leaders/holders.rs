@@ -83,6 +83,7 @@ fn a_lost_majority_is_reported_and_one_call_recovers() {
     (1..3).for_each(|i| office.world.start(i, &[0]));
     office.watch(3 * P);
     assert_eq!((office.leader(), office.terms()), (Some(5), 2));
+    assert!(office.problems(1).contains("if its setting is out of date"), "{}", office.problems(1));
 }
 
 #[test]
