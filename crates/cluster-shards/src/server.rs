@@ -14,7 +14,7 @@ use cluster_manager::{ChannelTaken, Cluster, Context, HandlerError, LinkStream, 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::DropGuard;
 
 use crate::assignment::VERSION;
@@ -67,6 +67,7 @@ async fn supervise<S: Service>(slots: Arc<Slots<S>>, service: Arc<S>) {
     let mut keepers = FuturesUnordered::new();
     let mut is_draining = false;
     let mut revision = None;
+    let mut had_quorum = Instant::now();
     let mut said = Announcement::default();
     said.version = VERSION;
     said.count = group.count;
@@ -87,6 +88,12 @@ async fn supervise<S: Service>(slots: Arc<Slots<S>>, service: Arc<S>) {
         }
         said.weight = if is_draining { 0 } else { group.weight.load(Ordering::Relaxed) };
         slots.describe(&mut said);
+        // A shard that waits for its first lease has no failure to report.
+        if keepers.is_empty() || group.host.has_quorum() {
+            had_quorum = Instant::now();
+        } else if had_quorum.elapsed() >= group.pause_budget {
+            said.problem.get_or_insert_with(|| "no majority of the voters grants it leases: see its health".into());
+        }
         group.host.announce(Some(&said));
     }
     group.host.announce(None);
