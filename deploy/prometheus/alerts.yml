@@ -43,6 +43,20 @@ groups:
             `cluster members` on several nodes shows who does not see whom. Once UDP and TCP pass between them on the
             cluster's port, they merge without help. Nodes that have never met need `--discover` or `--join`.
 
+      - alert: ClusterShardsUnowned
+        # A group whose members have all gone is not exported, so the last hour tells that there was one.
+        expr: |
+          count by (job, group) (max_over_time(cluster_shards_unowned[1h]))
+          unless count by (job, group) (cluster_shards_unowned == 0)
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.job }}: shards of {{ $labels.group }} have no owner"
+          description: Requests for their keys fail.
+          action: >-
+            `cluster health` on any node says why. If it does not name the group, no member serves it: start one, or
+            silence this for an hour if the group was retired.
+
       - alert: ClusterCertificateExpires
         # Some certificates last an hour, some a year. Agents of 0.2.0 do not say how long: for them, two weeks tell.
         expr: |

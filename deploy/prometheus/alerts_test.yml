@@ -146,6 +146,22 @@ tests:
     promql_expr_test:
       - { expr: ALERTS, eval_time: 5m, exp_samples: [] }
 
+  - name: shards move, lack an owner, lose all their members, or only seem unowned to one node
+    interval: 1m
+    input_series:
+      - { series: 'cluster_live{job="db",node="a"}', values: 1x10 }
+      - { series: 'cluster_shards_unowned{job="db",node="a",group="moving"}', values: 0x7 9 0 9 }
+      - { series: 'cluster_shards_unowned{job="db",node="a",group="stuck"}', values: 0x4 1x5 }
+      - { series: 'cluster_shards_unowned{job="db",node="a",group="gone"}', values: 0x4 stale }
+      - { series: 'cluster_shards_unowned{job="db",node="a",group="well"}', values: 0x10 }
+      - { series: 'cluster_shards_unowned{job="db",node="b",group="well"}', values: 9x10 }
+    promql_expr_test:
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="ClusterShardsUnowned",group="stuck"}', value: 1 }
+          - { labels: '{alertname="ClusterShardsUnowned",group="gone"}', value: 1 }
+
   - name: a node with every other problem
     interval: 1m
     input_series:

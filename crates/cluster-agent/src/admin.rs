@@ -15,6 +15,7 @@ mod openapi;
 mod process;
 mod readers;
 mod routes;
+mod shards;
 #[cfg_attr(not(unix), path = "admin/socket/elsewhere.rs")]
 mod socket;
 mod stream;

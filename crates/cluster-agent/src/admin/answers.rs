@@ -18,6 +18,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use super::explained::Explained;
+use super::shards::ShardGroup;
 use super::{Leave, Shared, Visitor, process};
 use crate::doctor::{self, Examination};
 use crate::echo::Echo;
@@ -140,6 +141,8 @@ pub(super) struct HealthReport {
     local_health: u8,
     /// The fingerprints of the tokens that it accepts.
     tokens: Vec<String>,
+    /// The groups of shards that members serve. Empty at the address of `--metrics`.
+    shards: Vec<ShardGroup>,
 }
 
 /// 200 while the process works at all.
@@ -176,6 +179,7 @@ fn health_response(cluster: &Cluster, healthy: bool, health: &Health, is_known: 
         lifelines: health.lifelines,
         local_health: health.local_health,
         tokens: if is_known { health.tokens.clone() } else { Vec::new() },
+        shards: health.shards.iter().filter(|_| is_known).map(Into::into).collect(),
     };
     (status, Json(answer)).into_response()
 }

@@ -32,6 +32,7 @@ mod released;
 mod restarts;
 mod saved;
 mod secrets;
+mod shards;
 mod sidecar;
 #[cfg(target_os = "linux")]
 mod soak;

@@ -12,6 +12,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::agent::{Site, TIMEOUT, rest};
+use crate::shards::Server;
 
 const PAGE: &str = include_str!("../../src/admin/page.html");
 
@@ -176,6 +177,21 @@ fn the_status_page_says_how_the_cluster_is() {
     // Nothing stays green when the agent stops answering.
     agents.clear();
     browser.until_headline("No answer from n1");
+}
+
+#[test]
+fn the_page_shows_shards_their_moves_and_those_without_an_owner() {
+    let Some(browser) = Browser::start() else { return };
+    let site = Site::new("prod");
+    let voter = site.agent("n1", &["--roster", "n1", "--admin", "127.0.0.1:0"]);
+    let old = Server::start(&site, "old", &voter);
+    browser.open(&format!("http://{}/", voter.admin.as_ref().expect("an admin address")));
+    browser.until("#shards", "Shards of orders 8 shards, 1 without an owner");
+    let _new = Server::start(&site, "new", &voter);
+    browser.until("#shards tbody", "new");
+    old.shards.set_weight(0);
+    browser.until("#shards tbody", &[["new", "7", "1", "0"], ["old", "0", "0", "7"]].concat().concat());
+    browser.check_fit("shards");
 }
 
 /// Stands in for an agent of a cluster too large to start here. Only n2 holds n3 to have failed.

@@ -1,0 +1,86 @@
+//! Agents as the voters of members that serve shards, which run in the test's process.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use cluster_manager::{Channel, Cluster, Fate, HandlerError, NodeId, Pki, Profile, TypedRequest};
+use cluster_shards::{Service, Shard, Shards};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+
+use crate::admin::http;
+use crate::agent::{Agent, Site, TIMEOUT, cluster, has, text, within};
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Ping;
+
+impl TypedRequest for Ping {
+    const CHANNEL: Channel = Channel(100);
+    type Reply = ();
+}
+
+/// Its first shard cannot be loaded.
+struct Orders;
+
+impl Service for Orders {
+    type Request = Ping;
+    type State = ();
+
+    async fn load(&self, shard: &Shard, _: Option<Vec<u8>>) -> Result<(), HandlerError> {
+        if shard.index() == 0 { Err(HandlerError::failed("its table is damaged")) } else { Ok(()) }
+    }
+
+    async fn handle(&self, _: &Shard, (): &mut (), _: Ping) -> Result<(), HandlerError> {
+        Ok(())
+    }
+}
+
+/// A member that serves the 8 shards of the group `orders`.
+pub(crate) struct Server {
+    pub(crate) shards: Shards<Ping>,
+    cluster: Cluster,
+    runtime: Runtime,
+}
+
+impl Server {
+    pub(crate) fn start(site: &Site, name: &str, seed: &Agent) -> Self {
+        let runtime = Runtime::new().unwrap();
+        let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
+        let credentials = Pki::new(site.pki()).load_or_issue(&NodeId::new(name).unwrap(), now).unwrap();
+        let builder = Cluster::builder(credentials, Profile::Lan).bind(([127, 0, 0, 1], 0).into());
+        let cluster = runtime.block_on(builder.seeds([&seed.bind]).start()).unwrap();
+        let shards = Shards::new(&cluster, "orders", 8).unwrap();
+        shards.serve(Orders, 1).unwrap();
+        Self { shards, cluster, runtime }
+    }
+}
+
+#[test]
+fn health_shows_the_shards_to_readers_only() {
+    let site = Site::new("prod");
+    let public = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let voter = site.agent("n1", &["--roster", "n1", "--admin", "127.0.0.1:0", "--metrics", &public]);
+    let _server = Server::start(&site, "app", &voter);
+    let shards =
+        |addr: &str| serde_json::from_str::<Value>(&http(addr, "GET", "/healthz", "").1).unwrap()["shards"].take();
+    let member = json!({ "node": "app", "weight": 1, "owned": 7, "moves": 0 });
+    let expected = json!([{ "name": "orders", "count": 8, "unowned": 1, "members": [member] }]);
+    within(TIMEOUT, || has(shards(voter.admin.as_ref().unwrap()).to_string(), &expected.to_string()));
+    assert_eq!(shards(&public), json!([]));
+}
+
+/// The site's agents are of version 0.3.0.
+pub(crate) fn check_old_voters(site: &Site) {
+    let voters = site.cluster(3, &["--roster", "n1,n2,n3", "--admin", "127.0.0.1:0"]);
+    let server = Server::start(site, "app", &voters[0]);
+    // The voters' start, and two whole leases after it.
+    let error = server.runtime.block_on(server.shards.ask("a", Ping, Duration::from_secs(20))).unwrap_err();
+    assert_eq!(error.fate(), Fate::NotSent);
+    has(error.to_string(), "no majority of the voters").unwrap();
+    let health = server.runtime.block_on(server.cluster.health());
+    assert_eq!(health.shards[0].unowned, 8);
+    has(health.to_string(), "members of version 0.4").unwrap();
+    assert!(!health.to_string().contains("damaged"), "a load has begun: {health}");
+    let old = cluster(&["health", "--admin", voters[0].admin.as_deref().unwrap()]);
+    assert!(old.status.success() && !text(&old.stdout).contains("roster"), "{}", text(&old.stdout));
+}
