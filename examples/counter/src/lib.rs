@@ -19,7 +19,7 @@ pub struct Add {
 }
 
 impl TypedRequest for Add {
-    const CHANNEL: Channel = Channel(1);
+    const CHANNEL: Channel = Channel(100);
     type Reply = u64;
 }
 

@@ -1,3 +1,8 @@
 //! The counters as real processes, and under faults in simulated worlds.
 
+mod history;
+mod linearizable;
+mod nemesis;
 mod processes;
+mod scale;
+mod world;

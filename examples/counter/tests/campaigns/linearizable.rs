@@ -1,0 +1,45 @@
+//! The counters behave like one machine's, whatever happens. `SIMULATION_SEED=1000..1500` tries other seeds.
+
+use std::sync::Mutex;
+
+use cluster_shards::Bug;
+use cluster_testkit::Simulation;
+
+use crate::history::NOT_LINEARIZABLE;
+use crate::nemesis;
+use crate::world::{NODES, S, World, member};
+
+fn simulation(bug: Option<Bug>) -> Simulation {
+    Simulation::new(NODES)
+        .at_least(NODES)
+        .sharing(World::new)
+        .system(move |node| member(node, bug))
+        .nemesis(10 * S..140 * S, nemesis::run)
+        .then_quiet(S)
+        .at_the_end("the history is linearizable", |end| end.shared::<Mutex<World>>().lock().unwrap().history.check())
+        .finally("goodput is back", |node| node.shared::<Mutex<World>>().lock().unwrap().has_recovered)
+}
+
+/// The operator's acts are not in a schedule, so a failure is not shrunk.
+#[track_caller]
+fn check(simulation: &Simulation) {
+    simulation.try_run().unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+fn counters_are_linearizable_under_faults_and_goodput_returns() {
+    check(&simulation(None).seeds(0..4));
+}
+
+#[test]
+fn the_same_holds_when_kernels_are_trusted() {
+    check(&simulation(None).configure(|config| config.trust_kernel = true).seeds(4..6));
+}
+
+#[test]
+fn each_planted_mistake_breaks_linearizability() {
+    for bug in [Bug::RepeatsUnknown, Bug::ServesAfterTerm, Bug::UsesStaleState] {
+        let mut failures = (0..20).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
+        assert!(failures.any(|failure| failure.to_string().contains(NOT_LINEARIZABLE)), "{bug:?} was not found");
+    }
+}
