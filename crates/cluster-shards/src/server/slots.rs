@@ -87,8 +87,8 @@ impl<S: Service> Slots<S> {
     /// The loaded shard. If it is arriving or leaving, this waits for the end of that, within `patience`.
     pub(super) async fn instance(&self, shard: u32, patience: impl FnOnce() -> Duration) -> Option<Arc<Instance<S>>> {
         let settled = |state: &SlotState<S>| {
-            let is_moving =
-                || state.is_held || state.passed.as_ref().is_some_and(|passed| passed.until > Instant::now());
+            let is_passed = || state.passed.as_ref().is_some_and(|passed| passed.until > Instant::now());
+            let is_moving = || state.is_held || (state.is_wanted && is_passed());
             (state.instance.is_some() || !is_moving()).then(|| state.instance.clone())
         };
         let slot = self.get(shard)?;
