@@ -38,7 +38,7 @@ fn the_frozen_facts_are_true_of_the_released_agents() {
 fn voters_of_0_3_0_grant_no_shards() {
     let _loopback = Lan::new(0);
     crate::shards::check_old_voters(&Site::of(&agent_of("0.3.0"), "prod"));
-    checked(4, "with voters of 0.3.0 no shard has an owner, and health asks for version 0.4");
+    checked(4, "with voters of 0.3.0 no shard has an owner, and health asks for their upgrade");
 }
 
 /// The old agent makes the directory of keys and the state file. The new one has only these to find its cluster.

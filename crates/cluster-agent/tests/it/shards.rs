@@ -79,7 +79,7 @@ pub(crate) fn check_old_voters(site: &Site) {
     has(error.to_string(), "no majority of the voters").unwrap();
     let health = server.runtime.block_on(server.cluster.health());
     assert_eq!(health.shards[0].unowned, 8);
-    has(health.to_string(), "members of version 0.4").unwrap();
+    has(health.to_string(), "voter n1 runs a version that grants leases only to voters: upgrade it").unwrap();
     assert!(!health.to_string().contains("damaged"), "a load has begun: {health}");
     let old = cluster(&["health", "--admin", voters[0].admin.as_deref().unwrap()]);
     assert!(old.status.success() && !text(&old.stdout).contains("roster"), "{}", text(&old.stdout));
