@@ -70,6 +70,7 @@ impl Group {
         let mut tick_at = Instant::now() + self.pause_budget;
         // A node that has not heard the others yet would assign every shard to itself.
         let mut reassign_at = None;
+        let mut is_first = true;
         loop {
             let due = reassign_at.filter(|_| self.table().is_outdated()).map_or(tick_at, |at| tick_at.min(at));
             let first = tokio::time::timeout_at(due, watch.next()).await.ok();
@@ -83,7 +84,10 @@ impl Group {
             }
             let mut table = self.table();
             if table.is_outdated() && reassign_at.is_some_and(|at| at <= now) {
-                table.reassign();
+                // Members that begin together first hear of each other, or each would claim every shard.
+                if !(std::mem::take(&mut is_first) && table.is_unserved()) {
+                    table.reassign();
+                }
                 reassign_at = Some(now + REASSIGN_PAUSE * self.count);
             }
             if now >= tick_at {

@@ -100,6 +100,10 @@ impl Table {
         self.is_outdated
     }
 
+    pub(crate) fn is_unserved(&self) -> bool {
+        self.members.values().all(|said| said.owned.is_empty())
+    }
+
     /// Takes the announcements so far into the assignment.
     pub(crate) fn reassign(&mut self) {
         let servers = Vec::from_iter(self.members.iter().filter(|(_, said)| self.agrees(said) && said.weight > 0));
