@@ -148,7 +148,10 @@ impl Chaos {
         self.nemesis.note(&format!("node {node} gets the state file {state_file}"));
         self.stop(node, Act::Crash(node)).await?;
         self.with(|world| world.state_files[node] = state_file);
-        self.start(node).await
+        self.start(node).await?;
+        // The world expects a node to notice each pause, which it cannot before its process has run.
+        self.nemesis.sleep(Duration::from_millis(1)).await;
+        Ok(())
     }
 
     async fn lose_state_files(&mut self, voters: &[usize]) -> Result<(), String> {
