@@ -204,7 +204,7 @@ start_all() {
     "$cluster" agent --name $node --bind 127.0.0.1:0 --admin 127.0.0.1:0 --admin-role operate --roster n1,n2,n3 --profile local --pki "$work/pki" --events json "${join[@]}" >"$work/$node" 2>&1 &
     pids+=($!)
     within 10 grep -qs '"event":"ready"' "$work/$node" || { cat "$work/$node"; return 1; }
-    line=$(head -1 "$work/$node")
+    line=$(grep -m1 '"event":"ready"' "$work/$node")
     admin+=("$(jq -r .admin <<<"$line")")
     join=(--join "$(jq -r .bind <<<"$line")")
   done
