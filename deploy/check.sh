@@ -230,7 +230,11 @@ metrics_are_valid() {
 metrics_exist() {
   local name missing=0
   for name in $({ expressions; grep -v '^ *#' prometheus/alerts.yml; } | grep -o 'cluster_[a-z_]*' | sed 's/_bucket$//' | sort -u); do
-    grep -q "^# TYPE $name " "$work/metrics" || { echo "there is no metric $name"; missing=1; }
+    case $name in
+      # No agent serves shards, so these have no series here.
+      cluster_shard*) grep -q "^    ${name#cluster_} " ../crates/cluster-manager/src/report/metrics/table.rs ;;
+      *) grep -q "^# TYPE $name " "$work/metrics" ;;
+    esac || { echo "there is no metric $name"; missing=1; }
   done
   return $missing
 }
