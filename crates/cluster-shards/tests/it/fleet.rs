@@ -110,6 +110,10 @@ impl Fleet {
 
     pub(crate) fn start(&mut self, i: usize, count: u32) -> Shards<Ask> {
         self.world.start(i, &[0]);
+        self.serve(i, count)
+    }
+
+    pub(crate) fn serve(&mut self, i: usize, count: u32) -> Shards<Ask> {
         let cluster = self.world.cluster(i).clone();
         let service = Counter(count, Arc::clone(&self.script));
         self.world.block_on(async {

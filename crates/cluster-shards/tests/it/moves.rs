@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use cluster_manager::Fate;
+use cluster_testkit::scenario::PathFault;
 use tokio::time::Instant;
 
 use crate::fleet::{Ask, COUNT, Fleet, MS, P, S};
@@ -92,4 +93,39 @@ fn a_member_with_the_weight_zero_gives_its_shards_away() {
     shards.set_weight(0);
     fleet.world.run_for(S);
     assert_eq!(fleet.caller.owner(key).as_ref(), Some(fleet.world.name(3)));
+}
+
+#[test]
+fn members_that_begin_together_load_each_shard_once() {
+    let mut fleet = Fleet::new(0, false);
+    (0..3).for_each(|i| drop(fleet.serve(i, 1_024)));
+    fleet.world.run_for(2 * S);
+    assert_eq!(fleet.health().shards[0].unowned, 0);
+    assert_eq!(fleet.script.lock().unwrap().owners.len(), 1_024);
+}
+
+#[test]
+fn a_request_does_not_wait_at_a_member_that_no_longer_expects_the_shard() {
+    let mut fleet = Fleet::new(1, false);
+    let successor = fleet.start(4, COUNT);
+    fleet.world.run_for(2 * S);
+    let key = fleet.key_at(4);
+    successor.set_weight(0);
+    fleet.world.run_for(S);
+
+    // The state arrives, but the lease cannot follow it.
+    fleet.world.fault(1, &[3], &[1, 2], &PathFault::Hold);
+    successor.set_weight(1);
+    let caller = fleet.caller.clone();
+    fleet.world.run_until(S, |_| caller.owner(&key).is_none()).expect("the shard is handed over");
+    let (reply, mut replied) = tokio::sync::oneshot::channel();
+    fleet.world.spawn_on(0, async move { drop(reply.send(caller.ask(key, Ask::Count, 5 * S).await)) });
+    fleet.world.run_for(20 * MS);
+    assert!(replied.is_empty());
+
+    successor.set_weight(0);
+    fleet.world.run_for(20 * MS);
+    fleet.world.mend(1);
+    fleet.world.run_for(350 * MS);
+    assert_eq!(replied.try_recv().expect("it has not waited half a second").unwrap(), 1);
 }
