@@ -133,6 +133,9 @@ async fn receive<S: Service>(slots: &Slots<S>, mut stream: LinkStream) -> io::Re
     let slot =
         slots.get(offer.shard).filter(|slot| offer.fingerprint == slots.group.fingerprint && slot.state().is_wanted);
     let slot = slot.ok_or_else(|| io::Error::other("it is not assigned to this node yet"))?;
+    if slot.state().is_backing_off {
+        return Err(io::Error::other("this node has just failed to serve it"));
+    }
     if !slots.group.host.has_quorum() {
         return Err(io::Error::other("this node reaches no majority of the voters"));
     }

@@ -121,8 +121,11 @@ impl Table {
     /// A pause budget has passed.
     pub(crate) fn tick(&mut self) {
         self.revision += u64::from(!self.standing_in.is_empty());
-        self.standing_in.retain(|_, ticks| {
-            *ticks -= 1;
+        self.standing_in.retain(|shard, ticks| {
+            // The assigned member may fail again when it gets the shard back.
+            let entry = &self.shards[*shard as usize];
+            let is_serving = entry.owner.as_deref() == Some(&self.own) && entry.owner != entry.assigned;
+            *ticks = if is_serving { PATIENCE } else { *ticks - 1 };
             *ticks > 0
         });
         for shard in 0..self.shards.len() as u32 {

@@ -83,7 +83,9 @@ impl<S: Service> Keeper<'_, S> {
             let is_repeated = self.slot.state().problem.replace(words).is_some();
             group.changed.notify_one();
             pause = if is_repeated { group.pause_budget.min(pause * 2) } else { PAUSE_MIN };
+            self.slot.state().is_backing_off = true;
             sleep(pause).await;
+            self.slot.state().is_backing_off = false;
         }
     }
 

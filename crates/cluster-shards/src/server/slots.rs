@@ -32,6 +32,8 @@ pub(super) struct SlotState<S: Service> {
     /// The member that should serve the shard, which may be this node.
     pub(super) assigned: Option<Member>,
     pub(super) is_held: bool,
+    /// Set during the pause after a failure, in which this node does not ask for the lease.
+    pub(super) is_backing_off: bool,
     /// Set while it takes requests.
     pub(super) instance: Option<Arc<Instance<S>>>,
     pub(super) passed: Option<Passed>,
@@ -102,8 +104,15 @@ impl<S: Service> Slots<S> {
 
 impl<S: Service> Slot<S> {
     fn new(shard: u32) -> Arc<Self> {
-        let state =
-            SlotState { is_wanted: true, assigned: None, is_held: false, instance: None, passed: None, problem: None };
+        let state = SlotState {
+            is_wanted: true,
+            assigned: None,
+            is_held: false,
+            is_backing_off: false,
+            instance: None,
+            passed: None,
+            problem: None,
+        };
         Arc::new(Self { shard, state: Mutex::new(state), changed: Notify::new() })
     }
 

@@ -34,12 +34,19 @@ impl TypedRequest for Ask {
 pub(crate) struct Script {
     /// How the loads of some shards end.
     pub(crate) loads: BTreeMap<u32, Ask>,
+    /// The member on which every load fails.
+    pub(crate) broken: Option<usize>,
+    pub(crate) save_takes: Duration,
     /// Every ownership so far, with the number of shards that its member counts.
     pub(crate) owners: Vec<(u32, Shard)>,
     pub(crate) had_two_owners: bool,
 }
 
-struct Counter(u32, Arc<Mutex<Script>>);
+struct Counter {
+    node: usize,
+    count: u32,
+    script: Arc<Mutex<Script>>,
+}
 
 async fn act(ask: Ask) -> Result<(), HandlerError> {
     match ask {
@@ -57,12 +64,12 @@ impl Service for Counter {
 
     async fn load(&self, shard: &Shard, passed: Option<Vec<u8>>) -> Result<u64, HandlerError> {
         let end = {
-            let script = &mut *self.1.lock().unwrap();
+            let script = &mut *self.script.lock().unwrap();
             let mut rivals =
-                script.owners.iter().filter(|(count, other)| *count != self.0 || other.index() == shard.index());
+                script.owners.iter().filter(|(count, other)| *count != self.count || other.index() == shard.index());
             script.had_two_owners |= rivals.any(|(_, other)| other.term().is_valid() || other.token() >= shard.token());
-            script.owners.push((self.0, shard.clone()));
-            script.loads.get(&shard.index()).copied()
+            script.owners.push((self.count, shard.clone()));
+            script.loads.get(&shard.index()).copied().or((script.broken == Some(self.node)).then_some(Ask::Fail))
         };
         act(end.unwrap_or(Ask::Count)).await?;
         Ok(passed.map_or(0, |bytes| u64::from_le_bytes(bytes.try_into().unwrap())))
@@ -79,6 +86,8 @@ impl Service for Counter {
     }
 
     async fn save(&self, _: &Shard, count: u64) -> Result<Option<Vec<u8>>, HandlerError> {
+        let takes = self.script.lock().unwrap().save_takes;
+        tokio::time::sleep(takes).await;
         Ok(Some(count.to_le_bytes().into()))
     }
 }
@@ -115,7 +124,7 @@ impl Fleet {
 
     pub(crate) fn serve(&mut self, i: usize, count: u32) -> Shards<Ask> {
         let cluster = self.world.cluster(i).clone();
-        let service = Counter(count, Arc::clone(&self.script));
+        let service = Counter { node: i, count, script: Arc::clone(&self.script) };
         self.world.block_on(async {
             let shards = Shards::new(&cluster, "counts", count).unwrap();
             shards.serve(service, 1).unwrap();
@@ -145,7 +154,11 @@ impl Fleet {
     }
 
     pub(crate) fn health(&mut self) -> Health {
-        let cluster = self.world.cluster(0).clone();
+        self.health_at(0)
+    }
+
+    pub(crate) fn health_at(&mut self, i: usize) -> Health {
+        let cluster = self.world.cluster(i).clone();
         self.world.block_on(cluster.health())
     }
 }

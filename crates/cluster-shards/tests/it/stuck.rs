@@ -1,0 +1,27 @@
+//! A member that hangs or cannot load holds up little, and health names it.
+
+use cluster_shards::Shards;
+
+use crate::fleet::{Ask, COUNT, Fleet, MS, P, S};
+
+#[test]
+fn a_shard_stays_served_while_its_assigned_member_cannot_load_it() {
+    let mut fleet = Fleet::new(1, false);
+    fleet.script.lock().unwrap().broken = Some(4);
+    fleet.start(4, COUNT);
+    fleet.world.run_for(4 * P);
+    fleet.script.lock().unwrap().owners.clear();
+    for _ in 0..10 {
+        fleet.world.run_for(P / 2);
+        for key in fleet.keys() {
+            fleet.ask(&key, Ask::Count, S).unwrap();
+        }
+        // It tries each of its shards once in P, which costs a load on either member.
+        assert!(std::mem::take(&mut fleet.script.lock().unwrap().owners).len() <= 2 * COUNT as usize);
+    }
+    assert!(fleet.health().to_string().contains("the store is down"));
+    fleet.script.lock().unwrap().broken = None;
+    fleet.world.run_for(2 * P + S);
+    let group = fleet.health().shards.remove(0);
+    assert!(group.problems.is_empty() && group.members[1].owned > 0, "{group:?}");
+}
