@@ -25,3 +25,17 @@ fn a_shard_stays_served_while_its_assigned_member_cannot_load_it() {
     let group = fleet.health().shards.remove(0);
     assert!(group.problems.is_empty() && group.members[1].owned > 0, "{group:?}");
 }
+
+#[test]
+fn a_new_caller_stays_with_the_stand_in_of_a_member_that_hangs() {
+    // Both announce the shard, and the caller hears them in the order of their names.
+    let mut fleet = Fleet::new(2, false);
+    let key = fleet.key_at(4);
+    fleet.world.block_application(4);
+    fleet.outage(&key);
+    fleet.world.run_for(S);
+    let cluster = fleet.world.cluster(1).clone();
+    fleet.caller = fleet.world.block_on(async { Shards::new(&cluster, "counts", COUNT) }).unwrap();
+    fleet.outage(&key);
+    assert_eq!(fleet.ask(&key, Ask::Count, S).unwrap(), 3);
+}
