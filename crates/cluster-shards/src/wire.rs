@@ -1,13 +1,18 @@
 //! Requests by key, and the stream on which a shard is handed over. `docs/wire.md` has the bytes.
 
 use std::io;
+use std::time::Duration;
 
 use cluster_manager::{Channel, Encoding, LinkStream, TypedRequest};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::timeout;
 
 /// The most state that is passed with a shard.
 const STATE_LEN_MAX: u64 = 256 * 1024 * 1024;
+
+/// State is written in pieces, to tell a slow receiver from one that hangs.
+const CHUNK_LEN: usize = 64 * 1024;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Routed<R> {
@@ -63,12 +68,14 @@ pub(crate) async fn confirm(stream: &mut LinkStream) -> io::Result<()> {
     stream.flush().await
 }
 
-/// Returns when the receiver has it.
-pub(crate) async fn send_state(stream: &mut LinkStream, state: Option<&[u8]>) -> io::Result<()> {
-    stream.write_u8(state.is_some().into()).await?;
-    stream.write_all(state.unwrap_or_default()).await?;
-    stream.shutdown().await?;
-    stream.read_u8().await.map(drop)
+/// Returns when the receiver has it, or has taken nothing for `patience`.
+pub(crate) async fn send_state(stream: &mut LinkStream, state: Option<&[u8]>, patience: Duration) -> io::Result<()> {
+    timeout(patience, stream.write_u8(state.is_some().into())).await??;
+    for chunk in state.unwrap_or_default().chunks(CHUNK_LEN) {
+        timeout(patience, stream.write_all(chunk)).await??;
+    }
+    timeout(patience, stream.shutdown()).await??;
+    timeout(patience, stream.read_u8()).await?.map(drop)
 }
 
 pub(crate) async fn read_state(stream: &mut LinkStream) -> io::Result<Option<Vec<u8>>> {

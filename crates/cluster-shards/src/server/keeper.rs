@@ -191,7 +191,7 @@ impl<S: Service> Keeper<'_, S> {
         let state = instance.take_state().await.ok_or_else(|| HandlerError::failed("the state is gone"))?;
         let passed = self.service.save(shard, state).await?;
         let Some(mut successor) = successor else { return Ok(()) };
-        if let Err(error) = wire::send_state(&mut successor.stream, passed.as_deref()).await {
+        if let Err(error) = wire::send_state(&mut successor.stream, passed.as_deref(), group.pause_budget / 2).await {
             tracing::warn!(group = group.name, shard = shard.index, to = %successor.member, %error, "a shard moves without its state");
         }
         tracing::debug!(group = group.name, shard = shard.index, to = %successor.member, "a shard moves");

@@ -39,3 +39,15 @@ fn a_new_caller_stays_with_the_stand_in_of_a_member_that_hangs() {
     fleet.outage(&key);
     assert_eq!(fleet.ask(&key, Ask::Count, S).unwrap(), 3);
 }
+
+#[test]
+fn a_successor_that_hangs_in_a_move_is_given_up() {
+    let mut fleet = Fleet::new(1, false);
+    fleet.script.lock().unwrap().save_takes = S;
+    fleet.start(4, COUNT);
+    fleet.world.run_for(900 * MS);
+    assert!(fleet.health().shards[0].members.iter().all(|member| member.moves == 0));
+    fleet.world.block_application(4);
+    fleet.world.run_for(P / 2 + S);
+    assert!(fleet.health().shards[0].members[0].moves > 0, "the leases are free before the service's timeout");
+}
