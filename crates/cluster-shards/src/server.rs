@@ -68,6 +68,7 @@ async fn supervise<S: Service>(slots: Arc<Slots<S>>, service: Arc<S>) {
     let mut is_draining = false;
     let mut revision = None;
     let mut had_quorum = Instant::now();
+    let mut logged = None;
     let mut said = Announcement::default();
     said.version = VERSION;
     said.count = group.count;
@@ -87,13 +88,18 @@ async fn supervise<S: Service>(slots: Arc<Slots<S>>, service: Arc<S>) {
             keepers.extend(added.map(|slot| Keeper { slots: &slots, slot, service: &service, moves: &moves }.run()));
         }
         said.weight = if is_draining { 0 } else { group.weight.load(Ordering::Relaxed) };
-        slots.describe(&mut said);
+        let mut stuck = slots.describe(&mut said);
         // A shard that waits for its first lease has no failure to report.
         if keepers.is_empty() || group.host.has_quorum() {
             had_quorum = Instant::now();
         } else if had_quorum.elapsed() >= group.pause_budget {
-            said.problem.get_or_insert_with(|| "no majority of the voters grants it leases: see its health".into());
+            stuck = Some("no majority of the voters grants it leases: see its health".into());
         }
+        if let Some(problem) = stuck.as_ref().filter(|_| stuck != logged) {
+            tracing::warn!(node = %group.own, group = group.name, problem, "shards are stuck");
+        }
+        logged.clone_from(&stuck);
+        said.problem = said.problem.or(stuck);
         group.host.announce(Some(&said));
     }
     group.host.announce(None);

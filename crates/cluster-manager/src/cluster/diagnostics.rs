@@ -192,7 +192,7 @@ impl Cluster {
             unverified_list: certificate.unverified_list(),
             stalls: self.0.peers.router().stalls(),
             keys: self.0.keys.status(),
-            shards: crate::services::shards::groups(self.0.leading.directory.keys()),
+            shards: crate::services::shards::groups(&self.0.leading),
             names_led: self.0.leading.names_led(),
             state_set_aside: self.0.peer_cache.set_aside(),
             ..health

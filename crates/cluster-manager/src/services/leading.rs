@@ -8,7 +8,7 @@ mod error;
 mod seats;
 mod term;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -71,6 +71,10 @@ struct State {
     /// Whether this node grants leases, and so knows `leaders` at first hand.
     is_voting: bool,
     leaders: BTreeMap<Name, Leader>,
+    /// The shards that this voter grants, with their holders.
+    parts: BTreeMap<Name, NodeId>,
+    /// When it has voted for long enough that all holders have asked it.
+    knows_parts_at: Instant,
     /// The order, until the loop takes it, and the way to its caller.
     recovery: Option<(Option<Recovery>, RecoveryCaller)>,
     /// Until when a majority of the voters keeps this node's sessions.
@@ -187,6 +191,19 @@ impl Leading {
         granted.unwrap_or_else(|| self.directory.leaders(None))
     }
 
+    /// The members to which this node grants a shard of `group`; `None` if it cannot tell who holds any.
+    pub(crate) fn holders(&self, group: &str) -> Option<BTreeSet<NodeId>> {
+        let state = self.lock();
+        if !state.is_voting || self.clock.now() < state.knows_parts_at {
+            return None;
+        }
+        let granted = state.parts.iter().filter(|(name, _)| Part::of(name).is_some_and(|part| part.group == group));
+        let holders = Vec::from_iter(granted.map(|(_, holder)| holder.clone()));
+        // The loop need not wait for the sorting.
+        drop(state);
+        Some(BTreeSet::from_iter(holders))
+    }
+
     /// Waits until the leader of a name is not `known`.
     pub(crate) async fn other_leader(&self, name: &str, known: Option<&Leader>) -> Result<Option<Leader>, LeadError> {
         let mut announced = self.directory.watch_leader(name);
@@ -275,12 +292,22 @@ impl Leading {
             lease.recover(now, None);
         }
         let is_voting = lease.is_voter() && lease.view().abstention(now).is_none();
+        if !state.is_voting {
+            state.knows_parts_at = now + self.pause_budget;
+        }
         let mut is_news = std::mem::replace(&mut state.is_voting, is_voting) != is_voting || state.is_stopping;
         for name in lease.take_changes() {
             state
                 .seats
                 .follow(now, &name, lease, |held| Term::new(name.clone(), held, self.clock.clone(), self.pause_budget));
-            let leader = lease.leader_of(&name).filter(|_| Part::of(&name).is_none());
+            let leader = lease.leader_of(&name);
+            if Part::of(&name).is_some() {
+                match leader {
+                    Some((holder, _)) => state.parts.insert(name, holder.clone()),
+                    None => state.parts.remove(&name),
+                };
+                continue;
+            }
             is_news |= match leader.map(|(node, token)| Leader { node: node.clone(), token }) {
                 Some(leader) => state.leaders.insert(name, leader.clone()) != Some(leader),
                 None => state.leaders.remove(&name).is_some(),

@@ -3,11 +3,13 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use cluster_manager::{HandlerError, TypedRequest};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, Semaphore};
+use tokio::time::Instant;
 
 use crate::group::lock;
 use crate::service::{Service, Shard};
@@ -20,13 +22,20 @@ pub(super) struct Instance<S: Service> {
     context: Arc<(Arc<S>, Shard)>,
     /// Has a permit while `state` is there, and is closed when it will not return.
     turn: Semaphore,
-    state: Mutex<Option<S::State>>,
+    state: Mutex<Custody<S::State>>,
     abandoned: Mutex<Option<Handling<S>>>,
     failure: Mutex<Option<String>>,
     /// Wakes the keeper for either of the two.
     trouble: Notify,
     /// A planted bug.
     ignores_term: bool,
+}
+
+/// Where the state is.
+enum Custody<T> {
+    Here(T),
+    /// With the time at which that was first noticed, so that requests need not read the clock.
+    Taken(Option<Instant>),
 }
 
 /// Leaves an unfinished request to the keeper.
@@ -49,7 +58,7 @@ impl<S: Service> Instance<S> {
         Self {
             context: Arc::new((service, shard)),
             turn: Semaphore::new(1),
-            state: Mutex::new(Some(state)),
+            state: Mutex::new(Custody::Here(state)),
             abandoned: Mutex::new(None),
             failure: Mutex::new(None),
             trouble: Notify::new(),
@@ -64,7 +73,18 @@ impl<S: Service> Instance<S> {
     /// Waits for the requests that came before; `None` if the state is gone.
     pub(super) async fn take_state(&self) -> Option<S::State> {
         self.turn.acquire().await.ok()?.forget();
-        lock(&self.state).take()
+        match std::mem::replace(&mut *lock(&self.state), Custody::Taken(None)) {
+            Custody::Here(state) => Some(state),
+            Custody::Taken(_) => None,
+        }
+    }
+
+    /// For how long calls of this have found the same request running.
+    pub(super) fn busy_for(&self) -> Duration {
+        match &mut *lock(&self.state) {
+            Custody::Here(_) => Duration::ZERO,
+            Custody::Taken(noticed) => noticed.get_or_insert_with(Instant::now).elapsed(),
+        }
     }
 
     /// Turns away the requests that wait.
@@ -95,7 +115,7 @@ impl<S: Service> Instance<S> {
             *lock(&self.failure) = Some(format!("a request failed: {words}"));
             self.trouble.notify_one();
         } else {
-            *lock(&self.state) = Some(state);
+            *lock(&self.state) = Custody::Here(state);
             self.turn.add_permits(1);
         }
     }

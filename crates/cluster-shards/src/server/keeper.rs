@@ -111,6 +111,7 @@ impl<S: Service> Keeper<'_, S> {
         self.slot.update(|state| {
             state.instance = Some(Arc::clone(&instance));
             state.problem = None;
+            state.refused_since = None;
         });
         group.changed.notify_one();
         let serve = async {
@@ -154,6 +155,7 @@ impl<S: Service> Keeper<'_, S> {
             let attempt = async {
                 let successor = Box::pin(self.offer(shard, &member)).await;
                 if successor.is_none() {
+                    self.slot.state().refused_since.get_or_insert_with(Instant::now);
                     sleep(pause).await;
                 }
                 successor

@@ -31,6 +31,8 @@ pub(super) struct SlotState<S: Service> {
     pub(super) is_wanted: bool,
     /// The member that should serve the shard, which may be this node.
     pub(super) assigned: Option<Member>,
+    /// When the first offer of this term to that member failed.
+    pub(super) refused_since: Option<Instant>,
     pub(super) is_held: bool,
     /// Set during the pause after a failure, in which this node does not ask for the lease.
     pub(super) is_backing_off: bool,
@@ -73,17 +75,40 @@ impl<S: Service> Slots<S> {
         for (shard, slot) in slots.iter() {
             slot.update(|state| {
                 state.is_wanted = wanted.contains(shard);
+                state.refused_since.take_if(|_| state.assigned.as_ref() != table.assigned(*shard));
                 state.assigned = table.assigned(*shard).cloned();
             });
         }
         added
     }
 
-    pub(super) fn describe(&self, said: &mut Announcement) {
+    /// Fills in the announcement, and returns what is stuck without having failed.
+    pub(super) fn describe(&self, said: &mut Announcement) -> Option<String> {
         let slots = lock(&self.by_shard);
-        said.owned = slots.values().filter(|slot| slot.state().instance.is_some()).map(|slot| slot.shard).collect();
+        let budget = self.group.pause_budget;
+        let mut stuck = None;
+        said.owned.clear();
+        for (shard, slot) in slots.iter() {
+            let state = slot.state();
+            let Some(instance) = &state.instance else { continue };
+            if instance.busy_for() >= budget {
+                stuck.get_or_insert_with(|| {
+                    format!("shard {shard}: a request has run for over {budget:?}: find what its handler waits for")
+                });
+                continue;
+            }
+            said.owned.push(*shard);
+            if let Some(member) = &state.assigned
+                && state.refused_since.is_some_and(|since| since.elapsed() >= budget)
+            {
+                stuck.get_or_insert_with(|| {
+                    format!("shard {shard}: {member} does not take it over: see whether it hangs or is cut off")
+                });
+            }
+        }
         said.problem = slots.values().find_map(|slot| slot.state().problem.clone());
         said.moves = self.moves.load(Ordering::Relaxed);
+        stuck
     }
 
     /// The loaded shard. If it is arriving or leaving, this waits for the end of that, within `patience`.
@@ -107,6 +132,7 @@ impl<S: Service> Slot<S> {
         let state = SlotState {
             is_wanted: true,
             assigned: None,
+            refused_since: None,
             is_held: false,
             is_backing_off: false,
             instance: None,

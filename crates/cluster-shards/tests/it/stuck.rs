@@ -51,3 +51,55 @@ fn a_successor_that_hangs_in_a_move_is_given_up() {
     fleet.world.run_for(P / 2 + S);
     assert!(fleet.health().shards[0].members[0].moves > 0, "the leases are free before the service's timeout");
 }
+
+#[test]
+fn health_names_an_owner_whose_application_hangs() {
+    let mut fleet = Fleet::new(2, false);
+    let key = fleet.key_at(3);
+    let hung = fleet.health().shards[0].members[0].clone();
+    fleet.world.block_application(3);
+    fleet.world.run_for(P + S);
+    let health = fleet.health();
+    assert_eq!((health.shards[0].unowned, health.shards[0].members[0].owned), (hung.owned, 0));
+    let shard = fleet.caller.shard_of(&key);
+    assert!(
+        health.to_string().contains(&format!("{}, group \"counts\": it announces shard {shard} ", hung.node)),
+        "{health}"
+    );
+
+    // A member that does not vote learns it from the stand-in.
+    fleet.outage(&key);
+    fleet.world.run_for(3 * P);
+    let health = fleet.health_at(4).to_string();
+    assert!(health.contains(&format!("shard {shard}: {} does not take it over", hung.node)), "{health}");
+
+    fleet.world.resume(3);
+    fleet.world.run_for(2 * P);
+    let group = fleet.health().shards.remove(0);
+    assert!(group.problems.is_empty() && group.members[0].owned == hung.owned, "{group:?}");
+}
+
+#[test]
+fn a_restarted_voter_does_not_doubt_the_owners() {
+    let mut fleet = Fleet::new(2, false);
+    fleet.world.crash(1);
+    fleet.world.start(1, &[0]);
+    fleet.world.run_for(S);
+    for _ in 0..150 {
+        fleet.world.run_for(100 * MS);
+        assert_eq!(fleet.health_at(1).shards[0].problems, [""; 0]);
+    }
+}
+
+#[test]
+fn health_names_a_shard_whose_handler_hangs_while_its_caller_waits() {
+    let mut fleet = Fleet::new(1, false);
+    let caller = fleet.caller.clone();
+    fleet.world.spawn_on(0, async move { drop(caller.ask("k", Ask::Hang, 4 * P).await) });
+    fleet.world.run_for(3 * P);
+    let health = fleet.health();
+    let words = format!("shard {}: a request has run for over 6.3s", fleet.caller.shard_of("k"));
+    assert!(health.shards[0].unowned == 1 && health.to_string().contains(&words), "{health}");
+    fleet.world.run_for(2 * P);
+    assert_eq!(fleet.health().shards[0].problems, [""; 0]);
+}

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_types::NodeId;
 
 use super::{Announcement, PREFIX};
-use crate::services::keys::Keys;
+use crate::services::leading::Leading;
 
 /// A group of shards. Every member knows all groups, whether it serves them or not.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,13 +45,28 @@ impl ShardGroup {
     }
 }
 
-pub(crate) fn groups(announcements: &Keys) -> Vec<ShardGroup> {
+pub(crate) fn groups(leading: &Leading) -> Vec<ShardGroup> {
     let mut by_name = BTreeMap::<String, Vec<(NodeId, Announcement)>>::new();
-    for entry in announcements.scan(PREFIX) {
+    for entry in leading.directory.keys().scan(PREFIX) {
         let name = entry.key[PREFIX.len()..].trim_end_matches('\0').to_owned();
         by_name.entry(name).or_default().extend(Announcement::decode(&entry.value).map(|said| (entry.node, said)));
     }
+    for (name, all) in &mut by_name {
+        let Some(holders) = leading.holders(name) else { break };
+        all.iter_mut().filter(|(node, _)| !holders.contains(node)).for_each(|(_, said)| disown(said));
+    }
     by_name.into_iter().filter_map(|(name, all)| group(name, &all)).collect()
+}
+
+/// A member whose application hangs loses its leases, but cannot withdraw its announcement.
+fn disown(said: &mut Announcement) {
+    if let [first, rest @ ..] = &std::mem::take(&mut said.owned)[..] {
+        said.problem = Some(format!(
+            "it announces shard {first} and {} more, but has no lease from this voter: if that lasts, see whether its \
+             application hangs or it is cut off",
+            rest.len()
+        ));
+    }
 }
 
 fn group(name: String, all: &[(NodeId, Announcement)]) -> Option<ShardGroup> {
@@ -74,8 +89,9 @@ fn group(name: String, all: &[(NodeId, Announcement)]) -> Option<ShardGroup> {
             format!("{unowned} of {count} shards of the group {name:?} have no owner: if that lasts, see the health of its members and of the voters")
         })
     };
-    let failure =
-        all.iter().find_map(|(node, said)| Some(format!("{node}, group {name:?}: {}", said.problem.as_ref()?)));
+    // The member that serves least is more likely the cause than those that stand in for it.
+    let failing = all.iter().filter(|(_, said)| said.problem.is_some()).min_by_key(|(_, said)| said.owned.len());
+    let failure = failing.and_then(|(node, said)| Some(format!("{node}, group {name:?}: {}", said.problem.as_ref()?)));
     let member = |(node, said): &(NodeId, Announcement)| ShardMember {
         node: node.clone(),
         weight: said.weight,
