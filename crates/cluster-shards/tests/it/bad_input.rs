@@ -1,6 +1,6 @@
 //! Wrong settings and failing services give a clear error, and other shards go on.
 
-use cluster_manager::{Cluster, Fate, HandlerError};
+use cluster_manager::{Cluster, ClusterConfig, Fate, HandlerError, Profile};
 use cluster_shards::{Service, Shard, ShardError, Shards};
 
 use crate::fleet::{Ask, COUNT, Fleet, P, S};
@@ -73,7 +73,9 @@ impl Service for Panicking {
 
 #[tokio::test]
 async fn bad_groups_are_refused_and_a_panic_reloads_only_its_shard() {
-    let cluster = Cluster::local("a", &Cluster::local_authority("test").unwrap()).start().await.unwrap();
+    // With the 1.5 s of `local`, a stall of a busy machine would end every term.
+    let builder = Cluster::local("a", &Cluster::local_authority("test").unwrap());
+    let cluster = builder.configure(|config| *config = ClusterConfig::new(Profile::Lan)).start().await.unwrap();
     cluster.set_roster("a".parse().unwrap());
     for name in ["", "a\u{1f}b", &"x".repeat(65)] {
         assert!(matches!(Shards::<Ask>::new(&cluster, name, 1), Err(ShardError::Name(_))));

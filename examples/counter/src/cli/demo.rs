@@ -51,7 +51,8 @@ async fn operate(fleet: &mut Fleet, load: &Load, all: &[String], later: &[String
     }
     load.report("rolling restart");
 
-    let victim = load.counters.owner(&load.keys[0]).ok_or("the first shard has no owner")?;
+    // On a busy machine, some shards may still be moving.
+    let victim = load.keys.iter().find_map(|key| load.counters.owner(key)).ok_or("no shard has an owner")?;
     let orphans = Vec::from_iter(load.keys.iter().filter(|key| load.counters.owner(key).as_ref() == Some(&victim)));
     let killed = Instant::now();
     fleet.kill(victim.as_str()).await?;
