@@ -1,7 +1,8 @@
 //! A sharded cache that fills itself: each value is computed once, by the member that keeps it.
 //!
 //! Each member decides from its own view of the cluster which one keeps a key. When a member joins or leaves, values
-//! move to their new owners; values lost with a member are computed again.
+//! move to their new owners; values lost with a member are computed again. Two members may keep a key at once, so
+//! state that cannot be computed again belongs in `cluster-shards`: see `examples/counter`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
