@@ -2,6 +2,7 @@
 //! the shard's keeper, so that the state never stops half way between two changes.
 
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -72,7 +73,11 @@ impl<S: Service> Instance<S> {
 
     /// Waits for the requests that came before; `None` if the state is gone.
     pub(super) async fn take_state(&self) -> Option<S::State> {
-        self.turn.acquire().await.ok()?.forget();
+        // A permit is free only if nobody waits, so this overtakes no request.
+        match self.turn.try_acquire() {
+            Ok(turn) => turn.forget(),
+            Err(_taken) => Box::pin(self.turn.acquire()).await.ok()?.forget(),
+        }
         match std::mem::replace(&mut *lock(&self.state), Custody::Taken(None)) {
             Custody::Here(state) => Some(state),
             Custody::Taken(_) => None,
@@ -98,7 +103,8 @@ impl<S: Service> Instance<S> {
         let context = Arc::clone(&self.context);
         let handling: Handling<S> = Box::pin(async move {
             let (service, shard) = &*context;
-            let outcome = caught(async { service.handle(shard, &mut state, request).await }).await;
+            // Pinned here, or each wrapper would hold and copy a future that may take kilobytes.
+            let outcome = caught(pin!(async { service.handle(shard, &mut state, request).await })).await;
             (state, outcome)
         });
         let mut running = Running { instance: self, handling: None };
