@@ -117,6 +117,15 @@ impl Fleet {
         fleet
     }
 
+    /// With servers whose shards hang when their application is blocked.
+    pub(crate) fn blockable(servers: usize) -> Self {
+        let mut fleet = Self::new(0, false);
+        fleet.world.run_handlers_in_application();
+        (3..3 + servers).for_each(|i| drop(fleet.start(i, COUNT)));
+        fleet.world.run_for(2 * S);
+        fleet
+    }
+
     pub(crate) fn start(&mut self, i: usize, count: u32) -> Shards<Ask> {
         self.world.start(i, &[0]);
         self.serve(i, count)

@@ -61,7 +61,7 @@ fn another_member_stands_in_for_one_whose_application_hangs_or_that_reaches_no_v
     let hang: fn(&mut Fleet) = |fleet| fleet.world.block_application(3);
     let cut: fn(&mut Fleet) = |fleet| fleet.world.partition(&[3], &[1, 2]);
     for (fault, limit) in [(hang, P + 2 * S), (cut, 4 * P + S)] {
-        let mut fleet = Fleet::new(2, false);
+        let mut fleet = Fleet::blockable(2);
         let key = fleet.key_at(3);
         fault(&mut fleet);
         fleet.world.run_for(P);
@@ -69,6 +69,7 @@ fn another_member_stands_in_for_one_whose_application_hangs_or_that_reaches_no_v
         assert!(outage <= limit, "{outage:?}");
         fleet.world.run_for(4 * P);
         assert_eq!(fleet.ask(&key, Ask::Count, S).unwrap(), 2, "it has stayed there");
+        assert_eq!(fleet.caller.owner(&key).as_ref(), Some(fleet.world.name(4)));
     }
 }
 

@@ -29,12 +29,14 @@ fn a_shard_stays_served_while_its_assigned_member_cannot_load_it() {
 #[test]
 fn a_new_caller_stays_with_the_stand_in_of_a_member_that_hangs() {
     // Both announce the shard, and the caller hears them in the order of their names.
-    let mut fleet = Fleet::new(2, false);
+    let mut fleet = Fleet::blockable(2);
     let key = fleet.key_at(4);
+    // With a link open, requests time out instead of finding the member unreachable.
+    fleet.ask(&key, Ask::Count, S).unwrap();
     fleet.world.block_application(4);
     fleet.outage(&key);
     fleet.world.run_for(S);
-    let cluster = fleet.world.cluster(1).clone();
+    let cluster = fleet.world.cluster(0).clone();
     fleet.caller = fleet.world.block_on(async { Shards::new(&cluster, "counts", COUNT) }).unwrap();
     fleet.outage(&key);
     assert_eq!(fleet.ask(&key, Ask::Count, S).unwrap(), 3);
@@ -42,7 +44,7 @@ fn a_new_caller_stays_with_the_stand_in_of_a_member_that_hangs() {
 
 #[test]
 fn a_successor_that_hangs_in_a_move_is_given_up() {
-    let mut fleet = Fleet::new(1, false);
+    let mut fleet = Fleet::blockable(1);
     fleet.script.lock().unwrap().save_takes = S;
     fleet.start(4, COUNT);
     fleet.world.run_for(900 * MS);
@@ -54,7 +56,7 @@ fn a_successor_that_hangs_in_a_move_is_given_up() {
 
 #[test]
 fn health_names_an_owner_whose_application_hangs() {
-    let mut fleet = Fleet::new(2, false);
+    let mut fleet = Fleet::blockable(2);
     let key = fleet.key_at(3);
     let hung = fleet.health().shards[0].members[0].clone();
     fleet.world.block_application(3);
@@ -74,7 +76,8 @@ fn health_names_an_owner_whose_application_hangs() {
     assert!(health.contains(&format!("shard {shard}: {} does not take it over", hung.node)), "{health}");
 
     fleet.world.resume(3);
-    fleet.world.run_for(2 * P);
+    // The stand-in's circuit breaker stays open for 30 s.
+    fleet.world.run_for(30 * S + P);
     let group = fleet.health().shards.remove(0);
     assert!(group.problems.is_empty() && group.members[0].owned == hung.owned, "{group:?}");
 }

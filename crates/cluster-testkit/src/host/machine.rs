@@ -47,6 +47,8 @@ pub(crate) struct Machine {
     /// The seed of this process.
     pub(crate) seed: Seed,
     pub(crate) node: Gate,
+    /// Runs data links and handlers, if `node` does not.
+    pub(crate) links: Option<Gate>,
     pub(crate) observer: Gate,
     pub(crate) started: Arc<OnceLock<Started>>,
     pub(crate) lives: Lives,
@@ -125,7 +127,7 @@ impl Machine {
             transport = Tap { packets, origin: self.witness.origin, node: self.index }.on(transport);
         }
         let host = Host {
-            links: None,
+            links: self.links.clone().map(|gate| Arc::new(gate) as _),
             lifelines: self.config.swim.lifelines.then(|| Arc::new(self.net.lifelines(self.index)) as _),
             transport: if self.is_later { Arc::new(LaterTransport::new(transport)) } else { transport },
             spawner: Arc::new(self.node.clone()),

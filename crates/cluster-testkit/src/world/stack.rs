@@ -144,6 +144,7 @@ pub struct StackWorld {
     starts: Starts,
     system: Option<System>,
     size: usize,
+    has_handlers_in_application: bool,
     shared: Values,
     /// The nodes that run and were not told to stop.
     live: Live,
@@ -221,6 +222,7 @@ impl StackWorld {
             starts: Starts::default(),
             system: None,
             size: 0,
+            has_handlers_in_application: false,
             shared: Values::default(),
             live: Live::default(),
             clients: Vec::new(),

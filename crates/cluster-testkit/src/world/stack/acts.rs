@@ -226,6 +226,12 @@ impl StackWorld {
         self.hosts[i].stops.resume(now);
     }
 
+    /// Nodes that start from now on run their data links, handlers and shards among the user tasks, as a real node does
+    /// by default. [`block_application`](Self::block_application) then stops those too.
+    pub const fn run_handlers_in_application(&mut self) {
+        self.has_handlers_in_application = true;
+    }
+
     /// Blocks the user tasks on a node, while the node itself continues.
     pub fn block_application(&mut self, i: usize) {
         self.note(&format!("block the application of {i}"));

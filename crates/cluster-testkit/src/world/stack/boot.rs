@@ -219,6 +219,7 @@ impl StackWorld {
             net: self.net.clone(),
             seed: self.seed.derive("node", i as u64).derive("boot", host.boots),
             node: node.clone(),
+            links: self.has_handlers_in_application.then(|| application.clone()),
             observer: observer.clone(),
             started: Arc::new(OnceLock::new()),
             lives: Arc::clone(&host.lives),
