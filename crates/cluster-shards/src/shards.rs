@@ -140,7 +140,15 @@ impl<R: TypedRequest + Sync> Shards<R> {
             }
             Err(error) => error,
         };
-        if matches!(error, MessageError::Peer(PeerError::Timeout { .. } | PeerError::NotConnected { .. })) {
+        if matches!(
+            error,
+            MessageError::Peer(
+                PeerError::Timeout { .. }
+                    | PeerError::NotConnected { .. }
+                    | PeerError::Unwritten { .. }
+                    | PeerError::BreakerOpen { .. }
+            )
+        ) {
             self.group.table().handle_silence(routed.shard, &route.to);
         }
         let is_absent = error.is_unreachable()

@@ -106,3 +106,14 @@ fn health_names_a_shard_whose_handler_hangs_while_its_caller_waits() {
     fleet.world.run_for(2 * P);
     assert_eq!(fleet.health().shards[0].problems, [""; 0]);
 }
+
+#[test]
+fn every_shard_of_a_member_that_hangs_is_rescued_although_its_breaker_opens() {
+    let mut fleet = Fleet::blockable(2);
+    fleet.world.block_application(3);
+    fleet.world.run_for(P);
+    for key in fleet.keys() {
+        // One request finds the owner silent, and the next makes the stand-in ask for the lease.
+        assert!((0..3).any(|_| fleet.ask(&key, Ask::Count, 2 * S).is_ok()), "{}", fleet.health());
+    }
+}
