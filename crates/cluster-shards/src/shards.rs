@@ -124,18 +124,10 @@ impl<R: TypedRequest + Sync> Shards<R> {
         let Some(route) = self.group.table().route(routed.shard) else { return Ok(Err("no owner is known".into())) };
         routed.is_rescue = route.is_rescue;
         let error = match cluster.ask(&route.to, routed, timeout).await {
-            Ok(Answer::Done(reply)) => {
-                if route.is_rescue {
-                    self.group.table().handle_rescue(routed.shard, &route.to);
-                }
-                return Ok(Ok(reply));
-            }
+            Ok(Answer::Done(reply)) => return Ok(Ok(reply)),
             Ok(Answer::Elsewhere(owner)) => {
                 let owner = owner.and_then(|owner| owner.parse().ok());
-                match &owner {
-                    Some(owner) if route.is_rescue => self.group.table().handle_rescue(routed.shard, owner),
-                    _ => self.group.table().handle_redirect(routed.shard, &route.to, owner.as_ref()),
-                }
+                self.group.table().handle_redirect(routed.shard, &route.to, owner.as_ref());
                 return Ok(Err(format!("{} has not got its lease, or has not loaded it; see its health", route.to)));
             }
             Err(error) => error,

@@ -186,13 +186,6 @@ impl Table {
         }
     }
 
-    /// The member that was asked in place of a silent one serves the shard, or has named the one that does.
-    pub(crate) fn handle_rescue(&mut self, shard: u32, owner: &NodeId) {
-        if let Some((member, _)) = self.members.get_key_value(owner) {
-            self.shards[shard as usize].owner = Some(Arc::clone(member));
-        }
-    }
-
     /// A member did not answer in time. If its application hangs, its lease ends while its announcement stays.
     pub(crate) fn handle_silence(&mut self, shard: u32, from: &NodeId) {
         self.shards[shard as usize].is_silent = self.expected(shard).is_some_and(|expected| **expected == *from);

@@ -1,7 +1,5 @@
 //! A member that hangs or cannot load holds up little, and health names it.
 
-use cluster_shards::Shards;
-
 use crate::fleet::{Ask, COUNT, Fleet, MS, P, S};
 
 #[test]
@@ -24,22 +22,6 @@ fn a_shard_stays_served_while_its_assigned_member_cannot_load_it() {
     fleet.world.run_for(2 * P + S);
     let group = fleet.health().shards.remove(0);
     assert!(group.problems.is_empty() && group.members[1].owned > 0, "{group:?}");
-}
-
-#[test]
-fn a_new_caller_stays_with_the_stand_in_of_a_member_that_hangs() {
-    // Both announce the shard, and the caller hears them in the order of their names.
-    let mut fleet = Fleet::blockable(2);
-    let key = fleet.key_at(4);
-    // With a link open, requests time out instead of finding the member unreachable.
-    fleet.ask(&key, Ask::Count, S).unwrap();
-    fleet.world.block_application(4);
-    fleet.outage(&key);
-    fleet.world.run_for(S);
-    let cluster = fleet.world.cluster(0).clone();
-    fleet.caller = fleet.world.block_on(async { Shards::new(&cluster, "counts", COUNT) }).unwrap();
-    fleet.outage(&key);
-    assert_eq!(fleet.ask(&key, Ask::Count, S).unwrap(), 3);
 }
 
 #[test]
