@@ -2,6 +2,7 @@
 //! guarantees name tests that run and commands that exist; that every snapshot belongs to a test, and that links lead
 //! to files.
 
+mod causes;
 mod circles;
 mod code;
 mod deps;
@@ -57,6 +58,7 @@ fn check(root: &Path) -> Result<Vec<String>, String> {
     findings.extend(circles::check(&sources));
     findings.extend(files::check(&sources));
     findings.extend(selects::check(&sources));
+    findings.extend(causes::check(&sources));
     findings.extend(logs::check(&sources));
     findings.extend(snapshots::check(root, &sources)?);
     findings.extend(links::check(root)?);

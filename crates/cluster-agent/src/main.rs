@@ -54,7 +54,7 @@ impl Failure {
         let mut message = error.to_string();
         let mut cause = error.source();
         while let Some(error) = cause {
-            // Some errors say their cause themselves.
+            // Errors of other libraries may say their cause themselves.
             if !message.contains(&error.to_string()) {
                 message = format!("{message}: {error}");
             }

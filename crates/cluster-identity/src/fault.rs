@@ -21,19 +21,19 @@ pub enum CredentialsError {
     #[error("the certificate cannot be read: {source}")]
     Certificate {
         /// What is wrong.
-        source: EncodingError,
+        r#source: EncodingError,
     },
     /// The input contains no readable key.
     #[error("the key cannot be read: {source}")]
     Key {
         /// What is wrong.
-        source: EncodingError,
+        r#source: EncodingError,
     },
     /// The input contains no readable certificate of an authority.
     #[error("the authorities' certificates cannot be read: {source}")]
     Authorities {
         /// What is wrong.
-        source: EncodingError,
+        r#source: EncodingError,
     },
     /// The key belongs to another certificate.
     #[error(
@@ -60,10 +60,10 @@ pub enum CredentialsError {
     )]
     NoAuthority,
     /// The certificate names no member or client.
-    #[error("the certificate has no identity in this cluster: {source}")]
+    #[error("the certificate has no identity in this cluster: {}", in_words(.r#source))]
     Identity {
         /// Why.
-        source: IdentityError,
+        r#source: IdentityError,
     },
     /// The certificate has expired or is not yet valid, so no peer accepts it now. Everything else may be right.
     #[error("{reason}")]
@@ -91,7 +91,7 @@ pub fn in_words(error: &dyn std::error::Error) -> String {
     let mut words = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        // Some errors say their cause themselves.
+        // Errors of other libraries may say their cause themselves.
         if !words.contains(&error.to_string()) {
             words = format!("{words}: {error}");
         }

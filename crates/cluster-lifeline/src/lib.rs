@@ -50,7 +50,7 @@ pub enum HoldError {
         /// The address that was tried.
         addr: SocketAddr,
         /// The error of the operating system.
-        source: io::Error,
+        r#source: io::Error,
     },
     /// A process answered, but not the intended one.
     #[error("no lifeline to {addr}: another process answers there")]

@@ -110,7 +110,7 @@ pub enum DiscoveryError {
         /// The source, with the line if it has lines.
         what: String,
         /// What is wrong with the address.
-        source: SeedError,
+        r#source: SeedError,
     },
 }
 

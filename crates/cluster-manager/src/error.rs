@@ -66,7 +66,7 @@ pub enum StartError {
         /// Its path.
         path: std::path::PathBuf,
         /// The error of the system.
-        source: std::io::Error,
+        r#source: std::io::Error,
     },
     /// The system refused a thread or a runtime.
     #[error("the I/O thread cannot be started")]
@@ -165,7 +165,7 @@ pub enum MessageError {
         /// The member.
         node: NodeId,
         /// Why the reply cannot be decoded.
-        source: TypedError,
+        r#source: TypedError,
     },
     /// The request failed, or the peer could not be created.
     #[error(transparent)]

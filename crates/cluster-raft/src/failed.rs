@@ -23,16 +23,34 @@ pub(crate) enum Failed {
     #[error("it was cancelled")]
     Ended,
     #[error("its stream failed: {0}")]
-    Stream(#[from] std::io::Error),
+    Stream(std::io::Error),
     #[error("{UNDECODABLE}: {0}")]
-    Unreadable(#[from] Unreadable),
+    Unreadable(Unreadable),
     #[error("it cannot be encoded: {0}")]
-    Unwritten(#[from] FormatError),
+    Unwritten(FormatError),
     #[error("the network works, but the types of the two nodes do not fit, or the other one needs an upgrade: {0}")]
     Types(Box<Self>),
     #[cfg(feature = "openraft-0-10")]
     #[error("its Raft has stopped: {0}")]
     Stopped(String),
+}
+
+impl From<std::io::Error> for Failed {
+    fn from(error: std::io::Error) -> Self {
+        Self::Stream(error)
+    }
+}
+
+impl From<Unreadable> for Failed {
+    fn from(error: Unreadable) -> Self {
+        Self::Unreadable(error)
+    }
+}
+
+impl From<FormatError> for Failed {
+    fn from(error: FormatError) -> Self {
+        Self::Unwritten(error)
+    }
 }
 
 impl Failed {

@@ -61,10 +61,16 @@ pub enum StartError {
     ChannelTaken(#[from] ChannelTaken),
     /// The settings of the group are invalid.
     #[error("invalid group settings: {0}")]
-    Config(#[from] openraft::ConfigError),
+    Config(openraft::ConfigError),
     /// Raft could not start, for example because its storage could not be read.
     #[error(transparent)]
     Fatal(Box<Fatal<RaftId>>),
+}
+
+impl From<openraft::ConfigError> for StartError {
+    fn from(error: openraft::ConfigError) -> Self {
+        Self::Config(error)
+    }
 }
 
 impl From<Fatal<RaftId>> for StartError {

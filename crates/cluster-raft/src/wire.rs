@@ -44,13 +44,19 @@ pub(crate) enum Unreadable {
     #[error("unknown request kind {0}: the sender runs a newer version")]
     UnknownKind(u8),
     #[error("it is damaged, or uses a different type configuration: {0}")]
-    Damaged(#[from] FormatError),
+    Damaged(FormatError),
     #[error("it wants a snapshot of {len} bytes from byte {start} on")]
     Beyond { start: u64, len: u64 },
     #[error("the received snapshot does not match what was sent; restarting the transfer")]
     Changed,
     #[error("{speaker} claims to be another member")]
     NotItsVote { speaker: RaftId },
+}
+
+impl From<FormatError> for Unreadable {
+    fn from(error: FormatError) -> Self {
+        Self::Damaged(error)
+    }
 }
 
 pub(crate) type Appended = Result<AppendEntriesResponse<RaftId>, openraft::error::RaftError<RaftId>>;

@@ -52,18 +52,18 @@ use threads::Threads;
 #[non_exhaustive]
 pub enum BindError {
     /// The address cannot be bound.
-    #[error("{addr} cannot be bound: {}", bind_hint(.source))]
+    #[error("{addr} cannot be bound: {}", bind_hint(.r#source))]
     Socket {
         /// The address asked for.
         addr: SocketAddr,
         /// The system's error.
-        source: io::Error,
+        r#source: io::Error,
     },
     /// The threads for links with user data cannot be started.
     #[error("the threads of `[links] threads` cannot be started: {source}")]
     Threads {
         /// The system's error.
-        source: io::Error,
+        r#source: io::Error,
     },
     /// The credentials cannot be used for TLS.
     #[error("the credentials cannot be used: {reason}")]

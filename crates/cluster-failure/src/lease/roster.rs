@@ -43,7 +43,7 @@ pub enum RosterError {
         /// The name.
         name: String,
         /// What is wrong with it.
-        source: IdError,
+        r#source: IdError,
     },
     /// A name is there twice, probably in place of another one.
     #[error("the roster names {0} twice: name each voter once")]
