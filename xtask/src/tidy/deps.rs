@@ -53,7 +53,7 @@ const PURE: [(&str, &[&str]); 4] = [
     ("cluster-failure", &["thiserror", "mockall"]),
     (
         "cluster-gossip",
-        &["thiserror", "serde", "postcard", "mockall", "hashbrown", "immutable-chunkmap", "bytes", "slab"],
+        &["thiserror", "serde", "postcard", "mockall", "hashbrown", "immutable-chunkmap", "bytes", "slab", "tracing"],
     ),
 ];
 

@@ -157,3 +157,29 @@ fn people_get_sentences_and_none_is_none() {
         assert_eq!(rest.is_empty(), expected.is_empty(), "{rest:?}");
     }
 }
+
+#[test]
+fn the_debug_log_follows_a_member_from_its_probes_to_its_refutation() {
+    let site = Site::new("prod");
+    let mut agents = site.cluster(3, &["--profile", "local", "--admin", "127.0.0.1:0"]);
+    for agent in &agents {
+        let admin = agent.admin.as_deref().expect("an admin address");
+        assert!(cluster(&["log", "warn,cluster_gossip=debug", "--admin", admin]).status.success());
+    }
+    let subject = agents.pop().expect("n3");
+    agents[0].until_error("probe started peer=n3");
+    agents[0].until_error("probe answered peer=n3");
+    subject.signal(Signal::STOP);
+    agents[0].until_event("failed", "n3");
+    subject.signal(Signal::CONT);
+    subject.until_error("refuting a report about this node");
+
+    // Either observer may be the one that takes a step.
+    agents.iter().for_each(|agent| agent.signal(Signal::TERM));
+    let log = String::from_iter(agents.into_iter().map(|agent| agent.wait().2));
+    for step in
+        ["probing indirectly", "probe failed", "member suspected", "declaring a member failed", "member updated"]
+    {
+        assert!(log.contains(&format!("{step} peer=n3")), "{step}: {log}");
+    }
+}

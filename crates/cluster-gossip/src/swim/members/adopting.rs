@@ -43,6 +43,7 @@ impl Swim {
     pub(crate) fn set_record(&mut self, now: Instant, claim: Claim, before: Option<&Member>) {
         let node = claim.node.clone();
         let (state, life, version) = (claim.state, claim.life, claim.meta_version);
+        tracing::debug!(peer = %node, %state, incarnation = claim.incarnation.get(), "member updated");
         let same_life = before.filter(|before| before.claim.life == life);
         let since = same_life.filter(|before| before.state() == state).map_or(now, |before| before.since);
         let mut member = Member::new(claim, since);

@@ -44,6 +44,7 @@ impl Swim {
         known.ensure_contact();
         let seq = self.rounds.next_seq();
         let sent = self.links.has(target);
+        tracing::debug!(peer = %target, seq, cause = ?why, linked = sent, "probe started");
         self.rounds.insert(seq, Round { target: target.clone(), started: now, pinged: now, sent, why, stage });
         if sent {
             self.send(now, target, DatagramKind::Ping, seq, None);
@@ -132,6 +133,7 @@ impl Swim {
             let Some(round) = self.rounds.remove(seq) else {
                 continue;
             };
+            tracing::debug!(peer = %node, seq, after = ?now.since(round.started), "probe answered");
             match round.stage {
                 Stage::Direct { .. } if round.why != Cause::Sweep => self.health.note_success(),
                 Stage::Direct { .. } | Stage::Indirect(_) => {}

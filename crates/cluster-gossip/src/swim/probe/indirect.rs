@@ -36,6 +36,7 @@ impl Swim {
             helpers.sort_by_key(|helper| self.view.is_suspect(helper));
             helpers.truncate(HELPERS_MIN);
         }
+        tracing::debug!(peer = %target, seq, helpers = helpers.len(), "probe timed out: probing indirectly");
         sometimes!(sites::OTHERS_ASKED, !helpers.is_empty());
         let deadline = (now + self.health.stretch(self.config.probe_timeout)).max(self.timers.backlog_read_at());
         let silent = helpers.iter().cloned().collect();
@@ -70,6 +71,7 @@ impl Swim {
     /// Neither the target nor a helper on its behalf has answered.
     fn give_up(&mut self, now: Instant, round: &Round) {
         let Stage::Indirect(indirect) = &round.stage else { return };
+        tracing::debug!(peer = %round.target, helpers = indirect.asked, nacks = indirect.nacks, "probe failed");
         self.stats.unanswered += 1;
         // Silent helpers only count against this node once they turn out to be alive. Until then, they may be in
         // trouble themselves.

@@ -118,6 +118,7 @@ impl Swim {
         self.own.incarnation = heard.next();
         reachable!(sites::REFUTED);
         always!(sites::REFUTATION_IS_HIGHER, self.own.incarnation > heard);
+        tracing::debug!(incarnation = self.own.incarnation.get(), "refuting a report about this node");
         self.stats.refuted += 1;
         self.health.note_refuted_self();
         self.publish_own();

@@ -61,6 +61,7 @@ impl Swim {
             return Some(at.min(now + JUDGE_AGAIN));
         }
         sometimes!(sites::VERDICT_BELIEVED_LATER, reason == Reason::Reported);
+        tracing::debug!(peer = %suspect, ?reason, "declaring a member failed");
         match reason {
             Reason::Kernel => self.declare_ended(now, suspect),
             Reason::Reported | Reason::Votes => self.declare_failed(now, suspect),

@@ -156,6 +156,7 @@ impl Swim {
             reachable!(sites::ACCUSER_HEARD_AGAIN);
         }
         if heard != Heard::Known {
+            tracing::debug!(peer = %subject, by = %accuser, process_ended = ended, "member suspected");
             self.timers.judge_soon(now);
             if ended {
                 self.timers.judge_by(now);
