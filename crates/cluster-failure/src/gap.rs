@@ -1,7 +1,7 @@
 //! The gap rule: a loop that did not run for a while must not blame other nodes for its own absence.
 //!
 //! A process that was stopped, starved of CPU time or frozen with its machine wakes up to find every timer overdue. The
-//! time it was away counts against no one: open probe rounds are cancelled, and deadlines are extended by the gap.
+//! time it was away counts against no one: open probe rounds and other deadlines are extended by the gap.
 
 use std::time::Duration;
 

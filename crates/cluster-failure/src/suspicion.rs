@@ -95,6 +95,7 @@ impl Votes {
 
 /// The judge's decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(alias = "declare dead")]
 pub enum Verdict {
     /// Not failed before `until`, if the evidence stays as it is.
     Wait {
@@ -107,6 +108,7 @@ pub enum Verdict {
 
 /// The pause budget P and its parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(alias = "suspicion timeout")]
 pub struct PauseBudget {
     pause: Duration,
     period: Duration,

@@ -15,6 +15,7 @@ pub struct CertificateTag(pub u64);
 
 /// A signature as it is sent: the tag of the certificate, then the output of the signer's seal.
 #[derive(Clone, PartialEq, Eq)]
+#[doc(alias = "signature")]
 pub struct Proof(Arc<Box<[u8]>>);
 
 impl Proof {

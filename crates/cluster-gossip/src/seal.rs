@@ -78,6 +78,7 @@ pub enum Checked {
 /// assert_eq!(NoSeal.check(&b, b"c is silent", &proof), Checked::Proven);
 /// # Ok::<(), cluster_types::IdError>(())
 /// ```
+#[doc(alias = "signer")]
 pub trait Seal: fmt::Debug + Send + Sync {
     /// Signs a statement. `None` if the key cannot sign it. The statement is then sent unsigned, and believed only by
     /// those who receive it from this node directly.

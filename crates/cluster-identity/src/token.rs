@@ -32,6 +32,7 @@ const TOKENS_MAX: usize = 3;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone)]
+#[doc(alias = "shared secret")]
 pub struct Token(Secret<[u8; 32]>);
 
 /// Why a text is not a token. It quotes nothing of the text.

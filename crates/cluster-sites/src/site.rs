@@ -19,6 +19,7 @@ pub enum Kind {
 
 /// One marker in the code. Created by the macros.
 #[derive(Debug)]
+#[doc(alias = "coverage point")]
 pub struct Site {
     kind: Kind,
     name: &'static str,

@@ -62,6 +62,7 @@ impl Blamed for FactsError {
 /// # Ok::<(), FactsError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+#[doc(alias = "capabilities")]
 pub struct Facts(Option<Arc<Stated>>);
 
 impl Ord for Facts {

@@ -78,6 +78,7 @@ impl fmt::Display for Incarnation {
 /// Lives are ordered by boot time: the greater one is newer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
+#[doc(alias = "generation", alias = "boot id")]
 pub struct Life(u64);
 
 impl Life {

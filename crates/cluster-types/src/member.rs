@@ -89,6 +89,7 @@ impl fmt::Display for State {
 
 /// One statement about one node. Claims are the unit of gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[doc(alias = "membership update")]
 pub struct Claim {
     /// The subject.
     pub node: NodeId,

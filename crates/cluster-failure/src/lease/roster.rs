@@ -28,6 +28,7 @@ const QUOTED_MAX: usize = 128;
 /// # Ok::<(), RosterError>(())
 /// ```
 #[derive(Debug, Clone, Eq)]
+#[doc(alias = "voters", alias = "voter set")]
 pub struct Roster(Arc<[NodeId]>);
 
 /// Why names are not a roster.

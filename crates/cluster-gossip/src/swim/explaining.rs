@@ -53,6 +53,7 @@ use crate::wire::Vote;
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
+#[doc(alias = "diagnostics")]
 pub struct Grounds {
     /// The member's record.
     pub member: Arc<Member>,

@@ -69,9 +69,10 @@ impl Cluster {
         &self.0.config
     }
 
-    /// This node's standing: whether it can be sure, without asking anyone, that no other node has taken over from it.
+    /// This node's standing: whether a majority has answered it recently. That is a guarantee only with a roster.
+    ///
     /// To answer on behalf of the cluster, from a lease or a cache, first read what you will answer with, *then* call
-    /// this, and answer only if the standing [is good](Standing::is_good): no other node had taken over by that moment.
+    /// this, and answer only if the standing [is good](Standing::is_good).
     ///
     /// **With a [roster](ClusterConfig::roster)** this is a lease from a majority of the voters: of two nodes in good
     /// standing, neither leaves the other out of its view, whatever is cut, restarted or joined. Only voters are ever

@@ -16,6 +16,7 @@ const WINDOW: Duration = Duration::from_millis(100);
 /// The members that are present at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "member list")]
 pub struct View {
     /// The same on all nodes that see the same processes. They may still place keys differently: compare
     /// [`Placement::id`](crate::Placement::id) for that.

@@ -11,10 +11,11 @@ use tokio::sync::Notify;
 use crate::clock::Clock;
 use crate::engine::Engine;
 
-/// Whether a node can be sure that no other node has taken over from it. See
+/// Whether a majority has answered a node recently. Only with a roster does that rule out that another has taken over. See
 /// [`Cluster::standing`](crate::Cluster::standing).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "quorum", alias = "split brain")]
 pub enum Standing {
     /// A majority has answered it recently: no node in good standing considers it failed.
     Good {

@@ -61,6 +61,7 @@ pub use watch::{KeyEvent, KeyWatch};
 /// # }
 /// ```
 #[derive(Debug, Clone)]
+#[doc(alias = "node state")]
 pub struct Keys(Arc<Shared>);
 
 /// One key of one member.

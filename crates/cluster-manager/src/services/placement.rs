@@ -26,6 +26,7 @@ use cluster_types::{NodeId, Seed};
 /// assert_eq!(placement.owner("a key"), placement.owners("a key", 2).first().copied());
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[doc(alias = "rendezvous hashing", alias = "consistent hashing")]
 pub struct Placement(Vec<Place>);
 
 /// A hash of everything that decides the owners of keys: members, places, zones and weights.

@@ -1,4 +1,4 @@
-//! Memory for long messages and requests, from their first byte until they are handled. `docs/links.md` has the
+//! Memory for long messages and requests, from their first byte until they are handled. `docs/dev/links.md` has the
 //! argument why nobody waits for it for ever.
 //!
 //! A sender's own share is taken for the whole length that it announces, so that its frames cannot wait for each other.

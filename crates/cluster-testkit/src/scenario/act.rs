@@ -53,6 +53,7 @@ pub enum Load {
 /// One act applied to a world.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[doc(alias = "fault")]
 pub enum Act {
     /// A process starts, for the first time or again, and joins through these nodes. Numbers without a node are seeds
     /// that never answer.

@@ -13,6 +13,7 @@
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[non_exhaustive]
+#[doc(alias = "transport")]
 pub enum Way {
     /// Over UDP, from the port that other nodes know.
     #[default]

@@ -8,6 +8,7 @@ use crate::id::NodeId;
 /// Why a node is accused of having failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "suspicion")]
 pub enum Accusation {
     /// This node probed it directly and through helpers, and got no answer.
     ProbeUnanswered,

@@ -15,6 +15,7 @@ use crate::swim::known::view::View;
 
 /// How a node stands with the other members, as far as it can tell by itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "quorum")]
 pub enum Standing {
     /// A majority has answered it lately.
     Good {

@@ -95,6 +95,7 @@ impl Term {
     /// The fencing token: higher than that of every earlier term of this name, and below 2^53. Pass it with each write,
     /// and let the store refuse a token lower than the highest that it has seen.
     #[must_use]
+    #[doc(alias = "fencing token")]
     pub fn token(&self) -> u64 {
         self.0.token
     }

@@ -1,5 +1,5 @@
-//! Who may have how many streams of a link, and how much of long requests and replies is under way. `docs/links.md` has
-//! the whole argument.
+//! Who may have how many streams of a link, and how much of long requests and replies is under way. `docs/dev/links.md`
+//! has the whole argument.
 //!
 //! QUIC has one limit for all streams of a connection. Each kind stays within its own part of it here, on the side that
 //! opens them, so a lane of messages always finds a stream.

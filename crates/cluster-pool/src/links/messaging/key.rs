@@ -20,6 +20,7 @@ use std::num::NonZeroU64;
 /// assert_eq!(deposit.order_key, balance.order_key);
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[doc(alias = "partition key")]
 pub struct OrderKey(pub(crate) NonZeroU64);
 
 impl OrderKey {

@@ -17,6 +17,7 @@ use crate::transport::{CloseCode, StreamPriority};
 
 /// Selects the receiver's handler for a message: a number that both sides agree on, 16 bits on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[doc(alias = "method", alias = "route")]
 pub struct Channel(pub u16);
 
 impl fmt::Display for Channel {
@@ -196,6 +197,7 @@ impl fmt::Display for Unknown {
 
 /// The outcome of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(alias = "delivery status")]
 pub enum Outcome {
     /// The receiver certainly did not handle it.
     NotSent(NotSent),
@@ -265,6 +267,7 @@ pub(crate) type Detail = Option<Box<(CloseCode, Bytes)>>;
 /// Two nodes that each wait for their ticket before they take the other's message wait forever.
 #[derive(Debug)]
 #[must_use = "await it to learn how the message ended, or drop it on purpose"]
+#[doc(alias = "delivery future")]
 pub struct Ticket(oneshot::Receiver<(Outcome, Detail)>);
 
 /// The outcome of a message that was dropped without one.

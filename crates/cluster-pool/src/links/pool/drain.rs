@@ -1,4 +1,4 @@
-//! Closes a data link cleanly once it accepts nothing new: see [`crate::link::parting`].
+//! Closes a data link cleanly once it accepts nothing new: see [`crate::links::link::drain`].
 
 use std::time::Duration;
 

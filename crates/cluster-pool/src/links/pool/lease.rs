@@ -28,6 +28,7 @@ use crate::transport::CloseCode;
 /// ```
 #[derive(Debug)]
 #[must_use = "dropping it gives the connection back"]
+#[doc(alias = "pooled connection")]
 pub struct Lease(Link);
 
 impl Lease {

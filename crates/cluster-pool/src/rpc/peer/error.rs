@@ -12,6 +12,7 @@ use crate::transport::CloseCode;
 
 /// What is known about a request that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(alias = "delivery status")]
 pub enum Fate {
     /// It was certainly not handled by the other side: safe to repeat.
     NotSent,
