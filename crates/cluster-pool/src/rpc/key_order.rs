@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
+/// What one key may have outstanding. It is an eighth of the keyed lane's window, and of a node's queue to itself, so
+/// that a busy key leaves room for others.
+pub(crate) const KEY_BYTES_MAX: usize = 4 << 20;
+
 /// The queues. A key without work takes no memory.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyOrder<K>(Arc<Mutex<Queues<K>>>);

@@ -22,16 +22,13 @@ use crate::messaging::{Channel, Headers, Message, OrderKey, Outcome, Received, R
 use crate::peer::exchange::{refused, unserved};
 use crate::peer::{PeerError, RejectReason, Rejected, Reply};
 use crate::router::{Answer, Router};
-use crate::rpc::key_order::{KeyOrder, Position};
+use crate::rpc::key_order::{KEY_BYTES_MAX, KeyOrder, Position};
 use crate::rpc::limiter::{Limiter, Permit};
 use crate::rpc::stalls::REPORT_AFTER;
 use crate::transport::{CloseCode, pipe};
 
 /// Bytes of messages that may wait; after that their senders do. Handlers have as much again, and do not wait.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
-
-/// What one key may take of that, so that it leaves room for the others.
-const KEY_BYTES_MAX: usize = QUEUE_BYTES_MAX / 8;
 
 /// The most streams that may wait for their handlers; after that their callers do.
 const WAITING_MAX: usize = 100;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use cluster_failure::{BackoffConfig, BreakerConfig};
 
-use super::flows::KEY_BYTES_MAX;
 use super::queue::{Bounds, ENTRY, Overflow};
 use crate::messaging::{KEYED_LANE, LANES};
 use crate::read_budget::{ITEM_OVERHEAD, MESSAGE_LEN_LIMIT, MESSAGE_LEN_MAX};
+use crate::rpc::key_order::KEY_BYTES_MAX;
 
 /// Settings of a [`Peer`](super::Peer).
 #[derive(Debug, Clone)]

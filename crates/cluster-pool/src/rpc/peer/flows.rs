@@ -7,9 +7,7 @@ use cluster_types::Instant;
 
 use crate::links::messaging::{Channel, Message, OrderKey, Priority};
 use crate::links::read_budget::ITEM_OVERHEAD;
-
-/// What one key may have outstanding: an eighth of the keyed lane's window, so that a busy key leaves room for others.
-pub(super) const KEY_BYTES_MAX: usize = 4 << 20;
+use crate::rpc::key_order::KEY_BYTES_MAX;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Flow {
