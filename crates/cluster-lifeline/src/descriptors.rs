@@ -20,11 +20,16 @@
 
 use socket2::Socket;
 
-/// If this variable is set and not empty, the thread shares the files of the process.
+/// If this variable is on, the thread shares the files of the process.
 const SHARED_VARIABLE: &str = "CLUSTER_SHARED_DESCRIPTORS";
 
 pub(crate) fn must_be_shared() -> bool {
-    std::env::var_os(SHARED_VARIABLE).is_some_and(|value| !value.is_empty())
+    std::env::var_os(SHARED_VARIABLE).is_some_and(|value| is_on(&value.to_string_lossy()))
+}
+
+/// Anything is on but the words that the agent's other switches take as off.
+fn is_on(value: &str) -> bool {
+    !["", "0", "n", "no", "f", "false", "off"].iter().any(|off| value.trim().eq_ignore_ascii_case(off))
 }
 
 /// Moves a socket to a number above those that a process opens at its start, if the limit on descriptors has room.
@@ -103,4 +108,15 @@ fn refuse_signals() -> bool {
 #[cfg(not(target_os = "linux"))]
 pub(crate) const fn leave_table(_kept: Option<i32>) -> Option<OwnTable> {
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_on;
+
+    #[test]
+    fn zero_and_its_synonyms_turn_sharing_off() {
+        assert_eq!(["", "0", "0\r", "False", "no", "OFF"].map(is_on), [false; 6]);
+        assert_eq!(["1", "true", "yes", "on"].map(is_on), [true; 4]);
+    }
 }
