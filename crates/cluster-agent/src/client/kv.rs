@@ -24,9 +24,35 @@ pub(crate) async fn kv(agent: &Agent, command: KvCommand) -> Result<(), Failure>
             return Err(agent.stopped());
         }
         KvCommand::Set(args) => batch(args)?,
-        KvCommand::Del(args) => json!({ "remove": args.names }),
+        KvCommand::Del(args) => {
+            // Only advice: an agent that cannot tell yet still removes its own keys.
+            let _ = warn_of_foreign_keys(agent, &args.names).await;
+            json!({ "remove": args.names })
+        }
     };
     AdminRequest::post("/kv", Some(batch)).of(agent).await?.success().map(drop)
+}
+
+/// Names the keys that only other members have, because removing them here does nothing.
+async fn warn_of_foreign_keys(agent: &Agent, keys: &[String]) -> Result<(), Failure> {
+    let health: Value = parsed(&AdminRequest::get("/healthz").of(agent).await?.body)?;
+    for key in keys {
+        if holder_of(agent, key, health["node"].as_str()).await?.is_none()
+            && let Some(holder) = holder_of(agent, key, None).await?
+        {
+            tracing::warn!(
+                "the key {key:?} is not removed: it belongs to {holder}, and only that member can remove it"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// The first member that has the key; with `node`, only that one counts.
+async fn holder_of(agent: &Agent, key: &str, node: Option<&str>) -> Result<Option<String>, Failure> {
+    let query = [("key", Some(key.to_owned())), ("node", node.map(str::to_owned)), ("limit", Some("1".to_owned()))];
+    let entries: Vec<Entry> = parsed(&AdminRequest::get(with_query("/kv", &query)).of(agent).await?.success()?)?;
+    Ok(entries.first().map(|entry| plain(&entry.node)))
 }
 
 fn batch(args: KvSetArgs) -> Result<Value, Failure> {

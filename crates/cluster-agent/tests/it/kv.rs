@@ -37,6 +37,12 @@ fn keys_are_set_read_watched_and_removed_and_all_members_are_asked() {
     assert!(code == Some(1) && words.contains("is 257 bytes long: at most 256"), "{words}");
     assert_eq!(run(&n2, &["kv", "get", "fine"]).0, Some(1), "nothing of a refused batch is set");
 
+    let foreign = cluster(&["kv", "del", "db", "--admin", &n1]);
+    assert!(foreign.status.success() && foreign.stdout.is_empty(), "{foreign:?}");
+    assert!(text(&foreign.stderr).contains("\"db\" is not removed: it belongs to n2"), "{foreign:?}");
+    run(&n1, &["kv", "set", "db=own"]);
+    assert_eq!(run(&n1, &["kv", "del", "db", "absent"]), ok(""));
+
     run(&n2, &["kv", "del", "web/a b&c"]);
     watch.until("the removal", |line| line["removed"] == json!(["web/a b&c"]) && line["departed"] == false);
     run(&n2, &["kv", "set", "web/a b&brief=1", "--ttl", "1s"]);
