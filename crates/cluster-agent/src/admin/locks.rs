@@ -11,7 +11,7 @@ use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::{Extension, Json};
-use cluster_manager::{Cluster, LeadError, Leader, NodeId, Roster, Term};
+use cluster_manager::{Cluster, LeadError, Leader, NodeId, Roster, StopReason, Term};
 use futures_util::FutureExt as _;
 use futures_util::stream::{self, Stream, StreamExt as _};
 use schemars::JsonSchema;
@@ -114,6 +114,9 @@ pub(super) struct Held<'a> {
     name: &'a str,
     /// The fencing token.
     token: u64,
+    /// With `stopping`: `shutdown`, `roster_change` or `expired`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
 }
 
 /// The job of a lock. It lasts until the client closes the response or falls silent, or the term is over. A request
@@ -121,12 +124,17 @@ pub(super) struct Held<'a> {
 async fn report(term: Term, news: Option<mpsc::Sender<Event>>, unconfirmed: impl Future<Output = ()>) {
     let Some(news) = news else { return };
     let stopping = term.stopping();
-    let data = json!(Held { name: term.name(), token: term.token() }).to_string();
+    let data = |reason| json!(Held { name: term.name(), token: term.token(), reason }).to_string();
     let announce = async {
         // An error means that the response has ended, and this future with it.
-        let _ = news.try_send(Event::default().event("held").data(&data));
+        let _ = news.try_send(Event::default().event("held").data(data(None)));
         stopping.await;
-        let _ = news.try_send(Event::default().event("stopping").data(&data));
+        let reason = match term.stop_reason() {
+            Some(StopReason::Shutdown) => "shutdown",
+            Some(StopReason::RosterChange) => "roster_change",
+            _ => "expired",
+        };
+        let _ = news.try_send(Event::default().event("stopping").data(data(Some(reason))));
         std::future::pending().await
     };
     tokio::select! {

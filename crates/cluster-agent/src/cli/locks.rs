@@ -9,8 +9,9 @@ use super::admin::AdminArgs;
 use crate::list::List;
 
 #[derive(Debug, Clone, Args)]
+#[command(mut_arg("remote", |arg| arg.help("Always refused: a lock needs the agent on this machine")))]
 pub(crate) struct LockArgs {
-    /// The name to hold: 1 to 128 bytes
+    /// The lock's name: 1 to 128 bytes
     pub(crate) name: String,
     /// The program and its arguments. It finds the fencing token in CLUSTER_LOCK_TOKEN. It gets SIGTERM when the agent
     /// stops, and is killed before the lock can be lost
@@ -47,10 +48,10 @@ pub(crate) struct RecoverArgs {
     /// The new voters, with commas between them. All must be running, and this agent must be one of them
     #[arg(value_name = "NEW_ROSTER")]
     pub(crate) roster: Roster,
-    /// The lost voters, which you have made sure are not running. If they only are cut off, locks get two holders
+    /// The lost voters, which you have made sure are not running. If they are only cut off, locks get two holders
     #[arg(long, value_name = "NAMES")]
     pub(crate) stopped: Vec<List<NodeId>>,
-    /// Make all new tokens higher than this one: the highest that your stores have seen
+    /// Make all new fencing tokens higher than this one: the highest that your stores have seen
     #[arg(long, value_name = "N")]
     pub(crate) token_floor: Option<u64>,
     #[command(flatten)]

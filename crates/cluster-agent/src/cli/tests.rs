@@ -28,6 +28,7 @@ fn help_says_everything() {
         "meta",
         "kv",
         "broadcast",
+        "lock",
         "log",
         "leave",
         "top",

@@ -51,7 +51,7 @@ async fn run(agent: &Agent, args: &LockArgs) -> Result<ExitCode, LockError> {
 /// Returns when whatever is left of the job is to be killed.
 async fn supervise(job: &mut Job, term: &mut Term<'_>, signals: &mut Signals, kill_after: Option<Duration>) -> Ending {
     let mut overdue = pin!(sleep(Duration::MAX));
-    let mut is_given_up = false;
+    let mut given_up = None;
     let code = loop {
         let was_asked_to_end = job.is_asked_to_end();
         tokio::select! {
@@ -59,8 +59,8 @@ async fn supervise(job: &mut Job, term: &mut Term<'_>, signals: &mut Signals, ki
             code = job.ended() => break code,
             change = term.changed() => match change {
                 term::Change::Lost(why) => return Ending::Lost(why),
-                term::Change::Stopping => {
-                    is_given_up = true;
+                term::Change::Stopping(why) => {
+                    given_up = Some(why);
                     job.ask_to_end();
                 }
             },
@@ -73,13 +73,13 @@ async fn supervise(job: &mut Job, term: &mut Term<'_>, signals: &mut Signals, ki
             overdue.set(sleep(span));
         }
     };
-    if is_given_up { Ending::GivenUp } else { Ending::Exited(code) }
+    given_up.map_or(Ending::Exited(code), Ending::GivenUp)
 }
 
 /// Why a job is over.
 enum Ending {
     Exited(ExitCode),
-    GivenUp,
+    GivenUp(&'static str),
     Lost(&'static str),
 }
 
@@ -91,8 +91,8 @@ impl Ending {
                 survivors.inspect(|survivors| tracing::warn!("{survivors}"));
                 return Ok(code);
             }
-            (Self::GivenUp, None) => "was given up: the agent stops, or its roster changes".to_owned(),
-            (Self::GivenUp, Some(survivors)) => format!("was given up, and {survivors}"),
+            (Self::GivenUp(why), None) => format!("was given up, and the command was told to end: {why}"),
+            (Self::GivenUp(why), Some(survivors)) => format!("was given up: {why}; {survivors}"),
             (Self::Lost(why), None) => format!("was lost, and the command was killed: {why}"),
             (Self::Lost(why), Some(survivors)) => format!("was lost: {why}; {survivors}"),
         };

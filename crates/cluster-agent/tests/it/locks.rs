@@ -98,6 +98,7 @@ fn a_command_runs_at_one_agent_at_a_time() {
     assert!(second_token > first_token);
     let (code, _, errors) = first.wait();
     assert!(code == Some(1) && errors.contains("was lost, and the command was killed"), "{errors}");
+    assert!(errors.contains("the agent does not answer"), "{errors}");
     agents[0].signal(Signal::CONT);
 
     let mut third = lock(&agents[2], r#"echo "{\"event\": \"held\", \"token\": $CLUSTER_LOCK_TOKEN}"; exec sleep 100"#);
@@ -106,6 +107,7 @@ fn a_command_runs_at_one_agent_at_a_time() {
     let (code, said, errors) = second.wait();
     assert!(said.iter().any(|line| line["event"] == "term"), "{said:?}");
     assert!(code == Some(1) && errors.contains("was given up"), "{errors}");
+    assert!(errors.contains("the agent is shutting down"), "{errors}");
 
     // The wait ends when the command has closed its output, too.
     third.signal(if cfg!(target_os = "linux") { Signal::KILL } else { Signal::TERM });

@@ -37,16 +37,18 @@ const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The kernel tells no child when its parent is continued.
 const SUSPENSION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+const NOT_RENEWED: &str = "the agent could not renew the lease with a majority of the voters; see `cluster health`";
+
 /// A name that is held. Dropping this releases it.
 pub(super) struct Term<'a> {
     token: u64,
     events: Events,
-    expiry: LocalBoxFuture<'a, ()>,
+    expiry: LocalBoxFuture<'a, &'static str>,
 }
 
 pub(super) enum Change {
-    /// The command should end.
-    Stopping,
+    /// The command should end, for this reason.
+    Stopping(&'static str),
     /// It must be killed, for this reason.
     Lost(&'static str),
 }
@@ -80,10 +82,10 @@ impl<'a> Term<'a> {
     pub(super) async fn changed(&mut self) -> Change {
         let why = tokio::select! {
             biased;
-            () = &mut self.expiry => "the agent has no majority, or does not answer",
+            why = &mut self.expiry => why,
             event = self.events.next() => match event {
-                Some(_token) => return Change::Stopping,
-                None => "its term is over, or the agent has ended",
+                Ok(event) => return Change::Stopping(event.why()),
+                Err(why) => why,
             },
         };
         Change::Lost(if is_suspended() { "`cluster lock` was stopped for too long" } else { why })
@@ -98,7 +100,7 @@ fn unavailable(why: impl Display) -> LockError {
 async fn elected(agent: &Agent, body: Value) -> Result<(u64, Events), LockError> {
     loop {
         let mut events = Events::open(agent, &body).await?;
-        let token = events.next().await.ok_or_else(|| unavailable("the agent has stopped"))?;
+        let token = events.next().await.map_err(|_ended| unavailable("the agent has stopped"))?.token;
         if !is_suspended() {
             return Ok((token, events));
         }
@@ -120,8 +122,9 @@ async fn diagnose(agent: &Agent, name: &str) -> LockError {
     }
 }
 
-/// Confirms the term again and again. Returns when the command must be killed.
-async fn renew(agent: &Agent, name: &str, token: u64, mut deadline: Instant) {
+/// Confirms the term again and again. Returns when the command must be killed, with the reason.
+async fn renew(agent: &Agent, name: &str, token: u64, mut deadline: Instant) -> &'static str {
+    let mut answered = Instant::now();
     while Instant::now() < deadline {
         sleep((deadline - Instant::now()) / QUESTIONS).await;
         // After a question that failed, the last answer still holds.
@@ -129,8 +132,11 @@ async fn renew(agent: &Agent, name: &str, token: u64, mut deadline: Instant) {
             && let Ok(Ok(until)) = timeout_at(deadline, confirm(agent, name, token)).await
         {
             deadline = until;
+            answered = Instant::now();
         }
     }
+    // The requests get more frequent towards the deadline, so an agent that works has answered just before it.
+    if deadline.saturating_duration_since(answered) < KILL_MARGIN { NOT_RENEWED } else { "the agent does not answer" }
 }
 
 /// Asks by when the command must be killed.
@@ -143,6 +149,24 @@ async fn confirm(agent: &Agent, name: &str, token: u64) -> Result<Instant, Failu
     let question = AdminRequest::post("/lock/left", Some(json!({ "name": name, "token": token })));
     let Left { left_ms } = parsed(&question.of(agent).await?.success()?)?;
     Ok(asked + Duration::from_millis(left_ms.into()).saturating_sub(KILL_MARGIN))
+}
+
+#[derive(Deserialize)]
+struct Event {
+    token: u64,
+    /// An agent of 0.3.0 gives none.
+    reason: Option<String>,
+}
+
+impl Event {
+    fn why(&self) -> &'static str {
+        match self.reason.as_deref() {
+            Some("shutdown") => "the agent is shutting down",
+            Some("roster_change") => "the roster of voters is changing",
+            Some("expired") => NOT_RENEWED,
+            _ => "the agent has asked for it back",
+        }
+    }
 }
 
 /// The events of a lock: first `held`, then perhaps `stopping`.
@@ -170,16 +194,18 @@ impl Events {
         }
     }
 
-    /// The token in the next event; `None` when the response has ended. Cancel safe.
-    async fn next(&mut self) -> Option<u64> {
+    /// The next event, or why there are no more. Cancel safe.
+    async fn next(&mut self) -> Result<Event, &'static str> {
         loop {
             while let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.unread.drain(..=end).collect();
                 if let Some(data) = line.strip_prefix(b"data: ") {
-                    return parsed::<Value>(data).ok()?["token"].as_u64();
+                    return parsed(data).or(Err("the agent's answer is not understood"));
                 }
             }
-            self.unread.extend(self.stream.body.frame().await?.ok()?.into_data().unwrap_or_default());
+            let frame = self.stream.body.frame().await.ok_or("the agent has ended the lease; see its log")?;
+            let frame = frame.or(Err("the connection to the agent broke; see whether it still runs"))?;
+            self.unread.extend(frame.into_data().unwrap_or_default());
         }
     }
 }
