@@ -84,19 +84,28 @@ fn silent(examinees: &[Examinee]) -> Vec<Finding> {
         }),
         _ => None,
     });
+    // Agents of all versions report their problems only as text.
+    let mut problems = examinees.iter().flat_map(|examinee| &examinee.answer).flat_map(|it| &it.checkup.problems);
+    let otherwise = match problems.any(|problem| problem.contains("`cluster recover ")) {
+        true => |_: &str| "follow the advice below on the lost majority of voters".to_owned(),
+        false => |node: &str| format!("remove it if it will not return: `cluster forget {node}`"),
+    };
     let gone = examinees.iter().filter_map(|examinee| {
         let (level, what, remedy) = match &examinee.answer {
             Err(Silence::Failed(span, cause)) => (
                 Level::Problem,
                 format!("it has failed, {} ago: {cause}", in_words(*span)),
                 format!(
-                    "`cluster explain {0}` has the evidence; restart it, or remove it if it will not return: `cluster forget {0}`",
-                    examinee.node
+                    "`cluster explain {}` has the evidence; restart it, or {}",
+                    examinee.node,
+                    otherwise(&examinee.node)
                 ),
             ),
-            Err(Silence::Away(span)) => {
-                (Level::Note, format!("it left to restart {} ago", in_words(*span)), "wait: it is declared failed if it is not back in time".into())
-            }
+            Err(Silence::Away(span)) => (
+                Level::Note,
+                format!("it left to restart {} ago", in_words(*span)),
+                "wait: it is declared failed if it is not back in time".into(),
+            ),
             _ => return None,
         };
         Some(Finding { level, nodes: vec![examinee.node.clone()], what, remedy })
@@ -168,6 +177,12 @@ fn settings(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
             .map(|n| (*n).to_owned())
             .collect();
         let words = values.iter().map(|(value, nodes)| format!("{value} at {}", some(nodes))).collect::<Vec<_>>();
+        // Agents of different versions compare settings by these names, so they are translated only here.
+        let name = match name {
+            "silence that is forgiven" => "pause budget",
+            "death known by lifelines" => "lifelines",
+            name => name,
+        };
         (values.len() > 1).then(|| Finding {
             level: Level::Problem,
             nodes: others,

@@ -39,7 +39,7 @@ fn a_doctor_hears_everybody_and_says_what_does_not_fit_together() {
         })
     };
     assert!(about("n2", "did not report its status: no reply from n2 within 1.5s"), "{findings:#?}");
-    assert!(about("n4", "silence that is forgiven: 15s at n4, 6s 300ms at n1, n3"), "{findings:#?}");
+    assert!(about("n4", "pause budget: 15s at n4, 6s 300ms at n1, n3"), "{findings:#?}");
 }
 
 #[test]
@@ -69,4 +69,25 @@ fn top_and_doctor_say_why_a_member_failed() {
     agents[0].until_event("failed", "n2");
     has(ask(&agents[0], &["top", "--once"]), "\n  its process ended\nn1 ").expect("below its row");
     has(ask(&agents[0], &["doctor"]), " ago: its process ended").expect("in its finding");
+}
+
+#[test]
+fn after_a_lost_majority_the_advice_is_to_recover_and_not_to_forget() {
+    let site = Site::new("prod");
+    let agents = site.cluster(
+        3,
+        &["--profile", "local", "--admin", "127.0.0.1:0", "--roster", "n1,n2,n3", "--readiness", "majority"],
+    );
+    let admin = agents[0].admin.as_deref().expect("an admin address");
+    let ask = |command| text(&cluster(&[command, "--admin", admin]).stdout);
+    within(TIMEOUT, || has(ask("leaders"), "roster: n1,n2,n3"));
+    agents[1..].iter().for_each(|agent| agent.signal(Signal::KILL));
+    within(TIMEOUT, || {
+        let said = ask("doctor");
+        for part in ["n2: it has failed", "check its network", "`cluster recover NEW_ROSTER --stopped n2,n3`"] {
+            has(said.clone(), part)?;
+        }
+        assert!(!said.contains("forget"), "{said}");
+        Ok(())
+    });
 }

@@ -106,10 +106,11 @@ impl Health {
             (false, true) => return None,
         };
         let why = self.lost_because.as_ref().map(|(node, why)| format!("; {node} cannot be reached: {why}"));
-        Some(format!(
-            "{what}: check its network, or forget the members that will not return{}",
-            why.unwrap_or_default()
-        ))
+        // Forgetting voters brings no majority back, and the roster's own problem says what does.
+        let lacks_voters =
+            self.quorum.as_ref().is_some_and(|quorum| quorum.in_force.is_some() && !quorum.has_majority());
+        let forget = if lacks_voters { "" } else { ", or forget the members that will not return" };
+        Some(format!("{what}: check its network{forget}{}", why.unwrap_or_default()))
     }
 
     /// The problems of the machine that the node runs on.
