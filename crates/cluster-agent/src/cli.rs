@@ -90,7 +90,7 @@ pub(crate) enum Command {
     Agent(Box<AgentArgs>),
     /// List the members that an agent knows.
     Members(MembersArgs),
-    /// Explain the state of a member: who last heard it and when, who accuses it, and what would change that.
+    /// Explain the state of a member: who last heard it and when, who suspects it, and what would change that.
     Explain(ExplainArgs),
     /// Check whether an agent is ready for work; fails if it is not.
     Health(HealthArgs),
@@ -109,28 +109,28 @@ pub(crate) enum Command {
     Forget(ForgetArgs),
     /// Change an agent's metadata, and show all of it.
     Meta(MetaArgs),
-    /// Read and watch the keys of all members, and write those of an agent.
+    /// Read and watch the key-value pairs of all members, and write those of an agent.
     #[command(subcommand)]
     Kv(KvCommand),
-    /// Run a command with the members or their keys, at first and after each change. Outlasts restarts of the agent.
+    /// Run a command now and whenever the members or their keys change. Survives restarts of the agent.
     Watch(WatchArgs),
-    /// Print the members that own a key. Agents that know the same members agree.
+    /// Print the members that own a key, by rendezvous hashing. Agents that know the same members agree.
     Owner(OwnerArgs),
     /// Print the members as targets for Prometheus' service discovery.
     Targets(TargetsArgs),
     /// Send a short text to every member, which prints it among its events. There are no replies.
     Broadcast(BroadcastArgs),
-    /// Wait until the agent leads a name, and run a command for as long as it does. Exits with the command's code.
+    /// Acquire a cluster-wide lock, and run a command while holding it. Exits with the command's code.
     Lock(LockArgs),
-    /// Show the roster in force, the voters that are missing, and the names that have a leader.
+    /// Show the roster in force, the voters that are missing, and who holds each lock.
     Leaders(MembersArgs),
-    /// Give an agent another roster, until it stops.
+    /// Change the roster (the voters for locks and leader election) at one agent, until it stops.
     Roster(RosterArgs),
     /// Put a new roster in force after a majority of the voters is lost for good.
     Recover(RecoverArgs),
     /// Change what an agent logs, until it stops.
     Log(LogArgs),
-    /// Make an agent reload its keys, certificates and revocations now, as SIGHUP does.
+    /// Make an agent reload its private key, certificates and revocations now, as SIGHUP does.
     Reload(AdminArgs),
     /// Make an agent leave its cluster and exit.
     Leave(LeaveArgs),
@@ -138,12 +138,12 @@ pub(crate) enum Command {
     Top(TopArgs),
     /// Serve an agent's status page on this machine, until Ctrl-C.
     Page(PageArgs),
-    /// Save the state of a cluster to a directory, for troubleshooting. No keys are included.
+    /// Save the state of a cluster to a directory, for troubleshooting. It holds no private keys, token or member keys.
     Debug(DebugArgs),
     /// Create the one secret that a cluster needs, and issue certificates from it.
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Create, sign, show and revoke the keys and certificates of a cluster.
+    /// Create, sign, show and revoke the private keys and certificates of a cluster.
     #[command(subcommand)]
     Pki(PkiCommand),
     /// Check an agent's settings.
@@ -181,8 +181,8 @@ pub(crate) struct AgentArgs {
     /// A second address at which other members reach this node, such as an IPv6 address in addition to an IPv4 one
     #[arg(long, env = "CLUSTER_ADVERTISE_ALSO", value_name = "IP[:PORT]")]
     pub(crate) advertise_also: Option<Address>,
-    /// A member to join through, on port 7946 unless another is given; may be repeated, any one is enough. Looked at
-    /// again for as long as the agent runs
+    /// A member to join through, on port 7946 unless another is given; may be repeated, any one is enough. Polled
+    /// for as long as the agent runs
     #[arg(long, env = "CLUSTER_JOIN", value_name = "HOST[:PORT]")]
     pub(crate) join: Vec<List<Seed>>,
     /// Where to look for other members, for as long as the agent runs: dns:NAME:PORT, srv:NAME or file:PATH
@@ -196,7 +196,7 @@ pub(crate) struct AgentArgs {
     /// [default: any]
     #[arg(long, env = "CLUSTER_READINESS", value_name = "POLICY")]
     pub(crate) readiness: Option<Readiness>,
-    /// The agents that vote on locks, usually three or five; the same on each of them. Readiness by majority counts them
+    /// The agents that vote on locks, usually three or five; the same on each of them. `--readiness majority` counts them
     #[arg(long, env = "CLUSTER_ROSTER", value_name = "NAMES")]
     pub(crate) roster: Vec<List<NodeId>>,
     /// Free an agent's locks as soon as a kernel reports that its process has ended; a forged report gives a lock two
@@ -258,8 +258,8 @@ pub(crate) enum EventFormat {
 pub(crate) struct LeaveArgs {
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
-    /// Announce a restart: the other members keep this node's place for this long, then declare it failed
-    #[arg(long, value_name = "SPAN")]
+    /// Announce a restart: the other members wait this long for the node to return, then declare it failed
+    #[arg(long, value_name = "DURATION")]
     pub(crate) restart_within: Option<humantime::Duration>,
 }
 
@@ -267,7 +267,7 @@ pub(crate) struct LeaveArgs {
 pub(crate) struct MembersArgs {
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
-    /// Print a JSON array instead of a table
+    /// Print JSON instead of text
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -319,7 +319,7 @@ pub(crate) struct SendArgs {
     #[arg(long, value_name = "PRIORITY", default_value = "normal")]
     pub(crate) priority: SendPriority,
     /// How long to wait for the outcome; after that, the text is no longer sent
-    #[arg(long, value_name = "SPAN", default_value = "5s")]
+    #[arg(long, value_name = "DURATION", default_value = "5s")]
     pub(crate) timeout: humantime::Duration,
 }
 
@@ -358,7 +358,7 @@ pub(crate) struct RequestArgs {
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
     /// How long to wait for the reply
-    #[arg(long, value_name = "SPAN", default_value = "5s")]
+    #[arg(long, value_name = "DURATION", default_value = "5s")]
     pub(crate) timeout: humantime::Duration,
 }
 
@@ -376,8 +376,8 @@ pub(crate) struct DemoArgs {
     /// How many agents to start
     #[arg(long, default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u16).range(3..=64))]
     pub(crate) nodes: u16,
-    /// Stop one agent for good instead of killing it: its kernel reports that it still exists, so the others wait as
-    /// long as a pause may last
+    /// Stop one agent for good instead of killing it: its kernel reports that it still exists, so the others wait
+    /// for the whole pause budget
     #[arg(long)]
     pub(crate) hang: bool,
     /// Keep the remaining agents and their status page running until Ctrl-C

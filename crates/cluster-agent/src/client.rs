@@ -97,8 +97,8 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
             (true, false) => "live, not ready",
             (false, false) => "not live",
         };
-        let others = if response.others == 1 { "other takes" } else { "others take" };
-        let mut text = format!("{state}: {} {others} part, {} lost\n", response.others, response.lost);
+        let members = if response.others == 1 { "member" } else { "members" };
+        let mut text = format!("{state}: {} other live {members}, {} failed\n", response.others, response.lost);
         response.problems.iter().for_each(|problem| text += &format!("  {}\n", plain(problem)));
         response.tokens.iter().for_each(|token| text += &format!("token {} is accepted; {CAUTION}\n", plain(token)));
         print(&text)?;
@@ -115,7 +115,7 @@ pub(crate) async fn doctor(agent: &Agent, args: DoctorArgs) -> Result<ExitCode, 
         print(&(String::from_utf8_lossy(&body).into_owned() + "\n"))?;
     } else {
         let Examination { asked, answered, took_ms, findings, .. } = &response;
-        let all_are_healthy = if findings.is_empty() { ": nothing stands out" } else { "" };
+        let all_are_healthy = if findings.is_empty() { ": no problems found" } else { "" };
         let mut text =
             format!("{answered} of {asked} agents reported their status within {took_ms} ms{all_are_healthy}\n");
         if args.pairs {

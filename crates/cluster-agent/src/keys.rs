@@ -140,7 +140,7 @@ impl KeyArgs {
                 }))
             }
             (None, None, None, None) => Err(Failure::usage(
-                "the node's keys are not configured: set CLUSTER_TOKEN to what `cluster token new` prints, or give --token-file, --pki DIR, or --cert, --key and --ca, as flags, in the environment or in the --config file",
+                "the node's credentials are not configured: set CLUSTER_TOKEN to what `cluster token new` prints, or give --token-file, --pki DIR, or --cert, --key and --ca, as flags, in the environment or in the --config file",
             )),
             (Some(_), ..) => Err(Failure::usage("give either --pki, or --cert, --key and --ca")),
             (None, ..) => Err(Failure::usage("--cert, --key and --ca belong together: give all three")),

@@ -267,7 +267,7 @@ mod tests {
     #[test]
     fn errors_name_the_missing_or_invalid_setting() {
         let error = |file: &str| merge(AgentArgs::default(), file).unwrap_err();
-        assert!(error("").starts_with("the node's keys are not configured: set CLUSTER_TOKEN"));
+        assert!(error("").starts_with("the node's credentials are not configured: set CLUSTER_TOKEN"));
         assert!(error("pki = 'x'").starts_with("--name is missing"));
         assert!(error("name = \"a\"").starts_with("--bind is missing"));
         assert!(error("name = \"a b\"").contains("the --config file's name: ' ' at byte 1"));

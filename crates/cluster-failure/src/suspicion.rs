@@ -135,7 +135,11 @@ impl PauseBudget {
         }
         for (field, given) in [("pause", pause), ("period", period), ("wake", wake)] {
             if given > Self::PART_MAX {
-                return Err(ConfigError::new(field, given, "it must be at most a day: a later verdict is not useful"));
+                return Err(ConfigError::new(
+                    field,
+                    given,
+                    "it must be at most a day: detecting a failure later is not useful",
+                ));
             }
         }
         Ok(Self { pause, period, wake, votes: VoteRule::TwoThirds })

@@ -42,10 +42,10 @@ pub enum WireError {
         reason: String,
     },
     /// An invalid node name.
-    #[error("the message names a node that cannot exist")]
+    #[error("the message has an invalid node name")]
     Name(#[from] IdError),
     /// Invalid facts about a node.
-    #[error("the facts about a node cannot be read")]
+    #[error("a node's capabilities cannot be decoded")]
     Facts(#[from] FactsError),
     /// A number outside its range.
     #[error("{field} = {found} is out of range")]

@@ -26,7 +26,7 @@ use crate::limits::FACTS_LEN_MAX;
 #[non_exhaustive]
 pub enum FactsError {
     /// The facts are longer than [`FACTS_LEN_MAX`].
-    #[error("{len} bytes of facts: at most {FACTS_LEN_MAX} are carried")]
+    #[error("{len} bytes of capabilities: at most {FACTS_LEN_MAX} are carried")]
     TooLong {
         /// Their length in bytes.
         len: usize,
@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn bad_facts_are_named() {
         let decode = |bytes: &[u8]| Facts::decode(bytes).unwrap_err().to_string();
-        assert_eq!(decode(&[0; FACTS_LEN_MAX + 1]), "65 bytes of facts: at most 64 are carried");
+        assert_eq!(decode(&[0; FACTS_LEN_MAX + 1]), "65 bytes of capabilities: at most 64 are carried");
         assert_eq!(
             decode(&[0x80]),
             "the features, or the time until the node is back, cannot be read as a 32-bit number"

@@ -68,7 +68,7 @@ impl Listening {
         let log = |error: &io::Error| match error.kind() {
             // As in many containers.
             NotFound | ReadOnlyFilesystem | Unsupported => {
-                tracing::info!(%error, "there is no place for a default socket")
+                tracing::info!(%error, "there is no directory for a default socket")
             }
             _ => tracing::warn!(%error, "commands will not find this agent at the default socket: give it --admin"),
         };

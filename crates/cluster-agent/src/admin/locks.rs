@@ -45,7 +45,8 @@ pub(super) async fn lock(
 ) -> Answer<Sse<impl Stream<Item = Result<Event, Infallible>>>> {
     let body = json_body(body, r#"{"name": NAME}"#)?;
     if matches!(visitor, Visitor::Client(..)) {
-        let words = "a lock would pass on before a command on another machine had ended: ask the agent on this machine";
+        let words =
+            "a remote client cannot take a lock, because its command could outlive it: ask the agent on this machine";
         return Err(Refused::new(StatusCode::CONFLICT, words));
     }
     require_voters(&shared).await?;

@@ -44,7 +44,7 @@ fn membership() -> Vec<Route> {
             .error(503, NOT_HEARD),
         Route::get("/explain/{node}", Read, answers::explain)
             .summary("Explain the state of a member")
-            .json::<explained::Explained>(200, "The facts, and the same in sentences.")
+            .json::<explained::Explained>(200, "The evidence, as fields and as text.")
             .error(400, "No node can have this name.")
             .error(404, "The member is not known.")
             .error(503, "The node has stopped."),
@@ -91,10 +91,10 @@ fn keys() -> Vec<Route> {
 fn leaders() -> Vec<Route> {
     vec![
         Route::get("/leaders", Read, locks::leaders)
-            .summary("List the names that have a leader")
+            .summary("List the locks and leaders")
             .json::<locks::Leaders>(200, "The leaders and the voters, as this agent knows them."),
         Route::post("/lock", Service, locks::lock)
-            .summary("Hold a name for as long as the response is open")
+            .summary("Hold a lock for as long as the response is open")
             .body::<locks::LockBody>()
             .events::<locks::Held<'static>>("`held`, then perhaps `stopping`. The response ends with the term.")
             .error(409, "The agent knows of no voters, or the caller is on another machine.")

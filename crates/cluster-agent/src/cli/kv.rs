@@ -13,7 +13,7 @@ pub(crate) enum KvCommand {
     /// Set keys of this agent, all at once. They last until it stops
     #[command(alias = "put")]
     Set(KvSetArgs),
-    /// Remove keys of this agent, all at once
+    /// Remove keys of this agent, all at once. Other members keep theirs
     Del(KvDelArgs),
     /// Print the keys of all members as JSON lines, then `caught_up`, then every change
     Watch(KvWatchArgs),
@@ -60,7 +60,7 @@ pub(crate) struct KvSetArgs {
     #[arg(long, value_name = "KEY=FILE", value_parser = key_value)]
     pub(crate) file: Vec<(String, String)>,
     /// Remove them after this time, unless they are set again
-    #[arg(long, value_name = "SPAN")]
+    #[arg(long, value_name = "DURATION")]
     pub(crate) ttl: Option<humantime::Duration>,
     #[command(flatten)]
     pub(crate) admin: AdminArgs,

@@ -20,7 +20,7 @@ pub(crate) struct LockArgs {
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
     /// Fail if the lock is not acquired within this time [default: wait for ever]
-    #[arg(long, value_name = "SPAN")]
+    #[arg(long, value_name = "DURATION")]
     pub(crate) timeout: Option<humantime::Duration>,
     /// Make one attempt, and use distinct exit codes: 75 if the lock is taken, 69 if the agent or the voters do not
     /// answer, 74 if the lock is lost, 126 or 127 if the command cannot be run
@@ -30,10 +30,10 @@ pub(crate) struct LockArgs {
     #[arg(long, short = 'E', value_name = "CODE")]
     pub(crate) conflict_exit_code: Option<u8>,
     /// Keep the lock for this long even if the command ends sooner, so that a machine whose cron is late finds it taken
-    #[arg(long, value_name = "SPAN")]
+    #[arg(long, value_name = "DURATION")]
     pub(crate) hold_at_least: Option<humantime::Duration>,
     /// Kill the command this long after it was sent SIGTERM [default: only before the lock can be lost]
-    #[arg(long, value_name = "SPAN")]
+    #[arg(long, value_name = "DURATION")]
     pub(crate) kill_after: Option<humantime::Duration>,
 }
 

@@ -25,7 +25,7 @@ pub(crate) enum PkiCommand {
         #[command(flatten)]
         whom: Subject,
         /// How long the certificate is valid [default: as long as the previous one, or a year]
-        #[arg(long = "for", value_name = "SPAN", value_parser = lifetime)]
+        #[arg(long = "for", value_name = "DURATION", value_parser = lifetime)]
         lifetime: Option<humantime::Duration>,
     },
     /// Create a key and a certificate signing request (CSR) for another authority
@@ -55,7 +55,7 @@ pub(crate) enum PkiCommand {
         #[arg(long, value_name = "NAME")]
         client: Option<NodeId>,
         /// How long the certificate is valid
-        #[arg(long = "for", value_name = "SPAN", default_value = "365days", value_parser = lifetime)]
+        #[arg(long = "for", value_name = "DURATION", default_value = "365days", value_parser = lifetime)]
         lifetime: humantime::Duration,
     },
     /// Show the holder, expiry and problems of certificates; fails if there are any problems

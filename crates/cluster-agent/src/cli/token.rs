@@ -27,7 +27,7 @@ pub(crate) enum TokenCommand {
         #[arg(long, env = "CLUSTER_CLUSTER", value_name = "NAME")]
         cluster: Option<ClusterName>,
         /// How long the certificate is valid
-        #[arg(long = "for", value_name = "SPAN", default_value = "365days", value_parser = lifetime)]
+        #[arg(long = "for", value_name = "DURATION", default_value = "365days", value_parser = lifetime)]
         lifetime: humantime::Duration,
         /// The file with the tokens [default: the variable CLUSTER_TOKEN]
         #[arg(long, env = "CLUSTER_TOKEN_FILE", value_name = "FILE")]

@@ -59,7 +59,7 @@ pub(crate) struct TopArgs {
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
     /// The time between two updates
-    #[arg(long, value_name = "SPAN", default_value = "1s")]
+    #[arg(long, value_name = "DURATION", default_value = "1s")]
     pub(crate) every: humantime::Duration,
     /// Print the state once and exit
     #[arg(long)]

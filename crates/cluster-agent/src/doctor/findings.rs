@@ -231,7 +231,7 @@ fn paths(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
         }
     }
     let Some((pair, (ms, limit))) = long.iter().max_by_key(|(_, (ms, _))| *ms) else { return Vec::new() };
-    let others = if long.len() == 1 { String::new() } else { format!("; so do {} pairs in all", long.len()) };
+    let others = if long.len() == 1 { String::new() } else { format!("; {} pairs are too slow", long.len()) };
     vec![Finding {
         level: Level::Problem,
         nodes: pair.iter().map(|node| (*node).to_owned()).collect(),
@@ -253,7 +253,7 @@ fn narrow_paths(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
         level: Level::Note,
         nodes: vec![from.to_owned(), to.to_owned()],
         what: format!(
-            "the largest packet between them is {least} B, where {usual} B is usual; narrow paths in all: {narrow}"
+            "the largest packet between them is {least} B, where {usual} B is usual; paths below that: {narrow}"
         ),
         remedy: "this only costs throughput; if it persists, compare the MTU of their interfaces and tunnels".into(),
     })

@@ -35,7 +35,7 @@ fn event_line(event: &Event) -> String {
         EventKind::Failed(_, evidence) => format!("has FAILED: {}", why(evidence)),
         EventKind::Away(m) => {
             let within = m.claim.facts.returns_within().unwrap_or_default();
-            format!("is away, and back within {}", humantime::format_duration(within))
+            format!("is restarting, and expected back within {}", humantime::format_duration(within))
         }
         EventKind::Left(_) => "left".into(),
         EventKind::Updated(m) => format!("changed, now at {}", m.claim.addr),
@@ -44,9 +44,9 @@ fn event_line(event: &Event) -> String {
             format!("is overdue (phi {})", *phi_milli as f64 / 1_000.0)
         }
         EventKind::HealthCheckFailed { fault: HealthFault::Unhealthy, .. } => "says that it is unhealthy".into(),
-        EventKind::LinkUp { addr, .. } => format!("linked at {addr}"),
-        EventKind::LinkDown { reason, .. } => format!("unlinked: {}", plain(reason)),
-        EventKind::Broadcast { payload, .. } => format!("says to all: {}", plain(&String::from_utf8_lossy(payload))),
+        EventKind::LinkUp { addr, .. } => format!("link up to {addr}"),
+        EventKind::LinkDown { reason, .. } => format!("link down: {}", plain(reason)),
+        EventKind::Broadcast { payload, .. } => format!("broadcasts: {}", plain(&String::from_utf8_lossy(payload))),
         EventKind::Merged { members: 1 } => "1 member is back after a partition".into(),
         EventKind::Merged { members } => format!("{members} members are back after a partition"),
         EventKind::Isolated { silence } => format!("this node has heard no member for {:.1} s", silence.as_secs_f64()),
@@ -61,7 +61,10 @@ fn event_line(event: &Event) -> String {
 
 fn why(evidence: &Evidence) -> String {
     if evidence.accusation == Accusation::NotBack {
-        return format!("it said that it would be back by now; silent for {:.1} s", evidence.silence.as_secs_f64());
+        return format!(
+            "it did not return from its restart in time; silent for {:.1} s",
+            evidence.silence.as_secs_f64()
+        );
     }
     let accusers = evidence.accusers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     let silent = evidence.silence.as_secs_f64();
@@ -71,5 +74,5 @@ fn why(evidence: &Evidence) -> String {
         Some(Finding::MachineSilent) => "its machine is down or unreachable, ",
         _ => "",
     };
-    format!("{what}silent for {silent:.1} s, accused by {accusers} ({} needed)", evidence.votes_needed)
+    format!("{what}silent for {silent:.1} s, suspected by {accusers} ({} needed)", evidence.votes_needed)
 }

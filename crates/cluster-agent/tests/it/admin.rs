@@ -82,7 +82,7 @@ fn health_numbers_and_explanations_follow_what_happens() {
     assert!(number(&admin, "process_cpu_seconds_total").is_some_and(|seconds| seconds > 0.0), "{page}");
     let health = cluster(&["health", "--admin", &admin]);
     assert!(health.status.success(), "{}", text(&health.stderr));
-    assert_eq!(text(&health.stdout), "ready: 2 others take part, 0 lost\n");
+    assert_eq!(text(&health.stdout), "ready: 2 other live members, 0 failed\n");
 
     // Without lifelines, only silence would show that a process has ended, and a survivor could not tell whether it is
     // isolated.
@@ -101,7 +101,7 @@ fn health_numbers_and_explanations_follow_what_happens() {
     assert!(explained.status.success(), "{}", text(&explained.stderr));
     let explained = text(&explained.stdout);
     assert!(explained.starts_with("n3 at 127.0.0.1:") && explained.contains(" is failed for "), "{explained}");
-    for part in ["last case    failed", "accused by", "forgotten    in 72 h", "joined", "failed: silent for"] {
+    for part in ["evidence     failed", "suspected by", "forgotten    in 72 h", "joined", "failed: silent for"] {
         assert!(explained.contains(part), "no {part:?} in {explained}");
     }
     let json: Value =

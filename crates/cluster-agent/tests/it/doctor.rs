@@ -13,7 +13,7 @@ fn a_doctor_hears_everybody_and_says_what_does_not_fit_together() {
     let well = cluster(&["doctor", "--admin", &admin]);
     let told = text(&well.stdout);
     assert!(
-        told.starts_with("3 of 3 agents reported their status within ") && told.ends_with(": nothing stands out\n"),
+        told.starts_with("3 of 3 agents reported their status within ") && told.ends_with(": no problems found\n"),
         "{told}"
     );
     assert_eq!(well.status.code(), Some(0));

@@ -189,7 +189,7 @@ fn errors_are_short_json_and_bodies_are_read_as_they_are_meant() {
         ("GET", "/kv?prefx=a", String::new(), "prefix"),
         ("POST", "/kv", json!({ "set": long }).to_string(), "; send {"),
         ("POST", "/kv", json!({ "ttl_ms": 1.5 }).to_string(), "ttl_ms"),
-        ("POST", "/roster", json!({ "roster": [long] }).to_string(), "no node can be called"),
+        ("POST", "/roster", json!({ "roster": [long] }).to_string(), "not a valid node name"),
     ] {
         let (status, answer) = http(admin, method, path, &body);
         let error = answer.parse::<Value>().expect("JSON")["error"].to_string();

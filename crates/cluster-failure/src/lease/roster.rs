@@ -39,7 +39,7 @@ pub enum RosterError {
     #[error("the roster is empty: name the nodes that vote, usually three or five")]
     Empty,
     /// One of them cannot be the name of a node.
-    #[error("the roster names {name:?}, which no node can be called: {source}")]
+    #[error("the roster names {name:?}, which is not a valid node name: {source}")]
     Name {
         /// The name.
         name: String,

@@ -145,7 +145,7 @@ impl Logged {
         if !std::mem::replace(&mut self.has_stranger, stranger.is_some())
             && let Some((node, roster)) = stranger
         {
-            tracing::warn!(%node, %roster, "a member follows a roster of another history; health says what to do");
+            tracing::warn!(%node, %roster, "a member's roster does not descend from this cluster's; health says what to do");
         }
     }
 }

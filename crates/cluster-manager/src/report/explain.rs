@@ -123,13 +123,13 @@ impl fmt::Display for Explanation {
         write!(f, "{}{own} at {}", claim.node, claim.addr)?;
         claim.facts.also_at().map_or(Ok(()), |second| write!(f, " and {second}"))?;
         writeln!(f, " is {} for {}", claim.state, span(*held_for))?;
-        writeln!(f, "  incarnation  {}, life {}", claim.incarnation.get(), claim.life)?;
+        writeln!(f, "  incarnation  {}, boot id {}", claim.incarnation.get(), claim.life)?;
         self.fmt_observed(f)?;
         self.fmt_case(f)?;
         if let Some(event) = &self.verdict {
             let ago = span(self.at.since(event.at));
             if let EventKind::Suspected(_, evidence) | EventKind::Failed(_, evidence) = &event.kind {
-                writeln!(f, "  last case    {} {ago} ago: {}", event.kind.as_str(), sentence(evidence))?;
+                writeln!(f, "  evidence     {} {ago} ago: {}", event.kind.as_str(), sentence(evidence))?;
             }
         }
         if let Some(peer) = &self.peer {
@@ -139,7 +139,7 @@ impl fmt::Display for Explanation {
             lines.try_for_each(|line| writeln!(f, "             {line}"))?;
         }
         if !self.recent.is_empty() {
-            writeln!(f, "  lately")?;
+            writeln!(f, "  history")?;
         }
         self.recent.iter().try_for_each(|event| {
             writeln!(f, "    {:>8} ago  {}", span(self.at.since(event.at)), event_text(&event.kind))
@@ -153,7 +153,7 @@ impl Explanation {
         let grounds = &self.grounds;
         writeln!(
             f,
-            "  watched by   {}",
+            "  observers    {}",
             if grounds.observers.is_empty() { "nobody".into() } else { names(&grounds.observers) }
         )?;
         if let Some(offset) = grounds.clock_offset {
@@ -183,7 +183,7 @@ impl Explanation {
         }
         match grounds.last_sign {
             Some(ago) => write!(f, "  heard        {} ago", span(ago))?,
-            None => write!(f, "  heard        not watched from here: its state is reported by other members")?,
+            None => write!(f, "  heard        not probed by this node: its state is reported by other members")?,
         }
         if let Some(phi) = grounds.phi_milli {
             write!(f, ", phi {:.1} (overdue at 8)", phi as f64 / 1e3)?;
@@ -217,7 +217,7 @@ impl Explanation {
             let votes = grounds.votes.len();
             writeln!(
                 f,
-                "  verdict      failed in {} unless it answers ({votes} accuse it; more votes shorten the wait)",
+                "  outlook      declared failed in {} unless it answers (votes: {votes}; more shorten the wait)",
                 span(left)
             )?;
         }
@@ -240,19 +240,22 @@ fn sentence(evidence: &Evidence) -> String {
         Accusation::Phi => "overdue, then probed from here with no reply",
         Accusation::Gossip => "reported by others",
         Accusation::ProcessEnded => "its kernel says that its process has ended",
-        Accusation::NotBack => "it said that it would be back by now",
+        Accusation::NotBack => "it did not return from its restart in time",
         other => other.as_str(),
     };
     let mut words = format!("{how}; silent for {}", span(evidence.silence));
     if !evidence.accusers.is_empty() {
         words += &format!(
-            "; accused by {} ({} needed for a quick verdict)",
+            "; suspected by {} ({} needed for the shortest timeout)",
             names(&evidence.accusers),
             evidence.votes_needed
         );
     }
     if evidence.helpers_asked > 0 {
-        words += &format!("; {} of {} helpers got no answer either", evidence.helpers_agreed, evidence.helpers_asked);
+        words += &format!(
+            "; {} of {} indirect probes got no answer either",
+            evidence.helpers_agreed, evidence.helpers_asked
+        );
     }
     words += match evidence.finding.filter(|_| evidence.accusation != Accusation::ProcessEnded) {
         Some(Finding::ProcessEnded) => "; its kernel says that its process has ended",
@@ -273,7 +276,7 @@ fn sentence(evidence: &Evidence) -> String {
 fn event_text(kind: &EventKind) -> String {
     let detail = match kind {
         EventKind::Suspected(_, evidence) | EventKind::Failed(_, evidence) => {
-            format!("silent for {}, accused by {}", span(evidence.silence), names(&evidence.accusers))
+            format!("silent for {}, suspected by {}", span(evidence.silence), names(&evidence.accusers))
         }
         EventKind::LinkUp { addr, .. } => addr.to_string(),
         EventKind::LinkDown { reason, .. } | EventKind::Conflict { reason, .. } => reason.replace('\n', "\\n"),

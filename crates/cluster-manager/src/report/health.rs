@@ -198,10 +198,10 @@ impl fmt::Display for Health {
             (false, false) => "not live",
         };
         let others = match self.live_others {
-            1 => "1 other takes part".to_owned(),
-            others => format!("{others} others take part"),
+            1 => "1 other live member".to_owned(),
+            others => format!("{others} other live members"),
         };
-        write!(f, "{state}: {others}, {} lost", self.lost)?;
+        write!(f, "{state}: {others}, {} failed", self.lost)?;
         self.problems().iter().try_for_each(|problem| write!(f, "\n  {problem}"))
     }
 }

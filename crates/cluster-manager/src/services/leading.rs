@@ -277,7 +277,7 @@ impl Leading {
             lease.become_client();
         }
         if let Some(order) = state.recovery.as_mut().and_then(|(order, _)| order.take()) {
-            tracing::warn!(roster = %order.roster, stopped = ?order.stopped, "recovering the roster by order");
+            tracing::warn!(roster = %order.roster, stopped = ?order.stopped, "recovering the roster at an operator's request");
             lease.recover(now, Some(order));
         }
         state.seats.apply_requests(lease, state.is_stopping);

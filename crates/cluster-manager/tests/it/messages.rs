@@ -139,7 +139,7 @@ async fn a_node_talks_with_itself() {
     let refused = a.request(a.node(), WORDS, "x", TIMEOUT).await.expect_err("nobody serves it");
     assert_eq!(refused.to_string(), format!("a refused it (unsupported): the peer has no handler for {WORDS}"));
     let refused = a.send(a.node(), Message::new(ECHO, "x")).await.expect("taken").await;
-    assert_eq!(refused.to_string(), "not sent: the receiver refused it: unsupported");
+    assert_eq!(refused.to_string(), "not handled: the receiver refused it: unsupported");
     let shouted = [a.open_stream(a.node(), UPPER, TIMEOUT).await, a.open_bulk(a.node(), UPPER, TIMEOUT).await];
     for stream in shouted {
         let mut stream = stream.expect("opened");

@@ -26,7 +26,13 @@ async fn join_errors_distinguish_certificate_clock_and_name_problems() {
     let friendly = Cluster::local("c", &prod).start();
     let (seed, friendly) = (seed.await.expect("it starts"), friendly.await.expect("it starts"));
     let cases = [
-        ("expired", issue(&prod, "prod", -2), &friendly, JoinFailure::Certificate, "it has expired: issue a new one"),
+        (
+            "expired",
+            issue(&prod, "prod", -2),
+            &friendly,
+            JoinFailure::Certificate,
+            "it has expired: issue a new one or, with a token, compare the clocks",
+        ),
         ("of tomorrow", issue(&prod, "prod", 2), &friendly, JoinFailure::Clock, "is not valid yet: compare the clocks"),
         ("revoked", issue(&prod, "prod", 0), &seed, JoinFailure::Certificate, "it was revoked"),
         (

@@ -95,13 +95,13 @@ pub enum HelloError {
     #[error("the peer opened a connection and sent nothing for {HELLO_TIMEOUT:?}")]
     Silent,
     /// The connection ended during the hello. Safe to retry.
-    #[error("the connection ended during the hello")]
+    #[error("the connection ended during the handshake")]
     Connection(#[from] ConnectionError),
     /// The peer did not send a valid hello.
-    #[error("the hello cannot be read")]
+    #[error("the peer's handshake message cannot be read")]
     Frame(#[from] FrameError),
     /// The facts in the peer's hello are invalid.
-    #[error("the facts in the hello cannot be read")]
+    #[error("the capabilities in the peer's handshake cannot be decoded")]
     Facts(#[from] FactsError),
     /// The two sides have no common protocol version.
     #[error("{}", wire::incompatibility(*.theirs_min, *.theirs_max))]

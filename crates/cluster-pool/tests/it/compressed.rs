@@ -83,7 +83,7 @@ async fn a_body_that_would_exceed_the_length_limit_is_not_decompressed() {
     let bomb = Bytes::from(vec![0; 10_000_000]);
     for way in ALGORITHMS {
         let refused = outcome(peer.send(Message::new(WORDS, bomb.clone()).with_compression(way)).await.unwrap()).await;
-        assert_eq!(refused.to_string(), "not sent: the receiver refused it: too large");
+        assert_eq!(refused.to_string(), "not handled: the receiver refused it: too large");
         let refused = peer.call(Request::new(ECHO, bomb.clone(), TIMEOUT).with_compression(way)).await.unwrap_err();
         assert!(matches!(refused, PeerError::Refused { .. }), "{refused}");
         // The next message is not affected.

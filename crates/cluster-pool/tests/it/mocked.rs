@@ -71,7 +71,11 @@ async fn a_pool_dials_where_it_is_told_once_for_all_and_keeps_no_place_for_who_d
     let (first, second) = tokio::join!(pool.get_or_create(&node, addr(2)), pool.get_or_create(&node, addr(2)));
     for outcome in [first, second, pool.get_or_create(&node, addr(2)).await] {
         let PoolError::Dial { source, .. } = outcome.unwrap_err() else { panic!("not a failed dial") };
-        assert!(source.chain().ends_with("it has expired: issue a new one"), "{}", source.chain());
+        assert!(
+            source.chain().ends_with("it has expired: issue a new one or, with a token, compare the clocks"),
+            "{}",
+            source.chain()
+        );
     }
     let stats = pool.stats();
     assert_eq!((stats.total.dials, stats.total.failures, stats.places), (2, 2, 0));
@@ -134,7 +138,7 @@ async fn a_router_gives_each_handler_what_is_its_own() {
     let peer = a.peer(&b, PeerConfig::default());
     assert_eq!(peer.request(Channel(1), "question", TIMEOUT).await.unwrap().body, "answer");
     let ticket = peer.send(Message::new(Channel(2), "news")).await.unwrap();
-    assert_eq!(ticket.await.to_string(), "not sent: the receiver refused it: refused");
+    assert_eq!(ticket.await.to_string(), "not handled: the receiver refused it");
     // A channel has one handler of each kind.
     let twice = Router::builder()
         .on_request(Channel(1), Arc::new(MockRequestHandler::new()))

@@ -97,7 +97,7 @@ impl fmt::Debug for CloseCode {
 impl fmt::Display for CloseCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match *self {
-            Self::DONE => "done",
+            Self::DONE => "no longer needed",
             Self::SHUTDOWN => "shut down",
             Self::DUPLICATE => "duplicate",
             Self::REFUSED => "refused",
@@ -105,9 +105,9 @@ impl fmt::Display for CloseCode {
             Self::CANCELLED => "cancelled",
             Self::OVERLOADED => "overloaded",
             Self::UNSUPPORTED => "unsupported",
-            Self::SUPERSEDED => "superseded by a newer life",
+            Self::SUPERSEDED => "superseded by a restarted process",
             Self::REVOKED => "certificate revoked",
-            Self::DEADLINE => "too late",
+            Self::DEADLINE => "deadline exceeded",
             Self::TOO_LARGE => "too large",
             Self::FAILED => "failed",
             Self::DRAINING => "draining",

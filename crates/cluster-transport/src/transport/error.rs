@@ -12,7 +12,7 @@ use super::CloseCode;
 #[non_exhaustive]
 pub enum ConnectionError {
     /// This side closed it.
-    #[error("closed here: {code}")]
+    #[error("closed by this node: {code}")]
     ClosedHere {
         /// The code given.
         code: CloseCode,
@@ -103,7 +103,7 @@ pub enum CertificateFault {
 impl fmt::Display for CertificateFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Expired => "has expired: issue a new one",
+            Self::Expired => "has expired: issue a new one or, with a token, compare the clocks",
             Self::NotYetValid => "is not valid yet: compare the clocks",
             Self::OtherAuthority => "was signed by another authority: it belongs to another cluster, or to none",
             Self::Missing => "is missing: every member must show one",
@@ -130,7 +130,7 @@ impl fmt::Display for CertificateFault {
 ///
 /// let (side, fault) = (Side::Peer, CertificateFault::Expired);
 /// let source = ConnectionError::Certificate { side, fault, detail: String::new() };
-/// assert_eq!(source.to_string(), "the peer refused this node's certificate: it has expired: issue a new one");
+/// assert_eq!(source.to_string(), "the peer refused this node's certificate: it has expired: issue a new one or, with a token, compare the clocks");
 /// assert!(wants_renewal(&ConnectError::Handshake { addr: "10.0.0.2:7946".parse()?, source }));
 /// assert!(!wants_renewal(&ConnectError::ShuttingDown));
 /// # Ok::<(), std::net::AddrParseError>(())

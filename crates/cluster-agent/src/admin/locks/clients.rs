@@ -39,7 +39,7 @@ impl Clients {
         let queue = queues.entry(name.to_owned()).or_default();
         if queue.len >= CLIENTS_PER_NAME_MAX {
             return Err(format!(
-                "{CLIENTS_PER_NAME_MAX} clients already hold or wait for this name here: see whether its holder hangs"
+                "{CLIENTS_PER_NAME_MAX} clients already hold or wait for this lock here: see whether its holder hangs"
             ));
         }
         queue.len += 1;

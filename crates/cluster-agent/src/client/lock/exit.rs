@@ -41,7 +41,7 @@ impl LockError {
             Self::Taken(what) => (args.conflict_exit_code.unwrap_or(TAKEN), what),
             Self::Unavailable(what) => (UNAVAILABLE, what),
             Self::Lost(what) => (LOST, what),
-            Self::Interrupted => (1, "was not acquired before the signal".to_owned()),
+            Self::Interrupted => (1, "was not acquired: a signal interrupted the wait".to_owned()),
             Self::Other(failure) => return Err(failure),
         };
         let failure = Failure::new(plain(&format!("the lock {} {what}", args.name)));

@@ -88,7 +88,7 @@ impl<'a> Term<'a> {
                 Err(why) => why,
             },
         };
-        Change::Lost(if is_suspended() { "`cluster lock` was stopped for too long" } else { why })
+        Change::Lost(if is_suspended() { "`cluster lock` was suspended for too long" } else { why })
     }
 }
 

@@ -43,7 +43,7 @@ fn no_step_outlives_the_lock_whatever_signal_its_client_gets() {
         kill_process_group(pid(holder.id().into()), signal).expect("the signal is sent");
         assert_eq!(successor.wait().0, Some(0), "{signal:?}");
         if signal == Signal::STOP {
-            holder.until_error("`cluster lock` was stopped for too long");
+            holder.until_error("`cluster lock` was suspended for too long");
         }
     }
 }
@@ -66,7 +66,7 @@ fn a_watcher_that_is_stopped_goes_on_and_one_that_is_killed_takes_the_steps_alon
     let mut holder = voter.lock(&[], &format!("echo $PPID; {ESCAPING}"));
     says(&mut holder, "held");
     kill_process(pid(holder.said[0].as_u64().expect("a number")), Signal::KILL).expect("the signal is sent");
-    holder.until_error("was lost with its watcher");
+    holder.until_error("was lost because its supervising process ended");
     assert!(voter.is_unlocked("witness"));
     assert_eq!(voter.lock(&[], "kill -STOP $PPID; exit 5").wait().0, Some(5));
 }

@@ -64,7 +64,7 @@ fn two_hundred_pods_that_came_and_went_cost_little_and_a_partition_still_heals()
         change("del");
     }
     for i in 1..=3 {
-        within(2 * TIMEOUT, || has(lan.health(i), "ready: 2 others"));
+        within(2 * TIMEOUT, || has(lan.health(i), "ready: 2 other live members"));
     }
     // The last dials of members that were still alive take this long to end.
     rest(Duration::from_secs(10));

@@ -71,7 +71,7 @@ fn the_only_node_behind_a_service_waits_and_then_says_that_it_is_alone() {
     agent.until("that it has found itself", |line| line["failure"] == "myself");
     has(lan.health(1), "live, not ready").expect("others may be about to answer");
     within(TIMEOUT, || {
-        has(lan.health(1), "ready: 0 others take part, 0 lost\n  this node is alone, and its seed 10.96.")
+        has(lan.health(1), "ready: 0 other live members, 0 failed\n  this node is alone, and its seed 10.96.")
     });
     checked(1, "alone behind a Service: not ready at first, then ready with a problem in health");
 }

@@ -120,7 +120,7 @@ fn bad_datagrams_are_named() {
     assert!(
         decode(&Envelope { kind: 18, body: &[0, 0, 0, 0, 0, 0] }.encode()).contains("a target belongs to a ping-req")
     );
-    assert!(decode(&Envelope { kind: 16, body: &[0, 1, b'/', 0, 0, 0, 0] }.encode()).contains("cannot exist"));
+    assert!(decode(&Envelope { kind: 16, body: &[0, 1, b'/', 0, 0, 0, 0] }.encode()).contains("invalid node name"));
     assert!(decode(&vec![1; 2_000]).contains("at most 1100 are accepted"));
     for cut in 0..good.len() {
         assert!(Datagram::decode(&good[..cut]).is_err(), "cut at {cut}");

@@ -97,7 +97,7 @@ fn rosters(lease: &Lease, own: &NodeId) -> Vec<String> {
              voters of the wrong roster with the right one and without their state files"
         ),
         None => format!(
-            "{node} follows the roster {theirs} of another history, and is ignored: restart it with this cluster's \
+            "{node} follows the roster {theirs}, which was formed separately, and is ignored: restart it with this cluster's \
              roster and without its state file"
         ),
     }));

@@ -63,7 +63,7 @@ impl Health {
             self.leaving.then(|| "the node is leaving".into()),
             self.joining.then(|| self.join_problem()),
             self.only_itself_at.as_ref().filter(|_| !self.joining).map(|seed| {
-                format!("this node is alone, and its seed {seed} has led to no other: it keeps looking; if there are others, check the seed and the address that this node advertises; if not, expect 1 member")
+                format!("this node is alone, and its seed {seed} has led to no other: it keeps polling the seed; if there are others, check the seed and the address that this node advertises; if not, expect 1 member")
             }),
             self.partition_problem(),
             self.state_set_aside.as_ref().filter(|_| self.live_others == 0).map(|kept| {
@@ -129,7 +129,7 @@ impl Health {
     fn trust(&self) -> Vec<String> {
         let outdated = self.outdated_lists.iter().map(|list| format!("{list}: fetch a new list"));
         let muted = self.muted.iter().map(|node| {
-            format!("{node} keeps making impossible claims about others and is ignored: inspect it, or revoke it")
+            format!("{node} keeps sending invalid membership updates and is ignored: inspect it, or revoke it")
         });
         self.certificate_problem()
             .into_iter()

@@ -8,7 +8,9 @@ use cluster_types::{Blame, Blamed, NodeId};
 #[non_exhaustive]
 pub enum LeadError {
     /// The name is empty, too long, or has a control character.
-    #[error("{name:?} cannot be led: a name has 1 to {NAME_LEN_MAX} bytes and no control characters")]
+    #[error(
+        "{name:?} cannot name a lock or an election: a name has 1 to {NAME_LEN_MAX} bytes and no control characters"
+    )]
     Name {
         /// The beginning of the name.
         name: String,

@@ -33,7 +33,7 @@ impl SavedLease {
 
     pub(super) fn into_record(self) -> Result<Record, String> {
         if self.ceiling >= CEILING_MAX {
-            return Err(format!("its lease has the ceiling {}, which no token can follow", self.ceiling));
+            return Err(format!("its lease record allows no fencing token above {}", self.ceiling));
         }
         let roster = |text: &str| text.parse::<Roster>().map_err(|e| format!("its lease cannot be used: {e}"));
         let era = |SavedEra { number, roster: voters, longest }| {

@@ -123,7 +123,7 @@ fn the_reason_for_a_refused_message_reaches_its_sender() {
     for sender in [&a, &b] {
         let send = async |channel| sender.send(b.node(), Message::new(channel, "")).await.unwrap().receipt().await;
         let [rejected, unserved, taken] = [WORK, OTHER, ECHO].map(|channel| within(&mut world, S, send(channel)));
-        assert_eq!(rejected.to_string(), "not sent: the receiver refused it: nothing to deposit");
+        assert_eq!(rejected.to_string(), "not handled: the receiver refused it: nothing to deposit");
         assert_eq!(unserved.reason.unwrap(), "it has no handler for channel 102");
         assert_eq!(taken.to_string(), "delivered");
     }

@@ -168,6 +168,7 @@ impl fmt::Display for NotSent {
             Self::Expired => f.write_str("its time to live expired"),
             Self::Dropped => f.write_str("it was dropped to make room for a newer one"),
             Self::Closed => f.write_str("the peer was closed"),
+            Self::Refused(CloseCode::REFUSED) => f.write_str("the receiver refused it"),
             Self::Refused(code) => write!(f, "the receiver refused it: {code}"),
         }
     }
@@ -230,6 +231,7 @@ impl Outcome {
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::NotSent(why @ NotSent::Refused(_)) => write!(f, "not handled: {why}"),
             Self::NotSent(why) => write!(f, "not sent: {why}"),
             Self::MaybeDelivered(why) => write!(f, "maybe delivered: {why}"),
             Self::Delivered { .. } => f.write_str("delivered"),
@@ -252,7 +254,7 @@ impl fmt::Display for Receipt {
         match (self.outcome, &self.reason) {
             (outcome, None) => write!(f, "{outcome}"),
             (Outcome::NotSent(NotSent::Refused(_)), Some(reason)) => {
-                write!(f, "not sent: the receiver refused it: {reason}")
+                write!(f, "not handled: the receiver refused it: {reason}")
             }
             (outcome, Some(reason)) => write!(f, "{outcome}: {reason}"),
         }

@@ -155,7 +155,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, _handshake: HandshakeGua
             };
             install(&shared, link, kept).await;
         }
-        Ok(Err(None)) => tracing::debug!(target: "cluster_pool::pool::serve", %from, "a peer has only asked who is here, or wanted another node"),
+        Ok(Err(None)) => tracing::debug!(target: "cluster_pool::pool::serve", %from, "a peer only checked this node's identity, or dialled another node"),
         Ok(Err(Some(reason))) => shared
             .limited_log
             .say(|held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, %reason, held_back, "an incoming connection failed")),

@@ -159,7 +159,9 @@ impl<'a> Call<'a> {
             }
             (_, Some((code, reason))) => exchange::refused(&node, code, String::from_utf8_lossy(&reason).into_owned()),
             (Outcome::NotSent(why), None) => match why {
-                NotSent::Refused(code) => exchange::refused(&node, code, "its reason was lost with a link".to_owned()),
+                NotSent::Refused(code) => {
+                    exchange::refused(&node, code, "the link broke before the reason arrived".to_owned())
+                }
                 NotSent::Closed => PeerError::Closed { node },
                 NotSent::Dropped => self.overloaded(why.to_string()),
                 NotSent::Expired => PeerError::NotConnected {

@@ -140,7 +140,7 @@ impl PeerDriver {
         let end = Session::new(shared, lease).run().await;
         let (reason, orderly) = match end {
             End::Lost(reason, orderly) => (reason, orderly),
-            End::WoundDown => ("the link was wound down".into(), true),
+            End::WoundDown => ("the link was drained and closed".into(), true),
             End::Rested => return shared.steer(|course, _| course.handle_rested()),
             End::Reconnect => ("reconnected by its owner".into(), true),
             End::Closed => return,

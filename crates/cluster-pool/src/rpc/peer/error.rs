@@ -70,7 +70,7 @@ pub enum PeerError {
         max: usize,
     },
     /// So many attempts to connect have failed that no more are made for a while. Nothing was sent.
-    #[error("{node} is not tried for {}: {failures} attempts in a row have failed, the last one because: {last}", in_words(*.retry_in))]
+    #[error("the circuit breaker is open, so {node} is not tried for {}: {failures} attempts in a row have failed, the last one because: {last}", in_words(*.retry_in))]
     BreakerOpen {
         /// The peer.
         node: NodeId,

@@ -7,7 +7,8 @@ use crate::links::messaging::Channel;
 use crate::links::read_budget::{ITEM_OVERHEAD, ReadLimits, SHORT};
 
 /// The reason given for a short item that finds no memory.
-pub(super) const NO_MEMORY: &str = "too much of this sender waits for handlers (`ReadLimits::short_bytes_max`)";
+pub(super) const NO_MEMORY: &str =
+    "too many bytes from this sender are waiting for handlers (`ReadLimits::short_bytes_max`)";
 
 /// What all links of a router hold.
 #[derive(Debug, Default)]

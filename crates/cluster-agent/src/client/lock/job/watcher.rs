@@ -60,7 +60,7 @@ async fn relay() -> Result<ExitCode, Failure> {
         return Ok(code_of(status));
     }
     let fate = descendants.kill().await.unwrap_or_else(|| "the command was killed".to_owned());
-    Err(Failure::new(format!("the lock was lost with its watcher ({status}), and {fate}")))
+    Err(Failure::new(format!("the lock was lost because its supervising process ended ({status}), and {fate}")))
 }
 
 /// Whether `cluster lock` is stopped, as by Ctrl-Z.
