@@ -81,7 +81,10 @@ fn after_a_lost_majority_the_advice_is_to_recover_and_not_to_forget() {
     let admin = agents[0].admin.as_deref().expect("an admin address");
     let ask = |command| text(&cluster(&[command, "--admin", admin]).stdout);
     within(TIMEOUT, || has(ask("leaders"), "roster: n1,n2,n3"));
-    agents[1..].iter().for_each(|agent| agent.signal(Signal::KILL));
+    // One at a time, because a node that is left alone is slow to declare others failed.
+    agents[1].signal(Signal::KILL);
+    within(TIMEOUT, || has(ask("doctor"), "`cluster forget n2`"));
+    agents[2].signal(Signal::KILL);
     within(TIMEOUT, || {
         let said = ask("doctor");
         for part in ["n2: it has failed", "check its network", "`cluster recover NEW_ROSTER --stopped n2,n3`"] {
