@@ -184,6 +184,11 @@ const WINDOW_MAX: u32 = 1024 * 1024 * 1024;
 const OVERTAKEN_MAX: u32 = 1_000;
 const LATE_BY: f32 = 1.5;
 
+fn tolerate_reordering(config: &mut TransportConfig) {
+    config.packet_threshold(OVERTAKEN_MAX);
+    config.time_threshold(LATE_BY);
+}
+
 /// A window that is never used up.
 const UNLIMITED: u64 = 1 << 50;
 
@@ -262,9 +267,18 @@ impl QuicConfig {
         config
     }
 
-    /// The configuration of one inbound connection.
-    pub(super) fn accepting(&self, server: &ServerConfig, route_mtu: Option<u32>) -> Arc<ServerConfig> {
+    /// The configuration of one inbound connection. Whatever it announces, it has a control link's limits until its
+    /// hello.
+    pub(super) fn accepting(
+        &self,
+        server: &ServerConfig,
+        carries_data: bool,
+        route_mtu: Option<u32>,
+    ) -> Arc<ServerConfig> {
         let mut transport = self.transport(LinkClass::Control, route_mtu);
+        if carries_data {
+            tolerate_reordering(&mut transport);
+        }
         self.trace(&mut transport, "accepted");
         let mut config = server.clone();
         config.transport_config(Arc::new(transport));
@@ -273,11 +287,8 @@ impl QuicConfig {
 
     pub(super) fn client(&self, tls: &Tls, class: LinkClass, nth: u64, route_mtu: Option<u32>) -> ClientConfig {
         let mut config = ClientConfig::new(Arc::clone(&tls.client) as _);
-        if let Some(seed) = self.rng_seed {
-            config.initial_dst_cid_provider(Arc::new(move || first_of_dial(&seed, nth)));
-        } else if route_mtu.is_some() {
-            config.initial_dst_cid_provider(Arc::new(packet_len::asking_for_long));
-        }
+        let seed = self.rng_seed;
+        config.initial_dst_cid_provider(Arc::new(move || first_of_dial(class, seed, nth)));
         let mut transport = self.transport(class, route_mtu);
         self.trace(&mut transport, class.as_str());
         config.transport_config(Arc::new(transport));
@@ -340,8 +351,7 @@ impl QuicConfig {
             LinkClass::Data | LinkClass::Private | LinkClass::Bulk => self.congestion.factory(),
         });
         if class != LinkClass::Control {
-            config.packet_threshold(OVERTAKEN_MAX);
-            config.time_threshold(LATE_BY);
+            tolerate_reordering(&mut config);
         }
         config.mtu_discovery_config(Some(packet_len::search(self.mtu_max, route_mtu)));
         config.enable_segmentation_offload(self.segmentation_offload);

@@ -7,7 +7,9 @@
 //! new connection, which happens one time in four.
 
 use cluster_identity::crypto::hmac;
-use quinn_proto::{ConnectionId, ConnectionIdGenerator, InvalidCid};
+use quinn_proto::{ConnectionId, ConnectionIdGenerator, InvalidCid, RandomConnectionIdGenerator};
+
+use crate::transport::LinkClass;
 
 /// The part that distinguishes ids: an encrypted counter, so that none repeats among 16 million.
 ///
@@ -75,10 +77,21 @@ impl ConnectionIdGenerator for ConnectionIds {
     }
 }
 
-/// The id with which the `nth` dial of a seeded endpoint opens its connection; quinn would draw it from the system.
-pub(super) fn first_of_dial(seed: &[u8; 32], nth: u64) -> ConnectionId {
-    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, seed), &nth.to_le_bytes());
-    ConnectionId::new(&tag.as_ref()[..20])
+/// The length of a dial's first id tells the acceptor whether the link will carry data. The hello would come too late,
+/// because quinn fixes loss detection and the search for long packets with the handshake.
+const FIRST_LEN_DATA: usize = 19;
+const FIRST_LEN_CONTROL: usize = 20;
+
+/// The id with which the `nth` dial of an endpoint opens its connection. Without a seed it is random.
+pub(super) fn first_of_dial(class: LinkClass, seed: Option<[u8; 32]>, nth: u64) -> ConnectionId {
+    let len = if class == LinkClass::Control { FIRST_LEN_CONTROL } else { FIRST_LEN_DATA };
+    let Some(seed) = seed else { return RandomConnectionIdGenerator::new(len).generate_cid() };
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &seed), &nth.to_le_bytes());
+    ConnectionId::new(&tag.as_ref()[..len])
+}
+
+pub(super) fn announces_data(first_id: &ConnectionId) -> bool {
+    first_id.len() == FIRST_LEN_DATA
 }
 
 #[cfg(test)]
@@ -100,6 +113,16 @@ mod tests {
         assert!(ids.validate(&ConnectionId::new(&[0; 7])).is_err() && ids.validate(&ConnectionId::new(&[])).is_err());
         let mut again = ConnectionIds::new(b"a", 1_000_000);
         assert!(!made.contains(&again.generate_cid().to_vec()), "another process draws others");
+    }
+
+    #[test]
+    fn a_first_id_has_19_bytes_unless_it_opens_a_control_link() {
+        let classes = [LinkClass::Control, LinkClass::Data, LinkClass::Private, LinkClass::Bulk];
+        for seed in [None, Some([1; 32])] {
+            let ids = classes.map(|class| first_of_dial(class, seed, 0));
+            assert_eq!(ids.map(|id| id.len()), [20, 19, 19, 19]);
+            assert_eq!(ids.each_ref().map(announces_data), [false, true, true, true]);
+        }
     }
 
     #[test]

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quinn::MtuDiscoveryConfig;
-use quinn_proto::{ConnectionId, ConnectionIdGenerator, RandomConnectionIdGenerator};
 
 /// The UDP payload that fits an Ethernet frame with IPv6.
 pub(super) const ETHERNET: u16 = 1_452;
@@ -25,19 +24,6 @@ const LOOPBACK_MTU: u32 = 65_535;
 /// A search beyond Ethernet is repeated only this often: where the path carries less than its first hop, each costs
 /// about 60 kB.
 const SEARCH_AGAIN: Duration = Duration::from_secs(6 * 3_600);
-
-/// The length of the first connection id by which a dialler asks the other side to look at its route, too. The hello
-/// would come too late, because quinn fixes the search with the handshake. Other dials have quinn's 20 bytes.
-const ASKING_ID_LEN: usize = 19;
-
-/// The id that opens a connection for long packets.
-pub(super) fn asking_for_long() -> ConnectionId {
-    RandomConnectionIdGenerator::new(ASKING_ID_LEN).generate_cid()
-}
-
-pub(super) fn asks_for_long(first_id: &ConnectionId) -> bool {
-    first_id.len() == ASKING_ID_LEN
-}
 
 /// The limit if nothing is known about routes: the default one would be tried in vain on nearly every path.
 pub(super) const fn without_routes(len_max: u16) -> u16 {
