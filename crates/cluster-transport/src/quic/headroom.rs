@@ -193,8 +193,8 @@ mod tests {
     const BASE: Duration = Duration::from_millis(10);
     const CUBIC: u64 = 10_000;
 
-    /// The window after round trips of 100 packets each. A span is: how many, their wait in a queue in ms, and the
-    /// packets that each loses.
+    /// The window after round trips that fill it, with at least 100 packets each. A span is: how many, their wait in a
+    /// queue in ms, and the percentage that each loses.
     #[expect(clippy::disallowed_methods, reason = "quinn wants a moment, and any will do")]
     fn window_after(spans: &[(usize, u64, u64)]) -> u64 {
         let mut now = Instant::now();
@@ -202,10 +202,11 @@ mod tests {
         for &(_, queue_ms, lost) in spans.iter().flat_map(|span| std::iter::repeat_n(span, span.0)) {
             let sent = now + Duration::from_micros(1);
             now = sent + BASE + Duration::from_millis(queue_ms);
+            let hundredth = (headroom.window / 100).max(1_000);
             if lost > 0 {
-                headroom.note_loss(lost * 1_000);
+                headroom.note_loss(lost * hundredth);
             }
-            headroom.note_ack(now, sent, (100 - lost) * 1_000, true);
+            headroom.note_ack(now, sent, (100 - lost) * hundredth, true);
             headroom.end_round(now, BASE, CUBIC);
         }
         headroom.window
