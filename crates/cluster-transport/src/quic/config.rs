@@ -56,8 +56,8 @@ pub(crate) const fn uni_streams(streams: u32) -> u32 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash)]
 #[non_exhaustive]
 pub enum Congestion {
-    /// Slows down after each loss (RFC 9438). Fair to other traffic. If losses go on although there is no queue, it
-    /// speeds up until there is one.
+    /// Slows down after each loss (RFC 9438). If losses go on although there is no queue, it departs from the RFC and
+    /// speeds up until there is one. On such a path it takes more than TCP would.
     #[default]
     Cubic,
     /// Sends as fast as packets arrive, and keeps queues short (BBR, Cardwell et al., 2016; quinn calls its

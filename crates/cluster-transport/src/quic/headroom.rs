@@ -66,8 +66,9 @@ struct Round {
     /// Not the mean, which late packets and delayed acknowledgements would raise.
     shortest: Duration,
     has_loss: bool,
-    /// Whether the sender had more to send than the window allowed.
-    is_limited: bool,
+    /// In bytes: how much of the window was used. quinn's `app_limited` does not tell, because it is also false while
+    /// quinn paces or yields.
+    acked: u64,
 }
 
 /// In bytes.
@@ -80,7 +81,7 @@ struct Counts {
 
 impl Round {
     const fn new(began: Instant) -> Self {
-        Self { began, shortest: Duration::MAX, has_loss: false, is_limited: false }
+        Self { began, shortest: Duration::MAX, has_loss: false, acked: 0 }
     }
 }
 
@@ -90,9 +91,9 @@ impl Headroom {
         Self { window: 0, mtu: mtu.into(), round, lossy_rounds: 0, bytes_since_loss: 0, newest_sent: now, lately }
     }
 
-    fn note_ack(&mut self, now: Instant, sent: Instant, bytes: u64, is_limited: bool) {
+    fn note_ack(&mut self, now: Instant, sent: Instant, bytes: u64) {
         self.round.shortest = self.round.shortest.min(now.saturating_duration_since(sent));
-        self.round.is_limited |= is_limited;
+        self.round.acked += bytes;
         self.bytes_since_loss += bytes;
         self.lately.acked += bytes;
         self.lately.overtaken += if sent < self.newest_sent { bytes } else { 0 };
@@ -124,8 +125,10 @@ impl Headroom {
             self.window = self.window * 7 / 10;
         } else if is_full {
             self.window = self.window * 7 / 8;
-        } else if is_lossy && round.is_limited {
-            self.window = self.window.max(cubic) * 9 / 8;
+        } else if is_lossy {
+            // A window that is not used says nothing about the path, and must not grow (RFC 9002, 7.8).
+            let raised = (self.window.max(cubic) * 9 / 8).min(2 * round.acked);
+            self.window = self.window.max(raised);
         }
         if acked + lost > PACKETS_COUNTED * self.mtu {
             self.lately = Counts { acked: acked / 2, lost: lost / 2, overtaken: overtaken / 2 };
@@ -140,7 +143,7 @@ impl Controller for Compound {
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
         self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
-        self.headroom.note_ack(now, sent, bytes, !app_limited);
+        self.headroom.note_ack(now, sent, bytes);
         self.headroom.end_round(now, rtt.min(), self.cubic.window());
     }
 
@@ -206,7 +209,7 @@ mod tests {
             if lost > 0 {
                 headroom.note_loss(lost * hundredth);
             }
-            headroom.note_ack(now, sent, (100 - lost) * hundredth, true);
+            headroom.note_ack(now, sent, (100 - lost) * hundredth);
             headroom.end_round(now, BASE, CUBIC);
         }
         headroom.window
