@@ -31,6 +31,10 @@ const OVERTAKEN_ONE_IN: u64 = 100;
 /// The share of losses is taken over about so many packets.
 const PACKETS_COUNTED: u64 = 1_000;
 
+/// The least window, as in BBR. quinn stays strictly below the window, so Cubic's two packets let only one leave, whose
+/// acknowledgement the peer delays by 25 ms. A link with long packets starts at this window.
+const PACKETS_MIN: u64 = 4;
+
 /// Creates such controllers.
 pub(super) struct CompoundConfig;
 
@@ -167,7 +171,7 @@ impl Controller for Compound {
     }
 
     fn window(&self) -> u64 {
-        self.cubic.window().max(self.headroom.window)
+        self.cubic.window().max(self.headroom.window).max(PACKETS_MIN * self.headroom.mtu)
     }
 
     fn metrics(&self) -> ControllerMetrics {
