@@ -12,14 +12,8 @@ pub(super) const ETHERNET: u16 = 1_452;
 /// The default limit. Four such packets fit into one call to the system; longer ones save little more.
 pub(super) const DEFAULT_MAX: u16 = 16_000;
 
-/// What every path carries, and where the search begins.
-const LEAST: u16 = 1_200;
-
 /// The headers of IPv6 and UDP.
 const HEADERS: u32 = 48;
-
-/// A route with at least this MTU does not leave the machine.
-const LOOPBACK_MTU: u32 = 65_535;
 
 /// A search beyond Ethernet is repeated only this often: where the path carries less than its first hop, each costs
 /// about 60 kB.
@@ -34,10 +28,6 @@ pub(super) const fn without_routes(len_max: u16) -> u16 {
 pub(super) fn search(len_max: u16, route_mtu: Option<u32>) -> MtuDiscoveryConfig {
     let (mut search, longest) = (MtuDiscoveryConfig::default(), longest(len_max, route_mtu));
     search.upper_bound(longest);
-    if route_mtu.is_some_and(|mtu| mtu >= LOOPBACK_MTU) {
-        // There is nothing to search for. A step of more than half the range makes the longest packet the only probe.
-        search.minimum_change(longest.saturating_sub(LEAST) / 2 + 1);
-    }
     if longest > ETHERNET {
         search.interval(SEARCH_AGAIN);
     }
