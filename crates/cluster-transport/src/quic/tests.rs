@@ -1,5 +1,7 @@
 //! Two transports on loopback, without a pool.
 
+mod paths;
+
 use std::future::poll_fn;
 
 use cluster_identity::{Authority, Fingerprint, Validity};
