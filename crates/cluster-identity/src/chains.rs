@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, Error, RootCertStore};
 use webpki::{Cert, EndEntityCert, KeyUsage, VerifiedPath};
 
-use super::facts::CertificateFacts;
+use super::facts::validity_of;
+use super::signature_cache::SignatureCache;
 use super::{Revocations, Validity, signed};
 
 /// The role in which a peer presents a certificate.
@@ -33,6 +34,7 @@ pub(super) struct Chains {
     /// Verifies clients under the same authorities. Used only for its precise error messages.
     clients: Arc<dyn ClientCertVerifier>,
     algorithms: WebPkiSupportedAlgorithms,
+    cache: Arc<SignatureCache>,
     revoked: Arc<Revocations>,
 }
 
@@ -57,7 +59,12 @@ impl Chains {
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider)).build();
         let clients = clients.map_err(|e| format!("the authority's certificate cannot be used: {e}"))?;
         let (authorities, algorithms) = (authorities.into(), provider.signature_verification_algorithms);
-        Ok(Self { roots, authorities, clients, algorithms, revoked: Arc::default() })
+        Ok(Self { roots, authorities, clients, algorithms, cache: Arc::default(), revoked: Arc::default() })
+    }
+
+    /// Shares good signatures with others that use the same provider.
+    pub(super) fn with_cache(self, cache: Arc<SignatureCache>) -> Self {
+        Self { cache, ..self }
     }
 
     /// Replaces the revocations.
@@ -86,10 +93,8 @@ impl Chains {
         now: UnixTime,
     ) -> Result<Validity, Error> {
         self.walk(shows, leaf, between, now, |way| {
-            let of = |certificate: &CertificateDer<'_>| {
-                let facts = CertificateFacts::of(certificate);
-                facts.map(|facts| facts.validity).map_err(|e| Error::General(e.to_string()))
-            };
+            let of =
+                |certificate: &CertificateDer<'_>| validity_of(certificate).map_err(|e| Error::General(e.to_string()));
             way.intermediate_certificates().try_fold(of(leaf)?, |all, next| Ok(all.and(of(&next.der())?)))
         })
     }
@@ -106,9 +111,11 @@ impl Chains {
             TlsRole::Server => KeyUsage::server_auth(),
             TlsRole::Client => KeyUsage::client_auth(),
         };
+        let cached: Vec<_> = self.algorithms.all.iter().map(|algorithm| self.cache.wrap(*algorithm)).collect();
+        let algorithms: Vec<_> = cached.iter().map(|cached| cached as &dyn SignatureVerificationAlgorithm).collect();
         let parsed = EndEntityCert::try_from(leaf);
         let way = parsed.as_ref().map_err(Clone::clone).and_then(|parsed| {
-            parsed.verify_for_usage(self.algorithms.all, &self.roots.roots, between, now, usage, None, None)
+            parsed.verify_for_usage(&algorithms, &self.roots.roots, between, now, usage, None, None)
         });
         match way {
             Ok(way) if self.is_revoked(&way) => Err(Error::InvalidCertificate(CertificateError::Revoked)),

@@ -13,6 +13,7 @@ pub use super::NodeSecret;
 use super::chains::{Chains, TlsRole};
 use super::facts::{CertificateFacts, build_chain};
 use super::fault::{CredentialsError, fault_of_chain, unsupported_constraints, why_none_fits};
+use super::signature_cache::SignatureCache;
 use super::statements::CHAIN_MAX;
 use super::token_name::TokenName;
 use super::{Fingerprint, Identity, Naming, Role, Validity, encoded};
@@ -43,6 +44,8 @@ pub struct Credentials {
     validity: Validity,
     authorities: Vec<CertificateDer<'static>>,
     provider: Arc<CryptoProvider>,
+    /// Shared by all that check chains with these credentials.
+    signature_cache: Arc<SignatureCache>,
     secret: NodeSecret,
 }
 
@@ -119,7 +122,8 @@ impl Credentials {
         }
         let certified_key = Secret(Arc::new(CertifiedKey { cert: chain, key, ocsp }));
         let secret = NodeSecret::generate().map_err(|e| CredentialsError::UnusableKey { reason: e.to_string() })?;
-        Ok(Self { identity, naming, certified_key, validity, authorities, provider, secret })
+        let signature_cache = Arc::default();
+        Ok(Self { identity, naming, certified_key, validity, authorities, provider, signature_cache, secret })
     }
 
     /// Sets a secret that outlives the process: then peers notice a restart within one round trip. Otherwise they
@@ -166,7 +170,12 @@ impl Credentials {
     #[doc(hidden)]
     #[must_use]
     pub fn with_provider(self, provider: Arc<CryptoProvider>) -> Self {
-        Self { provider, ..self }
+        // Another provider may refuse a key that this one accepts.
+        Self { provider, signature_cache: Arc::default(), ..self }
+    }
+
+    pub(super) fn signature_cache(&self) -> Arc<SignatureCache> {
+        Arc::clone(&self.signature_cache)
     }
 
     /// The certificates of the trusted authorities: one, or two while an authority is being replaced.
@@ -236,7 +245,8 @@ impl Credentials {
 
     fn accepted_until(&self, unix_s: u64) -> Result<u64, CredentialsError> {
         let unusable = |reason| CredentialsError::Refused { reason };
-        let chains = Chains::under(&self.authorities, &self.provider).map_err(unusable)?;
+        let chains =
+            Chains::under(&self.authorities, &self.provider).map_err(unusable)?.with_cache(self.signature_cache());
         let now = UnixTime::since_unix_epoch(Duration::from_secs(unix_s));
         let between = self.certified_key.cert.get(1..).unwrap_or_default();
         let as_server = chains.check(TlsRole::Server, self.certificate(), between, now);

@@ -42,7 +42,6 @@ impl CertificateFacts {
     /// # Errors
     /// [`IdentityError::Unreadable`]: the bytes are not an X.509 certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, IdentityError> {
-        let unreadable = |e: x509_cert::der::Error| IdentityError::Unreadable { reason: e.to_string() };
         let body = Certificate::from_der(certificate).map_err(unreadable)?.tbs_certificate;
         let names = body.get::<SubjectAltName>().map_err(unreadable)?.map_or_else(Vec::new, |(_, names)| names.0);
         let uri = |name: &GeneralName| match name {
@@ -65,14 +64,24 @@ impl CertificateFacts {
             serial: hex::encode(body.serial_number.as_bytes()),
             uris: names.iter().filter_map(uri).collect(),
             dns_names: names.iter().filter_map(dns).collect(),
-            validity: Validity {
-                from_unix_s: unix_s(body.validity.not_before),
-                until_unix_s: unix_s(body.validity.not_after),
-            },
+            validity: period(body.validity),
             is_authority: constraints.is_some_and(|(_, constraints)| constraints.ca),
             usages: (is_for(SERVER), is_for(CLIENT)),
         })
     }
+}
+
+/// Reads only the dates. The names cost far more: formatting one searches the table of all object identifiers.
+pub(super) fn validity_of(certificate: &CertificateDer<'_>) -> Result<Validity, IdentityError> {
+    Ok(period(Certificate::from_der(certificate).map_err(unreadable)?.tbs_certificate.validity))
+}
+
+fn unreadable(error: x509_cert::der::Error) -> IdentityError {
+    IdentityError::Unreadable { reason: error.to_string() }
+}
+
+fn period(validity: x509_cert::time::Validity) -> Validity {
+    Validity { from_unix_s: unix_s(validity.not_before), until_unix_s: unix_s(validity.not_after) }
 }
 
 fn unix_s(time: Time) -> u64 {

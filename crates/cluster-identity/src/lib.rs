@@ -38,6 +38,7 @@ mod reload;
 #[doc(hidden)]
 pub mod revocation;
 mod secret;
+mod signature_cache;
 mod signed;
 mod source;
 mod standing;

@@ -17,7 +17,7 @@ use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::chains::TlsRole;
-use super::facts::CertificateFacts;
+use super::facts::validity_of;
 use super::trust::Trust;
 use super::{Credentials, Fingerprint, Identity, PkiError, ReloadError, Revocations};
 
@@ -195,7 +195,7 @@ impl Signatures {
         if self.known().certificates.get(&tag).is_some_and(|known| known.leaf == *leaf && self.is_still_good(known)) {
             return true;
         }
-        let expiry = CertificateFacts::of(leaf).map_or(unix_s, |facts| facts.validity.until_unix_s);
+        let expiry = validity_of(leaf).map_or(unix_s, |validity| validity.until_unix_s);
         // Within the grace period, the chain is checked as of its last valid second.
         let unix_s = if unix_s.saturating_sub(expiry) < self.grace.as_secs() { unix_s.min(expiry) } else { unix_s };
         let Some((identity, version)) = self.member_of(&certificates, unix_s) else { return false };

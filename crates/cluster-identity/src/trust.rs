@@ -61,7 +61,7 @@ impl Trust {
             certified_key: Secret(Arc::clone(credentials.certified_key())),
             naming: credentials.naming().clone(),
             authorities: credentials.authorities().to_vec(),
-            chains: Chains::under(credentials.authorities(), &provider)?,
+            chains: Chains::under(credentials.authorities(), &provider)?.with_cache(credentials.signature_cache()),
             revoked: Arc::default(),
             version: 0,
             own_end: OnceLock::new(),
