@@ -4,6 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::str::FromStr;
+use std::sync::LazyLock;
 
 use serde::de::{self, Deserialize, Deserializer, SeqAccess, Visitor};
 
@@ -31,9 +32,12 @@ pub(crate) fn bare(text: &str) -> &str {
 
 /// The value of a variable as it was meant. One that is set but empty, as Helm and Compose leave them, is not set.
 pub(crate) fn variable(name: &OsStr) -> Option<OsString> {
-    // A byte order mark, or a space before the `=`, becomes part of the name.
-    let misnamed = || std::env::vars_os().find(|(other, _)| other.to_str().map(bare) == name.to_str());
-    let value = std::env::var_os(name).or_else(|| misnamed().map(|(_, value)| value))?;
+    // A byte order mark, or a space before the `=`, becomes part of the name. Searched for once: every flag of every
+    // command asks, and each search copies the whole environment.
+    static MISNAMED: LazyLock<Vec<(OsString, OsString)>> =
+        LazyLock::new(|| std::env::vars_os().filter(|(name, _)| name.to_str().map(bare) != name.to_str()).collect());
+    let misnamed = || MISNAMED.iter().find(|(other, _)| other.to_str().map(bare) == name.to_str());
+    let value = std::env::var_os(name).or_else(|| misnamed().map(|(_, value)| value.clone()))?;
     let meant = value.to_str().map_or_else(|| value.clone(), |text| bare(text).into());
     Some(meant).filter(|meant| !meant.is_empty())
 }
