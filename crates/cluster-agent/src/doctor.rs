@@ -27,6 +27,9 @@ const AT_ONCE: usize = 64;
 /// A link begins with short packets. By this time it has found out how long they may be.
 const MTU_FOUND_AFTER: Duration = Duration::from_secs(30);
 
+/// A path that carries packets of this length is not narrow, even if others have jumbo frames.
+const ETHERNET: u16 = 1_452;
+
 /// The state of each member, as the agent that asks sees it.
 type States = BTreeMap<String, String>;
 
@@ -124,12 +127,15 @@ pub(crate) struct Agent {
 pub(crate) async fn checkup(context: Context, _: Examine) -> Result<Checkup, HandlerError> {
     let cluster = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this agent is shutting down"))?;
     let (health, config) = (cluster.health().await, cluster.config());
-    let links = cluster.links(LinkClass::Control);
-    let paths: BTreeMap<&NodeId, u16> = links.iter().filter_map(|link| Some((link.node(), link.path()?.mtu))).collect();
+    // Control links do not search for long packets.
+    let links = cluster.links(LinkClass::Data);
+    let settled = links.iter().filter(|link| link.age() >= MTU_FOUND_AFTER);
+    let paths: BTreeMap<&NodeId, u16> =
+        settled.filter_map(|link| Some((link.node(), link.path()?.mtu.min(ETHERNET)))).collect();
     let sees = cluster.members().into_iter().map(|member| PeerView {
         state: member.state.as_str().to_owned(),
         round_trip_us: member.rtt.map(micros),
-        largest_packet: paths.get(&member.node).copied().filter(|_| member.state_for >= Some(MTU_FOUND_AFTER)),
+        largest_packet: paths.get(&member.node).copied(),
         node: member.node.to_string(),
     });
     let dropped = cluster.metrics_now().value("cluster_limits_reached_total", "socket");
@@ -159,7 +165,9 @@ fn beyond(states: &States, mut sees: Vec<PeerView>) -> Vec<PeerView> {
         largest_packet: None,
     };
     let mut kept: Vec<PeerView> = states.keys().filter(|node| !seen.contains(node)).map(unknown).collect();
-    sees.retain(|sight| sight.round_trip_us.is_some() || states.get(&sight.node) != Some(&sight.state));
+    sees.retain(|sight| {
+        sight.round_trip_us.is_some() || sight.largest_packet.is_some() || states.get(&sight.node) != Some(&sight.state)
+    });
     kept.append(&mut sees);
     kept
 }

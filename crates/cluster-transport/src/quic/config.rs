@@ -13,7 +13,7 @@ use cluster_identity::crypto::{hkdf, hmac};
 use quinn::{ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, VarInt};
 use quinn_proto::congestion::{BbrConfig, ControllerFactory};
 
-use super::connection_ids::{ConnectionIds, first_of_dial};
+use super::connection_ids::{Announced, ConnectionIds, first_of_dial};
 use super::headroom::CompoundConfig;
 use super::packet_len::{self, ETHERNET};
 use super::tls::Tls;
@@ -117,7 +117,7 @@ pub struct QuicConfig {
     pub bulk_window: u32,
     /// The longest packet to try, in bytes of UDP payload, 1,200 to 65,527. Default 16,000. More than Ethernet's 1,452
     /// are tried only if the system's route to the peer carries them. Where the route is unknown, as on other systems
-    /// than Linux, the default stands for 1,452 and any other value is tried.
+    /// than Linux, the default stands for 1,452 and any other value is tried. Control links stay at 1,200.
     pub mtu_max: u16,
     /// Whether the system splits large sends into packets (GSO), which saves CPU. Default yes; a few network cards and
     /// tunnels do it wrong.
@@ -183,11 +183,6 @@ const WINDOW_MAX: u32 = 1024 * 1024 * 1024;
 /// traffic, and each false loss halves the speed.
 const OVERTAKEN_MAX: u32 = 1_000;
 const LATE_BY: f32 = 1.5;
-
-fn tolerate_reordering(config: &mut TransportConfig) {
-    config.packet_threshold(OVERTAKEN_MAX);
-    config.time_threshold(LATE_BY);
-}
 
 /// A window that is never used up.
 const UNLIMITED: u64 = 1 << 50;
@@ -263,7 +258,7 @@ impl QuicConfig {
             config.time_source(Arc::new(TokenTime(Arc::clone(time))));
         }
         // The class is known only after the hello; a data connection gets its streams then.
-        config.transport_config(Arc::new(self.transport(LinkClass::Control, None)));
+        config.transport_config(Arc::new(self.transport(LinkClass::Control, Announced::Nothing, None)));
         config
     }
 
@@ -272,13 +267,10 @@ impl QuicConfig {
     pub(super) fn accepting(
         &self,
         server: &ServerConfig,
-        carries_data: bool,
+        announced: Announced,
         route_mtu: Option<u32>,
     ) -> Arc<ServerConfig> {
-        let mut transport = self.transport(LinkClass::Control, route_mtu);
-        if carries_data {
-            tolerate_reordering(&mut transport);
-        }
+        let mut transport = self.transport(LinkClass::Control, announced, route_mtu);
         self.trace(&mut transport, "accepted");
         let mut config = server.clone();
         config.transport_config(Arc::new(transport));
@@ -289,7 +281,7 @@ impl QuicConfig {
         let mut config = ClientConfig::new(Arc::clone(&tls.client) as _);
         let seed = self.rng_seed;
         config.initial_dst_cid_provider(Arc::new(move || first_of_dial(class, seed, nth)));
-        let mut transport = self.transport(class, route_mtu);
+        let mut transport = self.transport(class, Announced::of(class), route_mtu);
         self.trace(&mut transport, class.as_str());
         config.transport_config(Arc::new(transport));
         config
@@ -320,7 +312,7 @@ impl QuicConfig {
         ((rtt.as_secs_f64() * 2.5e9) as u64).clamp(self.stream_window.into(), self.send_window(STREAMS_RESERVED))
     }
 
-    fn transport(&self, class: LinkClass, route_mtu: Option<u32>) -> TransportConfig {
+    fn transport(&self, class: LinkClass, announced: Announced, route_mtu: Option<u32>) -> TransportConfig {
         let mut config = TransportConfig::default();
         let (streams, keep_alive, idle) = match class {
             LinkClass::Control => (CONTROL_STREAMS, None, IDLE_TIMEOUT),
@@ -350,10 +342,14 @@ impl QuicConfig {
             LinkClass::Control => Arc::new(FlooredConfig::over(self.congestion.factory())),
             LinkClass::Data | LinkClass::Private | LinkClass::Bulk => self.congestion.factory(),
         });
-        if class != LinkClass::Control {
-            tolerate_reordering(&mut config);
+        if announced == Announced::Data {
+            config.packet_threshold(OVERTAKEN_MAX);
+            config.time_threshold(LATE_BY);
         }
-        config.mtu_discovery_config(Some(packet_len::search(self.mtu_max, route_mtu)));
+        // A control link has little use for longer packets, and the search would cost more than its handshake.
+        config.mtu_discovery_config(
+            (announced != Announced::Control).then(|| packet_len::search(self.mtu_max, route_mtu)),
+        );
         config.enable_segmentation_offload(self.segmentation_offload);
         config.datagram_send_buffer_size(DATAGRAMS_WAITING);
         config

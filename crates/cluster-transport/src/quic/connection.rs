@@ -16,7 +16,7 @@ use quinn::{Incoming, SendDatagramError, ServerConfig, VarInt};
 use rustls::pki_types::CertificateDer;
 
 use super::config::{QuicConfig, uni_streams};
-use super::connection_ids::announces_data;
+use super::connection_ids::Announced;
 use super::detour::Detour;
 use super::fault::connection_error;
 use super::packet_len;
@@ -65,9 +65,9 @@ impl Common {
 
     /// The configuration of an inbound connection.
     pub(super) fn accepting(&self, server: &ServerConfig, own: SocketAddr, incoming: &Incoming) -> Arc<ServerConfig> {
-        let carries_data = announces_data(&incoming.orig_dst_cid());
-        let peer = carries_data.then(|| self.real(incoming.remote_address()));
-        self.config.accepting(server, carries_data, peer.and_then(|peer| self.route_mtu(own, peer)))
+        let announced = Announced::by(&incoming.orig_dst_cid());
+        let peer = (announced == Announced::Data).then(|| self.real(incoming.remote_address()));
+        self.config.accepting(server, announced, peer.and_then(|peer| self.route_mtu(own, peer)))
     }
 
     fn served(&self) -> MutexGuard<'_, BTreeMap<usize, quinn::Connection>> {

@@ -77,10 +77,36 @@ impl ConnectionIdGenerator for ConnectionIds {
     }
 }
 
-/// The length of a dial's first id tells the acceptor whether the link will carry data. The hello would come too late,
-/// because quinn fixes loss detection and the search for long packets with the handshake.
+/// What the length of a dial's first id tells the acceptor about the link. The hello would come too late, because quinn
+/// fixes loss detection and the search for long packets with the handshake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Announced {
+    Control,
+    /// Any other class.
+    Data,
+    /// Older diallers use quinn's 20 bytes for links of both kinds.
+    Nothing,
+}
+
+const FIRST_LEN_CONTROL: usize = 18;
 const FIRST_LEN_DATA: usize = 19;
-const FIRST_LEN_CONTROL: usize = 20;
+
+impl Announced {
+    pub(super) fn by(first_id: &ConnectionId) -> Self {
+        match first_id.len() {
+            FIRST_LEN_CONTROL => Self::Control,
+            FIRST_LEN_DATA => Self::Data,
+            _ => Self::Nothing,
+        }
+    }
+
+    pub(super) const fn of(class: LinkClass) -> Self {
+        match class {
+            LinkClass::Control => Self::Control,
+            LinkClass::Data | LinkClass::Private | LinkClass::Bulk => Self::Data,
+        }
+    }
+}
 
 /// The id with which the `nth` dial of an endpoint opens its connection. Without a seed it is random.
 pub(super) fn first_of_dial(class: LinkClass, seed: Option<[u8; 32]>, nth: u64) -> ConnectionId {
@@ -88,10 +114,6 @@ pub(super) fn first_of_dial(class: LinkClass, seed: Option<[u8; 32]>, nth: u64) 
     let Some(seed) = seed else { return RandomConnectionIdGenerator::new(len).generate_cid() };
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &seed), &nth.to_le_bytes());
     ConnectionId::new(&tag.as_ref()[..len])
-}
-
-pub(super) fn announces_data(first_id: &ConnectionId) -> bool {
-    first_id.len() == FIRST_LEN_DATA
 }
 
 #[cfg(test)]
@@ -120,9 +142,10 @@ mod tests {
         let classes = [LinkClass::Control, LinkClass::Data, LinkClass::Private, LinkClass::Bulk];
         for seed in [None, Some([1; 32])] {
             let ids = classes.map(|class| first_of_dial(class, seed, 0));
-            assert_eq!(ids.map(|id| id.len()), [20, 19, 19, 19]);
-            assert_eq!(ids.each_ref().map(announces_data), [false, true, true, true]);
+            assert_eq!(ids.map(|id| id.len()), [18, 19, 19, 19]);
+            assert_eq!(ids.each_ref().map(Announced::by), classes.map(Announced::of));
         }
+        assert_eq!(Announced::by(&ConnectionId::new(&[0; 20])), Announced::Nothing);
     }
 
     #[test]

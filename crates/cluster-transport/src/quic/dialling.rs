@@ -30,7 +30,7 @@ impl QuicTransport {
         (addr, class): (SocketAddr, LinkClass),
     ) -> Result<Arc<dyn Connection>, ConnectError> {
         let nth = self.common.dials.fetch_add(1, Ordering::Relaxed);
-        // A control link would send nothing as long as the probe, which alone costs a tenth of its handshake.
+        // A control link does not search for long packets.
         let route_mtu = (class != LinkClass::Control).then(|| self.common.route_mtu(self.local_addr, addr)).flatten();
         let config = self.common.config.client(&self.tls, class, nth, route_mtu);
         let (connecting, task) = Mover::of(|| endpoint.connect_with(config, addr, SERVER_NAME));

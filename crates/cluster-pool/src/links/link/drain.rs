@@ -115,6 +115,13 @@ impl Drain {
 }
 
 impl Link {
+    /// How long ago the link came up.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn age(&self) -> std::time::Duration {
+        self.0.since.elapsed()
+    }
+
     /// Accepts nothing new from now on. A link that carries user data is closed with this code once nothing is in
     /// flight on it in either direction.
     pub(crate) fn wind_down(&self, code: CloseCode) {

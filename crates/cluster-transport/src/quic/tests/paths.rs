@@ -1,4 +1,4 @@
-//! A data link over a simulated path, in virtual time.
+//! A link over a simulated path, in virtual time.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use cluster_testkit::net::{Group, Latency, SimNet};
 use cluster_testkit::{LinkModel, Trace};
 use cluster_types::Seed;
 use futures_util::future::join_all;
+use quinn::{ClientConfig, ConnectionId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -30,8 +31,15 @@ struct Link {
 }
 
 impl Link {
-    /// A link that has been idle for long enough to find its packet length. Only the dialler knows a route.
+    /// A data link. Only the dialler knows a route.
     async fn open(model: LinkModel, route_mtu: Option<u32>, mtu_max: [u16; 2]) -> Self {
+        let link = Self::dial(model, mtu_max, |a| a.common.config.client(&a.tls, LinkClass::Data, 0, route_mtu)).await;
+        link.ends[ACCEPTOR].set_class(LinkClass::Data);
+        link
+    }
+
+    /// A link that has been idle for long enough to find its packet length.
+    async fn dial(model: LinkModel, mtu_max: [u16; 2], config: impl FnOnce(&QuicTransport) -> ClientConfig) -> Self {
         let net = SimNet::new(Seed::new(1), model, Trace::default());
         let mut carrier = JoinSet::new();
         carrier.spawn(net.clone().carry());
@@ -47,11 +55,9 @@ impl Link {
             let socket = Arc::new(net.bind(host, SocketAddr::from(([10, 0, host as u8, 1], 7_001))));
             QuicTransport::assemble(socket, None, Arc::new(quinn::TokioRuntime), config, &credentials).unwrap().0
         });
-        let config = a.common.config.client(&a.tls, LinkClass::Data, 0, route_mtu);
-        let dial = a.endpoint.connect_with(config, b.local_addr, "cluster.invalid").unwrap();
+        let dial = a.endpoint.connect_with(config(&a), b.local_addr, "cluster.invalid").unwrap();
         let (dialled, accepted) = tokio::join!(dial, super::accept(&b));
         let dialled = QuicConnection::dialled((dialled.unwrap(), None), b.local_addr, Arc::clone(&a.common)).unwrap();
-        accepted.set_class(LinkClass::Data);
         sleep(Duration::from_secs(2)).await;
         Self { net, ends: [Arc::new(dialled), accepted], _transports: [a, b], _carrier: carrier }
     }
@@ -133,4 +139,22 @@ async fn packets_fit_a_path_or_a_peer_that_takes_less_than_the_route() {
     }
     // quinn's search ends when its next step, which is half of what is left, would be less than 20 B.
     assert!(found.iter().all(|len| (1_472 - 40..=1_472).contains(len)), "{found:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_control_link_sends_no_probes_for_longer_packets() {
+    let link =
+        Link::dial(path(2), [DEFAULT_MAX; 2], |a| a.common.config.client(&a.tls, LinkClass::Control, 0, None)).await;
+    assert_eq!(link.ends.each_ref().map(|end| end.path().unwrap().mtu), [1_200; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dialler_that_announces_nothing_gets_packets_for_ethernet() {
+    let older = |a: &QuicTransport| {
+        let mut config = a.common.config.client(&a.tls, LinkClass::Data, 0, None);
+        config.initial_dst_cid_provider(Arc::new(|| ConnectionId::new(&[7; 20])));
+        config
+    };
+    let link = Link::dial(path(2), [DEFAULT_MAX; 2], older).await;
+    assert_eq!(link.ends[ACCEPTOR].path().unwrap().mtu, ETHERNET);
 }
