@@ -234,8 +234,12 @@ fn a_dead_voter_is_replaced_while_the_others_run() {
 fn nodes_whose_rosters_differ_elect_no_leader_and_say_so() {
     for (one, other) in [(vec![0, 1, 2], vec![2, 3, 4]), (vec![0], vec![4])] {
         let mut office = Office::with(5, |_, _| {});
+        // The shared voter comes once the rivals have met. Before that, it could rightly help one roster into force.
+        office.world.crash(2);
         office.campaign(0, roster(one));
         office.campaign(4, roster(other.clone()));
+        office.watch(S);
+        office.world.start(2, &[0]);
         office.watch(20 * S);
         assert_eq!(office.terms(), 0);
         assert!(office.problems(0).contains(&format!("has the roster {}", roster(other))), "{}", office.problems(0));
