@@ -8,13 +8,15 @@ use crate::shell::output;
 use crate::{Outcome, ci, tests, tidy};
 
 /// Files that tests read from outside their package, and those packages.
-const READ_BY: [(&str, &[&str]); 7] = [
+const READ_BY: [(&str, &[&str]); 9] = [
     ("README.md", &["cluster-manager"]),
     ("compat/", &["cluster-agent", "cluster-manager", "guide", "raft_kv"]),
     ("docs/guide/", &["guide"]),
     ("docs/guide/from-tonic.md", &["cluster-grpc"]),
     ("examples/services/", &["cluster-grpc"]),
-    ("docs/operations.md", &["cluster-manager"]),
+    ("docs/identity.md", &["cluster-agent"]),
+    ("docs/metrics.md", &["cluster-agent"]),
+    ("docs/settings.md", &["cluster-agent"]),
     ("fuzz/corpus/", &["cluster-gossip", "cluster-pool"]),
 ];
 

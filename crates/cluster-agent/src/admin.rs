@@ -12,7 +12,7 @@ mod listening;
 mod locks;
 mod members;
 mod openapi;
-mod process;
+pub(crate) mod process;
 mod readers;
 mod routes;
 mod shards;

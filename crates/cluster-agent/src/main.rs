@@ -22,6 +22,9 @@ mod notify;
 mod origin;
 mod pki;
 mod plain;
+// Other systems lack some metrics of the process.
+#[cfg(all(test, target_os = "linux"))]
+mod reference;
 mod reload;
 mod settings;
 mod signals;

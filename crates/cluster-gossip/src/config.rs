@@ -13,36 +13,48 @@ pub const OBSERVERS: usize = 10;
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct SwimConfig {
-    /// The pause budget: how long a member may be silent before it is declared failed, and how often it is probed. Too
-    /// short: paused processes are declared failed. Too long: crashes are detected late.
+    /// The pause budget: how long a member may be silent before it is declared failed, and how often it is probed. A
+    /// settings file gives its parts as `pause`, `period` and `wake`.
     pub budget: PauseBudget,
-    /// The longest timeout of a direct probe (500 ms in `lan`, 200 ms in `local`, 2 s in `wan`). The measured round
-    /// trip shortens it, down to `probe_timeout_min`. Too low: needless indirect probes. Too high: later suspicion.
+    /// The longest wait for the ack of a direct probe, which must be above zero. A short measured round trip lowers the
+    /// wait, down to `probe_timeout_min`. Too low a value causes needless indirect probes, and too high a value delays
+    /// suspicion.
+    /// Default: `500ms`; wan `2s`; local `200ms`. Range: `probe_timeout_min` to `period`.
     pub probe_timeout: Duration,
-    /// The shortest timeout of a direct probe. Default 200 ms: a loaded scheduler answers late, not never.
+    /// The shortest wait for the ack of a direct probe. It allows for a busy machine that answers late.
+    /// Default: `200ms`. Range: `0s` to `probe_timeout`.
     pub probe_timeout_min: Duration,
-    /// How often queued updates are sent to `gossip_fanout` peers, while there are any. Default 200 ms.
+    /// How often a node gossips while it has updates to spread. A shorter interval spreads them faster.
+    /// Default: `200ms`. Range: `10ms` to `3650d`.
     pub gossip_interval: Duration,
-    /// How many peers each gossip tick sends to. Default 3.
+    /// How many peers each round of gossip goes to.
+    /// Default: `3`. Range: `1` to `256`.
     pub gossip_fanout: usize,
-    /// How often the whole view is compared with one peer. Default 30 s.
+    /// How often a node compares its whole member list with one peer, to repair what gossip has missed (anti-entropy).
+    /// Default: `30s`. Range: `10ms` to `3650d`.
     pub sync_interval: Duration,
-    /// Whether to ask the kernels of other machines if a process has ended. Default yes: a crashed member is declared
-    /// failed within milliseconds if TCP connects the nodes. Without lifelines or TCP, only silence reveals a crash.
+    /// Whether to hold idle TCP connections, through which a member's kernel reports its crash within milliseconds.
+    /// Without them, detection takes the pause budget, and the node does not accept the TCP fallback either.
+    /// Default: `true`. Range: `true` or `false`.
     pub lifelines: bool,
-    /// How long a member may still prove that it is alive after observers on two machines have learnt from its kernel
-    /// that its process has ended. 10 ms in `lan` and `local`, 150 ms in `wan`; four round trips to these observers if
-    /// that is longer. Members that are merely silent are not affected.
+    /// How long a member has to answer after observers on two machines have learnt from its kernel that it has crashed.
+    /// It gets at least four round trips. Raise this if a proxy or firewall closes the connections of stalled machines.
+    /// Default: `10ms`; wan `150ms`. Range: `0s` to `3650d`.
     pub death_grace: Duration,
-    /// Whether a node that hears no member declares all of them failed after the pause budget, and so owns every key.
-    /// Default no: it has one vote, which takes six pause budgets unless there is only one other member.
+    /// Whether a node that hears no member declares them all failed after one pause budget instead of six. The last
+    /// survivor then takes over sooner, but so does a node that is only cut off.
+    /// Default: `false`. Range: `true` or `false`.
     pub go_on_alone: bool,
-    /// Observers of each member. Default 10; in smaller clusters, all other nodes.
+    /// How many members monitor each member; in a smaller cluster, all others do. More observers keep more connections
+    /// open, but do not detect a failure sooner.
+    /// Default: `10`. Range: `1` to `256`.
     pub observers: usize,
     /// Which members each node probes. Default [`PlanKind::Rings`].
     pub plan: PlanKind,
-    /// How long a member that failed is remembered; one that left, for an hour at most. Default 72 h. Too short:
-    /// members that return after a long weekend's outage are no longer known.
+    /// How long a failed member is remembered and dialled. One that has left is remembered for at most an hour. A
+    /// partition that lasts longer heals only through a seed. Lower this if failed nodes never return under their
+    /// names.
+    /// Default: `72h`. Range: `10P` to `3650d`.
     pub reap_after: Duration,
     /// How long to ignore a member that keeps sending malformed or impossible claims. Default 60 s. Its signs of life,
     /// and what it says about itself, always count.

@@ -19,9 +19,9 @@ pub(crate) fn note_start() {
 
 /// In the Prometheus text format. Metrics of the process have the names and units that Prometheus client libraries give
 /// them, and no label, so dashboards for any process work with this one, too.
-pub(super) fn page(node: &NodeId) -> String {
+pub(crate) fn page(node: &NodeId) -> String {
     let mut page = format!(
-        "# HELP cluster_log_lines_lost_total log lines lost because the log reader is too slow\n\
+        "# HELP cluster_log_lines_lost_total log lines lost because 1,024 were already waiting for a slow reader\n\
          # TYPE cluster_log_lines_lost_total counter\n\
          cluster_log_lines_lost_total{{node=\"{node}\"}} {}\n",
         lines_lost()

@@ -341,7 +341,7 @@ fn the_openssl_recipe_runs_as_written() {
     let page = include_str!("../../../../docs/identity.md");
     let recipe = page.split("## openssl").nth(1).and_then(|rest| rest.split("```sh").nth(1)?.split("```").next());
     // Any free port, and no shell left over when the agent is ended.
-    let recipe = recipe.expect("a recipe").replace(":7000", ":0").replace("cluster agent", "exec cluster agent");
+    let recipe = recipe.expect("a recipe").replace(":7946", ":0").replace("cluster agent", "exec cluster agent");
     let (files, mut command) = (Openssl::new(), Command::new("sh"));
     let programs = std::path::Path::new(env!("CARGO_BIN_EXE_cluster")).parent().expect("a directory").display();
     let path = format!("{programs}:{}", std::env::var("PATH").expect("a path"));

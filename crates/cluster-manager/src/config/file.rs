@@ -86,11 +86,15 @@ macro_rules! heading {
 heading! {
     /// `[membership]`: see [`SwimConfig`](cluster_gossip::SwimConfig).
     MembershipSettings for cluster_gossip::SwimConfig {
-        /// The longest pause of a member that is tolerated.
+        /// The longest pause of a member that is tolerated. Lower it to detect a hung node sooner. Raise it if healthy
+        /// nodes stall for longer and are declared failed (false positives).
+        /// Default: `5s`; wan `10s`; local `1500ms`. Range: `0s` to `24h`.
         pause: Span => |config, v| config.budget = budget(&config.budget, Some(v.into()), None, None)?;
-        /// How often each member is probed.
+        /// How often each member is probed, by all its observers together. Halving it doubles the idle traffic.
+        /// Default: `1s`; wan `3s`; local `200ms`. Range: `10ms` to `24h`.
         period: Span => |config, v| config.budget = budget(&config.budget, None, Some(v.into()), None)?;
-        /// How long a member that wakes up has to make itself heard.
+        /// How long a member has to refute a suspicion after the longest tolerated pause. Allow several round trips.
+        /// Default: `300ms`; wan `2s`. Range: above `0s`, up to `24h`.
         wake: Span => |config, v| config.budget = budget(&config.budget, None, None, Some(v.into()))?;
         /// The field of the same name.
         probe_timeout: Span => |config, v| config.probe_timeout = v.into();
@@ -222,9 +226,12 @@ heading! {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackoffSettings {
-    /// The first delay.
+    /// The delay after the first failed connection attempt. It doubles with each further failure, and jitter shortens
+    /// it by up to half.
+    /// Default: `100ms`. Range: above `0s`, up to `max`.
     pub initial: Span,
-    /// The longest delay.
+    /// The longest delay between two connection attempts.
+    /// Default: `30s`. Range: `initial` to `24h`.
     pub max: Span,
 }
 
@@ -240,13 +247,17 @@ impl BackoffSettings {
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BreakerSettings {
-    /// The breaker opens after this many failures in a row.
+    /// The circuit breaker opens after this many failed connection attempts in a row.
+    /// Default: `5`. Range: `1` to `4294967295`.
     pub failures: u32,
     /// It also opens when this share of the last 20 attempts has failed.
+    /// Default: `0.5`. Range: above `0.0`, up to `1.0`.
     pub failure_rate: f64,
-    /// How long it stays open at first.
+    /// How long it stays open before one attempt is let through. The time doubles whenever that attempt fails.
+    /// Default: `30s`. Range: above `0s`, up to `cool_down_max`.
     pub cool_down: Span,
-    /// The longest that it stays open.
+    /// The longest time for which it stays open.
+    /// Default: `5m`. Range: `cool_down` to `24h`.
     pub cool_down_max: Span,
 }
 

@@ -101,40 +101,46 @@ pub enum OverTcp {
 /// ```
 #[derive(Clone)]
 pub struct QuicConfig {
-    /// The round-trip time assumed before the first measurement. Default 50 ms. With quinn's default of 333 ms, a lost
-    /// first packet costs a second, for example if the seed binds 50 ms later. If the value is too low, first packets
-    /// are repeated needlessly on slow paths.
+    /// The round-trip time assumed before the first measurement. Too low a value repeats the first packets needlessly
+    /// on long paths, and too high a value delays a handshake whose first packet is lost.
+    /// Default: `50ms`; wan `333ms`. Range: `1ms` to `10s`.
     pub initial_rtt: Duration,
-    /// The congestion control of data connections. Default: [`Congestion::Cubic`]. Control links have a rule of their
-    /// own.
+    /// The congestion control of data connections. `bbr` is faster on lossy paths, but may crowd out other traffic.
+    /// Default: `cubic`. Range: `cubic` or `bbr`.
     pub congestion: Congestion,
-    /// Bytes that a peer may send on one stream of a shared link before they are read here, 64 KiB to 1 GiB. Default 1
-    /// MiB. This is the most that a stream carries per round trip. When the unread streams of a link hold more than
-    /// 256 times this, and more than 256 MiB, those that have been unread longest are stopped.
+    /// The flow-control window of one stream, which is the most that it carries in a round trip. When the unread
+    /// streams of a link hold more than 256 windows, and more than 256 MiB, those unread for longest are stopped.
+    /// Default: `1 MiB`. Range: `64 KiB` to `1 GiB`.
     pub stream_window: u32,
-    /// The same for a large transfer, which has its own connection. Default 32 MiB, for 1 Gbit/s over 250 ms. More than
-    /// 32 times `stream_window` has no effect: a large transfer uses 32 streams.
+    /// The flow-control window of a large transfer. Set it to the bandwidth times the round-trip time: the default
+    /// allows 1 Gbit/s at 250 ms. More than 32 times `stream_window` has no effect.
+    /// Default: `32 MiB`. Range: `64 KiB` to `1 GiB`.
     pub bulk_window: u32,
-    /// The longest packet to try, in bytes of UDP payload, 1,200 to 65,527. Default 16,000. More than Ethernet's 1,452
-    /// are tried only if the system's route to the peer carries them. Where the route is unknown, as on other systems
-    /// than Linux, the default stands for 1,452 and any other value is tried. Control links stay at 1,200.
+    /// The largest UDP payload to try, in bytes. More than Ethernet's 1,452 is tried only if the system's route to the
+    /// peer allows it. Where the route is unknown, as outside Linux, the default means 1,452, and any other value is
+    /// tried. Control links stay at 1,200.
+    /// Default: `16000`. Range: `1200` to `65527`.
     pub mtu_max: u16,
-    /// Whether the system splits large sends into packets (GSO), which saves CPU. Default yes; a few network cards and
-    /// tunnels do it wrong.
+    /// Whether the system splits large sends into packets (GSO), which saves CPU time. A few network cards and tunnels
+    /// do it wrong.
+    /// Default: `true`. Range: `true` or `false`.
     pub segmentation_offload: bool,
-    /// Whether the keys of each connection are written to the file named by the environment variable `SSLKEYLOGFILE`,
-    /// for tools that read captured packets. Anyone who has the file can read all traffic. Default no.
+    /// Whether to write TLS session keys to the file that the variable `SSLKEYLOGFILE` names, for tools such as
+    /// Wireshark. Anyone who has that file can read all traffic.
+    /// Default: `false`. Range: `true` or `false`.
     pub key_log: bool,
-    /// Whether packets go over TCP, to the same port. Default [`OverTcp::Auto`]: when UDP does not get through.
+    /// When QUIC packets travel over TCP, to the same port. With `auto`, they do so while UDP does not get through.
+    /// Default: `auto`. Range: `auto`, `always` or `never`.
     pub tcp: OverTcp,
-    /// Dedicated threads for the data links and their handlers, up to 256. Default 0: they run where the pool is
-    /// configured to run them, which for a node is the runtime that it was started in. That gives requests the lowest
-    /// latency. With threads, handlers that compute or block delay neither the application nor probes, and large
-    /// transfers are encrypted on several cores. Applies only to transports made with `QuicTransport::bind`.
+    /// Dedicated threads for data links and their handlers. With 0, they run on the runtime that started the node,
+    /// which gives the lowest latency. With threads, handlers that compute or block delay neither the application nor
+    /// probes, and large transfers are encrypted on several cores. This applies only to transports from
+    /// `QuicTransport::bind`, as a node's is.
+    /// Default: `0`. Range: `0` to `256`.
     pub threads: usize,
-    /// A directory in which each connection writes its events (packets, losses, the congestion window) to its own file,
-    /// as qlog. This costs time, and the files grow without limit: use it to examine one path. Only in builds with
-    /// feature `qlog`. Default none.
+    /// Where each connection writes a qlog trace of its packets, losses and congestion window. This costs time, and the
+    /// files grow without limit, so use it only to examine a slow path. It needs the Cargo feature `qlog`.
+    /// Default: none. Range: any directory.
     pub qlog: Option<PathBuf>,
     /// Seeds quinn's random numbers; `None` in production. Set in simulations, where packet sizes must be reproducible.
     pub rng_seed: Option<[u8; 32]>,

@@ -225,19 +225,6 @@ fn loop_metrics_are_omitted_while_the_loop_is_unresponsive() {
     assert_eq!(metrics.value("cluster_events_total", "joined"), Some(3.0));
 }
 
-/// The documentation of the metrics names each of them.
-#[test]
-fn the_operators_page_explains_every_number() {
-    let page = include_str!("../../../../../docs/operations.md");
-    let missing: Vec<&str> =
-        TABLE.iter().map(|row| row.name).filter(|name| !page.contains(&format!("`{name}`"))).collect();
-    assert!(missing.is_empty(), "docs/operations.md says nothing of {missing:?}");
-    let limits = page.split_once("### Every limit").expect("a part about limits").1;
-    let missing: Vec<&str> =
-        LIMITS.iter().map(|(limit, _)| *limit).filter(|limit| !limits.contains(&format!("`{limit}`"))).collect();
-    assert!(missing.is_empty(), "docs/operations.md does not say which limits {missing:?} are");
-}
-
 #[test]
 fn the_hash_of_the_settings_differs_where_the_shared_ones_do() {
     let hash = |change: fn(&mut crate::ClusterConfig)| {

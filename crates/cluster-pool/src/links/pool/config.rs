@@ -8,48 +8,61 @@ use cluster_failure::ConfigError;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct PoolConfig {
-    /// A dial that has not produced a link after this time, hello included, has failed. Default 5 s. If it is too low,
-    /// slow paths never connect; if it is too high, callers wait for dead peers.
+    /// How long a connection attempt may take, including its handshake. If it is too low, slow paths never connect; if
+    /// it is too high, callers wait for dead peers.
+    /// Default: `5s`. Range: above `0s`, up to `365d`.
     pub dial_timeout: Duration,
-    /// Dials in flight at once; more of them wait. A dial that is unanswered after 1 s no longer counts. Default 64: a
-    /// handshake costs CPU time.
+    /// How many outgoing handshakes may run at once, which limits their CPU time. Further ones wait. One that is
+    /// unanswered after 1 s no longer counts.
+    /// Default: `64`. Range: `1` to `1048576`.
     pub dials_max: usize,
-    /// Inbound handshakes in flight at once, of which one address may have half. Further ones are refused, and the
-    /// peers are told and retry. Default 256. From 32 on, a peer must first prove its address, which costs it a round
-    /// trip.
+    /// How many incoming handshakes may run at once; one address may have half of them. Further peers are refused, and
+    /// retry. While 32 or more run, a peer must first prove its address, which costs it a round trip.
+    /// Default: `256`. Range: `1` to `1048576`.
     pub handshakes_max: usize,
-    /// Streams of one peer that are served at once on one data link; more of them wait in the transport. Default 128.
-    /// Those that a router has passed to a handler do not count.
+    /// How many incoming streams of one data link are served at once. Further ones wait in the transport. Streams that
+    /// a router has passed to a handler do not count.
+    /// Default: `128`. Range: `1` to `1048576`.
     pub streams_served_max: usize,
-    /// Streams, streaming calls and gRPC calls that one side of a link may have open to the other's handlers. More wait
-    /// for their turn. Default 10,000. Give all members the same value. A client has at most 100 on each connection.
+    /// How many streams, streaming calls and gRPC calls one side of a link may have open. Further ones wait. Give all
+    /// members the same value. A client has at most 100 on each connection.
+    /// Default: `10000`. Range: `1` to `1048576`.
     pub open_streams_max: usize,
-    /// Events that may wait for the owner. Default 4,096: a burst of gossip from all links of one node.
+    /// How many datagrams and other events may wait for the pool's owner, which in a node is the membership loop.
+    /// Further datagrams are dropped. The default holds a burst of gossip from all links.
+    /// Default: `4096`. Range: `1` to `1048576`.
     pub event_queue_len: usize,
-    /// A request on a control link is dropped when no more of it arrives for this long. Default 3 s: lost packets are
-    /// retransmitted after a few round trips.
+    /// A partly received request on a control link is dropped when no more of it arrives for this long. Allow several
+    /// round trips, so that lost packets can be retransmitted.
+    /// Default: `3s`. Range: above `0s`, up to `365d`.
     pub first_frame_timeout: Duration,
-    /// Data connections in all, whichever side dialled them. At the limit, a new connection replaces the one that has
-    /// been idle longest; if none is idle, it is refused. Default 50.
+    /// How many data connections may be open, whichever side dialled them. At the limit, a new one replaces the one
+    /// that has been idle longest, or is refused if none is idle. The default is a node's; `PoolConfig::new` has 50.
+    /// Default: `1024`. Range: `0` to `1048576`.
     pub max_total: usize,
-    /// Data connections to one peer: the shared one and those of [`open_new`](super::ConnectionPool::open_new). Default
-    /// 1.
+    /// How many data connections may be open to one peer: the shared one, and those from
+    /// [`open_new`](super::ConnectionPool::open_new).
+    /// Default: `1`. Range: `1` to `1048576`.
     pub max_per_peer: usize,
-    /// Connections for large transfers with one peer, in addition to `max_per_peer`
-    /// ([`open_bulk`](super::ConnectionPool::open_bulk)). Default 4.
+    /// How many large transfers ([`open_bulk`](super::ConnectionPool::open_bulk)) may run with one peer. Each has a
+    /// connection, in addition to `max_per_peer`.
+    /// Default: `4`. Range: `0` to `1048576`.
     pub max_bulk_per_peer: usize,
-    /// Data connections of one client, that is, of all processes that present the same certificate. Default 32: the
-    /// processes of an application often share one.
+    /// How many data connections one client may have. All processes that present the same certificate count as one
+    /// client.
+    /// Default: `32`. Range: `0` to `1048576`.
     pub max_per_client: usize,
-    /// A data connection that has been unused for this long is closed. Default 60 s: a new handshake costs half a
-    /// millisecond of CPU, an open connection tens of kilobytes.
+    /// A data connection that has been unused for this long is closed. A new handshake costs half a millisecond of CPU
+    /// time, and an open connection tens of kilobytes.
+    /// Default: `60s`. Range: above `0s`, up to `365d`.
     pub idle_timeout: Duration,
-    /// How often the pool looks for idle connections. Default 30 s.
+    /// How often the pool looks for idle connections.
+    /// Default: `30s`. Range: above `0s`, up to `365d`.
     pub idle_check_interval: Duration,
-    /// How long a link stays in use after one of its certificates, the peer's or this side's, has expired. Then a new
-    /// link replaces it, and it is drained; if no new link can be made, this side loses the peer. Default 1 h: the
-    /// cluster keeps working when certificates are renewed late. A certificate that a holder of a token has issued to
-    /// itself ends only control links.
+    /// How long a link stays in use after the certificate of either side has expired, so that a late renewal causes no
+    /// outage. The link is then closed, even if no new one can be made. If a node has issued the certificate to itself
+    /// from a token, only control links are closed.
+    /// Default: `1h`. Range: `0s` to `365d`.
     pub certificate_grace: Duration,
     /// The bug to plant.
     #[cfg(feature = "planted")]

@@ -13,39 +13,52 @@ use crate::rpc::key_order::KEY_BYTES_MAX;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct PeerConfig {
-    /// Maximum number of queued messages, at least 1. Default 1,048,576, so that only their bytes limit them.
+    /// How many messages may be queued for one peer. With the default, only their size limits them.
+    /// Default: `1048576`. Range: `1` to `1048576`.
     pub queue_len_max: usize,
-    /// Maximum bytes in the queue. Each message counts as its body and headers plus 64. Default 4 MiB. A longer message
-    /// waits alone.
+    /// How many bytes may be queued for one peer. A message counts as its body and headers plus 64 bytes. One that is
+    /// larger than the whole limit is queued alone. Raise this to absorb longer bursts.
+    /// Default: `4 MiB`. Range: `64` or more.
     pub queue_bytes_max: usize,
-    /// Bytes by which handlers may exceed the queue's limits, with [`Overflow::Wait`], once it has not moved for a
-    /// second: its receiver may be waiting for them. Beyond that their messages are rejected. Default 32 MiB.
+    /// Extra room for messages from handlers, which would otherwise wait for a full queue that has not moved for a
+    /// second. It prevents a deadlock if the receiver is waiting for those handlers. Beyond it, their messages are
+    /// rejected.
+    /// Default: `32 MiB`. Range: `0` or more.
     pub queue_reserve_bytes: usize,
-    /// The longest time that a message may wait, whatever its own time to live. Default 60 s.
+    /// A message that has been queued for this long is dropped, even if its own time to live is longer.
+    /// Default: `60s`. Range: above `0s`, up to `365d`.
     pub queue_age_max: Duration,
-    /// What happens to a message that finds the queue full. Default: its sender waits.
+    /// What happens when the queue is full: old messages are dropped, the new one is rejected, or its sender waits
+    /// (backpressure).
+    /// Default: `wait`. Range: `drop-oldest`, `refuse` or `wait`.
     pub overflow: Overflow,
-    /// The longest body that is sent and the longest reply that is read, in bytes, up to 1 GiB. Default 64 MiB, which
-    /// receivers accept unless they are [configured otherwise](crate::ReadLimits). Use streams for anything longer.
+    /// The largest body that is sent, and the largest reply that is read. To go above the default, also raise the
+    /// receiver's [`ReadLimits`](crate::ReadLimits), or use a stream.
+    /// Default: `64 MiB`. Range: `1` to `1 GiB`.
     pub message_len_max: usize,
-    /// Messages of one priority that may be in flight, sent but not acknowledged. Default 256: 5,000 a second with a
-    /// round trip of 50 ms. If the receiver's process ends, the fate of up to this many is unknown.
+    /// How many messages of one priority may be sent but not yet acknowledged. The default allows 5,000 a second at a
+    /// round trip of 50 ms. If the receiver crashes, the outcome of up to this many is unknown.
+    /// Default: `256`. Range: `1` to `1048576`.
     pub in_flight_len_max: usize,
-    /// The same in bytes. Default 1 MiB. A longer message is sent alone.
+    /// How many bytes of messages of one priority may be sent but not yet acknowledged. A larger message is sent alone.
+    /// Default: `1 MiB`. Range: `0` or more.
     pub in_flight_bytes_max: usize,
-    /// Maximum number of requests in flight, on all channels together. More wait, at most until their deadlines.
-    /// Default 1,048,576, so that only their bytes limit them.
+    /// How many requests to one peer may be in flight, on all channels together. Further ones wait, at most until their
+    /// deadlines. With the default, only their size limits them.
+    /// Default: `1048576`. Range: `1` to `1048576`.
     pub requests_max: usize,
-    /// Bytes of requests in flight on each channel, up to 1 GiB. Default 32 MiB. More wait, and a longer one goes alone.
-    /// Each counts 1 KiB more, unless `requests_max` is set. Request handlers have twice as much for their own requests,
-    /// and beyond that are refused as [overloaded](crate::PeerError::is_overloaded) at once.
+    /// How many bytes of requests to one peer may be in flight on each channel. Further ones wait, and a larger one is
+    /// sent alone. Each counts as its size plus 1 KiB, unless `requests_max` is set. Requests from request handlers
+    /// have a separate budget of twice this, beyond which they fail as [overloaded](crate::PeerError::is_overloaded).
+    /// Default: `32 MiB`. Range: `1` to `1 GiB`.
     pub request_bytes_max: usize,
     /// Delays between attempts to connect. Default 100 ms to 30 s.
     pub backoff: BackoffConfig,
     /// When to stop connecting for a while. Default: after five failures in a row, for 30 s or more.
     pub breaker: BreakerConfig,
-    /// The message streams are closed after this long without a message, so that the pool can count the link as idle.
-    /// Default 10 s.
+    /// The streams that carry messages are closed after this long without one, so that the pool can count the link as
+    /// idle.
+    /// Default: `10s`. Range: above `0s`, up to `365d`.
     pub rest_after: Duration,
     /// Seeds the jitter of the delays, together with this process's life and the peer's name.
     pub seed: u64,

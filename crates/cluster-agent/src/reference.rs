@@ -1,0 +1,9 @@
+//! Tests that generate the tables of `docs/settings.md` and `docs/metrics.md`, and fail if the pages have others.
+//! With `UPDATE_DOCS=1` they rewrite the pages. They are here because the agent sees all settings.
+
+mod flags;
+mod markdown;
+mod metrics;
+mod ranges;
+mod settings;
+mod source;
