@@ -33,6 +33,8 @@ fn repeated(tokens: &[TokenTree]) -> Option<usize> {
         _ => None,
     })??;
     let (text, arguments) = message.split_once("\",").unwrap_or((&message, ""));
+    // The kind of an I/O error selects advice, and does not have the cause's text.
+    let arguments = arguments.replace(&format!(".{field}.kind()"), "");
     let is_printed = ['}', ':'].iter().any(|end| text.contains(&format!("{{{field}{end}")))
         || arguments.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word == field);
     is_printed.then(|| attribute.span().start().line)
@@ -73,6 +75,8 @@ mod tests {
             (r#"enum E { #[error("a: {0}")] A(#[from] X), #[error("{1:?}")] B(u8, #[source] X) }"#, 2),
             (r#"#[error("a: {why}")] #[non_exhaustive] pub(crate) struct E { #[source] why: X }"#, 1),
             (r#"enum E { #[error("a: {source}")] A { r#source: X } }"#, 0),
+            (r#"enum E { #[error("a{}", hint(.source.kind()))] A { source: X } }"#, 0),
+            (r#"enum E { #[error("a{}: {}", hint(.source.kind()), .source)] A { source: X } }"#, 1),
             (r#"enum E { #[error("no source at {at}")] A { at: u8, source: X } }"#, 0),
             (r#"enum E { #[error("{0}")] A(X), #[error(transparent)] B(#[from] X) }"#, 0),
         ] {
