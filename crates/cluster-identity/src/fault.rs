@@ -18,22 +18,22 @@ use super::signed::ALGORITHMS;
 #[non_exhaustive]
 pub enum CredentialsError {
     /// The input contains no readable certificate.
-    #[error("the certificate cannot be read: {source}")]
+    #[error("the certificate cannot be read")]
     Certificate {
         /// What is wrong.
-        r#source: EncodingError,
+        source: EncodingError,
     },
     /// The input contains no readable key.
-    #[error("the key cannot be read: {source}")]
+    #[error("the key cannot be read")]
     Key {
         /// What is wrong.
-        r#source: EncodingError,
+        source: EncodingError,
     },
     /// The input contains no readable certificate of an authority.
-    #[error("the authorities' certificates cannot be read: {source}")]
+    #[error("the authorities' certificates cannot be read")]
     Authorities {
         /// What is wrong.
-        r#source: EncodingError,
+        source: EncodingError,
     },
     /// The key belongs to another certificate.
     #[error(
@@ -60,10 +60,10 @@ pub enum CredentialsError {
     )]
     NoAuthority,
     /// The certificate names no member or client.
-    #[error("the certificate has no identity in this cluster: {}", in_words(.r#source))]
+    #[error("the certificate has no identity in this cluster")]
     Identity {
         /// Why.
-        r#source: IdentityError,
+        source: IdentityError,
     },
     /// The certificate has expired or is not yet valid, so no peer accepts it now. Everything else may be right.
     #[error("{reason}")]

@@ -45,12 +45,12 @@ const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 #[non_exhaustive]
 pub enum HoldError {
     /// The connection failed, or the peer closed it.
-    #[error("no lifeline to {addr}: {source}")]
+    #[error("no lifeline to {addr}")]
     Io {
         /// The address that was tried.
         addr: SocketAddr,
         /// The error of the operating system.
-        r#source: io::Error,
+        source: io::Error,
     },
     /// A process answered, but not the intended one.
     #[error("no lifeline to {addr}: another process answers there")]

@@ -105,12 +105,12 @@ pub enum DiscoveryError {
         reason: String,
     },
     /// The answer contains an invalid address.
-    #[error("{what}: {source}")]
+    #[error("{what} needs to be corrected")]
     Malformed {
         /// The source, with the line if it has lines.
         what: String,
         /// What is wrong with the address.
-        r#source: SeedError,
+        source: SeedError,
     },
 }
 

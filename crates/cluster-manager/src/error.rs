@@ -1,6 +1,6 @@
 //! Why a node did not start, did not join, or did not reach a member.
 
-use cluster_pool::{BindError, Fate, HandlerError, PeerError, PkiError, Rejected, TypedError};
+use cluster_pool::{BindError, Fate, HandlerError, PeerError, PkiError, Rejected, TypedError, in_words};
 use cluster_types::{Blame, Blamed, IdError, MetadataError, NodeId};
 
 use crate::address::AddressError;
@@ -18,7 +18,7 @@ use crate::join::{JoinReport, SeedError, SeedOutcome};
 /// let started = Cluster::local("a", &authority).bind("0.0.0.0:0".parse()?).start().await;
 /// match started {
 ///     Err(StartError::NotDialable { addr }) => println!("nobody can dial {addr}: set `advertise`, too"),
-///     Err(StartError::Bind(error)) => println!("take another port: {error}"),
+///     Err(StartError::Bind(error)) => println!("take another port: {error:?}"),
 ///     Err(error) => return Err(error.into()),
 ///     Ok(_cluster) => unreachable!("others would be told to dial 0.0.0.0"),
 /// }
@@ -61,12 +61,12 @@ pub enum StartError {
     #[error(transparent)]
     Seed(#[from] SeedError),
     /// The state file exists but cannot be read.
-    #[error("the state file {} cannot be used: {source}; repair it, or give another path", .path.display())]
+    #[error("the state file {} cannot be used (repair it, or give another path)", .path.display())]
     State {
         /// Its path.
         path: std::path::PathBuf,
         /// The error of the system.
-        r#source: std::io::Error,
+        source: std::io::Error,
     },
     /// The system refused a thread or a runtime.
     #[error("the I/O thread cannot be started")]
@@ -160,12 +160,12 @@ pub enum MessageError {
     #[error(transparent)]
     Typed(#[from] TypedError),
     /// The member answered, but the reply cannot be decoded.
-    #[error("the reply of {node}: {source}")]
+    #[error("the reply of {node} cannot be decoded")]
     Unreadable {
         /// The member.
         node: NodeId,
         /// Why the reply cannot be decoded.
-        r#source: TypedError,
+        source: TypedError,
     },
     /// The request failed, or the peer could not be created.
     #[error(transparent)]
@@ -194,7 +194,7 @@ impl MessageError {
 /// [`HandlerError::rejected`]: its caller then retries.
 impl From<MessageError> for HandlerError {
     fn from(error: MessageError) -> Self {
-        Self::failed(error.to_string())
+        Self::failed(in_words(&error))
     }
 }
 

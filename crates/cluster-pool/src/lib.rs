@@ -33,7 +33,7 @@ pub use rpc::{calls, client, context, encoding, peer, router, service, typed};
 use rpc::{deadline, own, spans};
 
 #[doc(hidden)]
-pub use cluster_identity::input;
+pub use cluster_identity::{in_words, input};
 pub use cluster_transport::{quic, spawn, transport};
 
 /// Who a node is: all of `cluster-identity`, and the task that renews credentials.

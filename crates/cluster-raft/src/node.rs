@@ -60,17 +60,11 @@ pub enum StartError {
     #[error(transparent)]
     ChannelTaken(#[from] ChannelTaken),
     /// The settings of the group are invalid.
-    #[error("invalid group settings: {0}")]
-    Config(openraft::ConfigError),
+    #[error("invalid group settings")]
+    Config(#[from] openraft::ConfigError),
     /// Raft could not start, for example because its storage could not be read.
     #[error(transparent)]
     Fatal(Box<Fatal<RaftId>>),
-}
-
-impl From<openraft::ConfigError> for StartError {
-    fn from(error: openraft::ConfigError) -> Self {
-        Self::Config(error)
-    }
 }
 
 impl From<Fatal<RaftId>> for StartError {

@@ -52,18 +52,18 @@ use threads::Threads;
 #[non_exhaustive]
 pub enum BindError {
     /// The address cannot be bound.
-    #[error("{addr} cannot be bound: {}", bind_hint(.r#source))]
+    #[error("{addr} cannot be bound{}", bind_hint(.source.kind()))]
     Socket {
         /// The address asked for.
         addr: SocketAddr,
         /// The system's error.
-        r#source: io::Error,
+        source: io::Error,
     },
     /// The threads for links with user data cannot be started.
-    #[error("the threads of `[links] threads` cannot be started: {source}")]
+    #[error("the threads of `[links] threads` cannot be started")]
     Threads {
         /// The system's error.
-        r#source: io::Error,
+        source: io::Error,
     },
     /// The credentials cannot be used for TLS.
     #[error("the credentials cannot be used: {reason}")]
@@ -73,14 +73,14 @@ pub enum BindError {
     },
 }
 
-fn bind_hint(error: &io::Error) -> String {
-    match error.kind() {
+const fn bind_hint(kind: io::ErrorKind) -> &'static str {
+    match kind {
         io::ErrorKind::AddrInUse => {
-            "another process holds the port; stop it or choose another (port 0 picks a free one)".into()
+            " (another process holds the port: stop it, or choose another; port 0 picks a free one)"
         }
-        io::ErrorKind::AddrNotAvailable => "no interface of this machine has that address".into(),
-        io::ErrorKind::PermissionDenied => "this user may not bind it (ports below 1024 need a privilege)".into(),
-        _ => error.to_string(),
+        io::ErrorKind::AddrNotAvailable => " (no interface of this machine has that address)",
+        io::ErrorKind::PermissionDenied => " (this user may not bind it: ports below 1024 need a privilege)",
+        _ => "",
     }
 }
 

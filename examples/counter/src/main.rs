@@ -4,6 +4,7 @@
 
 mod cli;
 
+use std::error::Error;
 use std::process::ExitCode;
 
 use clap::Parser as _;
@@ -11,8 +12,13 @@ use clap::Parser as _;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     if let Err(error) = cli::Cli::parse().run().await {
-        eprintln!("counter: {error}");
+        eprintln!("counter: {}", with_causes(&*error));
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
+}
+
+/// An error and its causes, in one line.
+fn with_causes(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {}", with_causes(cause)))
 }

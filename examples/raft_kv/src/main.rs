@@ -4,6 +4,7 @@
 
 mod cli;
 
+use std::error::Error;
 use std::io::ErrorKind;
 use std::process::ExitCode;
 
@@ -23,8 +24,13 @@ async fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            eprintln!("raft_kv: {error}");
+            eprintln!("raft_kv: {}", with_causes(&*error));
             ExitCode::from(2)
         }
     }
+}
+
+/// An error and its causes, in one line.
+fn with_causes(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {}", with_causes(cause)))
 }

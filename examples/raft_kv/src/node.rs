@@ -196,7 +196,7 @@ impl<R: Consensus> NodeOn<R> {
             replied = cluster.ask(&leader, &asked, FORWARD) => match replied {
                 Ok(replied) => replied.outcome,
                 Err(error) => {
-                    tracing::debug!(%leader, %error, "the leader did not answer");
+                    tracing::debug!(%leader, error = &error as &dyn std::error::Error, "the leader did not answer");
                     Err(Refusal::NoLeader)
                 }
             },

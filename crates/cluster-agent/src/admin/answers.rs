@@ -10,6 +10,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use cluster_manager::pool::in_words;
 use cluster_manager::{Cluster, ExplainError, Fate, Health, Message, MessageError, NodeId, Outcome, Priority};
 use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
@@ -312,7 +313,7 @@ fn failed(error: &MessageError) -> Refused {
         Fate::NotSent => "it was certainly not handled",
         Fate::MaybeDelivered => "it may have been handled",
     };
-    Refused(status, format!("{error} ({known})"))
+    Refused(status, format!("{} ({known})", in_words(error)))
 }
 
 /// The response for unknown paths on the server for metrics and health.

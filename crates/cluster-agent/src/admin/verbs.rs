@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
+use cluster_manager::pool::in_words;
 use cluster_manager::{ForgetError, JoinSeed, SeedOutcome};
 use futures_util::StreamExt;
 use schemars::JsonSchema;
@@ -143,7 +144,7 @@ pub(super) async fn request_all(
     let replies: BTreeMap<_, _> = shared.cluster.ask_where(|_| true, &Echo(text), timeout).collect().await;
     let listed = replies.into_iter().map(|(node, reply)| match reply {
         Ok(reply) => Reply::Answered { node: node.to_string(), reply },
-        Err(error) => Reply::Failed { node: node.to_string(), error: error.to_string() },
+        Err(error) => Reply::Failed { node: node.to_string(), error: in_words(&error) },
     });
     Ok(Json(listed.collect()))
 }

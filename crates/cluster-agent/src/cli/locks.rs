@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Args;
+use cluster_manager::pool::in_words;
 use cluster_manager::{NodeId, Roster};
 
 use super::admin::AdminArgs;
@@ -46,7 +47,7 @@ impl LockArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RecoverArgs {
     /// The new voters, with commas between them. All must be running, and this agent must be one of them
-    #[arg(value_name = "NEW_ROSTER")]
+    #[arg(value_name = "NEW_ROSTER", value_parser = roster)]
     pub(crate) roster: Roster,
     /// The lost voters, which you have made sure are not running. If they are only cut off, locks get two holders
     #[arg(long, value_name = "NAMES")]
@@ -61,8 +62,13 @@ pub(crate) struct RecoverArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RosterArgs {
     /// The names of the voters, with commas between them
-    #[arg(value_name = "NAMES")]
+    #[arg(value_name = "NAMES", value_parser = roster)]
     pub(crate) roster: Roster,
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
+}
+
+/// clap would print the error without its cause.
+fn roster(text: &str) -> Result<Roster, String> {
+    text.parse::<Roster>().map_err(|e| in_words(&e))
 }

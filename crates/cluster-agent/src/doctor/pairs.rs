@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_manager::pool::{PeerError, Way};
+use cluster_manager::pool::{PeerError, Way, in_words};
 use cluster_manager::{Channel, Cluster, Context, HandlerError, MessageError, NodeId, TypedRequest};
 use futures_util::future::join_all;
 use schemars::JsonSchema;
@@ -71,7 +71,7 @@ async fn try_path(cluster: &Cluster, to: &NodeId) -> Result<Path, String> {
 pub(super) async fn try_all(cluster: &Cluster, agents: Vec<NodeId>) -> Vec<Pair> {
     let of_one = async |agent: NodeId| {
         cluster.ask(&agent, &TryPaths, PATH_TIMEOUT * 2).await.unwrap_or_else(|error| {
-            let path = Path::Blocked { reason: format!("it has not reported its paths: {error}") };
+            let path = Path::Blocked { reason: format!("it has not reported its paths: {}", in_words(&error)) };
             vec![Pair { from: cluster.node().to_string(), to: agent.to_string(), path }]
         })
     };

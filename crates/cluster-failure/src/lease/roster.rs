@@ -39,12 +39,12 @@ pub enum RosterError {
     #[error("the roster is empty: name the nodes that vote, usually three or five")]
     Empty,
     /// One of them cannot be the name of a node.
-    #[error("the roster names {name:?}, which is not a valid node name: {source}")]
+    #[error("the roster names {name:?}, which is not a valid node name")]
     Name {
         /// The name.
         name: String,
         /// What is wrong with it.
-        r#source: IdError,
+        source: IdError,
     },
     /// A name is there twice, probably in place of another one.
     #[error("the roster names {0} twice: name each voter once")]

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_failure::{BackoffConfig, BreakerConfig, ConfigError, Jitter, PauseBudget};
+use cluster_pool::in_words;
 use serde::Deserialize;
 
 pub use super::choices::{CongestionSetting, OverTcpSetting, OverflowSetting};
@@ -336,7 +337,7 @@ impl ClusterConfig {
         config.readiness = file.readiness.unwrap_or_default();
         (config.advertise, config.advertise_also, config.expect) = (file.advertise, file.advertise_also, file.expect);
         let roster = file.roster.map(cluster_failure::lease::Roster::new).transpose();
-        config.roster = roster.map_err(|e| FileError::Syntax(format!("roster: {e}")))?;
+        config.roster = roster.map_err(|e| FileError::Syntax(format!("roster: {}", in_words(&e))))?;
         config.trust_kernel = file.trust_kernel;
         let wrong = |e: cluster_types::MetadataError| FileError::Syntax(format!("meta: {e}"));
         config.set_metadata(file.meta).map_err(wrong)?;

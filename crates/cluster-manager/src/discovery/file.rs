@@ -87,8 +87,8 @@ mod tests {
         let found = discovery.find().await.unwrap();
         assert_eq!(found, ["10.0.0.1:7946", "db-1.internal:7946"].map(|s| s.parse::<Seed>().unwrap()));
         std::fs::write(&path, "10.0.0.1:7946\n10.0.0\n").unwrap();
-        let wrong = discovery.find().await.unwrap_err().to_string();
-        assert!(wrong.contains("seeds line 2: \"10.0.0\" is not a valid seed"), "{wrong}");
+        let wrong = cluster_pool::in_words(&discovery.find().await.unwrap_err());
+        assert!(wrong.contains("seeds line 2 needs to be corrected: \"10.0.0\" is not a valid seed"), "{wrong}");
         std::fs::write(&path, "#".repeat(1024 * 1024 + 1)).unwrap();
         assert!(discovery.find().await.unwrap_err().to_string().contains("longer than 1 MiB"));
         std::fs::write(&path, [0xff, 0xfe, b'a']).unwrap();

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cluster_failure::{Backoff, BackoffConfig, Jitter};
+use cluster_pool::in_words;
 use cluster_types::Seed as RandomSeed;
 use futures_util::FutureExt;
 use tokio_util::sync::CancellationToken;
@@ -184,14 +185,14 @@ impl Search {
     }
 
     fn note_failure(&self, error: &DiscoveryError) {
-        let words = error.to_string();
+        let words = in_words(error);
         let mut status = lock(&self.status);
         status.failures += 1;
         let is_news = status.last_error.as_ref() != Some(&words);
-        status.last_error = Some(words);
+        status.last_error = Some(words.clone());
         drop(status);
         if is_news {
-            tracing::warn!(%error, "discovery failed; retrying");
+            tracing::warn!(error = %words, "discovery failed; retrying");
         }
     }
 }

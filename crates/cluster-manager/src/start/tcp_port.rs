@@ -10,8 +10,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use cluster_failure::PortProbe;
 use cluster_lifeline::{Acceptor, Keys, Lifeline, Visitors};
-use cluster_pool::QuicTransport;
 use cluster_pool::quic::OVER_TCP_WORD;
+use cluster_pool::{QuicTransport, in_words};
 
 use crate::health::Health;
 use crate::lifelines::{LifelineEnded, Lifelines};
@@ -117,7 +117,7 @@ impl Lifelines for TcpPort {
     }
 
     async fn hold(&self, addr: SocketAddr, keys: &Keys) -> Result<LifelineEnded, String> {
-        let mut lifeline = Lifeline::hold_from(self.addr.ip(), addr, keys).await.map_err(|e| e.to_string())?;
+        let mut lifeline = Lifeline::hold_from(self.addr.ip(), addr, keys).await.map_err(|e| in_words(&e))?;
         let counted = (!lifeline.is_direct()).then(|| Arc::clone(&self.proxied));
         Ok(Box::pin(async move {
             let _counted = counted;

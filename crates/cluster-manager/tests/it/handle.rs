@@ -282,6 +282,20 @@ async fn an_open_stream_does_not_keep_a_node_from_closing() {
 }
 
 #[tokio::test]
+async fn a_taken_port_has_the_io_error_in_its_chain_once() {
+    let holder = UdpSocket::bind("127.0.0.1:0").expect("a port");
+    let addr = holder.local_addr().expect("an address");
+    let error = Cluster::local("a", &authority()).bind(addr).start().await.expect_err("the port is taken");
+    let chain = Vec::from_iter(std::iter::successors(Some(&error as &dyn std::error::Error), |&error| error.source()));
+    let cause = chain.iter().find_map(|error| error.downcast_ref::<std::io::Error>()).expect("the system's error");
+    assert_eq!(cause.kind(), std::io::ErrorKind::AddrInUse);
+    // Not `in_words`, which would hide a repetition.
+    let printed = Vec::from_iter(chain.iter().map(ToString::to_string)).join(": ");
+    assert_eq!(printed.matches(&cause.to_string()).count(), 1, "{printed}");
+    assert!(printed.starts_with(&format!("{addr} cannot be bound")) && printed.contains("choose another"), "{printed}");
+}
+
+#[tokio::test]
 async fn a_start_that_fails_says_why_and_leaves_nothing() {
     let authority = authority();
     let a = start("a", &authority).await;

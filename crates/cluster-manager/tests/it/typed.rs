@@ -115,7 +115,9 @@ async fn a_type_mismatch_on_a_channel_is_reported_to_the_caller() {
     let error = a.ask(b.node(), &LaterBalance::Of("ann".into()), TIMEOUT).await.expect_err("not to be read");
     assert!(matches!(error, MessageError::Unreadable { .. }), "{error}");
     assert_eq!(error.fate(), Fate::MaybeDelivered);
-    assert!(error.to_string().starts_with("the reply of b: "), "{error}");
+    let cause = std::error::Error::source(&error).expect("a cause");
+    let passed_on = format!("failed: the reply of b cannot be decoded: {cause}");
+    assert_eq!(HandlerError::from(error).to_string(), passed_on);
     a.shutdown(TIMEOUT).await;
     b.shutdown(TIMEOUT).await;
 }

@@ -8,6 +8,7 @@ use std::task::{Context as TaskContext, Poll, ready};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster_identity::in_words;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::PollSemaphore;
 use tower_service::Service;
@@ -131,7 +132,7 @@ where
         let mut service = self.service.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let ready = poll_fn(|cx| match service.poll_ready(cx) {
             Poll::Pending if self.sheds_load => Poll::Ready(Err(HandlerError::rejected("the service is overloaded"))),
-            polled => polled.map_err(|error| HandlerError::rejected(error.into().to_string())),
+            polled => polled.map_err(|error| HandlerError::rejected(in_words(&*error.into()))),
         });
         // A task that has used up its share of the scheduler would find every service busy.
         tokio::task::unconstrained(ready).await?;
@@ -141,7 +142,7 @@ where
             // An error from a handler is passed on unchanged.
             match error.downcast::<HandlerError>() {
                 Ok(error) => *error,
-                Err(other) => HandlerError::failed(other.to_string()),
+                Err(other) => HandlerError::failed(in_words(&*other)),
             }
         })
     }

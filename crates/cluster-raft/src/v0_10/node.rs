@@ -40,17 +40,11 @@ pub enum StartError<C: RaftTypeConfig> {
     #[error(transparent)]
     ChannelTaken(#[from] ChannelTaken),
     /// The settings of the group are invalid.
-    #[error("invalid group settings: {0}")]
-    Config(ConfigError),
+    #[error("invalid group settings")]
+    Config(#[from] ConfigError),
     /// Raft could not start, for example because its storage could not be read.
     #[error(transparent)]
     Fatal(Box<Fatal<C>>),
-}
-
-impl<C: RaftTypeConfig> From<ConfigError> for StartError<C> {
-    fn from(error: ConfigError) -> Self {
-        Self::Config(error)
-    }
 }
 
 impl RaftBuilder {

@@ -25,7 +25,8 @@ impl<T: WorkloadEnd, E: Display> WorkloadEnd for Result<T, E> {
     fn error(self) -> Option<String> {
         match self {
             Ok(end) => end.error(),
-            Err(error) => Some(error.to_string()),
+            // `Display` has no `source()`, but anyhow and eyre print their causes in this form.
+            Err(error) => Some(format!("{error:#}")),
         }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use cluster_pool::{Credentials, QuicConfig, QuicTransport};
+use cluster_pool::{Credentials, QuicConfig, QuicTransport, in_words};
 use cluster_types::Seed;
 use quinn::udp::{EcnCodepoint, RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, Runtime, TokioRuntime, UdpPoller};
@@ -108,7 +108,7 @@ impl Paths {
     pub fn transport(&self, credentials: &Credentials) -> QuicTransport {
         let socket = Arc::new(self.bind());
         let over = QuicTransport::over(socket, Arc::new(TokioRuntime), QuicConfig::default(), credentials);
-        over.unwrap_or_else(|e| panic!("invalid credentials: {e}"))
+        over.unwrap_or_else(|e| panic!("invalid credentials: {}", in_words(&e)))
     }
 
     fn bind(&self) -> FaultySocket {

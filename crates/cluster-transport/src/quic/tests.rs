@@ -245,6 +245,6 @@ async fn packets_that_overflow_the_socket_are_counted() {
 
 #[test]
 fn a_failed_bind_says_what_is_wrong() {
-    assert!(bind_hint(&io::ErrorKind::AddrNotAvailable.into()).contains("no interface"));
-    assert!(bind_hint(&io::ErrorKind::PermissionDenied.into()).contains("below 1024"));
+    assert!(bind_hint(io::ErrorKind::AddrNotAvailable).contains("no interface"));
+    assert!(bind_hint(io::ErrorKind::PermissionDenied).contains("below 1024"));
 }

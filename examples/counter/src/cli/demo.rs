@@ -98,7 +98,7 @@ impl Load {
                 Ok(value) => ledger.note_acknowledged(value),
                 Err(error) => {
                     phase.failed += 1;
-                    phase.first_error.get_or_insert_with(|| error.to_string());
+                    phase.first_error.get_or_insert_with(|| crate::with_causes(&error));
                     if error.fate() == Fate::MaybeDelivered {
                         ledger.note_unknown();
                     }

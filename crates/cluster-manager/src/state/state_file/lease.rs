@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cluster_failure::lease::{Era, Record, Roster};
+use cluster_pool::in_words;
 use serde::{Deserialize, Serialize};
 
 /// Tokens stay below this on the wire.
@@ -35,7 +36,8 @@ impl SavedLease {
         if self.ceiling >= CEILING_MAX {
             return Err(format!("its lease record allows no fencing token above {}", self.ceiling));
         }
-        let roster = |text: &str| text.parse::<Roster>().map_err(|e| format!("its lease cannot be used: {e}"));
+        let roster =
+            |text: &str| text.parse::<Roster>().map_err(|e| format!("its lease cannot be used: {}", in_words(&e)));
         let era = |SavedEra { number, roster: voters, longest }| {
             roster(&voters).map(|roster| Era { number, roster, longest })
         };

@@ -5,6 +5,7 @@ use std::future::Future;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster_identity::in_words;
 
 use crate::context::Context;
 use crate::link::LinkStream;
@@ -60,7 +61,7 @@ impl HandlerError {
 /// For `?` in a handler. It counts as failed, because the handler may have changed something before.
 impl From<std::io::Error> for HandlerError {
     fn from(error: std::io::Error) -> Self {
-        Self::failed(error.to_string())
+        Self::failed(in_words(&error))
     }
 }
 

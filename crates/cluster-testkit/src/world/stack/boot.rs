@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use cluster_manager::{ClusterConfig, JoinSeed};
 use cluster_pool::identity::Validity;
-use cluster_pool::{Credentials, NodeSecret};
+use cluster_pool::{Credentials, NodeSecret, in_words};
 use cluster_types::{NodeId, Seed};
 
 use super::traffic::{self, Talker};
@@ -98,7 +98,7 @@ impl StackWorld {
                 machine.builder().router(router.unwrap_or_else(|e| panic!("one handler per channel: {e}")))
             }
         };
-        let cluster = machine.start(builder).unwrap_or_else(|e| panic!("node {i} did not start: {e}"));
+        let cluster = machine.start(builder).unwrap_or_else(|e| panic!("node {i} did not start: {}", in_words(&e)));
         seeds.extend(cluster.remembered());
         let workload = process.workload.clone();
         let talker = self.config.traffic.map(|until| Talker {
