@@ -74,7 +74,7 @@ pub use relay::Relay;
 pub use scenario::{Act, Level, Scenario};
 pub use simulation::{End, Nemesis, SimClient, SimNode, Simulation};
 pub use trace::Trace;
-pub use world::engine::{EngineWorld, Traffic, WorldConfig};
+pub use world::engine::{EngineWorld, Traffic, Work, WorldConfig};
 #[doc(hidden)]
 pub use world::loopback::LoopbackWorld;
 pub use world::stack::{StackConfig, StackWorld};

@@ -7,6 +7,7 @@
 mod acts;
 mod as_world;
 mod carry;
+mod cpu;
 mod event_queue;
 mod exchange;
 mod forgery;
@@ -38,6 +39,7 @@ use crate::net::LinkModel;
 use crate::world::hashing::OwnKeys;
 use crate::world::{Packet, Reported, Subscriber, addr_of};
 use carry::Alarm;
+pub use cpu::Work;
 use event_queue::EventQueue;
 use exchange::Exchange;
 use kernel::Kernels;
@@ -79,6 +81,8 @@ impl Default for WorldConfig {
 enum SimEvent {
     /// A node's loop turns, unless the wake-up was rescheduled in the meantime.
     Wake { node: usize },
+    /// A node with a CPU budget has finished its last turn.
+    CpuFree { node: usize },
     /// A datagram arrives.
     Datagram { from: usize, to: usize, link: LinkKey, bytes: Vec<u8> },
     /// One leg of an exchange is sent again.
@@ -112,6 +116,7 @@ impl SimEvent {
     const fn at(&self) -> usize {
         match self {
             Self::Wake { node, .. }
+            | Self::CpuFree { node }
             | Self::Lie { node }
             | Self::LookAtSeeds { node, .. }
             | Self::End { node, .. }
@@ -168,6 +173,8 @@ pub struct EngineWorld {
     numbers: Numbers,
     agenda: EventQueue<SimEvent>,
     paths: Paths,
+    /// The CPU budget of each process.
+    cores: Option<f64>,
     kernels: Kernels,
     leases: Leases,
     /// What waits on clogged paths: sender, receiver, length, and the event on arrival.
@@ -198,6 +205,7 @@ impl EngineWorld {
             by_addr: OwnKeys::default(),
             numbers: Numbers::default(),
             agenda: EventQueue::default(),
+            cores: None,
             kernels: Kernels::default(),
             leases: Leases::default(),
             clogged: Vec::new(),
@@ -210,6 +218,21 @@ impl EngineWorld {
             trace: Vec::new(),
             packets: None,
         }
+    }
+
+    /// Gives each process that starts from now on this share of a core, for its [`Work`]. By default, work takes no time.
+    ///
+    /// # Panics
+    /// If the share is less than a millionth.
+    pub fn limit_cpu(&mut self, cores: f64) {
+        assert!(cores >= 1e-6, "a share of a core is a positive number such as 0.1, not {cores}");
+        self.cores = Some(cores);
+    }
+
+    /// The work of the latest processes of all nodes.
+    #[must_use]
+    pub fn work(&self) -> Work {
+        self.nodes.iter().map(Node::work).sum()
     }
 
     /// Node `i`'s record of node `j`, or `None` if it has none. For `i == j`, the node's own claim and metadata.

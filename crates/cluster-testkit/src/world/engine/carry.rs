@@ -82,9 +82,16 @@ impl EngineWorld {
             }
             return;
         }
-        if self.nodes[node].running {
+        let next = match &mut self.nodes[node].cpu {
+            Some(cpu) => cpu.schedule(self.now, sim_event),
+            None => Some(sim_event),
+        };
+        if let Some(sim_event) = next.filter(|_| self.nodes[node].running) {
             self.turn(node, sim_event);
             self.dispatch(node);
+            if let Some(at) = self.nodes[node].charge(self.now) {
+                self.push(at, SimEvent::CpuFree { node });
+            }
         }
     }
 
@@ -93,13 +100,13 @@ impl EngineWorld {
         let now = self.now;
         self.nodes[i].begin_turn(now);
         match sim_event {
-            SimEvent::Wake { .. } => {}
+            SimEvent::Wake { .. } | SimEvent::CpuFree { .. } => {}
             SimEvent::End { life, .. } if life == self.nodes[i].life() => return self.exit(i),
             SimEvent::End { .. } => {}
             SimEvent::Lie { node } => self.lie(node),
             SimEvent::Datagram { from, link, bytes, .. } => self.arrive(from, i, link, &bytes),
             SimEvent::Again { exchange, leg, repeats, .. } => self.try_leg(exchange, leg, repeats),
-            SimEvent::Through { exchange, leg, .. } => self.take_leg(exchange, leg),
+            SimEvent::Through { exchange, leg, .. } => self.take_leg(i, exchange, leg),
             SimEvent::Expire { exchange, .. } => self.expire(exchange),
             SimEvent::Reset { peer, .. } => self.drop_link(i, &peer),
             SimEvent::LifelineEnd { about, end, .. } => {
@@ -124,6 +131,7 @@ impl EngineWorld {
     }
 
     fn arrive(&mut self, from: usize, to: usize, link: LinkKey, bytes: &[u8]) {
+        self.nodes[to].work.count_packet(bytes.len());
         let (sender_life, own_life) = link;
         let (sender, number) = (self.nodes[from].name.clone(), self.nodes[from].number);
         let linked = self.nodes[to].links.get(number).is_some_and(|end| end.peer.life.get() == sender_life);
@@ -308,6 +316,7 @@ impl EngineWorld {
         let to = self.answering(peer.addr);
         for bytes in self.versions.datagrams(from, bytes) {
             self.traffic.count_datagram(&bytes);
+            self.nodes[from].work.count_packet(bytes.len());
             if let Some(to) = to {
                 let len = bytes.len();
                 self.transmit(from, to, len, SimEvent::Datagram { from, to, link, bytes });

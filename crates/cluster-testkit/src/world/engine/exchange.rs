@@ -37,6 +37,10 @@ const LINKED_HERE: u8 = 3;
 #[derive(Debug)]
 enum What {
     Dial(DialTarget),
+    /// The dialled side has no room for the handshake.
+    Refusal(DialTarget),
+    /// A dial that has timed out, which the dialled side cannot know.
+    AbandonedDial,
     /// Asks who listens at an address: only the first half of a dial.
     Visit(SocketAddr),
     /// The token is `None` if the node's engine did not make the request.
@@ -71,12 +75,22 @@ impl Exchange {
         if leg.is_multiple_of(2) { (self.from, self.to) } else { (self.to, self.from) }
     }
 
+    /// What remains after a timeout: the first leg may still wait at a busy node, which will work on it in vain.
+    fn abandoned(&self) -> Option<Self> {
+        let what = match &self.what {
+            What::Dial(_) if self.leg == 0 => What::AbandonedDial,
+            What::Request { token: Some(_), kind, body } => What::Request { token: None, kind: *kind, body: body.clone() },
+            _ => return None,
+        };
+        Some(Self { what, deadline: self.deadline + DIAL_TIMEOUT, ..*self })
+    }
+
     const fn len(&self) -> usize {
         match &self.what {
-            What::Dial(_) | What::Visit(_) => HANDSHAKE_LEN,
+            What::Dial(_) | What::AbandonedDial | What::Visit(_) => HANDSHAKE_LEN,
             What::Request { body, .. } => body.len(),
             What::Answer { outcome: Ok((_, body)), .. } => body.len(),
-            What::Answer { .. } => 0,
+            What::Answer { .. } | What::Refusal(_) => 0,
         }
     }
 }
@@ -125,6 +139,7 @@ impl EngineWorld {
         let Some(exchange) = self.exchanges.get(&id).filter(|exchange| exchange.leg == leg) else { return };
         let ((sender, taker), len, deadline) =
             (exchange.ends(leg), exchange.len().min(HANDSHAKE_LEN), exchange.deadline);
+        self.nodes[sender].work.count_packet(if repeats == 0 { exchange.len() } else { len });
         let through = SimEvent::Through { node: taker, exchange: id, leg };
         self.transmit(sender, taker, len, through);
         let pause = (self.paths.round_trip(sender, taker) * 3).max(RETRY_MIN) * 2_u32.saturating_pow(repeats.min(10));
@@ -134,8 +149,10 @@ impl EngineWorld {
     }
 
     /// Handles the arrival of a leg.
-    pub(super) fn take_leg(&mut self, id: u64, leg: u8) {
-        let Some(exchange) = self.exchanges.get_mut(&id).filter(|exchange| exchange.leg == leg) else { return };
+    pub(super) fn take_leg(&mut self, taker: usize, id: u64, leg: u8) {
+        let exchange = self.exchanges.get_mut(&id).filter(|exchange| exchange.leg == leg);
+        self.nodes[taker].work.count_packet(exchange.as_deref().map_or(0, Exchange::len));
+        let Some(exchange) = exchange else { return };
         let (from, to) = (exchange.from, exchange.to);
         let there = self.nodes[to].life();
         if self.nodes[from].life() != exchange.from_life || *exchange.to_life.get_or_insert(there) != there {
@@ -144,6 +161,9 @@ impl EngineWorld {
         }
         exchange.leg += 1;
         match &exchange.what {
+            What::Dial(_) | What::AbandonedDial if leg == 0 => self.accept(id, to),
+            What::AbandonedDial => {}
+            What::Refusal(_) => self.fail(id, "too many handshakes at once"),
             What::Dial(_) => self.advance_dial(id, leg, (from, to)),
             What::Visit(_) if leg == 0 => self.try_leg(id, 1, 0),
             What::Visit(addr) => {
@@ -165,10 +185,24 @@ impl EngineWorld {
         }
     }
 
+    /// Handles the first packet of a dial.
+    fn accept(&mut self, id: u64, to: usize) {
+        let is_in_flight = |id: &u64| self.exchanges.contains_key(id);
+        if self.nodes[to].cpu.as_mut().is_none_or(|cpu| cpu.admit(id, is_in_flight)) {
+            self.nodes[to].work.handshakes += 1;
+        } else if let Some(exchange) = self.exchanges.get_mut(&id)
+            && let What::Dial(target) = &exchange.what
+        {
+            exchange.what = What::Refusal(target.clone());
+        }
+        self.try_leg(id, 1, 0);
+    }
+
     fn advance_dial(&mut self, id: u64, leg: u8, (from, to): (usize, usize)) {
         let now = self.now;
         match leg {
             1 => {
+                self.nodes[from].work.handshakes += 1;
                 let wrong = self.exchanges.get(&id).is_some_and(|exchange| match &exchange.what {
                     What::Dial(target) => target.node.as_ref().is_some_and(|wanted| *wanted != self.nodes[to].name),
                     _ => false,
@@ -227,9 +261,10 @@ impl EngineWorld {
             self.exchanges.remove(&id);
             return;
         }
+        let abandoned = exchange.abandoned().filter(|_| self.nodes[to].cpu.is_some());
         let dialled = match &exchange.what {
-            What::Dial(target) => Some(target.addr),
-            What::Visit(_) | What::Request { .. } | What::Answer { .. } => None,
+            What::Dial(target) | What::Refusal(target) => Some(target.addr),
+            What::AbandonedDial | What::Visit(_) | What::Request { .. } | What::Answer { .. } => None,
         };
         if dialled.is_some() && leg > LINKED_THERE {
             // The dialled side has a link that the dialling side never got. It is told so, if the path is open.
@@ -238,14 +273,22 @@ impl EngineWorld {
         }
         let what = dialled.map_or_else(|| "no answer in time".to_owned(), |addr| format!("no answer from {addr}"));
         self.fail(id, &what);
+        if let Some(exchange) = abandoned {
+            self.push(exchange.deadline, SimEvent::Expire { node: from, exchange: id });
+            self.exchanges.insert(id, exchange);
+        }
     }
 
     fn fail(&mut self, id: u64, why: &str) {
         let now = self.now;
         let Some(Exchange { from, what, .. }) = self.exchanges.remove(&id) else { return };
+        let is_abandoned =
+            matches!(what, What::AbandonedDial | What::Request { token: None, .. } | What::Answer { token: None, .. });
+        self.nodes[from].work.failures += u64::from(!is_abandoned);
         let engine = &mut self.nodes[from].engine;
         match what {
-            What::Dial(target) => engine.handle_dialled(now, &target, Err(DialFailure::Reason(why.into()))),
+            What::AbandonedDial => {}
+            What::Dial(target) | What::Refusal(target) => engine.handle_dialled(now, &target, Err(DialFailure::Reason(why.into()))),
             What::Visit(addr) => engine.handle_rival(now, addr, None),
             What::Request { token, .. } | What::Answer { token, .. } => {
                 if let Some(token) = token {

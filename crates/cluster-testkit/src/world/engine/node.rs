@@ -9,6 +9,7 @@ use cluster_manager::engine::{HEARTBEAT, Output};
 use cluster_types::{Incarnation, Instant, NodeId};
 
 use super::SimEvent;
+use super::cpu::{Cpu, Work};
 use super::links::{LinkEnd, Links, Number};
 use super::seal::WorldSeal;
 
@@ -39,6 +40,10 @@ pub(super) struct Node {
     pub(super) began: usize,
     /// The incarnation with which it started.
     pub(super) first: Incarnation,
+    /// `None` if work takes no time.
+    pub(super) cpu: Option<Cpu>,
+    /// Without the signatures, which the seal counts.
+    pub(super) work: Work,
     gap: GapRule,
 }
 
@@ -66,8 +71,20 @@ impl Node {
             waiting: Vec::new(),
             name_lost: false,
             began: 0,
+            cpu: None,
+            work: Work::default(),
             gap: GapRule::new(now),
         }
+    }
+
+    pub(super) fn work(&self) -> Work {
+        Work { signatures: self.seal.verified(), ..self.work }
+    }
+
+    /// Ends a turn. Returns when its CPU is free again, unless it is free now.
+    pub(super) fn charge(&mut self, now: Instant) -> Option<Instant> {
+        let work = self.work();
+        self.cpu.as_mut()?.charge(now, &work)
     }
 
     pub(super) fn life(&self) -> u64 {

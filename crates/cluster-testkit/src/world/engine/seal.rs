@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::Hasher as _;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cluster_gossip::Seal;
@@ -24,11 +25,17 @@ pub(super) struct WorldSeal {
     secret: Seed,
     /// The holders of the known certificates.
     known: Mutex<BTreeMap<CertificateTag, NodeId>>,
+    verified: AtomicU64,
 }
 
 impl WorldSeal {
     pub(super) fn new(own: NodeId, secret: Seed) -> Self {
-        Self { own, secret, known: Mutex::default() }
+        Self { own, secret, known: Mutex::default(), verified: AtomicU64::new(0) }
+    }
+
+    /// How many signatures were verified, those of certificates included.
+    pub(super) fn verified(&self) -> u64 {
+        self.verified.load(Ordering::Relaxed)
     }
 
     /// The certificate that the node presents in a handshake.
@@ -74,6 +81,7 @@ impl Seal for WorldSeal {
     fn check(&self, signer: &NodeId, statement: &[u8], proof: &Proof) -> Checked {
         let tag = proof.certificate();
         let holder = if tag == tag_of(&self.own) { Some(self.own.clone()) } else { self.known().get(&tag).cloned() };
+        self.verified.fetch_add(holder.is_some().into(), Ordering::Relaxed);
         match holder {
             None => Checked::Unknown,
             Some(holder) if holder == *signer && proof.signature() == self.signature(signer, statement) => {
@@ -94,7 +102,8 @@ impl Seal for WorldSeal {
         let name = certificate.split(|byte| *byte == 0).next().unwrap_or_default();
         let node = std::str::from_utf8(name).ok().and_then(|name| NodeId::new(name).ok());
         let Some(node) = node.filter(|node| certificate_of(node) == certificate) else { return false };
-        self.known().insert(tag_of(&node), node);
+        let is_new = self.known().insert(tag_of(&node), node).is_none();
+        self.verified.fetch_add(is_new.into(), Ordering::Relaxed);
         true
     }
 }

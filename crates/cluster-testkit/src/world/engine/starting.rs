@@ -10,6 +10,7 @@ use cluster_manager::{Engine, JoinSeed};
 use cluster_types::{Claim, Metadata, NodeId, Seed, State};
 
 use super::carry::Alarm;
+use super::cpu::Cpu;
 use super::node::Node;
 use super::seal::WorldSeal;
 use super::seed_watch::SeedWatch;
@@ -72,6 +73,7 @@ impl EngineWorld {
         let number = self.numbers.give(&name);
         let mut node = Node::new((name, number), (Engine::over(swim, seed, now), seal), registry, now);
         node.began = began;
+        node.cpu = self.cores.map(Cpu::new);
         self.leases.set_up(now, i, &mut node.engine);
         self.by_addr.insert(addr, i);
         self.lives.resize_with(self.lives.len().max(i + 1), Vec::new);
@@ -114,6 +116,7 @@ impl EngineWorld {
             let name = (name.clone(), self.numbers.give(&name));
             let engine = Engine::over(swim, seed, self.now);
             self.nodes.push(Node::new(name, (engine, seal), None, self.now));
+            self.nodes[i].cpu = self.cores.map(Cpu::new);
             self.alarms.push(Alarm::default());
         }
         for i in 0..count {
