@@ -1,6 +1,7 @@
 //! The receiving side: answers the requests of the other members of the group, and follows the cluster's events.
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -10,6 +11,8 @@ use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::router::{ChannelTaken, Handled};
 use cluster_manager::pool::{CloseCode, RequestHandler, StreamHandler};
 use cluster_manager::{Cluster, Context, Events, HandlerError};
+use futures_util::FutureExt;
+use futures_util::future::Fuse;
 use tokio::io::AsyncReadExt;
 
 use crate::consensus::Consensus;
@@ -49,18 +52,21 @@ impl<R: Consensus> Serving<R> {
     /// Holds an election when the leader is gone, and stops Raft when the node ends. Otherwise Raft, which can no
     /// longer reach any member, would hold elections forever.
     async fn follow(self: Arc<Self>, mut node: Events) {
+        let mut repeating = pin!(Fuse::terminated());
         loop {
             let news = tokio::select! {
                 biased;
                 () = self.group.stopped.notified() => return,
                 news = node.recv() => news,
+                () = &mut repeating => continue,
             };
             let Some(news) = news else { break };
             if let Some(gone) = succession::ended(&news)
                 && self.group.settings.early_elections
                 && self.group.may_stand.load(Ordering::Relaxed)
+                && let Some(turn) = succession::follow(&self.raft, &self.group, gone).await
             {
-                succession::follow(&self.raft, &self.group, gone).await;
+                repeating.set(succession::repeat(&self.raft, &self.group, turn).fuse());
             }
         }
         self.raft.end().await;

@@ -4,6 +4,7 @@
 //! costs a term. It is not safe for reads under a lease, which rely on the followers waiting.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_manager::{Delivery, Event, EventKind, Finding};
@@ -14,6 +15,12 @@ use crate::group::Group;
 
 /// The interval between the second attempts of two voters.
 const TURN: Duration = Duration::from_millis(50);
+
+/// How often a voter checks later that there is a leader, the pause before each check, and what each voter with a
+/// greater name adds to it. With the default timeouts, Raft has held an election of its own by then.
+const CHECKS: usize = 3;
+const CHECK_PAUSE: Duration = Duration::from_millis(1_500);
+const CHECK_STAGGER: Duration = Duration::from_millis(500);
 
 /// The member that has ended, if the event reports one. A member that is only silent may still lead.
 pub(crate) fn ended<S>(news: &Delivery<S, Event>) -> Option<RaftId> {
@@ -26,31 +33,45 @@ pub(crate) fn ended<S>(news: &Delivery<S, Event>) -> Option<RaftId> {
     .map(RaftId::from)
 }
 
-/// Holds an election if `gone` was the leader.
+/// Holds an election if `gone` was the leader. Returns the number of voters that go before this one, if it has stood.
 ///
 /// All voters do so at once. A voter that stands for election itself is no longer bound to the former leader, and of
 /// several candidates of the same term, the one with the greatest name wins. If that one lacks a log entry, no
 /// candidate wins, and the others try again, one after the other.
-pub(crate) async fn follow(raft: &impl Consensus, group: &Group, gone: RaftId) {
+pub(crate) async fn follow(raft: &impl Consensus, group: &Group, gone: RaftId) -> Option<u32> {
     let own = group.id;
     let still_leads = || raft.leader() == Some(gone);
-    let Some(cluster) = group.cluster.upgrade().filter(|_| still_leads()) else { return };
+    let cluster = group.cluster.upgrade().filter(|_| still_leads())?;
     // If this node is leaving as well, it needs no new leader. And by now there may already be one.
     if cluster.health().await.leaving || !still_leads() {
-        return;
+        return None;
     }
     drop(cluster);
     let voters: BTreeSet<RaftId> = raft.voters().into_iter().flatten().collect();
     if !voters.contains(&own) {
-        return;
+        return None;
     }
     let turn = voters.iter().filter(|voter| **voter > own && **voter != gone).count();
+    let turn = u32::try_from(turn).unwrap_or(u32::MAX);
     tracing::info!(leader = %gone, "the leader is gone: starting an election immediately");
     raft.stand().await;
     if turn > 0 {
-        tokio::time::sleep(TURN * u32::try_from(turn).unwrap_or(u32::MAX)).await;
+        tokio::time::sleep(TURN * turn).await;
         if raft.leader().is_none_or(|leader| leader == gone) {
             raft.stand().await;
         }
+    }
+    Some(turn)
+}
+
+/// Stands again if those elections have left no leader. On a slow path or a busy machine, one voter's second attempt
+/// can depose the winner, or come before the others know that the leader is gone.
+pub(crate) async fn repeat(raft: &impl Consensus, group: &Group, turn: u32) {
+    for _ in 0..CHECKS {
+        tokio::time::sleep(CHECK_PAUSE + CHECK_STAGGER * turn).await;
+        if raft.leader().is_some() || !group.may_stand.load(Ordering::Relaxed) {
+            return;
+        }
+        raft.stand().await;
     }
 }

@@ -6,7 +6,8 @@ use cluster_raft::v0_10::openraft::Config;
 use cluster_raft::v0_10::openraft::raft::VoteRequest;
 use cluster_raft::v0_10::openraft::{Vote, vote};
 use cluster_raft::v0_10::{RaftBuilder, config};
-use cluster_testkit::{Nemesis, SimNode, Simulation};
+use cluster_testkit::net::Latency;
+use cluster_testkit::{LinkModel, Nemesis, SimNode, Simulation};
 use raft_kv::Failure;
 use raft_kv::change::LogTypes;
 use raft_kv::node::Replica;
@@ -64,6 +65,36 @@ async fn a_leader_that_leaves_without_a_handover_is_followed_at_once() {
     let writes = async |at: usize| write(&nodes[at], "k", vec![2]).await.is_ok();
     until("another one leads", async || writes(1).await || writes(2).await).await;
     tokio::time::timeout(TIMEOUT, nodes[0].failed()).await.expect("Raft ends with its node");
+}
+
+/// The second attempt of one voter can cross the first heartbeat of the other, which deposes it. On these paths, the
+/// dial between the two and the first election take as long as that attempt waits.
+#[test]
+fn early_elections_that_cross_on_a_slow_path_are_repeated() {
+    let serve = |node: SimNode| async move {
+        let cluster = node.start(node.builder()).await?;
+        let serving = Replica::start_as(&cluster, &store(), |builder| builder.config(patient())).await?;
+        if *cluster.node() == node.names()[0] {
+            node.sleep(3 * S).await;
+            serving.found(&node.names()).await?;
+        }
+        node.expose(serving);
+        std::future::pending::<Result<(), Failure>>().await
+    };
+    let kill = async |nemesis: Nemesis| {
+        let status = |at: usize| nemesis.nodes()[at].exposed::<Replica>().map(|node| node.status()).ok_or("no store");
+        let former = status(1)?.leader.ok_or("no first leader")?;
+        nemesis.crash(0).await?;
+        nemesis.sleep(4 * S).await;
+        match [status(0)?.leader, status(1)?.leader] {
+            [Some(one), Some(other)] if one == other && one != former => Ok::<_, Failure>(()),
+            leaders => Err(format!("no successor: {leaders:?}").into()),
+        }
+    };
+    for one_way in [7, 8].map(Duration::from_millis) {
+        let path = LinkModel::lan().with_latency(Latency::Constant(one_way));
+        Simulation::new(3).over(path).system(serve).nemesis(6 * S..11 * S, kill).then_quiet(10 * S).seeds(0..1).run();
+    }
 }
 
 #[tokio::test]
