@@ -20,6 +20,9 @@ use crate::swim::known::strangers::Strangers;
 use crate::swim::verdict::dossier::Dossier;
 use crate::wire::{Entry, Update};
 
+/// How often a member may have refuted while one of its messages was on the way.
+const OVERTAKEN_BY_MAX: u64 = 8;
+
 /// What becomes of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Belief {
@@ -31,6 +34,8 @@ pub(crate) enum Belief {
     AcceptAndPark,
     /// It is signed, and older than a record that its subject has never confirmed. It takes a second sender.
     Contests,
+    /// It is from its subject, and a little older than such a record, which may be true and have come by a faster way.
+    Overtaken,
     /// It says that an unknown node has failed. It takes a second sender, or a long time.
     Hearsay,
     /// It accuses an incarnation or a life that its subject has not announced here, and so could never refute.
@@ -109,6 +114,13 @@ impl Facts<'_> {
         let claim = &update.claim;
         if self.records.view.get(&claim.node).is_some_and(|known| known.proof.is_some() && known.word() == *update) {
             return Belief::Accept;
+        }
+        let is_near = |held: &Claim| held.incarnation.get().abs_diff(claim.incarnation.get()) <= OVERTAKEN_BY_MAX;
+        if first_hand
+            && self.records.outweighs_hearsay(claim)
+            && self.records.view.claim(&claim.node).is_some_and(is_near)
+        {
+            return Belief::Overtaken;
         }
         let held = self.records.held(&claim.node);
         let unheard_of = held.is_none() && claim.state == State::Alive;

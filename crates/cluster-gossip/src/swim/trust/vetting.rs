@@ -3,6 +3,8 @@
 //! A peer that keeps making impossible statements is ignored for a while. Its probes and answers, and what it says about
 //! itself, still count.
 
+use std::time::Duration;
+
 use cluster_sites::reachable;
 use cluster_types::{Claim, Instant, NodeId, State};
 
@@ -11,7 +13,7 @@ use super::ledger::Hearsay;
 use super::parked::Waiting;
 use crate::sites;
 use crate::swim::{Output, Swim};
-use crate::wire::{Entry, Request};
+use crate::wire::{Entry, Request, Update};
 
 impl Swim {
     /// The part of an entry that can be believed now, given its sender.
@@ -38,6 +40,7 @@ impl Swim {
                 Hearsay::New => self.timers.sync_soon(now, &mut self.draws),
                 Hearsay::Unconfirmed => {}
             },
+            Belief::Overtaken => self.show_own_record(now, from),
             Belief::ExceedsOwnClaim => self.ask_for_own_claim(now, claim, from),
             Belief::Unproven => {
                 self.stats.unproven += 1;
@@ -51,6 +54,15 @@ impl Swim {
             Belief::Ignore => {}
         }
         None
+    }
+
+    /// Tells a member which incarnation is recorded for it. If it never had that one, it refutes it with a higher one.
+    fn show_own_record(&mut self, now: Instant, member: &NodeId) {
+        if let Some(held) = self.view.claim(member).filter(|_| self.ledger.may_ask(now, member, Some(member))) {
+            let update = Update::unproven(Claim { state: State::Alive, ..held.clone() });
+            self.outbox
+                .request(member, &Request::Push(vec![Entry { update, metadata: None, gone_for: Duration::ZERO }]));
+        }
     }
 
     /// Asks the sender of an accusation for the claim that it is about. The accusation will be repeated.
