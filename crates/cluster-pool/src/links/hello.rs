@@ -23,7 +23,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use cluster_types::{Blame, Blamed, Facts, FactsError, Incarnation, Life, NodeId};
 
-use crate::frame::{Frame, FrameError, read_frame, write_frame};
+use crate::frame::{Frame, FrameError, note_end, read_frame, write_frame};
 use crate::identity::Role;
 use crate::transport::{CloseCode, Connection, ConnectionError, LinkClass, RecvHalf, SendHalf};
 pub use fields::Hello;
@@ -293,6 +293,7 @@ async fn client_part(
     in_time(async { write_frame(&mut send, KIND_HELLO, &own.encode(class)).await.map_err(FrameError::from) }).await?;
     send.finish();
     let answer = in_time(read_known(&mut *recv)).await?;
+    note_end(&mut *recv).await;
     match answer.kind {
         KIND_WELCOME => Ok(remote),
         KIND_REFUSAL => Err(HelloError::from(Refusal::decode(&answer.body)?)),

@@ -11,7 +11,7 @@ use super::drain::Opening;
 use super::error::RequestError;
 use super::gathering::Gathering;
 use super::stream::{Kept, LinkRecv, LinkSend, LinkStream, OneWay, OpenStream};
-use crate::frame::{Frame, FrameError, read_frame, write_frame};
+use crate::frame::{Frame, FrameError, note_end, read_frame, write_frame};
 use crate::transport::{CloseCode, ConnectionError, LinkClass};
 
 impl Link {
@@ -99,7 +99,9 @@ impl Link {
             let mut stream = self.open_bi().await?;
             write_frame(&mut *stream.send, kind, body).await.map_err(FrameError::from)?;
             stream.send.finish();
-            Ok(read_frame(&mut *stream.recv, answer_max).await?)
+            let answer = read_frame(&mut *stream.recv, answer_max).await?;
+            note_end(&mut *stream.recv).await;
+            Ok(answer)
         };
         let answered = tokio::time::timeout(timeout, exchange).await;
         cluster_sites::sometimes!(crate::sites::REQUEST_TIMED_OUT, answered.is_err());
