@@ -68,7 +68,7 @@ fn transport_error(side: Side, transport_code: quinn::TransportErrorCode, detail
     let code = u64::from(transport_code);
     let Some(alert) = code.checked_sub(CRYPTO).and_then(|a| u8::try_from(a).ok()) else {
         return match (side, code) {
-            (Side::Peer, GIVEN_UP) => ConnectionError::GivenUp,
+            (Side::Peer, GIVEN_UP | REFUSED) => ConnectionError::GivenUp,
             _ if detail.is_empty() => ConnectionError::Transport { detail: transport_code.to_string() },
             _ => ConnectionError::Transport { detail: format!("{transport_code}: {detail}") },
         };
@@ -85,6 +85,9 @@ fn transport_error(side: Side, transport_code: quinn::TransportErrorCode, detail
         None => ConnectionError::Transport { detail: format!("{detail} (TLS alert {alert})") },
     }
 }
+
+/// QUIC's `CONNECTION_REFUSED`.
+const REFUSED: u64 = 2;
 
 const ACCESS_DENIED: u8 = 49;
 const NO_APPLICATION_PROTOCOL: u8 = 120;
@@ -136,8 +139,9 @@ mod tests {
     fn a_transport_error_without_a_reason_gets_a_readable_description() {
         let said = |code: quinn::TransportErrorCode| transport_error(Side::Peer, code, String::new());
         assert_eq!(said(quinn::TransportErrorCode::APPLICATION_ERROR), ConnectionError::GivenUp);
-        let full = said(quinn::TransportErrorCode::CONNECTION_REFUSED).to_string();
-        assert_eq!(full, "the transport failed: the server refused to accept a new connection");
+        assert_eq!(said(quinn::TransportErrorCode::CONNECTION_REFUSED), ConnectionError::GivenUp);
+        let token = said(quinn::TransportErrorCode::INVALID_TOKEN).to_string();
+        assert_eq!(token, format!("the transport failed: {}", quinn::TransportErrorCode::INVALID_TOKEN));
     }
 
     #[test]

@@ -7,12 +7,22 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
 
 /// With this many handshakes in flight, an address must be proven.
 const UNPROVEN_MAX: usize = 32;
 
+/// With more handshakes in flight, they begin one at a time.
+const UNPACED_MAX: usize = 8;
+
+/// A peer that has waited this long would give up before its handshake ends.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+
 #[derive(Debug)]
 pub(super) struct HandshakeLimits {
+    beginning: Semaphore,
     max: usize,
     /// Handshakes in flight by address. Locked only to count.
     in_flight: Mutex<BTreeMap<IpAddr, usize>>,
@@ -27,7 +37,7 @@ pub(super) struct HandshakeGuard {
 
 impl HandshakeLimits {
     pub(super) fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { max, in_flight: Mutex::default() })
+        Arc::new(Self { beginning: Semaphore::new(1), max, in_flight: Mutex::default() })
     }
 
     fn in_flight(&self) -> MutexGuard<'_, BTreeMap<IpAddr, usize>> {
@@ -51,6 +61,20 @@ impl HandshakeLimits {
     }
 }
 
+impl HandshakeGuard {
+    /// Waits until this handshake may begin; `false` if that takes too long. All other tasks run between two beginnings.
+    /// Otherwise probes would wait behind hundreds of handshakes, and these would all end together, too late.
+    pub(super) async fn wait_to_begin(&self) -> bool {
+        let limits = &self.handshake_limits;
+        if limits.in_flight().values().sum::<usize>() <= UNPACED_MAX {
+            return true;
+        }
+        let permit = tokio::time::timeout(WAIT_MAX, limits.beginning.acquire()).await;
+        tokio::task::yield_now().await;
+        permit.is_ok()
+    }
+}
+
 impl Drop for HandshakeGuard {
     fn drop(&mut self) {
         let mut in_flight = self.handshake_limits.in_flight();
@@ -66,6 +90,24 @@ impl Drop for HandshakeGuard {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Each handshake takes 100 ms of the runtime's time.
+    #[tokio::test(start_paused = true)]
+    async fn many_handshakes_begin_one_at_a_time_until_their_peers_would_give_up() {
+        let limits = HandshakeLimits::new(256);
+        let mut waiting = tokio::task::JoinSet::new();
+        for guard in (0..100).filter_map(|last| limits.enter([10, 0, 0, last].into())) {
+            waiting.spawn(async move { (guard.wait_to_begin().await, guard) });
+        }
+        let mut begun = Vec::new();
+        while !waiting.is_empty() {
+            tokio::time::advance(Duration::from_millis(100)).await;
+            let before = begun.len();
+            begun.extend(std::iter::from_fn(|| waiting.try_join_next()).flatten().filter(|(begins, _)| *begins));
+            assert!(begun.len() - before <= 2, "other tasks run in between");
+        }
+        assert!((20..40).contains(&begun.len()), "about 30 fit into 3 s, not {}", begun.len());
+    }
 
     #[test]
     fn one_address_has_half_of_the_places_and_proofs_are_asked_for_from_the_thirty_third_on() {

@@ -50,16 +50,18 @@ pub(super) async fn accept_loop(shared: Arc<Shared>) {
         }
         match shared.handshakes.enter(incoming.remote_addr.ip()) {
             Some(guard) => shared.spawn(greet(Arc::clone(&shared), incoming, guard)),
-            None => {
-                let from = incoming.remote_addr;
-                shared.refused_handshakes.fetch_add(1, Ordering::Relaxed);
-                shared
-                    .limited_log
-                    .say(|held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, held_back, "too many handshakes at once: refused"));
-                (incoming.refuse)();
-            }
+            None => refuse(&shared, incoming),
         }
     }
+}
+
+fn refuse(shared: &Shared, incoming: Incoming) {
+    let from = incoming.remote_addr;
+    shared.refused_handshakes.fetch_add(1, Ordering::Relaxed);
+    shared
+        .limited_log
+        .say(|held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, held_back, "too many handshakes at once: refused"));
+    (incoming.refuse)();
 }
 
 /// Receives packets while the spawner of the data links does not, so blocking or overloading it stops no probe.
@@ -115,7 +117,10 @@ pub(super) async fn report_refused(shared: Arc<Shared>) {
     }
 }
 
-async fn greet(shared: Arc<Shared>, incoming: Incoming, _handshake: HandshakeGuard) {
+async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuard) {
+    if !handshake.wait_to_begin().await {
+        return refuse(&shared, incoming);
+    }
     let from = incoming.remote_addr;
     let timeout = shared.config.dial_timeout;
     let stop = shared.stop.clone();
