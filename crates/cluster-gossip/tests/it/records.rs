@@ -61,9 +61,13 @@ fn one_answer_has_at_most_256_kib_of_metadata() {
 
 #[test]
 fn a_short_list_is_gossiped_with_the_tick_and_a_long_one_only_compared() {
-    for (count, is_gossiped) in [(32, true), (33, false)] {
+    // A second list raises the incarnations of the members that the first has brought.
+    for (count, lists, is_gossiped) in [(16, 1, true), (17, 1, false), (32, 2, true), (33, 2, false)] {
         let mut hand = Hand::settled(&PEERS);
-        ask(&mut hand, &Request::Push((0..count).map(|i| entry(alive(&format!("p{i}")), None)).collect()));
+        for list in 0..lists {
+            let member = |i| entry(crate::hand::raised(alive(&format!("p{i}")), list), None);
+            ask(&mut hand, &Request::Push((0..count).map(member).collect()));
+        }
         assert_eq!(hand.sent(), []);
         let log = hand.record(500, &PEERS);
         assert_eq!((!log.of_kind(DatagramKind::Gossip).is_empty(), log.syncs().len()), (is_gossiped, 1));
