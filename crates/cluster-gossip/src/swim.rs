@@ -68,6 +68,7 @@ use known::exits::Exits;
 use known::links::Links;
 use known::solitude::Solitude;
 use known::strangers::Strangers;
+use known::surge::Surge;
 use known::tombstones::Tombstones;
 use known::view::View;
 use members::bodies::Bodies;
@@ -139,6 +140,7 @@ pub struct Swim {
     user_broadcasts: UserBroadcasts,
     corrections: Corrections,
     pace: Pace,
+    surge: Surge,
 
     // Input and output.
     links: Links,
@@ -199,6 +201,7 @@ impl Swim {
             tombstones: Tombstones::default(),
             merge: Merge::default(),
             corrections: Corrections::default(),
+            surge: Surge::default(),
             app_healthy: true,
             seal: Arc::new(NoSeal),
             own_proof: None,
@@ -276,6 +279,19 @@ impl Swim {
     #[must_use]
     pub const fn has_whole_view(&self) -> bool {
         self.has_whole_view
+    }
+
+    /// Whether many members have joined within the last seconds. Their machines are probably busy, so a driver should
+    /// make only a few handshakes at a time.
+    #[must_use]
+    pub fn has_join_surge(&self, now: Instant) -> bool {
+        self.surge.is_on(now)
+    }
+
+    /// Whether that surge is still bringing many members. Each changes which links are wanted, so dials can wait.
+    #[must_use]
+    pub fn is_view_growing(&self, now: Instant) -> bool {
+        self.surge.is_growing(now)
     }
 
     /// Whether another node has joined through this one.

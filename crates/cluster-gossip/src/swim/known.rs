@@ -6,6 +6,7 @@ pub(super) mod links;
 pub(super) mod records;
 pub(super) mod solitude;
 pub(super) mod strangers;
+pub(super) mod surge;
 pub(super) mod suspicion;
 pub(super) mod tombstones;
 pub(super) mod view;

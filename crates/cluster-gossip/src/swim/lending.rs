@@ -22,7 +22,18 @@ impl Swim {
 
     pub(super) fn probe_policy(&self, now: Instant) -> ProbePolicy<'_> {
         let Self { own, config, view, links, solitude, .. } = self;
-        ProbePolicy { now, own: &own.node, config, view, links, plan: &*self.plan, health: self.health, solitude }
+        let is_surge = self.surge.is_on(now);
+        ProbePolicy {
+            now,
+            is_surge,
+            own: &own.node,
+            config,
+            view,
+            links,
+            plan: &*self.plan,
+            health: self.health,
+            solitude,
+        }
     }
 
     /// What this node knows about a member.

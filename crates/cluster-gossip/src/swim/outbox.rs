@@ -20,6 +20,8 @@ pub(crate) struct Pending {
 #[derive(Debug)]
 pub(crate) enum Purpose {
     Join,
+    /// A join once more, only for the list.
+    Relist,
     Sync,
     Compare(Comparison),
     Metadata,
@@ -68,6 +70,11 @@ impl Outbox {
         self.requests.insert(token, Pending { to: to.clone(), what });
         let (kind, body) = request.encode();
         self.emit(Output::Request { to: to.clone(), token, kind, body });
+    }
+
+    /// Whether a request for a list or a digest waits for its answer.
+    pub(crate) fn is_comparing(&self) -> bool {
+        self.requests.values().any(|pending| !matches!(pending.what, Purpose::Metadata | Purpose::Other))
     }
 
     /// The request that an answer belongs to. It waits no longer.

@@ -57,14 +57,6 @@ impl Links {
         self.up.keys().filter(|node| view.is_live(node)).cloned().collect()
     }
 
-    /// Up to `count` of them, at random.
-    pub(crate) fn sample(&self, count: usize, view: &View, draws: &mut Draws) -> Vec<NodeId> {
-        let mut live = self.live(view);
-        draws.shuffle(&mut live);
-        live.truncate(count);
-        live
-    }
-
     pub(crate) fn is_unreachable(&self, node: &NodeId) -> bool {
         self.unreachable.contains(node)
     }

@@ -38,6 +38,7 @@ pub(crate) struct Strangers {
     paging: BTreeSet<NodeId>,
     ask_at: Instant,
     pause: Duration,
+    asked_at: Instant,
     awaited_until: Instant,
 }
 
@@ -54,7 +55,14 @@ struct Stranger {
 impl Default for Strangers {
     fn default() -> Self {
         let (by_name, paging) = Default::default();
-        Self { by_name, paging, ask_at: Instant::END, pause: PAUSE_MIN, awaited_until: Instant::ORIGIN }
+        Self {
+            by_name,
+            paging,
+            ask_at: Instant::END,
+            pause: PAUSE_MIN,
+            asked_at: Instant::ORIGIN,
+            awaited_until: Instant::ORIGIN,
+        }
     }
 }
 
@@ -67,6 +75,14 @@ impl Strangers {
     /// Whether the application must not see a member.
     pub(crate) fn hides(&self, node: &NodeId) -> bool {
         self.by_name.get(node).is_some_and(|stranger| stranger.seed.is_none())
+    }
+
+    pub(crate) fn hides_any(&self) -> bool {
+        self.by_name.values().any(|stranger| stranger.seed.is_none())
+    }
+
+    pub(crate) fn asked_at(&self) -> Instant {
+        self.asked_at
     }
 
     /// Whether the signature of a member is checked even if its claim is no news.
@@ -94,17 +110,29 @@ impl Strangers {
         false
     }
 
-    /// `peer` has answered a request for metadata. Returns the members that were hidden until now.
-    pub(crate) fn handle_answer(&mut self, now: Instant, peer: &NodeId, entries: &[Entry], view: &View) -> Vec<NodeId> {
-        self.awaited_until = self.awaited_until.min(now);
-        // A few signatures are enough: the others soon find a second witness, which is cheaper.
-        let (mut shown, mut signatures) = (Vec::new(), CERTIFICATES_MAX);
+    /// `peer` has answered a request for metadata, and the next question waits for `rest`. Returns the
+    /// members that were hidden until now.
+    pub(crate) fn handle_answer(
+        &mut self,
+        now: Instant,
+        peer: &NodeId,
+        entries: &[Entry],
+        view: &View,
+        rest: Duration,
+    ) -> Vec<NodeId> {
+        self.awaited_until = now + rest;
+        // A signature costs a certificate and two checks. A second witness is cheaper, but takes more questions.
+        let mut signatures = if rest.is_zero() { CERTIFICATES_MAX } else { 0 };
+        let mut shown = Vec::new();
         for update in entries.iter().map(|entry| &entry.update) {
             let node = &update.claim.node;
             let Some(stranger) = self.described_by(&update.claim, view) else { continue };
             if stranger.witness.get_or_insert_with(|| peer.clone()) != peer {
                 shown.extend(self.admit(now, node).then(|| node.clone()));
-            } else if update.proof.is_some() && signatures > 0 {
+            } else if update.proof.is_some()
+                && signatures > 0
+                && (stranger.seed.is_none() || entries.len() <= CERTIFICATES_MAX)
+            {
                 stranger.is_signed = true;
                 signatures -= 1;
             }
@@ -178,6 +206,7 @@ impl Strangers {
         if nodes.is_empty() {
             return None;
         }
+        self.asked_at = now;
         self.awaited_until = now + ANSWERED_WITHIN;
         Some((peer.clone(), nodes))
     }

@@ -39,6 +39,18 @@ impl Swim {
         self.set_record(now, claim, before);
     }
 
+    /// Adds one of many new members. Comparisons of views pass them on together.
+    pub(crate) fn adopt_in_surge(&mut self, now: Instant, claim: Claim) {
+        self.set_record(now, claim, None);
+        self.timers.sync_soon(now, &mut self.draws);
+        for (node, incarnation) in self.surge.take_gossiped() {
+            if self.view.claim(&node).is_some_and(|held| held.state == State::Alive && held.incarnation == incarnation)
+            {
+                self.queue.remove(&News::Claim(node));
+            }
+        }
+    }
+
     /// Replaces a record, and everything that depends on it.
     pub(crate) fn set_record(&mut self, now: Instant, claim: Claim, before: Option<&Member>) {
         let node = claim.node.clone();

@@ -96,7 +96,9 @@ impl Swim {
         if wins {
             self.solitude.release(&node);
             let is_self_declared = claim.state.is_self_declared();
+            let is_join = known.is_none() && claim.state == State::Alive;
             match arrival {
+                _ if is_join && !self.surge.note_join(now, &claim, self.view.live()) => self.adopt_in_surge(now, claim),
                 Arrival::Single | Arrival::List => self.adopt(now, claim, known.as_deref()),
                 Arrival::Bulk => self.adopt_quietly(now, claim, known.as_deref()),
             }

@@ -102,7 +102,7 @@ impl Swim {
         }
         self.timers.sweep_after = now + self.config.budget.period();
         reachable!(sites::LOOKED_AROUND);
-        for node in self.links.live(&self.view) {
+        for node in self.listeners() {
             if !self.view.has_vote(&node, &self.own.node) {
                 self.start_round(now, &node, Cause::Sweep);
             }

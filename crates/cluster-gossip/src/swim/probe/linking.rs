@@ -16,14 +16,20 @@ impl Swim {
             return;
         }
         self.links.insert(peer.clone());
+        self.surge.note_link(now);
         if self.view.claim(&peer.node).is_some_and(|claim| claim.life == peer.life) {
             self.withdraw(now, &peer.node);
         }
+        let has_missed_turn = self.view.contact(&peer.node).is_some_and(|contact| contact.waiting_since.is_some());
         self.note_heard_from(now, &peer.node);
         self.greet(now, &peer);
         self.note_sign(now, &peer.node);
         for seq in self.rounds.take_waiting_pings(now, &peer.node) {
             self.send(now, &peer.node, DatagramKind::Ping, seq, None);
+        }
+        if has_missed_turn {
+            // The answer says when the next turn is.
+            self.ping(now, &peer.node);
         }
         for (seq, target) in self.rounds.take_waiting_ping_reqs(&peer.node) {
             self.send(now, &peer.node, DatagramKind::PingReq, seq, Some(&target));

@@ -17,8 +17,9 @@ use crate::swim::known::view::View;
 /// 2002), with the value that memberlist uses.
 pub(crate) const HELPERS_MIN: usize = 3;
 
-/// How long the first links of a new member may take, if many members start together.
+/// How long the first links of a new member may take, and how long in a surge of joins, when dials are paced.
 const LINKING_MAX: Duration = Duration::from_secs(3);
+const LINKING_IN_SURGE: Duration = Duration::from_secs(20);
 
 /// With this many suspects, more than one node is in trouble.
 const SEVERAL: usize = 2;
@@ -34,6 +35,7 @@ pub(crate) struct ProbePolicy<'a> {
     pub(crate) plan: &'a dyn ProbePlan,
     pub(crate) health: LocalHealth,
     pub(crate) solitude: &'a Solitude,
+    pub(crate) is_surge: bool,
 }
 
 impl ProbePolicy<'_> {
@@ -83,7 +85,7 @@ impl ProbePolicy<'_> {
 
     /// Whether this node has learnt of a member so recently that its helpers may have no link to it either.
     fn is_newcomer(&self, node: &NodeId) -> bool {
-        let linking = LINKING_MAX.min(self.config.budget.total() / 2);
+        let linking = if self.is_surge { LINKING_IN_SURGE } else { LINKING_MAX.min(self.config.budget.total() / 2) };
         self.view.get(node).is_some_and(|known| {
             let is_new = known.state() == State::Alive && self.now.since(known.member.since) < linking;
             is_new && known.contact().is_none_or(|contact| !contact.was_heard)

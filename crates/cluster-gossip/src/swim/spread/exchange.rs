@@ -18,14 +18,29 @@ use crate::wire::{Answer, Entry, Request, Update};
 impl Swim {
     /// Asks a linked member to let this node in. The outcome is [`Output::Joined`] or [`Output::JoinFailed`].
     pub fn join(&mut self, via: &NodeId) {
+        self.ask_for_list(via, Purpose::Join);
+    }
+
+    /// The next comparison in a surge. A seed's list is the cheapest one, because its members are shown without proof.
+    pub(crate) fn sync_in_surge(&mut self, now: Instant) {
+        self.timers.sync_soon(now, &mut self.draws);
+        if self.listeners().is_empty() || !self.surge.begin_comparison(now) {
+            return;
+        }
+        let seed = self.surge.listing_seed(now, self.view.live()).filter(|seed| self.links.has(seed)).cloned();
+        let hides_any = self.strangers.hides_any();
+        match seed.filter(|_| (hides_any || self.surge.is_growing(now)) && self.surge.take_seeds_turn()) {
+            Some(seed) if hides_any => self.ask_for_list(&seed, Purpose::Relist),
+            Some(seed) => self.sync_with(now, &seed),
+            None => self.sync_with_any(now),
+        }
+    }
+
+    fn ask_for_list(&mut self, via: &NodeId, what: Purpose) {
         // The metadata is included whatever its length: the member that admits this node is to know all of it.
         let metadata = (!self.own_metadata.is_empty()).then(|| self.own_metadata.clone());
         let update = Update { claim: self.own.clone(), vote: None, proof: self.own_proof.clone() };
-        self.outbox.request_as(
-            via,
-            &Request::Join(Entry { update, metadata, gone_for: Duration::ZERO }),
-            Purpose::Join,
-        );
+        self.outbox.request_as(via, &Request::Join(Entry { update, metadata, gone_for: Duration::ZERO }), what);
     }
 
     /// The answer to a request; `None` if the request is invalid.
@@ -100,6 +115,18 @@ impl Swim {
                 self.has_whole_view |= !self.learn_comparing(now, entries, &to, false);
                 self.push_lacking(now, &to, &theirs, ALL_BUCKETS);
             }
+            (Purpose::Relist, answer) => {
+                if let Ok(page) = answer.and_then(Page::from_answer) {
+                    let rest = self.merge_list(now, &to, page);
+                    self.compare(now, &to, rest, false);
+                    if !self.strangers.hides_any() {
+                        self.surge.note_complete_list();
+                    }
+                }
+            }
+            (Purpose::Sync, Ok(Answer::Buckets(_))) if self.surge.listing_seed(now, self.view.live()) == Some(&to) => {
+                self.ask_for_list(&to, Purpose::Relist);
+            }
             (Purpose::Sync, Ok(Answer::Buckets(theirs))) => {
                 let own = self.lists(now).digest();
                 let pairs = ALL_BUCKETS.zip(own.buckets().iter().zip(&theirs));
@@ -107,7 +134,8 @@ impl Swim {
                 self.compare(now, &to, differing.collect(), false);
             }
             (Purpose::Metadata, Ok(Answer::Entries(entries))) => {
-                let shown = self.strangers.handle_answer(now, &to, &entries, &self.view);
+                let rest = self.surge.rest(now, self.strangers.asked_at(), self.view.live());
+                let shown = self.strangers.handle_answer(now, &to, &entries, &self.view, rest);
                 self.learn_own_claims(now, entries, &to);
                 shown.iter().for_each(|node| self.publish(now, node));
             }
@@ -116,6 +144,9 @@ impl Swim {
             // The answer to a probe has served as a sign of life. A failed exchange is repeated at its next regular
             // time.
             (Purpose::Sync | Purpose::Metadata | Purpose::Other, _) => {}
+        }
+        if !self.outbox.is_comparing() {
+            self.surge.end_comparison(now, self.view.live());
         }
     }
 
@@ -129,15 +160,22 @@ impl Swim {
     }
 
     /// A member has let this node in, and sent the first page of its view.
-    fn enter_cluster(&mut self, now: Instant, via: &NodeId, Page { entries, next }: Page) {
-        let theirs = claims_of(&entries);
+    fn enter_cluster(&mut self, now: Instant, via: &NodeId, page: Page) {
         self.reputation.note_joined();
+        let rest = self.merge_list(now, via, page);
+        self.surge.note_seed(now, via, self.view.live());
+        self.compare(now, via, rest, true);
+    }
+
+    /// Merges the first page of a seed's list. Returns the buckets that are not on it.
+    fn merge_list(&mut self, now: Instant, via: &NodeId, Page { entries, next }: Page) -> BTreeSet<u8> {
+        let theirs = claims_of(&entries);
         self.learn_all(now, entries, via, true);
         let mut listed: BTreeSet<u8> = ALL_BUCKETS.collect();
         let rest = split_at(&mut listed, next);
         // This node may bring a cluster of its own, whose members the other side has never heard of.
         self.push_lacking(now, via, &theirs, listed.into_iter());
-        self.compare(now, via, rest, true);
+        rest
     }
 
     /// The two views may differ in these buckets. This node sends what it knows about the members in them, and receives

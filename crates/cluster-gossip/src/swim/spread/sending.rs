@@ -25,6 +25,9 @@ const VOTES_A_BATCH: usize = 100;
 /// With this many batches in a tick, gossip takes about 200 kB/s.
 const BATCHES_MAX: usize = 10;
 
+/// How many linked members a node talks to, unless it has more neighbours: twice as many as it usually has.
+const LISTENERS_MAX: usize = 40;
+
 /// A sequence number that no ping has, so that no ack matches it.
 const NO_PING: u64 = 0;
 
@@ -140,19 +143,42 @@ impl Swim {
         Packer { records: self.records(now), links, queue, user_broadcasts }
     }
 
+    /// The linked members that this node talks to unasked. A seed has a link to every node that it let in: it can neither
+    /// talk to them all, nor take a share of the traffic of each.
+    pub(crate) fn listeners(&self) -> Vec<NodeId> {
+        let mut live = self.links.live(&self.view);
+        if live.len() > LISTENERS_MAX {
+            live.sort_by_key(|node| (!self.plan.is_neighbour(node), self.view.is_suspect(node)));
+            live.truncate(live.partition_point(|node| self.plan.is_neighbour(node)).max(LISTENERS_MAX));
+        }
+        if let Some(seed) = self.surge.busy_seed().filter(|seed| !self.plan.is_neighbour(seed))
+            && live.iter().any(|node| node != seed && !self.view.is_suspect(node))
+        {
+            live.retain(|node| node != seed);
+        }
+        live
+    }
+
+    fn few_listeners(&mut self) -> Vec<NodeId> {
+        let mut listeners = self.listeners();
+        self.draws.shuffle(&mut listeners);
+        listeners.truncate(self.config.gossip_fanout);
+        listeners
+    }
+
     /// The gossip tick: sends the news to a few members.
     pub(crate) fn gossip(&mut self, now: Instant) {
         // If a vote waited for more than a second or two at each member, it would not reach the others before the
         // verdict is due.
         let batches = (self.queue.votes() / VOTES_A_BATCH).clamp(1, BATCHES_MAX);
         let sent_before = self.queue.times_sent_total();
-        let few = |_| self.links.sample(self.config.gossip_fanout, &self.view, &mut self.draws);
+        let few = |_| self.few_listeners();
         for to in (0..batches).flat_map(few).collect::<Vec<_>>() {
             self.send(now, &to, DatagramKind::Gossip, 0, None);
         }
         if self.queue.times_sent_total() == sent_before {
             // Votes that were withdrawn, and news about the only listener.
-            let (listeners, packer) = (self.links.live(&self.view), self.packer(now));
+            let (listeners, packer) = (self.listeners(), self.packer(now));
             let is_stale = |news: &&News| listeners.iter().all(|to| packer.update_for(news, to).is_none());
             let stale = self.queue.iter().filter(|_| !listeners.is_empty()).filter(is_stale);
             stale.cloned().collect::<Vec<_>>().iter().for_each(|news| self.queue.remove(news));
@@ -199,10 +225,8 @@ impl Swim {
         }
         let listeners = match self.pace.take_urgency(now) {
             Urgency::NextTick => return,
-            Urgency::Fanout | Urgency::Repeat => {
-                self.links.sample(self.config.gossip_fanout, &self.view, &mut self.draws)
-            }
-            Urgency::AllLinks => self.links.live(&self.view),
+            Urgency::Fanout | Urgency::Repeat => self.few_listeners(),
+            Urgency::AllLinks => self.listeners(),
         };
         for to in listeners {
             self.send_filled(now, &to, DatagramKind::Gossip, 0, None);
@@ -215,8 +239,7 @@ impl Swim {
     }
 
     pub(crate) fn sync_with_any(&mut self, now: Instant) {
-        let live_linked = self.links.live(&self.view);
-        if let Some(peer) = any_of(&live_linked, &mut self.draws) {
+        if let Some(peer) = any_of(&self.listeners(), &mut self.draws) {
             self.sync_with(now, &peer);
         }
     }

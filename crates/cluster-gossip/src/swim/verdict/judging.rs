@@ -101,9 +101,9 @@ impl Swim {
             if self.links.has(suspect) {
                 self.outbox.emit(Output::Dial { node: suspect.clone(), addr });
             }
-            self.links.live(&self.view).iter().for_each(|other| self.ask_about(now, other, suspect));
+            self.listeners().iter().for_each(|other| self.ask_about(now, other, suspect));
         } else if is_first {
-            let mut others = self.links.live(&self.view);
+            let mut others = self.listeners();
             others.retain(|other| !self.view.is_suspect(other));
             self.draws.shuffle(&mut others);
             others.iter().take(self.config.gossip_fanout).for_each(|other| self.send_accusation(now, other, suspect));
