@@ -29,6 +29,7 @@ use leases::Leases;
 
 use crate::health::Health;
 use crate::join::{Join, Seed as JoinSeed};
+use crate::joining::seed_dials::SeedDials;
 use crate::link_plan::LinkPlan;
 
 /// While a silence is being timed, the loop runs at least this often, so that the length of a gap is known.
@@ -76,9 +77,7 @@ pub struct Engine {
     join: Option<Join>,
     /// The seeds of the last join: where this node looks when it has lost all others.
     joined_through: Vec<JoinSeed>,
-    /// Seeds of the present round that are not dialled yet, and when the next batch is due.
-    seeds_to_dial: VecDeque<SocketAddr>,
-    next_seeds: Instant,
+    seeds_to_dial: SeedDials,
     /// Why the seeds of the last round failed.
     seeds_failed: Vec<(String, String)>,
     /// `joined_through` before a join that is tried only once: restored if that join fails.
@@ -134,8 +133,7 @@ impl Engine {
             features,
             join: None,
             joined_through: Vec::new(),
-            seeds_to_dial: VecDeque::new(),
-            next_seeds: Instant::ORIGIN,
+            seeds_to_dial: SeedDials::new(),
             seeds_failed: Vec::new(),
             before_join: None,
             has_joined: false,
@@ -235,7 +233,7 @@ impl Engine {
         let join = self.join.as_ref().and_then(Join::next_round);
         let leaving = self.swim.leave_progress().is_some();
         let links = if leaving { Instant::END } else { self.links.next_look() };
-        let dials = if self.seeds_to_dial.is_empty() { Instant::END } else { self.next_seeds };
+        let dials = self.seeds_to_dial.next_deadline();
         let work = self
             .swim
             .next_deadline()

@@ -8,3 +8,4 @@ pub(crate) mod join;
 pub(crate) mod link_plan;
 pub(crate) mod lookups;
 pub(crate) mod name_guard;
+pub(crate) mod seed_dials;

@@ -25,6 +25,9 @@ const PAUSE: Duration = Duration::from_secs(12);
 /// The number of addresses asked in one look, those that have waited longest first.
 const AT_ONCE: usize = 8;
 
+/// With more unknown addresses, the first looks ask only one: the cluster is probably still starting.
+const MANY: usize = 16;
+
 /// An address that leads into the cluster gets as many handshakes from all members as this many would make.
 const ASKERS: u32 = 8;
 
@@ -58,7 +61,7 @@ impl SeedWatch {
                 biased;
                 () = self.told.seeds.grown() => pause = PAUSE_FIRST,
                 () = tokio::time::sleep(pause.mul_f64(0.75 + draws.fraction() / 2.0)), if has_seeds => {
-                    self.look().await;
+                    self.look(pause < PAUSE).await;
                     pause = (pause * 2).min(PAUSE);
                 }
             }
@@ -77,9 +80,9 @@ impl SeedWatch {
         if is_remembered && !self.told.seeds.all().contains(&Seed::Addr(addr)) { STRANGER_PAUSE_MAX } else { PAUSE }
     }
 
-    async fn look(&mut self) {
+    async fn look(&mut self, is_early: bool) {
         let unknown = self.context.unknown(&self.context.places(self.seeds()).await.places);
-        let due = self.pick(&unknown);
+        let due = self.pick(&unknown, if is_early && unknown.len() > MANY { 1 } else { AT_ONCE });
         let Some(pool) = self.context.pool.upgrade() else { return };
         let answers = join_all(due.iter().map(|addr| pool.who_answers(*addr))).await;
         let mut found = BTreeSet::new();
@@ -95,13 +98,16 @@ impl SeedWatch {
         }
     }
 
-    fn pick(&mut self, unknown: &BTreeSet<SocketAddr>) -> Vec<SocketAddr> {
+    fn pick(&mut self, unknown: &BTreeSet<SocketAddr>, at_once: usize) -> Vec<SocketAddr> {
         self.asked.retain(|addr, _| unknown.contains(addr));
         let next = |addr: &SocketAddr| self.asked.get(addr).and_then(|asked| asked.next);
-        let now = Some(self.context.clock.now());
-        let mut due: Vec<SocketAddr> = unknown.iter().copied().filter(|addr| next(addr) <= now).collect();
+        let now = self.context.clock.now();
+        let is_due = |addr: &SocketAddr| next(addr) <= Some(now) && !self.told.seeds.is_tried(now, *addr);
+        let mut due: Vec<SocketAddr> = unknown.iter().copied().filter(is_due).collect();
+        // In an order of its own, or all nodes would ask the same addresses first.
+        self.context.seed.derive("seed order", 0).stream().shuffle(&mut due);
         due.sort_by_key(next);
-        due.truncate(AT_ONCE);
+        due.truncate(at_once);
         due
     }
 

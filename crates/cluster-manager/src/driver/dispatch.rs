@@ -56,6 +56,9 @@ impl Driver {
                     if let Some(member) = target.node.as_ref().and_then(|node| self.engine.swim().member(node)) {
                         self.pool.set_second_address(member.node(), member.claim.facts.also_at());
                     }
+                    if target.node.is_none() {
+                        self.whereabouts.seeds.note_dial(now, target.addr);
+                    }
                     match self.is_of_failed(&target) {
                         true => self.pool.dial_control_if_there(target),
                         false => self.pool.dial_control(target),

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cluster_pool::{DialError, HelloError, Link};
-use cluster_types::NodeId;
+use cluster_types::{JoinFailure, NodeId};
 
 use crate::absentees::Absentees;
 use crate::engine::Engine;
-use crate::join::{Seed, Watched};
+use crate::join::{Seed, SeedFailure, Watched};
 
 /// Both are shared with the task that looks at them again.
 #[derive(Debug, Default, Clone)]
@@ -24,6 +24,11 @@ impl Whereabouts {
             Ok(link) => link.remote().addr != addr && link.remote().facts.also_at() != Some(addr),
             Err(error) => matches!(**error, DialError::Hello(HelloError::Myself)),
         };
+        if is_translated
+            || outcome.as_ref().is_err_and(|error| SeedFailure::from(&**error).failure != JoinFailure::Busy)
+        {
+            self.seeds.release(addr);
+        }
         self.seeds.add(is_translated.then_some(Seed::Addr(addr)));
     }
 

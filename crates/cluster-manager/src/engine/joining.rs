@@ -14,11 +14,6 @@ use crate::join::{Join, JoinStep, Seed as JoinSeed, SeedFailure, SeedOutcome};
 /// The number of discovered addresses that may wait for the end of a join.
 const DISCOVERED_MAX: usize = 4_096;
 
-/// The number of seeds dialled in one batch, and the time between two batches. Each dial costs a handshake: a thousand
-/// at once would keep the node from hearing the others.
-const SEEDS_AT_ONCE: usize = 32;
-const SEEDS_APART: Duration = Duration::from_millis(20);
-
 /// The number of failed seeds whose reasons are kept.
 const SEEDS_SHOWN: usize = 3;
 
@@ -196,11 +191,8 @@ impl Engine {
         if self.join.is_none() {
             self.seeds_to_dial.clear();
         }
-        if self.seeds_to_dial.is_empty() || now < self.next_seeds {
-            return;
-        }
-        let due = self.seeds_to_dial.len().min(SEEDS_AT_ONCE);
-        for addr in self.seeds_to_dial.drain(..due).collect::<Vec<_>>() {
+        let is_unlisted = self.links.has_any() && !self.swim.has_whole_view();
+        for addr in self.seeds_to_dial.take_due(now, is_unlisted || self.swim.has_join_surge(now)) {
             if self.awaited.own.contains(addr) {
                 let outcome = Err(self.note_myself(addr));
                 self.join.as_mut().and_then(|join| join.handle_dialled(addr, &outcome));
@@ -208,7 +200,6 @@ impl Engine {
                 self.outputs.push_back(Output::Dial(DialTarget { addr, node: None }));
             }
         }
-        self.next_seeds = now + SEEDS_APART;
     }
 
     pub(super) fn note_asked(&mut self, via: &NodeId, outcome: &Result<(), String>) {

@@ -14,6 +14,7 @@ use super::output::{DialFailure, Output};
 impl Engine {
     /// Dials the members that membership lacks a link to.
     pub(super) fn step_links(&mut self, now: Instant) {
+        self.links.note_surge(now, self.swim.has_join_surge(now), self.swim.is_view_growing(now));
         if self.swim.live_others() > self.swim.config().observers {
             self.links.wait_until_settled();
         }
@@ -72,7 +73,10 @@ impl Engine {
                     DialFailure::Myself => self.note_myself(target.addr),
                     other => other.into_failure(),
                 });
-                if let Some(via) = self.join.as_mut().and_then(|join| join.handle_dialled(target.addr, &outcome)) {
+                let asked = self.join.as_mut().and_then(|join| join.handle_dialled(target.addr, &outcome));
+                // A faster seed may have ended the join, and belong to another part of a cluster that is still forming.
+                let is_apart = |seed: &NodeId| self.swim.member(seed).is_none() && self.swim.leave_progress().is_none();
+                if let Some(via) = asked.or_else(|| outcome.ok().filter(is_apart)) {
                     self.swim.join(&via);
                 }
             }

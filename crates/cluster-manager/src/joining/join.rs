@@ -1,4 +1,4 @@
-//! Joins through seeds: tries all at once, and again with back-off until one of them accepts this node.
+//! Joins through seeds: tries all of them, and again with back-off until one of them accepts this node.
 
 mod failure;
 mod seed;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_failure::{Backoff, BackoffConfig};
+use cluster_failure::{Backoff, BackoffConfig, Jitter};
 use cluster_types::seed::Draws;
 use cluster_types::{Instant, JoinFailure, NodeId};
 
@@ -56,6 +56,10 @@ const SEEDS_MAX: usize = 4_096;
 /// The pause after a round in which every seed led to this node itself: the next one will hardly end otherwise.
 const PARKED_FOR: Duration = Duration::from_secs(15);
 
+/// The first and the longest pause after a seed was too busy. Thousands of nodes that retry every two seconds would keep
+/// it so.
+const BUSY_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+
 /// The progress of one seed in the present round.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Progress {
@@ -73,6 +77,7 @@ pub(crate) struct Join {
     /// The seeds of the present round and their progress. A name may have several addresses.
     places: BTreeMap<(Seed, Option<SocketAddr>), Progress>,
     backoff: Backoff,
+    busy_backoff: Backoff,
     draws: Draws,
     retry: bool,
     next_round: Option<Instant>,
@@ -94,8 +99,10 @@ pub(crate) enum JoinStep {
 impl Join {
     /// A join whose first round begins at once; with `retry` it never gives up.
     pub(crate) fn new(seeds: Vec<Seed>, retry: bool, now: Instant, seed: cluster_types::Seed) -> Self {
+        let busy = BackoffConfig::new(BUSY_PAUSE.0, BUSY_PAUSE.1, Jitter::Equal).unwrap_or(BackoffConfig::join());
         Self {
             seeds,
+            busy_backoff: Backoff::new(busy, seed.derive("busy", 0)),
             places: BTreeMap::new(),
             backoff: Backoff::new(BackoffConfig::join(), seed),
             draws: seed.derive("order", 0).stream(),
@@ -269,20 +276,22 @@ impl Join {
         if self.next_round.is_some() {
             return JoinStep::Wait;
         }
-        let report = self.report();
-        let settled = report.seeds.iter().all(|(_, outcome)| *outcome != SeedOutcome::Unsettled);
-        if report.joined() > 0 {
-            return JoinStep::Done(report);
-        }
-        if !settled {
+        let has_joined =
+            self.places.values().any(|progress| matches!(progress, Progress::Ended(SeedOutcome::Joined(_))));
+        if !has_joined && !self.places.values().all(|progress| matches!(progress, Progress::Ended(_))) {
             return JoinStep::Wait;
         }
-        if !self.retry {
+        let report = self.report();
+        if has_joined || !self.retry {
             return JoinStep::Done(report);
         }
         cluster_sites::reachable!(crate::sites::JOIN_ROUND_FAILED);
-        self.backoff.note_failure(now);
-        self.next_round = Some(if self.has_found_only_itself() { now + PARKED_FOR } else { self.backoff.ready_at() });
+        let is_busy = |(_, outcome): &(String, SeedOutcome)| {
+            matches!(outcome, SeedOutcome::Failed(SeedFailure { failure: JoinFailure::Busy, .. }))
+        };
+        let backoff = if report.seeds.iter().any(is_busy) { &mut self.busy_backoff } else { &mut self.backoff };
+        let pause = backoff.note_failure(now);
+        self.next_round = Some(now + if self.has_found_only_itself() { PARKED_FOR } else { pause });
         JoinStep::RoundFailed(report)
     }
 

@@ -27,6 +27,16 @@ const HEAD_START: Duration = Duration::from_millis(300);
 /// many start together, each arrival changes who its neighbours are, and many handshakes would be in vain.
 const SETTLING: Duration = Duration::from_secs(1);
 
+/// While the view grows fast, that time is prolonged in such steps, up to this long in all.
+const SETTLING_STEP: Duration = Duration::from_millis(200);
+const SETTLING_MAX: Duration = Duration::from_secs(10);
+
+/// The number of dials in flight during a surge. Probes wait behind handshakes, here and at the peers.
+const SURGE_DIALS_MAX: usize = 2;
+
+/// An older dial does not count for that limit: its target is probably dead, and costs nothing.
+const SURGE_DIAL_TURN: Duration = Duration::from_secs(1);
+
 /// How much longer [`HEAD_START`] is right after that.
 const CROWDED_FACTOR: u32 = 5;
 
@@ -50,11 +60,15 @@ pub(crate) struct LinkPlan {
     own: NodeId,
     seed: Seed,
     up: BTreeSet<NodeId>,
-    dialling: BTreeSet<NodeId>,
+    /// With the start of each dial.
+    dialling: BTreeMap<NodeId, Instant>,
     backoff: BTreeMap<NodeId, Wait>,
     next_look: Instant,
     /// The end of [`SETTLING`], once this node has joined; the origin if it was cut short.
     settled_at: Option<Instant>,
+    /// The end of [`SETTLING_MAX`].
+    settled_by: Instant,
+    is_surge: bool,
     /// Until when other newcomers may be making their first links too.
     crowded_until: Instant,
     /// When the dials of failed members so far would have been made at their pace.
@@ -79,7 +93,9 @@ impl LinkPlan {
             own,
             seed,
             up: BTreeSet::new(),
-            dialling: BTreeSet::new(),
+            dialling: BTreeMap::new(),
+            settled_by: Instant::ORIGIN,
+            is_surge: false,
             backoff: BTreeMap::new(),
             next_look: Instant::ORIGIN,
             settled_at: None,
@@ -105,7 +121,18 @@ impl LinkPlan {
 
     /// A member has let this node in.
     pub(crate) fn note_joined(&mut self, now: Instant) {
-        self.settled_at.get_or_insert(now + SETTLING);
+        if self.settled_at.is_none() {
+            self.settled_at = Some(now + SETTLING);
+            self.settled_by = now + SETTLING_MAX;
+        }
+    }
+
+    /// Follows whether many members have joined lately, and whether more are coming.
+    pub(crate) fn note_surge(&mut self, now: Instant, is_surge: bool, is_growing: bool) {
+        self.is_surge = is_surge;
+        if let Some(settled_at) = self.settled_at.as_mut().filter(|at| is_growing && **at > Instant::ORIGIN) {
+            *settled_at = (now + SETTLING_STEP).max(*settled_at).min(self.settled_by);
+        }
     }
 
     /// Postpones the next comparison if this node has only just joined.
@@ -114,6 +141,10 @@ impl LinkPlan {
             self.next_look = self.next_look.max(settled_at);
             self.crowded_until = settled_at + SETTLING;
         }
+    }
+
+    pub(crate) fn has_any(&self) -> bool {
+        !self.up.is_empty()
     }
 
     pub(crate) fn note_up(&mut self, node: &NodeId) {
@@ -140,7 +171,10 @@ impl LinkPlan {
 
     /// A dial of this plan ended.
     pub(crate) fn note_dialled(&mut self, now: Instant, node: &NodeId, succeeded: bool) {
-        if self.dialling.remove(node)
+        if self.is_surge {
+            self.look_now();
+        }
+        if self.dialling.remove(node).is_some()
             && !succeeded
             && let Some(wait) = self.backoff.get_mut(node)
         {
@@ -204,10 +238,13 @@ impl LinkPlan {
         // keep a fresh partition from healing.
         let failures = |node| self.backoff.get(node).filter(|_| self.prefers_recent).map(|w| w.backoff.failures());
         lost.sort_by_key(|(not_before, (node, _))| (failures(node), *not_before));
-        let wanted = wanted.iter().map(|target| (false, target));
+        // From this node's name on, or all nodes would dial the same members first.
+        let (before, after) =
+            wanted.split_at(wanted.iter().take_while(|(node, _)| self.is_surge && *node < self.own).count());
+        let wanted = after.iter().chain(before).map(|target| (false, target));
         let lost = lost.into_iter().map(|(_, target)| (true, target));
         for (is_lost, (node, addr)) in wanted.chain(lost) {
-            if self.up.contains(node) || self.dialling.contains(node) {
+            if self.up.contains(node) || self.dialling.contains_key(node) {
                 continue;
             }
             if self.dialling.len() >= if is_lost { DIALS_MAX / 2 } else { DIALS_MAX } {
@@ -218,13 +255,18 @@ impl LinkPlan {
                 reachable!(sites::DIAL_PUT_OFF);
                 continue;
             }
+            let recent = self.dialling.values().filter(|began| now < **began + SURGE_DIAL_TURN);
+            if self.is_surge && recent.count() >= SURGE_DIALS_MAX {
+                continue;
+            }
             if is_lost && !self.take_lost_turn(now) {
                 break;
             }
-            self.dialling.insert(node.clone());
+            self.dialling.insert(node.clone(), now);
             dials.push(DialTarget { addr: *addr, node: Some(node.clone()) });
         }
-        let ready = self.backoff.iter().filter(|(node, _)| !self.dialling.contains(*node)).map(|(_, w)| w.not_before);
+        let ready =
+            self.backoff.iter().filter(|(node, _)| !self.dialling.contains_key(*node)).map(|(_, w)| w.not_before);
         self.next_look = ready.filter(|at| *at > now).chain([self.next_look]).min().unwrap_or(self.next_look);
         dials
     }

@@ -53,6 +53,7 @@ fn kind(error: &DialError) -> JoinFailure {
                 CertificateFault::NotYetValid => JoinFailure::Clock,
                 _ => JoinFailure::Certificate,
             },
+            ConnectionError::GivenUp => JoinFailure::Busy,
             _ => JoinFailure::Other,
         },
         DialError::Hello(HelloError::NotItself { .. }) => JoinFailure::OtherCluster,

@@ -1,23 +1,52 @@
 //! The seeds that a node was told of, which it looks at again for as long as it runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use cluster_types::Instant;
 use tokio::sync::Notify;
 
 use super::{SEEDS_MAX, Seed};
+
+/// How long the dial of a join and its request for the list may take.
+const JOIN_MAX: Duration = Duration::from_secs(8);
 
 /// The seeds, shared by those who name them and the task that looks.
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
     /// Locked for one read or write.
     seeds: Mutex<BTreeSet<Seed>>,
+    /// The addresses that a join is trying, and until when at most. Locked likewise.
+    tried: Mutex<BTreeMap<SocketAddr, Instant>>,
     grown: Notify,
 }
 
 impl Watched {
     fn seeds(&self) -> MutexGuard<'_, BTreeSet<Seed>> {
         self.seeds.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn tried(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Instant>> {
+        self.tried.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A join dials this address.
+    pub(crate) fn note_dial(&self, now: Instant, addr: SocketAddr) {
+        let mut tried = self.tried();
+        tried.retain(|_, until| now < *until);
+        tried.insert(addr, now + JOIN_MAX);
+    }
+
+    /// The dial has ended, and another one may find more than it did.
+    pub(crate) fn release(&self, addr: SocketAddr) {
+        self.tried().remove(&addr);
+    }
+
+    /// Whether a join may still be waiting for this address. If the seed there is slow, a second handshake makes it slower.
+    pub(crate) fn is_tried(&self, now: Instant, addr: SocketAddr) -> bool {
+        self.tried().get(&addr).is_some_and(|until| now < *until)
     }
 
     /// Adds as many as there is room for.

@@ -179,3 +179,30 @@ fn with_new_credentials_a_stranger_may_be_a_member() {
     plan.forget_strangers();
     assert_eq!(dialled(&mut plan, 1_000, &[], &["z"]), "z");
 }
+
+#[test]
+fn a_newcomer_waits_while_the_view_grows_fast_but_not_for_ever() {
+    let mut plan = plan();
+    plan.note_joined(at(0));
+    for (ms, is_growing, settled) in
+        [(0, true, 1_000), (1_000, true, 1_200), (1_200, false, 1_200), (30_000, true, 10_000)]
+    {
+        plan.note_surge(at(ms), true, is_growing);
+        plan.wait_until_settled();
+        assert_eq!(plan.next_look(), at(settled));
+    }
+}
+
+#[test]
+fn in_a_surge_two_dials_are_in_flight_and_a_silent_one_holds_up_no_other() {
+    let mut plan = plan();
+    let mut dials = |ms, ended: Option<&str>| {
+        plan.note_surge(at(ms), true, false);
+        if let Some(node) = ended.map(|node| node.parse().unwrap()) {
+            plan.note_up(&node);
+            plan.note_dialled(at(ms), &node, true);
+        }
+        plan.reconcile(at(ms), &peers(&["u", "v", "w", "x", "y", "z"]), &[]).len()
+    };
+    assert_eq!([dials(0, None), dials(10, None), dials(20, Some("u")), dials(1_020, None)], [2, 0, 1, 2]);
+}
