@@ -9,6 +9,7 @@ mod membership;
 mod metadata;
 mod returns;
 mod standings;
+mod starts;
 mod verdicts;
 mod views;
 mod worst;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use cluster_gossip::SwimConfig;
 
 use super::batch::{LARGE, run, run_all};
-use super::{joins, metadata, views, worst};
+use super::{joins, metadata, starts, views, worst};
 use crate::measure::{Conditions, Crash, Outcome, Path, crash_at, html, markdown, phases};
 
 /// The parts that can be run alone.
@@ -27,11 +27,22 @@ pub(crate) enum Part {
     Views,
     /// All nodes join through one: what does it cost that one?
     Joins,
+    /// All nodes start at once with little CPU time, through one seed and from state files.
+    Starts,
 }
 
 impl Part {
-    const ALL: [Self; 8] =
-        [Self::Sizes, Self::Paths, Self::Phases, Self::Large, Self::Worst, Self::Metadata, Self::Views, Self::Joins];
+    const ALL: [Self; 9] = [
+        Self::Sizes,
+        Self::Paths,
+        Self::Phases,
+        Self::Large,
+        Self::Worst,
+        Self::Metadata,
+        Self::Views,
+        Self::Joins,
+        Self::Starts,
+    ];
 }
 
 /// A table and its heading.
@@ -54,6 +65,10 @@ pub(crate) fn membership(jobs: usize, seed: u64, nodes_max: usize, part: Option<
             }
             Part::Metadata => {
                 good &= metadata::print(jobs, seed, nodes_max);
+                continue;
+            }
+            Part::Starts => {
+                good &= starts::print(seed, nodes_max);
                 continue;
             }
             Part::Views => {

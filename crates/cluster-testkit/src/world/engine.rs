@@ -83,6 +83,8 @@ enum SimEvent {
     Wake { node: usize },
     /// A node with a CPU budget has finished its last turn.
     CpuFree { node: usize },
+    /// It begins the next inbound handshake, behind all else that has arrived.
+    Accept { node: usize },
     /// A datagram arrives.
     Datagram { from: usize, to: usize, link: LinkKey, bytes: Vec<u8> },
     /// One leg of an exchange is sent again.
@@ -117,6 +119,7 @@ impl SimEvent {
         match self {
             Self::Wake { node, .. }
             | Self::CpuFree { node }
+            | Self::Accept { node }
             | Self::Lie { node }
             | Self::LookAtSeeds { node, .. }
             | Self::End { node, .. }

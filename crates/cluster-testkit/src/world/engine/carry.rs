@@ -103,6 +103,7 @@ impl EngineWorld {
             SimEvent::Wake { .. } | SimEvent::CpuFree { .. } => {}
             SimEvent::End { life, .. } if life == self.nodes[i].life() => return self.exit(i),
             SimEvent::End { .. } => {}
+            SimEvent::Accept { node } => self.accept_next(node),
             SimEvent::Lie { node } => self.lie(node),
             SimEvent::Datagram { from, link, bytes, .. } => self.arrive(from, i, link, &bytes),
             SimEvent::Again { exchange, leg, repeats, .. } => self.try_leg(exchange, leg, repeats),

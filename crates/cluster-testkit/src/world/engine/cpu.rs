@@ -1,7 +1,7 @@
 //! The processors of the engine world. Handshakes, signatures, packets and bytes are always counted. With a budget they
 //! also take time, and what arrives at a busy node waits.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use cluster_types::Instant;
@@ -17,9 +17,6 @@ const BYTE_NS: u64 = 10;
 
 /// How many packets may wait, as in a socket's buffer. Further ones are lost.
 const INBOX_MAX: usize = 2_048;
-
-/// How many inbound handshakes may be in flight, as in the pool.
-const HANDSHAKES_MAX: usize = 256;
 
 /// What processes have spent CPU time on. Both ends count a handshake, a packet and its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -72,12 +69,11 @@ pub(super) struct Cpu {
     /// When the present turn ends, which a [`SimEvent::CpuFree`] announces.
     busy_until: Option<Instant>,
     inbox: VecDeque<SimEvent>,
-    handshakes: BTreeSet<u64>,
 }
 
 impl Cpu {
     pub(super) const fn new(cores: f64) -> Self {
-        Self { cores, charged: Duration::ZERO, busy_until: None, inbox: VecDeque::new(), handshakes: BTreeSet::new() }
+        Self { cores, charged: Duration::ZERO, busy_until: None, inbox: VecDeque::new() }
     }
 
     /// What the process handles now that `event` has happened. Timers do not wait behind packets.
@@ -103,10 +99,30 @@ impl Cpu {
         self.busy_until = (!cost.is_zero() || !self.inbox.is_empty()).then(|| now + cost.div_f64(self.cores));
         self.busy_until
     }
+}
 
-    /// Whether there is room for another inbound handshake.
-    pub(super) fn admit(&mut self, exchange: u64, is_in_flight: impl Fn(&u64) -> bool) -> bool {
-        self.handshakes.retain(is_in_flight);
-        self.handshakes.len() < HANDSHAKES_MAX && self.handshakes.insert(exchange)
+/// The dials that wait for their handshakes at a busy process, within the pool's limits.
+#[derive(Debug, Default)]
+pub(super) struct Backlog(VecDeque<(u64, Instant)>);
+
+impl Backlog {
+    const LEN_MAX: usize = 256;
+    const WAIT_MAX: Duration = Duration::from_secs(3);
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether the dial waits here.
+    pub(super) fn push(&mut self, now: Instant, exchange: u64) -> bool {
+        let is_repeated = self.0.iter().any(|(waiting, _)| *waiting == exchange);
+        let has_room = self.0.len() < Self::LEN_MAX;
+        self.0.extend((has_room && !is_repeated).then_some((exchange, now)));
+        has_room || is_repeated
+    }
+
+    /// The next dial, and whether it is still worth a handshake.
+    pub(super) fn pop(&mut self, now: Instant) -> Option<(u64, bool)> {
+        self.0.pop_front().map(|(exchange, since)| (exchange, now.since(since) < Self::WAIT_MAX))
     }
 }

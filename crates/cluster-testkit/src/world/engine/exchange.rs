@@ -9,9 +9,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_gossip::RequestToken;
+use cluster_manager::SeedFailure;
 use cluster_manager::engine::DialFailure;
 use cluster_pool::DialTarget;
-use cluster_types::{Instant, NodeId};
+use cluster_types::{Instant, JoinFailure, NodeId};
 
 use super::{EngineWorld, SimEvent};
 use crate::later;
@@ -79,7 +80,9 @@ impl Exchange {
     fn abandoned(&self) -> Option<Self> {
         let what = match &self.what {
             What::Dial(_) if self.leg == 0 => What::AbandonedDial,
-            What::Request { token: Some(_), kind, body } => What::Request { token: None, kind: *kind, body: body.clone() },
+            What::Request { token: Some(_), kind, body } => {
+                What::Request { token: None, kind: *kind, body: body.clone() }
+            }
             _ => return None,
         };
         Some(Self { what, deadline: self.deadline + DIAL_TIMEOUT, ..*self })
@@ -159,9 +162,11 @@ impl EngineWorld {
             // One of the two processes has restarted since and does not know the exchange.
             return;
         }
+        if leg == 0 && matches!(exchange.what, What::Dial(_) | What::AbandonedDial) {
+            return self.take_dial(id, to);
+        }
         exchange.leg += 1;
         match &exchange.what {
-            What::Dial(_) | What::AbandonedDial if leg == 0 => self.accept(id, to),
             What::AbandonedDial => {}
             What::Refusal(_) => self.fail(id, "too many handshakes at once"),
             What::Dial(_) => self.advance_dial(id, leg, (from, to)),
@@ -186,13 +191,36 @@ impl EngineWorld {
     }
 
     /// Handles the first packet of a dial.
-    fn accept(&mut self, id: u64, to: usize) {
-        let is_in_flight = |id: &u64| self.exchanges.contains_key(id);
-        if self.nodes[to].cpu.as_mut().is_none_or(|cpu| cpu.admit(id, is_in_flight)) {
-            self.nodes[to].work.handshakes += 1;
-        } else if let Some(exchange) = self.exchanges.get_mut(&id)
-            && let What::Dial(target) = &exchange.what
-        {
+    fn take_dial(&mut self, id: u64, to: usize) {
+        let was_empty = self.nodes[to].backlog.is_empty();
+        if self.nodes[to].cpu.is_none() {
+            self.answer_dial(id, true);
+        } else if !self.nodes[to].backlog.push(self.now, id) {
+            self.answer_dial(id, false);
+        } else if was_empty {
+            self.push(self.now, SimEvent::Accept { node: to });
+        }
+    }
+
+    /// Begins one handshake, and refuses the dials that have waited too long.
+    pub(super) fn accept_next(&mut self, node: usize) {
+        while let Some((id, is_accepted)) = self.nodes[node].backlog.pop(self.now) {
+            self.answer_dial(id, is_accepted);
+            if is_accepted {
+                break;
+            }
+        }
+        if !self.nodes[node].backlog.is_empty() {
+            self.push(self.now, SimEvent::Accept { node });
+        }
+    }
+
+    fn answer_dial(&mut self, id: u64, is_accepted: bool) {
+        let Some(exchange) = self.exchanges.get_mut(&id) else { return };
+        exchange.leg = 1;
+        if is_accepted {
+            self.nodes[exchange.to].work.handshakes += 1;
+        } else if let What::Dial(target) = &exchange.what {
             exchange.what = What::Refusal(target.clone());
         }
         self.try_leg(id, 1, 0);
@@ -288,7 +316,11 @@ impl EngineWorld {
         let engine = &mut self.nodes[from].engine;
         match what {
             What::AbandonedDial => {}
-            What::Dial(target) | What::Refusal(target) => engine.handle_dialled(now, &target, Err(DialFailure::Reason(why.into()))),
+            What::Refusal(target) => {
+                let failure = SeedFailure { failure: JoinFailure::Busy, reason: why.to_owned() };
+                engine.handle_dialled(now, &target, Err(DialFailure::Reason(failure)));
+            }
+            What::Dial(target) => engine.handle_dialled(now, &target, Err(DialFailure::Reason(why.into()))),
             What::Visit(addr) => engine.handle_rival(now, addr, None),
             What::Request { token, .. } | What::Answer { token, .. } => {
                 if let Some(token) = token {

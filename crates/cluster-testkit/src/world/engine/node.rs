@@ -9,7 +9,7 @@ use cluster_manager::engine::{HEARTBEAT, Output};
 use cluster_types::{Incarnation, Instant, NodeId};
 
 use super::SimEvent;
-use super::cpu::{Cpu, Work};
+use super::cpu::{Backlog, Cpu, Work};
 use super::links::{LinkEnd, Links, Number};
 use super::seal::WorldSeal;
 
@@ -42,6 +42,7 @@ pub(super) struct Node {
     pub(super) first: Incarnation,
     /// `None` if work takes no time.
     pub(super) cpu: Option<Cpu>,
+    pub(super) backlog: Backlog,
     /// Without the signatures, which the seal counts.
     pub(super) work: Work,
     gap: GapRule,
@@ -72,6 +73,7 @@ impl Node {
             name_lost: false,
             began: 0,
             cpu: None,
+            backlog: Backlog::default(),
             work: Work::default(),
             gap: GapRule::new(now),
         }
