@@ -2,6 +2,7 @@
 //! cost at rest, and how soon all know of a kill.
 
 mod fleet;
+mod start;
 mod usage;
 
 use std::io::{Read, Write};
@@ -9,18 +10,16 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use fleet::{Fleet, Program, TOGETHER_MAX};
+use fleet::{Fleet, Program};
 use usage::Usage;
 
-const STARTS: usize = 5;
 const KILLS: usize = 3;
 
-/// Each start but the last is given up after this long, and counts as that. An agent of serf that misses a join may take
-/// minutes to learn of it.
-const START_MAX: Duration = Duration::from_secs(15);
+/// Larger clusters of serf do not reliably come to rest on two cores.
+const AT_REST_MAX: usize = 100;
 
-/// The last start gets longer, because its agents are measured afterwards.
-const LAST_START_MAX: Duration = Duration::from_secs(90);
+/// An agent of serf that misses a join may take minutes to learn of it.
+const START_MAX: Duration = Duration::from_secs(90);
 
 /// An agent that has missed a join never reports that member's death.
 const KILL_MAX: Duration = Duration::from_secs(30);
@@ -29,9 +28,7 @@ const KILL_MAX: Duration = Duration::from_secs(30);
 const SETTLE: Duration = Duration::from_secs(20);
 const REST: Duration = Duration::from_secs(20);
 
-const ROWS: [&str; 7] = [
-    "from the first start until all know all, ms",
-    "the same, fastest start",
+const ROWS: [&str; 5] = [
     "CPU at rest, % of a core each",
     "wake-ups at rest, a second",
     "resident memory, MiB",
@@ -45,23 +42,26 @@ pub(crate) fn compare(agent: &Path, sizes: &[u8]) {
     for size in sizes.iter().map(|size| usize::from(*size)) {
         let pki = tempfile::tempdir().expect("a directory");
         let programs = [Program::ours(agent, pki.path()), Program::Serf];
-        let [ours, serf] = programs.each_ref().map(|program| measure(program, size));
-        println!("| {size} agents | ours | serf | ratio |\n|---|---:|---:|---:|");
-        for (row, (ours, serf)) in ROWS.into_iter().zip(ours.into_iter().zip(serf)) {
-            println!("| {row} | {ours:.3} | {serf:.3} | {:.3} |", ours / serf);
+        println!("\n| {size} agents | ours | serf | ratio |\n|---|---:|---:|---:|");
+        print(start::ROWS, start::medians(&programs, size));
+        if size <= AT_REST_MAX {
+            print(ROWS, programs.each_ref().map(|program| measure(program, size)));
+            println!("\nWaking {size} processes that only echo a byte takes {:.1} ms.", wake(size));
         }
-        println!("\nWaking {size} processes that only echo a byte takes {:.1} ms.\n", wake(size));
+    }
+}
+
+fn print<const N: usize>(rows: [&str; N], [ours, serf]: [[f64; N]; 2]) {
+    for (row, (ours, serf)) in rows.into_iter().zip(ours.into_iter().zip(serf)) {
+        println!("| {row} | {ours:.3} | {serf:.3} | {:.3} |", ours / serf);
     }
 }
 
 /// The figures for [`ROWS`].
-fn measure(program: &Program, size: usize) -> [f64; 7] {
-    let starts = if size <= TOGETHER_MAX { STARTS } else { 1 };
-    let mut joins = Vec::from_iter((1..starts).map(|_| Fleet::start(program, size, START_MAX).1));
-    let (mut fleet, joined) = Fleet::start(program, size, LAST_START_MAX);
-    joins.push(joined);
-    eprintln!("{size} agents of {}: starts {joins:.2?}", program.name());
-    let fastest = joins.iter().min().expect("a start").as_secs_f64() * 1e3;
+fn measure(program: &Program, size: usize) -> [f64; 5] {
+    let mut fleet = Fleet::prepare(program, size);
+    fleet.release();
+    fleet.until_known(size * (size - 1), Instant::now() + START_MAX);
     std::thread::sleep(SETTLE);
     let (before, began) = (Usage::mean_of(&fleet.ids()), Instant::now());
     std::thread::sleep(REST);
@@ -76,7 +76,7 @@ fn measure(program: &Program, size: usize) -> [f64; 7] {
     eprintln!("{size} agents of {}: kills {kills:.2?}", program.name());
     let kill = median_ms(kills);
     let (cpu, wakeups) = ((after.cpu_s - before.cpu_s) / seconds, (after.wakeups - before.wakeups) / seconds);
-    [median_ms(joins), fastest, cpu * 100.0, wakeups, after.resident_mib, after.proportional_mib, kill]
+    [cpu * 100.0, wakeups, after.resident_mib, after.proportional_mib, kill]
 }
 
 /// The least that it can take to tell so many processes anything, in ms.

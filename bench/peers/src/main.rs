@@ -32,8 +32,8 @@ enum What {
         /// The agent's binary.
         #[arg(long)]
         agent: std::path::PathBuf,
-        /// How many agents. More than 100 start one after the other.
-        #[arg(default_values_t = [64, 250], value_parser = clap::value_parser!(u8).range(5..))]
+        /// How many agents. Of more than 100, only the start is measured.
+        #[arg(default_values_t = [64, 128, 250], value_parser = clap::value_parser!(u8).range(5..))]
         sizes: Vec<u8>,
     },
     /// Blocks some of 128 nodes on and off, and counts healthy nodes declared failed.

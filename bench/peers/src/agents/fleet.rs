@@ -10,12 +10,6 @@ use std::time::{Duration, Instant};
 
 const FIRST_START_MAX: Duration = Duration::from_secs(30);
 
-/// More agents start one after the other: two cores cannot do all their handshakes at once.
-pub(super) const TOGETHER_MAX: usize = 100;
-
-/// Every member works for each join, and here they share the cores. So starts are this far apart for each that runs.
-const APART: Duration = Duration::from_millis(3);
-
 /// Both run with their default settings, which leave serf's traffic unencrypted.
 pub(super) enum Program {
     Ours { agent: PathBuf, pki: PathBuf },
@@ -78,30 +72,43 @@ type Said = (Instant, usize, News, usize);
 pub(super) struct Fleet {
     agents: Vec<Child>,
     said: Receiver<Said>,
+    known: BTreeSet<(usize, usize)>,
+    last_known: Option<Instant>,
+    failures: usize,
 }
 
 impl Fleet {
-    /// Starts one agent, and then all others. Also returns how long it took from then until all knew all,
-    /// or the time that it was willing to wait.
-    pub(super) fn start(program: &Program, size: usize, timeout: Duration) -> (Self, Duration) {
+    /// Starts one agent. The others wait for [`release`](Self::release).
+    pub(super) fn prepare(program: &Program, size: usize) -> Self {
         // serf does not tell which port it got. So each agent has its own address, and all have this port's number.
         let reserved = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = reserved.local_addr().expect("it is bound").port();
         let addr = |i: usize| SocketAddr::from(([127, 0, 1 + (i / 250) as u8, 1 + (i % 250) as u8], port));
         let (say, said) = channel();
-        let mut fleet = Self { agents: Vec::new(), said };
+        let mut fleet = Self { agents: Vec::new(), said, known: BTreeSet::new(), last_known: None, failures: 0 };
         fleet.add(program.command("n0", addr(0), None), say.clone());
         fleet.release();
         fleet.until(1, FIRST_START_MAX, |_, news, _| news == News::Alive).expect("it starts");
         (1..size).for_each(|i| fleet.add(program.command(&format!("n{i}"), addr(i), Some(addr(0))), say.clone()));
-        let began = Instant::now();
-        for (running, agent) in (0..).zip(&mut fleet.agents).filter(|_| size > TOGETHER_MAX) {
-            drop(agent.stdin.take());
-            std::thread::sleep(running * APART);
+        fleet
+    }
+
+    /// Follows what the agents say, until so many pairs know each other. `None` if they do not by the deadline.
+    pub(super) fn until_known(&mut self, pairs: usize, deadline: Instant) -> Option<Instant> {
+        while self.known.len() < pairs {
+            let (at, by, news, about) =
+                self.said.recv_timeout(deadline.checked_duration_since(Instant::now())?).ok()?;
+            self.failures += usize::from(news == News::Failed);
+            if news == News::Alive && by != about && self.known.insert((by, about)) {
+                self.last_known = Some(at);
+            }
         }
-        fleet.release();
-        let ended = fleet.until(size * (size - 1), timeout, |by, news, about| news == News::Alive && by != about);
-        (fleet, ended.unwrap_or_else(Instant::now) - began)
+        self.last_known
+    }
+
+    /// How many verdicts were reported meanwhile.
+    pub(super) const fn failures(&self) -> usize {
+        self.failures
     }
 
     fn add(&mut self, mut command: Command, say: Sender<Said>) {
@@ -114,7 +121,7 @@ impl Fleet {
         self.agents.push(child);
     }
 
-    fn release(&mut self) {
+    pub(super) fn release(&mut self) {
         self.agents.iter_mut().for_each(|agent| drop(agent.stdin.take()));
     }
 

@@ -20,12 +20,19 @@ impl Usage {
 }
 
 /// Not from `/proc`, whose ticks of 10 ms are as long as all the work of an idle agent in ten seconds.
-fn cpu_s(id: u32) -> f64 {
+pub(super) fn cpu_s(id: u32) -> f64 {
     let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
     // SAFETY: both write only to the variables that they are given.
     let failed = unsafe { libc::clock_getcpuclockid(id as i32, &mut clock) | libc::clock_gettime(clock, &mut time) };
     assert_eq!(failed, 0, "process {id} has ended");
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+}
+
+/// What all processes of this network namespace have sent over loopback.
+pub(super) fn loopback_bytes() -> f64 {
+    let table = std::fs::read_to_string("/proc/net/dev").expect("Linux counts traffic");
+    let bytes = |line: &str| line.trim_start().strip_prefix("lo:")?.split_whitespace().next()?.parse().ok();
+    table.lines().find_map(bytes).expect("there is a loopback device")
 }
 
 fn wakeups(id: u32) -> f64 {
