@@ -299,16 +299,16 @@ async fn a_taken_port_has_the_io_error_in_its_chain_once() {
 async fn a_start_that_fails_says_why_and_leaves_nothing() {
     let authority = authority();
     let a = start("a", &authority).await;
-    let taken = Cluster::local("c", &authority).bind(a.local_addr()).start().await.expect_err("the port is taken");
+    let taken = Cluster::local("fails", &authority).bind(a.local_addr()).start().await.expect_err("the port is taken");
     assert!(matches!(taken, StartError::Bind(_)), "{taken}");
-    let bad = Cluster::local("c", &authority).configure(|config| config.swim.observers = 0).start().await;
+    let bad = Cluster::local("fails", &authority).configure(|config| config.swim.observers = 0).start().await;
     assert_eq!(
         bad.expect_err("nobody looks").to_string(),
         "[membership] observers = 0: it must be 1 to 256: each member needs an observer"
     );
     assert!(Cluster::local("not a name", &authority).start().await.is_err());
     #[cfg(target_os = "linux")]
-    assert!(!threads().iter().any(|name| name == "cluster c"));
+    assert!(!threads().iter().any(|name| name == "cluster fails"));
 }
 
 #[tokio::test]
