@@ -65,7 +65,7 @@ fn a_short_list_is_gossiped_with_the_tick_and_a_long_one_only_compared() {
     for (count, lists, is_gossiped) in [(16, 1, true), (17, 1, false), (32, 2, true), (33, 2, false)] {
         let mut hand = Hand::settled(&PEERS);
         for list in 0..lists {
-            let member = |i| entry(crate::hand::raised(alive(&format!("p{i}")), list), None);
+            let member = |i| entry(raised(alive(&format!("p{i}")), list), None);
             ask(&mut hand, &Request::Push((0..count).map(member).collect()));
         }
         assert_eq!(hand.sent(), []);

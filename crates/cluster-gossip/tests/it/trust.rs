@@ -3,6 +3,7 @@
 mod attacks;
 mod certificates;
 mod origins;
+mod overtaken;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -297,23 +298,6 @@ fn a_claim_by_the_subject_overrides_an_unproven_one_with_a_higher_incarnation() 
     tell(&mut hand, "a", Update::unproven(state(alive("y"), State::Suspect)));
     hand.link("y");
     assert_eq!(held(&hand, "y").unwrap().0, State::Suspect);
-}
-
-/// The member has refuted a suspicion while its hello was on the way, and a third node's list came first.
-#[test]
-fn a_claim_by_the_subject_that_was_overtaken_does_not_lower_its_incarnation() {
-    for listed in [State::Alive, State::Suspect] {
-        let mut hand = sealed();
-        let later = raised(alive("y"), 1);
-        tell(&mut hand, "a", Update::unproven(state(later.clone(), listed)));
-        hand.link("y");
-        tell(&mut hand, "y", Update::unproven(alive("y")));
-        assert_eq!(held(&hand, "y"), Some((listed, later.incarnation)));
-        let entry = Entry { update: Update::unproven(later), metadata: None, gone_for: Duration::ZERO };
-        let push = Request::Push(vec![entry]).encode();
-        let is_told = |output| matches!(output, cluster_gossip::Output::Request { to, kind, body, .. } if to == node("y") && (kind, &body) == (push.0, &push.1));
-        assert!(hand.read().into_iter().any(is_told), "if the claim was made up, the member must refute it");
-    }
 }
 
 /// An accusation of a former life, whose incarnation equals the first one of the present life. It is outdated, and its
