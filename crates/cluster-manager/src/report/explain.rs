@@ -245,11 +245,10 @@ fn sentence(evidence: &Evidence) -> String {
     };
     let mut words = format!("{how}; silent for {}", span(evidence.silence));
     if !evidence.accusers.is_empty() {
-        words += &format!(
-            "; suspected by {} ({} needed for the shortest timeout)",
-            names(&evidence.accusers),
-            evidence.votes_needed
-        );
+        words += &format!("; suspected by {}", names(&evidence.accusers));
+        if evidence.accusation != Accusation::ProcessEnded {
+            words += &format!(" ({} needed for the shortest timeout)", evidence.votes_needed);
+        }
     }
     if evidence.helpers_asked > 0 {
         words += &format!(
