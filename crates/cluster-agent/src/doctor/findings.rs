@@ -310,6 +310,7 @@ mod tests {
         let mut all = healthy();
         let sees = &mut all[0].answer.as_mut().unwrap().checkup.sees;
         sees[1].round_trip_us = None;
+        sees[1].largest_packet = None;
         let states = ["a", "b", "c"].map(|node| (node.into(), "alive".into())).into();
         assert_eq!(Vec::from_iter(beyond(&states, sees.clone()).into_iter().map(|sight| sight.node)), ["a", "c"]);
         assert_eq!(of(&all), []);
