@@ -72,15 +72,12 @@ mod tests {
         assert_eq!(waited_for("42 (a) S 1"), None);
     }
 
-    /// CPU time increases sooner or later, or this would never end. The system counts in steps, so the test does not
-    /// check the amount.
+    /// CPU time increases sooner or later. The system counts in steps, so the test does not check the amount.
     #[test]
     fn work_counts() {
         let watch = Stopwatch::start_with_children();
-        let mut n = 0_u64;
         while watch.seconds() == 0.0 {
-            n = std::hint::black_box(n + 1);
+            assert!(watch.began.elapsed() < Duration::from_secs(30), "this loop's own work was never counted");
         }
-        assert!(n > 0);
     }
 }
