@@ -62,18 +62,18 @@ fn many_seeds_do_not_keep_a_node_from_its_work() {
     let seeds = (100..200).map(|port| JoinSeed::Addr(addr(port)));
     engine.join(at(0), seeds.collect(), true);
     let mut dialled = read(&mut engine).0;
-    assert_eq!(dialled.len(), 32);
+    assert_eq!(dialled.len(), 2);
     engine.handle_timeout(at(10));
-    assert_eq!((read(&mut engine).0, engine.next_work()), (vec![], at(20)));
-    for ms in [20, 40] {
+    assert!(read(&mut engine).0.is_empty() && engine.next_work() <= at(400));
+    for ms in [400, 800, 1_200, 1_600, 1_620] {
         engine.handle_timeout(at(ms));
         dialled.extend(read(&mut engine).0);
     }
     dialled.sort_unstable();
     dialled.dedup();
-    assert_eq!(dialled.len(), 96, "each once");
-    engine.leave(at(41), None);
-    engine.handle_timeout(at(60));
+    assert_eq!(dialled.len(), 2 + 4 + 8 + 16 + 32 + 32, "each once");
+    engine.leave(at(1_621), None);
+    engine.handle_timeout(at(1_640));
     assert!(read(&mut engine).0.is_empty(), "nobody joins any more");
 }
 
