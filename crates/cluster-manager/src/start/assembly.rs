@@ -117,6 +117,7 @@ impl Assembly {
         host.transport.revoke(Arc::new(options.revoked.all()));
         let (spawner, transport) = (Arc::clone(&host.spawner), Arc::clone(&host.transport));
         let (pool, events) = ConnectionPool::start_on(spawner, transport, hello, self.config.pool.clone(), serving);
+        pool.pace_handshakes();
         pool.revoke(options.revoked.all());
         // Set only here.
         let _ = guard.pool.set(pool.downgrade());

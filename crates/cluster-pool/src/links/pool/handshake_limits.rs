@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub(super) struct HandshakeLimits {
+    is_paced: AtomicBool,
     beginning: Semaphore,
     max: usize,
     /// Handshakes in flight by address. Locked only to count.
@@ -37,7 +39,16 @@ pub(super) struct HandshakeGuard {
 
 impl HandshakeLimits {
     pub(super) fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { beginning: Semaphore::new(1), max, in_flight: Mutex::default() })
+        Arc::new(Self {
+            is_paced: AtomicBool::new(false),
+            beginning: Semaphore::new(1),
+            max,
+            in_flight: Mutex::default(),
+        })
+    }
+
+    pub(super) fn pace(&self) {
+        self.is_paced.store(true, Ordering::Relaxed);
     }
 
     fn in_flight(&self) -> MutexGuard<'_, BTreeMap<IpAddr, usize>> {
@@ -66,7 +77,7 @@ impl HandshakeGuard {
     /// Otherwise probes would wait behind hundreds of handshakes, and these would all end together, too late.
     pub(super) async fn wait_to_begin(&self) -> bool {
         let limits = &self.handshake_limits;
-        if limits.in_flight().values().sum::<usize>() <= UNPACED_MAX {
+        if !limits.is_paced.load(Ordering::Relaxed) || limits.in_flight().values().sum::<usize>() <= UNPACED_MAX {
             return true;
         }
         let permit = tokio::time::timeout(WAIT_MAX, limits.beginning.acquire()).await;
@@ -95,6 +106,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn many_handshakes_begin_one_at_a_time_until_their_peers_would_give_up() {
         let limits = HandshakeLimits::new(256);
+        limits.pace();
         let mut waiting = tokio::task::JoinSet::new();
         for guard in (0..100).filter_map(|last| limits.enter([10, 0, 0, last].into())) {
             waiting.spawn(async move { (guard.wait_to_begin().await, guard) });

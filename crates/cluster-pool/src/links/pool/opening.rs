@@ -18,6 +18,13 @@ use crate::link::Kept;
 use crate::transport::LinkClass;
 
 impl ConnectionPool {
+    /// Lets all other tasks run between two of many inbound handshakes. This is for a pool with a runtime of its own: a
+    /// busy application's runtime would hardly get to them.
+    #[doc(hidden)]
+    pub fn pace_handshakes(&self) {
+        self.0.handshakes.pace();
+    }
+
     /// The data link to a peer. If there is none, it is dialled at `addr`. Concurrent callers share one dial and its
     /// outcome.
     ///

@@ -118,8 +118,7 @@ pub(super) async fn report_refused(shared: Arc<Shared>) {
 }
 
 async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuard) {
-    // On the runtime of the data links, a handshake would also wait for all of the application's tasks.
-    if shared.links.is_some() && !handshake.wait_to_begin().await {
+    if !handshake.wait_to_begin().await {
         return refuse(&shared, incoming);
     }
     let from = incoming.remote_addr;
