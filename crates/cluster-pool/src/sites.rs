@@ -17,7 +17,7 @@ cluster_sites::sites! {
     PEER_BACKS_OFF_LONG: Sometimes "a peer waits a long time before it dials again";
     NEVER_DIALS_CONNECTED: Always "a peer never plans a dial while it is connected or connecting";
     PEER_RESTARTED: Reachable "a peer is found to have restarted";
-    NOT_TRIED: Reachable "a dial is skipped for a local reason";
+    NOT_TRIED: Reachable "a dial is deferred for lack of capacity";
     // peer/queue.rs
     LOWER_GIVES_WAY: Sometimes "a message is displaced by one of higher priority";
     PUT_BACK_IN_ORDER: Always "a requeued message is never newer than the one behind it";

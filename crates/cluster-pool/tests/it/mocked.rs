@@ -119,6 +119,22 @@ async fn a_peer_backs_off_and_stops_dialling_when_the_breaker_opens() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_peer_that_is_too_busy_for_handshakes_is_backed_off_from_but_opens_no_breaker() {
+    let busy = || ConnectError::Handshake { addr: addr(2), source: ConnectionError::GivenUp };
+    let mut transport = transport();
+    transport.expect_connect().returning(move |_, _| Err(busy()));
+    let pool = pool(transport);
+    let (peer, driver) = Peer::new(&pool, &Router::new(), b(), addr(2), PeerConfig::default()).unwrap();
+    let mut drivers = tokio::task::JoinSet::new();
+    drivers.spawn(driver.drive());
+    let error = peer.request(Channel(1), "x", Duration::from_secs(10)).await.unwrap_err();
+    assert!(matches!(error, PeerError::NotConnected { .. }), "{error}");
+    assert!(error.to_string().contains("has no capacity"), "{error}");
+    // The first delay is 50 to 100 ms, and they double: six take at most 6.3 s, and eight at least 12.75 s.
+    assert!((7..=8).contains(&pool.stats().total.dials), "{:?}", pool.stats());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_router_gives_each_handler_what_is_its_own() {
     let mut cluster = TestCluster::new(Wire::memory());
     let mut requests = MockRequestHandler::new();

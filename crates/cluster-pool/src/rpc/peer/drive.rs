@@ -7,8 +7,9 @@ use super::lifecycle::PeerState;
 use super::session::{End, Session, sleep_until};
 use super::shared::Shared;
 use super::watchdog::{watch_inbox, watch_queue};
-use crate::pool::{Lease, PoolError};
-use crate::transport::LinkClass;
+use crate::hello::HelloError;
+use crate::pool::{DialError, Lease, PoolError};
+use crate::transport::{ConnectError, ConnectionError, LinkClass};
 
 /// Runs a peer. When it ends or is dropped, the peer is closed and queued messages are reported as not sent.
 #[derive(Debug)]
@@ -87,9 +88,7 @@ impl PeerDriver {
         let Some(dialled) = self.dial().await else { return };
         match dialled {
             Ok(lease) => self.use_link(lease).await,
-            Err(error @ (PoolError::PoolFull { .. } | PoolError::Closing)) => {
-                shared.steer(|course, now| course.handle_not_tried(now, error.to_string()));
-            }
+            Err(error) if is_deferred(&error) => shared.steer(|course, now| course.handle_deferred(now, chain(&error))),
             Err(error) => {
                 let reason = chain(&error);
                 shared.steer(|course, now| course.handle_failed(now, reason));
@@ -154,5 +153,19 @@ fn chain(error: &PoolError) -> String {
     match error {
         PoolError::Dial { source, .. } | PoolError::DialAt { source, .. } => source.chain(),
         other => other.to_string(),
+    }
+}
+
+/// Whether this node could not dial, or the peer had no capacity for a handshake. An open circuit breaker would turn a
+/// busy second into half a minute of failed requests.
+fn is_deferred(error: &PoolError) -> bool {
+    match error {
+        PoolError::PoolFull { .. } | PoolError::Closing => true,
+        PoolError::Dial { source, .. } => matches!(
+            **source,
+            DialError::Connect(ConnectError::Handshake { source: ConnectionError::GivenUp, .. })
+                | DialError::Hello(HelloError::Connection(ConnectionError::GivenUp))
+        ),
+        _ => false,
     }
 }

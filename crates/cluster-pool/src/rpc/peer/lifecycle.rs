@@ -318,8 +318,8 @@ impl Lifecycle {
         }
     }
 
-    /// No attempt was made, for a reason on this side. Retries later, and does not count as a failure for the breaker.
-    pub(super) fn handle_not_tried(&mut self, now: Instant, reason: String) {
+    /// Either side had no capacity for the attempt. Retries later, and does not count as a failure for the breaker.
+    pub(super) fn handle_deferred(&mut self, now: Instant, reason: String) {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::Connecting { permit } => {
                 reachable!(sites::NOT_TRIED);

@@ -130,7 +130,7 @@ fn a_dial_that_was_never_attempted_backs_off_without_affecting_the_breaker() {
         while let Next::Wait(until) = course.next(now, true) {
             now = until;
         }
-        course.handle_not_tried(now, "the pool is full".into());
+        course.handle_deferred(now, "the pool is full".into());
     }
     assert_eq!((course.breaker(), course.failures()), (BreakerState::Closed, 10));
 }
@@ -148,7 +148,7 @@ fn a_dial_while_connected_or_connecting_is_none() {
         assert_eq!((course.next(at(60_000), wanted), course.life()), (Next::Rest, Some(FIRST)));
     }
     course.handle_failed(at(60_001), "of an attempt that was never made".into());
-    course.handle_not_tried(at(60_001), "nor this one".into());
+    course.handle_deferred(at(60_001), "nor this one".into());
     assert_eq!((course.life(), course.failures()), (Some(FIRST), 0));
     assert_eq!(course.take_events(), [PeerEvent::Connected { life: FIRST }]);
     // A link that comes up beside the current one replaces it, and both are reported in order.
@@ -219,7 +219,7 @@ proptest! {
                 Step::Connected { life } => course.handle_connected(now, life),
                 Step::Proof => course.handle_proof(),
                 Step::Failed => course.handle_failed(now, "no".into()),
-                Step::NotTried => course.handle_not_tried(now, "no room".into()),
+                Step::NotTried => course.handle_deferred(now, "no room".into()),
                 Step::Lost { orderly } => course.handle_disconnected(now, "over".into(), orderly),
                 Step::Rested => course.handle_rested(),
                 Step::Alive => course.handle_alive(),
