@@ -223,9 +223,9 @@ heading! {
     }
 }
 
-/// `[peers.backoff]`: see [`BackoffConfig`]. Both keys are required.
+/// `[peers.backoff]`: see [`BackoffConfig`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, default)]
 pub struct BackoffSettings {
     /// The delay after the first failed connection attempt. It doubles with each further failure, and jitter shortens
     /// it by up to half.
@@ -236,6 +236,12 @@ pub struct BackoffSettings {
     pub max: Span,
 }
 
+impl Default for BackoffSettings {
+    fn default() -> Self {
+        Self { initial: Duration::from_millis(100).into(), max: Duration::from_secs(30).into() }
+    }
+}
+
 impl BackoffSettings {
     fn checked(self) -> Result<BackoffConfig, ConfigError> {
         let field = |e: &ConfigError| if e.field == "max" { "backoff.max" } else { "backoff.initial" };
@@ -244,9 +250,9 @@ impl BackoffSettings {
     }
 }
 
-/// `[peers.breaker]`: see [`BreakerConfig`]. All keys are required.
+/// `[peers.breaker]`: see [`BreakerConfig`].
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, default)]
 pub struct BreakerSettings {
     /// The circuit breaker opens after this many failed connection attempts in a row.
     /// Default: `5`. Range: `1` to `4294967295`.
@@ -260,6 +266,17 @@ pub struct BreakerSettings {
     /// The longest time for which it stays open.
     /// Default: `5m`. Range: `cool_down` to `24h`.
     pub cool_down_max: Span,
+}
+
+impl Default for BreakerSettings {
+    fn default() -> Self {
+        Self {
+            failures: 5,
+            failure_rate: 0.5,
+            cool_down: Duration::from_secs(30).into(),
+            cool_down_max: Duration::from_secs(300).into(),
+        }
+    }
 }
 
 impl BreakerSettings {
@@ -277,7 +294,8 @@ impl BreakerSettings {
 }
 
 impl Tuning {
-    /// Applies the settings that are present and leaves the others as they are.
+    /// Applies the settings that are present and leaves the others as they are. `[peers.backoff]` and `[peers.breaker]`
+    /// each apply as a whole, with the default for a key that is left out.
     ///
     /// # Errors
     /// A value is invalid by itself. Whether all of them fit together is checked by [`ClusterConfig::check`].

@@ -151,6 +151,17 @@ fn every_setting_out_of_range_is_named_with_what_is_allowed() {
 }
 
 #[test]
+fn keys_of_the_backoff_and_the_breaker_can_be_left_out() {
+    for profile in ["lan", "wan", "local"] {
+        let peers = |text| ClusterConfig::from_toml(&format!("profile = '{profile}'\n{text}")).unwrap().peers;
+        assert_eq!(peers("[peers.backoff]").backoff, peers("").backoff);
+        assert_eq!(peers("[peers.breaker]").breaker, peers("").breaker);
+        let expected = BackoffConfig::new(Duration::from_secs(1), Duration::from_secs(30), Jitter::Equal);
+        assert_eq!(peers("[peers.backoff]\ninitial = '1s'").backoff, expected.unwrap());
+    }
+}
+
+#[test]
 fn invalid_settings_are_reported_with_their_line() {
     insta::assert_snapshot!(
         [
@@ -160,7 +171,7 @@ fn invalid_settings_are_reported_with_their_line() {
             "[peers]\nqueue_bytes_max = '5 pounds'",
             "[peers]\nqueue_bytes_max = -1",
             "[peers]\noverflow = 'explode'",
-            "[peers.backoff]\ninitial = '1s'",
+            "[peers.backoff]\ninital = '1s'",
             "[membership]\npause = '5 parsecs'",
             "profile = 'moon'",
             "bind = 'here'",
