@@ -129,7 +129,11 @@ impl LinkPlan {
 
     /// Follows whether many members have joined lately, and whether more are coming.
     pub(crate) fn note_surge(&mut self, now: Instant, is_surge: bool, is_growing: bool) {
-        self.is_surge = is_surge;
+        match (std::mem::replace(&mut self.is_surge, is_surge), is_surge) {
+            (false, true) => tracing::info!("a surge of joins has begun: links to new members open slowly"),
+            (true, false) => tracing::info!("the surge of joins has ended"),
+            _ => {}
+        }
         if let Some(settled_at) = self.settled_at.as_mut().filter(|at| is_growing && **at > Instant::ORIGIN) {
             *settled_at = (now + SETTLING_STEP).max(*settled_at).min(self.settled_by);
         }

@@ -194,6 +194,25 @@ fn a_newcomer_waits_while_the_view_grows_fast_but_not_for_ever() {
 }
 
 #[test]
+fn the_beginning_and_the_end_of_a_surge_are_logged_once() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    // With only one dispatcher, tracing disables a callsite for good if another test's thread reaches it first.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
+    let _logging = tracing::subscriber::set_default(subscriber);
+    let mut plan = plan();
+    for is_surge in [false, true, true, false, false] {
+        plan.note_surge(at(0), is_surge, false);
+    }
+    let logged = std::fs::read_to_string(log.path()).unwrap();
+    let lines = Vec::from_iter(logged.lines());
+    assert!(
+        matches!(lines[..], [first, last] if first.contains("has begun") && last.contains("has ended")),
+        "{logged}"
+    );
+}
+
+#[test]
 fn in_a_surge_two_dials_are_in_flight_and_a_silent_one_holds_up_no_other() {
     let mut plan = plan();
     let mut dials = |ms, ended: Option<&str>| {
