@@ -118,6 +118,8 @@ async fn received_data_is_shut_down_before_it_is_installed() {
 #[tokio::test]
 async fn a_full_disk_at_the_receiver_is_told_on_both_sides_and_not_tried_again_at_once() {
     let log = Arc::new(tempfile::tempfile().expect("a file"));
+    // With only one dispatcher, tracing disables a callsite for good if another test's thread reaches it first.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(Arc::clone(&log));
     let _logging = tracing::subscriber::set_default(subscriber.finish());
     let all = members(&["a", "b"], |builder| builder).await;
