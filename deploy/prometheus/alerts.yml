@@ -122,6 +122,16 @@ groups:
           description: A handler does not return, or a member does not answer on a channel.
           action: "`cluster health` on the node names the member and the channel."
 
+      - alert: ClusterShardsDisputed
+        # An owner that hangs cannot withdraw its announcement, and only the voters know that its leases have ended.
+        expr: count by (job, group) (cluster_shards_unowned > 0) and on (job, group) cluster_shards_unowned == 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.job }}: nodes that see shards of {{ $labels.group }} without an owner: {{ $value }}"
+          description: An owner's application hangs, or a node is cut off. Requests for those shards may fail.
+          action: "`cluster health` on a voter names an owner that has lost its leases: restart it. Otherwise run `cluster doctor`."
+
       - alert: ClusterCertificateNotRenewed
         # A certificate that lasts less than two weeks is renewed automatically.
         expr: |

@@ -161,6 +161,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="ClusterShardsUnowned",group="stuck"}', value: 1 }
           - { labels: '{alertname="ClusterShardsUnowned",group="gone"}', value: 1 }
+          - { labels: '{alertname="ClusterShardsDisputed",group="well"}', value: 1 }
 
   - name: a node with every other problem
     interval: 1m
