@@ -9,7 +9,7 @@ use traces::{Find, find, follow_spans};
 use tracing::Instrument;
 use tracing::subscriber::{DefaultGuard, NoSubscriber, set_default};
 use tracing_opentelemetry::OpenTelemetrySpanExt;
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::{Layer, registry};
 
@@ -115,6 +115,19 @@ async fn a_filter_that_hides_the_clusters_spans_does_not_split_the_trace() {
         let told = ask(&cluster, PASS_ON, &[("traceparent", PARENT), ("tracestate", "a=1")]).await;
         assert_eq!(told, format!("{TRACE} a=1"), "the filter of a layer: {of_layer}");
     }
+}
+
+/// The span of a request then exists, but OpenTelemetry does not know it.
+#[tokio::test]
+async fn a_log_that_is_more_verbose_than_the_traces_does_not_end_them() {
+    let cluster = teller().await;
+    let tracer = SdkTracerProvider::builder().build().tracer("books");
+    let spans = tracing_opentelemetry::layer().with_tracer(tracer).with_filter(LevelFilter::INFO);
+    let log = tracing_subscriber::fmt::layer().with_writer(std::io::sink).with_filter(LevelFilter::DEBUG);
+    let _recording = set_default(registry().with(spans).with(log));
+    let span = tracing::info_span!("http");
+    let trace = span.context().span().span_context().trace_id();
+    assert_eq!(ask(&cluster, PASS_ON, &[]).instrument(span).await, format!("{trace} none"));
 }
 
 #[tokio::test]

@@ -13,7 +13,9 @@ pub(crate) fn place() -> Option<(TraceParent, String)> {
     use opentelemetry::trace::TraceContextExt;
     use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-    let context = Span::current().context();
+    // A span that only a log has enabled is unknown to OpenTelemetry, whose own context has the next one around it.
+    let recorded = Some(Span::current().context()).filter(TraceContextExt::has_active_span);
+    let context = recorded.unwrap_or_else(opentelemetry::Context::current);
     let span = context.span();
     let place = span.span_context();
     place.is_valid().then(|| {
