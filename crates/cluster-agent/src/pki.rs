@@ -26,7 +26,11 @@ pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
                 Some(lifetime) => pki.issue_for(holder.clone(), now, *lifetime),
                 None => pki.issue(holder.clone(), now),
             };
-            made.map(|()| format!("issued {}", pki.certificate_path(holder).display()))
+            made.map(|()| {
+                let certificate = pki.certificate_path(holder);
+                warn_if_revoked(&pki, &certificate, now);
+                format!("issued {}", certificate.display())
+            })
         }
         PkiCommand::Csr { dir, whom, cluster, identity } => {
             let is_named = cluster.is_some();
@@ -53,7 +57,10 @@ pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
         PkiCommand::Sign { dir, request, name, client, lifetime } => {
             let holder = name.map(Role::Node).or_else(|| client.map(Role::Client));
             let signed = Pki::new(&dir).sign(&request, holder, now, *lifetime);
-            signed.map(|(holder, certificate)| format!("signed {holder}: {}", certificate.display()))
+            signed.map(|(holder, certificate)| {
+                warn_if_revoked(&Pki::new(&dir), &certificate, now);
+                format!("signed {holder}: {}", certificate.display())
+            })
         }
         PkiCommand::Show { path, json } => return show(&path, json, now),
         PkiCommand::Revoke { dir, whom } => {
@@ -76,6 +83,22 @@ pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
     };
     say(&plain(&done.map_err(|e| Failure::from_error(&e))?));
     Ok(())
+}
+
+/// A new certificate keeps its holder's key, even one that was stolen.
+fn warn_if_revoked(pki: &Pki, certificate: &Path, now: u64) {
+    // The report verifies every certificate of the directory.
+    if pki.revocations().is_ok_and(|revoked| revoked.is_empty()) {
+        return;
+    }
+    let report = pki.report(now).into_iter().flatten().find(|report| report.file == certificate);
+    if let Some(problem) = report.and_then(|report| report.problem) {
+        warn(&format!(
+            "{} cannot be used: {problem}. To replace a revoked key, delete its file and begin again. To use a revoked \
+             name, take it out of the file `revoked`",
+            certificate.display()
+        ));
+    }
 }
 
 /// Warnings go to standard error, because programs may read standard output.

@@ -187,3 +187,26 @@ fn shells_are_told_how_to_complete() {
         assert!(script.status.success() && text(&script.stdout).contains(sign), "{shell}");
     }
 }
+
+#[test]
+fn a_certificate_for_a_revoked_key_is_issued_with_a_warning() {
+    let site = Site::new("prod");
+    let dir = site.pki();
+    let pki = dir.to_str().expect("a path");
+    let warnings = |args: &[&str]| {
+        let done = cluster(args);
+        assert!(done.status.success(), "{done:?}");
+        text(&done.stderr)
+    };
+    let issue = ["pki", "issue", pki, "--name", "n1"];
+    assert_eq!(warnings(&issue), "");
+    let shown = text(&cluster(&["pki", "show", &format!("{pki}/n1.crt")]).stdout);
+    let key = shown.split_whitespace().find(|word| word.starts_with("key-sha256:")).expect("a fingerprint");
+    std::fs::write(dir.join("revoked"), key).expect("written");
+    assert_eq!(warnings(&["pki", "csr", pki, "--name", "n1"]), "");
+    for warning in [warnings(&issue), warnings(&["pki", "sign", pki, &format!("{pki}/n1.csr")])] {
+        assert!(warning.contains("n1.crt cannot be used: it is revoked"), "{warning}");
+    }
+    std::fs::remove_file(dir.join("n1.key")).expect("removed");
+    assert_eq!(warnings(&issue), "");
+}
