@@ -123,6 +123,10 @@ async fn a_peer_that_is_too_busy_for_handshakes_is_backed_off_from_but_opens_no_
     let busy = || ConnectError::Handshake { addr: addr(2), source: ConnectionError::GivenUp };
     let mut transport = transport();
     transport.expect_connect().returning(move |_, _| Err(busy()));
+    // For the drop of the pool at the end.
+    transport.expect_close().return_const(());
+    transport.expect_wait_idle().return_const(());
+    transport.expect_release().return_const(());
     let pool = pool(transport);
     let (peer, driver) = Peer::new(&pool, &Router::new(), b(), addr(2), PeerConfig::default()).unwrap();
     let mut drivers = tokio::task::JoinSet::new();
