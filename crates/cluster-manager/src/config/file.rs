@@ -225,7 +225,7 @@ heading! {
 
 /// `[peers.backoff]`: see [`BackoffConfig`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default = "BackoffSettings::default")]
 pub struct BackoffSettings {
     /// The delay after the first failed connection attempt. It doubles with each further failure, and jitter shortens
     /// it by up to half.
@@ -252,7 +252,7 @@ impl BackoffSettings {
 
 /// `[peers.breaker]`: see [`BreakerConfig`].
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default = "BreakerSettings::default")]
 pub struct BreakerSettings {
     /// The circuit breaker opens after this many failed connection attempts in a row.
     /// Default: `5`. Range: `1` to `4294967295`.
