@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use super::answers::{Answer, Refused};
 
 /// How long a request waits for a join: enough for one that works, and less than the commands wait for an answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Set once, so that later requests wait for nothing.
 #[derive(Debug, Default)]

@@ -19,9 +19,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use super::Shared;
 use super::answers::{Answer, NODE_NAME, Refused, integer, wrong};
+use super::caught_up::{PATIENCE, check_running};
 use super::verbs::json_body;
 use super::visitor::Visitor;
 use crate::spans::millis;
@@ -50,7 +52,7 @@ pub(super) async fn lock(
             "a remote client cannot take a lock, because its command could outlive it: ask the agent on this machine";
         return Err(Refused::new(StatusCode::CONFLICT, words));
     }
-    require_voters(&shared).await?;
+    require_voters(&shared.cluster).await?;
     let permit =
         shared.parts.locks.admit(&body.name).map_err(|why| Refused::new(StatusCode::SERVICE_UNAVAILABLE, why))?;
     let try_once = body.try_once;
@@ -64,15 +66,15 @@ pub(super) async fn lock(
 
 /// Without voters, a client would wait for ever. But an agent that is still joining may find some, and those of a
 /// roster in force may come back.
-async fn require_voters(Shared { cluster, parts, .. }: &Shared) -> Answer<()> {
+async fn require_voters(cluster: &Cluster) -> Answer<()> {
     let roster = cluster.roster();
     if roster.as_ref().is_some_and(|roster| roster.contains(cluster.node()))
-        || parts.caught_up.wait(cluster).await.is_err()
-        || !cluster.voters().is_empty()
+        || !timeout(PATIENCE, cluster.find_voters()).await.is_ok_and(|voters| voters.is_empty())
         || cluster.health().await.quorum.is_some_and(|quorum| quorum.in_force.is_some())
     {
         return Ok(());
     }
+    check_running(cluster)?;
     let why = match roster {
         Some(roster) => format!("the roster {roster} lacks this node, and none of its voters is known: start them"),
         None => "the agent knows of no voters: let it join them, or start it with --roster and their names".to_owned(),

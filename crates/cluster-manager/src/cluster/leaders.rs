@@ -193,6 +193,15 @@ impl Cluster {
         self.0.leading.directory.voters()
     }
 
+    /// As [`voters`](Self::voters), but a node that is joining first waits to hear what one of its neighbours knows. Use
+    /// this before you conclude that there are no voters, and with a timeout, because a join may never succeed.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn find_voters(&self) -> Vec<NodeId> {
+        self.0.leading.directory.find_voters().await
+    }
+
     /// Brings `roster` into force after a majority of the voters is lost for good. Call it on one voter of the new
     /// roster while all of them run. It takes P, in which the last terms run out.
     ///

@@ -12,11 +12,19 @@ use crate::agent::{Agent, Site, TIMEOUT, cluster, has, rest, text, within};
 
 /// Sends `POST /lock`, and returns the status and the open response.
 fn request(agent: &Agent, body: &Value) -> (u16, BufReader<TcpStream>) {
+    response(send(agent, body))
+}
+
+fn send(agent: &Agent, body: &Value) -> TcpStream {
     let mut stream = TcpStream::connect(admin(agent)).expect("the agent answers");
     // Shorter than the time between keep-alives.
     stream.set_read_timeout(Some(TIMEOUT / 3)).expect("a socket");
     let head = "POST /lock HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Type: application/json";
     write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.to_string().len()).expect("written");
+    stream
+}
+
+fn response(stream: TcpStream) -> (u16, BufReader<TcpStream>) {
     let mut response = BufReader::new(stream);
     let mut line = String::new();
     response.read_line(&mut line).expect("answered");
@@ -57,6 +65,19 @@ fn one_attempt_gets_a_free_lock_and_otherwise_names_the_holder_or_the_missing_vo
     fails(&agents[0], "other --try -- true", 69, &["n2", "n3"]);
     fails(&member, "another --try -- true", 69, &["n2", "n3"]);
     fails(&agents[0], "other --timeout 100ms -- true", 1, &["missing: n2,n3"]);
+}
+
+#[test]
+fn a_member_that_is_still_joining_does_not_deny_that_there_are_voters() {
+    let Voter { agent: voter, site } = Voter::start();
+    // Who votes arrives a moment after the join, so one round could be lucky.
+    for round in 0..10 {
+        voter.signal(Signal::STOP);
+        let member = site.agent(&format!("m{round}"), &[&VOTERS[..4], &["--join", &voter.bind]].concat());
+        let stream = send(&member, &json!({ "name": "job" }));
+        voter.signal(Signal::CONT);
+        assert_eq!(response(stream).0, 200, "round {round}");
+    }
 }
 
 #[test]

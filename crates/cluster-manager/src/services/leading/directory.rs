@@ -6,7 +6,7 @@ use cluster_failure::lease::Part;
 use cluster_types::NodeId;
 
 use super::{Leader, Term};
-use crate::services::keys::{KeyWatch, Keys};
+use crate::services::keys::{KeyEvent, KeyWatch, Keys};
 
 const VOTER: &str = "voter";
 
@@ -44,6 +44,12 @@ impl Directory {
 
     pub(crate) fn voters(&self) -> Vec<NodeId> {
         self.0.scan(VOTER).into_iter().map(|entry| entry.node).take(VOTERS_MAX).collect()
+    }
+
+    pub(crate) async fn find_voters(&self) -> Vec<NodeId> {
+        let mut watch = self.watch_voters();
+        while watch.next().await.is_some_and(|event| event != KeyEvent::CaughtUp) {}
+        self.voters()
     }
 
     pub(crate) fn watch_voters(&self) -> KeyWatch {

@@ -32,6 +32,20 @@ fn any_member_holds_a_name_and_every_member_knows_it() {
 }
 
 #[test]
+fn a_member_that_is_joining_waits_to_hear_of_the_voters() {
+    let mut office = Office::with(4, three_vote);
+    office.world.crash(3);
+    office.watch(P + S);
+    office.world.start(3, &[0]);
+    // Until its join has begun, it is a cluster of its own.
+    office.world.run_for(MS);
+    let cluster = office.world.cluster(3).clone();
+    assert!(cluster.voters().is_empty());
+    let found = office.world.block_on(async { tokio::time::timeout(S, cluster.find_voters()).await });
+    assert_eq!(found.unwrap(), roster(0..3).voters());
+}
+
+#[test]
 fn a_member_without_voters_waits_and_says_why() {
     let mut office = Office::with(2, |_, _| {});
     office.campaign(1, None);
