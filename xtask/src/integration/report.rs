@@ -8,7 +8,7 @@ use super::plan::Stage;
 /// A test prints this, followed by its number of nodes, a bar, and what it has checked.
 const CHECKED: &str = "checked: ";
 
-/// How many lines of output are shown for a failed test.
+/// How many lines of output are shown from the panic of a failed test, and from its end.
 const TAIL: usize = 25;
 
 /// A finished test.
@@ -41,9 +41,7 @@ impl Finished {
         let Some(failure) = &self.failure else { return format!("ok      {name} ({took})") };
         let log = std::fs::read(self.output.join("test.log")).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
-        let lines: Vec<&str> = log.lines().collect();
-        let tail: String =
-            lines[lines.len().saturating_sub(TAIL)..].iter().map(|line| format!("    {line}\n")).collect();
+        let tail: String = excerpt(&log).map(|line| format!("    {line}\n")).collect();
         format!("FAILED  {name} ({took}): {failure}\n{tail}    node logs: {}", self.output.display())
     }
 
@@ -53,6 +51,13 @@ impl Finished {
             let _is_cleared_by_the_next_run = std::fs::remove_dir_all(&self.output);
         }
     }
+}
+
+/// The last lines of a test's output, after its first panic: a backtrace can push that out of them.
+fn excerpt(log: &str) -> impl Iterator<Item = &str> {
+    let earlier = log.lines().count().saturating_sub(TAIL);
+    let panic = log.lines().take(earlier).skip_while(|line| !line.contains(" panicked at ")).take(TAIL);
+    panic.chain(log.lines().skip(earlier))
 }
 
 /// How many agents have saved their output: one file each, and more if they were restarted.
@@ -106,6 +111,15 @@ mod tests {
         let log = "test a ... checked: 16 | nobody was declared\nother\nchecked: 4 | and a leave\nok";
         assert_eq!(checked(log), (Some(16), "nobody was declared; and a leave".into()));
         assert_eq!(checked("nothing"), (None, String::new()));
+    }
+
+    #[test]
+    fn the_reason_of_a_panic_is_shown_however_much_follows_it() {
+        let log = format!("noise\nthread 'a' panicked at a.rs:1:1:\nthe reason\n{}the end", "frame\n".repeat(500));
+        let shown = Vec::from_iter(excerpt(&log));
+        assert_eq!(shown[1], "the reason");
+        assert_eq!(shown.last(), Some(&"the end"));
+        assert!(shown.len() <= 2 * TAIL);
     }
 
     #[test]
