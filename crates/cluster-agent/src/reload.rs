@@ -27,12 +27,16 @@ pub(crate) struct Reloaded {
     /// All that is revoked now, and what of that was not before.
     revoked: Vec<String>,
     newly_revoked: Vec<String>,
+    /// What was revoked before, and is not any more.
+    lifted: Vec<String>,
 }
 
 impl Reloaded {
     /// Says whom the agent refuses. The whole list is there too, because a regular check may have come first.
     pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
-        summary("newly revoked", &self.newly_revoked).into_iter().chain(summary("revoked", &self.revoked))
+        let lists =
+            [("revocations lifted", &self.lifted), ("newly revoked", &self.newly_revoked), ("revoked", &self.revoked)];
+        lists.into_iter().filter_map(|(title, entries)| summary(title, entries))
     }
 }
 
@@ -50,7 +54,12 @@ pub(crate) async fn now(cluster: &Cluster) -> Result<Reloaded, RenewalError> {
     let before = cluster.revocations();
     let reloaded = cluster.renew_now().await.map(|new| {
         let now = cluster.revocations();
-        Reloaded { new, revoked: now.in_words(), newly_revoked: now.news_in_words(&before) }
+        Reloaded {
+            new,
+            revoked: now.in_words(),
+            newly_revoked: now.news_in_words(&before),
+            lifted: before.news_in_words(&now),
+        }
     });
     match &reloaded {
         Ok(reloaded) => {

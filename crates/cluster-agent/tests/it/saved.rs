@@ -139,6 +139,17 @@ fn a_reload_and_a_check_say_whom_a_pasted_list_revokes() {
 }
 
 #[test]
+fn a_reload_and_the_log_say_whom_a_replaced_list_lets_back_in() {
+    let files = authority();
+    files.write("revoked", "old\nkept\n");
+    let a = Agent::new("a", agent_with(&files, "a", "revoked = 'revoked'\nadmin = '127.0.0.1:0'")).ready();
+    files.write("revoked", "kept\nnew\n");
+    let said = said_by(&["reload", "--admin", a.admin.as_deref().expect("an address")]);
+    assert!(said.contains("\nrevocations lifted: node old\n"), "{said}");
+    a.until_error("revocations were lifted");
+}
+
+#[test]
 fn a_file_that_cannot_be_read_lifts_nothing_and_holds_up_no_other() {
     let files = authority();
     files.member("c", "ca", "ec:P-256", "URI:cluster://prod/c");

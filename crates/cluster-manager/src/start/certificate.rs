@@ -165,7 +165,13 @@ impl CredentialsUser for Certificate {
     }
 
     fn revoke(&self, revoked: Revocations) {
+        let before = self.revocations();
         let ended = self.change(|held| held.by_source = revoked);
+        let lifted = before.news_in_words(&self.revocations());
+        if let Some(first) = lifted.first() {
+            let entries = lifted.len();
+            tracing::warn!(target: "cluster_manager::certificate", entries, first, "revocations were lifted");
+        }
         tracing::warn!(target: "cluster_manager::certificate", ended, "the revocation list has changed");
     }
 }
