@@ -42,8 +42,8 @@ pub enum PkiError {
         /// The directory.
         dir: PathBuf,
     },
-    /// There is no certificate for the node or client, and no authority key to issue one.
-    #[error("{} holds no certificate for {name}, and no ca.key to issue one", dir.display())]
+    /// A certificate is to be issued or renewed, but the authority's key is missing.
+    #[error("{name} needs a new certificate, but {} has no ca.key to issue one", dir.display())]
     CannotIssue {
         /// The directory.
         dir: PathBuf,

@@ -107,6 +107,8 @@ fn errors_name_the_missing_or_damaged_pki_file() {
     pki.load_or_issue(&node("a"), NOW).expect("an issued node needs no authority's key");
     let cannot = pki.load_or_issue(&node("b"), NOW).unwrap_err();
     assert!(matches!(cannot, PkiError::CannotIssue { .. }), "{cannot}");
+    let renewal = pki.issue(&node("a"), NOW).unwrap_err().to_string();
+    assert!(renewal.contains("no ca.key") && !renewal.contains("no certificate"), "{renewal}");
     fs::write(pki_dir.join("a.secret"), "zz").unwrap();
     assert!(pki.load_or_issue(&node("a"), NOW).unwrap_err().to_string().contains("64 hexadecimal digits"));
     fs::copy(pki_dir.join("a.crt"), pki_dir.join("b.crt")).unwrap();
