@@ -42,7 +42,8 @@ fn a_voter_with_a_lost_or_old_file_makes_no_leader_beside_the_one_that_was_repla
     fleet.switch('c', 1);
     fleet.start_with('d', "a,b,d");
     fleet.change_roster("ab", "a,b,d");
-    fleet.until_said("abd", "health", |said| !said.contains("not in force"));
+    // Without a, the term needs d, which does not vote just after its start.
+    fleet.until_all_vote("abd", "a,b,d");
     let leader = fleet.hold('b');
     for state in [None, backup] {
         fleet.stop('a', Signal::KILL);
