@@ -99,7 +99,10 @@ fn leaders() -> Vec<Route> {
             .events::<locks::Held<'static>>("`held`, then perhaps `stopping`. The response ends with the term.")
             .error(409, "The agent knows of no voters, or the caller is on another machine.")
             .error(423, "With `try`: the name is taken.")
-            .error(503, "The agent is stopping, too many clients hold or wait for locks or, with `try`, too few voters answer."),
+            .error(
+                503,
+                "The agent is stopping, too many clients hold or wait for locks or, with `try`, too few voters answer.",
+            ),
         Route::post("/lock/left", Service, locks::left)
             .summary("Ask how long a term stays valid, and confirm it")
             .body::<locks::TermBody>()
