@@ -95,6 +95,10 @@ fn an_agent_that_is_stopped_for_ever_is_reported_after_its_time() {
         assert!(verdict["evidence"]["silence_ms"].as_u64().is_some_and(|ms| ms >= 1_900), "{verdict}");
         assert_eq!(verdict["evidence"]["finding"], "process_hangs", "{verdict}");
     }
+    // The seed certainly had a link to it.
+    agents[0].until("why its link was closed", |line| {
+        line["node"] == "n4" && line["reason"] == "closed by this node: silent for too long"
+    });
 }
 
 /// One of `size` agents is stopped for five seconds, and no agent is declared failed.

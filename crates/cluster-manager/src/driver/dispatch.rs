@@ -46,7 +46,7 @@ impl Driver {
                 Output::Request { to, token, kind, body } => self.spawn_request(&to, token, kind, body),
                 Output::Disconnect { node } => {
                     if let Some(link) = self.links.get(&node) {
-                        link.close(CloseCode::DONE);
+                        link.close(CloseCode::SILENT);
                     }
                 }
                 Output::Resolve { name } => self.spawn_lookup(name),
