@@ -92,7 +92,7 @@ fn warn_if_revoked(pki: &Pki, certificate: &Path, now: u64) {
         return;
     }
     let report = pki.report(now).into_iter().flatten().find(|report| report.file == certificate);
-    if let Some(problem) = report.and_then(|report| report.problem) {
+    if let Some(problem @ "it is revoked") = report.and_then(|report| report.problem).as_deref() {
         warn(&format!(
             "{} cannot be used: {problem}. To replace a revoked key, delete its file and begin again. To use a revoked \
              name, take it out of the file `revoked`",

@@ -209,4 +209,9 @@ fn a_certificate_for_a_revoked_key_is_issued_with_a_warning() {
     }
     std::fs::remove_file(dir.join("n1.key")).expect("removed");
     assert_eq!(warnings(&issue), "");
+
+    // A key that was made on its own machine is not revoked, whichever key lies beside the authority.
+    let machine = format!("{pki}/machine");
+    assert_eq!(warnings(&["pki", "csr", &machine, "--name", "n1", "--cluster", "prod"]), "");
+    assert_eq!(warnings(&["pki", "sign", pki, &format!("{machine}/n1.csr")]), "");
 }
