@@ -40,6 +40,9 @@ pub(crate) fn start<S: Service>(
     following: Arc<DropGuard>,
     service: S,
 ) -> Result<(), ChannelTaken> {
+    if cluster.router().handles_streams(S::Request::CHANNEL) {
+        return Err(ChannelTaken { channel: S::Request::CHANNEL });
+    }
     let slots = Arc::new(Slots::<S>::new(Arc::clone(&group)));
     let offered = Arc::clone(&slots);
     let asked = Arc::clone(&slots);

@@ -171,6 +171,13 @@ impl Router {
         )
     }
 
+    /// Whether a channel has a handler for streams. A service that adds several handlers can ask first, so that a
+    /// failure leaves none of them behind.
+    #[must_use]
+    pub fn handles_streams(&self, channel: Channel) -> bool {
+        self.0.streams.has(channel)
+    }
+
     /// Removes all handlers of a channel, and returns whether there were any. Work in progress is finished. Later
     /// requests and streams are refused. So are later messages, unless the inbox of the sender's peer is read.
     pub fn remove(&self, channel: Channel) -> bool {

@@ -1,6 +1,6 @@
 //! Wrong settings and failing services give a clear error, and other shards go on.
 
-use cluster_manager::{Cluster, ClusterConfig, Fate, HandlerError, Profile};
+use cluster_manager::{Cluster, ClusterConfig, Fate, HandlerError, Profile, TypedRequest as _, stream_fn};
 use cluster_shards::{Service, Shard, ShardError, Shards};
 
 use crate::fleet::{Ask, COUNT, Fleet, P, S};
@@ -91,4 +91,13 @@ async fn bad_groups_are_refused_and_a_panic_reloads_only_its_shard() {
     assert!(shards.ask("a", Ask::Fail, 60 * S).await.unwrap_err().to_string().contains("it panicked"));
     assert!(token("a").await > before[0] && token("b").await == before[1]);
     assert!(cluster.shutdown(20 * S).await.is_clean());
+}
+
+#[tokio::test]
+async fn a_group_that_finds_its_streams_taken_leaves_no_handler_behind() {
+    let cluster = Cluster::local("a", &Cluster::local_authority("test").unwrap()).start().await.unwrap();
+    cluster.router().on_stream(Ask::CHANNEL, stream_fn(|_, _| async {})).unwrap();
+    let shards = Shards::new(&cluster, "g", COUNT).unwrap();
+    assert!(matches!(shards.serve(Panicking, 1), Err(ShardError::ChannelTaken(_))));
+    assert_eq!(cluster.router().answer(|_, _: Ask| async { Ok(0) }), Ok(()));
 }
