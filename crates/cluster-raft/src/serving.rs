@@ -27,7 +27,10 @@ use crate::{RaftId, succession};
 pub(crate) async fn begin<R: Consensus>(cluster: &Cluster, group: &Arc<Group>, raft: R) -> Result<(), ChannelTaken> {
     let serving = Arc::new(Serving { raft, group: Arc::clone(group), snapshots: Receiver::default() });
     let router = cluster.router();
-    let served = router.on_request(group.channel, Arc::clone(&serving) as _);
+    let served = match router.handles_streams(group.channel) {
+        true => Err(ChannelTaken { channel: group.channel }),
+        false => router.on_request(group.channel, Arc::clone(&serving) as _),
+    };
     if let Err(taken) = served.and_then(|()| router.on_stream(group.channel, Arc::clone(&serving) as _)) {
         serving.raft.end().await;
         return Err(taken);

@@ -114,17 +114,18 @@ impl TrafficReport {
     /// label.
     pub fn record(&self, channel: cluster_manager::Channel) {
         let counters = [
-            ("cluster_raft_appends_total", self.appends),
-            ("cluster_raft_entries_total", self.entries),
-            ("cluster_raft_append_bytes_total", self.append_bytes),
-            ("cluster_raft_failures_total", self.failures),
-            ("cluster_raft_snapshots_sent_total", self.snapshots_sent),
-            ("cluster_raft_snapshots_received_total", self.snapshots_received),
-            ("cluster_raft_snapshots_resumed_total", self.snapshots_resumed),
-            ("cluster_raft_snapshot_bytes_sent_total", self.snapshot_bytes_sent),
-            ("cluster_raft_snapshot_bytes_received_total", self.snapshot_bytes_received),
+            ("cluster_raft_appends_total", self.appends, "Appends sent, heartbeats included."),
+            ("cluster_raft_entries_total", self.entries, "Entries in the appends sent."),
+            ("cluster_raft_append_bytes_total", self.append_bytes, "Bytes in the appends sent."),
+            ("cluster_raft_failures_total", self.failures, "Appends and votes without a reply."),
+            ("cluster_raft_snapshots_sent_total", self.snapshots_sent, "Snapshots sent and installed."),
+            ("cluster_raft_snapshots_received_total", self.snapshots_received, "Snapshots received and installed."),
+            ("cluster_raft_snapshots_resumed_total", self.snapshots_resumed, "Incoming snapshot transfers resumed."),
+            ("cluster_raft_snapshot_bytes_sent_total", self.snapshot_bytes_sent, "Snapshot bytes sent."),
+            ("cluster_raft_snapshot_bytes_received_total", self.snapshot_bytes_received, "Snapshot bytes received."),
         ];
-        for (name, count) in counters {
+        for (name, count, meaning) in counters {
+            metrics::describe_counter!(name, meaning);
             metrics::counter!(name, "channel" => channel.0.to_string()).absolute(count);
         }
     }

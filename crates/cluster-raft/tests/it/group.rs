@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use tokio::time::Instant;
 
 use bytes::Bytes;
+use cluster_manager::{Cluster, request_fn, stream_fn};
 use cluster_raft::openraft::raft::VoteRequest;
 use cluster_raft::openraft::{Config, Vote};
 use cluster_raft::{RaftBuilder, RaftId, StartError, config};
@@ -121,4 +122,24 @@ async fn a_channel_has_one_group_and_a_group_ends_with_its_node() {
     stop(nodes).await;
     until("Raft has ended", async || raft.metrics().borrow().running_state.is_err()).await;
     assert!(raft.cluster().is_none(), "who holds a part of the group keeps no node alive");
+}
+
+#[tokio::test]
+async fn a_group_that_finds_its_streams_taken_leaves_no_handler_behind() {
+    let authority = Cluster::local_authority("test").expect("an authority");
+    let cluster = Cluster::local("a", &authority).start().await.expect("it starts");
+    cluster.router().on_stream(GROUP, stream_fn(|_, _| async {})).expect("it is free");
+    let (log, machine) = Store::over(redb::backends::InMemoryBackend::new()).expect("a store").halves();
+    let taken = RaftBuilder::new(&cluster, GROUP).start::<Types, _, _>(log, machine).await;
+    assert!(matches!(taken, Err(StartError::ChannelTaken(_))), "{taken:?}");
+    assert_eq!(cluster.router().on_request(GROUP, request_fn(|_, body| async { Ok(body) })), Ok(()));
+}
+
+#[test]
+fn every_metric_has_a_description() {
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    metrics::with_local_recorder(&recorder, || cluster_raft::TrafficReport::default().record(GROUP));
+    let page = recorder.handle().render();
+    assert!(page.contains("# HELP cluster_raft_appends_total "), "{page}");
+    assert_eq!(page.matches("# HELP ").count(), page.matches("# TYPE ").count(), "{page}");
 }
