@@ -134,3 +134,9 @@ fn a_random_history_with_voters_of_0_3_0_has_one_holder_at_a_time() {
 fn old_voters_are_upgraded_as_health_advises() {
     crate::voters::advice::upgrade_old_voters(agent_of("0.2.0"), agent_of("0.3.0"));
 }
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn recovered_voters_roll_back_to_0_3_0_and_forward_again() {
+    crate::voters::advice::roll_back_after_recovery(agent_of("0.3.0"));
+}

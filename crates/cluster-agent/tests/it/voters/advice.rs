@@ -166,3 +166,31 @@ pub(crate) fn upgrade_old_voters(without_leases: PathBuf, only_for_voters: PathB
     assert_eq!(waiter.wait().0, Some(0));
     checked(3, "health's advice to upgrade a voter of 0.2.0 and of 0.3.0; this `cluster lock` works with the latter");
 }
+
+/// Needs the agent of 0.3.0, which knows nothing of recoveries.
+pub(crate) fn roll_back_after_recovery(old: PathBuf) {
+    let mut fleet = Fleet::of_three();
+    // An hour ahead of the clocks, so that only the state files can keep the tokens rising.
+    let mut floor = fleet.hold('a').release() + 3_600_000_000;
+    "bc".chars().for_each(|name| fleet.stop(name, Signal::KILL));
+    fleet.configure('a', "a,d,e");
+    "de".chars().for_each(|name| fleet.start_with(name, "a,d,e"));
+    fleet.until_advised("a", "--stopped b,c");
+    fleet.until_said("de", "request a hello", |said| said.contains("hello"));
+    let recovered = fleet.run('a', &format!("recover a,d,e --stopped b,c --token-floor {floor}"));
+    assert!(recovered.status.success(), "{recovered:?}");
+    fleet.until_no_problem("ade");
+
+    for program in [old, current()] {
+        fleet.site.program = program;
+        for name in "ade".chars() {
+            fleet.stop(name, Signal::TERM);
+            fleet.start(name);
+            let token = fleet.hold(name).release();
+            assert!(token > floor, "{name} got the token {token} after {floor}");
+            floor = token;
+        }
+    }
+    fleet.until_no_problem("ade");
+    checked(5, "recovered voters roll back to 0.3.0 and forward again, and their tokens keep rising");
+}
