@@ -33,7 +33,7 @@ pub(crate) fn router() -> Result<(Router, broadcast::Sender<Arc<Heard>>), Failur
     let (texts, _nobody_yet) = broadcast::channel(WAITING_MAX);
     let sender = texts.clone();
     let take = move |from: Context, Text(text): Text| {
-        tracing::info!(from = %from.node(), len = text.len(), "a text");
+        tracing::info!(from = %from.node(), len = text.len(), "received a text message");
         let sent = sender.send(Arc::new(Heard { from: from.node().clone(), text }));
         async move { sent.map(drop).map_err(|_nobody| HandlerError::rejected("nobody reads this agent's output")) }
     };

@@ -23,6 +23,7 @@ pub enum Message {
 
 /// A roster that is in force.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[doc(alias = "configuration epoch")]
 pub struct Era {
     /// One more with each change. Its high bits identify the [history](Self::history).
     pub number: u64,

@@ -137,15 +137,15 @@ impl Logged {
         }
         let voting = era.roster.voters().iter().filter(|voter| view.is_voting(now, voter)).count();
         match (std::mem::replace(&mut self.has_majority, voting >= era.roster.majority()), self.has_majority) {
-            (false, true) => tracing::info!(roster = %era.roster, "a majority of the roster votes"),
-            (true, false) => tracing::warn!(roster = %era.roster, voting, "no majority of the roster votes"),
+            (false, true) => tracing::info!(roster = %era.roster, "the voters have a quorum"),
+            (true, false) => tracing::warn!(roster = %era.roster, voting, "the voters have lost their quorum"),
             _ => {}
         }
         let stranger = view.strangers().next();
         if !std::mem::replace(&mut self.has_stranger, stranger.is_some())
             && let Some((node, roster)) = stranger
         {
-            tracing::warn!(%node, %roster, "a member's roster does not descend from this cluster's; health says what to do");
+            tracing::warn!(%node, %roster, "a member follows a roster that is unrelated to this cluster's; health says what to do");
         }
     }
 }
