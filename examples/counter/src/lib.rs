@@ -1,6 +1,8 @@
 //! Counters in shards. Each addition is written to a store before it is acknowledged, so a crash loses none. Reads are
 //! answered from memory, which is right because a shard has only one owner.
 
+#[cfg(unix)]
+pub mod sql;
 pub mod store;
 
 use cluster_manager::{Channel, HandlerError, TypedRequest};

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Fenced;
 
 /// What outlives the members: the last number of each key. Each call compares its token with the highest so far, and
-/// records it, in one step with the access. In SQL, that is `UPDATE .. SET token = $1 .. WHERE token <= $1`.
+/// records it, in one step with the access. `docs/guide/fencing-sql.md` has the SQL for that, and its timeouts.
 pub trait Store: Send + Sync {
     /// The last number that was assigned; initially 0. It fences too, or a late write could follow it.
     fn load<'a>(&'a self, token: u64, key: &'a str) -> BoxFuture<'a, Result<u64, Fenced>>;

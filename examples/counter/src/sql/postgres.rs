@@ -1,0 +1,132 @@
+//! A PostgreSQL server in a private temporary directory. It listens only on a socket there, and ends with this process.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
+use std::{env, io};
+
+use tempfile::TempDir;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The name of the user, who needs no password, and of the database.
+pub const USER: &str = "postgres";
+
+/// PostgreSQL refuses to run as root, so root runs it as this user and group.
+const NOBODY: u32 = 65_534;
+
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// Runs its arguments until its input ends. After SIGQUIT, PostgreSQL ends within five seconds, without a checkpoint.
+const SUPERVISOR: &str = r#""$@" & read -r _; kill -QUIT $!; wait"#;
+
+/// A running or crashed server. Dropping it removes its files.
+#[derive(Debug)]
+pub struct Postgres {
+    programs: PathBuf,
+    dir: TempDir,
+    is_root: bool,
+    supervisor: Option<Child>,
+}
+
+impl Postgres {
+    /// The directory with the server's programs: Debian's, or else one in `PATH`.
+    ///
+    /// # Errors
+    /// PostgreSQL is not installed.
+    pub fn find() -> io::Result<PathBuf> {
+        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+        let path = env::var_os("PATH").unwrap_or_default();
+        let mut dirs = versions.map(|version| version.path().join("bin")).chain(env::split_paths(&path));
+        dirs.find(|dir| dir.join("initdb").is_file()).ok_or_else(|| {
+            io::Error::other("`initdb` is neither in /usr/lib/postgresql nor in PATH: install the package postgresql")
+        })
+    }
+
+    /// Creates an empty database, and starts its server.
+    ///
+    /// # Errors
+    /// PostgreSQL is not installed, or does not start.
+    pub async fn new() -> io::Result<Self> {
+        let dir = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir()?;
+        let is_root = dir.path().metadata()?.uid() == 0;
+        if is_root {
+            chown(&dir, Some(NOBODY), Some(NOBODY))?;
+        }
+        let mut server = Self { programs: Self::find()?, dir, is_root, supervisor: None };
+        let output = server.run("initdb", &["--no-sync", "--auth=trust", "--username", USER]).await?;
+        if !output.status.success() {
+            return Err(io::Error::other(format!("initdb failed: {}", String::from_utf8_lossy(&output.stderr))));
+        }
+        server.restart().await?;
+        Ok(server)
+    }
+
+    /// Starts the server anew, and waits until it accepts connections.
+    ///
+    /// # Errors
+    /// It does not start. The error has its log.
+    pub async fn restart(&mut self) -> io::Result<()> {
+        self.crash();
+        let log = self.host().join("log");
+        let mut command = self.command(Path::new("/bin/sh"));
+        command.args(["-c", SUPERVISOR, "sh"]).arg(self.programs.join("postgres"));
+        // Commits outlast a crash of the server without fsync, as long as the machine stays up.
+        command.args(["--listen_addresses=", "--fsync=off", "-k"]).arg(self.host());
+        self.supervisor = Some(command.stdin(Stdio::piped()).stderr(File::create(&log)?).spawn()?);
+        let began = Instant::now();
+        while !self.run("pg_isready", &[]).await?.status.success() {
+            if began.elapsed() > PATIENCE {
+                let log = fs::read_to_string(log)?;
+                return Err(io::Error::other(format!("PostgreSQL did not start within {PATIENCE:?}:\n{log}")));
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+        Ok(())
+    }
+
+    /// Stops the server at once, so that its next start must recover from the log.
+    pub fn crash(&mut self) {
+        if let Some(mut supervisor) = self.supervisor.take() {
+            // Waiting closes its standard input.
+            let _ = supervisor.wait();
+        }
+    }
+
+    /// The directory of its socket.
+    #[must_use]
+    pub fn host(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// One of PostgreSQL's programs, set up for this server.
+    #[must_use]
+    pub fn program(&self, name: &str) -> tokio::process::Command {
+        self.command(&self.programs.join(name)).into()
+    }
+
+    async fn run(&self, name: &str, args: &[&str]) -> io::Result<Output> {
+        let ended = timeout(PATIENCE, self.program(name).args(args).kill_on_drop(true).output()).await;
+        let output = ended.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        output.map_err(|error| io::Error::other(format!("cannot run {name} in {}: {error}", self.host().display())))
+    }
+
+    fn command(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
+        // The user's variables could name another server.
+        command.env_clear().envs([("LC_ALL", "C"), ("PGUSER", USER), ("PGDATA", "data")]);
+        command.env("PGHOST", self.host()).current_dir(self.host());
+        if self.is_root {
+            command.uid(NOBODY).gid(NOBODY);
+        }
+        command
+    }
+}
+
+impl Drop for Postgres {
+    fn drop(&mut self) {
+        self.crash();
+    }
+}
