@@ -45,7 +45,7 @@ fn work(step: Step) -> Work {
         Step::Campaigns => InTurn(|root| tests::campaigns(root, &[])),
         Step::Examples => InTurn(tests::examples),
         Step::Defaults => InTurn(|root| type_check(root, "crates/cluster-agent")),
-        Step::Bench => InTurn(|root| type_check(root, "bench/peers")),
+        Step::Bench => InTurn(benchmarks),
         Step::Fuzz => InTurn(|root| type_check(root, "fuzz")),
         Step::Planted => Beside(simulator, &["planted"]),
         Step::Scenarios => Beside(simulator, &["scenarios", "--each", SCENARIO_SEEDS]),
@@ -107,6 +107,11 @@ fn type_check(root: &Path, dir: &str) -> Outcome {
     let target = crate::target(root);
     let args = ["clippy", "--locked", "--target-dir", shell::text_of(&target)?, "--", "-Dwarnings"];
     shell::run(&root.join(dir), "cargo", &args)
+}
+
+fn benchmarks(root: &Path) -> Outcome {
+    type_check(root, "bench/peers")?;
+    shell::run(root, "cargo", &["clippy", "--locked", "--package=counter", "--features=bench", "--", "-Dwarnings"])
 }
 
 fn agent(root: &Path) -> Result<String, String> {

@@ -146,7 +146,7 @@ pub(crate) enum Step {
     Examples,
     /// The agent type-checks with its default features
     Defaults,
-    /// The benchmarks in `bench` type-check
+    /// The benchmarks in `bench` and `counter bench` type-check
     Bench,
     /// The targets in `fuzz` type-check
     Fuzz,

@@ -1,11 +1,19 @@
 //! The command line.
 
+#[cfg(feature = "bench")]
+mod bench;
 mod cost;
 mod demo;
+#[cfg(any(test, feature = "bench"))]
+mod figures;
 mod fleet;
 mod ledger;
 mod member;
+#[cfg(feature = "bench")]
+mod pooled;
 mod remote;
+#[cfg(feature = "bench")]
+mod timed;
 
 use clap::{Parser, value_parser};
 
@@ -22,6 +30,9 @@ pub(crate) enum Cli {
     },
     /// Compares the CPU time of a request by key with that of one by name. Needs Linux.
     Cost(member::Settings),
+    /// Measures overload, moves and faults over a PostgreSQL that it starts. Needs Linux.
+    #[cfg(feature = "bench")]
+    Bench(bench::Bench),
     /// One process of the other commands. It shuts down when its standard input ends.
     #[command(hide = true)]
     Member(member::Member),
@@ -32,6 +43,8 @@ impl Cli {
         match self {
             Self::Demo { servers, settings } => demo::run(servers, settings).await,
             Self::Cost(settings) => cost::run(settings).await,
+            #[cfg(feature = "bench")]
+            Self::Bench(bench) => bench.run().await,
             Self::Member(member) => member.run().await,
         }
     }

@@ -8,18 +8,15 @@ use cluster_shards::Shards;
 use counter::Add;
 use counter::store::Store as _;
 use futures_util::future::try_join_all;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::fleet::{Fleet, PATIENCE};
+use super::fleet::{Fleet, TIMEOUT};
 use super::ledger::Ledger;
 use super::member::{Failure, Settings};
 use super::remote::Remote;
 
 /// The time between two requests, over all callers.
 const SPACING: Duration = Duration::from_micros(500);
-
-/// Longer than the pause budget, so that callers wait out a crash.
-const TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) async fn run(servers: u32, settings: Settings) -> Result<(), Failure> {
     let names = Vec::from_iter((1..=servers).map(|n| format!("server-{n}")));
@@ -56,7 +53,7 @@ async fn operate(fleet: &mut Fleet, load: &Load, all: &[String], later: &[String
     let orphans = Vec::from_iter(load.keys.iter().filter(|key| load.counters.owner(key).as_ref() == Some(&victim)));
     let killed = Instant::now();
     fleet.kill(victim.as_str()).await?;
-    try_join_all(orphans.iter().map(|key| load.until_served(key))).await?;
+    try_join_all(orphans.iter().map(|key| fleet.until_served(key))).await?;
     let outage = killed.elapsed().as_millis();
     fleet.settle().await?;
     load.report("kill -9");
@@ -107,18 +104,6 @@ impl Load {
         }
         ledger.note_value(database.read(shard).await?.get(key).copied().unwrap_or(0));
         Ok(ledger)
-    }
-
-    /// A read may be repeated whatever its fate.
-    async fn until_served(&self, key: &str) -> Result<(), Failure> {
-        let began = Instant::now();
-        while let Err(error) = self.counters.ask(key, Add { key: key.to_owned(), amount: 0 }, TIMEOUT).await {
-            if began.elapsed() > PATIENCE {
-                return Err(error.into());
-            }
-            sleep(Duration::from_millis(10)).await;
-        }
-        Ok(())
     }
 
     fn report(&self, name: &str) {

@@ -18,10 +18,14 @@ use super::remote;
 /// The bound of every wait.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
+/// Longer than the pause budget, so that callers wait out a crash.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
+
 pub(super) struct Fleet {
     pub(super) cluster: Cluster,
     pub(super) counters: Shards<Add>,
     settings: Settings,
+    member_args: Vec<String>,
     processes: BTreeMap<String, Child>,
     dir: TempDir,
 }
@@ -29,12 +33,21 @@ pub(super) struct Fleet {
 impl Fleet {
     /// Starts the voters and the first servers.
     pub(super) async fn new(settings: Settings, servers: &[String]) -> Result<Self, Failure> {
+        Self::with_args(settings, servers, Vec::new()).await
+    }
+
+    /// The same, with more arguments for each process.
+    pub(super) async fn with_args(
+        settings: Settings,
+        servers: &[String],
+        member_args: Vec<String>,
+    ) -> Result<Self, Failure> {
         let dir = tempfile::tempdir()?;
         Pki::new(dir.path().join("pki")).init("demo".parse()?, UNIX_EPOCH.elapsed()?.as_secs())?;
         let cluster = settings.builder(&remote::HOST.parse()?, dir.path())?.start().await?;
         remote::host(&cluster)?;
         let counters = Shards::new(&cluster, GROUP, settings.shards)?;
-        let mut fleet = Self { cluster, counters, settings, processes: BTreeMap::new(), dir };
+        let mut fleet = Self { cluster, counters, settings, member_args, processes: BTreeMap::new(), dir };
         VOTERS.into_iter().chain(servers.iter().map(String::as_str)).try_for_each(|name| fleet.start(name))?;
         fleet.settle().await?;
         Ok(fleet)
@@ -44,7 +57,7 @@ impl Fleet {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["member", name]).arg(self.dir.path()).arg(self.cluster.local_addr().to_string());
         command.arg(format!("--shards={}", self.settings.shards));
-        command.args(self.settings.trust_kernel.then_some("--trust-kernel"));
+        command.args(self.settings.trust_kernel.then_some("--trust-kernel")).args(&self.member_args);
         self.processes.insert(name.to_owned(), command.stdin(Stdio::piped()).kill_on_drop(true).spawn()?);
         Ok(())
     }
@@ -77,6 +90,18 @@ impl Fleet {
             }
         }
         by_shard.into_values().collect()
+    }
+
+    /// A read may be repeated whatever its fate.
+    pub(super) async fn until_served(&self, key: &str) -> Result<(), Failure> {
+        let began = Instant::now();
+        while let Err(error) = self.counters.ask(key, Add { key: key.to_owned(), amount: 0 }, TIMEOUT).await {
+            if began.elapsed() > PATIENCE {
+                return Err(error.into());
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+        Ok(())
     }
 
     /// Waits until all servers take part, every shard has an owner, and none has moved for half a second.

@@ -11,6 +11,8 @@ use counter::{Add, Counters};
 use serde::{Deserialize, Serialize};
 
 use super::remote::Remote;
+#[cfg(feature = "bench")]
+use super::{pooled::Pooled, timed::Timed};
 
 pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -43,6 +45,13 @@ pub(crate) struct Member {
     seed: SocketAddr,
     #[command(flatten)]
     settings: Settings,
+    /// The directory of the socket of the benchmark's database.
+    #[cfg(feature = "bench")]
+    #[arg(long)]
+    postgres: Option<PathBuf>,
+    #[cfg(feature = "bench")]
+    #[arg(long, default_value_t = 0)]
+    latency_ms: u64,
 }
 
 impl Member {
@@ -55,13 +64,23 @@ impl Member {
         } else {
             let cluster = builder.start().await?;
             cluster.router().answer(|_: Context, _: ByName| async { Ok(0) })?;
-            Shards::new(&cluster, GROUP, self.settings.shards)?.serve(Counters(Remote::new(&cluster)?), 1)?;
+            self.serve(&cluster)?;
             cluster
         };
         // A service would wait for SIGTERM. This way, no process outlives a demonstration that is killed.
         tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await?;
         cluster.shutdown(Duration::from_secs(20)).await;
         Ok(())
+    }
+
+    fn serve(&self, cluster: &Cluster) -> Result<(), Failure> {
+        let counters = Shards::new(cluster, GROUP, self.settings.shards)?;
+        #[cfg(feature = "bench")]
+        if let Some(host) = &self.postgres {
+            let store = Pooled::new(host, self.settings.shards, Duration::from_millis(self.latency_ms))?;
+            return Ok(counters.serve(Timed::new(cluster, store)?, 1)?);
+        }
+        Ok(counters.serve(Counters(Remote::new(cluster)?), 1)?)
     }
 }
 
