@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use cluster_types::Instant;
 
@@ -32,6 +33,14 @@ impl<K: Ord + Clone, V> Agenda<K, V> {
         self.by_key.get(key).map(|(_, value)| value)
     }
 
+    pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        self.by_key.get_mut(key).map(|(_, value)| value)
+    }
+
+    pub(super) fn range(&self, keys: RangeInclusive<K>) -> impl Iterator<Item = (&K, &V)> {
+        self.by_key.range(keys).map(|(key, (_, value))| (key, value))
+    }
+
     pub(super) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q)
     where
         K: Borrow<Q>,
@@ -55,7 +64,12 @@ impl<K: Ord + Clone, V> Agenda<K, V> {
 
     /// Takes the earliest entry, if it is due and `fits`.
     pub(super) fn pop_if(&mut self, now: Instant, fits: impl FnOnce(&K) -> bool) -> Option<(K, V)> {
-        self.by_time.first().filter(|(at, key)| *at <= now && fits(key))?;
+        self.pop_with(now, |key, _| fits(key))
+    }
+
+    /// The same, for a test that needs the value.
+    pub(super) fn pop_with(&mut self, now: Instant, fits: impl FnOnce(&K, &V) -> bool) -> Option<(K, V)> {
+        self.by_time.first().filter(|(at, key)| *at <= now && self.get(key).is_some_and(|value| fits(key, value)))?;
         let (_, key) = self.by_time.pop_first()?;
         self.by_key.remove(&key).map(|(_, value)| (key, value))
     }

@@ -1,5 +1,6 @@
 //! A candidate's effort for one name: it claims the name with a new token, waits for its turn if it must, and holds it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_types::{Instant, NodeId};
@@ -55,7 +56,11 @@ pub(super) struct Campaign {
     /// The voters that were sent the present token.
     pub(super) asked: u16,
     pub(super) backers: u16,
-    pub(super) previous: u64,
+    /// While it claims: each voter that has granted, with the highest earlier token that it has named.
+    pub(super) votes: BTreeMap<u16, u64>,
+    /// A majority has granted the claim, which waits for the other votes until then.
+    pub(super) decide_at: Option<Instant>,
+    previous: u64,
     /// The voter that refused the last claim, if it will say when that has changed.
     pub(super) awaited: u16,
     /// When to claim again on the word of any other voter.
@@ -84,7 +89,7 @@ impl Campaign {
     }
 
     pub(super) fn ticket(&self) -> Ticket {
-        Ticket { number: self.ticket, wants_holder: self.inquiry == Inquiry::Open }
+        Ticket { number: self.ticket, wants_holder: self.inquiry == Inquiry::Open, ..Ticket::default() }
     }
 
     /// These voters no longer renew the term. What they have promised so far stays.
@@ -102,7 +107,18 @@ impl Campaign {
         self.backoff.put_off(now, pause, pause);
     }
 
-    pub(super) fn win(&mut self, until: Instant) {
+    /// The earlier tokens that the backers among these voters have named, in ascending order.
+    pub(super) fn earlier_tokens(&self, voters: u16) -> Vec<u64> {
+        let votes = self.votes.iter().filter(|(voter, _)| **voter & voters & self.backers != 0);
+        let mut tokens = Vec::from_iter(votes.map(|(_, token)| *token));
+        tokens.sort_unstable();
+        tokens
+    }
+
+    pub(super) fn win(&mut self, until: Instant, previous: u64) {
+        self.previous = previous;
+        self.votes = BTreeMap::new();
+        self.decide_at = None;
         self.phase = Phase::Holding { until, is_ending: false };
         self.ticket = 0;
         self.backoff = Retry::default();

@@ -33,6 +33,8 @@ pub(super) struct Candidate {
     starts: Agenda<Name>,
     /// No term ends before its time here. A claim is given up then.
     lapses: Agenda<Name>,
+    /// When claims that have a majority stop waiting for the other votes.
+    decisions: Agenda<Name>,
     changes: Changes,
     stamp: Stamp,
     /// No token is used twice, so that a late vote cannot count for a later claim.
@@ -54,6 +56,7 @@ impl Candidate {
             campaigns: BTreeMap::new(),
             starts: Agenda::default(),
             lapses: Agenda::default(),
+            decisions: Agenda::default(),
             changes: Changes::default(),
             stamp: Stamp::default(),
             last_token: 0,
@@ -94,6 +97,15 @@ impl Candidate {
             self.campaigns.remove(&name);
             self.starts.remove(&name);
         }
+    }
+
+    pub(super) fn withdraw(&mut self, name: &str) {
+        // The tokens of other names are shown as soon as they are won, so they must rise even if nobody used them.
+        if let Some(campaign) = self.campaigns.get_mut(name).filter(|it| it.is_held() && Part::of(name).is_some()) {
+            campaign.phase = Phase::Claiming;
+            self.changes.note(&name.into());
+        }
+        self.resign(name);
     }
 
     pub(super) fn term(&self, name: &str) -> Option<Held> {
@@ -155,6 +167,8 @@ impl Candidate {
             self.quorum.each(self.granting, |line| line.mention(name));
         }
         campaign.phase = Phase::Waiting;
+        campaign.decide_at = None;
+        campaign.votes.clear();
         campaign.asked = 0;
         campaign.backers = 0;
     }
@@ -184,6 +198,9 @@ impl Candidate {
             self.wake(&name, ALL);
         }
         self.follow_voters(now);
+        while let Some(name) = self.decisions.pop(now) {
+            self.count_votes(now, &name);
+        }
     }
 
     fn follow_voters(&mut self, now: Instant) {
@@ -252,7 +269,7 @@ impl Candidate {
                 campaign.backers |= voter;
                 if !campaign.is_held() {
                     let previous = remark.map_or(claim.token - 1, |remark| remark.previous);
-                    campaign.previous = campaign.previous.max(previous);
+                    campaign.votes.insert(voter, previous);
                 }
                 if claim.is_held == campaign.is_held() {
                     self.quorum.each(voter, |line| line.drop_claim(name));
@@ -260,6 +277,8 @@ impl Candidate {
                 self.changes.note(name);
                 self.count_votes(now, name);
             }
+            // It has a majority without this voter.
+            _ if campaign.decide_at.is_some() => {}
             (Vote::Yield, Phase::Claiming) => {
                 // Longer than the rival waits before it asks again. It may have a longer term than this node.
                 let longest = self.quorum.era().map_or(self.config.term, |era| era.longest);
@@ -285,13 +304,27 @@ impl Candidate {
             return;
         };
         let until = self.quorum.renewed_until(campaign.backers);
-        if until > now {
-            campaign.win(until);
-            self.lapses.set(name, until, ());
-            self.changes.note(name);
-            // The voters are told at once who has won.
-            self.quorum.each(ALL, |line| line.claim(name));
+        if until <= now {
+            campaign.decide_at = None;
+            return;
         }
+        // Every majority has a voter of each earlier term, so the one that names the lowest tokens is right, too.
+        let mut earlier = campaign.earlier_tokens(self.quorum.those(|line| line.until() > now));
+        earlier.truncate(self.quorum.era().map_or(0, |era| era.roster.majority()));
+        // A part's state moves along only if its last term is known, and a voter that has just started may not know it.
+        let awaits_votes = self.quorum.those(|line| line.until() > now && line.has_queues()) & !campaign.backers != 0;
+        if earlier.first() != earlier.last() && awaits_votes && Part::of(name).is_some() {
+            let decide_at = *campaign.decide_at.get_or_insert(now + self.config.straggler_wait());
+            if now < decide_at {
+                return self.decisions.set(name, decide_at, ());
+            }
+        }
+        campaign.win(until, *earlier.last().expect("a majority has voted"));
+        self.decisions.remove(name);
+        self.lapses.set(name, until, ());
+        self.changes.note(name);
+        // The voters are told at once who has won.
+        self.quorum.each(ALL, |line| line.claim(name));
     }
 
     /// Claims the names whose time has come, and returns when to look again.
@@ -304,14 +337,13 @@ impl Candidate {
             self.last_token = self.last_token.max(floor).saturating_add(1);
             campaign.phase = Phase::Claiming;
             campaign.token = self.last_token;
-            campaign.previous = 0;
             if campaign.ticket == 0 {
                 campaign.ticket = floor.max(self.ticket_min);
             }
             self.lapses.set(&name, now + self.config.freshness(), ());
             self.quorum.each(ALL, |line| line.claim(&name));
         }
-        self.starts.next_deadline().min(self.lapses.next_deadline())
+        self.starts.next_deadline().min(self.lapses.next_deadline()).min(self.decisions.next_deadline())
     }
 
     /// Passes the questions that are due to `send`, and returns when the next one is.
@@ -327,7 +359,10 @@ impl Candidate {
             }
             // A node that does not hear the answers must not have names reserved again and again.
             let waiting = |claim: &Claim| self.campaigns.get(&claim.name).filter(|_| self.granting & bit != 0);
-            let ticket = |claim: &Claim| waiting(claim).map_or_else(Ticket::default, Campaign::ticket);
+            let ticket = |claim: &Claim| Ticket {
+                voter: line.life(),
+                ..waiting(claim).map_or_else(Ticket::default, Campaign::ticket)
+            };
             let tickets = releases.iter().chain(&claims).map(ticket).collect();
             self.stamp = self.stamp.next(now);
             let ask = Ask { life: self.life, stamp: self.stamp, era: era.id(), term, leaves_out, claims, releases };

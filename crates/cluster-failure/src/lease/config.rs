@@ -44,6 +44,11 @@ impl LeaseConfig {
         self.term / 2
     }
 
+    /// How long a claim that has its majority may wait for the other votes.
+    pub(super) fn straggler_wait(&self) -> Duration {
+        self.term / 64
+    }
+
     /// How much of a grant its holder may count on.
     pub(super) fn usable(&self, granted: Duration) -> Duration {
         if self.has(Bug::IgnoresDrift) { granted } else { granted - granted / self.drift_one_in }

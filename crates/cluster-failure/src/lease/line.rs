@@ -13,6 +13,11 @@ use super::message::{Ack, Claim, Name, Stamp};
 use super::page::{PAGES_APART, Page};
 use super::part::Part;
 
+/// The most unconfirmed releases of one name that are repeated. With a claim of the longest name, they fit into a page.
+const RELEASES_PER_NAME_MAX: usize = 4;
+
+type Releases = Agenda<Name, (Vec<Claim>, Retry)>;
+
 /// What a candidate knows of its session with a voter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct Line {
@@ -35,12 +40,19 @@ pub(super) struct Line {
     renew_at: Instant,
     page_at: Instant,
     claims: Agenda<Name, Retry>,
-    releases: Agenda<Name, (Claim, Retry)>,
+    /// Oldest first. A voter that sees a later token before a release must assume that the earlier claim became a term,
+    /// so those of a name travel together, and with its next claim.
+    releases: Releases,
 }
 
 impl Line {
     pub(super) const fn until(&self) -> Instant {
         self.until
+    }
+
+    /// The voter's process that has granted last.
+    pub(super) fn life(&self) -> Option<Life> {
+        self.run.map(|(life, _)| life)
     }
 
     pub(super) const fn reached_until(&self) -> Instant {
@@ -88,7 +100,13 @@ impl Line {
     }
 
     pub(super) fn release(&mut self, claim: Claim) {
-        self.releases.set(&claim.name.clone(), Instant::ORIGIN, (claim, Retry::default()));
+        let name = claim.name.clone();
+        let mut claims = Vec::from_iter(withdrawals(&self.releases, &name).cloned());
+        claims.push(claim);
+        if claims.len() > RELEASES_PER_NAME_MAX {
+            claims.remove(0);
+        }
+        self.releases.set(&name, Instant::ORIGIN, (claims, Retry::default()));
     }
 
     /// Sends the name's ticket, with a release of nothing.
@@ -120,16 +138,23 @@ impl Line {
         let patience = self.patience.max(config.retry);
         let mut page = Page::default();
         let mut releases = Vec::new();
-        while let Some((name, (claim, mut retry))) = self.releases.pop_if(now, |name| page.takes(name.len())) {
+        while let Some((name, (claims, mut retry))) =
+            self.releases.pop_with(now, |_, (claims, _)| claims.iter().all(|claim| page.takes(claim.name.len())))
+        {
             retry.put_off(now, patience, config.renewal());
-            releases.push(claim.clone());
-            self.releases.set(&name, retry.at, (claim, retry));
+            releases.extend_from_slice(&claims);
+            self.releases.set(&name, retry.at, (claims, retry));
         }
         let wants_holder = |name: &Name| campaigns.get(name).is_some_and(|campaign| campaign.ticket().wants_holder);
         let len = |name: &Name| name.len() + if wants_holder(name) { NODE_LEN_MAX + 1 } else { 0 };
+        let mut fits =
+            |name: &Name| page.takes(len(name)) && withdrawals(&self.releases, name).all(|_| page.takes(name.len()));
         let mut claims = Vec::new();
-        while let Some((name, mut retry)) = self.claims.pop_if(now, |name| self.until > now && page.takes(len(name))) {
+        while let Some((name, mut retry)) = self.claims.pop_if(now, |name| self.until > now && fits(name)) {
             retry.put_off(now, patience, config.renewal());
+            if !releases.iter().any(|released| released.name == name) {
+                releases.extend(withdrawals(&self.releases, &name).cloned());
+            }
             claims.extend(campaigns.get(&name).map(|campaign| campaign.claim(&name)));
             self.claims.set(&name, retry.at, retry);
         }
@@ -155,7 +180,9 @@ impl Line {
         self.voting_until = if ack.term.is_zero() { Instant::ORIGIN } else { ack.stamp.at + config.freshness() };
         self.patience = (now.since(ack.stamp.at) * 2).max(config.retry).min(config.renewal());
         for claim in &ack.released {
-            if self.releases.get(&claim.name).is_some_and(|(released, _)| released == claim) {
+            let Some((unconfirmed, _)) = self.releases.get_mut(&claim.name) else { continue };
+            unconfirmed.retain(|each| each != claim);
+            if unconfirmed.is_empty() {
                 self.releases.remove(&claim.name);
             }
         }
@@ -180,4 +207,9 @@ impl Line {
             }
         }
     }
+}
+
+/// The unconfirmed releases of claims that never became terms.
+fn withdrawals<'a>(releases: &'a Releases, name: &Name) -> impl Iterator<Item = &'a Claim> + use<'a> {
+    releases.get(name).into_iter().flat_map(|(claims, _)| claims).filter(|claim| !claim.is_held && claim.token != 0)
 }

@@ -5,6 +5,7 @@
 mod fleet;
 mod operators;
 mod scenarios;
+mod succession;
 mod world;
 
 use stateright::{Checker, Model, Property};

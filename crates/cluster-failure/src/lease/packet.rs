@@ -1,6 +1,6 @@
 //! A [`Message`] with the fields that version 0.4 has added. They are `None` if the sender is older.
 
-use cluster_types::NodeId;
+use cluster_types::{Life, NodeId};
 
 use super::message::{Ack, Ask, Message, Name, Status};
 
@@ -36,6 +36,8 @@ pub struct Ticket {
     pub number: u64,
     /// Whether the answer is to name the holder.
     pub wants_holder: bool,
+    /// The voter's process for which the question is meant. Version 0.4 does not say.
+    pub voter: Option<Life>,
 }
 
 /// What a voter adds to a vote.

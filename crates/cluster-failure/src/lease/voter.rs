@@ -241,10 +241,8 @@ impl Voter {
         }
         if may_be_term {
             self.floors.note_ended(now, name, grant.token, self.config.term);
-        }
-        if Part::of(name).is_some_and(|part| self.layout_of(&part).is_none()) {
-            // Another layout may follow.
-            self.floors.bind();
+        } else {
+            self.floors.note_withdrawn(name);
         }
         self.changes.note(name);
     }
@@ -272,22 +270,25 @@ impl Voter {
         }
         let is_other_layout = !self.config.has(Bug::IgnoresLayouts)
             && Part::of(name).is_some_and(|part| self.layout_of(&part).is_some_and(|layout| layout != part.layout));
-        // A node of version 0.3 has no ticket, and would never get a turn.
-        let is_reserved = ticket.is_some() && self.queues.first(name).is_some_and(|first| first != asker);
-        let vote = if is_other_layout { Vote::Yield } else { self.vote(asker, claim, is_reserved, ceiling) };
+        let vote = if is_other_layout { Vote::Yield } else { self.vote(asker, claim, ticket, ceiling) };
         self.offer(now, name);
         let holder = self.leader_of(name).filter(|_| ticket.is_some_and(|ticket| ticket.wants_holder));
         let holder = holder.map(|(node, _)| node.clone());
         (vote, Remark { previous: self.floors.previous(name), holder, is_queued: !is_other_layout })
     }
 
-    fn vote(&mut self, asker: &Process, claim: &Claim, is_reserved: bool, ceiling: u64) -> Vote {
+    fn vote(&mut self, asker: &Process, claim: &Claim, ticket: Option<Ticket>, ceiling: u64) -> Vote {
+        // A node of version 0.3 has no ticket, and would never get a turn.
+        let is_reserved = ticket.is_some() && self.queues.first(&claim.name).is_some_and(|first| first != asker);
+        let ticket = ticket.unwrap_or_default();
         let Some(session) = self.sessions.get_mut(asker) else { return Vote::Retry };
         match self.grants.get_mut(&claim.name) {
             Some(grant) if grant.holder == *asker && grant.token == claim.token => grant.is_held |= claim.is_held,
             // Of rivals that have split the votes, the first by name goes on.
             Some(grant) if grant.is_held || grant.holder < *asker => return Vote::Yield,
             Some(_) => return Vote::Retry,
+            // A former process may have granted later terms. If this one lasts, its holder claims again.
+            None if ticket.voter.is_some_and(|life| life != self.life) => return Vote::Retry,
             // A term that has begun has passed the queues and the floors of a majority.
             None if !claim.is_held && is_reserved => return Vote::Yield,
             None if !claim.is_held && claim.token <= self.floors.of(&claim.name) => return Vote::Stale,
@@ -296,6 +297,7 @@ impl Voter {
                 let grant = Grant { holder: asker.clone(), token: claim.token, is_held: claim.is_held };
                 self.grants.insert(claim.name.clone(), grant);
                 session.names.insert(claim.name.clone());
+                self.floors.note_granted(&claim.name);
             }
         }
         self.changes.note(&claim.name);

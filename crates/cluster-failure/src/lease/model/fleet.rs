@@ -43,6 +43,8 @@ pub(super) struct Fleet {
     pub(super) machines: [Machine; NODES],
     /// Senders and receivers between which all is lost.
     pub(super) cuts: BTreeSet<(usize, usize)>,
+    /// Senders and receivers between which all waits, even across a restart, and what has been sent.
+    pub(super) jams: BTreeMap<(usize, usize), Vec<Packet>>,
     /// A message takes between half of this and all of it.
     pub(super) latency: Duration,
     pub(super) loss_percent: u64,
@@ -127,6 +129,16 @@ impl Fleet {
         self.cuts = pairs.filter(|(from, to)| is_in(*from) != is_in(*to)).collect();
     }
 
+    /// Delivers what has waited, in order.
+    pub(super) fn end_jams(&mut self) {
+        let now = self.now;
+        for ((from, to), packets) in std::mem::take(&mut self.jams) {
+            for packet in packets {
+                self.lease(to).handle_packet(now, &name_of(from), packet);
+            }
+        }
+    }
+
     pub(super) fn recover(&mut self, i: usize, order: Recovery) -> Result<(), RecoveryError> {
         let now = self.now;
         self.lease(i).recover(now, Some(order));
@@ -193,6 +205,9 @@ impl Fleet {
     }
 
     fn send(&mut self, from: usize, to: usize, packet: Packet) {
+        if let Some(jam) = self.jams.get_mut(&(from, to)) {
+            return jam.push(packet);
+        }
         self.sent += 1;
         let draw = Seed::new(self.sent);
         let is_lost = self.cuts.contains(&(from, to)) || draw.below(0, 100) < self.loss_percent;

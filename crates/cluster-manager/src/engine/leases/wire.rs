@@ -54,8 +54,10 @@ impl Datagram {
             Self::Lease(Packet::Ask(Ask { life, stamp: sent, era, term, leaves_out, claims, releases }, tickets)) => {
                 let (claims, releases) = (claims.iter().map(claim).collect(), releases.iter().map(claim).collect());
                 let body: WireAsk<'_> = (*life, stamp(*sent), *era, nanos(*term), *leaves_out, claims, releases);
-                let ticket = |ticket: &Ticket| (ticket.number, ticket.wants_holder);
-                extended(ASK, &body, tickets.as_ref().map(|tickets| Vec::from_iter(tickets.iter().map(ticket))))
+                let Some(tickets) = tickets else { return envelope(ASK, &body) };
+                let numbers = Vec::from_iter(tickets.iter().map(|ticket| (ticket.number, ticket.wants_holder)));
+                let voter = tickets.first().and_then(|ticket| ticket.voter);
+                extended(ASK, &(body, numbers), voter)
             }
             Self::Lease(Packet::Ack(ack, remarks)) => {
                 let votes = ack.votes.iter().map(|(of, vote)| (claim(of), code(&VOTES, vote))).collect();
@@ -82,7 +84,7 @@ impl Datagram {
             }
             ASK => {
                 let (ask, rest) = postcard::take_from_bytes(body).ok()?;
-                Some(Self::Lease(Packet::Ask(read_ask(ask)?, read_list(rest, read_ticket))))
+                Some(Self::Lease(Packet::Ask(read_ask(ask)?, read_tickets(rest))))
             }
             ACK => {
                 let (ack, rest) = postcard::take_from_bytes(body).ok()?;
@@ -106,7 +108,7 @@ fn envelope<T: Serialize>(kind: u16, body: &T) -> Vec<u8> {
     Envelope { kind, body: &postcard::to_stdvec(body).expect("numbers and texts can be encoded") }.encode()
 }
 
-/// With the fields of version 0.4 at the end.
+/// With the fields of a later version at the end.
 fn extended(kind: u16, body: &impl Serialize, added: Option<impl Serialize>) -> Vec<u8> {
     added.map_or_else(|| envelope(kind, body), |added| envelope(kind, &(body, added)))
 }
@@ -148,6 +150,16 @@ fn read_presence((nonce, has_quorum): (u64, bool)) -> Presence {
     presence.nonce = nonce;
     presence.has_quorum = has_quorum;
     presence
+}
+
+fn read_tickets(body: &[u8]) -> Option<Vec<Ticket>> {
+    let (numbers, rest): (Vec<(u64, bool)>, _) = postcard::take_from_bytes(body).ok()?;
+    let mut tickets: Vec<Ticket> = numbers.into_iter().map(read_ticket).collect::<Option<_>>()?;
+    let voter = read(rest);
+    for ticket in &mut tickets {
+        ticket.voter = voter;
+    }
+    Some(tickets)
 }
 
 fn read_ticket((number, wants_holder): (u64, bool)) -> Option<Ticket> {

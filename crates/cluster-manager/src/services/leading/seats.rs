@@ -77,7 +77,11 @@ impl Seats {
             let is_wanted = !seat.queue.is_empty() && !is_stopping;
             if seat.term.take_if(|term| !term.is_valid() || !(seat.is_taken || is_wanted)).is_some() {
                 self.checks.remove(&(seat.check_at, name.clone()));
-                lease.resign(&name);
+                if seat.is_taken {
+                    lease.resign(&name);
+                } else {
+                    lease.withdraw(&name);
+                }
             }
             if is_wanted {
                 lease.campaign(name.clone());
@@ -85,7 +89,7 @@ impl Seats {
                     lease.inquire(&name);
                 }
             } else if seat.term.is_none() {
-                lease.resign(&name);
+                lease.withdraw(&name);
                 self.by_name.remove(&name);
             }
         }
