@@ -126,7 +126,13 @@ impl Lease {
 
     /// Tries to lead a name from now on, again and again.
     pub fn campaign(&mut self, name: Name) {
-        self.candidate.campaign(name);
+        self.campaign_with(name, false);
+    }
+
+    /// As [`campaign`](Self::campaign). With `fast_failover`, a [report](Self::handle_exit_report) may end the grants of
+    /// this name. A campaign that is under way keeps its choice until it is [given up](Self::resign).
+    pub fn campaign_with(&mut self, name: Name, fast_failover: bool) {
+        self.candidate.campaign(name, fast_failover);
         self.deadline = Instant::ORIGIN;
     }
 
@@ -189,6 +195,13 @@ impl Lease {
     /// Ends the grants of a process before their time. Safe only if the process has ended.
     pub fn handle_exit(&mut self, now: Instant, node: &NodeId, life: Life) {
         self.voter.end_session(now, &(node.clone(), life));
+        self.handle_timeout(now);
+    }
+
+    /// A process is said to have ended: ends those of its grants for which it has [chosen](Self::campaign_with) that. If
+    /// the report is false, their terms overlap the next ones for at most the duration of a grant.
+    pub fn handle_exit_report(&mut self, now: Instant, node: &NodeId, life: Life) {
+        self.voter.end_fast_grants(now, &(node.clone(), life));
         self.handle_timeout(now);
     }
 

@@ -66,9 +66,15 @@ pub(super) struct Campaign {
     /// When to claim again on the word of any other voter.
     pub(super) backoff: Retry,
     pub(super) inquiry: Inquiry,
+    /// It never changes, so all grants of a term agree on it.
+    pub(super) fast_failover: bool,
 }
 
 impl Campaign {
+    pub(super) fn new(fast_failover: bool) -> Self {
+        Self { fast_failover, ..Self::default() }
+    }
+
     pub(super) const fn is_held(&self) -> bool {
         matches!(self.phase, Phase::Holding { .. })
     }

@@ -73,10 +73,10 @@ impl Candidate {
         self.campaigns.is_empty()
     }
 
-    pub(super) fn campaign(&mut self, name: Name) {
+    pub(super) fn campaign(&mut self, name: Name, fast_failover: bool) {
         if !self.campaigns.contains_key(&name) {
             self.starts.set(&name, Instant::ORIGIN, ());
-            self.campaigns.insert(name, Campaign::default());
+            self.campaigns.insert(name, Campaign::new(fast_failover));
         }
     }
 
@@ -361,6 +361,7 @@ impl Candidate {
             let waiting = |claim: &Claim| self.campaigns.get(&claim.name).filter(|_| self.granting & bit != 0);
             let ticket = |claim: &Claim| Ticket {
                 voter: line.life(),
+                fast_failover: self.campaigns.get(&claim.name).is_some_and(|campaign| campaign.fast_failover),
                 ..waiting(claim).map_or_else(Ticket::default, Campaign::ticket)
             };
             let tickets = releases.iter().chain(&claims).map(ticket).collect();

@@ -38,6 +38,8 @@ pub struct Ticket {
     pub wants_holder: bool,
     /// The voter's process for which the question is meant. Version 0.4 does not say.
     pub voter: Option<Life>,
+    /// Whether a report that the asker's process has ended may end the grant of this claim.
+    pub fast_failover: bool,
 }
 
 /// What a voter adds to a vote.

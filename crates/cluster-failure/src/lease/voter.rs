@@ -53,7 +53,8 @@ pub(super) struct Voter {
 struct Session {
     /// Earlier questions are ignored, so that a late claim cannot undo a release.
     last: Stamp,
-    run: Stamp,
+    /// The first question since which no grant was taken away; `None` if there has been none since.
+    run: Option<Stamp>,
     /// `None` once it has lapsed.
     until: Option<Instant>,
     names: BTreeSet<Name>,
@@ -64,6 +65,7 @@ struct Grant {
     holder: Process,
     token: u64,
     is_held: bool,
+    fast_failover: bool,
 }
 
 /// What the voter may grant to one asker now.
@@ -137,12 +139,28 @@ impl Voter {
     pub(super) fn end_session(&mut self, now: Instant, process: &Process) {
         let Some(session) = self.sessions.get_mut(process) else { return };
         session.until = None;
+        session.run = None;
         let granted = std::mem::take(&mut session.names);
         self.expiries.set(process, now + self.config.term * REMEMBERED_TERMS, ());
         self.endorsements.narrow(process, None);
         let awaited = self.queues.remove(now, process);
         granted.iter().for_each(|name| self.end_grant(now, name, true));
         granted.iter().chain(&awaited).for_each(|name| self.offer(now, name));
+    }
+
+    /// Ends the grants for which a process has chosen fast failover. Its other grants and its endorsement stay.
+    pub(super) fn end_fast_grants(&mut self, now: Instant, process: &Process) {
+        let Some(session) = self.sessions.get_mut(process) else { return };
+        let is_fast = |name: &&Name| self.grants.get(*name).is_some_and(|grant| grant.fast_failover);
+        let names = Vec::from_iter(session.names.iter().filter(is_fast).cloned());
+        if !names.is_empty() {
+            // If the process still runs, it must not take the next answer for a renewal of these names.
+            session.run = None;
+        }
+        for name in &names {
+            self.end_grant(now, name, true);
+            self.offer(now, name);
+        }
     }
 
     /// Lets others go before a process that seems to be gone.
@@ -212,13 +230,11 @@ impl Voter {
         let session = self.sessions.entry(asker.clone()).or_default();
         session.last = stamp;
         if !term.is_zero() {
-            if session.until.is_none() {
-                session.run = stamp;
-            }
+            session.run.get_or_insert(stamp);
             session.until = session.until.max(Some(now + term));
         }
         self.expiries.set(asker, session.until.unwrap_or(now + self.config.term * REMEMBERED_TERMS), ());
-        Some((session.run, session.until))
+        Some((session.run.unwrap_or_default(), session.until))
     }
 
     fn offer(&mut self, now: Instant, name: &Name) {
@@ -294,7 +310,12 @@ impl Voter {
             None if !claim.is_held && claim.token <= self.floors.of(&claim.name) => return Vote::Stale,
             None if claim.token > ceiling || session.names.len() >= NAMES_PER_SESSION_MAX => return Vote::Retry,
             None => {
-                let grant = Grant { holder: asker.clone(), token: claim.token, is_held: claim.is_held };
+                let grant = Grant {
+                    holder: asker.clone(),
+                    token: claim.token,
+                    is_held: claim.is_held,
+                    fast_failover: ticket.fast_failover,
+                };
                 self.grants.insert(claim.name.clone(), grant);
                 session.names.insert(claim.name.clone());
                 self.floors.note_granted(&claim.name);

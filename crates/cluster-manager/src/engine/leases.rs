@@ -148,8 +148,12 @@ impl Leases {
             self.lease.skip_waiter(now, member.node(), member.claim.life);
         }
         let has_ended = evidence.as_ref().is_some_and(|evidence| evidence.finding == Some(Finding::ProcessEnded));
-        if self.trusts_kernel && has_ended && member.state() == State::Failed {
-            self.lease_mut().handle_exit(now, member.node(), member.claim.life);
+        if has_ended && member.state() == State::Failed {
+            if self.trusts_kernel {
+                self.lease_mut().handle_exit(now, member.node(), member.claim.life);
+            } else if self.lease.is_voter() {
+                self.lease_mut().handle_exit_report(now, member.node(), member.claim.life);
+            }
         }
     }
 

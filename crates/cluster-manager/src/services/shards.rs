@@ -3,6 +3,7 @@
 mod group;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_failure::lease::Part;
 use cluster_types::NodeId;
@@ -52,6 +53,7 @@ pub struct ShardHost {
     leading: Arc<Leading>,
     group: String,
     key: String,
+    fast_failover: AtomicBool,
 }
 
 /// The announcements of all members about one group.
@@ -84,7 +86,12 @@ impl AnnouncementWatch {
 
 impl ShardHost {
     pub(crate) fn new(leading: Arc<Leading>, group: &str) -> Self {
-        Self { leading, group: group.to_owned(), key: format!("{PREFIX}{group}\0") }
+        Self {
+            leading,
+            group: group.to_owned(),
+            key: format!("{PREFIX}{group}\0"),
+            fast_failover: AtomicBool::new(false),
+        }
     }
 
     /// Replaces or withdraws this node's announcement.
@@ -103,6 +110,13 @@ impl ShardHost {
         AnnouncementWatch(self.leading.directory.keys().watch(&self.key))
     }
 
+    /// Sets whether the voters may end the terms of later calls of [`hold`](Self::hold) as soon as a kernel reports that
+    /// this process has ended. It is off at first, and affects no other lease of this node. A forged report makes two
+    /// terms overlap for up to the pause budget, so the store must check [tokens](Term::token).
+    pub fn set_fast_failover(&self, is_on: bool) {
+        self.fast_failover.store(is_on, Ordering::Relaxed);
+    }
+
     /// Waits for one term of a shard, and runs `job` in it. `None` means that the term ended first. Shards with
     /// different values of `layout` are never held at the same time.
     ///
@@ -117,7 +131,8 @@ impl ShardHost {
         index: u32,
         job: impl FnOnce(Term) -> F,
     ) -> Result<Option<F::Output>, LeadError> {
-        let candidacy = Candidacy::new(&self.leading, Part { group: &self.group, layout, index }.name(), Mode::Wait)?;
+        let mode = if self.fast_failover.load(Ordering::Relaxed) { Mode::FastFailover } else { Mode::Wait };
+        let candidacy = Candidacy::new(&self.leading, Part { group: &self.group, layout, index }.name(), mode)?;
         Ok(candidacy.elected().await?.run(job).await)
     }
 

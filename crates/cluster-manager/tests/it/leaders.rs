@@ -2,6 +2,7 @@
 
 mod holders;
 mod operations;
+mod shards;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -32,6 +32,7 @@ pub(super) struct Machine {
     pub(super) clock_ahead: Duration,
     /// Whether it sends and reads only the fields of version 0.3.
     pub(super) is_old: bool,
+    pub(super) life: Option<Life>,
     starts: u32,
     writing: Option<(Instant, Record)>,
     inbox: BTreeMap<(Instant, u64), (usize, Packet)>,
@@ -89,6 +90,7 @@ impl Fleet {
         if !machine.is_old {
             lease.become_client();
         }
+        machine.life = Some(life);
         machine.lease = Some(lease);
     }
 

@@ -203,3 +203,62 @@ fn ten_times_the_names_take_ten_times_the_messages() {
     };
     assert!(messages(10_000) <= 11 * messages(1_000));
 }
+
+/// d holds "fast" with fast failover and "lock" without, and e waits for both. Then the voters hear that d has ended.
+fn reported(prepare: impl FnOnce(&mut Fleet)) -> Fleet {
+    let mut fleet = Fleet::formed("abc", prepare);
+    for i in nodes("de") {
+        fleet.start(i);
+        // The choice of a waiter has no effect on the holder.
+        fleet.lease(i).campaign_with("fast".into(), i == 3);
+        fleet.lease(i).campaign_with("lock".into(), i == 4);
+        fleet.run(P / 4);
+    }
+    // Restarted voters learn the choice again.
+    for i in nodes("abc") {
+        fleet.start(i);
+        fleet.run(2 * P);
+    }
+    let now = fleet.now;
+    let life = fleet.machines[3].life.unwrap();
+    for i in nodes("abc") {
+        fleet.lease(i).handle_exit_report(now, &name_of(3), life);
+    }
+    fleet
+}
+
+#[test]
+fn a_report_of_an_exit_frees_only_the_names_whose_holder_has_chosen_that() {
+    let mut fleet = reported(|_| {});
+    fleet.kill(3);
+    fleet.run(20 * MS);
+    assert_eq!(fleet.holder("fast"), Some(4));
+    fleet.run(P * 3 / 4);
+    assert_eq!(fleet.holder("lock"), None);
+    fleet.run(P / 2);
+    assert_eq!((fleet.holder("lock"), fleet.had_falling_token), (Some(4), false));
+}
+
+#[test]
+fn after_a_false_report_a_holder_loses_its_fast_names_within_a_lease_and_keeps_the_others() {
+    let mut fleet = reported(|_| {});
+    let first = fleet.valid_term(3, "fast").unwrap();
+    fleet.isolate("d");
+    fleet.run(20 * MS);
+    assert!(fleet.valid_term(4, "fast").unwrap().token > first.token);
+    fleet.isolate("");
+    fleet.run(P - 20 * MS);
+    assert_eq!(fleet.valid_term(3, "fast"), None);
+    fleet.run(2 * P);
+    assert_eq!((fleet.holder("lock"), fleet.terms["lock"].len()), (Some(3), 1));
+}
+
+#[test]
+fn voters_that_cannot_read_the_choice_wait_out_the_lease() {
+    let mut fleet = reported(|fleet| nodes("ab").for_each(|i| fleet.machines[i].is_old = true));
+    fleet.kill(3);
+    fleet.run(P * 3 / 4);
+    assert_eq!(fleet.holder("fast"), None);
+    fleet.run(P);
+    assert_eq!(fleet.holder("fast"), Some(4));
+}

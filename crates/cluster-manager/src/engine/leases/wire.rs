@@ -57,7 +57,8 @@ impl Datagram {
                 let Some(tickets) = tickets else { return envelope(ASK, &body) };
                 let numbers = Vec::from_iter(tickets.iter().map(|ticket| (ticket.number, ticket.wants_holder)));
                 let voter = tickets.first().and_then(|ticket| ticket.voter);
-                extended(ASK, &(body, numbers), voter)
+                let choices = Vec::from_iter(tickets.iter().map(|ticket| ticket.fast_failover));
+                extended(ASK, &(body, numbers), voter.map(|voter| (voter, choices)))
             }
             Self::Lease(Packet::Ack(ack, remarks)) => {
                 let votes = ack.votes.iter().map(|(of, vote)| (claim(of), code(&VOTES, vote))).collect();
@@ -155,9 +156,11 @@ fn read_presence((nonce, has_quorum): (u64, bool)) -> Presence {
 fn read_tickets(body: &[u8]) -> Option<Vec<Ticket>> {
     let (numbers, rest): (Vec<(u64, bool)>, _) = postcard::take_from_bytes(body).ok()?;
     let mut tickets: Vec<Ticket> = numbers.into_iter().map(read_ticket).collect::<Option<_>>()?;
-    let voter = read(rest);
-    for ticket in &mut tickets {
-        ticket.voter = voter;
+    if let Some((voter, choices)) = read::<(Life, Vec<bool>)>(rest) {
+        for (ticket, fast_failover) in tickets.iter_mut().zip(choices) {
+            ticket.voter = Some(voter);
+            ticket.fast_failover = fast_failover;
+        }
     }
     Some(tickets)
 }
@@ -258,6 +261,17 @@ mod tests {
         let free = Datagram::Lease(Packet::Free(vec!["x".into()]));
         assert_eq!(free.encode(), [1, 53, 0, 3, 0, 0, 0, 1, 1, b'x']);
         assert_eq!(Datagram::decode(&free.encode()), Some(free));
+    }
+
+    #[test]
+    fn the_voter_and_the_choices_of_failover_follow_the_tickets() {
+        let Datagram::Lease(Packet::Ask(old, _)) = ask(2) else { panic!("a question") };
+        let mut ticket = read_ticket((5, false)).unwrap();
+        ticket.voter = Some(Life::from_raw(8));
+        ticket.fast_failover = true;
+        let new = Datagram::Lease(Packet::Ask(old, Some(vec![ticket])));
+        assert_eq!(new.encode()[7..], [&ask(2).encode()[7..], &[1, 5, 0], &[8, 1, 1]].concat());
+        assert_eq!(Datagram::decode(&new.encode()), Some(new));
     }
 
     #[test]

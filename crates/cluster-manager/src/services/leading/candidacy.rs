@@ -7,6 +7,7 @@ use std::task::Poll;
 use cluster_failure::lease::{NAMES_MAX, Name, Part};
 use tokio::sync::Notify;
 
+use super::seats::Caller;
 use super::{LeadError, Leading, Term};
 
 /// What a caller waits for.
@@ -16,6 +17,8 @@ pub(crate) enum Mode {
     AsVoter,
     /// A term.
     Wait,
+    /// A term that the voters may end when a kernel reports that this process has ended.
+    FastFailover,
     /// A term, or the name of the holder.
     Try,
 }
@@ -70,7 +73,8 @@ impl<'a> Candidacy<'a> {
         }
         if state.seats.get(&self.name).is_none_or(|seat| !seat.queue.contains_key(&self.number)) {
             let seat = state.seats.touch(&self.name);
-            seat.queue.insert(self.number, Arc::clone(&self.woken));
+            let caller = Caller { woken: Arc::clone(&self.woken), fast_failover: self.mode == Mode::FastFailover };
+            seat.queue.insert(self.number, caller);
             if self.mode == Mode::Try {
                 seat.wants_holder = true;
                 seat.holder = None;
@@ -79,7 +83,7 @@ impl<'a> Candidacy<'a> {
         }
         let Some(seat) = state.seats.get(&self.name) else { return Ok(None) };
         let term = seat.term.clone().filter(Term::is_valid);
-        if term.is_some() && !seat.is_taken && seat.queue.keys().next() == Some(&self.number) {
+        if term.is_some() && !seat.is_taken && seat.queue.keys().next() == Some(&self.number) && seat.suits_first() {
             seat.is_taken = true;
             seat.queue.remove(&self.number);
             return Ok(term);
@@ -95,7 +99,7 @@ impl<'a> Candidacy<'a> {
         if state.seats.get(&self.name).is_some() {
             let seat = state.seats.touch(&self.name);
             seat.queue.remove(&self.number);
-            seat.queue.values().take(1).for_each(|next| next.notify_one());
+            seat.queue.values().take(1).for_each(|next| next.woken.notify_one());
             self.leading.requested.notify_one();
         }
     }

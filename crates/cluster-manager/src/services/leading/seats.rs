@@ -27,19 +27,33 @@ pub(super) struct Seats {
 #[derive(Debug, Default)]
 pub(super) struct Seat {
     /// The callers that wait, in order. The first gets the next term.
-    pub(super) queue: BTreeMap<u64, Arc<Notify>>,
+    pub(super) queue: BTreeMap<u64, Caller>,
     pub(super) term: Option<Term>,
     /// Whether a caller runs its job in that term.
     pub(super) is_taken: bool,
     /// Whether the voters are yet to be asked who holds the name.
     pub(super) wants_holder: bool,
     pub(super) holder: Option<NodeId>,
+    /// The choice with which the lease campaigns, and has won the term.
+    fast_failover: bool,
     check_at: Instant,
 }
 
+/// A caller that waits for a term.
+#[derive(Debug)]
+pub(super) struct Caller {
+    pub(super) woken: Arc<Notify>,
+    pub(super) fast_failover: bool,
+}
+
 impl Seat {
+    /// Whether a caller waits, and the first one has chosen the failover with which the lease campaigns.
+    pub(super) fn suits_first(&self) -> bool {
+        self.queue.values().next().is_some_and(|first| first.fast_failover == self.fast_failover)
+    }
+
     pub(super) fn wake(&self) {
-        self.queue.values().for_each(|caller| caller.notify_one());
+        self.queue.values().for_each(|caller| caller.woken.notify_one());
     }
 }
 
@@ -75,7 +89,8 @@ impl Seats {
         for name in std::iter::from_fn(|| self.touched.pop_first()).take(REQUESTS_PER_TURN) {
             let Some(seat) = self.by_name.get_mut(&name) else { continue };
             let is_wanted = !seat.queue.is_empty() && !is_stopping;
-            if seat.term.take_if(|term| !term.is_valid() || !(seat.is_taken || is_wanted)).is_some() {
+            let is_needed = seat.is_taken || (is_wanted && seat.suits_first());
+            if seat.term.take_if(|term| !term.is_valid() || !is_needed).is_some() {
                 self.checks.remove(&(seat.check_at, name.clone()));
                 if seat.is_taken {
                     lease.resign(&name);
@@ -84,7 +99,11 @@ impl Seats {
                 }
             }
             if is_wanted {
-                lease.campaign(name.clone());
+                if seat.term.is_none() && !seat.suits_first() {
+                    lease.withdraw(&name);
+                    seat.fast_failover = !seat.fast_failover;
+                }
+                lease.campaign_with(name.clone(), seat.fast_failover);
                 if std::mem::take(&mut seat.wants_holder) {
                     lease.inquire(&name);
                 }
@@ -106,7 +125,7 @@ impl Seats {
             self.checks.remove(&(seat.check_at, name.clone()));
             seat.check_at = now;
             self.checks.extend(held.map(|_| (now, name.clone())));
-            if seat.queue.is_empty() {
+            if !seat.suits_first() {
                 self.touched.insert(name.clone());
             }
             seat.wake();
