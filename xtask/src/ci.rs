@@ -30,7 +30,7 @@ const SCENARIO_SEEDS: &str = "10";
 fn work(step: Step) -> Work {
     match step {
         Step::Format => InTurn(|root| shell::run(root, "cargo", &["fmt", "--all", "--check"])),
-        Step::Tidy => InTurn(|root| tidy::run(root, false)),
+        Step::Tidy => InTurn(|root| tidy::run(root, true)),
         Step::Lints => InTurn(lints),
         Step::Docs => InTurn(docs),
         Step::Api => InTurn(|root| api::run(root, None)),

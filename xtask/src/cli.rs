@@ -83,9 +83,9 @@ pub(crate) enum Task {
         #[arg(long)]
         cold: bool,
     },
-    /// Check the dependency rule, file headers and sizes, links and snapshots
+    /// Check the dependency rule, file headers, links and snapshots
     Tidy {
-        /// Print the sizes of all files
+        /// Also report the sizes of files and functions, as the gate does
         #[arg(long)]
         table: bool,
     },

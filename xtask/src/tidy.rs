@@ -1,4 +1,4 @@
-//! What the compiler does not check: the dependency rule, cycles among modules, file headers and sizes; that
+//! What the compiler does not check: the dependency rule, cycles among modules, file headers; that
 //! guarantees name tests that run and commands that exist; that every snapshot belongs to a test, and that links lead
 //! to files.
 

@@ -1,14 +1,7 @@
-//! Source files: each must begin with its purpose, and none may be too long to understand.
+//! Source files: each must begin with its purpose. Their sizes are only reported, because a limit rewards packed lines.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-
-/// The longest permitted file, in lines without its unit tests. In the best codebases, the median is 90 to 250 lines,
-/// and the one file above a thousand is the one that people fear.
-const LINES_MAX: usize = 400;
-
-/// Nine of ten functions are at most this long, in lines. Tests do not count.
-const FUNCTION_P90_MAX: usize = 28;
 
 /// A source file.
 #[derive(Debug)]
@@ -55,23 +48,14 @@ fn collect(root: &Path, folder: &Path, sources: &mut Vec<Source>) -> Result<(), 
     Ok(())
 }
 
-/// Findings about headers and sizes.
+/// Findings about headers.
 pub(super) fn check(sources: &[Source]) -> Vec<String> {
     let mut findings = Vec::new();
-    for source @ Source { path, text } in sources {
+    for Source { path, text } in sources {
         let path = path.display();
         if !text.starts_with("//!") {
             findings.push(format!("{path} does not begin with //! and what it is for"));
         }
-        let lines = code(source).count();
-        if lines > LINES_MAX {
-            findings.push(format!("{path} has {lines} lines, at most {LINES_MAX}: split it by topic"));
-        }
-    }
-    let p90 = function_p90(sources);
-    if p90 > FUNCTION_P90_MAX {
-        findings
-            .push(format!("a tenth of the functions have {p90} lines or more, at most {FUNCTION_P90_MAX}: split some"));
     }
     findings
 }
@@ -123,20 +107,18 @@ mod tests {
 
     #[test]
     fn unit_tests_do_not_count_towards_the_length_of_a_file() {
-        let found = |lines: usize| {
-            let text = format!("{}#[cfg(test)]\nmod tests {{\n{}}}\n", "//!\n".repeat(lines), "\n".repeat(500));
-            check(&[Source { path: "src/a.rs".into(), text }]).len()
-        };
-        assert_eq!([found(400), found(401)], [0, 1]);
+        let text = format!("{}#[cfg(test)]\nmod tests {{\n{}}}\n", "//!\n".repeat(401), "\n".repeat(500));
+        let table = table(&[Source { path: "src/a.rs".into(), text }]);
+        assert!(table.ends_with(" 401  src/a.rs\n"), "{table}");
     }
 
     #[test]
-    fn functions_that_are_too_long_are_found() {
+    fn functions_are_measured_outside_tests() {
         let found = |path: &str, lines: usize| {
             let body = "        step();\n".repeat(lines - 2);
             let text = format!("//!\ntrait T {{\n    fn declared();\n    async fn long() {{\n{body}    }}\n}}\n");
-            check(&[Source { path: path.into(), text }]).len()
+            function_p90(&[Source { path: path.into(), text }])
         };
-        assert_eq!([found("src/a.rs", 28), found("src/a.rs", 29), found("tests/a.rs", 29)], [0, 1, 0]);
+        assert_eq!([found("src/a.rs", 28), found("src/a.rs", 29), found("tests/a.rs", 29)], [28, 29, 0]);
     }
 }

@@ -91,14 +91,13 @@ fn a_planted_runtime_in_a_pure_crate_is_found() {
 }
 
 #[test]
-fn a_planted_file_without_a_header_or_too_long_is_found() {
+fn a_planted_file_without_a_header_is_found_and_a_long_one_passes() {
     let found = findings(|at| {
         fs::write(at("crates/cluster-types/src/planted.rs"), "fn nothing() {}\n").unwrap();
         append(&at("crates/cluster-types/src/lib.rs"), &"\n".repeat(600));
     });
-    assert_eq!(found.len(), 2, "{found:?}");
+    assert_eq!(found.len(), 1, "{found:?}");
     assert!(found.iter().any(|f| f.contains("planted.rs does not begin with //!")), "{found:?}");
-    assert!(found.iter().any(|f| f.contains("lib.rs has 6") && f.contains("lines, at most 400")), "{found:?}");
 }
 
 #[test]
