@@ -21,8 +21,11 @@ use crate::{Outcome, tidy};
 use docs::{Docs, Item};
 use listing::Scope;
 
-/// Checks the listings of all releases; or, with `freeze`, writes those of this tree to that directory.
+/// Checks the listings of all releases; or, with `freeze`, writes what this tree adds to that directory.
 pub(crate) fn run(root: &Path, freeze: Option<&Path>) -> Outcome {
+    if let Some(dir) = freeze.filter(|dir| dir.exists()) {
+        return Err(format!("{} exists: remove it first, or its lines would count as released", dir.display()));
+    }
     let libraries: Vec<Value> = tidy::packages(root)?.into_iter().filter(is_published_library).collect();
     let documented = rustdoc::run(root)?;
     let docs = Docs::read(&documented.json, libraries.iter().map(crate_name))?;
@@ -32,16 +35,17 @@ pub(crate) fn run(root: &Path, freeze: Option<&Path>) -> Outcome {
         lines.extend(features(package).map(|feature| format!("{}: feature {feature}", crate_name(package))));
         Ok::<_, String>(lines)
     };
+    let released = listings(root)?;
     if let Some(dir) = freeze {
-        return libraries
-            .iter()
-            .try_for_each(|package| write(dir, package, &of(package, Scope::Promised(&named.items))?));
+        for package in &libraries {
+            write(dir, package, &added(of(package, Scope::Promised(&named.items))?, &released))?;
+        }
+        return Ok(());
     }
     let mut now = BTreeSet::new();
     for package in &libraries {
         now.extend(of(package, Scope::Everything)?);
     }
-    let released = listings(root)?;
     let unlisted: Vec<&str> =
         released.iter().flat_map(|(_, text)| text.lines()).filter(|l| !now.contains(*l)).collect();
     let proven =
@@ -78,7 +82,18 @@ fn crate_name(package: &Value) -> String {
     package["name"].as_str().unwrap_or_default().replace('-', "_")
 }
 
+/// The lines that no release has listed.
+fn added(mut lines: BTreeSet<String>, released: &[(PathBuf, String)]) -> BTreeSet<String> {
+    for line in released.iter().flat_map(|(_, text)| text.lines()) {
+        lines.remove(line);
+    }
+    lines
+}
+
 fn write(dir: &Path, package: &Value, lines: &BTreeSet<String>) -> Outcome {
+    if lines.is_empty() {
+        return Ok(());
+    }
     let path = dir.join(format!("{}.txt", package["name"].as_str().unwrap_or_default()));
     let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
     fs::create_dir_all(dir).and_then(|()| fs::write(&path, text)).map_err(|e| format!("{}: {e}", path.display()))

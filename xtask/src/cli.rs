@@ -91,7 +91,7 @@ pub(crate) enum Task {
     },
     /// Check that the public API of every release still holds, and that rustdoc hides nothing that users need
     Api {
-        /// Write the listings of this tree to DIR instead, for a release: compat/VERSION/api
+        /// Write what this tree adds to DIR instead, for a release: compat/VERSION/api
         #[arg(long, value_name = "DIR")]
         freeze: Option<PathBuf>,
     },
