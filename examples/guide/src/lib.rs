@@ -67,3 +67,7 @@ struct Released020;
 #[cfg(doctest)]
 #[doc = include_str!("../../../compat/0.3.0/programs.md")]
 struct Released030;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../compat/0.4.0/programs.md")]
+struct Released040;
