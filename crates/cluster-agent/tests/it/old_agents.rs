@@ -1,8 +1,10 @@
 //! This agent beside the released ones, which `cargo xtask compat` builds from the history.
 
+mod journal;
 mod keys;
 mod lock;
 mod rolling;
+mod shards;
 mod traffic;
 
 use std::collections::BTreeSet;
@@ -131,6 +133,12 @@ fn a_random_history_with_voters_of_0_3_0_has_one_holder_at_a_time() {
 
 #[test]
 #[ignore = "needs the released agents: cargo xtask compat"]
+fn a_random_history_with_voters_of_0_4_0_has_one_holder_at_a_time() {
+    crate::voters::history::check(Some(agent_of("0.4.0")));
+}
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
 fn old_voters_are_upgraded_as_health_advises() {
     crate::voters::advice::upgrade_old_voters(agent_of("0.2.0"), agent_of("0.3.0"));
 }
@@ -139,4 +147,20 @@ fn old_voters_are_upgraded_as_health_advises() {
 #[ignore = "needs the released agents: cargo xtask compat"]
 fn recovered_voters_roll_back_to_0_3_0_and_forward_again() {
     crate::voters::advice::roll_back_after_recovery(agent_of("0.3.0"));
+}
+
+/// The tokens of that voter were decades ahead of the clock, so only its file can keep them rising.
+#[test]
+#[ignore = "dials the fixed ports in a state file, so it needs a network of its own: cargo xtask compat"]
+fn a_voter_that_0_4_0_has_recovered_goes_on_above_its_tokens() {
+    let _loopback = Lan::new(0);
+    let site = Site::new("prod");
+    let state = site.dir.path().join("state.json");
+    std::fs::copy(frozen("0.4.0", "stored/state-recovered.json"), &state).expect("copied");
+    let voter =
+        site.agent("db-3", &["--roster=db-3", "--admin=127.0.0.1:0", "--state", state.to_str().expect("a path")]);
+    let admin = voter.admin.as_deref().expect("an admin address");
+    let job = cluster(&["lock", "job", "--timeout=30s", "--admin", admin, "--", "printenv", "CLUSTER_LOCK_TOKEN"]);
+    assert!(text(&job.stdout).trim().parse().is_ok_and(|token: u64| token > 4_000_000_000_000_001), "{job:?}");
+    checked(1, "with the state file of a recovery by 0.4.0, this agent grants a higher token than that did");
 }

@@ -1,15 +1,22 @@
 //! What the released agents offered is still there. `compat/` has it as data: see `docs/dev/compatibility.md`.
 
 mod help;
+mod programs;
 mod services;
 pub(crate) mod settings;
 mod surface;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use cluster_manager::Cluster;
+use cluster_shards::Shards;
+use serde::Deserialize;
+
+use crate::shards::Ping;
 use surface::Facts;
 
-pub(crate) const RELEASES: [&str; 3] = ["0.1", "0.2.0", "0.3.0"];
+pub(crate) const RELEASES: [&str; 4] = ["0.1", "0.2.0", "0.3.0", "0.4.0"];
 
 /// Some fields have a value only after a probe or a second comparison, so a single visit may miss them.
 const VISITS: usize = 3;
@@ -52,18 +59,42 @@ fn the_fields_of_every_event_are_kept() {
     let files = snapshots.read_dir().expect("a directory").map(|file| file.expect("a file").path());
     let now: Facts =
         files.filter(|file| file.extension() == Some("snap".as_ref())).flat_map(|f| lines_of(&f)).collect();
-    let promised = RELEASES[1..].iter().flat_map(|release| lines_of(&frozen(release, "events.jsonl"))).collect();
+    let promised = ["0.2.0", "0.3.0"].iter().flat_map(|release| lines_of(&frozen(release, "events.jsonl"))).collect();
     let gone = &surface::of_events(&promised) - &surface::of_events(&now);
     assert!(gone.is_empty(), "released, and now gone or changed: {gone:#?}");
 }
 
-/// Writes what every one of several visits shows to the file in `FREEZE_TO`, of the agent in `FREEZE_AGENT` or this one.
+/// Stores hold their data by shard.
+#[tokio::test]
+async fn keys_keep_their_shards() {
+    let authority = Cluster::local_authority("prod").expect("an authority");
+    let cluster = Cluster::local("a", &authority).start().await.expect("it starts");
+    for line in lines_of(&frozen("0.4.0", "shard_of.jsonl")) {
+        let KeysOfGroup { count, shards } = serde_json::from_str(&line).expect(&line);
+        let group = Shards::<Ping>::new(&cluster, &format!("of-{count}"), count).expect("a group");
+        for (key, shard) in shards {
+            assert_eq!(group.shard_of(&key), shard, "{key:?} among {count} shards");
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct KeysOfGroup {
+    count: u32,
+    shards: BTreeMap<String, u32>,
+}
+
+/// Writes what every one of several visits shows, and no release has frozen yet, to the file in `FREEZE_TO`. It visits
+/// the agent in `FREEZE_AGENT`, or this one.
 #[test]
 #[ignore = "a step of a release: docs/dev/compatibility.md"]
 fn freeze() {
     let to = std::env::var_os("FREEZE_TO").expect("FREEZE_TO names the file to write");
+    assert!(!Path::new(&to).exists(), "remove {to:?} first, or its lines would count as released");
     let program = std::env::var_os("FREEZE_AGENT").map_or_else(current, PathBuf::from);
     let always = (0..2 * VISITS).map(|_| surface::of(&program)).reduce(|a, b| &a & &b).expect("visits");
     assert!(always.contains("GET /members 200"), "the agent did not answer: {always:#?}");
-    std::fs::write(to, always.into_iter().map(|fact| fact + "\n").collect::<String>()).expect("written");
+    let earlier = RELEASES.iter().map(|release| frozen(release, "agent.txt")).filter(|file| file.exists());
+    let added = &always - &earlier.flat_map(|file| lines_of(&file)).collect();
+    std::fs::write(to, added.into_iter().map(|fact| fact + "\n").collect::<String>()).expect("written");
 }

@@ -9,6 +9,7 @@ use cluster_manager::pool::{Congestion, OverTcp, Overflow, Role};
 use cluster_manager::state_file::{Loaded, Remembered};
 use cluster_manager::{ClusterConfig, NodeId, Pki, Readiness, Roster, StateFile, Token, TokenSource, Tokens};
 
+/// Those that have frozen every kind of file. Later ones keep only what they add.
 const RELEASES: [&str; 3] = ["0.1", "0.2.0", "0.3.0"];
 
 /// An hour after the latest certificates were issued. The earlier ones are still valid.
@@ -181,4 +182,10 @@ fn every_setting_that_0_3_added_keeps_its_meaning() {
     assert!(trust_kernel);
     assert!(swim.go_on_alone);
     assert_eq!(pool.open_streams_max, 2_700);
+}
+
+#[test]
+fn every_setting_that_0_4_added_keeps_its_meaning() {
+    let ClusterConfig { peers, .. } = settings("0.4.0");
+    assert_eq!([peers.request_bytes_max, peers.queue_reserve_bytes], [5 << 20, 7 << 20]);
 }

@@ -8,12 +8,12 @@ use std::process::{Child, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 
-use crate::agent::{TIMEOUT, command_of, within};
+use crate::agent::{TIMEOUT, command_of_by, within};
 
 /// Appends a [`Term`] to the file `terms`, and holds on.
 const JOB: &str = r#"exec 9>>terms
 if flock --nonblock 9; then alone=true; else alone=false; fi
-echo "{\"agent\": $AGENT, \"token\": $CLUSTER_LOCK_TOKEN, \"alone\": $alone, \"client\": $PPID}" >&9
+echo "{\"agent\": $AGENT, \"token\": $CLUSTER_LOCK_TOKEN, \"alone\": $alone, \"client\": $CLIENT}" >&9
 exec sleep 1000"#;
 
 #[derive(Debug, Deserialize)]
@@ -103,7 +103,8 @@ impl Lock {
         if self.clients.get_mut(&agent).is_some_and(Client::is_running) {
             return;
         }
-        let mut command = command_of(&self.program);
+        // From 0.4.0 on, the job's parent is a watcher, so `$PPID` does not name the client.
+        let mut command = command_of_by(&self.program, "sh", &["-c", r#"export CLIENT=$$; exec "$0" "$@""#]);
         command.args(["lock", "job", "--admin"]).arg(&self.sockets[agent]).args(["--", "sh", "-c", JOB]);
         command.env("AGENT", agent.to_string()).current_dir(self.dir.path()).stdin(Stdio::null());
         self.clients.insert(agent, Client(command.spawn().expect("it starts")));

@@ -169,7 +169,17 @@ fn a_cluster_rolls_forward_and_back_under_load() {
 #[test]
 #[ignore = "needs the released agents: cargo xtask compat"]
 fn a_cluster_of_0_3_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() {
-    let mut fleet = Fleet::new("0.3.0");
+    roll_with_services("0.3.0");
+}
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn a_cluster_of_0_4_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() {
+    roll_with_services("0.4.0");
+}
+
+fn roll_with_services(release: &str) {
+    let mut fleet = Fleet::new(release);
     let lock = Lock::new(&fleet.site.program, fleet.sockets());
     fleet.services = Some(Services { lock, keys: Keys::new(fleet.sockets()) });
     roll(fleet);

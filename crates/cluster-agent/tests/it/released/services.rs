@@ -126,19 +126,19 @@ fn commands(client: impl Fn(&str) -> Command, facts: &mut Facts) {
     }
 }
 
-fn spawn(name: &str, mut command: Command) -> Agent {
+pub(super) fn spawn(name: &str, mut command: Command) -> Agent {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     Agent::new(name, command)
 }
 
 /// A response of server-sent events.
-struct EventStream {
+pub(super) struct EventStream {
     request: &'static str,
     lines: Lines<BufReader<TcpStream>>,
 }
 
 impl EventStream {
-    fn open(admin: &str, request: &'static str, body: &str, facts: &mut Facts) -> Self {
+    pub(super) fn open(admin: &str, request: &'static str, body: &str, facts: &mut Facts) -> Self {
         let mut stream = TcpStream::connect(admin).expect("the agent answers");
         stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
         let head = format!("{request} HTTP/1.1\r\nHost: {admin}\r\nContent-Type: application/json");
@@ -149,7 +149,7 @@ impl EventStream {
     }
 
     /// Adds the facts of the next event, and returns its data: `null` if none comes.
-    fn next(&mut self, facts: &mut Facts) -> Value {
+    pub(super) fn next(&mut self, facts: &mut Facts) -> Value {
         let Some(name) = self.after("event:") else { return Value::Null };
         let data = self.after("data:").and_then(|data| serde_json::from_str(&data).ok()).unwrap_or_default();
         shape(&format!("{} event {name} ", self.request), &data, facts);

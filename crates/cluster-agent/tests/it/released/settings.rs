@@ -6,7 +6,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 
 use super::{RELEASES, frozen, lines_of};
-use crate::admin::get;
+use crate::admin::{get, http};
 use crate::agent::{Agent, Site, cluster_command, command_of, text};
 
 /// An agent in the directory of the site, where the relative paths of a settings file lead.
@@ -47,7 +47,7 @@ fn released_settings_with_files_of_any_authority_pass_the_check() {
     run(&["pki", "issue", "pki", "--name", "db-1"]);
     run(&["pki", "revoke", "pki", "--name", "db-9"]);
     copy_token(&site);
-    for release in &RELEASES[1..] {
+    for release in ["0.2.0", "0.3.0"] {
         run(&["config", "check", frozen(release, "stored/agent-with-files.toml").to_str().expect("a path")]);
     }
 }
@@ -78,4 +78,16 @@ fn the_roster_of_released_settings_is_in_effect() {
     let agent = started_with(&site, &frozen("0.3.0", "stored/agent.toml"));
     let (_, leaders) = get(agent.admin.as_deref().expect("an admin address"), "/leaders");
     assert_eq!(serde_json::from_str::<Value>(&leaders).expect("JSON")["roster"], json!(["db-1", "db-2", "db-3"]));
+}
+
+#[test]
+fn the_role_and_the_socket_for_services_of_released_settings_are_in_effect() {
+    let site = Site::new("prod");
+    let agent = started_with(&site, &frozen("0.4.0", "stored/agent.toml"));
+    let admin = agent.admin.as_deref().expect("an admin address");
+    assert_eq!(http(admin, "POST", "/kv", r#"{"set": {"a": "1"}}"#).0, 204);
+    assert_eq!(http(admin, "POST", "/leave", "").0, 403);
+    let socket = site.dir.path().join("service");
+    let set = cluster_command().args(["kv", "set", "b=2", "--admin"]).arg(socket).output().expect("it runs");
+    assert!(set.status.success(), "{}", text(&set.stderr));
 }

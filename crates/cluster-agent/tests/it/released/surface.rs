@@ -9,7 +9,7 @@ use std::path::Path;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{help, services};
+use super::{help, programs, services};
 use crate::admin::{get, http};
 use crate::agent::{Agent, Site, TIMEOUT, command_of, text};
 
@@ -88,6 +88,9 @@ pub(super) fn of(program: &Path) -> Facts {
     if facts.contains("cluster token") {
         services::visit(program, &mut facts);
     }
+    if facts.contains("cluster recover") {
+        programs::visit(program, &mut facts);
+    }
     facts
 }
 
@@ -110,6 +113,10 @@ fn reads(admin: &str, facts: &mut Facts) {
     for route in READS {
         answer(&format!("GET {route}"), get(admin, route), facts);
     }
+    metrics(admin, facts);
+}
+
+pub(super) fn metrics(admin: &str, facts: &mut Facts) {
     for line in get(admin, "/metrics").1.lines() {
         if let Some(typed) = line.strip_prefix("# TYPE ") {
             facts.insert(format!("metric {typed}"));
