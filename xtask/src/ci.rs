@@ -3,9 +3,11 @@
 mod background;
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 use std::time::Instant;
+use std::{env, fs};
 
 use clap::ValueEnum;
 
@@ -26,6 +28,8 @@ enum Work {
 /// Seeds of each scenario, enough to cover every site of the simulated worlds; campaigns with thousands of seeds are
 /// run by hand.
 const SCENARIO_SEEDS: &str = "10";
+
+const REQUIRE_TOOLS: &str = "CLUSTER_REQUIRE_TOOLS";
 
 fn work(step: Step) -> Work {
     match step {
@@ -59,6 +63,17 @@ fn name(step: Step) -> String {
 fn chosen(args: &CiArgs) -> Vec<Step> {
     let from = Step::value_variants().iter().copied().filter(|step| Some(*step) >= args.from);
     from.filter(|step| args.only.is_empty() || args.only.contains(step)).collect()
+}
+
+/// Runs the steps with a variable that makes a test fail if it lacks an outside tool.
+pub(crate) fn gate(root: &Path, args: &CiArgs) -> Outcome {
+    if env::var_os(REQUIRE_TOOLS).is_some() {
+        return run(root, args);
+    }
+    // Every step is to inherit it, and a program cannot safely set a variable of its own.
+    let program = env::current_exe().map_err(|e| format!("xtask cannot find its own program: {e}"))?;
+    let error = Command::new(&program).args(env::args_os().skip(1)).env(REQUIRE_TOOLS, "1").exec();
+    Err(format!("{} cannot be started: {error}", program.display()))
 }
 
 pub(crate) fn run(root: &Path, args: &CiArgs) -> Outcome {

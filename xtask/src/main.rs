@@ -11,6 +11,7 @@ mod cli;
 mod compat;
 mod coverage;
 mod crates;
+mod descriptors;
 mod integration;
 mod interrupt;
 mod mutants;
@@ -31,6 +32,7 @@ use cli::{Cli, Task};
 type Outcome = Result<(), String>;
 
 fn main() -> ExitCode {
+    descriptors::raise_limit();
     let root = root();
     let outcome = match Cli::parse().task {
         Task::Test { args } => tests::test(&root, &args),
@@ -50,7 +52,7 @@ fn main() -> ExitCode {
         Task::Compat { filter, keep, random } => compat::run(&root, filter, keep, random),
         Task::Fresh => tests::fresh(&root),
         Task::Openapi => tests::openapi(&root),
-        Task::Ci(args) => ci::run(&root, &args),
+        Task::Ci(args) => ci::gate(&root, &args),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use clap::ValueEnum;
 
-use crate::Outcome;
 use crate::shell::{output, run, text_of};
+use crate::{Outcome, build};
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum Check {
@@ -17,8 +17,8 @@ pub(crate) enum Check {
     Msrv,
     /// Each crate can be packaged, and builds from its package
     Package,
-    /// The libraries and the agent type-check for macOS and Windows: with rustup's targets, or the compiler in
-    /// SYSTEMS_RUSTC
+    /// The libraries and the agent type-check for macOS and Windows, and the tests and xtask for macOS: with rustup's
+    /// targets, or the compiler in SYSTEMS_RUSTC
     Systems,
     /// No planted bug can take effect in a release build of the agent (needs nm)
     Symbols,
@@ -52,29 +52,25 @@ fn msrv(root: &Path) -> Outcome {
     run(root, "env", &[&rustc, "cargo", "check", "--quiet", "--package", "cluster-*", "--target-dir", text_of(&dir)?])
 }
 
+const MACOS: &str = "aarch64-apple-darwin";
+const WINDOWS: &str = "x86_64-pc-windows-msvc";
+
 /// Type-checks only, so it needs no C compiler for the other system.
 fn systems(root: &Path) -> Outcome {
     let rustc = format!("RUSTC={}", std::env::var("SYSTEMS_RUSTC").unwrap_or_else(|_| "rustc".into()));
     let wrapper = format!("RUSTC_WRAPPER={}", text_of(&root.join("xtask/rustc-for-systems"))?);
     let dir = crate::target(root).join("systems");
-    for target in ["aarch64-apple-darwin", "x86_64-pc-windows-msvc"] {
+    // The third keeps blake3 from its assembly code.
+    let variables = [&rustc, &wrapper, "CARGO_FEATURE_PURE=1", "RUSTFLAGS=--deny warnings"];
+    // Some dependencies of the tests have C code, which is never linked here.
+    let no_c = ["CC_aarch64_apple_darwin=true", "CXX_aarch64_apple_darwin=true", "AR_aarch64_apple_darwin=true"];
+    let products = vec!["--package", "cluster-*"];
+    let tests = [build::selection(), vec!["--all-targets"]].concat();
+    for (target, selection) in [(MACOS, &tests), (MACOS, &products), (WINDOWS, &products)] {
         // Stands in for the build script of ring, by the name of the library that it links.
-        let ring = format!("target.{target}.ring_core_0_17_14_.rustc-link-lib=[]");
-        // The third keeps blake3 from its assembly code.
-        let variables = [&rustc, &wrapper, "CARGO_FEATURE_PURE=1", "RUSTFLAGS=--deny warnings"];
-        let check = [
-            "cargo",
-            "check",
-            "--quiet",
-            "--package",
-            "cluster-*",
-            "--config",
-            &ring,
-            "--target",
-            target,
-            "--target-dir",
-        ];
-        run(root, "env", &[&variables[..], &check[..], &[text_of(&dir)?]].concat()).map_err(|why| {
+        let ring = format!("--config=target.{target}.ring_core_0_17_14_.rustc-link-lib=[]");
+        let check = ["cargo", "check", "--quiet", &ring, "--target", target, "--target-dir", text_of(&dir)?];
+        run(root, "env", &[&variables[..], &no_c, &check, selection].concat()).map_err(|why| {
             format!("{why}\nit needs `rustup target add {target}`, or such a compiler in SYSTEMS_RUSTC")
         })?;
     }

@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 
 use crate::Outcome;
 use crate::build::{self, Built};
-use crate::shell::{has_cargo_command, run, run_with};
+use crate::shell::{has_cargo_command, run, run_with, text_of};
 
 /// Runs cargo on the whole workspace.
 fn cargo(root: &Path, variables: &[(&str, &str)], command: &[&str], args: &[&str]) -> Outcome {
@@ -23,7 +23,19 @@ pub(crate) fn campaigns(root: &Path, args: &[String]) -> Outcome {
     test_with(root, &[], &Vec::from_iter(build::CAMPAIGNS.into_iter().chain(args.iter().map(String::as_str))))
 }
 
+/// Runs tests, and then lists those that lacked an outside tool.
 fn test_with(root: &Path, variables: &[(&str, &str)], args: &[&str]) -> Outcome {
+    let failed = |error| format!("the list of skipped tests cannot be kept in a temporary file: {error}");
+    let list = tempfile::NamedTempFile::new().map_err(failed)?;
+    let outcome = run_tests(root, &[variables, &[("CLUSTER_SKIPPED_TESTS", text_of(list.path())?)]].concat(), args);
+    let skipped = std::fs::read_to_string(&list).map_err(failed)?;
+    if !skipped.is_empty() {
+        print!("\n=== these count as passed above; to run them, install their tools\n{skipped}");
+    }
+    outcome
+}
+
+fn run_tests(root: &Path, variables: &[(&str, &str)], args: &[&str]) -> Outcome {
     if !has_cargo_command("nextest") {
         return cargo(root, variables, &["test", "--quiet"], args);
     }

@@ -278,6 +278,7 @@ fn the_picture_of_a_planted_failure_shows_its_cause_in_a_browser() {
     assert!(!run(&args, dir.path()).status.success());
     let page = dir.path().join("target/sim/halves-1-L1/picture.html");
     assert!(page.is_file());
+    outside_tools::skip_without!(CHROMIUM);
     let profile = dir.path().join("profile");
     let flags = ["--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run"];
     let quiet = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--dump-dom"];
@@ -287,9 +288,7 @@ fn the_picture_of_a_planted_failure_shows_its_cause_in_a_browser() {
         .arg(format!("--user-data-dir={}", profile.display()))
         .arg(format!("file://{}#finding=0", page.display()))
         .output();
-    // Skipped if no browser is installed.
-    let Ok(drawn) = drawn else { return };
-    let dom = text(&drawn);
+    let dom = text(&drawn.unwrap());
     // The page describes itself in attributes of its body, which its script sets under the same names.
     let body = dom.split_once("<body").expect("a body").1.split_once('>').unwrap().0.to_owned();
     let number = |name: &str| -> usize {

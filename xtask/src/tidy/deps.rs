@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Which crates of the workspace each crate may use.
-const EDGES: [(&str, &[&str]); 23] = [
+const EDGES: [(&str, &[&str]); 24] = [
     ("cluster-sites", &[]),
     ("cluster-types", &[]),
     ("cluster-failure", &["cluster-types"]),
@@ -42,6 +42,7 @@ const EDGES: [(&str, &[&str]); 23] = [
         ],
     ),
     ("cluster-sim", &["cluster-testkit", "cluster-types", "cluster-failure", "cluster-gossip", "cluster-manager"]),
+    ("outside-tools", &[]),
     ("xtask", &[]),
 ];
 

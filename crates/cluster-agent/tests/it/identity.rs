@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use outside_tools::openssl::{BOTH_USAGES, Openssl};
+use outside_tools::skip_without;
 use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::admin::number;
 use crate::agent::{Agent, Site, checked, cluster, cluster_command, rest, text};
-use crate::openssl::{BOTH_USAGES, Openssl};
 use load::Load;
 
 /// A directory mounted as in Kubernetes: its files are links through `..data`, which is switched to the next version in
@@ -136,6 +137,7 @@ impl Mesh {
 #[test]
 #[ignore = "takes half a minute: cargo xtask integration identity"]
 fn a_foreign_authority_is_exchanged_from_the_leaf_to_the_root_under_load() {
+    skip_without!(OPENSSL);
     let mut mesh = Mesh::start();
     let load = Load::begin(&mesh.agents);
     let settled = || rest(Duration::from_secs(2));
@@ -230,6 +232,7 @@ pub(crate) fn certificates_of_half_a_minute_for_long() {
 /// directory is sufficient.
 #[test]
 fn files_of_another_authority_are_all_that_an_agent_needs() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     files.member("db-1", "root", "rsa:2048", "DNS:localhost,DNS:db-1.db.example.org");
@@ -272,6 +275,7 @@ fn files_of_another_authority_are_all_that_an_agent_needs() {
 /// 4,096-bit RSA keys make the longest signatures. A member accused with them is declared failed as fast as any other.
 #[test]
 fn members_with_the_longest_keys_judge_like_others() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     files.key("n1", "rsa:4096");

@@ -20,9 +20,6 @@ mod measured;
 mod network;
 #[cfg(target_os = "linux")]
 mod old_agents;
-// Creates certificates in the same way as the tests of `cluster-identity`.
-#[path = "../../../cluster-identity/tests/it/openssl.rs"]
-mod openssl;
 mod origins;
 mod output;
 mod page;

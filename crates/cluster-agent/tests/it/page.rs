@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use axum::response::Html;
 use axum::routing::get;
 use axum::{Json, Router};
+use outside_tools::skip_without;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -28,16 +29,13 @@ struct Browser {
 }
 
 impl Browser {
-    /// `None` if no browser is installed.
-    fn start() -> Option<Self> {
-        // A driver that does not run counts as not installed.
-        Command::new("chromedriver").arg("--version").output().ok().filter(|version| version.status.success())?;
+    fn start() -> Self {
         let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
         let quiet = [Stdio::null(), Stdio::null(), Stdio::null()];
         let [stdin, stdout, stderr] = quiet;
         let mut command = Command::new("chromedriver");
         command.arg(format!("--port={}", free.port())).stdin(stdin).stdout(stdout).stderr(stderr);
-        let driver = command.spawn().ok()?;
+        let driver = command.spawn().expect("the driver starts");
         let profile = tempfile::tempdir().expect("a temporary directory");
         let mut browser = Self { driver, addr: free.to_string(), session: String::new(), _profile: profile };
         let deadline = Instant::now() + TIMEOUT;
@@ -50,7 +48,7 @@ impl Browser {
         let wanted = json!({ "capabilities": { "alwaysMatch": { "goog:chromeOptions": { "args": args } } } });
         let session = browser.tell("POST", "", &wanted);
         session["sessionId"].as_str().expect("a session").clone_into(&mut browser.session);
-        Some(browser)
+        browser
     }
 
     fn tell(&self, method: &str, what: &str, body: &Value) -> Value {
@@ -147,7 +145,8 @@ impl Drop for Browser {
 /// fault.
 #[test]
 fn the_status_page_says_how_the_cluster_is() {
-    let Some(browser) = Browser::start() else { return };
+    skip_without!(CHROMEDRIVER);
+    let browser = Browser::start();
     let mut agents = Site::new("prod").cluster(3, &["--admin", "127.0.0.1:0"]);
     let admin = agents[0].admin.clone().expect("an admin address");
     browser.open(&format!("http://{admin}/"));
@@ -181,7 +180,8 @@ fn the_status_page_says_how_the_cluster_is() {
 
 #[test]
 fn the_page_shows_shards_their_moves_and_those_without_an_owner() {
-    let Some(browser) = Browser::start() else { return };
+    skip_without!(CHROMEDRIVER);
+    let browser = Browser::start();
     let site = Site::new("prod");
     let voter = site.agent("n1", &["--roster", "n1", "--admin", "127.0.0.1:0"]);
     let old = Server::start(&site, "old", &voter);
@@ -214,7 +214,8 @@ fn large_cluster(size: usize) -> Router {
 
 #[test]
 fn the_page_fits_a_phone_and_finds_one_disagreement_among_a_thousand() {
-    let Some(browser) = Browser::start() else { return };
+    skip_without!(CHROMEDRIVER);
+    let browser = Browser::start();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     for (size, headline) in [(5, "5 members"), (50, "50 members"), (1_000, "1,000 members")] {
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).expect("a port");

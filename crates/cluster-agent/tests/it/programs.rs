@@ -5,7 +5,7 @@ mod roles;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use cluster_manager::{NodeId, Placement};
 use rustix::process::Signal;
@@ -230,10 +230,11 @@ fn the_description_is_whole_and_names_the_role_that_each_route_demands() {
 #[cfg(target_os = "linux")]
 #[test]
 fn in_a_terminal_values_are_escaped_and_top_ends_with_q() {
+    outside_tools::skip_without!(SCRIPT);
     let site = Site::new("prod");
     let agent = site.agent("a", &ADMIN);
     run(&agent, &["kv", "set", "k=\u{1b}[2J"]);
-    let mut command = Command::new("timeout");
+    let mut command = std::process::Command::new("timeout");
     command.args(["30", "script", "-qec", r#""$AGENT" kv get k --node a && "$AGENT" top && stty -a"#, "/dev/null"]);
     command.env("AGENT", &site.program).env("CLUSTER_ADMIN", admin(&agent)).env("SHELL", "/bin/sh");
     let mut terminal = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");

@@ -3,11 +3,12 @@
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use outside_tools::openssl::{BOTH_USAGES, Openssl};
+use outside_tools::skip_without;
 use rustix::process::Signal;
 
 use crate::admin::get;
 use crate::agent::{Agent, Site, TIMEOUT, cluster, cluster_command, text};
-use crate::openssl::{BOTH_USAGES, Openssl};
 
 /// Waits until a state is reached.
 pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
@@ -74,6 +75,7 @@ fn assert_kept_out(files: &Openssl, by: &Agent) {
 
 #[test]
 fn a_list_that_a_crash_has_zeroed_lifts_no_revocation() {
+    skip_without!(OPENSSL);
     let files = authority();
     files.write("revoked", "b\n");
     let a = Agent::new("a", agent_with(&files, "a", "revoked = 'revoked'\nadmin = '127.0.0.1:0'")).ready();
@@ -86,6 +88,7 @@ fn a_list_that_a_crash_has_zeroed_lifts_no_revocation() {
 
 #[test]
 fn a_list_that_cannot_be_verified_stops_a_start_and_lets_nobody_back_in() {
+    skip_without!(OPENSSL);
     let files = authority();
     files.root("other", "ec:P-256");
     files.write("other.crl", files.revocation_list("other", &[]));
@@ -122,6 +125,7 @@ fn a_list_that_cannot_be_verified_stops_a_start_and_lets_nobody_back_in() {
 
 #[test]
 fn a_reload_and_a_check_say_whom_a_pasted_list_revokes() {
+    skip_without!(OPENSSL);
     let files = authority();
     files.write("revoked", "old\n");
     let a = Agent::new("a", agent_with(&files, "a", "revoked = 'revoked'\nadmin = '127.0.0.1:0'")).ready();
@@ -140,6 +144,7 @@ fn a_reload_and_a_check_say_whom_a_pasted_list_revokes() {
 
 #[test]
 fn a_reload_and_the_log_say_whom_a_replaced_list_lets_back_in() {
+    skip_without!(OPENSSL);
     let files = authority();
     files.write("revoked", "old\nkept\n");
     let a = Agent::new("a", agent_with(&files, "a", "revoked = 'revoked'\nadmin = '127.0.0.1:0'")).ready();
@@ -151,6 +156,7 @@ fn a_reload_and_the_log_say_whom_a_replaced_list_lets_back_in() {
 
 #[test]
 fn a_file_that_cannot_be_read_lifts_nothing_and_holds_up_no_other() {
+    skip_without!(OPENSSL);
     let files = authority();
     files.member("c", "ca", "ec:P-256", "URI:cluster://prod/c");
     files.write("one.crl", files.revocation_list("ca", &["c"]));
@@ -178,6 +184,7 @@ fn a_file_that_cannot_be_read_lifts_nothing_and_holds_up_no_other() {
 
 #[test]
 fn a_reload_names_new_serial_numbers_and_a_check_says_what_it_cannot_verify() {
+    skip_without!(OPENSSL);
     let files = authority();
     files.run("x509 -req -in a.csr -CA ca.crt -CAkey ca.key -set_serial 0x1234 -extfile a.ext -out next.crt");
     files.write("ours.crl", files.revocation_list("ca", &["b"]));
@@ -192,6 +199,7 @@ fn a_reload_names_new_serial_numbers_and_a_check_says_what_it_cannot_verify() {
 
 #[test]
 fn files_that_are_too_long_are_refused_with_their_limit() {
+    skip_without!(OPENSSL);
     let files = authority();
     std::fs::File::create(files.path("huge")).and_then(|file| file.set_len(1 << 30)).expect("a sparse file");
     for (key, mib) in [("revoked", 16), ("ca", 16), ("cert", 16), ("key", 16), ("crl", 64), ("state", 64)] {
@@ -205,6 +213,7 @@ fn files_that_are_too_long_are_refused_with_their_limit() {
 
 #[test]
 fn certificates_and_lists_of_no_use_are_refused_once_with_the_cause() {
+    skip_without!(OPENSSL);
     let files = authority();
     files.run("pkcs12 -export -in a.crt -inkey a.key -passout pass: -out a.p12");
     files.run("crl2pkcs7 -nocrl -certfile ca.crt -out ca.p7b");
@@ -251,6 +260,7 @@ fn without_version(files: &Openssl) -> Vec<u8> {
 
 #[test]
 fn keys_are_read_indented_and_as_windows_saves_them() {
+    skip_without!(OPENSSL);
     let files = authority();
     let indented: String = text(&files.read("a.key")).lines().map(|line| format!("    {line}\n")).collect();
     files.write("a.key", format!("key: |\n{indented}"));
@@ -262,6 +272,7 @@ fn keys_are_read_indented_and_as_windows_saves_them() {
 
 #[test]
 fn a_check_refuses_the_places_that_a_start_refuses() {
+    skip_without!(OPENSSL);
     let files = authority();
     std::fs::create_dir(files.path("directory")).expect("a directory");
     files.write("damaged.secret", "zz");
@@ -349,6 +360,7 @@ fn control_characters_in_values_and_paths_stay_text() {
 #[cfg(unix)]
 #[test]
 fn the_openssl_recipe_runs_as_written() {
+    skip_without!(OPENSSL);
     let page = include_str!("../../../../docs/identity.md");
     let recipe = page.split("## openssl").nth(1).and_then(|rest| rest.split("```sh").nth(1)?.split("```").next());
     // Any free port, and no shell left over when the agent is ended.

@@ -9,12 +9,13 @@ use std::sync::LazyLock;
 use cluster_manager::pool::identity::{CertificateReport, CredentialFiles, Naming};
 use cluster_manager::pool::{NodeSecret, Revocations, Role};
 use cluster_manager::{Authority, Credentials, Discovery, FileDiscovery, Pki, StateFile};
+use outside_tools::openssl::Openssl;
+use outside_tools::skip_without;
 use proptest::prelude::*;
 use rustix::process::Signal;
 
 use crate::admin::get;
 use crate::agent::{Site, cluster, cluster_command, text};
-use crate::openssl::Openssl;
 use crate::saved::eventually;
 
 /// A key with its certificate and authority, and every eight bytes of it in the forms that Rust prints.
@@ -144,20 +145,20 @@ fn through_the_libraries(key: &Key, bytes: &[u8]) -> Vec<String> {
     said
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
-
-    #[test]
-    fn no_library_repeats_eight_bytes_of_a_mangled_key((key, bytes) in mangled()) {
+#[test]
+fn no_library_repeats_eight_bytes_of_a_mangled_key() {
+    skip_without!(OPENSSL);
+    let config = ProptestConfig::with_cases(128);
+    proptest!(config, |((key, bytes) in mangled())| {
         through_the_libraries(&KEYS[key], &bytes).iter().for_each(|said| assert_silent(&KEYS[key].pieces, said));
-    }
+    });
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 8, ..ProptestConfig::with_cases(16) })]
-
-    #[test]
-    fn no_command_repeats_eight_bytes_of_a_mangled_key((key, bytes) in mangled()) {
+#[test]
+fn no_command_repeats_eight_bytes_of_a_mangled_key() {
+    skip_without!(OPENSSL);
+    let config = ProptestConfig { max_shrink_iters: 8, ..ProptestConfig::with_cases(16) };
+    proptest!(config, |((key, bytes) in mangled())| {
         let (files, key) = (Openssl::new(), &KEYS[key]);
         files.write("mangled", bytes);
         files.write("a.crt", &key.certificate);
@@ -169,12 +170,13 @@ proptest! {
             let output = cluster_command().args(args).current_dir(files.dir()).output().expect("it runs");
             assert_silent(&key.pieces, &(text(&output.stdout) + &text(&output.stderr)));
         }
-    }
+    });
 }
 
 /// A line of base64 may be a valid name, and a node's secret looks like a fingerprint.
 #[test]
 fn what_passes_for_a_revoked_name_is_not_repeated() {
+    skip_without!(OPENSSL);
     let (key, secret) = (&KEYS[0], "0123456789abcdef".repeat(4));
     let line: String = key.pem.lines().nth(1).expect("a body").chars().filter(char::is_ascii_alphanumeric).collect();
     for part in [line[..8].to_owned(), format!("{}\n{}", &line[..30], &line[30..]), secret.clone()] {
@@ -187,6 +189,7 @@ fn what_passes_for_a_revoked_name_is_not_repeated() {
 
 #[test]
 fn a_key_in_place_of_the_name_of_its_file_is_not_repeated() {
+    skip_without!(OPENSSL);
     let key = &KEYS[0];
     let agent = ["agent", "--bind", "127.0.0.1:0", "--name", "a"];
     for (variable, more) in [
@@ -206,6 +209,7 @@ fn a_key_in_place_of_the_name_of_its_file_is_not_repeated() {
 
 #[test]
 fn a_key_in_any_form_is_refused_as_a_path() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     for key in &*KEYS {
         files.write("a.key", &key.pem);

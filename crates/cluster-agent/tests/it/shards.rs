@@ -70,6 +70,7 @@ fn health_shows_the_shards_to_readers_only() {
 }
 
 /// The site's agents are of version 0.3.0.
+#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "released agents run only on Linux"))]
 pub(crate) fn check_old_voters(site: &Site) {
     let voters = site.cluster(3, &["--roster", "n1,n2,n3", "--admin", "127.0.0.1:0"]);
     let server = Server::start(site, "app", &voters[0]);

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use cluster_identity::{Credentials, CredentialsError, Naming, Revocations, default_provider};
 use cluster_pool::{CertificateFault, DialTarget, LinkClass};
+use outside_tools::openssl::{BOTH_USAGES, Openssl};
+use outside_tools::skip_without;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, Signer, SigningKey};
 use rustls::{SignatureAlgorithm, SignatureScheme};
 
 use crate::node::{Node, echo, unix_s};
-use crate::openssl::{BOTH_USAGES, Openssl};
 use crate::warnings::Warnings;
 
 fn spiffe() -> Naming {
@@ -45,6 +46,7 @@ async fn they_link(a: &Credentials, b: &Credentials) {
 /// Covers each kind of key for a root, its intermediate authority and members, and each way to name members.
 #[tokio::test]
 async fn members_of_anybodys_authority_link() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     for (at, [root, intermediate, member]) in [
         ["ec:P-256", "ec:P-256", "ec:P-256"],
@@ -103,6 +105,7 @@ const FORMS: [(&str, &str, &str, &str); 4] = [
 
 #[tokio::test]
 async fn certificates_in_the_forms_of_well_known_authorities_are_accepted() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     files.intermediate("between", "root", "ec:P-256", "subjectAltName=URI:spiffe://example.org");
@@ -127,6 +130,7 @@ async fn certificates_in_the_forms_of_well_known_authorities_are_accepted() {
 /// are refused.
 #[tokio::test]
 async fn an_intermediate_authority_can_be_the_one_that_is_trusted() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     for between in ["ours", "theirs"] {
@@ -163,6 +167,7 @@ async fn refuses(said: &Warnings, member: &Node, stranger: &mut Node, fault: Cer
 /// `openssl x509 -text`, DER.
 #[tokio::test]
 async fn files_are_read_as_they_come() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     files.intermediate("between", "root", "ec:P-256", "");
@@ -200,6 +205,7 @@ fn words(error: &CredentialsError) -> String {
 /// Each error names the fault and says what to do about it.
 #[test]
 fn files_that_are_of_no_use_say_why() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     files.member("a", "root", "ec:P-256", "URI:cluster://prod/a");
@@ -230,6 +236,7 @@ fn files_that_are_of_no_use_say_why() {
 /// Certificates that can be read, but that every peer would refuse.
 #[test]
 fn certificates_that_nobody_accepts_say_why() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     for root in ["root", "other"] {
         files.root(root, "ec:P-256");
@@ -256,6 +263,7 @@ fn certificates_that_nobody_accepts_say_why() {
 /// An authority's own revocation list applies on both sides of a dial.
 #[tokio::test]
 async fn the_lists_of_authorities_count() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     for name in ["a", "stolen", "good"] {
@@ -281,6 +289,7 @@ async fn the_lists_of_authorities_count() {
 /// applies only to its own certificates.
 #[tokio::test]
 async fn lists_of_authorities_that_share_a_name_shut_out_nobody_else() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     let by = |key: &str| {
         files.key(key, "ec:P-256");
@@ -315,6 +324,7 @@ async fn lists_of_authorities_that_share_a_name_shut_out_nobody_else() {
 /// A node may trust a file that also contains its own certificate. Its own key must not be able to sign for others.
 #[test]
 fn a_nodes_own_certificate_is_no_authority() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     files.member("a", "root", "ec:P-256", "URI:cluster://prod/a");
@@ -342,6 +352,7 @@ impl SigningKey for InHardware {
 
 #[tokio::test]
 async fn a_key_need_not_leave_its_hardware() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     files.member("a", "root", "ec:P-256", "URI:cluster://prod/a");
@@ -358,6 +369,7 @@ async fn a_key_need_not_leave_its_hardware() {
 /// Members' signatures travel in datagrams.
 #[test]
 fn a_key_that_is_too_long_for_gossip_is_refused() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     files.member("a", "root", "rsa:5120", "URI:cluster://prod/a");

@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use cluster_identity::{CertificateReport, Naming, Pki, Role};
+use outside_tools::openssl::{BOTH_USAGES, Openssl};
+use outside_tools::skip_without;
 
 use crate::node::unix_s;
-use crate::openssl::{BOTH_USAGES, Openssl};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// The key stays where it was made. The request contains the names that the patterns match.
 #[test]
 fn a_certificate_request_can_be_signed_by_an_external_authority() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("ca", "ec:P-256");
     let naming = Naming::of("prod".parse().unwrap()).members("*.db.example.org").unwrap();
@@ -33,6 +35,7 @@ fn a_certificate_request_can_be_signed_by_an_external_authority() {
 /// Covers each kind of key. The certificate is for the identity in the request, or for the one that the signer gives.
 #[test]
 fn requests_of_others_are_signed_here() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     let pki = Pki::new(files.path("pki"));
     pki.init("prod".parse().unwrap(), unix_s()).unwrap();
@@ -69,6 +72,7 @@ fn requests_of_others_are_signed_here() {
 /// Each fault is reported for the certificate that has it.
 #[test]
 fn a_directory_says_what_is_in_it() {
+    skip_without!(OPENSSL);
     let (files, now) = (Openssl::new(), unix_s());
     let pki = Pki::new(files.path("pki"));
     pki.init("prod".parse().unwrap(), now).unwrap();

@@ -6,7 +6,6 @@ mod directory;
 #[expect(dead_code, reason = "the tests of the pool use the rest")]
 #[path = "../../../cluster-pool/tests/it/node.rs"]
 mod node;
-mod openssl;
 mod revoked;
 #[expect(dead_code, reason = "the tests of the pool use the rest")]
 #[path = "../../../cluster-pool/tests/it/seam.rs"]

@@ -2,6 +2,8 @@
 
 use cluster_identity::{Credentials, Fingerprint, Naming, Pki, Revocations, Signatures};
 use cluster_pool::DialTarget;
+use outside_tools::openssl::{BOTH_USAGES, Openssl};
+use outside_tools::skip_without;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use x509_cert::Certificate;
@@ -9,7 +11,6 @@ use x509_cert::der::asn1::{BitString, UintRef};
 use x509_cert::der::{Decode, Encode};
 
 use crate::node::{Node, unix_s};
-use crate::openssl::{BOTH_USAGES, Openssl};
 
 /// The authority `ca` with the members `a` and `b`.
 fn site(kind: &str) -> Openssl {
@@ -44,6 +45,7 @@ fn list_again(files: &Openssl, options: &str) -> Revocations {
 
 #[tokio::test]
 async fn a_list_with_an_unsupported_signature_is_reported_and_still_keeps_out() {
+    skip_without!(OPENSSL);
     let files = site("ec:P-256");
     files.revocation_list("ca", &["b"]);
     let a = credentials(&files, &["a.crt"], "a.key");
@@ -57,6 +59,7 @@ async fn a_list_with_an_unsupported_signature_is_reported_and_still_keeps_out() 
 
 #[tokio::test]
 async fn a_list_counts_whatever_scope_it_gives_itself() {
+    skip_without!(OPENSSL);
     let files = site("ec:P-256");
     let extensions =
         format!("subjectAltName=URI:cluster://prod/b\n{BOTH_USAGES}\ncrlDistributionPoints=URI:http://one/");
@@ -69,6 +72,7 @@ async fn a_list_counts_whatever_scope_it_gives_itself() {
 
 #[test]
 fn a_list_needs_a_signer_that_leads_to_a_trusted_authority() {
+    skip_without!(OPENSSL);
     let files = site("ec:P-256");
     files.intermediate("between", "ca", "ec:P-256", "");
     files.member("c", "between", "ec:P-256", "URI:cluster://prod/c");
@@ -86,6 +90,7 @@ fn a_list_needs_a_signer_that_leads_to_a_trusted_authority() {
 
 #[tokio::test]
 async fn every_list_of_a_file_is_read_or_the_file_is_refused() {
+    skip_without!(OPENSSL);
     let files = site("ec:P-256");
     let (empty, with_b) = (files.revocation_list("ca", &[]), files.revocation_list("ca", &["b"]));
     let joined = |parts: &[&[u8]]| Revocations::none().with_lists(&parts.concat());
@@ -128,6 +133,7 @@ fn write_twin(files: &Openssl, curve: &str) {
 
 #[tokio::test]
 async fn a_revoked_certificate_stays_out_with_the_twin_of_its_signature() {
+    skip_without!(OPENSSL);
     for curve in ["P-256", "P-384"] {
         let files = site(&format!("ec:{curve}"));
         write_twin(&files, curve);
@@ -145,6 +151,7 @@ async fn a_revoked_certificate_stays_out_with_the_twin_of_its_signature() {
 
 #[tokio::test]
 async fn a_revoked_key_stays_out_with_any_certificate() {
+    skip_without!(OPENSSL);
     let files = site("ec:P-256");
     files.run("pkey -in b.key -pubout -outform DER -out b.pub");
     files.run("dgst -sha256 -r -out b.sum b.pub");
@@ -159,6 +166,7 @@ async fn a_revoked_key_stays_out_with_any_certificate() {
 
 #[tokio::test]
 async fn a_revoked_intermediate_authority_takes_its_members_along() {
+    skip_without!(OPENSSL);
     let files = site("ec:P-256");
     files.intermediate("between", "ca", "ec:P-256", "");
     files.member("b", "between", "ec:P-256", "URI:cluster://prod/b");
@@ -172,6 +180,7 @@ async fn a_revoked_intermediate_authority_takes_its_members_along() {
 
 #[test]
 fn a_report_knows_every_kind_of_revocation() {
+    skip_without!(OPENSSL);
     let files = site("ec:P-256");
     let b = der(&files, "b.crt");
     let pki = Pki::new(files.dir()).named_by(Naming::of("prod".parse().unwrap()));
@@ -201,6 +210,7 @@ fn a_name_is_added_to_a_list_that_windows_has_saved() {
 
 #[tokio::test]
 async fn a_verified_list_covers_every_key_of_its_name_and_a_member_signs_none() {
+    skip_without!(OPENSSL);
     let files = site("ec:P-256");
     files.key("new", "ec:P-256");
     files.run("req -x509 -new -key new.key -subj /CN=ca -days 9 -out new.crt");
@@ -220,6 +230,7 @@ async fn a_verified_list_covers_every_key_of_its_name_and_a_member_signs_none() 
 
 #[tokio::test]
 async fn a_revoked_trusted_authority_takes_its_members_along() {
+    skip_without!(OPENSSL);
     let files = site("ec:P-256");
     let revoked = Revocations::none().with_certificate(Fingerprint::of(&der(&files, "ca.crt")));
     assert!(!gets_in(&files, &["b.crt"], &revoked).await);
@@ -227,6 +238,7 @@ async fn a_revoked_trusted_authority_takes_its_members_along() {
 
 #[test]
 fn the_remedy_for_a_list_in_der_of_an_intermediate_authority_works() {
+    skip_without!(OPENSSL);
     let files = site("ec:P-256");
     files.intermediate("between", "ca", "ec:P-256", "");
     files.revocation_list("between", &[]);

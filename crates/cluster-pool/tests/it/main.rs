@@ -17,9 +17,6 @@ mod links;
 mod mocked;
 mod mocked_connections;
 mod node;
-#[expect(dead_code, reason = "the tests of the certificates use the rest")]
-#[path = "../../../cluster-identity/tests/it/openssl.rs"]
-mod openssl;
 mod outcomes;
 mod outlived;
 mod overload;

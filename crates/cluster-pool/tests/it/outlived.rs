@@ -9,10 +9,11 @@ use cluster_pool::{
     Authority, CertificateFault, CloseCode, ConnectionError, Credentials, Link, LinkClass, PoolConfig, PoolError,
     PoolEvent, QuicConfig, Revocations, Serving,
 };
+use outside_tools::openssl::{BOTH_USAGES, Openssl};
+use outside_tools::skip_without;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 
 use crate::node::{Node, TIMEOUT, authority, echo, echo_on, unix_s, until};
-use crate::openssl::{BOTH_USAGES, Openssl};
 
 /// The wall clock for the nodes of a test.
 #[derive(Clone)]
@@ -161,6 +162,7 @@ async fn an_authority_that_is_dropped_takes_its_links_along() {
 /// An authority's revocation list ends existing links at once.
 #[tokio::test]
 async fn a_peer_on_a_revocation_list_is_disconnected_at_once() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     let [mut a, mut stolen] = ["a", "stolen"].map(|name| {
@@ -181,6 +183,7 @@ async fn a_peer_on_a_revocation_list_is_disconnected_at_once() {
 /// renewed again and again because of that.
 #[tokio::test]
 async fn an_authority_that_is_over_and_trusted_ends_no_link() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     files.key("between", "ec:P-256");
@@ -206,6 +209,7 @@ async fn an_authority_that_is_over_and_trusted_ends_no_link() {
 /// anyone else.
 #[tokio::test]
 async fn certificates_that_are_on_no_way_up_change_nothing() {
+    skip_without!(OPENSSL);
     let files = Openssl::new();
     files.root("root", "ec:P-256");
     // It has the authority's name, and is valid for longer than the members' certificates.

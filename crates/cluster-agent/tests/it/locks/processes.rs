@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::process::Stdio;
 use std::time::Duration;
 
+use outside_tools::skip_without;
 use rustix::process::{Pid, Signal, getuid, kill_process, kill_process_group};
 
 use super::{P, Voter, admin, started};
@@ -111,6 +112,7 @@ fn an_ignored_signal_stays_ignored_and_others_are_passed_on() {
 
 #[test]
 fn a_command_reads_its_terminal_and_gets_each_ctrl_c_once() {
+    skip_without!(SCRIPT);
     let voter = Voter::start();
     let dir = voter.site.dir.path();
     let script = r#"trap 'echo int >>said' INT; trap 'echo term >>said' TERM

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use outside_tools::skip_without;
 use rustix::process::Signal;
 
 use super::{VOTERS, admin, started};
@@ -24,6 +25,7 @@ with hold("admin", "job") as lock:
 
 #[test]
 fn a_python_program_keeps_its_lock_or_learns_that_it_is_lost() {
+    skip_without!(PYTHON);
     let site = Site::new("demo");
     let dir = site.dir.path();
     let socket = format!("{}/admin", dir.display());

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
+use outside_tools::skip_without;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::runtime::Runtime;
 
@@ -80,9 +81,7 @@ fn served_by(front: &Path, expected: &[&str]) -> Result<(), String> {
 
 #[test]
 fn haproxy_loses_no_backend_when_agents_restart_and_drops_an_unhealthy_one() {
-    if Command::new("haproxy").arg("-v").output().is_err() {
-        return;
-    }
+    skip_without!(HAPROXY, CURL, JQ);
     let site = Site::new("prod");
     let path = |name: &str| site.dir.path().join(name).to_str().expect("a path").to_owned();
     let read = |name: &str| fs::read_to_string(path(name)).expect("it is there");

@@ -1,0 +1,82 @@
+//! The programs from outside that tests run. A test that lacks one says so and passes, unless `CLUSTER_REQUIRE_TOOLS`
+//! is set, as it is in the gate.
+
+pub mod openssl;
+
+use std::fs::File;
+use std::io::Write;
+use std::process::Command;
+use std::sync::OnceLock;
+
+/// Returns from a test unless all these tools are installed.
+#[macro_export]
+macro_rules! skip_without {
+    ($($tool:ident),+) => {
+        if $($crate::$tool.is_missing())|+ {
+            return;
+        }
+    };
+}
+
+/// macOS has LibreSSL under this name, which lacks Ed25519.
+pub static OPENSSL: Tool = Tool::new("OpenSSL 3 or later", "openssl version | grep '^OpenSSL [3-9]'");
+/// Runs the recipes in Python.
+pub static PYTHON: Tool =
+    Tool::new("Python 3.10 or later", "python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))'");
+/// Draws pages.
+pub static CHROMIUM: Tool = Tool::new("chromium", "chromium --version");
+/// Operates pages.
+pub static CHROMEDRIVER: Tool = Tool::new("chromedriver", "chromedriver --version");
+/// Balances load in a recipe.
+pub static HAPROXY: Tool = Tool::new("haproxy", "haproxy -v");
+/// Asks the agent in recipes.
+pub static CURL: Tool = Tool::new("curl", "curl --version");
+/// Reads JSON in recipes.
+pub static JQ: Tool = Tool::new("jq", "jq --version");
+/// Gives a command a terminal.
+pub static SCRIPT: Tool = Tool::new("`script` of util-linux", "script --version");
+
+/// A program that may not be installed.
+#[derive(Debug)]
+pub struct Tool {
+    name: &'static str,
+    /// A line for the shell that succeeds if the tool is usable.
+    probe: &'static str,
+    is_installed: OnceLock<bool>,
+}
+
+impl Tool {
+    const fn new(name: &'static str, probe: &'static str) -> Self {
+        Self { name, probe, is_installed: OnceLock::new() }
+    }
+
+    /// Whether the running test has to be skipped, which is then [reported](report_missing).
+    pub fn is_missing(&self) -> bool {
+        let probe = || Command::new("sh").args(["-c", self.probe]).output().is_ok_and(|done| done.status.success());
+        let is_missing = !self.is_installed.get_or_init(probe);
+        if is_missing {
+            report_missing(self.name);
+        }
+        is_missing
+    }
+}
+
+/// Says that the running test is skipped. nextest hides the output of a test that passes, so `cargo xtask test` names a
+/// file for these lines in `CLUSTER_SKIPPED_TESTS`.
+///
+/// # Panics
+/// If `CLUSTER_REQUIRE_TOOLS` is set.
+pub fn report_missing(tool: &str) {
+    let is_required = std::env::var_os("CLUSTER_REQUIRE_TOOLS").is_some();
+    assert!(
+        !is_required,
+        "CLUSTER_REQUIRE_TOOLS is set, and this test needs {tool}: install it, and put it on the PATH"
+    );
+    let line = format!("skipped for lack of {tool}: {}\n", std::thread::current().name().unwrap_or("a test"));
+    let written = match std::env::var_os("CLUSTER_SKIPPED_TESTS") {
+        Some(path) => File::options().append(true).open(path).and_then(|mut file| file.write_all(line.as_bytes())),
+        // Unlike `eprint!`, this is not captured by `cargo test`.
+        None => std::io::stderr().write_all(line.as_bytes()),
+    };
+    written.expect("the skipped test can be reported");
+}
