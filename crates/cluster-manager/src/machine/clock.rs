@@ -51,7 +51,8 @@ pub trait WallClock: Send + Sync + fmt::Debug {
     fn unix_ms(&self) -> u64;
 
     /// How long the machine has been suspended since it booted, in total. Default: never. The node treats a suspension
-    /// as a gap, as if its process had been stopped.
+    /// as a gap, as if its process had been stopped. The answer must never be too high, because that moves the node's clock
+    /// ahead for good.
     fn suspended(&self) -> Duration {
         Duration::ZERO
     }
@@ -165,18 +166,15 @@ impl WallClock for SystemWallClock {
     fn suspended(&self) -> Duration {
         use rustix::time::{ClockId, clock_gettime};
         let since = |clock| Duration::try_from(clock_gettime(clock)).unwrap_or_default();
-        // Only the second one runs during a suspension.
-        let running = since(ClockId::Monotonic);
-        since(ClockId::Boottime).saturating_sub(running)
+        time_suspended(|| since(ClockId::Boottime), || since(ClockId::Monotonic))
     }
 
     #[cfg(target_vendor = "apple")]
     fn suspended(&self) -> Duration {
         use nix::libc::{CLOCK_MONOTONIC_RAW, CLOCK_UPTIME_RAW};
         let since = |clock| nix::time::ClockId::from_raw(clock).now().map(Duration::from).unwrap_or_default();
-        // Only the second one runs during a suspension; `std::time::Instant` is the first.
-        let running = since(CLOCK_UPTIME_RAW);
-        since(CLOCK_MONOTONIC_RAW).saturating_sub(running)
+        // `std::time::Instant` is the second one.
+        time_suspended(|| since(CLOCK_MONOTONIC_RAW), || since(CLOCK_UPTIME_RAW))
     }
 
     fn has_address(&self, ip: IpAddr) -> bool {
@@ -188,6 +186,24 @@ impl WallClock for SystemWallClock {
     fn withheld(&self) -> Duration {
         crate::quota::withheld_by_the_system()
     }
+}
+
+/// How far a clock that runs during a suspension is ahead of one that does not. A pause of this thread between the two
+/// readings must not count: a voter whose clock jumps ahead frees a name while its holder still acts.
+#[cfg(any(target_os = "linux", target_vendor = "apple", test))]
+fn time_suspended(total: impl Fn() -> Duration, running: impl Fn() -> Duration) -> Duration {
+    const ATTEMPTS_MAX: usize = 100;
+    const PAUSE_MAX: Duration = Duration::from_millis(1);
+    let mut suspended = Duration::ZERO;
+    for _ in 0..ATTEMPTS_MAX {
+        // In this order, a pause gives too little. That would hide a suspension, so the reading is then repeated.
+        let before = total();
+        suspended = suspended.max(before.saturating_sub(running()));
+        if total().saturating_sub(before) <= PAUSE_MAX {
+            break;
+        }
+    }
+    suspended
 }
 
 /// Milliseconds since 1970, zero before.
@@ -233,6 +249,43 @@ mod tests {
         // The runtime's timers stood still as well.
         let in_a_minute = clock.at(clock.now() + Duration::from_secs(60)) - tokio::time::Instant::now();
         assert!(in_a_minute.abs_diff(Duration::from_secs(60)) < Duration::from_millis(500), "{in_a_minute:?}");
+    }
+
+    /// A machine that was once suspended for an hour, and stops the process for 3 s before some readings of its clocks.
+    #[derive(Debug, Default)]
+    struct Stopping {
+        /// A bit for each reading.
+        stops: AtomicU64,
+        running_secs: AtomicU64,
+    }
+
+    impl Stopping {
+        fn read(&self) -> Duration {
+            let stops = self.stops.load(Ordering::Relaxed);
+            self.stops.store(stops >> 1, Ordering::Relaxed);
+            self.running_secs.fetch_add(3 * (stops & 1), Ordering::Relaxed);
+            Duration::from_secs(self.running_secs.load(Ordering::Relaxed))
+        }
+    }
+
+    impl WallClock for Stopping {
+        fn unix_ms(&self) -> u64 {
+            1
+        }
+
+        fn suspended(&self) -> Duration {
+            time_suspended(|| self.read() + Duration::from_secs(3_600), || self.read())
+        }
+    }
+
+    #[test]
+    fn no_pause_between_two_readings_counts_as_a_suspension() {
+        for stops in 0..1 << 12 {
+            let clock = Clock::start(Arc::new(Stopping { stops: stops.into(), ..Stopping::default() }));
+            for _ in 0..6 {
+                assert_eq!(clock.suspended(), Duration::ZERO, "{stops:b}");
+            }
+        }
     }
 
     #[test]
