@@ -2,6 +2,7 @@
 //! on loopback, on a Unix socket, and on clients' links.
 
 mod answers;
+mod backlog;
 mod bounded;
 mod caught_up;
 mod debug;

@@ -15,6 +15,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use futures_util::TryFutureExt as _;
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -26,6 +27,7 @@ use tokio::time::Sleep;
 
 use super::BODY_LEN_MAX;
 use super::answers::Refused;
+use super::backlog::Backlog;
 use super::listening::{Listening, Stream};
 
 /// Concurrent connections. A further one takes the place of the oldest that has not asked anything yet; if all have, it
@@ -101,7 +103,11 @@ impl BoundedListener {
         let place = self.place().await;
         let (evict, evicted) = oneshot::channel();
         self.silent.push_back(evict);
-        Connection { stream: BoundedStream { stream, unread: None, _place: place }, evicted, lasts: self.lasts }
+        Connection {
+            stream: BoundedStream { stream, unread: None, backlog: Arc::default(), _place: place },
+            evicted,
+            lasts: self.lasts,
+        }
     }
 
     /// A place for the next connection: a free one, or that of the oldest silent connection.
@@ -158,9 +164,11 @@ impl Connection {
         let Self { stream, evicted, lasts } = self;
         let asked = Notify::new();
         let router = TowerToHyperService::new(router);
+        let backlog = Arc::clone(&stream.backlog);
         let service = service_fn(|request| {
             asked.notify_one();
-            router.call(request)
+            let backlog = Arc::clone(&backlog);
+            router.call(request).map_ok(|response| backlog.follow(response))
         });
         let is_evicted = async {
             tokio::select! {
@@ -184,6 +192,7 @@ struct BoundedStream {
     stream: Box<dyn Stream>,
     /// Runs while the client does not read.
     unread: Option<Pin<Box<Sleep>>>,
+    backlog: Arc<Backlog>,
     _place: Option<OwnedSemaphorePermit>,
 }
 
@@ -196,7 +205,8 @@ impl AsyncRead for BoundedStream {
 impl AsyncWrite for BoundedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        if written.is_ready() {
+        self.backlog.set_full(written.is_pending());
+        if written.is_ready() || self.backlog.is_allowed() {
             self.unread = None;
         } else {
             let unread = self.unread.get_or_insert_with(|| Box::pin(tokio::time::sleep(UNREAD)));

@@ -23,6 +23,7 @@ use tokio::time::timeout;
 
 use super::Shared;
 use super::answers::{Answer, NODE_NAME, Refused, integer, wrong};
+use super::backlog::MayGoUnread;
 use super::caught_up::{PATIENCE, check_running};
 use super::verbs::json_body;
 use super::visitor::Visitor;
@@ -45,7 +46,7 @@ pub(super) async fn lock(
     State(shared): State<Shared>,
     Extension(visitor): Extension<Visitor>,
     body: Result<Json<LockBody>, JsonRejection>,
-) -> Answer<Sse<impl Stream<Item = Result<Event, Infallible>>>> {
+) -> Answer<(Extension<MayGoUnread>, Sse<impl Stream<Item = Result<Event, Infallible>>>)> {
     let body = json_body(body, r#"{"name": NAME}"#)?;
     if matches!(visitor, Visitor::Client(..)) {
         let words =
@@ -61,7 +62,7 @@ pub(super) async fn lock(
     let first = if try_once { events.next().await } else { events.next().now_or_never().flatten() };
     let rest = events.filter_map(|event| std::future::ready(event.ok()));
     let events = stream::iter(first.transpose().map_err(refusal)?).chain(rest).map(Ok);
-    Ok(Sse::new(events.take_until(Box::pin(visitor.closing()))).keep_alive(KeepAlive::new()))
+    Ok((Extension(MayGoUnread), Sse::new(events.take_until(Box::pin(visitor.closing()))).keep_alive(KeepAlive::new())))
 }
 
 /// Without voters, a client would wait for ever. But an agent that is still joining may find some, and those of a

@@ -1,10 +1,16 @@
 //! Which requests and connections are admitted, and for how long.
 
+use cluster_testkit::{StackConfig, StackWorld};
 use futures_util::FutureExt;
-use tokio::io::{AsyncWriteExt, DuplexStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::net::TcpStream;
+use tokio::sync::{broadcast, watch};
+use tokio::time::timeout;
 
 use super::*;
+use crate::admin::{Parts, Readers, Visitor, routes};
+use crate::cli::{AgentArgs, Role};
+use crate::settings::Settings;
 
 #[test]
 fn only_this_machines_own_names_are_answered() {
@@ -121,4 +127,62 @@ async fn a_body_that_is_too_long_is_rejected_with_the_limit() {
     assert_eq!(response.status(), StatusCode::PAYLOAD_TOO_LARGE);
     let text = String::from_utf8(to_bytes(response.into_body(), 1_000).await.unwrap().to_vec()).unwrap();
     assert!(text.contains(&format!("longer than {} MiB", BODY_LEN_MAX >> 20)), "{text}");
+}
+
+/// A node that is its own majority, and its routes.
+fn voter() -> (StackWorld, Router) {
+    let mut world = StackWorld::new(StackConfig::default(), 1);
+    world.start_cluster(1);
+    let cluster = world.cluster(0).clone();
+    cluster.set_roster(cluster.node().as_str().parse().unwrap());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "name = 'a'\nbind = '127.0.0.1'\npki = 'keys'").unwrap();
+    let settings = Settings::load(AgentArgs { config: Some(file.path().to_owned()), ..AgentArgs::default() }).unwrap();
+    let parts = Parts::new(watch::Sender::new(None), broadcast::Sender::new(1), Arc::new(settings));
+    let routes = routes::router().layer(axum::Extension(Visitor::SocketUser(Role::Service)));
+    (world, routes.with_state(parts.of(cluster, Readers::new())))
+}
+
+/// Both ends of a request for a lock, with a buffer that the head of the response fills.
+async fn lock(router: Router, body: &str) -> (DuplexStream, Served) {
+    let (mut client, server) = tokio::io::duplex(128);
+    let head = format!("POST /lock HTTP/1.1\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
+    client.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+    let stream = BoundedStream { stream: Box::new(server), unread: None, backlog: Arc::default(), _place: None };
+    let server = async {
+        let (_evict, evicted) = oneshot::channel();
+        Connection { stream, evicted, lasts: Duration::MAX }.serve(router).await;
+    };
+    (client, server.boxed())
+}
+
+#[test]
+fn a_lock_lasts_although_its_client_does_not_read() {
+    let (mut world, router) = voter();
+    let cluster = world.cluster(0).clone();
+    world.block_on(async move {
+        let (mut client, mut server) = lock(router, r#"{"name":"job"}"#).await;
+        assert!(timeout(20 * UNREAD, &mut server).await.is_err(), "the connection was dropped");
+        assert!(cluster.term_of("job").is_some());
+
+        let mut read = Vec::new();
+        let reading = async { tokio::join!(&mut server, client.read_to_end(&mut read)) };
+        assert!(timeout(Duration::from_secs(60), reading).await.is_err());
+        let keep_alives = String::from_utf8(read).unwrap().matches(":\n\n").count();
+        assert_eq!(keep_alives, 60 / 15, "none has piled up, and a client that reads gets them");
+
+        assert!(timeout(20 * UNREAD, &mut server).await.is_err());
+        drop(client);
+        assert!(timeout(Duration::from_secs(1), server).await.is_ok());
+        assert!(cluster.term_of("job").is_none());
+    });
+}
+
+#[test]
+fn a_client_that_does_not_read_is_dropped_after_its_term() {
+    let (mut world, router) = voter();
+    world.block_on(async move {
+        let (_client, server) = lock(router, r#"{"name":"job","confirm":true}"#).await;
+        assert!(timeout(2 * UNREAD, server).await.is_ok());
+    });
 }
