@@ -129,7 +129,10 @@ impl StatusExchange {
     fn status(&self, now: Instant, voter: &Voter) -> (Status, Presence) {
         let nonce = Seed::new(self.life.get()).derive(self.own.as_str(), 0).get();
         let has_quorum = self.has_quorum && self.history.own_era().is_some() && self.history.is_era_saved();
-        (self.history.status(now, voter.has_no_grants()), Presence { nonce, has_quorum })
+        (
+            self.history.status(now, voter.has_no_grants()),
+            Presence { nonce, has_quorum, cannot_write: self.history.cannot_write(now) },
+        )
     }
 
     /// Moves the history on. `has_quorum` says whether a majority grants to this node.
@@ -154,12 +157,15 @@ impl StatusExchange {
             voter.floors.bind();
         }
         self.history.reserve(voter.floors.highest());
+        self.history.time_write(now);
     }
 
     /// Sends the statuses that are due, and returns when the next ones are.
     pub(super) fn flush(&mut self, now: Instant, voter: &Voter, outbox: &mut VecDeque<(NodeId, Packet)>) -> Instant {
         let (status, presence) = self.status(now, voter);
         let is_news = self.told.replace(status.clone()) != self.told;
+        // The others believe that only for as long as it is repeated.
+        let is_news = is_news || (presence.cannot_write && now >= self.repeat_at);
         let mut receivers = BTreeMap::from_iter(self.owed.drain(..));
         if is_news {
             receivers.extend(voter.askers().filter(|node| **node != self.own).map(|node| (node.clone(), false)));
@@ -175,6 +181,6 @@ impl StatusExchange {
             outbox.push_back((to, Packet::Status(status, Some(presence))));
         }
         let is_at_rest = self.recovery.is_none() && votes_from.is_none() && self.unsettled().is_empty();
-        if is_at_rest { Instant::END } else { self.repeat_at }
+        if is_at_rest && !presence.cannot_write { Instant::END } else { self.repeat_at }
     }
 }

@@ -55,6 +55,8 @@ pub(super) struct History {
     /// and does and says things by this, which is on disk.
     saved: Record,
     is_saving: bool,
+    /// Since when the record has waited for the disk.
+    unsaved_since: Option<Instant>,
     /// Whether this process has reason to believe that no forgotten pledge has ended the record's era.
     is_confirmed: bool,
     /// The era of the voters, while this node is not one. It is neither saved nor passed on.
@@ -73,6 +75,7 @@ impl History {
             record: saved.clone(),
             saved,
             is_saving: false,
+            unsaved_since: None,
             is_confirmed: false,
             reports: Reports::default(),
         }
@@ -181,6 +184,19 @@ impl History {
     pub(super) fn handle_saved(&mut self, record: Record) {
         self.saved = record;
         self.is_saving = false;
+        self.unsaved_since = None;
+    }
+
+    /// Starts to time the next write, if one is due.
+    pub(super) fn time_write(&mut self, now: Instant) {
+        if self.record != self.saved {
+            self.unsaved_since.get_or_insert(now);
+        }
+    }
+
+    /// Whether a write is overdue. That shows before a restarted voter is ready, whose start makes all voters write.
+    pub(super) fn cannot_write(&self, now: Instant) -> bool {
+        self.unsaved_since.is_some_and(|since| now.since(since) >= self.config.freshness()) && self.is_named()
     }
 
     /// This node's status, without its floor.

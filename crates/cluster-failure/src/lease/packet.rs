@@ -26,6 +26,8 @@ pub struct Presence {
     pub nonce: u64,
     /// Whether a majority of its era's voters grants to it.
     pub has_quorum: bool,
+    /// Whether a write of its record is overdue. Version 0.4 does not say.
+    pub cannot_write: bool,
 }
 
 /// The asker's position among those that wait for a name.

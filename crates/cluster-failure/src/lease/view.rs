@@ -46,6 +46,14 @@ impl<'a> View<'a> {
         self.quorum.line(voter).map_or(follows, |(_, line)| line.voting_until() > now)
     }
 
+    /// Whether a voter, which may be this node, has lately said that it cannot write its record. It renews its grants,
+    /// but makes no new ones once its reserve of tokens is used up.
+    #[must_use]
+    pub fn cannot_write(self, voter: &NodeId) -> bool {
+        let presence = self.exchange.history.reports().fresh(voter).and_then(|report| report.presence);
+        presence.is_some_and(|presence| presence.cannot_write)
+    }
+
     /// Whether a node has sent its status lately.
     #[must_use]
     pub fn hears(self, node: &NodeId) -> bool {

@@ -15,9 +15,11 @@ pub(super) fn quorum(now: Instant, lease: &Lease, swim: &Swim) -> Option<Quorum>
     let view = Some(lease.view()).filter(|view| view.takes_part())?;
     let voters = lease.in_force().or(lease.wish()).into_iter().flat_map(Roster::voters).cloned();
     let is_gone = |voter: &NodeId| swim.member(voter).is_some_and(|member| !member.state().is_live());
-    let (answering, missing) = voters.partition(|voter| view.is_voting(now, voter) && !is_gone(voter));
+    let (answering, missing) =
+        voters.partition(|voter| view.is_voting(now, voter) && !view.cannot_write(voter) && !is_gone(voter));
     let mut quorum = Quorum { in_force: lease.in_force().cloned(), answering, missing, is_catching_up: false };
     quorum.is_catching_up = match view.abstention(now) {
+        _ if view.cannot_write(&swim.own().node) => true,
         Some(Abstention::Starting(_)) => true,
         // Without a majority there is no term to protect, and a start in order has to go on.
         Some(Abstention::Unconfirmed | Abstention::Unsaved) => quorum.has_majority(),
@@ -37,6 +39,11 @@ pub(super) fn problems(now: Instant, lease: &Lease, swim: &Swim) -> Vec<String> 
         let is_gone = swim.member(voter).is_some_and(|member| !member.state().is_live());
         if is_gone || !lease.reaches(now, voter) {
             problems.push(why_absent(voter, roster, lease, swim, quorum.has_majority()));
+        } else if lease.view().cannot_write(voter) {
+            problems.push(format!(
+                "voter {voter} cannot write its state file, so it counts as missing: check its disk, and restart no \
+                 other voter until then"
+            ));
         }
     }
     let term = swim.config().budget.total();

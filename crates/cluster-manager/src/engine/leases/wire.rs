@@ -49,7 +49,8 @@ impl Datagram {
                 let Status { is_pledged, is_quiet, term, floor, wants_reply, .. } = *status;
                 let next = status.next.as_ref().map(names);
                 let body: WireStatus<'_> = (era, next, is_pledged, is_quiet, nanos(term), floor, wants_reply);
-                extended(STATUS, &body, presence.map(|presence| (presence.nonce, presence.has_quorum)))
+                let Some(presence) = presence else { return envelope(STATUS, &body) };
+                extended(STATUS, &(body, presence.nonce, presence.has_quorum), presence.cannot_write.then_some(true))
             }
             Self::Lease(Packet::Ask(Ask { life, stamp: sent, era, term, leaves_out, claims, releases }, tickets)) => {
                 let (claims, releases) = (claims.iter().map(claim).collect(), releases.iter().map(claim).collect());
@@ -81,7 +82,8 @@ impl Datagram {
         match kind {
             STATUS => {
                 let (status, rest) = postcard::take_from_bytes(body).ok()?;
-                Some(Self::Lease(Packet::Status(read_status(status)?, read(rest).map(read_presence))))
+                let presence = postcard::take_from_bytes(rest).ok().map(|(fields, rest)| read_presence(fields, rest));
+                Some(Self::Lease(Packet::Status(read_status(status)?, presence)))
             }
             ASK => {
                 let (ask, rest) = postcard::take_from_bytes(body).ok()?;
@@ -146,10 +148,11 @@ fn read_list<'a, W: Deserialize<'a>, T>(body: &'a [u8], item: impl Fn(W) -> Opti
     read::<Vec<W>>(body)?.into_iter().map(item).collect()
 }
 
-fn read_presence((nonce, has_quorum): (u64, bool)) -> Presence {
+fn read_presence((nonce, has_quorum): (u64, bool), rest: &[u8]) -> Presence {
     let mut presence = Presence::default();
     presence.nonce = nonce;
     presence.has_quorum = has_quorum;
+    presence.cannot_write = read(rest).unwrap_or(false);
     presence
 }
 
@@ -280,7 +283,7 @@ mod tests {
         let (number, term) = (NUMBER_MAX - 1, Duration::from_nanos(u64::MAX));
         let (era, next) = (Some(Era { number, roster: roster.clone(), longest: term }), Some(roster));
         let status = Status { era, next, is_pledged: true, is_quiet: false, term, floor: number, wants_reply: true };
-        let status = Datagram::Lease(Packet::Status(status, Some(read_presence((u64::MAX, true)))));
+        let status = Datagram::Lease(Packet::Status(status, Some(read_presence((u64::MAX, true), &[1]))));
         assert!(status.encode().len() <= DATAGRAM_LEN_MAX);
         assert_eq!(Datagram::decode(&status.encode()), Some(status));
     }

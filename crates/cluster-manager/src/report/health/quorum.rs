@@ -11,9 +11,10 @@ pub struct Quorum {
     pub in_force: Option<Roster>,
     /// The voters that have voted lately.
     pub answering: Vec<NodeId>,
-    /// The others: they are gone or cut off, have just started, or abstain.
+    /// The others: they are gone or cut off, have just started, cannot write their state files, or abstain.
     pub missing: Vec<NodeId>,
-    /// Whether this node is a voter that does not vote yet. It is not ready, so that a rolling restart waits for it.
+    /// Whether this node is a voter that does not vote yet, or cannot write its state file. It is not ready, so that a
+    /// rolling restart waits for it.
     pub is_catching_up: bool,
 }
 

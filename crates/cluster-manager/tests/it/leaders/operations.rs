@@ -127,3 +127,31 @@ fn a_distant_node_gets_a_free_name_while_others_are_busy() {
     assert!(office.hand_over(0) < 500 * MS);
     assert!(turns.lock().unwrap().len() > 100);
 }
+
+#[test]
+fn a_voter_that_cannot_write_is_unready_and_missing_but_renews_its_grants() {
+    // Its own restart makes it write, and so does that of another voter.
+    for restarted in [1, 2] {
+        let mut office = Office::with(4, three_vote);
+        office.campaign(3, None);
+        office.watch(2 * P);
+        office.world.set_disk(1, Duration::ZERO, true);
+        office.world.crash(restarted);
+        office.world.start(restarted, &[0]);
+        office.watch(P + S);
+        let name = office.world.name(1).clone();
+        for i in 0..4 {
+            let health = health(&mut office.world, i);
+            assert_eq!(health.is_ready(), i != 1, "node {i}");
+            assert_eq!(health.quorum.unwrap().missing, std::slice::from_ref(&name), "node {i}");
+            assert!(office.problems(i).contains(&format!("voter {name} cannot write")), "node {i}");
+        }
+        office.world.crash(0);
+        office.watch(2 * P);
+        assert_eq!((office.leader(), office.terms()), (Some(3), 1));
+        office.world.set_disk(1, Duration::ZERO, false);
+        office.watch(61 * S);
+        assert!(health(&mut office.world, 1).is_ready());
+        assert!(health(&mut office.world, 3).quorum.unwrap().answering.contains(&name));
+    }
+}
