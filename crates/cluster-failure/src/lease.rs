@@ -13,6 +13,7 @@ mod config;
 mod dispatch;
 mod exchange;
 mod history;
+mod journal;
 mod line;
 mod message;
 #[cfg(test)]
@@ -33,6 +34,7 @@ use cluster_types::{Instant, Life, NodeId};
 pub use campaign::Held;
 pub use config::LeaseConfig;
 pub use history::Abstention;
+pub use journal::{Decision, Outcome};
 pub use message::{Ack, Ask, Claim, Era, Message, Name, Record, Stamp, Status, Vote};
 pub use packet::{Packet, Presence, Remark, Ticket};
 pub use part::Part;
@@ -194,7 +196,7 @@ impl Lease {
 
     /// Ends the grants of a process before their time. Safe only if the process has ended.
     pub fn handle_exit(&mut self, now: Instant, node: &NodeId, life: Life) {
-        self.voter.end_session(now, &(node.clone(), life));
+        self.voter.end_session(now, &(node.clone(), life), Outcome::Exited);
         self.handle_timeout(now);
     }
 
@@ -271,6 +273,11 @@ impl Lease {
     /// The names whose term, leader or inquiry may have changed since the last call. A renewal is no change.
     pub fn take_changes(&mut self) -> BTreeSet<Name> {
         self.candidate.take_changes().into_iter().chain(self.voter.take_changes()).collect()
+    }
+
+    /// What this voter has decided since the last call. Decisions are kept from the first call on, so keep calling.
+    pub fn take_decisions(&mut self) -> Vec<Decision> {
+        self.voter.journal.take()
     }
 
     /// This node's term for a name. It may have lapsed since the last input: compare its end with the clock.

@@ -14,6 +14,7 @@ use cluster_types::{Instant, Life, NodeId};
 use super::NAMES_MAX;
 use super::agenda::{Agenda, Changes};
 use super::config::LeaseConfig;
+use super::journal::{Journal, Outcome};
 use super::message::{Ack, Ask, Claim, Name, Stamp, Vote};
 use super::packet::{Packet, Remark, Ticket};
 use super::part::Part;
@@ -47,6 +48,7 @@ pub(super) struct Voter {
     pub(super) floors: Floors,
     queues: Queues,
     changes: Changes,
+    pub(super) journal: Journal,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -90,6 +92,7 @@ impl Voter {
             floors: Floors::default(),
             queues: Queues::new(config.renewal()),
             changes: Changes::default(),
+            journal: Journal::default(),
         }
     }
 
@@ -128,7 +131,7 @@ impl Voter {
         self.endorsements.expire(now);
         while let Some(process) = self.expiries.pop(now) {
             if self.sessions.get(&process).is_some_and(|session| session.until.is_some()) {
-                self.end_session(now, &process);
+                self.end_session(now, &process, Outcome::Expired);
             } else {
                 self.sessions.remove(&process);
             }
@@ -136,7 +139,7 @@ impl Voter {
         self.queues.expire(now);
     }
 
-    pub(super) fn end_session(&mut self, now: Instant, process: &Process) {
+    pub(super) fn end_session(&mut self, now: Instant, process: &Process, outcome: Outcome) {
         let Some(session) = self.sessions.get_mut(process) else { return };
         session.until = None;
         session.run = None;
@@ -144,7 +147,7 @@ impl Voter {
         self.expiries.set(process, now + self.config.term * REMEMBERED_TERMS, ());
         self.endorsements.narrow(process, None);
         let awaited = self.queues.remove(now, process);
-        granted.iter().for_each(|name| self.end_grant(now, name, true));
+        granted.iter().for_each(|name| self.end_grant(now, name, true, outcome));
         granted.iter().chain(&awaited).for_each(|name| self.offer(now, name));
     }
 
@@ -158,7 +161,7 @@ impl Voter {
             session.run = None;
         }
         for name in &names {
-            self.end_grant(now, name, true);
+            self.end_grant(now, name, true, Outcome::Exited);
             self.offer(now, name);
         }
     }
@@ -246,12 +249,13 @@ impl Voter {
         let is_meant = |grant: &&Grant| grant.holder == *asker && grant.token <= claim.token;
         if let Some(grant) = self.grants.get(&claim.name).filter(is_meant) {
             // A claim that never became a term leaves the floor alone, or rivals would outbid each other for ever.
-            self.end_grant(now, &claim.name, claim.is_held || grant.token < claim.token);
+            self.end_grant(now, &claim.name, claim.is_held || grant.token < claim.token, Outcome::Released);
         }
     }
 
-    fn end_grant(&mut self, now: Instant, name: &Name, may_be_term: bool) {
+    fn end_grant(&mut self, now: Instant, name: &Name, may_be_term: bool, outcome: Outcome) {
         let Some(grant) = self.grants.remove(name) else { return };
+        self.journal.note(name, &grant.holder.0, grant.token, outcome);
         if let Some(session) = self.sessions.get_mut(&grant.holder) {
             session.names.remove(name);
         }
@@ -287,6 +291,9 @@ impl Voter {
         let is_other_layout = !self.config.has(Bug::IgnoresLayouts)
             && Part::of(name).is_some_and(|part| self.layout_of(&part).is_some_and(|layout| layout != part.layout));
         let vote = if is_other_layout { Vote::Yield } else { self.vote(asker, claim, ticket, ceiling) };
+        if vote != Vote::Granted {
+            self.journal.note(name, &asker.0, claim.token, Outcome::Refused(vote));
+        }
         self.offer(now, name);
         let holder = self.leader_of(name).filter(|_| ticket.is_some_and(|ticket| ticket.wants_holder));
         let holder = holder.map(|(node, _)| node.clone());
@@ -319,6 +326,7 @@ impl Voter {
                 self.grants.insert(claim.name.clone(), grant);
                 session.names.insert(claim.name.clone());
                 self.floors.note_granted(&claim.name);
+                self.journal.note(&claim.name, &asker.0, claim.token, Outcome::Granted);
             }
         }
         self.changes.note(&claim.name);

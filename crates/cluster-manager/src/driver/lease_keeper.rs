@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_failure::lease::{Era, Lease, Record, RecoveryError};
+use cluster_failure::lease::{Decision, Era, Lease, Record, RecoveryError};
 use cluster_types::Instant;
 
 use crate::engine::Engine;
@@ -101,6 +101,9 @@ impl LeaseKeeper {
             self.leading.end_recovery(outcome, lease.wish());
         }
         self.leading.follow(now, lease);
+        for Decision { name, claimant, token, outcome, .. } in lease.take_decisions() {
+            tracing::debug!(?name, %claimant, token, ?outcome, "this voter has decided on a lease");
+        }
         self.announce(lease);
         self.logged.follow(now, lease);
     }

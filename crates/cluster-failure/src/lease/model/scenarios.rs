@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::fleet::{Fleet, MS, P, nodes};
 use super::roster;
-use super::world::name_of;
-use crate::lease::{Abstention, Record, Recovery, RecoveryError};
+use super::world::{index_of, name_of};
+use crate::lease::{Abstention, Outcome, Record, Recovery, RecoveryError, Vote};
 
 /// a leads "x", and the other voters wait for it.
 fn led(voters: &str, prepare: impl FnOnce(&mut Fleet)) -> Fleet {
@@ -261,4 +261,28 @@ fn voters_that_cannot_read_the_choice_wait_out_the_lease() {
     assert_eq!(fleet.holder("fast"), None);
     fleet.run(P);
     assert_eq!(fleet.holder("fast"), Some(4));
+}
+
+#[test]
+fn a_voter_tells_of_each_grant_refusal_release_and_expiry_but_of_no_renewal() {
+    let mut fleet = Fleet::formed("a", |_| {});
+    fleet.lease(0).take_decisions();
+    for i in nodes("bc") {
+        fleet.start(i);
+        fleet.campaign(i, "x");
+        fleet.run(P);
+    }
+    fleet.lease(1).resign("x");
+    fleet.run(P);
+    fleet.kill(2);
+    fleet.run(2 * P);
+    let told = Vec::from_iter(fleet.lease(0).take_decisions().iter().map(|it| (index_of(&it.claimant), it.outcome)));
+    let expected = [
+        (1, Outcome::Granted),
+        (2, Outcome::Refused(Vote::Yield)),
+        (1, Outcome::Released),
+        (2, Outcome::Granted),
+        (2, Outcome::Expired),
+    ];
+    assert_eq!(told, expected);
 }
