@@ -1,6 +1,7 @@
 //! Arguments of the commands about leaders.
 
 use std::ffi::OsString;
+use std::time::Duration;
 
 use clap::Args;
 use cluster_manager::pool::in_words;
@@ -33,12 +34,18 @@ pub(crate) struct LockArgs {
     /// Keep the lock for this long even if the command ends sooner, so that a machine whose cron is late finds it taken
     #[arg(long, value_name = "DURATION")]
     pub(crate) hold_at_least: Option<humantime::Duration>,
-    /// Kill the command this long after it was sent SIGTERM [default: only before the lock can be lost]
+    /// Kill the command this long after it was sent SIGTERM [default: only before the lock can be lost], and what it leaves
+    /// running this long after its end (10s otherwise)
     #[arg(long, value_name = "DURATION")]
     pub(crate) kill_after: Option<humantime::Duration>,
 }
 
 impl LockArgs {
+    /// How long the rest of a job may run after its command has ended.
+    pub(crate) fn cleanup(&self) -> Duration {
+        self.kill_after.map_or(Duration::from_secs(10), Into::into)
+    }
+
     pub(crate) const fn has_distinct_codes(&self) -> bool {
         self.try_once || self.conflict_exit_code.is_some()
     }

@@ -16,36 +16,43 @@ use super::Agent;
 use crate::Failure;
 use crate::cli::LockArgs;
 use exit::LockError;
-use job::{Job, Signals};
+use job::{Job, Signals, is_from_keyboard};
 pub(crate) use job::{become_command, delegate_to_watcher};
 use term::Term;
 
 pub(crate) async fn lock(agent: &Agent, args: LockArgs) -> Result<ExitCode, Failure> {
-    run(agent, &args).await.or_else(|error| error.exit(&args))
+    let outcome = run(agent, &args).await;
+    if matches!(outcome, Err(LockError::Cancelled)) {
+        job::raise_interrupt();
+    }
+    outcome.or_else(|error| error.exit(&args))
 }
 
 async fn run(agent: &Agent, args: &LockArgs) -> Result<ExitCode, LockError> {
     let mut signals = Signals::listen()?;
     let mut term = tokio::select! {
         biased;
-        _ = signals.next() => return Err(LockError::Interrupted),
+        signal = signals.next() => {
+            return Err(if is_from_keyboard(signal) { LockError::Cancelled } else { LockError::Interrupted });
+        }
         term = Term::acquire(agent, args) => term?,
     };
     let began = Instant::now();
     let mut job = Job::start(args, term.token())?;
     let ending = supervise(&mut job, &mut term, &mut signals, args.kill_after.map(Into::into)).await;
     let was_asked_to_end = job.is_asked_to_end();
+    let mut is_cancelled = job.is_cancelled();
     let survivors = job.kill().await;
     let code = ending.exit_code(survivors)?;
     if let Some(least) = args.hold_at_least.filter(|_| !was_asked_to_end) {
         tokio::select! {
             biased;
-            _ = signals.next() => {}
+            signal = signals.next() => is_cancelled |= is_from_keyboard(signal),
             _ = term.changed() => {}
             () = sleep(least.saturating_sub(began.elapsed())) => {}
         }
     }
-    Ok(code)
+    if is_cancelled { Err(LockError::Cancelled) } else { Ok(code) }
 }
 
 /// Returns when whatever is left of the job is to be killed.

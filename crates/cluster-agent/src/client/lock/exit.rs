@@ -14,6 +14,8 @@ const LOST: u8 = 74;
 const TAKEN: u8 = 75;
 const NOT_EXECUTABLE: u8 = 126;
 const NOT_FOUND: u8 = 127;
+/// 128 and the number of SIGINT.
+const CANCELLED: u8 = 130;
 /// 128 and the number of SIGKILL.
 pub(super) const KILLED: u8 = 137;
 
@@ -26,6 +28,8 @@ pub(super) enum LockError {
     /// The command has begun, and was ended.
     Lost(String),
     Interrupted,
+    /// By Ctrl-C, which is to stop the calling script, too.
+    Cancelled,
     Other(Failure),
 }
 
@@ -42,6 +46,7 @@ impl LockError {
             Self::Unavailable(what) => (UNAVAILABLE, what),
             Self::Lost(what) => (LOST, what),
             Self::Interrupted => (1, "was not acquired: a signal interrupted the wait".to_owned()),
+            Self::Cancelled => return Ok(CANCELLED.into()),
             Self::Other(failure) => return Err(failure),
         };
         let failure = Failure::new(plain(&format!("the lock {} {what}", args.name)));

@@ -4,7 +4,7 @@ mod descendants;
 mod watcher;
 
 use std::ops::ControlFlow;
-use std::os::unix::process::CommandExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
@@ -19,13 +19,10 @@ use crate::Failure;
 use crate::cli::LockArgs;
 use descendants::Descendants;
 pub(crate) use watcher::delegate_to_watcher;
-pub(super) use watcher::{Signals, is_suspended};
+pub(super) use watcher::{Signals, is_from_keyboard, is_suspended, raise_interrupt};
 
 /// The first argument with which this program replaces itself by the command.
 const BECOME: &str = "--become-command-of-lock";
-
-/// How long the steps of a script may clean up after a signal has ended its shell, without `--kill-after`.
-const CLEANUP: Duration = Duration::from_secs(10);
 
 /// Signals within this time are one request: `timeout` and systemd send one to the process and one to its group.
 const REPEAT_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -40,6 +37,8 @@ pub(super) struct Job {
     signalled_at: Option<Instant>,
     is_asked_to_end: bool,
     is_interrupted: bool,
+    /// Whether Ctrl-C came after the command had ended.
+    is_rest_interrupted: bool,
 }
 
 impl Job {
@@ -52,34 +51,48 @@ impl Job {
         Ok(Self {
             descendants: Descendants::spawn(command)?,
             shared_group,
-            cleanup: args.kill_after.map_or(CLEANUP, Into::into),
+            cleanup: args.cleanup(),
             ended_at: None,
             signalled_at: None,
             is_asked_to_end: false,
             is_interrupted: false,
+            is_rest_interrupted: false,
         })
     }
 
-    /// Waits for the command's end and, after a signal, for its descendants to clean up. Cancel safe.
+    /// Waits for the command's end, and then for its descendants: a shell does not wait for a process substitution. Cancel safe.
     pub(super) async fn ended(&mut self) -> ExitCode {
         let status = self.descendants.child_ended(|_running| {}).await;
         if self.is_interrupted && !std::mem::replace(&mut self.is_asked_to_end, true) {
             let group = self.shared_group;
             self.terminate(|it| Some(it.pgrp) != group || watcher::is_in_mask(Signal::SIGINT, it.sigignore));
         }
-        if self.is_asked_to_end {
-            let left = self.cleanup.saturating_sub(self.ended_at.get_or_insert_with(Instant::now).elapsed());
-            // Those that are late are killed next.
-            let _ = timeout(left, self.descendants.all_ended()).await;
+        let left = self.cleanup.saturating_sub(self.ended_at.get_or_insert_with(Instant::now).elapsed());
+        if timeout(left, self.descendants.all_ended()).await.is_err() {
+            tracing::warn!(
+                "processes that still run {:?} after the command are killed: {}; let the command wait for them, or raise --kill-after",
+                self.cleanup,
+                self.descendants.names()
+            );
         }
         code_of(status)
+    }
+
+    /// Whether SIGINT has ended the command, or Ctrl-C has ended the wait for the rest of a job that had succeeded.
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.descendants.status().is_some_and(|status| {
+            status.signal() == Some(Signal::SIGINT as i32) || (status.success() && self.is_rest_interrupted)
+        })
     }
 
     /// Breaks if the job is to be killed.
     pub(super) fn handle_signal(&mut self, signal: Signal) -> ControlFlow<()> {
         match signal {
             watcher::ORPHANED => return ControlFlow::Break(()),
-            watcher::KEYBOARD => self.is_interrupted = true,
+            watcher::KEYBOARD => {
+                self.is_interrupted = true;
+                self.is_rest_interrupted = self.ended_at.is_some();
+            }
             Signal::SIGINT | Signal::SIGTERM | Signal::SIGHUP => {
                 if self.signalled_at.get_or_insert_with(Instant::now).elapsed() > REPEAT_INTERVAL_MIN {
                     return ControlFlow::Break(());
@@ -101,6 +114,10 @@ impl Job {
     /// Sends SIGTERM to every process, once.
     pub(super) fn ask_to_end(&mut self) {
         if !std::mem::replace(&mut self.is_asked_to_end, true) {
+            if self.ended_at.is_some() {
+                // The command's exit code will not show that they were cut short.
+                tracing::warn!("processes that the command has left are told to end: {}", self.descendants.names());
+            }
             let group = self.signal_group(Signal::SIGTERM).and_then(|_| self.signal_group(Signal::SIGCONT));
             self.terminate(|it| Some(it.pgrp) != group);
         }

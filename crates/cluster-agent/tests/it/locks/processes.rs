@@ -2,6 +2,7 @@
 //! [`Agent::wait`] returns only when every process that has the command's output has ended.
 
 use std::io::Write as _;
+use std::net::TcpListener;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -151,4 +152,44 @@ fn a_step_of_another_user_is_killed_or_else_reported() {
     voter.agent.signal(Signal::KILL);
     powerless.until_error(&format!("go on without the lock: {survivor} (sleep)"));
     kill_process(pid(survivor), Signal::KILL).expect("it still runs");
+}
+
+#[test]
+fn helpers_finish_under_the_lock_and_those_that_do_not_are_named() {
+    let voter = Voter::start();
+    // The helper goes on only when its shell is gone, and then tries the lock itself.
+    let rival = format!("'{}' lock job --try --admin {} -- true", env!("CARGO_BIN_EXE_cluster"), admin(&voter.agent));
+    let script = format!("(while kill -0 $$; do sleep 0.01; done; {rival}; echo $?) 2>/dev/null & exit 3");
+    assert_eq!(voter.lock(&[], &script).wait(), (Some(3), vec![75.into()], String::new()));
+
+    let (code, said, errors) = voter.lock(&["--kill-after", "200ms"], "sleep 100 & echo $!").wait();
+    assert_eq!(code, Some(0));
+    assert!(errors.contains("are killed") && errors.contains(&format!("{} (", said[0])), "{errors}");
+}
+
+#[test]
+fn ctrl_c_stops_a_script_whether_its_step_runs_waits_or_keeps_the_lock() {
+    let voter = Voter::start();
+    let dir = voter.site.dir.path();
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
+    silent.set_nonblocking(true).expect("a socket");
+    let waits = format!("--admin {} -- true", silent.local_addr().expect("an address"));
+    let keeps = "--hold-at-least 20s -- sh -c '(while kill -0 $$; do sleep 0.01; done; : >began) &'";
+    for step in ["-- sh -c ': >began; exec sleep 20'", &waits, keeps] {
+        let steps = format!("\"$1\" lock job {step}\n: >went-on\n");
+        std::fs::write(dir.join("steps"), steps).expect("written");
+        let line = r#"exec script --quiet --return --command "exec bash steps '$0'" /dev/null"#;
+        let mut command = cluster_command_by("env", &["--default-signal=INT", "SHELL=/bin/sh", "sh", "-c", line]);
+        command.env("CLUSTER_ADMIN", admin(&voter.agent)).current_dir(dir).stdin(Stdio::piped()).stdout(Stdio::null());
+        let mut terminal = KilledOnDrop(command.spawn().expect("it starts"));
+        let mut request = None;
+        within(TIMEOUT, || {
+            request = silent.accept().ok();
+            if request.is_some() { Ok(()) } else { std::fs::remove_file(dir.join("began")).map_err(|e| e.to_string()) }
+        });
+        terminal.0.stdin.as_mut().expect("piped").write_all(b"\x03").expect("typed");
+        within(TIMEOUT, || terminal.0.try_wait().expect("a child").map(drop).ok_or_else(|| "it runs".to_owned()));
+        assert!(!dir.join("went-on").exists(), "{step}");
+    }
+    assert_eq!(voter.lock(&[], "exit 130").wait().0, Some(130), "a code is no signal");
 }

@@ -47,6 +47,11 @@ impl Descendants {
         self.status.is_none().then_some(self.child)
     }
 
+    /// How the child has ended.
+    pub(super) const fn status(&self) -> Option<ExitStatus> {
+        self.status
+    }
+
     /// Waits for the child's end. Until then, calls `on_change` whenever it may have been stopped. Cancel safe.
     pub(super) async fn child_ended(&mut self, on_change: impl Fn(Pid)) -> ExitStatus {
         loop {
@@ -79,9 +84,13 @@ impl Descendants {
             // The next round sees who is left.
             let _ = timeout(KILL_INTERVAL, self.all_ended()).await;
         }
+        self.reap().then(|| format!("processes that cannot be killed go on without the lock: {}", self.names()))
+    }
+
+    /// The ids and names of the first few.
+    pub(super) fn names(&self) -> String {
         let named = Vec::from_iter(self.list().iter().take(NAMED_MAX).map(|it| format!("{} ({})", it.pid, it.comm)));
-        let named = if named.is_empty() { "see `ps`".to_owned() } else { named.join(", ") };
-        self.reap().then(|| format!("processes that cannot be killed go on without the lock: {named}"))
+        if named.is_empty() { "see `ps`".to_owned() } else { named.join(", ") }
     }
 
     /// Parents come before their children, so that a shell is ended before it can begin its next step.

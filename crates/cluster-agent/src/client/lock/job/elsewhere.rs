@@ -3,13 +3,18 @@
 
 use std::ops::ControlFlow;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use tokio::process::{Child, Command};
+use tokio::time::{Instant, sleep};
 
 use super::exit::{cannot_run, code_of};
 use crate::Failure;
 use crate::cli::LockArgs;
 use crate::signals::{HangUp, Stop};
+
+/// No signal tells of the end of a process group.
+const GROUP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A running command.
 #[derive(Debug)]
@@ -18,6 +23,8 @@ pub(super) struct Job {
     /// Its process id, and whether it leads a group of its own.
     #[cfg(unix)]
     process: Option<(rustix::process::Pid, bool)>,
+    cleanup: Duration,
+    ended_at: Option<Instant>,
     is_asked_to_end: bool,
 }
 
@@ -39,13 +46,40 @@ impl Job {
             #[cfg(unix)]
             process: child.id().and_then(|id| Some((rustix::process::Pid::from_raw(id.try_into().ok()?)?, is_group))),
             child,
+            cleanup: args.cleanup(),
+            ended_at: None,
             is_asked_to_end: false,
         })
     }
 
-    /// Waits for its end, and returns its exit code. Cancel safe.
+    /// Waits for its end and then for the rest of its group, and returns its exit code. Cancel safe.
     pub(super) async fn ended(&mut self) -> ExitCode {
-        self.child.wait().await.map_or(ExitCode::FAILURE, code_of)
+        let code = self.child.wait().await.map_or(ExitCode::FAILURE, code_of);
+        let ended_at = *self.ended_at.get_or_insert_with(Instant::now);
+        while self.is_group_running() {
+            if ended_at.elapsed() >= self.cleanup {
+                tracing::warn!(
+                    "processes that still run {:?} after the command are killed; let the command wait for them, or raise --kill-after",
+                    self.cleanup
+                );
+                break;
+            }
+            sleep(GROUP_POLL_INTERVAL).await;
+        }
+        code
+    }
+
+    fn is_group_running(&self) -> bool {
+        #[cfg(unix)]
+        if let Some((group, true)) = self.process {
+            return rustix::process::test_kill_process_group(group).is_ok();
+        }
+        false
+    }
+
+    /// Tokio's handler of SIGINT cannot be removed, so only an exit code is passed on.
+    pub(super) const fn is_cancelled(&self) -> bool {
+        false
     }
 
     pub(super) fn handle_signal(&mut self, _signal: Terminate) -> ControlFlow<()> {
@@ -109,6 +143,12 @@ impl Signals {
         }
     }
 }
+
+pub(super) const fn is_from_keyboard(_signal: Terminate) -> bool {
+    false
+}
+
+pub(super) const fn raise_interrupt() {}
 
 pub(super) const fn is_suspended() -> bool {
     false

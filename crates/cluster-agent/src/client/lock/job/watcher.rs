@@ -2,12 +2,12 @@
 //! started only passes on signals and the exit code. Its child, the watcher, holds the lock and runs the command. The
 //! watcher has a process group of its own, so neither Ctrl-Z nor a signal to the caller's group reaches it.
 
-use std::os::unix::process::CommandExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Command, ExitCode};
 
 use nix::errno::Errno;
 use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::signal::{SigSet, Signal, kill, raise};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::Pid;
 use procfs::process::{Process, Stat};
@@ -56,11 +56,28 @@ async fn relay() -> Result<ExitCode, Failure> {
             signal = signals.next() => descendants.child().into_iter().for_each(|watcher| send(watcher, signal)),
         }
     };
-    if status.code().is_some() {
+    // The watcher blocks this signal, so it has raised it itself, after the job's end.
+    let is_cancelled = status.signal() == Some(Signal::SIGINT as i32);
+    if is_cancelled {
+        raise_interrupt();
+    }
+    if is_cancelled || status.code().is_some() {
         return Ok(code_of(status));
     }
     let fate = descendants.kill().await.unwrap_or_else(|| "the command was killed".to_owned());
     Err(Failure::new(format!("the lock was lost because its supervising process ended ({status}), and {fate}")))
+}
+
+/// Ends this process by SIGINT, because bash goes on with its script after any exit code. Returns if the signal is
+/// ignored, as it is for the first process of a container.
+pub(crate) fn raise_interrupt() {
+    crate::logging::finish();
+    // The caller falls back on an exit code.
+    let _ = SigSet::from(Signal::SIGINT).thread_unblock().and_then(|()| raise(Signal::SIGINT));
+}
+
+pub(crate) fn is_from_keyboard(signal: Signal) -> bool {
+    signal == KEYBOARD
 }
 
 /// Whether `cluster lock` is stopped, as by Ctrl-Z.
