@@ -110,8 +110,8 @@ impl Traffic {
 }
 
 impl TrafficReport {
-    /// Passes the counters to the recorder of the `metrics` crate, as `cluster_raft_*`, with the group's channel as a
-    /// label.
+    /// Passes the counters to the recorder of `metrics` 0.25 or 0.24, as `cluster_raft_*`, with the group's channel as
+    /// a label.
     pub fn record(&self, channel: cluster_manager::Channel) {
         let counters = [
             ("cluster_raft_appends_total", self.appends, "Appends sent, heartbeats included."),
@@ -127,6 +127,8 @@ impl TrafficReport {
         for (name, count, meaning) in counters {
             metrics::describe_counter!(name, meaning);
             metrics::counter!(name, "channel" => channel.0.to_string()).absolute(count);
+            metrics_0_24::describe_counter!(name, meaning);
+            metrics_0_24::counter!(name, "channel" => channel.0.to_string()).absolute(count);
         }
     }
 }

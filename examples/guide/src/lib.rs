@@ -53,6 +53,10 @@ struct RollingUpgrades;
 struct SimulatedWorld;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/metrics.md")]
+struct Metrics;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/raft-store.md")]
 struct RaftStore;
 

@@ -1,13 +1,12 @@
-//! A node's metrics, and their export to any recorder through the facade of the `metrics` crate.
+//! A node's metrics, and their export to the recorders of the `metrics` crate.
 //!
 //! [`TABLE`] lists all metrics with their meaning. They are read on scrape, all at once, so they cost nothing while
 //! packets are handled.
 
+mod recorders;
 mod sources;
 mod table;
 mod value;
-
-use metrics::{Label, SharedString, Unit};
 
 pub(crate) use sources::Sources;
 pub use table::{LIMITS, TABLE};
@@ -98,29 +97,6 @@ impl Metrics {
     pub fn value(&self, name: &str, label: &str) -> Option<f64> {
         let sample = self.samples.iter().find(|s| s.name == name && s.label.as_deref().unwrap_or_default() == label);
         sample.map(|sample| sample.value)
-    }
-
-    /// Passes all values to the installed recorder, each with the label `node`. Call it before each scrape, or
-    /// periodically. Does nothing without a recorder.
-    pub fn record(&self) {
-        for Definition { name, kind, meaning, .. } in TABLE {
-            match kind {
-                Kind::Counter => metrics::describe_counter!(*name, Unit::Count, *meaning),
-                Kind::Gauge => metrics::describe_gauge!(*name, Unit::Count, *meaning),
-                // The facade only takes single measurements, and these are already aggregated.
-                Kind::Histogram => {}
-            }
-        }
-        for Sample { name, label, value } in &self.samples {
-            let Some(definition) = TABLE.iter().find(|definition| definition.has(name)) else { continue };
-            let mut labels = vec![Label::new("node", self.node.clone())];
-            labels.extend(label.clone().map(|value| Label::new(definition.label, SharedString::from(value))));
-            match definition.kind {
-                Kind::Histogram if !name.ends_with("_sum") => metrics::counter!(*name, labels).absolute(*value as u64),
-                Kind::Counter => metrics::counter!(*name, labels).absolute(*value as u64),
-                Kind::Gauge | Kind::Histogram => metrics::gauge!(*name, labels).set(*value),
-            }
-        }
     }
 
     /// The loop was not asked, so omit the metrics of its health.
