@@ -59,8 +59,8 @@ where
         self.server_metrics().borrow().current_leader
     }
 
-    fn voters(&self) -> Vec<BTreeSet<RaftId>> {
-        self.server_metrics().borrow().membership_config.membership().get_joint_config().clone()
+    fn voters(&self) -> BTreeSet<RaftId> {
+        self.server_metrics().borrow().membership_config.voter_ids().collect()
     }
 
     async fn stand(&self) {

@@ -50,8 +50,8 @@ pub(crate) trait Consensus: Send + Sync + 'static {
 
     fn leader(&self) -> Option<RaftId>;
 
-    /// The sets of voters, each of which needs a majority: two while the voters change.
-    fn voters(&self) -> Vec<BTreeSet<RaftId>>;
+    /// While the voters change, both the old and the new ones.
+    fn voters(&self) -> BTreeSet<RaftId>;
 
     /// Stands for election now.
     fn stand(&self) -> impl Future<Output = ()> + Send;

@@ -20,16 +20,21 @@ const SPEAKS_ONE_IN: u128 = 4;
 #[error("no majority has answered for {0:.1?}: this leader is staying silent so that another can be elected")]
 pub(crate) struct Unheard(Duration);
 
-/// Returns the sets of voters, each of which needs a majority.
-type Voters = Box<dyn Fn() -> Vec<BTreeSet<RaftId>> + Send + Sync>;
+/// Tells whether these members can commit an entry.
+type IsQuorum = Box<dyn Fn(&[RaftId]) -> bool + Send + Sync>;
+
+/// Whether these members are a majority of each set of voters. There are two sets while the voters change.
+pub(crate) fn is_majority(voters: &[BTreeSet<RaftId>], members: &[RaftId]) -> bool {
+    voters.iter().all(|set| 2 * set.iter().filter(|voter| members.contains(voter)).count() > set.len())
+}
 
 /// When the other members last answered this node, and whose answers count.
 #[derive(Default)]
 pub(crate) struct Hearing {
     /// Locked only to read or update it.
     heard: Mutex<Heard>,
-    /// The voters and the election timeout. Set once Raft is running.
-    voters: OnceLock<(Voters, Duration)>,
+    /// What a quorum is, and the election timeout. Set once Raft is running.
+    rule: OnceLock<(IsQuorum, Duration)>,
 }
 
 impl fmt::Debug for Hearing {
@@ -41,10 +46,10 @@ impl fmt::Debug for Hearing {
 impl Hearing {
     pub(crate) fn begin(
         &self,
-        voters: impl Fn() -> Vec<BTreeSet<RaftId>> + Send + Sync + 'static,
+        is_quorum: impl Fn(&[RaftId]) -> bool + Send + Sync + 'static,
         election_timeout: Duration,
     ) {
-        let _first = self.voters.set((Box::new(voters), election_timeout));
+        let _first = self.rule.set((Box::new(is_quorum), election_timeout));
     }
 
     /// Records an answer from a member.
@@ -54,9 +59,8 @@ impl Hearing {
 
     /// Whether this node, if it leads, may send to its followers now.
     pub(crate) fn may_lead(&self, me: RaftId) -> Result<(), Unheard> {
-        let Some((voters, election_timeout)) = self.voters.get() else { return Ok(()) };
-        let voters = voters();
-        let silence = self.heard.lock().unwrap_or_else(PoisonError::into_inner).silence(me, &voters, Instant::now());
+        let Some((is_quorum, election_timeout)) = self.rule.get() else { return Ok(()) };
+        let silence = self.heard.lock().unwrap_or_else(PoisonError::into_inner).silence(me, is_quorum, Instant::now());
         match silence {
             Some(silence) if !speaks(silence, *election_timeout) => Err(Unheard(silence)),
             _ => Ok(()),
@@ -73,16 +77,18 @@ impl Heard {
         self.0.insert(from, now);
     }
 
-    /// Time since `me` last heard from a majority of every one of these sets of voters; `None` if it never has.
-    fn silence(&self, me: RaftId, voters: &[BTreeSet<RaftId>], now: Instant) -> Option<Duration> {
-        let last = |voters: &BTreeSet<RaftId>| {
-            let when = |voter: &RaftId| if *voter == me { Some(now) } else { self.0.get(voter).copied() };
-            let mut answers: Vec<Option<Instant>> = voters.iter().map(when).collect();
-            answers.sort_unstable_by(|a, b| b.cmp(a));
-            answers.get(voters.len() / 2).copied().flatten()
-        };
-        let oldest = voters.iter().map(last).min()??;
-        Some(now.saturating_duration_since(oldest))
+    /// Time since `me` last heard from a quorum; `None` if it never has.
+    fn silence(&self, me: RaftId, is_quorum: impl Fn(&[RaftId]) -> bool, now: Instant) -> Option<Duration> {
+        let mut answers = Vec::from_iter(self.0.iter().map(|(member, at)| (*at, *member)).chain([(now, me)]));
+        answers.sort_unstable();
+        let mut members = Vec::new();
+        while let Some((at, member)) = answers.pop() {
+            members.push(member);
+            if is_quorum(&members) {
+                return Some(now.saturating_duration_since(at));
+            }
+        }
+        None
     }
 }
 
@@ -105,7 +111,9 @@ mod tests {
     fn a_majority_is_heard_for_as_long_as_enough_answer() {
         let (start, mut heard) = (Instant::now(), Heard::default());
         let me = RaftId::from(1);
-        let silence = |heard: &Heard, sets: &[BTreeSet<RaftId>]| heard.silence(me, sets, start + 10 * S);
+        let silence = |heard: &Heard, sets: &[BTreeSet<RaftId>]| {
+            heard.silence(me, |members| is_majority(sets, members), start + 10 * S)
+        };
         assert_eq!(silence(&heard, &[voters(&[1])]), Some(Duration::ZERO), "alone, it is the majority");
         let five = [voters(&[1, 2, 3, 4, 5])];
         heard.note(RaftId::from(2), start + 9 * S);

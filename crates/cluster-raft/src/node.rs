@@ -13,6 +13,7 @@ use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{Config, LogId, Raft, RaftTypeConfig};
 
 use crate::group::{Group, Settings};
+use crate::hearing::is_majority;
 use crate::network::Network;
 use crate::runtime::{Place, Runtime};
 use crate::traffic::TrafficReport;
@@ -130,8 +131,10 @@ impl RaftBuilder {
         };
         let (raft, last_at_start) = Place::of(&cluster).run(start).await?;
         let metrics = raft.server_metrics();
-        let voters = move || metrics.borrow().membership_config.membership().get_joint_config().clone();
-        group.hearing.begin(voters, election_timeout);
+        let is_quorum = move |members: &[RaftId]| {
+            is_majority(metrics.borrow().membership_config.membership().get_joint_config(), members)
+        };
+        group.hearing.begin(is_quorum, election_timeout);
         serving::begin(&cluster, &group, raft.clone()).await?;
         Ok(RaftNode { raft, group, last_at_start })
     }

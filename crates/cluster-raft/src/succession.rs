@@ -3,7 +3,6 @@
 //! then hold an election at once. That is safe for the log and for `ensure_linearizable`: an unnecessary election only
 //! costs a term. It is not safe for reads under a lease, which rely on the followers waiting.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -47,7 +46,7 @@ pub(crate) async fn follow(raft: &impl Consensus, group: &Group, gone: RaftId) -
         return None;
     }
     drop(cluster);
-    let voters: BTreeSet<RaftId> = raft.voters().into_iter().flatten().collect();
+    let voters = raft.voters();
     if !voters.contains(&own) {
         return None;
     }

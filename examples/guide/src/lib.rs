@@ -57,10 +57,6 @@ struct SimulatedWorld;
 struct Metrics;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/raft-store.md")]
-struct RaftStore;
-
-#[cfg(doctest)]
 #[doc = include_str!("../../../compat/0.1/programs.md")]
 struct Released01;
 

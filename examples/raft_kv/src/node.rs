@@ -81,6 +81,7 @@ impl Replica {
     ///
     /// # Errors
     /// As [`start`](Self::start), or the settings are invalid.
+    #[allow(deprecated, reason = "`raft_kv` keeps the alpha; `raft_kv_stable` is built from the same source")]
     pub async fn start_as(
         cluster: &Cluster,
         store: &Store,

@@ -17,7 +17,8 @@ use openraft_0_10::vote::RaftVote;
 use openraft_0_10::{LogIdOptionExt, Raft, RaftTypeConfig, Snapshot};
 use tokio::sync::Notify;
 
-use super::guards::Guards;
+use super::mandate::Handovers;
+use super::release;
 use super::wire::{self, Asked};
 use crate::RaftId;
 use crate::consensus::{Consensus, SnapshotData, Unstored, unstored};
@@ -34,7 +35,7 @@ pub(super) type Room<D> = Box<dyn Fn() -> BoxFuture<'static, io::Result<D>> + Se
 pub(super) struct Answering<C: RaftTypeConfig, M: RaftStateMachine<C>> {
     raft: Raft<C, M>,
     group: Arc<Group>,
-    guards: Arc<Guards<C>>,
+    handovers: Arc<Handovers<C>>,
     room: Room<M::SnapshotData>,
     turns: Turns,
 }
@@ -72,10 +73,10 @@ impl<C: RaftTypeConfig, M: RaftStateMachine<C>> Answering<C, M> {
     pub(super) fn new(
         raft: Raft<C, M>,
         group: Arc<Group>,
-        guards: Arc<Guards<C>>,
+        handovers: Arc<Handovers<C>>,
         room: Room<M::SnapshotData>,
     ) -> Self {
-        Self { raft, group, guards, room, turns: Turns::default() }
+        Self { raft, group, handovers, room, turns: Turns::default() }
     }
 
     async fn append(&self, request: AppendEntriesRequest<C>, behind: bool) -> Result<Bytes, Failed> {
@@ -89,10 +90,11 @@ impl<C: RaftTypeConfig, M: RaftStateMachine<C>> Answering<C, M> {
         if entries > 0 {
             self.turns.pass(first.saturating_add(entries));
         }
-        wire::write_reply(match at_once {
+        let outcome = match at_once {
             Some(reply) => reply,
             None => reply.await,
-        })
+        };
+        wire::write_reply(outcome.map(release::reply::<C>))
     }
 }
 
@@ -112,16 +114,16 @@ where
         }
         match asked {
             Asked::Append { request, behind } => self.append(request, behind).await,
-            Asked::Vote(mut request) => {
-                // With early elections, nobody may rely on a lease.
-                if request.leadership_transfer && !self.group.settings.early_elections {
-                    request.leadership_transfer = self.guards.is_handed_over(&self.raft, &request.vote).await;
+            Asked::Vote(mut request, mandate) => {
+                if let Some(mandate) = mandate {
+                    let giver = self.handovers.giver(mandate, request.vote.clone());
+                    release::add_mandate(&mut request, giver, &self.raft, self.group.settings).await;
                 }
                 wire::write_reply(self.raft.vote(request).await)
             }
             Asked::PreVote(request) => wire::write_reply(self.raft.pre_vote(request).await),
             Asked::Lead(request) => {
-                self.guards.note_handover(&request);
+                self.handovers.note(&request);
                 wire::write_reply(self.raft.handle_transfer_leader(request).await)
             }
             Asked::WouldLead => {
@@ -157,8 +159,8 @@ where
         self.raft.server_metrics().borrow_watched().current_leader
     }
 
-    fn voters(&self) -> Vec<BTreeSet<RaftId>> {
-        self.raft.server_metrics().borrow_watched().membership_config.membership().get_joint_config().clone()
+    fn voters(&self) -> BTreeSet<RaftId> {
+        self.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect()
     }
 
     async fn stand(&self) {

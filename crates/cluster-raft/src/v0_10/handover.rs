@@ -2,7 +2,6 @@
 //! if that one never stands. So the voters are asked first.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::StreamExt;
@@ -12,7 +11,7 @@ use openraft_0_10::storage::RaftStateMachine;
 use openraft_0_10::{LogIdOptionExt, Raft, RaftMetrics, RaftTypeConfig};
 
 use super::member::Member;
-use super::wire;
+use super::{release, wire};
 use crate::RaftId;
 use crate::group::Group;
 
@@ -36,19 +35,19 @@ where
 /// The voter with the longest log among those that would lead, provided that a majority knows about handovers: a voter
 /// on openraft 0.9 refuses the successor while its leader's lease lasts.
 async fn successor<C: RaftTypeConfig<NodeId = RaftId>>(now: &RaftMetrics<C>, group: &Arc<Group>) -> Option<RaftId> {
-    let (sets, matched) = (now.membership_config.membership().get_joint_config(), now.replication.as_ref()?);
+    let matched = now.replication.as_ref()?;
     let mut others: Vec<RaftId> = now.membership_config.voter_ids().filter(|voter| *voter != group.id).collect();
     others.sort_by_key(|voter| Reverse(matched.get(voter).map(LogIdOptionExt::next_index)));
     let ask = |voter| async move {
         (voter, Member::new(group, voter).ask::<bool>(wire::WOULD_LEAD, &(), group.election_timeout_min).await)
     };
     let mut answers: FuturesOrdered<_> = others.into_iter().map(ask).collect();
-    let (mut knowing, mut successor) = (BTreeSet::from([group.id]), None);
+    let (mut knowing, mut successor) = (vec![group.id], None);
     while let Some((voter, answer)) = answers.next().await {
         let Ok(would_lead) = answer else { continue };
-        knowing.insert(voter);
+        knowing.push(voter);
         successor = successor.or_else(|| would_lead.then_some(voter));
-        if successor.is_some() && sets.iter().all(|set| 2 * set.intersection(&knowing).count() > set.len()) {
+        if successor.is_some() && release::is_quorum::<C>(&now.membership_config, &knowing) {
             return successor;
         }
     }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use openraft_0_10::alias::{SnapshotOf, VoteOf};
@@ -11,14 +12,14 @@ use openraft_0_10::entry::RaftEntry;
 use openraft_0_10::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft_0_10::network::{Backoff, RPCOption, RPCTypes, RaftNetworkV2};
 use openraft_0_10::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft_0_10::{ErrorSubject, ErrorVerb, OptionalSend, RaftNetworkFactory, RaftTypeConfig, StorageError};
 
-use super::guards::Guards;
+use super::mandate::Handovers;
 use super::member::Member;
 use super::pipeline::{Abilities, OwnLog, Pipeline};
+use super::release::{self, Guards};
 use super::wire;
 use crate::encoding::Choice;
 use crate::group::Group;
@@ -32,12 +33,19 @@ pub struct Network<C: RaftTypeConfig, D> {
     /// Set before Raft runs.
     pub(super) own_log: Arc<OnceLock<OwnLog<C>>>,
     pub(super) guards: Arc<Guards<C>>,
+    pub(super) handovers: Arc<Handovers<C>>,
     data: PhantomData<fn(D)>,
 }
 
 impl<C: RaftTypeConfig, D> Network<C, D> {
     pub(super) fn new(group: Arc<Group>) -> Self {
-        Self { group, own_log: Arc::default(), guards: Arc::new(Guards::new()), data: PhantomData }
+        Self {
+            group,
+            own_log: Arc::default(),
+            guards: Arc::new(Guards::new()),
+            handovers: Arc::new(Handovers::new()),
+            data: PhantomData,
+        }
     }
 }
 
@@ -47,6 +55,7 @@ impl<C: RaftTypeConfig, D> Clone for Network<C, D> {
             group: Arc::clone(&self.group),
             own_log: Arc::clone(&self.own_log),
             guards: Arc::clone(&self.guards),
+            handovers: Arc::clone(&self.handovers),
             data: PhantomData,
         }
     }
@@ -67,9 +76,15 @@ impl<C: RaftTypeConfig<NodeId = RaftId>, D: SnapshotData> RaftNetworkFactory<C> 
             abilities: Abilities { choice: Choice::new(self.group.settings.encoding), one_at_a_time: false },
             own_log: self.own_log.get().cloned(),
             guards: Arc::clone(&self.guards),
+            handovers: Arc::clone(&self.handovers),
+            heartbeat_timeout: None,
             pause: Pause::default(),
             data: PhantomData,
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: RaftId, node: &C::Node) -> Target<C, D> {
+        Target { heartbeat_timeout: Some(self.group.election_timeout_min), ..self.new_client(target, node).await }
     }
 }
 
@@ -79,6 +94,10 @@ pub struct Target<C: RaftTypeConfig, D> {
     abilities: Abilities,
     own_log: Option<OwnLog<C>>,
     guards: Arc<Guards<C>>,
+    handovers: Arc<Handovers<C>>,
+    /// Set if it is for heartbeats. Stable openraft sends none while it waits for the last one, so a member whose
+    /// replies are slow would stand for election.
+    heartbeat_timeout: Option<Duration>,
     pause: Pause,
     data: PhantomData<fn(D)>,
 }
@@ -97,33 +116,35 @@ impl<C: RaftTypeConfig<NodeId = RaftId>, D: SnapshotData> RaftNetworkV2<C> for T
         &mut self,
         request: AppendEntriesRequest<C>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
+    ) -> Result<release::Single<C>, RPCError<C>> {
         let last = request.entries.last().map(RaftEntry::log_id).or_else(|| request.prev_log_id.clone());
         let mut matched = None;
         let mut outcomes = self.stream_append(futures_util::stream::iter([request]), option).await?;
         while let Some(outcome) = outcomes.next().await {
             match outcome? {
                 Ok(part) if part != last => matched = Some(part),
-                whole => return Ok(whole.into()),
+                whole => return Ok(release::whole::<C>(whole)),
             }
         }
         let again = || NetworkError::from_string("the member needs another format: send the append again").into();
-        matched.map(AppendEntriesResponse::PartialSuccess).ok_or_else(again)
+        matched.map(release::partial::<C>).ok_or_else(again)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>, RPCError<C>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<release::Streamed<C>, RPCError<C>>>, RPCError<C>>>
     where
         S: futures_util::Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
     {
-        let guards = Arc::clone(&self.guards);
-        let input = input.take_while(move |request| guards.may_send(request));
         let to = (&self.member, &mut self.abilities);
-        let pipeline = Pipeline::new(to, self.own_log.clone(), input.boxed(), option.hard_ttl());
-        Box::pin(std::future::ready(Ok(pipeline.outcomes())))
+        let pipeline = |input| Pipeline::new(to, self.own_log.clone(), input, option.hard_ttl()).outcomes();
+        let mut outcomes = self.guards.around(input, pipeline);
+        if let Some(timeout) = self.heartbeat_timeout {
+            outcomes = outcomes.take_until(tokio::time::sleep(timeout)).boxed();
+        }
+        Box::pin(std::future::ready(Ok(outcomes)))
     }
 
     async fn vote(&mut self, request: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
@@ -144,7 +165,7 @@ impl<C: RaftTypeConfig<NodeId = RaftId>, D: SnapshotData> RaftNetworkV2<C> for T
         request: TransferLeaderRequest<C>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<C>, RPCError<C>> {
-        self.guards.note_handover(&request);
+        self.handovers.note(&request);
         let reply = self.member.ask(wire::LEAD, &request, option.hard_ttl()).await;
         reply.map_err(|failed| self.member.failed(&failed, RPCTypes::TransferLeader, option.hard_ttl()))
     }

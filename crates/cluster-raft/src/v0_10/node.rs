@@ -10,14 +10,14 @@ use cluster_manager::pool::router::ChannelTaken;
 use cluster_manager::{Channel, Cluster};
 use futures_util::FutureExt;
 use openraft_0_10::async_runtime::WatchReceiver;
-use openraft_0_10::errors::Fatal;
+use openraft_0_10::errors::{Fatal, RaftError};
 use openraft_0_10::storage::{RaftLogStorage, RaftStateMachine};
 use openraft_0_10::{Config, ConfigError, Raft, RaftTypeConfig};
 
 use super::answering::Answering;
-use super::handover;
 use super::network::Network;
 use super::runtime::Runtime;
+use super::{handover, release};
 use crate::group::{Group, Settings};
 use crate::runtime::Place;
 use crate::{Encoding, RaftId, SnapshotData, TrafficReport, serving};
@@ -49,15 +49,22 @@ pub enum StartError<C: RaftTypeConfig> {
 
 impl RaftBuilder {
     /// For the group whose members use this channel.
+    #[cfg_attr(
+        not(openraft_stable),
+        deprecated(note = "this runs an alpha of openraft: depend on `cluster-raft-stable`, which has the same paths")
+    )]
     pub fn new(cluster: &Cluster, channel: Channel) -> Self {
         Self { cluster: cluster.clone(), channel, config: config(), settings: Settings::default() }
     }
 
     /// Uses these settings instead of [`config`].
     ///
-    /// `enable_leader_restore` is off unless it is `Some(true)`. With it, a leader that restarts can miss the last
-    /// acknowledged writes in a linearizable read, unless the store syncs what it applies. Writes are slower too: the
-    /// leader sends an entry only once its own disk has it, or it could reuse the log id after a restart.
+    /// `enable_leader_restore` is off unless it is `Some(true)`. On stable openraft, it makes a leader that restarts
+    /// stand at once, even without `enable_elect`.
+    ///
+    /// On the alpha, such a leader goes on in its term, and can miss the last acknowledged writes in a linearizable
+    /// read, unless the store syncs what it applies. Writes are slower too: the leader sends an entry only once its own
+    /// disk has it, or it could reuse the log id after a restart.
     pub fn config(self, config: Config) -> Self {
         Self { config, ..self }
     }
@@ -88,7 +95,7 @@ impl RaftBuilder {
     /// If the future is dropped, everything that it has started ends.
     pub async fn start<C, M, F>(
         self,
-        mut log: impl RaftLogStorage<C>,
+        log: impl RaftLogStorage<C>,
         machine: M,
         room: impl Fn() -> F + Send + Sync + 'static,
     ) -> Result<RaftNode<C, M>, StartError<C>>
@@ -98,34 +105,32 @@ impl RaftBuilder {
         F: Future<Output = io::Result<M::SnapshotData>> + Send + 'static,
     {
         let Self { cluster, channel, mut config, settings } = self;
-        let restores = *config.enable_leader_restore.get_or_insert(false);
+        config.enable_leader_restore.get_or_insert(false);
         let config = Arc::new(config.validate()?);
-        // Without its ticks, openraft never stands by itself.
-        let may_stand = config.enable_elect && config.enable_tick;
+        let may_stand = release::may_stand(&config);
         let soonest = Duration::from_millis(config.election_timeout_min);
         // Followers wait for the longest election timeout, and then for a random one. The leader gets as long.
         let election_timeout = soonest + Duration::from_millis(config.election_timeout_max);
         let group = Arc::new(Group::new((&cluster, channel), settings, soonest, may_stand));
         let network = Network::new(Arc::clone(&group));
         let start = async {
-            // Raft reads it again, and reports a failure.
-            let stored = if restores { log.get_log_state().await.ok() } else { None };
-            let raft = Raft::build(group.id, config, network.clone(), log, machine).await?;
+            let raft = network.guards.build(group.id, config, network.clone(), log, machine).await?;
             network.own_log.get_or_init(|| raft.data_metrics());
-            if restores {
-                network.guards.flush_before_sending(&raft, stored.and_then(|state| state.last_log_id));
-            }
             let metrics = raft.server_metrics();
-            let voters = move || metrics.borrow_watched().membership_config.membership().get_joint_config().clone();
-            group.hearing.begin(voters, election_timeout);
+            let is_quorum =
+                move |members: &[RaftId]| release::is_quorum::<C>(&metrics.borrow_watched().membership_config, members);
+            group.hearing.begin(is_quorum, election_timeout);
             raft.run();
             Ok(raft)
         };
-        let raft = Place::of(&cluster).run(start).await.map_err(|fatal| StartError::Fatal(Box::new(fatal)))?;
+        let raft = Place::of(&cluster).run(start).await.map_err(|error| match error {
+            RaftError::APIError(invalid) => StartError::Config(invalid),
+            RaftError::Fatal(fatal) => StartError::Fatal(Box::new(fatal)),
+        })?;
         let answering = Answering::new(
             raft.clone(),
             Arc::clone(&group),
-            Arc::clone(&network.guards),
+            Arc::clone(&network.handovers),
             Box::new(move || room().boxed()),
         );
         serving::begin(&cluster, &group, answering).await?;

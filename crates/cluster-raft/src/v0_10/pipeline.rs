@@ -14,12 +14,12 @@ use openraft_0_10::entry::RaftEntry;
 use openraft_0_10::errors::RPCError;
 use openraft_0_10::metrics::RaftDataMetrics;
 use openraft_0_10::network::RPCTypes;
-use openraft_0_10::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult};
+use openraft_0_10::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use openraft_0_10::{LogIdOptionExt, RaftTypeConfig};
 use tokio::time::Instant;
 
 use super::member::Member;
-use super::wire;
+use super::wire::{self, Appended};
 use crate::asking::APPEND_TIMEOUT;
 use crate::encoding::Choice;
 use crate::failed::Failed;
@@ -52,7 +52,7 @@ struct Flight<C: RaftTypeConfig> {
     len: usize,
     /// It was sent while entries were in flight.
     behind: bool,
-    /// Its success must not be passed on. Openraft matches replies by their last entry, so it would take this one for
+    /// Its success must not be passed on. The alpha matches replies by their last entry, so it would take this one for
     /// the reply to the empty append that it made next, and believe that it still led then. A read could be stale.
     unreported: bool,
 }
@@ -68,15 +68,15 @@ pub(super) struct Pipeline<'a, C: RaftTypeConfig> {
     /// The rest of a long request, or an empty one that lingers until then.
     held: Option<(AppendEntriesRequest<C>, Option<Instant>)>,
     flights: VecDeque<Flight<C>>,
-    replies: FuturesOrdered<BoxFuture<'static, Result<AppendEntriesResponse<C>, Failed>>>,
+    replies: FuturesOrdered<BoxFuture<'static, Result<Appended<C>, Failed>>>,
     /// Until the first success, the member may be away, lack entries, or need another format.
     answered: bool,
 }
 
-type Outcome<C> = Result<StreamAppendResult<C>, RPCError<C>>;
+pub(super) type Outcome<C> = Result<StreamAppendResult<C>, RPCError<C>>;
 
 enum Step<C: RaftTypeConfig> {
-    Replied(Result<AppendEntriesResponse<C>, Failed>),
+    Replied(Result<Appended<C>, Failed>),
     Taken(Option<AppendEntriesRequest<C>>),
     Due,
 }
@@ -118,22 +118,22 @@ impl<'a, C: RaftTypeConfig<NodeId = RaftId>> Pipeline<'a, C> {
                         return Ok(None);
                     };
                     match (reply?, previous) {
-                        (AppendEntriesResponse::Success, _) => {
+                        (Appended::Success, _) => {
                             self.answered = true;
                             if !unreported {
                                 return Ok(Some(Ok(last)));
                             }
                         }
-                        (AppendEntriesResponse::HigherVote(vote), _) => {
+                        (Appended::HigherVote(vote), _) => {
                             return Ok(Some(Err(StreamAppendError::HigherVote(vote))));
                         }
                         // It has overtaken another one, which says nothing about the member's log.
-                        (AppendEntriesResponse::Conflict, _) if behind => return Ok(None),
-                        (AppendEntriesResponse::Conflict, Some(previous)) => {
+                        (Appended::Conflict, _) if behind => return Ok(None),
+                        (Appended::Conflict, Some(previous)) => {
                             return Ok(Some(Err(StreamAppendError::Conflict(previous))));
                         }
                         // No member says these.
-                        (AppendEntriesResponse::Conflict | AppendEntriesResponse::PartialSuccess(_), _) => {
+                        (Appended::Conflict | Appended::PartialSuccess(_), _) => {
                             return Err(crate::wire::Unreadable::from(crate::encoding::FormatError::Misread).into());
                         }
                     }
@@ -195,7 +195,7 @@ impl<'a, C: RaftTypeConfig<NodeId = RaftId>> Pipeline<'a, C> {
             request.entries.drain(..entries).next_back().map(|entry| entry.log_id()).or_else(|| previous.clone());
         self.flights.push_back(Flight { previous, last: last.clone(), len: body.len(), behind, unreported: false });
         self.replies.push_back(if entries == 0 && !self.answered {
-            // Openraft gives up a heartbeat early, but a late reply still shows that the member hears this node.
+            // A heartbeat is given up early, but a late reply still shows that the member hears this node.
             let reply = self.to.send(body, self.timeout.max(in_flight::BEAT_TIMEOUT));
             in_flight::begin(&*group.cluster()?.spawner(), reply).boxed()
         } else {

@@ -1,5 +1,6 @@
 //! The messages of openraft 0.10. Appends, votes, their replies and snapshots have [the bytes of 0.9](crate::wire). A
-//! vote ends with one more byte, which 0.9 ignores: whether the leader has asked for this election.
+//! vote ends with one more byte, which 0.9 ignores: whether the leader has asked for this election. If so, stable
+//! openraft adds that leader's vote, which the alpha in 0.4.0 ignores in turn.
 //!
 //! | request | then | its reply |
 //! |---|---|---|
@@ -16,9 +17,10 @@ use openraft_0_10::entry::RaftEntry;
 use openraft_0_10::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use openraft_0_10::vote::{RaftLeaderId, RaftVote};
 use openraft_0_10::{LogIdOptionExt, RaftTypeConfig};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
+use super::mandate::Mandate;
 use crate::RaftId;
 use crate::encoding::{Format, FormatError};
 use crate::failed::Failed;
@@ -32,9 +34,19 @@ pub(super) const LEAD: u8 = 6;
 /// A reply. Only a node on 0.9 sends the error; one on 0.10 refuses the request.
 type Reply<T> = Result<T, openraft::error::RaftError<RaftId>>;
 
+/// The reply to an append.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(super) enum Appended<C: RaftTypeConfig> {
+    Success,
+    PartialSuccess(Option<LogIdOf<C>>),
+    Conflict,
+    HigherVote(VoteOf<C>),
+}
+
 pub(super) enum Asked<C: RaftTypeConfig> {
     Append { request: AppendEntriesRequest<C>, behind: bool },
-    Vote(VoteRequest<C>),
+    Vote(VoteRequest<C>, Option<Mandate<C>>),
     PreVote(VoteRequest<C>),
     WouldLead,
     Lead(TransferLeaderRequest<C>),
@@ -47,8 +59,8 @@ impl<C: RaftTypeConfig<NodeId = RaftId>> Asked<C> {
             [BEHIND, kind @ (APPEND | APPEND_MESSAGE_PACK), body @ ..] => Self::append(*kind, body, true)?,
             [BEHIND, ..] => return Err(FormatError::Misread.into()),
             [kind @ (APPEND | APPEND_MESSAGE_PACK), body @ ..] => Self::append(*kind, body, false)?,
-            [VOTE, body @ ..] => Self::Vote(read_vote(body)?),
-            [PRE_VOTE, body @ ..] => Self::PreVote(read_vote(body)?),
+            [VOTE, body @ ..] => Self::vote(body)?,
+            [PRE_VOTE, body @ ..] => Self::PreVote(take_vote(&mut &*body)?),
             [WOULD_LEAD, ..] => Self::WouldLead,
             [LEAD, body @ ..] => Self::Lead(wire::read(body)?),
             [unknown, ..] => return Err(Unreadable::UnknownKind(*unknown)),
@@ -62,20 +74,30 @@ impl<C: RaftTypeConfig<NodeId = RaftId>> Asked<C> {
         Ok(Self::Append { request: AppendEntriesRequest { vote, prev_log_id, entries, leader_commit }, behind })
     }
 
+    fn vote(mut bytes: &[u8]) -> Result<Self, Unreadable> {
+        let request = take_vote(&mut bytes)?;
+        let mandate = match bytes {
+            [1] => Some(Mandate::Unnamed),
+            [1, leader @ ..] => Some(Mandate::From(wire::read(leader)?)),
+            _ => None,
+        };
+        Ok(Self::Vote(request, mandate))
+    }
+
     /// The member that leads, or wants to lead, if the request names one.
     pub(super) fn speaker(&self) -> Option<RaftId> {
         Some(chosen::<C>(match self {
             Self::Append { request, .. } => &request.vote,
-            Self::Vote(request) | Self::PreVote(request) => &request.vote,
+            Self::Vote(request, _) | Self::PreVote(request) => &request.vote,
             Self::Lead(request) => request.from_leader(),
             Self::WouldLead => return None,
         }))
     }
 }
 
-fn read_vote<C: RaftTypeConfig>(mut bytes: &[u8]) -> Result<VoteRequest<C>, FormatError> {
-    let (vote, last_log_id) = Format::Postcard.take(&mut bytes)?;
-    Ok(VoteRequest { vote, last_log_id, leadership_transfer: bytes.first() == Some(&1) })
+fn take_vote<C: RaftTypeConfig>(bytes: &mut &[u8]) -> Result<VoteRequest<C>, FormatError> {
+    let (vote, last_log_id) = Format::Postcard.take(bytes)?;
+    Ok(VoteRequest::new(vote, last_log_id))
 }
 
 pub(super) fn chosen<C: RaftTypeConfig<NodeId = RaftId>>(vote: &VoteOf<C>) -> RaftId {

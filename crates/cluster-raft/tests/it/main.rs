@@ -1,7 +1,11 @@
 //! Groups of real nodes over loopback, and over slow networks in the simulated world.
 
+// These compile openraft 0.9 for types of their own, which takes long and is the same in both packages.
+#[cfg(not(openraft_stable))]
 mod contracts;
+#[cfg(not(openraft_stable))]
 mod group;
+#[cfg(not(openraft_stable))]
 mod memory;
 mod slow;
 mod snapshots;

@@ -4,6 +4,8 @@
 mod elections;
 mod mixed;
 mod pipeline;
+#[cfg(all(openraft_stable, unix))]
+mod upgrade;
 
 use cluster_manager::{Authority, Cluster, ClusterConfig};
 use cluster_raft::RaftId;

@@ -249,7 +249,9 @@ fn on_openraft_0_9_reads_are_up_to_date_too() {
 
 #[test]
 fn a_read_before_the_leader_has_recovered_is_found() {
-    for version in [Openraft::V0_9, Openraft::V0_10] {
+    // Stable openraft never lets a leader go on in its term, so there the mistake cannot be made.
+    let alpha = (env!("CARGO_PKG_NAME") == "raft_kv").then_some(Openraft::V0_10);
+    for version in [Openraft::V0_9].into_iter().chain(alpha) {
         let world = reads_after_power_cuts(version, Planted::ReadsBeforeRecovery);
         let how = found(&world.named(&format!("raft_kv too early on {version:?}")).seeds(0..2));
         assert!(how.contains("it is one store"), "{how}");

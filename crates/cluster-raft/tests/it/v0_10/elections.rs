@@ -54,6 +54,15 @@ async fn a_leader_without_a_successor_goes_on_leading() {
 }
 
 #[tokio::test]
+async fn a_voter_without_ticks_may_stand_only_on_stable_openraft() {
+    let all = clusters::<2>().await;
+    let a = replica(&all[0], only_by_handover).await;
+    let _b = replica(&all[1], |builder| builder.config(Config { enable_tick: false, ..patient() })).await;
+    found(&a, &all).await;
+    assert_eq!(a.raft().hand_over().await, cfg!(openraft_stable).then(|| id("b")));
+}
+
+#[tokio::test]
 async fn a_leader_that_leaves_without_a_handover_is_followed_at_once() {
     let all = clusters::<3>().await;
     let start = |cluster| replica(cluster, |builder| builder.config(patient()));
@@ -112,6 +121,7 @@ async fn nobody_speaks_for_another_and_nonsense_is_refused() {
         (with(3, with(0, append)), "b claims to be another member"),
         (with(4, vote), "b claims to be another member"),
         (with(6, lead), "b claims to be another member"),
+        (vec![1, 1, 1, b'b', 0, 0, 1, 200], "it is damaged"),
         (vec![], "it is empty"),
         (vec![3], "it is damaged"),
         (vec![3, 3, 0], "it is damaged"),
@@ -124,11 +134,13 @@ async fn nobody_speaks_for_another_and_nonsense_is_refused() {
     assert_eq!(node.status().term, 0);
 }
 
-/// The test speaks for the leader "a", for its successor "c", and for "b", which may be elected in between.
+/// The test speaks for the leader "a", for its successor "c", and for "b", which may be elected in between. A successor
+/// on stable openraft names its leader, so the voter need not have heard of the handover.
 #[tokio::test]
 async fn a_late_handover_does_not_override_the_lease_of_a_later_leader() {
     type Ballot = Vote<vote::leader_id_adv::LeaderId<u64, cluster_raft::RaftId>>;
-    for (is_late, leader) in [(false, "c"), (true, "b")] {
+    for (is_named, is_late, leader) in [(false, false, "c"), (false, true, "b"), (true, false, "c"), (true, true, "b")]
+    {
         let [a, b, c, d] = clusters().await;
         let voter = replica(&d, only_by_handover).await;
         let send = async |from: &cluster_manager::Cluster, body: postcard::Result<Vec<u8>>| {
@@ -137,10 +149,13 @@ async fn a_late_handover_does_not_override_the_lease_of_a_later_leader() {
         let heartbeat = |vote: Ballot| postcard::to_allocvec(&(0_u8, vote, None::<u8>, None::<u8>));
         let first = Ballot::new_committed(1, id("a"));
         send(&a, heartbeat(first)).await;
-        send(&a, postcard::to_allocvec(&(6_u8, first, id("c"), None::<u8>))).await;
+        if !is_named {
+            send(&a, postcard::to_allocvec(&(6_u8, first, id("c"), None::<u8>))).await;
+        }
         send(if is_late { &b } else { &a }, heartbeat(if is_late { Ballot::new_committed(2, id("b")) } else { first }))
             .await;
-        send(&c, postcard::to_allocvec(&(1_u8, Ballot::new(2, id("c")), None::<u8>, true))).await;
+        let vote = (1_u8, Ballot::new(2, id("c")), None::<u8>, true);
+        send(&c, if is_named { postcard::to_allocvec(&(vote, first)) } else { postcard::to_allocvec(&vote) }).await;
         let held = voter.raft().with_raft_state(|state| *state.vote_ref()).await.expect("it runs");
         assert_eq!(held.leader_id.node_id, id(leader));
     }

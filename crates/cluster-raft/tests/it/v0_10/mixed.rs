@@ -81,7 +81,7 @@ async fn an_old_member_counts_as_granting_a_pre_vote_but_a_missing_one_does_not(
 }
 
 /// Leaves a value only in the snapshot of a node that leads alone.
-async fn purged(leader: &Replica) {
+pub(super) async fn purged(leader: &Replica) {
     write(leader, "k", vec![7; 3_000_000]).await.expect("written");
     let (raft, last) = (leader.raft(), leader.status().last);
     until("it is applied", async || leader.status().applied == last).await;
@@ -125,6 +125,7 @@ async fn a_snapshot_without_room_is_sent_again_after_a_pause() {
         let (is_full, room) = (tried.try_send(tokio::time::Instant::now()).is_ok(), receiving.room());
         async move { if is_full { Err(io::Error::other("the disk is full")) } else { room.await } }
     };
+    #[cfg_attr(not(openraft_stable), expect(deprecated, reason = "it is still tested"))]
     let b = RaftBuilder::new(&all[1], GROUP).start(log, machine, room).await.expect("it takes part");
     a.raft().add_learner(id("b"), Nothing::new(), false).await.expect("it learns");
     until("it is installed", async || b.traffic().snapshots_received == 1).await;

@@ -8,7 +8,11 @@ use cluster_manager::{Cluster, Context, HandlerError, request_fn};
 use cluster_raft::v0_10::Target;
 use cluster_raft::v0_10::openraft::alias::LogIdOf;
 use cluster_raft::v0_10::openraft::network::{RPCOption, RaftNetworkV2};
-use cluster_raft::v0_10::openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError};
+use cluster_raft::v0_10::openraft::raft::AppendEntriesRequest;
+#[cfg(openraft_stable)]
+use cluster_raft::v0_10::openraft::raft::AppendError;
+#[cfg(not(openraft_stable))]
+use cluster_raft::v0_10::openraft::raft::{AppendEntriesResponse, StreamAppendError};
 use cluster_raft::v0_10::openraft::testing::log_id;
 use cluster_raft::v0_10::openraft::{Config, Entry, EntryPayload, RaftNetworkFactory, Vote};
 use cluster_testkit::net::Latency;
@@ -91,6 +95,9 @@ impl Script {
         let outcomes = self.b.stream_append(futures_util::stream::iter(appends), RPCOption::new(TIMEOUT)).await;
         let told = outcomes.expect("it begins").map(|outcome| match outcome {
             Ok(Ok(last)) => last.expect("an entry").index.to_string(),
+            #[cfg(openraft_stable)]
+            Ok(Err(AppendError::Conflict { log_id, .. })) => format!("conflict at {}", log_id.index),
+            #[cfg(not(openraft_stable))]
             Ok(Err(StreamAppendError::Conflict(previous))) => format!("conflict at {}", previous.index),
             Ok(Err(other)) => other.to_string(),
             Err(error) => error.to_string(),
@@ -132,6 +139,7 @@ async fn a_conflict_is_reported_unless_the_append_may_have_overtaken_another() {
 }
 
 #[tokio::test]
+#[cfg(not(openraft_stable))]
 async fn an_append_with_the_commit_of_a_later_leader_is_not_sent() {
     let mut script = Script::new().await;
     let own = Append { leader_commit: Some(at(4)), ..append(5..6, 0) };
@@ -141,6 +149,7 @@ async fn an_append_with_the_commit_of_a_later_leader_is_not_sent() {
 }
 
 #[tokio::test]
+#[cfg(not(openraft_stable))]
 async fn a_leader_that_may_be_restored_sends_only_what_its_own_disk_has() {
     let restoring: Settings = |builder| builder.config(Config { enable_leader_restore: Some(true), ..patient() });
     let Script { mut b, mut asked, _running: (_all, a) } = Script::with(restoring).await;
@@ -156,7 +165,35 @@ async fn a_leader_that_may_be_restored_sends_only_what_its_own_disk_has() {
     assert_eq!(timeout(TIMEOUT, both).await.expect("an end").expect("answered"), AppendEntriesResponse::Success);
 }
 
-/// Openraft would count the reply to entry 6 for the empty append, which it made later: perhaps after a read began, and
+/// It ends without an outcome. The request's own timeout, which is later, would be reported as an error.
+#[tokio::test]
+async fn a_heartbeat_is_given_up_before_the_member_would_stand() {
+    let mut script = Script::with(|builder| builder.config(Config { election_timeout_min: 400, ..patient() })).await;
+    script.b = script._running.1.raft().network().new_heartbeat_client(id("b"), &Nothing::new()).await;
+    assert_eq!(script.run(vec![append(5..5, 0)], async |_silent| {}).await, [""; 0]);
+}
+
+#[tokio::test]
+#[cfg(openraft_stable)]
+async fn appends_to_a_silent_member_end_with_the_lead() {
+    for stops in [true, false] {
+        let mut script = Script::new().await;
+        let raft = script._running.1.raft().clone();
+        let mut unanswered = Vec::new();
+        let member = async |asked: &mut Asked| {
+            unanswered.push(asked.next(0).await);
+            if stops {
+                raft.stop().await;
+            } else {
+                let later = Append { vote: Vote::new_committed(9, id("c")), ..append(0..0, 0) };
+                raft.append_entries(later).await.expect("it runs").expect("it follows");
+            }
+        };
+        assert_eq!(script.run(singly(5..6), member).await, [""; 0]);
+    }
+}
+
+/// The alpha would count the reply to entry 6 for the empty append, which it made later: perhaps after a read began, and
 /// after this member had chosen another leader.
 #[tokio::test]
 async fn a_reply_does_not_confirm_the_lead_for_a_later_empty_append() {
@@ -217,6 +254,9 @@ async fn a_single_append_is_answered_when_all_its_parts_are() {
         asked.next(0).await(Ok(SUCCESS));
     };
     let (reply, ()) = tokio::join!(b.append_entries(append(6..10, 400_000), RPCOption::new(TIMEOUT)), member);
+    #[cfg(openraft_stable)]
+    assert_eq!(reply.expect("answered"), Ok(Some(at(9))));
+    #[cfg(not(openraft_stable))]
     assert_eq!(reply.expect("answered"), AppendEntriesResponse::Success);
 }
 

@@ -1,0 +1,61 @@
+//! Which leader has asked a candidate to stand. Only that leader's lease may be overridden, and a candidate on the alpha
+//! of openraft does not name it.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use openraft_0_10::RaftTypeConfig;
+use openraft_0_10::alias::VoteOf;
+use openraft_0_10::raft::TransferLeaderRequest;
+use openraft_0_10::vote::{RaftLeaderId, RaftTerm, RaftVote};
+use tokio::sync::Notify;
+
+/// How long a successor's request for a vote waits for the leader's word, which it may have overtaken.
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// A candidate's claim that a leader has asked for this election.
+pub(super) enum Mandate<C: RaftTypeConfig> {
+    From(VoteOf<C>),
+    Unnamed,
+}
+
+pub(super) struct Handovers<C: RaftTypeConfig> {
+    /// The last handover that this node has announced or was told of. Locked for one read or write.
+    last: Mutex<Option<TransferLeaderRequest<C>>>,
+    announced: Notify,
+}
+
+impl<C: RaftTypeConfig> Handovers<C> {
+    pub(super) fn new() -> Self {
+        Self { last: Mutex::new(None), announced: Notify::new() }
+    }
+
+    pub(super) fn note(&self, request: &TransferLeaderRequest<C>) {
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(request.clone());
+        self.announced.notify_waiters();
+    }
+
+    /// The vote of the leader that has given the mandate, if that is known.
+    pub(super) async fn giver(&self, mandate: Mandate<C>, candidate: VoteOf<C>) -> Option<VoteOf<C>> {
+        if let Mandate::From(leader) = mandate {
+            return Some(leader);
+        }
+        let announced = async {
+            loop {
+                let announced = self.announced.notified();
+                if let Some(leader) = self.predecessor(&candidate) {
+                    return leader;
+                }
+                announced.await;
+            }
+        };
+        tokio::time::timeout(HANDOVER_TIMEOUT, announced).await.ok()
+    }
+
+    fn predecessor(&self, vote: &VoteOf<C>) -> Option<VoteOf<C>> {
+        let handover = self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let leader = handover.from_leader();
+        let successor = C::LeaderId::new(leader.leader_id().term().next(), handover.to_node_id().clone());
+        (successor == *vote.leader_id()).then(|| leader.clone())
+    }
+}

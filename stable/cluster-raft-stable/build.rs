@@ -1,0 +1,1 @@
+../../crates/cluster-raft/build.rs
