@@ -48,6 +48,7 @@ fn work(step: Step) -> Work {
         Step::Integration => InTurn(share_of_integration),
         Step::Campaigns => InTurn(|root| tests::campaigns(root, &[])),
         Step::Examples => InTurn(tests::examples),
+        Step::Stable => InTurn(|root| crate::stable::run(root, &[])),
         Step::Defaults => InTurn(|root| type_check(root, "crates/cluster-agent")),
         Step::Bench => InTurn(benchmarks),
         Step::Fuzz => InTurn(|root| type_check(root, "fuzz")),

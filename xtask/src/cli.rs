@@ -45,6 +45,15 @@ pub(crate) enum Task {
     Fresh,
     /// Compare the agent's answers with its OpenAPI description; needs schemathesis, and is not part of the gate
     Openapi,
+    /// Run the manual's programs in a new project, with the newest dependencies; needs the network, and is not part of
+    /// the gate
+    Drift,
+    /// Check and test the Raft adapter and its example on stable openraft
+    Stable {
+        /// Arguments for `cargo test`
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        args: Vec<String>,
+    },
     /// Run the tests of links, nodes and agents with another cryptography library than ring
     Crypto {
         /// The library; the FIPS build needs CMake, Go and a C compiler
@@ -144,6 +153,8 @@ pub(crate) enum Step {
     Campaigns,
     /// `cargo xtask examples`
     Examples,
+    /// `cargo xtask stable`
+    Stable,
     /// The agent type-checks with its default features
     Defaults,
     /// The benchmarks in `bench` and `counter bench` type-check

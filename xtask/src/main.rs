@@ -12,12 +12,14 @@ mod compat;
 mod coverage;
 mod crates;
 mod descriptors;
+mod drift;
 mod integration;
 mod interrupt;
 mod mutants;
 mod release;
 mod shell;
 mod sim;
+mod stable;
 mod tests;
 mod tidy;
 
@@ -52,6 +54,8 @@ fn main() -> ExitCode {
         Task::Compat { filter, keep, random } => compat::run(&root, filter, keep, random),
         Task::Fresh => tests::fresh(&root),
         Task::Openapi => tests::openapi(&root),
+        Task::Drift => drift::run(&root),
+        Task::Stable { args } => stable::run(&root, &args),
         Task::Ci(args) => ci::gate(&root, &args),
     };
     match outcome {

@@ -1,0 +1,105 @@
+//! Follows the manual as a newcomer would today: its `cargo add` lines in a new project, and then its programs. Without
+//! our lock file, this shows when a new release of a dependency no longer fits.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::shell::{self, text_of};
+use crate::{Outcome, tidy};
+
+/// The file that the manual's `build.rs` compiles.
+const PROTO: &str = r#"syntax = "proto3";
+package hello;
+message Name { string name = 1; }
+service Hello { rpc Greet(Name) returns (Name); }
+"#;
+
+struct Page {
+    path: PathBuf,
+    text: String,
+}
+
+pub(crate) fn run(root: &Path) -> Outcome {
+    let pages = pages(root)?;
+    // Outside the checkout, whose workspace and configuration would apply.
+    let dir = tempfile::tempdir().map_err(|e| format!("no temporary directory: {e}"))?;
+    shell::run(dir.path(), "ln", &["-s", text_of(root)?, "cluster"])?;
+    shell::run(dir.path(), "cargo", &["new", "--lib", "--vcs=none", "hello"])?;
+    let project = dir.path().join("hello");
+    follow(root, &project, &pages).map_err(|why| format!("{why}\nthe project is kept in {}", dir.keep().display()))
+}
+
+fn follow(root: &Path, project: &Path, pages: &[Page]) -> Outcome {
+    let variables = [("CHECKOUT", text_of(root)?), ("CARGO_TERM_QUIET", "true")];
+    for line in pages.iter().flat_map(|page| additions(&page.text)) {
+        shell::run_with(project, &variables, "sh", &["-c", &line])?;
+    }
+    use_working_tree(root, project)?;
+    write_programs(project, pages)?;
+    shell::run(project, "cargo", &["tree", "--depth=1"])?;
+    let target = crate::target(root).join("drift");
+    let test = ["test", "--doc", "--config=profile.dev.debug=false", "--target-dir", text_of(&target)?];
+    shell::run(project, "cargo", &test)
+}
+
+/// The README and the pages for users.
+fn pages(root: &Path) -> Result<Vec<Page>, String> {
+    let listed = shell::output(root, "git", &["ls-files", "README.md", "docs/*.md", ":!docs/dev"])?;
+    let read = |name| {
+        let path = root.join(name);
+        let text = fs::read_to_string(&path).map_err(|e| format!("{name}: {e}"))?;
+        Ok(Page { path, text })
+    };
+    listed.lines().map(read).collect()
+}
+
+/// The `cargo add` commands of a page, without their versions: those protect the reader from what is looked for here.
+fn additions(page: &str) -> Vec<String> {
+    let commands = page.split(['\n', '`']).map(str::trim).filter(|part| part.starts_with("cargo add "));
+    let unpinned = |command: &str| {
+        let words = command.split_whitespace().take_while(|word| *word != "#");
+        Vec::from_iter(words.map(|word| word.split_once('@').map_or(word, |(name, _version)| name))).join(" ")
+    };
+    commands.map(unpinned).collect()
+}
+
+/// Some pages add our crates with `--git` and others with `--path`, and one project needs them from one source.
+fn use_working_tree(root: &Path, project: &Path) -> Outcome {
+    let packages = tidy::packages(project)?;
+    for dependency in packages.iter().filter_map(|package| package["dependencies"].as_array()).flatten() {
+        if dependency["source"].as_str().is_some_and(|source| source.starts_with("git+file:")) {
+            let path = root.join("crates").join(dependency["name"].as_str().unwrap_or_default());
+            shell::run(project, "cargo", &["add", "--quiet", "--path", text_of(&path)?])?;
+        }
+    }
+    Ok(())
+}
+
+/// Makes each program a doctest, and the manual's build script that of the project.
+fn write_programs(project: &Path, pages: &[Page]) -> Outcome {
+    let mut library = String::from("tonic::include_proto!(\"hello\");\n");
+    for (number, page) in pages.iter().filter(|page| page.text.contains("```rust")).enumerate() {
+        library += &format!("#[doc = include_str!({:?})]\npub struct Page{number};\n", text_of(&page.path)?);
+    }
+    let script = pages.iter().find_map(|page| build_script(&page.text)).ok_or("the manual shows no build.rs")?;
+    fs::create_dir(project.join("proto")).map_err(|e| format!("proto: {e}"))?;
+    for (name, text) in [("src/lib.rs", library.as_str()), ("build.rs", script), ("proto/hello.proto", PROTO)] {
+        fs::write(project.join(name), text).map_err(|e| format!("{name}: {e}"))?;
+    }
+    Ok(())
+}
+
+fn build_script(page: &str) -> Option<&str> {
+    page.split_once("`build.rs`")?.1.split_once("```rust,ignore\n")?.1.split("```").next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_are_found_in_blocks_and_in_sentences_and_lose_their_versions() {
+        let page = "Use `cargo add`: `cargo add a -F b`.\n```sh\ncargo new c\ncargo add d@0.1 e@2  # or f\n```\n";
+        assert_eq!(additions(page), ["cargo add a -F b", "cargo add d e"]);
+    }
+}

@@ -1,0 +1,40 @@
+//! The workspace in `stable/`, which builds the Raft adapter and its example on stable openraft.
+
+use std::fs;
+use std::path::Path;
+
+use crate::build::Built;
+use crate::{Outcome, shell};
+
+/// Runs clippy and the tests. With arguments, it runs only the tests that they select.
+pub(crate) fn run(root: &Path, args: &[String]) -> Outcome {
+    let target = crate::target(root);
+    let target = format!("--target-dir={}", shell::text_of(&target)?);
+    // Read as a configuration, the main manifest gives its profiles, so what that workspace has built is reused.
+    let workspace = ["--manifest-path=stable/Cargo.toml", "--config=Cargo.toml", "--locked", "--quiet", &target];
+    if args.is_empty() {
+        let clippy = [&["clippy", "--lib", "--bins", "--test=*"], &workspace[..], &["--", "-Dwarnings"]].concat();
+        shell::run(root, "cargo", &clippy)?;
+        resolves_for_a_user(root)?;
+    }
+    let built = Built::workspace(root)?;
+    let args = Vec::from_iter(args.iter().map(String::as_str));
+    let test = [&["test"], &workspace[..], &args].concat();
+    shell::run_with(root, &[("RAFT_KV_ALPHA", built.program("raft_kv")?)], "cargo", &test)
+}
+
+/// From outside, cargo finds a package's workspace in another way, and may take the main one with its alpha.
+fn resolves_for_a_user(root: &Path) -> Outcome {
+    let dir = tempfile::tempdir().map_err(|e| format!("no temporary directory: {e}"))?;
+    let project = dir.path();
+    let mut manifest = String::from("package.name = 'hello'\nlib.path = 'lib.rs'\n[dependencies]\n");
+    for (folder, name) in [("crates", "cluster-manager"), ("stable", "cluster-raft-stable")] {
+        manifest += &format!("{name}.path = {:?}\n", shell::text_of(&root.join(folder).join(name))?);
+    }
+    fs::write(project.join("Cargo.toml"), manifest).map_err(|e| format!("Cargo.toml: {e}"))?;
+    fs::copy(root.join("stable/Cargo.lock"), project.join("Cargo.lock")).map_err(|e| format!("Cargo.lock: {e}"))?;
+    if shell::output(project, "cargo", &["tree"])?.contains("openraft v0.10.0-alpha") {
+        return Err("a user of cluster-raft-stable gets the alpha: exclude `stable` in the main Cargo.toml".into());
+    }
+    Ok(())
+}
