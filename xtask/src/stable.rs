@@ -3,24 +3,25 @@
 use std::fs;
 use std::path::Path;
 
-use crate::build::Built;
+use crate::build::{self, Built};
 use crate::{Outcome, shell};
 
 /// Runs clippy and the tests. With arguments, it runs only the tests that they select.
 pub(crate) fn run(root: &Path, args: &[String]) -> Outcome {
     let target = crate::target(root);
     let target = format!("--target-dir={}", shell::text_of(&target)?);
-    // Read as a configuration, the main manifest gives its profiles, so what that workspace has built is reused.
-    let workspace = ["--manifest-path=stable/Cargo.toml", "--config=Cargo.toml", "--locked", "--quiet", &target];
+    let dir = root.join("stable");
+    let workspace = ["--locked", "--quiet", &target];
     if args.is_empty() {
         let clippy = [&["clippy", "--lib", "--bins", "--test=*"], &workspace[..], &["--", "-Dwarnings"]].concat();
-        shell::run(root, "cargo", &clippy)?;
+        shell::run(&dir, "cargo", &clippy)?;
         resolves_for_a_user(root)?;
     }
-    let built = Built::workspace(root)?;
+    // With any test beside it, the program has the features of the main tests, and is not built a second time.
+    let built = Built::by(root, &[&["build", "--bin=raft_kv", "--test=exporters"], &build::selection()[..]].concat())?;
     let args = Vec::from_iter(args.iter().map(String::as_str));
     let test = [&["test"], &workspace[..], &args].concat();
-    shell::run_with(root, &[("RAFT_KV_ALPHA", built.program("raft_kv")?)], "cargo", &test)
+    shell::run_with(&dir, &[("RAFT_KV_ALPHA", built.program("raft_kv")?)], "cargo", &test)
 }
 
 /// From outside, cargo finds a package's workspace in another way, and may take the main one with its alpha.
