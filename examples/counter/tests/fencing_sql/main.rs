@@ -5,8 +5,6 @@
 mod mariadb;
 mod session;
 
-use std::io::Write as _;
-
 use counter::sql::guide;
 use counter::sql::postgres::Postgres;
 
@@ -22,9 +20,7 @@ const NEW: u64 = OLD + 1;
 #[tokio::test]
 async fn the_guides_sql_fences_on_postgresql() {
     if let Err(missing) = Postgres::find() {
-        assert!(std::env::var_os("CLUSTER_REQUIRE_TOOLS").is_none(), "{missing}");
-        // The test harness would hide what `eprintln!` prints.
-        writeln!(std::io::stderr(), "the guide's SQL is not tested, because {missing}").unwrap();
+        outside_tools::report_missing(&format!("PostgreSQL ({missing})"));
         return;
     }
     let server = Postgres::new().await.unwrap();
