@@ -169,6 +169,7 @@ fn helpers_finish_under_the_lock_and_those_that_do_not_are_named() {
 
 #[test]
 fn ctrl_c_stops_a_script_whether_its_step_runs_waits_or_keeps_the_lock() {
+    skip_without!(SCRIPT);
     let voter = Voter::start();
     let dir = voter.site.dir.path();
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
