@@ -30,6 +30,7 @@ pub mod scenario;
 #[doc(hidden)]
 pub mod shrink;
 pub mod simulation;
+mod store;
 mod subscriber;
 #[doc(hidden)]
 pub mod trace;
@@ -73,6 +74,7 @@ pub use paths::Paths;
 pub use relay::Relay;
 pub use scenario::{Act, Level, Scenario};
 pub use simulation::{End, Nemesis, SimClient, SimNode, Simulation};
+pub use store::{SimStore, StoreFault};
 pub use trace::Trace;
 pub use world::engine::{EngineWorld, Traffic, Work, WorldConfig};
 #[doc(hidden)]
