@@ -135,7 +135,10 @@ impl StackWorld {
                     None => cluster.shutdown(SHUTDOWN_TIMEOUT).await,
                 };
                 workload.kill();
-                if let Some(troubles) = troubles.filter(|_| !report.is_clean()) {
+                // At the end of a world, no member is left to take the state of shards.
+                if let Some(troubles) = troubles
+                    && report.phases.iter().any(|phase| !phase.ok)
+                {
                     troubles.add(format!("node {i} did not stop cleanly: {report}"));
                 }
             });
