@@ -28,7 +28,7 @@ pub mod sites;
 pub use links::{frame, hello, link, pool, resolver};
 use links::{messaging, read_budget, spares};
 #[doc(hidden)]
-pub use rpc::anywhere;
+pub use rpc::{anywhere, limiter};
 pub use rpc::{calls, client, context, encoding, peer, router, service, typed};
 use rpc::{deadline, own, spans};
 

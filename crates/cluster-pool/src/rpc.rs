@@ -8,7 +8,8 @@ pub mod context;
 pub(crate) mod deadline;
 pub mod encoding;
 mod key_order;
-mod limiter;
+#[doc(hidden)]
+pub mod limiter;
 pub(crate) mod own;
 pub mod peer;
 pub mod router;

@@ -6,6 +6,7 @@
 use std::any::Any;
 use std::fmt;
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -51,6 +52,8 @@ struct Inner {
     channel: Channel,
     headers: Headers,
     deadline: Option<Moment>,
+    /// Whether the calls that the handler makes may go on after the deadline.
+    is_detached: AtomicBool,
     owner: Owner,
     /// Locked for a single look.
     end: Mutex<End>,
@@ -71,7 +74,8 @@ impl Context {
         owner: &Owner,
     ) -> Self {
         let (node, owner, end) = (node.clone(), owner.clone(), Mutex::new(End::NotYet(None)));
-        Self(Arc::new(Inner { work: OnceLock::new(), node, from, channel, headers, deadline, owner, end }))
+        let is_detached = AtomicBool::new(false);
+        Self(Arc::new(Inner { work: OnceLock::new(), node, from, channel, headers, deadline, is_detached, owner, end }))
     }
 
     /// The sender, by its certificate.
@@ -165,6 +169,16 @@ impl Context {
         CURRENT.scope(self, future).await
     }
 
+    /// Stops passing the deadline on to the handler's own calls, for a handler that outlives its caller.
+    #[doc(hidden)]
+    pub fn detach_deadline(&self) {
+        self.0.is_detached.store(true, Ordering::Relaxed);
+    }
+
+    fn inherited_deadline(&self) -> Option<Moment> {
+        if self.0.is_detached.load(Ordering::Relaxed) { None } else { self.0.deadline }
+    }
+
     /// Marks the handler as begun, and as over when the result is dropped.
     pub(crate) fn begin(&self, work: Work) -> Ending {
         self.0.work.get_or_init(|| work);
@@ -206,9 +220,16 @@ pub(crate) fn deadline_here(deadline: Moment) -> Moment {
     end_here(Some(deadline)).unwrap_or(deadline)
 }
 
-/// The same for a call that needs no deadline.
+/// The deadline that a request gets if it is made here and now.
+#[doc(hidden)]
+#[must_use]
+pub fn deadline_after(now: Moment, timeout: Duration) -> Moment {
+    deadline_here(crate::rpc::deadline::after(now, timeout))
+}
+
+/// The same as [`deadline_here`] for a call that needs no deadline.
 pub(crate) fn end_here(deadline: Option<Moment>) -> Option<Moment> {
-    let of_handler = CURRENT.try_with(|context| context.0.deadline).ok().flatten();
+    let of_handler = CURRENT.try_with(Context::inherited_deadline).ok().flatten();
     deadline.into_iter().chain(of_handler).min()
 }
 

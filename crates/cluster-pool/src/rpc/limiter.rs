@@ -17,7 +17,7 @@ use crate::links::read_budget::STALL_TIMEOUT;
 
 /// Permits, handed out in the order of asking.
 #[derive(Debug)]
-pub(crate) struct Limiter {
+pub struct Limiter {
     capacity: usize,
     permits: Arc<Semaphore>,
     /// Held by the first in the queue, the only one whose weight has to be known.
@@ -36,13 +36,13 @@ struct Waiters {
 
 /// Why a caller got no permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Denied {
+pub enum Denied {
     Late,
     Shed,
 }
 
 impl Limiter {
-    pub(crate) fn new(capacity: usize) -> Arc<Self> {
+    pub fn new(capacity: usize) -> Arc<Self> {
         let capacity = capacity.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
         Arc::new(Self {
             capacity,
@@ -55,7 +55,7 @@ impl Limiter {
     }
 
     /// The bare permits, for callers that have no deadline.
-    pub(crate) fn semaphore(&self) -> Arc<Semaphore> {
+    pub fn semaphore(&self) -> Arc<Semaphore> {
         Arc::clone(&self.permits)
     }
 
@@ -64,12 +64,12 @@ impl Limiter {
         self.capacity - self.permits.available_permits()
     }
 
-    pub(crate) fn has_queue(&self) -> bool {
+    pub fn has_queue(&self) -> bool {
         self.queued.get() > 0
     }
 
     /// A permit, if there is room now. A weight above the capacity takes all of it.
-    pub(crate) fn try_acquire(self: &Arc<Self>, weight: usize) -> Option<Permit> {
+    pub fn try_acquire(self: &Arc<Self>, weight: usize) -> Option<Permit> {
         let weight = weight.min(self.capacity);
         self.permits.try_acquire_many(weight as u32).ok()?.forget();
         Some(Permit { limiter: Arc::clone(self), weight, waiter: None })
@@ -77,7 +77,7 @@ impl Limiter {
 
     /// Waits for a permit. `weigh` is called once the caller is the next. `is_stuck` is asked whenever no permit has
     /// [succeeded](Permit::succeed) for a while, with that time; if it says so, the whole queue is shed.
-    pub(crate) async fn acquire(
+    pub async fn acquire(
         self: &Arc<Self>,
         deadline: Instant,
         mut weigh: impl FnMut() -> usize,
@@ -167,7 +167,7 @@ struct Waiter {
 
 /// Returns its weight when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Permit {
+pub struct Permit {
     limiter: Arc<Limiter>,
     weight: usize,
     waiter: Option<Box<Waiter>>,

@@ -235,7 +235,11 @@ impl Router {
 
     fn note_handler_error(&self, error: &HandlerError) {
         let counters = &self.0.counters;
-        add(if matches!(error, HandlerError::Failed(_)) { &counters.failures } else { &counters.refused });
+        add(match error {
+            HandlerError::Failed(_) => &counters.failures,
+            HandlerError::Overloaded(_) => &counters.overloaded,
+            HandlerError::Rejected(_) | HandlerError::Mismatch(_) => &counters.refused,
+        });
     }
 
     /// The context for a handler.

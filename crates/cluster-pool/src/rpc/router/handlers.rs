@@ -25,6 +25,9 @@ pub enum HandlerError {
     /// The body is not what this handler reads. Nothing was done, and repeating it here does not help.
     #[error("type mismatch: {0}")]
     Mismatch(String),
+    /// There was no room for the request, and nothing was done. For the requester's error, `is_overloaded` is true.
+    #[error("overloaded: {0}")]
+    Overloaded(String),
 }
 
 impl HandlerError {
@@ -48,12 +51,13 @@ impl HandlerError {
             Self::Rejected(_) => CloseCode::REFUSED,
             Self::Failed(_) => CloseCode::FAILED,
             Self::Mismatch(_) => CloseCode::MISMATCH,
+            Self::Overloaded(_) => CloseCode::OVERLOADED,
         }
     }
 
     pub(crate) fn words(&self) -> &str {
         match self {
-            Self::Rejected(words) | Self::Failed(words) | Self::Mismatch(words) => words,
+            Self::Rejected(words) | Self::Failed(words) | Self::Mismatch(words) | Self::Overloaded(words) => words,
         }
     }
 }
