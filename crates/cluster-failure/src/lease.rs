@@ -144,6 +144,19 @@ impl Lease {
         self.deadline = Instant::ORIGIN;
     }
 
+    /// Puts this node before all others that wait for a name that it campaigns for, or back in its turn. This is for
+    /// the successor that a holder has chosen, and has no bearing on safety.
+    pub fn set_precedence(&mut self, name: &Name, has_precedence: bool) {
+        self.candidate.set_precedence(name, has_precedence);
+        self.deadline = Instant::ORIGIN;
+    }
+
+    /// Whether a majority of the voters knows that this node [goes first](Self::set_precedence).
+    #[must_use]
+    pub fn has_precedence(&self, now: Instant, name: &Name) -> bool {
+        self.candidate.has_precedence(now, name)
+    }
+
     /// Stops trying, and releases the name. Nothing may rely on its term any more.
     pub fn resign(&mut self, name: &str) {
         self.candidate.resign(name);

@@ -53,6 +53,8 @@ pub(super) struct Campaign {
     pub(super) token: u64,
     /// Kept from the first claim until the name is won; 0 before and after.
     pub(super) ticket: u64,
+    /// Whether it goes before all other waiters.
+    pub(super) has_precedence: bool,
     /// The voters that were sent the present token.
     pub(super) asked: u16,
     pub(super) backers: u16,
@@ -95,7 +97,9 @@ impl Campaign {
     }
 
     pub(super) fn ticket(&self) -> Ticket {
-        Ticket { number: self.ticket, wants_holder: self.inquiry == Inquiry::Open, ..Ticket::default() }
+        // The lowest ticket goes first, and 0 stands for none.
+        let number = if self.has_precedence { self.ticket.min(1) } else { self.ticket };
+        Ticket { number, wants_holder: self.inquiry == Inquiry::Open, ..Ticket::default() }
     }
 
     /// These voters no longer renew the term. What they have promised so far stays.

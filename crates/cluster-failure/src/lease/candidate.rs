@@ -87,6 +87,18 @@ impl Candidate {
         }
     }
 
+    pub(super) fn set_precedence(&mut self, name: &Name, has_precedence: bool) {
+        let Some(campaign) = self.campaigns.get_mut(name) else { return };
+        if std::mem::replace(&mut campaign.has_precedence, has_precedence) != has_precedence && campaign.ticket != 0 {
+            self.quorum.each(self.granting, |line| line.renew_ticket(name));
+        }
+    }
+
+    pub(super) fn has_precedence(&self, now: Instant, name: &Name) -> bool {
+        self.campaigns.get(name).is_some_and(|campaign| campaign.has_precedence && campaign.ticket != 0)
+            && self.quorum.renewed_until(self.quorum.those(|line| line.has_answered(name))) > now
+    }
+
     pub(super) fn refused_for(&self, name: &str) -> Option<&NodeId> {
         if let Inquiry::Answered(holder) = &self.campaigns.get(name)?.inquiry { Some(holder) } else { None }
     }

@@ -116,6 +116,19 @@ impl Line {
         }
     }
 
+    /// Sends the name's ticket again, even if a release is on its way with an older one.
+    pub(super) fn renew_ticket(&mut self, name: &Name) {
+        match self.releases.get(name) {
+            Some((claims, _)) => self.releases.set(name, Instant::ORIGIN, (claims.clone(), Retry::default())),
+            None => self.mention(name),
+        }
+    }
+
+    /// Whether the voter has answered all that it was to be told about a name.
+    pub(super) fn has_answered(&self, name: &Name) -> bool {
+        self.releases.get(name).is_none() && self.claims.get(name).is_none()
+    }
+
     /// Whether the voter answers, and has not confirmed all releases yet.
     pub(super) fn is_releasing(&self, now: Instant) -> bool {
         self.until > now && self.releases.len() > 0
