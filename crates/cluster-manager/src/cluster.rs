@@ -300,6 +300,7 @@ impl Cluster {
     /// # Cancel safety
     /// Safe.
     pub async fn set_healthy(&self, healthy: bool) {
+        self.0.leading.servers.is_unhealthy.send_replace(!healthy);
         // An error means that the node has stopped.
         let _ = self.command(Command::SetHealth(healthy)).await;
     }

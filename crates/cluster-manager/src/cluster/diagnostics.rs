@@ -194,6 +194,7 @@ impl Cluster {
             stalls: self.0.peers.router().stalls(),
             keys: self.0.keys.status(),
             shards: crate::services::shards::groups(&self.0.leading),
+            shard_stats: self.0.leading.servers.stats(),
             names_led: self.0.leading.names_led(),
             state_set_aside: self.0.peer_cache.set_aside(),
             ..health

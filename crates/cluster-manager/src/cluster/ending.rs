@@ -32,8 +32,9 @@ impl Cluster {
     /// Queued messages go out first, and running handlers may call other members until they end.
     /// A stream that should not take so long can follow [`Context::winding_down`](cluster_pool::Context::winding_down).
     ///
-    /// First, this node's shards get up to half of `timeout` to move. The jobs that it [leads](Self::lead) then get half
-    /// of the rest to end, and their names are handed over. So do not call this within such a job.
+    /// First, this node's shards get up to half of `timeout` to move, a few at a time. In half of the rest, all
+    /// remaining shards move at once, and the jobs that it [leads](Self::lead) end and hand their names over. So do not
+    /// call this within such a job.
     ///
     /// # Cancel safety
     /// Not safe: if the future is dropped half way, the rest is done when the handle is dropped.
@@ -69,6 +70,8 @@ impl Cluster {
     async fn run_phases(&self, timeout: Duration, back_within: Option<Duration>) -> ShutdownReport {
         // More than a year counts as a year, because some clocks would overflow.
         let deadline = Moment::now() + timeout.min(Duration::from_secs(365 * 24 * 60 * 60));
+        let servers = &self.0.leading.servers;
+        let dropped_before = servers.total(|stats| stats.states_dropped);
         let _ =
             tokio::time::timeout(deadline.saturating_duration_since(Moment::now()) / 2, self.0.leading.drain()).await;
         self.0.leading.stop();
@@ -78,7 +81,11 @@ impl Cluster {
         let _ = tokio::time::timeout(RELEASE_TIMEOUT.min(half / 2), self.0.leading.released()).await;
         // Before the others learn that this node leaves: the state file must keep the members that are there now.
         self.0.peer_cache.finish();
-        let mut report = ShutdownReport::default();
+        let shards_dropped = servers.total(|stats| stats.states_dropped + stats.states_held) - dropped_before;
+        if shards_dropped > 0 {
+            tracing::warn!(shards = shards_dropped, "the shutdown drops the state of shards");
+        }
+        let mut report = ShutdownReport { shards_dropped, ..ShutdownReport::default() };
         for phase in Phase::ALL {
             let started = Moment::now();
             let limit = phase.limit().map_or(deadline, |limit| deadline.min(started + limit));

@@ -100,9 +100,11 @@ pub struct PhaseReport {
 pub struct ShutdownReport {
     /// The six phases, in order.
     pub phases: Vec<PhaseReport>,
+    /// The shards that were not saved in time, or whose saved state no other member took.
+    pub shards_dropped: u64,
 }
 
-/// A shutdown in which at least one phase was cut short. Everything is closed all the same.
+/// A shutdown in which at least one phase was cut short, or the state of a shard was dropped. Everything is closed all the same.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the shutdown was cut short in: {}", words(.report))]
 pub struct ShutdownError {
@@ -113,6 +115,7 @@ pub struct ShutdownError {
 fn words(report: &ShutdownReport) -> String {
     let cut = report.phases.iter().filter(|phase| !phase.ok);
     cut.map(|phase| format!("{} (after {} ms)", phase.phase.as_str(), phase.took.as_millis()))
+        .chain(report.loss().map(|loss| format!("shards ({loss})")))
         .collect::<Vec<_>>()
         .join(", ")
 }
@@ -127,20 +130,31 @@ impl ShutdownReport {
     /// Returns the report if it is [clean](Self::is_clean).
     ///
     /// # Errors
-    /// A phase was cut short: open streams were aborted, or members did not acknowledge that this node leaves.
+    /// A phase was cut short: open streams were aborted, or members did not acknowledge that this node leaves. Or the
+    /// state of a shard was dropped.
     pub fn into_result(self) -> Result<Self, ShutdownError> {
         if self.is_clean() { Ok(self) } else { Err(ShutdownError { report: self }) }
     }
 
-    /// Whether every phase completed within its limit.
+    /// Whether every phase completed within its limit, and no shard's state was dropped.
     #[must_use]
     pub fn is_clean(&self) -> bool {
-        self.phases.iter().all(|phase| phase.ok)
+        self.phases.iter().all(|phase| phase.ok) && self.shards_dropped == 0
+    }
+
+    fn loss(&self) -> Option<String> {
+        let count = self.shards_dropped;
+        (count > 0).then(|| {
+            format!("the state of {count} shards was dropped: it takes more time to save, or another member to take it")
+        })
     }
 }
 
 impl fmt::Display for ShutdownReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(loss) = self.loss() {
+            writeln!(f, "{loss}")?;
+        }
         for PhaseReport { phase, took, ok, acks } in &self.phases {
             let how = if *ok { "done" } else { "cut short" };
             write!(f, "{:<12} {how:<10} {:>6} ms", phase.as_str(), took.as_millis())?;
@@ -164,7 +178,7 @@ mod tests {
             ok: !cut.contains(&phase),
             acks: (phase == Phase::Leave).then_some((2, 3)),
         };
-        ShutdownReport { phases: Phase::ALL.into_iter().enumerate().map(phase).collect() }
+        ShutdownReport { phases: Phase::ALL.into_iter().enumerate().map(phase).collect(), shards_dropped: 0 }
     }
 
     #[test]

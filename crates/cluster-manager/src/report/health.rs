@@ -17,7 +17,7 @@ use cluster_types::NodeId;
 
 use crate::keys::KeyStatus;
 use crate::readiness::Readiness;
-use crate::services::shards::ShardGroup;
+use crate::services::shards::{ShardGroup, ShardStats};
 pub use discovery::DiscoveryStatus;
 pub use quorum::Quorum;
 
@@ -76,6 +76,8 @@ pub struct Health {
     pub names_led: usize,
     /// The groups of shards that members serve.
     pub shards: Vec<ShardGroup>,
+    /// The queues and loads of the groups that this node serves.
+    pub shard_stats: Vec<ShardStats>,
     /// How much of its cluster it must reach to be ready.
     pub readiness: Readiness,
     /// How far its wall clock is from those of most other members, if by more than a minute.
@@ -179,7 +181,16 @@ impl Health {
             && self.reaches_enough()
             && self.application_healthy
             && !expired
+            && self.are_shards_ready()
             && !matches!(self.quorum, Some(Quorum { is_catching_up: true, .. }))
+    }
+
+    const fn are_shards_ready(&self) -> bool {
+        let mut groups = self.shard_stats.as_slice();
+        while let [ShardStats { unready: None, .. }, rest @ ..] = groups {
+            groups = rest;
+        }
+        groups.is_empty()
     }
 
     const fn reaches_enough(&self) -> bool {

@@ -5,7 +5,9 @@
 mod candidacy;
 mod directory;
 mod error;
+mod precedence;
 mod seats;
+mod servers;
 mod term;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,12 +23,15 @@ use tokio_util::task::TaskTracker;
 
 pub(crate) use candidacy::{Candidacy, Mode};
 pub use error::LeadError;
+pub use precedence::Precedence;
+pub use servers::ShardStats;
 pub use term::{StopReason, Term};
 
 use crate::clock::Clock;
 use crate::services::keys::Keys;
 use directory::Directory;
 use seats::{Seat, Seats};
+use servers::Servers;
 
 /// The node that leads a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +47,7 @@ pub struct Leader {
 #[derive(Debug)]
 pub(crate) struct Leading {
     own: NodeId,
-    clock: Clock,
+    pub(crate) clock: Clock,
     pause_budget: Duration,
     state: Mutex<State>,
     pub(crate) directory: Directory,
@@ -50,6 +55,7 @@ pub(crate) struct Leading {
     pub(crate) draining: CancellationToken,
     /// Those that have shards to move then.
     pub(crate) movers: TaskTracker,
+    pub(crate) servers: Servers,
     /// Wakes the loop.
     pub(crate) requested: Notify,
     /// Wakes those that wait for another leader or for the end of a shutdown.
@@ -99,6 +105,7 @@ impl Leading {
             directory: Directory::new(announcements),
             draining: CancellationToken::new(),
             movers: TaskTracker::new(),
+            servers: Servers::default(),
             requested: Notify::new(),
             changed: Notify::new(),
         }
@@ -314,6 +321,7 @@ impl Leading {
             };
         }
         state.seats.renew(lease);
+        state.seats.confirm_precedence(now, lease);
         state.granted_until = lease.renewed_until(u16::MAX);
         if std::mem::replace(&mut state.is_voter, lease.is_voter()) != state.is_voter {
             state.seats.all().for_each(Seat::wake);

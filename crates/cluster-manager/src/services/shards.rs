@@ -10,7 +10,10 @@ use cluster_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{KeyEvent, KeyWatch};
-use super::leading::{Candidacy, LeadError, Leading, Mode, Term};
+#[doc(hidden)]
+pub use super::leading::Precedence;
+pub use super::leading::ShardStats;
+use super::leading::{Candidacy, LeadError, Leading, Mode, StopReason, Term};
 pub(crate) use group::groups;
 pub use group::{ShardGroup, ShardMember};
 
@@ -134,6 +137,39 @@ impl ShardHost {
         let mode = if self.fast_failover.load(Ordering::Relaxed) { Mode::FastFailover } else { Mode::Wait };
         let candidacy = Candidacy::new(&self.leading, Part { group: &self.group, layout, index }.name(), mode)?;
         Ok(candidacy.elected().await?.run(job).await)
+    }
+
+    /// Puts this node first in the queue for a shard's lease.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn precedence(&self, layout: u64, index: u32) -> Precedence {
+        Precedence::new(Arc::clone(&self.leading), Part { group: &self.group, layout, index }.name())
+    }
+
+    /// Completes [`Term::stopping`] for a shard that is about to move.
+    #[doc(hidden)]
+    pub fn begin_move(term: &Term) {
+        term.ask_to_stop(StopReason::Moving);
+    }
+
+    /// Changes what health, the metrics and a shutdown say about this node's server of the group.
+    #[doc(hidden)]
+    pub fn update_stats(&self, change: impl FnOnce(&mut ShardStats)) {
+        self.leading.servers.update(&self.group, change);
+    }
+
+    /// Follows whether the application says that it is unhealthy.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn watch_unhealthy(&self) -> tokio::sync::watch::Receiver<bool> {
+        self.leading.servers.is_unhealthy.subscribe()
+    }
+
+    /// The node's wall clock.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wall_clock_ms(&self) -> u64 {
+        self.leading.clock.unix_ms()
     }
 
     /// Whether a majority of the voters grants leases to this node.

@@ -75,6 +75,7 @@ impl Health {
             (!self.application_healthy).then(|| "the application says that it is unhealthy: see its log".into()),
         ]);
         problems.extend(self.roster_problems.iter().cloned());
+        problems.extend(self.shard_stats.iter().filter_map(|stats| stats.unready.clone()));
         problems.extend(self.shards.iter().flat_map(|group| &group.problems).cloned());
         let failing = self.discoveries.iter().filter_map(|discovery| discovery.last_error.as_ref());
         problems.extend(failing.map(|error| format!("discovery is failing: {error}; check its name or path")));

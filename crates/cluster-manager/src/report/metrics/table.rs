@@ -74,6 +74,14 @@ metrics! { |m|
     shards_owned Gauge "group" "shards that this node serves" => by(m.own_shards().map(|(group, own)| (group, own.owned)));
     shards_unowned Gauge "group" "shards that no member serves" => by(m.health.shards.iter().map(|group| (&group.name, group.unowned)));
     shard_moves_total Counter "group" "shards that this node has handed over to other members" => by(m.own_shards().map(|(group, own)| (group, own.moves)));
+    shard_requests_waiting Gauge "group" "requests that wait here for their shard's handler" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.requests_waiting)));
+    shard_requests_refused_total Counter "group" "requests that were refused because a shard or its store was overloaded" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.requests_refused)));
+    shard_cycles_total Counter "group" "requests of handlers that were refused because they closed a cycle" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.cycles)));
+    shard_loads_waiting Gauge "group" "loads of shards that wait for other loads to end" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.loads_waiting)));
+    shard_loads_total Counter "group" "loads of shards that have ended, well or not" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.loads)));
+    shard_loads_failed_total Counter "group" "loads of shards that failed or timed out" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.loads_failed)));
+    shard_load_seconds_total Counter "group" "time that the loads of shards took" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.load_time)));
+    shard_states_dropped_total Counter "group" "states of shards that were dropped unsaved, or did not reach the next owner" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.states_dropped)));
     lifelines Gauge "" "members to which this node holds a lifeline, the idle TCP connection that reveals a crash at once" => m.health.lifelines;
     lifelines_proxied Gauge "" "members whose lifeline goes through a proxy, so that a crash takes seconds to detect" => m.health.lifelines_proxied;
     lifelines_kept Gauge "" "lifelines that other members hold to this node" => m.health.lifelines_kept;

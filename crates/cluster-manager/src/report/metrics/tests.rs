@@ -9,18 +9,26 @@ use cluster_types::{NodeId, State};
 
 use super::*;
 use crate::health::{Health, Quorum};
-use crate::services::shards::{ShardGroup, ShardMember};
+use crate::services::shards::{ShardGroup, ShardMember, ShardStats};
 
 fn sources() -> Sources {
     let discovery = crate::discovery::DiscoveryStatus { what: "dns db:1".into(), ..Default::default() };
     let members = vec![ShardMember { node: "n1".parse().unwrap(), weight: 1, owned: 6, moves: 3 }];
     let shards = vec![ShardGroup { name: "orders".into(), count: 8, unowned: 2, members, problems: Vec::new() }];
+    let shard_stats = vec![ShardStats { group: "orders".into(), ..ShardStats::default() }];
     let quorum = Some(Quorum { answering: vec!["n1".parse().unwrap()], ..Quorum::default() });
     Sources {
         good_standing: Some(true),
         node: "n1".into(),
         config_hash: 7,
-        health: Health { loop_answers: true, discoveries: vec![discovery], shards, quorum, ..Health::default() },
+        health: Health {
+            loop_answers: true,
+            discoveries: vec![discovery],
+            shards,
+            shard_stats,
+            quorum,
+            ..Health::default()
+        },
         states: State::ALL.map(|state| (state, 1)).to_vec(),
         events: vec![("joined", 3)],
         events_dropped: 0,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cluster_failure::lease::{Held, Lease, Name};
 use cluster_types::{Instant, NodeId};
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use super::term::{Renewal, StopReason, Term};
 
@@ -21,6 +22,8 @@ pub(super) struct Seats {
     checks: BTreeSet<(Instant, Name)>,
     /// One for all terms with the same backers, so that a renewal costs the same for any number of names.
     renewals: BTreeMap<u16, Arc<Renewal>>,
+    /// The names for which this node goes first. Each token is cancelled once the voters know.
+    precedence: BTreeMap<Name, CancellationToken>,
 }
 
 /// One name at this node.
@@ -84,6 +87,22 @@ impl Seats {
         self.by_name.entry(name.clone()).or_default()
     }
 
+    pub(super) fn set_precedence(&mut self, name: &Name, confirmed: Option<CancellationToken>) {
+        self.touched.insert(name.clone());
+        match confirmed {
+            Some(confirmed) => self.precedence.insert(name.clone(), confirmed),
+            None => self.precedence.remove(name),
+        };
+    }
+
+    pub(super) fn confirm_precedence(&self, now: Instant, lease: &Lease) {
+        for (name, confirmed) in &self.precedence {
+            if !confirmed.is_cancelled() && lease.has_precedence(now, name) {
+                confirmed.cancel();
+            }
+        }
+    }
+
     /// Passes what the callers want to the lease.
     pub(super) fn apply_requests(&mut self, lease: &mut Lease, is_stopping: bool) {
         for name in std::iter::from_fn(|| self.touched.pop_first()).take(REQUESTS_PER_TURN) {
@@ -104,6 +123,7 @@ impl Seats {
                     seat.fast_failover = !seat.fast_failover;
                 }
                 lease.campaign_with(name.clone(), seat.fast_failover);
+                lease.set_precedence(&name, self.precedence.contains_key(&name));
                 if std::mem::take(&mut seat.wants_holder) {
                     lease.inquire(&name);
                 }

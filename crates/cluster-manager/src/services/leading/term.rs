@@ -27,6 +27,8 @@ pub enum StopReason {
     RosterChange,
     /// The term is no longer valid.
     Over,
+    /// The term is that of a shard, which this node is about to save and give up.
+    Moving,
 }
 
 #[derive(Debug)]
@@ -138,7 +140,7 @@ impl Term {
         self.0.reason.get().copied().or_else(|| (!self.is_valid()).then_some(StopReason::Over))
     }
 
-    /// Completes when the job should end: the node shuts down, the roster changes, or the term is over.
+    /// Completes when the job should end: the node shuts down, the roster changes, a shard moves, or the term is over.
     ///
     /// A job that has called this is left to finish, for as long as its term is valid. Any other is dropped at once.
     /// A term that runs out gives no warning, so the job may be dropped before it sees this.
@@ -177,7 +179,7 @@ impl Term {
         validity.renewal = validity.renewal.as_ref().map(|_| renewal);
     }
 
-    pub(super) fn ask_to_stop(&self, reason: StopReason) {
+    pub(crate) fn ask_to_stop(&self, reason: StopReason) {
         self.0.reason.get_or_init(|| reason);
         self.0.stopping.cancel();
     }

@@ -1,0 +1,64 @@
+//! What the servers of shards on this node report to its health, its metrics and its shutdown.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+/// How this node serves one group of shards. Counts are since its start.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct ShardStats {
+    /// The name of the group.
+    pub group: String,
+    /// Why the group keeps this node from being ready, if it does.
+    pub unready: Option<String>,
+    /// The requests that wait for their handler to begin.
+    pub requests_waiting: usize,
+    /// The requests that were refused, because they could not have been answered in time.
+    pub requests_refused: u64,
+    /// The requests of handlers that were refused, because they closed a cycle.
+    pub cycles: u64,
+    /// The loads that wait for others to end.
+    pub loads_waiting: usize,
+    /// The loads that have ended, well or not.
+    pub loads: u64,
+    /// Those of them that failed or timed out.
+    pub loads_failed: u64,
+    /// The time that all of them took.
+    pub load_time: Duration,
+    /// The shards whose state is in this node's memory.
+    pub states_held: u64,
+    /// The states that were dropped without a `save`, or whose saved form did not reach the next owner.
+    pub states_dropped: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Servers {
+    stats: Mutex<Vec<ShardStats>>,
+    /// What the application has last said of itself.
+    pub(crate) is_unhealthy: watch::Sender<bool>,
+}
+
+impl Servers {
+    fn lock(&self) -> MutexGuard<'_, Vec<ShardStats>> {
+        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn update(&self, group: &str, change: impl FnOnce(&mut ShardStats)) {
+        let mut all = self.lock();
+        let index = all.iter().position(|stats| stats.group == group).unwrap_or(all.len());
+        if index == all.len() {
+            all.push(ShardStats { group: group.to_owned(), ..ShardStats::default() });
+        }
+        change(&mut all[index]);
+    }
+
+    pub(crate) fn stats(&self) -> Vec<ShardStats> {
+        self.lock().clone()
+    }
+
+    pub(crate) fn total(&self, count: impl Fn(&ShardStats) -> u64) -> u64 {
+        self.lock().iter().map(count).sum()
+    }
+}
