@@ -16,6 +16,14 @@ pub enum ShardError {
     /// The number of shards is out of range.
     #[error("a group cannot have {0} shards: give it 1 to {SHARDS_MAX}, about 50 for each member")]
     Count(u32),
+    /// The group has no shard with this number.
+    #[error("there is no shard {shard}: the group has {count}, numbered from 0")]
+    NoSuchShard {
+        /// The number that was given.
+        shard: u32,
+        /// The number of shards.
+        count: u32,
+    },
     /// This node serves the group already, or something else on the channel of its requests.
     #[error(transparent)]
     ChannelTaken(#[from] ChannelTaken),
@@ -42,12 +50,18 @@ impl ShardError {
     pub const fn fate(&self) -> Fate {
         if let Self::Request(error) = self { error.fate() } else { Fate::NotSent }
     }
+
+    /// Whether the request was refused because it could not have been answered in time. Repeat it only after a pause.
+    #[must_use]
+    pub fn is_overloaded(&self) -> bool {
+        matches!(self, Self::Request(error) if error.is_overloaded())
+    }
 }
 
 impl Blamed for ShardError {
     fn blame(&self) -> Blame {
         match self {
-            Self::Name(_) | Self::Count(_) | Self::ChannelTaken(_) => Blame::CallerMisused,
+            Self::Name(_) | Self::Count(_) | Self::NoSuchShard { .. } | Self::ChannelTaken(_) => Blame::CallerMisused,
             Self::Unavailable { .. } => Blame::EnvironmentFailed,
             Self::Request(error) => error.blame(),
         }

@@ -1,6 +1,6 @@
 //! What the callers and the server of one group share on a node, and the task that keeps its table current.
 
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -28,6 +28,8 @@ pub(crate) struct Group {
     pub(crate) cluster: WeakCluster,
     pub(crate) host: ShardHost,
     pub(crate) weight: AtomicU32,
+    /// Numbers the requests of handlers, from a start that differs between nodes and groups.
+    pub(crate) requests: AtomicU64,
     table: Mutex<Table>,
     /// Wakes the server.
     pub(crate) changed: Notify,
@@ -45,6 +47,7 @@ impl Group {
             cluster: cluster.downgrade(),
             host,
             weight: AtomicU32::new(0),
+            requests: AtomicU64::new(hash(format!("{} {name}", cluster.node()).as_bytes())),
             table: Mutex::new(Table::new(name, count, cluster.node().clone())),
             changed: Notify::new(),
             bug: OnceLock::new(),

@@ -8,6 +8,9 @@
 #![doc = include_str!("../README.md")]
 
 mod assignment;
+mod caller;
+mod crashes;
+mod cycles;
 mod error;
 mod group;
 mod planted;
@@ -15,6 +18,7 @@ mod server;
 mod service;
 mod shards;
 mod table;
+mod tasks;
 mod wire;
 
 pub use error::ShardError;

@@ -11,6 +11,14 @@ pub enum Bug {
     ServesAfterTerm,
     /// Passed state is used whichever terms came between.
     UsesStaleState,
+    /// Requests wait for their handler until their deadline.
+    NeverSheds,
+    /// Every load begins as soon as its lease is granted.
+    LoadsAllAtOnce,
+    /// A request that closes a cycle waits like any other.
+    IgnoresCycles,
+    /// A successor that no longer wants a shard forgets the state that it has accepted.
+    ForgetsArrivals,
 }
 
 impl Bug {

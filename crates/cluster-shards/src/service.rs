@@ -1,8 +1,11 @@
 //! What the user writes: how a shard is loaded, served and saved.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::{HandlerError, Term, TypedRequest};
+
+use crate::tasks::Tasks;
 
 /// The life of a shard on its owner: one `load`, any number of `handle`, one at a time, and a `save` if the shard is
 /// given up in order. Different shards run concurrently. Write the methods as `async fn`, and do not block in them.
@@ -17,6 +20,12 @@ pub trait Service: Send + Sync + 'static {
     /// the `save`. After that the state is dropped, and the shard is loaded anew.
     const TIMEOUT: Duration = Duration::from_secs(30);
 
+    /// Whether a killed owner's shards move as soon as its kernel reports that the process has ended, instead of after
+    /// the pause budget. A false report can give a shard two owners for that long, so set this only if your store
+    /// checks the [token](Shard::token) of each write, and of each read that must not be stale. It affects no other
+    /// group and no lock.
+    const FAST_FAILOVER: bool = false;
+
     /// Makes a shard ready. First tell your store to refuse tokens below [`Shard::token`], and only then read from it:
     /// a former owner may still have a write on its way.
     ///
@@ -24,15 +33,17 @@ pub trait Service: Send + Sync + 'static {
     /// It spares reading the store, but any load must work without it.
     ///
     /// # Errors
-    /// The load is repeated under a new token, after a pause, and health shows the error.
+    /// A shard that was handed over goes back, with `passed`. Otherwise the load is repeated under a new token, after
+    /// a pause. Health shows the error.
     fn load(
         &self,
         shard: &Shard,
         passed: Option<Vec<u8>>,
     ) -> impl Future<Output = Result<Self::State, HandlerError>> + Send;
 
-    /// Answers a request. Unlike other handlers, it runs to its end even if its caller gives up. It must not ask its
-    /// own shard, which would wait for it.
+    /// Answers a request. Unlike other handlers, it runs to its end even if its caller gives up, and so do the
+    /// requests that it makes. The shard takes no other request meanwhile, so a request to the own shard, or one that
+    /// closes a cycle of waiting handlers, fails as not sent.
     ///
     /// # Errors
     /// [`HandlerError::rejected`] says that nothing was done. After [`HandlerError::failed`] or a panic, the state may
@@ -46,6 +57,7 @@ pub trait Service: Send + Sync + 'static {
 
     /// Runs after the last request, when the shard moves, the node shuts down or the roster changes. It does not run
     /// when the lease is lost. It may return up to 256 MiB for the next owner's [`load`](Self::load).
+    /// [`Term::stopping`] has completed by then, and the shard's [tasks](Shard::spawn) have ended.
     ///
     /// # Errors
     /// The error is logged, and the shard is given up all the same.
@@ -63,7 +75,9 @@ pub trait Service: Send + Sync + 'static {
 #[derive(Debug, Clone)]
 pub struct Shard {
     pub(crate) index: u32,
+    pub(crate) count: u32,
     pub(crate) term: Term,
+    pub(crate) tasks: Arc<Tasks>,
 }
 
 impl Shard {
@@ -71,6 +85,20 @@ impl Shard {
     #[must_use]
     pub const fn index(&self) -> u32 {
         self.index
+    }
+
+    /// The number of shards in the group. Keep it in your store, and fail the load if it differs.
+    #[must_use]
+    pub const fn count(&self) -> u32 {
+        self.count
+    }
+
+    /// Runs a task beside the shard's requests, such as a timer. The task is dropped before [`Service::save`], or when
+    /// the state is dropped or the lease ends; after that, this does nothing. If it panics, the shard is loaded anew.
+    ///
+    /// A task reaches the state with [`Shards::ask_shard`](crate::Shards::ask_shard). It must not block its thread.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(Box::pin(task));
     }
 
     /// The fencing token: higher than that of every earlier owner. Pass it to your store with each write.

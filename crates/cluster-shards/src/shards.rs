@@ -1,4 +1,4 @@
-//! The handle of a group, and the way of a request to its shard's owner.
+//! The handle of a group.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -6,27 +6,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_manager::pool::CloseCode;
 use cluster_manager::shards::SHARDS_MAX;
-use cluster_manager::{Cluster, Context, Fate, MessageError, NodeId, PeerError, TypedRequest};
-use tokio::time::Instant;
+use cluster_manager::{Cluster, MessageError, NodeId, TypedRequest};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::assignment::shard_of;
+use crate::caller::Caller;
 use crate::error::ShardError;
 use crate::group::Group;
-use crate::planted::Bug;
 use crate::service::Service;
-use crate::wire::{Answer, Routed};
-
-/// The pause between two attempts doubles up to this.
-const PAUSE_MAX: Duration = Duration::from_millis(64);
 
 /// A named group with a fixed number of shards, which take requests of type `R`. Cheap to clone. It does not keep the
 /// node alive, so a handler may hold it.
 #[doc(alias = "sharding")]
 pub struct Shards<R> {
     group: Arc<Group>,
+    caller: Arc<Caller>,
     /// Ends the task that follows the group.
     following: Arc<DropGuard>,
     request: PhantomData<fn(R)>,
@@ -49,21 +44,26 @@ impl<R: TypedRequest + Sync> Shards<R> {
         let dropped = CancellationToken::new();
         let following = Arc::new(dropped.clone().drop_guard());
         let followed = Arc::clone(&group);
+        let (caller, searches) = Caller::new(Arc::clone(&group), R::CHANNEL);
         cluster.spawner().spawn(Box::pin(async move {
-            dropped.run_until_cancelled(followed.follow()).await;
+            tokio::select! {
+                biased;
+                () = dropped.cancelled() => {}
+                () = followed.follow() => {}
+                () = searches => {}
+            }
         }));
-        Ok(Self { group, following, request: PhantomData })
+        Ok(Self { group, caller: Arc::new(caller), following, request: PhantomData })
     }
 
     /// Serves this node's share of the shards from now on, in proportion to `weight`. [`Cluster::shutdown`] first moves
-    /// them to the other members.
+    /// them to the other members. If the node has shards to load, it is not ready until it has loaded one.
     ///
     /// # Errors
     /// The channel of `R` has a handler already, or the node has stopped.
     pub fn serve(&self, service: impl Service<Request = R>, weight: u32) -> Result<(), ShardError> {
-        crate::server::start(&self.cluster()?, Arc::clone(&self.group), Arc::clone(&self.following), service)?;
-        self.set_weight(weight);
-        Ok(())
+        let cluster = self.group.cluster.upgrade().ok_or(MessageError::ShuttingDown)?;
+        Ok(crate::server::start(&cluster, Arc::clone(&self.group), Arc::clone(&self.following), service, weight)?)
     }
 
     /// Changes the weight with which this node serves. At 0 it gives all its shards away.
@@ -87,6 +87,7 @@ impl<R: TypedRequest + Sync> Shards<R> {
 
     /// Asks the owner of a key's shard. While the shard moves or has no owner, this waits. The request is repeated only
     /// if it was certainly not handled. The key itself is not sent, and concurrent requests have no order.
+    /// An owner that could not answer in time refuses it as [overloaded](ShardError::is_overloaded).
     ///
     /// # Errors
     /// See [`ShardError::fate`] before you repeat a request.
@@ -94,82 +95,39 @@ impl<R: TypedRequest + Sync> Shards<R> {
     /// # Cancel safety
     /// If the future is dropped, the request may or may not be handled.
     pub async fn ask(&self, key: impl AsRef<[u8]>, request: R, timeout: Duration) -> Result<R::Reply, ShardError> {
-        let began = Instant::now();
-        let shard = self.shard_of(key);
-        let mut routed = Routed { fingerprint: self.group.fingerprint, shard, is_rescue: false, request };
-        let mut left = timeout;
-        let mut pause = Duration::ZERO;
-        loop {
-            let missed = match self.attempt(&mut routed, left).await? {
-                Ok(reply) => return Ok(reply),
-                Err(missed) => missed,
-            };
-            let inherited = Context::current().and_then(|context| context.time_left()).unwrap_or(Duration::MAX);
-            left = timeout.saturating_sub(began.elapsed()).min(inherited).saturating_sub(pause);
-            // A last attempt without time for its answer would turn "not handled" into "unknown".
-            if left <= pause.max(timeout.min(self.group.pause_budget) / 8) {
-                let reason = self.group.table().obstacle(shard).unwrap_or(missed);
-                return Err(ShardError::Unavailable { group: self.group.name.clone(), shard, timeout, reason });
-            }
-            if !pause.is_zero() {
-                tokio::time::sleep(pause).await;
-            }
-            pause = (pause * 2).clamp(Duration::from_millis(1), PAUSE_MAX);
-        }
+        self.caller.ask(self.shard_of(key), request, timeout).await
     }
 
-    /// The inner error says why the request was not handled this time.
-    async fn attempt(&self, routed: &mut Routed<R>, timeout: Duration) -> Result<Result<R::Reply, String>, ShardError> {
-        let cluster = self.cluster()?;
-        let Some(route) = self.group.table().route(routed.shard) else { return Ok(Err("no owner is known".into())) };
-        routed.is_rescue = route.is_rescue;
-        let error = match cluster.ask(&route.to, routed, timeout).await {
-            Ok(Answer::Done(reply)) => return Ok(Ok(reply)),
-            Ok(Answer::Elsewhere(owner)) => {
-                let owner = owner.and_then(|owner| owner.parse().ok());
-                self.group.table().handle_redirect(routed.shard, &route.to, owner.as_ref());
-                return Ok(Err(format!("{} has not got its lease, or has not loaded it; see its health", route.to)));
-            }
-            Err(error) => error,
-        };
-        if matches!(
-            error,
-            MessageError::Peer(
-                PeerError::Timeout { .. }
-                    | PeerError::NotConnected { .. }
-                    | PeerError::Unwritten { .. }
-                    | PeerError::BreakerOpen { .. }
-            )
-        ) {
-            self.group.table().handle_silence(routed.shard, &route.to);
+    /// Like [`ask`](Self::ask), for the shard with this [number](crate::Shard::index).
+    ///
+    /// # Errors
+    /// As for [`ask`](Self::ask), or the group has no such shard.
+    ///
+    /// # Cancel safety
+    /// As for [`ask`](Self::ask).
+    pub async fn ask_shard(&self, shard: u32, request: R, timeout: Duration) -> Result<R::Reply, ShardError> {
+        if shard >= self.group.count {
+            return Err(ShardError::NoSuchShard { shard, count: self.group.count });
         }
-        let is_absent = error.is_unreachable()
-            || matches!(
-                error,
-                MessageError::Peer(PeerError::Refused { code: CloseCode::UNSUPPORTED | CloseCode::DRAINING, .. })
-            );
-        if is_absent || (error.fate() == Fate::MaybeDelivered && self.group.has(Bug::RepeatsUnknown)) {
-            self.group.table().handle_redirect(routed.shard, &route.to, None);
-            return Ok(Err(error.to_string()));
-        }
-        Err(error.into())
-    }
-
-    fn cluster(&self) -> Result<Cluster, MessageError> {
-        self.group.cluster.upgrade().ok_or(MessageError::ShuttingDown)
+        self.caller.ask(shard, request, timeout).await
     }
 
     /// Plants a bug.
     #[cfg(feature = "planted")]
     #[doc(hidden)]
-    pub fn plant(&self, bug: Bug) {
+    pub fn plant(&self, bug: crate::planted::Bug) {
         self.group.bug.get_or_init(|| bug);
     }
 }
 
 impl<R> Clone for Shards<R> {
     fn clone(&self) -> Self {
-        Self { group: Arc::clone(&self.group), following: Arc::clone(&self.following), request: PhantomData }
+        Self {
+            group: Arc::clone(&self.group),
+            caller: Arc::clone(&self.caller),
+            following: Arc::clone(&self.following),
+            request: PhantomData,
+        }
     }
 }
 

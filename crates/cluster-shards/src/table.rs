@@ -9,6 +9,7 @@ use cluster_manager::shards::Announcement;
 use cluster_manager::types::Seed;
 
 use crate::assignment::{VERSION, assign};
+use crate::crashes::Crashes;
 
 /// The ticks for which a shard has no owner before a second member asks for it, and for which that one keeps asking.
 const PATIENCE: u8 = 3;
@@ -27,6 +28,7 @@ pub(crate) struct Table {
     shards: Vec<Entry>,
     /// The shards that this node asks for in place of another member, with the ticks that are left.
     standing_in: BTreeMap<u32, u8>,
+    crashes: Crashes,
     /// Rises whenever what this node should do may have changed.
     revision: u64,
 }
@@ -61,6 +63,7 @@ impl Table {
             is_outdated: false,
             shards: vec![Entry::default(); count as usize],
             standing_in: BTreeMap::new(),
+            crashes: Crashes::default(),
             revision: 0,
         }
     }
@@ -75,6 +78,11 @@ impl Table {
         let nothing = Announcement::default();
         let old = if self.agrees(&former) { &former } else { &nothing };
         let new = said.as_ref().filter(|said| self.agrees(said)).unwrap_or(&nothing);
+        if said.is_none() && old.weight > 0 {
+            self.crashes.handle_crash(&member);
+        } else if former == nothing && said.is_some() {
+            self.crashes.handle_start(&member);
+        }
         self.is_outdated |= old.weight != new.weight || said.is_none();
         for shard in new.owned.iter().filter(|shard| old.owned.binary_search(shard).is_err()) {
             let entry = &mut self.shards[*shard as usize];
@@ -120,6 +128,7 @@ impl Table {
 
     /// A pause budget has passed.
     pub(crate) fn tick(&mut self) {
+        self.crashes.tick();
         self.revision += u64::from(!self.standing_in.is_empty());
         self.standing_in.retain(|shard, ticks| {
             // The assigned member may fail again when it gets the shard back.
@@ -138,11 +147,51 @@ impl Table {
         }
     }
 
-    /// Another server than the one that is expected to serve the shard.
-    fn substitute(&self, shard: u32, round: u8) -> Option<&Member> {
+    /// All servers, in an order that spreads the shards over them.
+    fn rotation(&self, shard: u32, round: u8) -> impl Iterator<Item = &Member> {
         let first = Seed::new(shard.into()).draw(0) as u32 as usize / 2 + usize::from(round);
-        let from_first = self.servers.iter().cycle().skip(first.checked_rem(self.servers.len())?);
-        from_first.take(2).find(|member| Some(*member) != self.expected(shard))
+        let (before, after) = self.servers.split_at(first.checked_rem(self.servers.len()).unwrap_or(0));
+        after.iter().chain(before)
+    }
+
+    fn is_sound(&self, member: &NodeId) -> bool {
+        self.members.get(member).is_some_and(|said| said.problem.is_none()) && !self.is_crashing(member)
+    }
+
+    /// Another server than the one that is expected to serve the shard. A sound one is tried first, and then each in
+    /// turn, because one that hangs looks sound.
+    fn substitute(&self, shard: u32, round: u8) -> Option<&Member> {
+        let others = || self.rotation(shard, round).filter(|member| Some(*member) != self.expected(shard));
+        others().find(|member| round > 1 || self.is_sound(member)).or_else(|| others().next())
+    }
+
+    /// The members that could take a shard that must leave this node now, best first.
+    pub(crate) fn successors(&self, shard: u32, preferred: Option<&NodeId>) -> Vec<Member> {
+        let others = self.rotation(shard, 0).filter(|member| ***member != self.own && self.takes_shards(member));
+        let mut others = Vec::from_iter(others.cloned());
+        others.sort_by_key(|member| {
+            (Some(&**member) != preferred, !self.is_sound(member), Some(member) != self.assigned(shard))
+        });
+        others
+    }
+
+    pub(crate) fn takes_shards(&self, member: &NodeId) -> bool {
+        self.members.get(member).is_some_and(|said| said.weight > 0)
+    }
+
+    /// Whether a member has crashed repeatedly, and has not stayed up for long since.
+    pub(crate) fn is_crashing(&self, member: &NodeId) -> bool {
+        self.crashes.is_backing_off(member)
+    }
+
+    /// Whether another member serves shards and would take more.
+    pub(crate) fn is_served_by_others(&self) -> bool {
+        self.members.iter().any(|(member, said)| **member != self.own && said.weight > 0 && !said.owned.is_empty())
+    }
+
+    /// Whether the assignment counts this node.
+    pub(crate) fn is_server(&self) -> bool {
+        self.servers.iter().any(|member| **member == self.own)
     }
 
     pub(crate) fn stand_in(&mut self, shard: u32) {
@@ -184,6 +233,11 @@ impl Table {
             let named = to.and_then(|to| self.members.get_key_value(to)).map(|(member, _)| Arc::clone(member));
             self.shards[shard as usize].owner = named.or_else(|| self.announcer(shard));
         }
+    }
+
+    /// A member has said that it serves a shard.
+    pub(crate) fn handle_owner(&mut self, shard: u32, owner: &Member) {
+        self.shards[shard as usize].owner = Some(Arc::clone(owner));
     }
 
     /// A member did not answer in time. If its application hangs, its lease ends while its announcement stays.

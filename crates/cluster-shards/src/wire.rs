@@ -1,15 +1,16 @@
-//! Requests by key, and the stream on which a shard is handed over. `docs/wire.md` has the bytes.
+//! Requests by key, probes, and the stream on which a shard is handed over. `docs/wire.md` has the bytes.
 
 use std::io;
 use std::time::Duration;
 
-use cluster_manager::{Channel, Encoding, LinkStream, TypedRequest};
+use cluster_manager::{Channel, Cluster, Encoding, Headers, LinkStream, MessageError, NodeId, TypedRequest};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 /// The most state that is passed with a shard.
-const STATE_LEN_MAX: u64 = 256 * 1024 * 1024;
+pub(crate) const STATE_LEN_MAX: u64 = 256 * 1024 * 1024;
 
 /// State is written in pieces, to tell a slow receiver from one that hangs.
 const CHUNK_LEN: usize = 64 * 1024;
@@ -37,6 +38,83 @@ impl<R: TypedRequest> TypedRequest for Routed<R> {
     fn name() -> &'static str {
         R::name()
     }
+}
+
+/// What version 0.4 does not know travels in this header, which it ignores.
+const HEADER: &str = "cluster-shards";
+
+/// Enough for thousands of edges.
+const PROBE_REPLY_LEN_MAX: u64 = 1024 * 1024;
+
+pub(crate) fn header(value: &impl Serialize) -> Headers {
+    let mut headers = Headers::new();
+    let bytes = postcard::to_stdvec(value).expect("it is made of numbers");
+    headers.insert(HEADER, bytes).expect("it is short");
+    headers
+}
+
+/// Later fields are skipped.
+pub(crate) fn read_header<T: DeserializeOwned>(headers: &Headers) -> Option<T> {
+    postcard::from_bytes(headers.get(HEADER)?).ok()
+}
+
+/// The header of a request that a shard's handler makes. Later requests have higher ids, as far as clocks tell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct RequestId {
+    pub(crate) unix_ms: u64,
+    pub(crate) unique: u64,
+}
+
+/// A request that a handler waits for, and where it was sent.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Edge {
+    pub(crate) id: RequestId,
+    pub(crate) node: String,
+    pub(crate) channel: u16,
+    pub(crate) shard: u32,
+}
+
+/// The header of a stream.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Purpose {
+    /// An [`Offer`] follows. An urgent one does not wait until the load can begin.
+    Offer { is_urgent: bool },
+    /// Asks whether a shard is served. The reply is an [`Answer`].
+    Locate(Routed<()>),
+    /// Asks what a request waits behind. The reply is a list of [`Edge`]s.
+    Trace { shard: u32, id: RequestId },
+}
+
+#[derive(Debug)]
+pub(crate) enum ProbeError {
+    NotOpened(MessageError),
+    Timeout,
+    /// The stream ended without a reply, as it does with version 0.4.
+    Unanswered,
+}
+
+pub(crate) async fn probe<T: DeserializeOwned>(
+    cluster: &Cluster,
+    to: &NodeId,
+    channel: Channel,
+    purpose: &Purpose,
+    limit: Duration,
+) -> Result<T, ProbeError> {
+    let opened = cluster.open_stream_with(to, channel, header(purpose), None, limit).await;
+    let mut stream = opened.map_err(ProbeError::NotOpened)?;
+    let exchange = async {
+        // The reply may be there even if the other side has stopped reading.
+        let _ = stream.shutdown().await;
+        let mut reply = Vec::new();
+        stream.take(PROBE_REPLY_LEN_MAX).read_to_end(&mut reply).await.ok()?;
+        postcard::from_bytes(&reply).ok()
+    };
+    timeout(limit, exchange).await.map_err(|_elapsed| ProbeError::Timeout)?.ok_or(ProbeError::Unanswered)
+}
+
+pub(crate) async fn answer_probe(mut stream: LinkStream, reply: impl Serialize) -> io::Result<()> {
+    stream.write_all(&postcard::to_stdvec(&reply).map_err(io::Error::other)?).await?;
+    stream.shutdown().await
 }
 
 /// Begins a hand-over. The receiver confirms it once it waits for the shard's lease.
@@ -85,4 +163,26 @@ pub(crate) async fn read_state(stream: &mut LinkStream) -> io::Result<Option<Vec
         return Err(io::Error::other(format!("the state is longer than {STATE_LEN_MAX} bytes")));
     }
     Ok(is_passed.then_some(state))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The values follow from `docs/wire.md`: 300 is the varint `ac 02`.
+    #[test]
+    fn headers_and_probes_keep_their_bytes() {
+        let id = RequestId { unix_ms: 300, unique: 5 };
+        assert_eq!(header(&id).get("cluster-shards").unwrap(), b"\xac\x02\x05");
+        let routed = Routed { fingerprint: *b"12345678", shard: 7, is_rescue: true, request: () };
+        for (purpose, bytes) in [
+            (Purpose::Offer { is_urgent: true }, &b"\x00\x01"[..]),
+            (Purpose::Locate(routed), b"\x0112345678\x07\x01"),
+            (Purpose::Trace { shard: 7, id }, b"\x02\x07\xac\x02\x05"),
+        ] {
+            assert_eq!(header(&purpose).get("cluster-shards").unwrap(), bytes);
+        }
+        let edges = vec![Edge { id, node: "n".into(), channel: 9, shard: 7 }];
+        assert_eq!(postcard::to_stdvec(&edges).unwrap(), b"\x01\xac\x02\x05\x01n\x09\x07");
+    }
 }

@@ -3,17 +3,24 @@
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_manager::{HandlerError, TypedRequest};
+use cluster_manager::pool::limiter::Permit;
+use cluster_manager::{Context, HandlerError, TypedRequest};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
+use super::admission::{Admission, Budget, Queue};
+use crate::cycles::{HANDLER, Handler, Waits};
 use crate::group::lock;
+use crate::planted::Bug;
 use crate::service::{Service, Shard};
+use crate::wire::{self, RequestId};
 
 pub(super) type Reply<S> = <<S as Service>::Request as TypedRequest>::Reply;
 type Handling<S> = BoxFuture<'static, (<S as Service>::State, Result<Reply<S>, HandlerError>)>;
@@ -21,10 +28,13 @@ type Handling<S> = BoxFuture<'static, (<S as Service>::State, Result<Reply<S>, H
 pub(super) struct Instance<S: Service> {
     /// Apart from the rest, which holds the futures that hold this.
     context: Arc<(Arc<S>, Shard)>,
-    /// Has a permit while `state` is there, and is closed when it will not return.
-    turn: Semaphore,
-    state: Mutex<Custody<S::State>>,
-    abandoned: Mutex<Option<Handling<S>>>,
+    turn: Queue,
+    /// Cancelled when the state will not return.
+    closed: CancellationToken,
+    waits: Arc<Waits>,
+    has_answered: AtomicBool,
+    state: Mutex<Location<S::State>>,
+    abandoned: Mutex<Option<Abandoned<S>>>,
     failure: Mutex<Option<String>>,
     /// Wakes the keeper for either of the two.
     trouble: Notify,
@@ -33,7 +43,7 @@ pub(super) struct Instance<S: Service> {
 }
 
 /// Where the state is.
-enum Custody<T> {
+enum Location<T> {
     Here(T),
     /// With the time at which that was first noticed, so that requests need not read the clock.
     Taken(Option<Instant>),
@@ -42,13 +52,20 @@ enum Custody<T> {
 /// Leaves an unfinished request to the keeper.
 struct Running<'a, S: Service> {
     instance: &'a Instance<S>,
-    handling: Option<Handling<S>>,
+    from: &'a Context,
+    work: Option<(Handling<S>, Permit)>,
+}
+
+struct Abandoned<S: Service> {
+    from: Context,
+    handling: Handling<S>,
+    turn: Permit,
 }
 
 impl<S: Service> Drop for Running<'_, S> {
     fn drop(&mut self) {
-        if self.handling.is_some() {
-            *lock(&self.instance.abandoned) = self.handling.take();
+        if let Some((handling, turn)) = self.work.take() {
+            *lock(&self.instance.abandoned) = Some(Abandoned { from: self.from.clone(), handling, turn });
             self.instance.trouble.notify_one();
         }
     }
@@ -58,8 +75,11 @@ impl<S: Service> Instance<S> {
     pub(super) fn new(service: Arc<S>, shard: Shard, state: S::State, ignores_term: bool) -> Self {
         Self {
             context: Arc::new((service, shard)),
-            turn: Semaphore::new(1),
-            state: Mutex::new(Custody::Here(state)),
+            turn: Queue::new(1),
+            closed: CancellationToken::new(),
+            waits: Arc::default(),
+            has_answered: AtomicBool::new(false),
+            state: Mutex::new(Location::Here(state)),
             abandoned: Mutex::new(None),
             failure: Mutex::new(None),
             trouble: Notify::new(),
@@ -71,49 +91,120 @@ impl<S: Service> Instance<S> {
         self.context.1.term.is_valid() || self.ignores_term
     }
 
-    /// Waits for the requests that came before; `None` if the state is gone.
-    pub(super) async fn take_state(&self) -> Option<S::State> {
-        // A permit is free only if nobody waits, so this overtakes no request.
-        match self.turn.try_acquire() {
-            Ok(turn) => turn.forget(),
-            Err(_taken) => Box::pin(self.turn.acquire()).await.ok()?.forget(),
-        }
-        match std::mem::replace(&mut *lock(&self.state), Custody::Taken(None)) {
-            Custody::Here(state) => Some(state),
-            Custody::Taken(_) => None,
+    pub(super) fn waits(&self) -> &Waits {
+        &self.waits
+    }
+
+    pub(super) fn has_answered(&self) -> bool {
+        self.has_answered.load(Ordering::Relaxed)
+    }
+
+    /// Takes the state for good. It waits for the running request and the first in the queue.
+    pub(super) async fn take_state(&self) -> Result<S::State, String> {
+        let _turn = self.turn.limiter.semaphore().acquire_owned().await;
+        self.take().ok_or_else(|| "the state is gone".into())
+    }
+
+    fn take(&self) -> Option<S::State> {
+        match std::mem::replace(&mut *lock(&self.state), Location::Taken(None)) {
+            Location::Here(state) => Some(state),
+            Location::Taken(_) => None,
         }
     }
 
     /// For how long calls of this have found the same request running.
     pub(super) fn busy_for(&self) -> Duration {
         match &mut *lock(&self.state) {
-            Custody::Here(_) => Duration::ZERO,
-            Custody::Taken(noticed) => noticed.get_or_insert_with(Instant::now).elapsed(),
+            Location::Here(_) => Duration::ZERO,
+            Location::Taken(noticed) => noticed.get_or_insert_with(Instant::now).elapsed(),
         }
     }
 
     /// Turns away the requests that wait.
     pub(super) fn close(&self) {
-        self.turn.close();
+        self.closed.cancel();
     }
 
-    /// `None` if the request was not handled.
-    pub(super) async fn handle(&self, request: S::Request) -> Option<Result<Reply<S>, HandlerError>> {
-        let mut state = self.take_state().await.filter(|_| self.is_owned())?;
+    /// `None` if the shard has closed, in which case the request is left.
+    pub(super) async fn handle(
+        &self,
+        admission: &Admission,
+        from: &Context,
+        request: &mut Option<S::Request>,
+    ) -> Result<Option<Reply<S>>, HandlerError> {
+        let mut now = Instant::now();
+        let budget = Budget { arrived: now, deadline: from.deadline().unwrap_or(now) };
+        let id = wire::read_header(from.headers());
+        let _incoming = id.map(|id| self.waits.add_incoming(id));
+        // The waits are boxed, so that the usual request stays small.
+        let mut turn = self.turn.try_acquire(1);
+        if turn.is_none() {
+            turn = Box::pin(self.wait_for_turn(admission, budget, id)).await?;
+            now = Instant::now();
+        }
+        let Some(turn) = turn else { return Ok(None) };
+        let admitted = match admission.try_begin(&self.turn, budget, now) {
+            Some(admitted) => admitted,
+            None => Box::pin(admission.begin(&self.turn, self.context.1.index, budget, self.waits.awaited())).await?,
+        };
+        if !self.is_owned() {
+            return Ok(None);
+        }
+        let Some(mut state) = self.take() else { return Ok(None) };
+        let request = request.take().expect("a request is handled once");
+        from.detach_deadline();
         let context = Arc::clone(&self.context);
+        let handler = Handler { waits: Arc::clone(&self.waits), id };
         let handling: Handling<S> = Box::pin(async move {
             let (service, shard) = &*context;
-            // Pinned here, or each wrapper would hold and copy a future that may take kilobytes.
-            let outcome = caught(pin!(async { service.handle(shard, &mut state, request).await })).await;
+            let outcome = {
+                // Pinned here, or each wrapper would hold and copy a future that may take kilobytes.
+                let work = pin!(async { service.handle(shard, &mut state, request).await });
+                HANDLER.scope(handler, caught(work)).await
+            };
             (state, outcome)
         });
-        let mut running = Running { instance: self, handling: None };
-        let (state, outcome) = running.handling.insert(handling).await;
-        running.handling = None;
-        // Before the state returns, since a move may then end the term at once.
+        let mut running = Running { instance: self, from, work: None };
+        let (state, outcome) = running.work.insert((handling, turn)).0.as_mut().await;
+        admitted.answered();
+        // Before the turn ends, since a move may then end the term at once.
         let is_owned = self.is_owned();
         self.finish(state, &outcome);
-        Some(if is_owned { outcome } else { Err(HandlerError::failed("the shard's lease ended during the request")) })
+        running.work = None;
+        if is_owned {
+            outcome.map(Some)
+        } else {
+            Err(HandlerError::failed("the shard's lease ended during the request"))
+        }
+    }
+
+    /// `None` if the shard has closed.
+    async fn wait_for_turn(
+        &self,
+        admission: &Admission,
+        budget: Budget,
+        id: Option<RequestId>,
+    ) -> Result<Option<Permit>, HandlerError> {
+        let group = &admission.group;
+        let shard = self.context.1.index;
+        let cycle = async {
+            match id {
+                Some(id) if !group.has(Bug::IgnoresCycles) => Box::pin(self.waits.cycle(group, id)).await,
+                _ => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.closed.cancelled() => Ok(None),
+            turn = admission.wait(&self.turn, shard, budget, || 1) => turn.map(Some),
+            () = cycle => {
+                group.host.update_stats(|stats| stats.cycles += 1);
+                Err(HandlerError::rejected(format!(
+                    "the request closes a cycle, because shard {shard} waits for the handler that makes it: make it \
+                     from a task of `Shard::spawn` instead"
+                )))
+            }
+        }
     }
 
     fn finish(&self, state: S::State, outcome: &Result<Reply<S>, HandlerError>) {
@@ -121,20 +212,28 @@ impl<S: Service> Instance<S> {
             *lock(&self.failure) = Some(format!("a request failed: {words}"));
             self.trouble.notify_one();
         } else {
-            *lock(&self.state) = Custody::Here(state);
-            self.turn.add_permits(1);
+            *lock(&self.state) = Location::Here(state);
+            self.has_answered.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Finishes abandoned requests, and completes when the state can no longer be trusted.
-    pub(super) async fn failed(&self) -> String {
+    /// Finishes abandoned requests beside `work`, and fails when the state can no longer be trusted.
+    pub(super) async fn beside<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+        tokio::select! {
+            biased;
+            failure = self.failed() => Err(failure),
+            outcome = work => outcome,
+        }
+    }
+
+    async fn failed(&self) -> String {
         loop {
             self.trouble.notified().await;
             if let Some(failure) = lock(&self.failure).take() {
                 return failure;
             }
-            let Some(handling) = lock(&self.abandoned).take() else { continue };
-            match tokio::time::timeout(S::TIMEOUT, handling).await {
+            let Some(Abandoned { from, handling, turn: _turn }) = lock(&self.abandoned).take() else { continue };
+            match tokio::time::timeout(S::TIMEOUT, from.run(handling)).await {
                 Ok((state, outcome)) => self.finish(state, &outcome),
                 Err(_elapsed) => return format!("a request did not end within {:?}", S::TIMEOUT),
             }

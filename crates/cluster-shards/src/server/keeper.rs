@@ -1,22 +1,29 @@
 //! One shard on this node, from the claim of its lease to its hand-over.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_manager::{HandlerError, LeadError, LinkStream, Term, TypedRequest};
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep, timeout};
+use cluster_manager::shards::ShardHost;
+use cluster_manager::types::Seed;
+use cluster_manager::{HandlerError, LeadError, StopReason, Term};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::custody::{Custody, Saved};
+use super::handover::{Handover, Successor};
 use super::instance::{Instance, caught};
-use super::slots::{Slot, Slots};
+use super::loads::{LoadPermit, Need};
+use super::probation::FailedLoad;
+use super::slots::{Arrival, Passed, Reservation, Slot, SlotState, Slots};
 use crate::planted::Bug;
 use crate::service::{Service, Shard};
-use crate::table::Member;
-use crate::wire::{self, Offer};
+use crate::tasks::Runner;
+use crate::wire::STATE_LEN_MAX;
 
-/// The first pause after a failure or a refused offer. It doubles, up to the pause budget.
+/// The first pause after a failure. It doubles until the shard has answered a request.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
+
+/// After this many failed loads, which take about four seconds, the saved state may be the cause and is dropped.
+const FAILURES_WITH_STATE_MAX: u32 = 8;
 
 /// The most characters of an error that are announced.
 const PROBLEM_LEN_MAX: usize = 300;
@@ -25,50 +32,51 @@ pub(super) struct Keeper<'a, S: Service> {
     pub(super) slots: &'a Slots<S>,
     pub(super) slot: Arc<Slot<S>>,
     pub(super) service: &'a Arc<S>,
-    pub(super) moves: &'a Semaphore,
-}
-
-/// A member that has confirmed an offer.
-struct Successor<'a> {
-    member: Member,
-    stream: LinkStream,
-    _permit: SemaphorePermit<'a>,
 }
 
 /// Stops serving, however the term ends.
-struct Holding<'a, S: Service> {
-    keeper: &'a Keeper<'a, S>,
-    instance: Option<Arc<Instance<S>>>,
-}
+struct Holding<'a, S: Service>(&'a Keeper<'a, S>);
 
 impl<S: Service> Drop for Holding<'_, S> {
     fn drop(&mut self) {
-        let group = &self.keeper.slots.group;
+        let group = &self.0.slots.group;
         if !group.has(Bug::ServesAfterTerm) {
-            self.instance.iter().for_each(|instance| instance.close());
-            self.keeper.slot.state().instance = None;
+            self.0.close();
         }
-        self.keeper.slot.update(|state| state.is_held = false);
+        self.0.slot.update(|state| state.is_held = false);
         group.changed.notify_one();
     }
 }
 
 impl<S: Service> Keeper<'_, S> {
-    /// Runs until the shard is neither wanted nor held.
+    /// Runs until the shard is neither wanted, nor held, nor on its way here.
     pub(super) async fn run(self) {
         tokio::select! {
             biased;
-            () = self.slot.until(|state| (!state.is_wanted && !state.is_held).then_some(())) => {}
+            () = self.slot.until(|state| (!self.is_needed(state)).then_some(())) => {}
             () = self.hold_again_and_again() => {}
+            () = self.expire_passed() => {}
         }
         self.slots.remove(self.slot.shard);
+    }
+
+    fn is_needed(&self, state: &SlotState<S>) -> bool {
+        let is_arriving = state.is_receiving || state.passed.is_some();
+        state.is_wanted || state.is_held || (is_arriving && !self.slots.group.has(Bug::ForgetsArrivals))
+    }
+
+    async fn expire_passed(&self) {
+        loop {
+            let until = self.slot.until(|state| Some(state.passed.as_ref()?.until)).await;
+            sleep_until(until).await;
+            self.slot.update(|state| drop(state.passed.take_if(|passed| passed.until <= until)));
+        }
     }
 
     async fn hold_again_and_again(&self) {
         let group = &self.slots.group;
         let shard = self.slot.shard;
-        let mut pause = PAUSE_MIN;
-        while self.slot.state().is_wanted {
+        while self.is_needed(&self.slot.state()) {
             let problem = match group.host.hold(group.layout(), shard, |term| Box::pin(self.own(term))).await {
                 Ok(Some(Ok(()))) => continue,
                 Ok(Some(Err(problem))) => problem,
@@ -79,13 +87,30 @@ impl<S: Service> Keeper<'_, S> {
                 Err(error) => error.to_string(),
             };
             tracing::warn!(node = %group.own, group = group.name, shard, problem, "a shard is not served");
-            let words = format!("shard {shard}: {problem}").chars().take(PROBLEM_LEN_MAX).collect();
-            let is_repeated = self.slot.state().problem.replace(words).is_some();
+            self.slot.state().problem = Some(self.in_brief(&problem));
             group.changed.notify_one();
-            pause = if is_repeated { group.pause_budget.min(pause * 2) } else { PAUSE_MIN };
-            self.slot.state().is_backing_off = true;
-            sleep(pause).await;
-            self.slot.state().is_backing_off = false;
+            self.back_off().await;
+        }
+    }
+
+    fn in_brief(&self, problem: &str) -> String {
+        format!("shard {}: {problem}", self.slot.shard).chars().take(PROBLEM_LEN_MAX).collect()
+    }
+
+    async fn back_off(&self) {
+        let pause = self.slot.update(|state| {
+            // A shard that loads may fail for one key only, and its other keys should not wait long.
+            let longest = self.slots.group.pause_budget / if state.load_failed_at.is_some() { 1 } else { 16 };
+            state.pause = (2 * state.pause).max(PAUSE_MIN).min(longest);
+            state.pause
+        });
+        // Shards that failed together try at different times, and the first to succeed wakes the others.
+        let jitter = Seed::new(self.slot.shard.into()).fraction(0);
+        tokio::select! {
+            biased;
+            () = sleep(pause.mul_f64(1.0 - jitter / 2.0)) => {}
+            () = self.slots.recovered.notified() => {}
+            () = self.slot.until(|state| state.is_receiving.then_some(())) => {}
         }
     }
 
@@ -93,10 +118,87 @@ impl<S: Service> Keeper<'_, S> {
     async fn own(&self, term: Term) -> Result<(), String> {
         let group = &self.slots.group;
         let stopping = term.stopping();
-        let shard = Shard { index: self.slot.shard, term };
-        let mut holding = Holding { keeper: self, instance: None };
-        self.slot.state().is_held = true;
-        let passed = self.take_passed(&shard.term);
+        let shard = Shard { index: self.slot.shard, count: group.count, term, tasks: Arc::default() };
+        let handover = Handover { slots: self.slots, slot: &self.slot, token: shard.token() };
+        let _holding = Holding(self);
+        let (mut saved, arrival) = self.begin_term(&shard.term);
+        let (from, reservation) = match arrival {
+            Some(Arrival { from, reservation, precedence }) => {
+                drop(precedence);
+                (Some(from), reservation)
+            }
+            None => (None, None),
+        };
+        let mut tasks = shard.tasks.runner();
+        let loaded = tokio::select! {
+            biased;
+            () = stopping => Ok(None),
+            loaded = self.load(&shard, &mut tasks, &mut saved, reservation) => loaded,
+        };
+        let mut successor = None;
+        let outcome = match loaded {
+            Ok(Some(state)) => {
+                let instance = self.open(&shard, state);
+                (successor, saved) = instance.beside(self.serve(&shard, &instance, &handover, tasks)).await?;
+                Ok(())
+            }
+            unloaded => {
+                drop(tasks);
+                unloaded.map(drop)
+            }
+        };
+        let is_leaving = shard.term.stop_reason() == Some(StopReason::Shutdown) || !self.slot.state().is_wanted;
+        if let Some(successor) = successor {
+            handover.complete(successor, &mut saved).await;
+        } else if outcome.is_err() && from.is_some() {
+            handover.give_away(from.as_ref(), None, &mut saved).await;
+        } else if is_leaving && saved.is_some() {
+            handover.give_away(None, None, &mut saved).await;
+        }
+        self.keep(saved, shard.token());
+        outcome
+    }
+
+    fn begin_term(&self, term: &Term) -> (Option<Saved>, Option<Arrival>) {
+        let mut state = self.slot.state();
+        state.is_held = true;
+        state.refused_since = None;
+        let Some(passed) = state.passed.take() else { return (None, None) };
+        let is_current = term.directly_follows(passed.token) || self.slots.group.has(Bug::UsesStaleState);
+        (if is_current { passed.saved } else { None }, passed.arrival)
+    }
+
+    /// Keeps state that no other member has taken for this node's next term, if it wants one.
+    fn keep(&self, saved: Option<Saved>, token: u64) {
+        let group = &self.slots.group;
+        if saved.as_ref().is_some_and(|saved| saved.failures <= FAILURES_WITH_STATE_MAX)
+            && group.table().takes_shards(&group.own)
+        {
+            let until = Instant::now() + 2 * group.pause_budget;
+            self.slot.update(|state| state.passed = Some(Passed { token, saved, until, arrival: None }));
+        }
+    }
+
+    /// `None` if the shard was no longer wanted before its load could begin. `saved` is taken if it succeeds.
+    async fn load(
+        &self,
+        shard: &Shard,
+        tasks: &mut Runner<'_>,
+        saved: &mut Option<Saved>,
+        reservation: Option<Reservation>,
+    ) -> Result<Option<S::State>, String> {
+        let group = &self.slots.group;
+        let is_retry = self.slots.probation().has_failed(shard.index);
+        let (trial, permit) = match reservation {
+            Some(Reservation { trial, permit }) => (Some(trial), permit),
+            None => tokio::select! {
+                biased;
+                () = self.slot.until(|state| (!state.is_wanted).then_some(())), if saved.is_none() => return Ok(None),
+                permit = self.permit(is_retry) => (None, permit),
+            },
+        };
+        let permit = (!group.has(Bug::LoadsAllAtOnce)).then_some(permit);
+        let passed = saved.as_ref().map(|saved| saved.bytes.clone());
         tracing::debug!(
             group = group.name,
             shard = shard.index,
@@ -104,37 +206,111 @@ impl<S: Service> Keeper<'_, S> {
             is_passed = passed.is_some(),
             "loading a shard"
         );
-        let state = Self::bounded("loading", async { self.service.load(&shard, passed).await }).await?;
-        let instance =
-            Arc::new(Instance::new(Arc::clone(self.service), shard.clone(), state, group.has(Bug::ServesAfterTerm)));
-        holding.instance = Some(Arc::clone(&instance));
+        let began = Instant::now();
+        let loaded = tasks.beside(Self::bounded("loading", async { self.service.load(shard, passed).await })).await;
+        let now = Instant::now();
+        let took = now - began;
+        if let Some(permit) = permit {
+            permit.finish(took, loaded.is_ok());
+        }
+        self.slot.state().load_failed_at = loaded.is_err().then_some(now);
+        if let Err(problem) = &loaded {
+            let failure = FailedLoad {
+                shard: shard.index,
+                took,
+                was_offered: trial.is_some(),
+                do_others_serve: group.table().is_served_by_others(),
+                problem: self.in_brief(problem),
+            };
+            self.slots.probation().handle_failure(now, failure);
+            if let Some(saved) = saved {
+                saved.failures += 1;
+            }
+        } else {
+            self.slots.probation().handle_success(now, shard.index);
+            if is_retry {
+                self.slots.recovered.notify_waiters();
+            }
+            if group.has(Bug::UsesStaleState) {
+                self.keep(saved.take(), shard.token());
+            } else if let Some(saved) = saved.take() {
+                saved.release();
+            }
+        }
+        self.slots.loaded.notify_waiters();
+        group.changed.notify_one();
+        loaded.map(Some)
+    }
+
+    async fn permit(&self, is_retry: bool) -> LoadPermit {
+        tokio::select! {
+            biased;
+            () = self.slot.until(|state| state.is_asked.then_some(())) => {}
+            permit = self.slots.loads.acquire(Need::Unowned, is_retry) => return permit,
+        }
+        self.slots.loads.acquire(Need::Asked, is_retry).await
+    }
+
+    fn open(&self, shard: &Shard, state: S::State) -> Arc<Instance<S>> {
+        let ignores_term = self.slots.group.has(Bug::ServesAfterTerm);
+        let instance = Arc::new(Instance::new(Arc::clone(self.service), shard.clone(), state, ignores_term));
         self.slot.update(|state| {
             state.instance = Some(Arc::clone(&instance));
             state.problem = None;
-            state.refused_since = None;
+            state.is_asked = false;
         });
-        group.changed.notify_one();
-        let serve = async {
-            let successor = tokio::select! {
-                biased;
-                () = stopping => None,
-                successor = self.find_successor(&shard) => successor,
-            };
-            Self::bounded("saving", self.hand_over(&shard, &instance, successor)).await
-        };
-        tokio::select! {
-            biased;
-            failure = instance.failed() => Err(failure),
-            outcome = serve => outcome,
+        instance
+    }
+
+    fn close(&self) {
+        let Some(instance) = self.slot.state().instance.take() else { return };
+        instance.close();
+        if instance.has_answered() {
+            self.slot.state().pause = Duration::ZERO;
         }
     }
 
-    fn take_passed(&self, term: &Term) -> Option<Vec<u8>> {
-        let mut slot = self.slot.state();
-        if self.slots.group.has(Bug::UsesStaleState) {
-            return slot.passed.as_ref()?.state.clone();
+    /// Serves until the shard has to go, and saves it.
+    async fn serve<'a>(
+        &self,
+        shard: &Shard,
+        instance: &Instance<S>,
+        handover: &Handover<'a, S>,
+        mut tasks: Runner<'_>,
+    ) -> Result<(Option<Successor<'a>>, Option<Saved>), String> {
+        let custody = Custody::new(&self.slots.group, shard.index);
+        let leaving = async {
+            tokio::select! {
+                biased;
+                () = shard.term.stopping() => Ok(None),
+                successor = handover.find_successor() => Ok(successor),
+            }
+        };
+        let successor = tasks.beside(leaving).await?;
+        Ok((successor, Self::bounded("saving", self.save(shard, instance, tasks, custody)).await?))
+    }
+
+    /// Ends the shard's work, and saves. The requests that wait go to the next owner.
+    async fn save(
+        &self,
+        shard: &Shard,
+        instance: &Instance<S>,
+        mut tasks: Runner<'_>,
+        mut custody: Custody,
+    ) -> Result<Option<Saved>, HandlerError> {
+        ShardHost::begin_move(&shard.term);
+        let state = tasks.beside(instance.take_state()).await.map_err(HandlerError::failed)?;
+        self.close();
+        drop(tasks);
+        let Some(bytes) = self.service.save(shard, state).await? else {
+            custody.release();
+            return Ok(None);
+        };
+        if bytes.len() as u64 > STATE_LEN_MAX {
+            let words = format!("its state has {} bytes, and at most {STATE_LEN_MAX} can be passed", bytes.len());
+            return Err(HandlerError::failed(words));
         }
-        slot.passed.take().filter(|passed| passed.until > Instant::now() && term.directly_follows(passed.token))?.state
+        Ok(Some(Saved::new(bytes, custody)))
     }
 
     async fn bounded<T>(what: &str, work: impl Future<Output = Result<T, HandlerError>>) -> Result<T, String> {
@@ -142,63 +318,5 @@ impl<S: Service> Keeper<'_, S> {
             Ok(outcome) => outcome.map_err(|error| format!("{what} {error}")),
             Err(_elapsed) => Err(format!("{what} did not end within {:?}", S::TIMEOUT)),
         }
-    }
-
-    /// Waits until another member is ready to take the shard; `None` if no member wants any.
-    async fn find_successor(&self, shard: &Shard) -> Option<Successor<'_>> {
-        let group = &self.slots.group;
-        let is_own = |assigned: &Option<Member>| assigned.as_deref() == Some(&group.own);
-        let mut pause = PAUSE_MIN;
-        loop {
-            let member = self.slot.until(|state| (!is_own(&state.assigned)).then(|| state.assigned.clone())).await?;
-            let reassigned = self.slot.until(|state| (state.assigned.as_ref() != Some(&member)).then_some(()));
-            let attempt = async {
-                let successor = Box::pin(self.offer(shard, &member)).await;
-                if successor.is_none() {
-                    self.slot.state().refused_since.get_or_insert_with(Instant::now);
-                    sleep(pause).await;
-                }
-                successor
-            };
-            pause = tokio::select! {
-                biased;
-                () = reassigned => PAUSE_MIN,
-                successor = attempt => match successor {
-                    Some(successor) => return Some(successor),
-                    None => group.pause_budget.min(pause * 2),
-                },
-            };
-        }
-    }
-
-    async fn offer(&self, shard: &Shard, member: &Member) -> Option<Successor<'_>> {
-        let group = &self.slots.group;
-        let permit = self.moves.acquire().await.ok()?;
-        let patience = group.pause_budget / 4;
-        let mut stream = group.cluster.upgrade()?.open_stream(member, S::Request::CHANNEL, patience).await.ok()?;
-        let offer = Offer { fingerprint: group.fingerprint, shard: shard.index, token: shard.token() };
-        timeout(patience, offer.make(&mut stream)).await.ok()?.ok()?;
-        Some(Successor { member: Arc::clone(member), stream, _permit: permit })
-    }
-
-    /// Finishes the requests that have come, saves, and passes the state on. Later requests wait meanwhile.
-    async fn hand_over(
-        &self,
-        shard: &Shard,
-        instance: &Instance<S>,
-        successor: Option<Successor<'_>>,
-    ) -> Result<(), HandlerError> {
-        let group = &self.slots.group;
-        self.slot.state().instance = None;
-        let state = instance.take_state().await.ok_or_else(|| HandlerError::failed("the state is gone"))?;
-        let passed = self.service.save(shard, state).await?;
-        let Some(mut successor) = successor else { return Ok(()) };
-        if let Err(error) = wire::send_state(&mut successor.stream, passed.as_deref(), group.pause_budget / 2).await {
-            tracing::warn!(group = group.name, shard = shard.index, to = %successor.member, %error, "a shard moves without its state");
-        }
-        tracing::debug!(group = group.name, shard = shard.index, to = %successor.member, "a shard moves");
-        group.table().handle_redirect(shard.index, &group.own, Some(&successor.member));
-        self.slots.moves.fetch_add(1, Ordering::Relaxed);
-        Ok(())
     }
 }

@@ -5,20 +5,38 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use cluster_manager::shards::Announcement;
-use tokio::sync::Notify;
+use cluster_manager::NodeId;
+use cluster_manager::shards::{Announcement, Precedence};
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
+use super::admission::Admission;
+use super::custody::Saved;
 use super::instance::Instance;
+use super::loads::{LoadPermit, Loads};
+use super::probation::{Probation, Trial};
 use crate::group::{Group, lock};
 use crate::service::Service;
 use crate::table::Member;
+
+/// How many shards leave this node at a time. Each has its state in memory twice.
+const MOVES_MAX: usize = 16;
 
 /// Locks are taken in this order: the slots, the group's table, one slot.
 pub(super) struct Slots<S: Service> {
     pub(super) group: Arc<Group>,
     by_shard: Mutex<BTreeMap<u32, Arc<Slot<S>>>>,
     pub(super) moves: AtomicU64,
+    pub(super) departures: Semaphore,
+    pub(super) admission: Admission,
+    pub(super) loads: Arc<Loads>,
+    probation: Mutex<Probation>,
+    /// Notified when the slots have followed the table.
+    planned: Notify,
+    /// Notified when a load has ended.
+    pub(super) loaded: Notify,
+    /// Notified when a load that had failed has succeeded.
+    pub(super) recovered: Notify,
 }
 
 pub(super) struct Slot<S: Service> {
@@ -34,25 +52,85 @@ pub(super) struct SlotState<S: Service> {
     /// When the first offer of this term to that member failed.
     pub(super) refused_since: Option<Instant>,
     pub(super) is_held: bool,
-    /// Set during the pause after a failure, in which this node does not ask for the lease.
-    pub(super) is_backing_off: bool,
+    /// Set from the confirmation of an offer until its state has come.
+    pub(super) is_receiving: bool,
+    /// Whether a request has found it unloaded.
+    pub(super) is_asked: bool,
+    /// Set if the last load has failed.
+    pub(super) load_failed_at: Option<Instant>,
+    /// The last pause after a failure.
+    pub(super) pause: Duration,
     /// Set while it takes requests.
     pub(super) instance: Option<Arc<Instance<S>>>,
     pub(super) passed: Option<Passed>,
     pub(super) problem: Option<String>,
 }
 
-/// The end of a hand-over to this node.
+impl<S: Service> SlotState<S> {
+    /// The member that should take the shard, if it has refused to.
+    pub(super) fn refusing(&self) -> Option<&Member> {
+        self.refused_since.and(self.assigned.as_ref())
+    }
+}
+
+/// What the term with this token has left for the next.
 pub(super) struct Passed {
     pub(super) token: u64,
-    pub(super) state: Option<Vec<u8>>,
-    /// The voters remember the last term of a name only for a while.
+    pub(super) saved: Option<Saved>,
+    /// It is dropped if the lease has not come by then.
     pub(super) until: Instant,
+    /// `None` if that term was this node's.
+    pub(super) arrival: Option<Arrival>,
+}
+
+pub(super) struct Arrival {
+    pub(super) from: NodeId,
+    /// `None` if the offer was urgent.
+    pub(super) reservation: Option<Reservation>,
+    pub(super) precedence: Precedence,
+}
+
+/// What lets the load of an offered shard begin at once.
+pub(super) struct Reservation {
+    pub(super) trial: Trial,
+    pub(super) permit: LoadPermit,
 }
 
 impl<S: Service> Slots<S> {
     pub(super) fn new(group: Arc<Group>) -> Self {
-        Self { group, by_shard: Mutex::default(), moves: AtomicU64::new(0) }
+        Self {
+            by_shard: Mutex::default(),
+            moves: AtomicU64::new(0),
+            departures: Semaphore::new(MOVES_MAX),
+            admission: Admission::new(Arc::clone(&group)),
+            loads: Loads::new(Arc::clone(&group), S::TIMEOUT),
+            probation: Mutex::new(Probation::new(group.pause_budget)),
+            planned: Notify::new(),
+            loaded: Notify::new(),
+            recovered: Notify::new(),
+            group,
+        }
+    }
+
+    pub(super) fn probation(&self) -> MutexGuard<'_, Probation> {
+        lock(&self.probation)
+    }
+
+    pub(super) fn wanted(&self, shard: u32) -> Option<Arc<Slot<S>>> {
+        self.get(shard).filter(|slot| slot.state().is_wanted)
+    }
+
+    /// Makes this node ask for a shard, whichever member it is assigned to.
+    pub(super) async fn stand_in(&self, shard: u32) -> Arc<Slot<S>> {
+        self.group.table().stand_in(shard);
+        self.group.changed.notify_one();
+        loop {
+            let planned = self.planned.notified();
+            if let Some(slot) = self.wanted(shard) {
+                return slot;
+            }
+            planned.await;
+        }
     }
 
     pub(super) fn get(&self, shard: u32) -> Option<Arc<Slot<S>>> {
@@ -79,6 +157,7 @@ impl<S: Service> Slots<S> {
                 state.assigned = table.assigned(*shard).cloned();
             });
         }
+        self.planned.notify_waiters();
         added
     }
 
@@ -102,7 +181,9 @@ impl<S: Service> Slots<S> {
                 && state.refused_since.is_some_and(|since| since.elapsed() >= budget)
             {
                 stuck.get_or_insert_with(|| {
-                    format!("shard {shard}: {member} does not take it over: see whether it hangs or is cut off")
+                    format!(
+                        "shard {shard}: {member} does not take it over: see whether it hangs, crashes or is cut off"
+                    )
                 });
             }
         }
@@ -111,19 +192,43 @@ impl<S: Service> Slots<S> {
         stuck
     }
 
-    /// The loaded shard. If it is arriving or leaving, this waits for the end of that, within `patience`.
-    pub(super) async fn instance(&self, shard: u32, patience: impl FnOnce() -> Duration) -> Option<Arc<Instance<S>>> {
-        let settled = |state: &SlotState<S>| {
-            let is_passed = || state.passed.as_ref().is_some_and(|passed| passed.until > Instant::now());
-            let is_moving = || state.is_held || (state.is_wanted && is_passed());
-            (state.instance.is_some() || !is_moving()).then(|| state.instance.clone())
+    /// The loaded shard, other than one that was found closed. If the shard is expected here or is leaving, this waits
+    /// for the end of that, within `patience`.
+    pub(super) async fn instance(
+        &self,
+        shard: u32,
+        closed: Option<&Arc<Instance<S>>>,
+        patience: impl FnOnce() -> Duration,
+    ) -> Option<Arc<Instance<S>>> {
+        let open = |state: &SlotState<S>| {
+            state.instance.clone().filter(|instance| closed.is_none_or(|closed| !Arc::ptr_eq(closed, instance)))
         };
         let slot = self.get(shard)?;
-        if let Some(instance) = settled(&slot.state()) {
-            return instance;
+        if let Some(instance) = open(&slot.state()) {
+            return Some(instance);
         }
+        if !slot.state().is_asked {
+            slot.update(|state| state.is_asked = true);
+        }
+        let settled = async {
+            loop {
+                let changed = slot.changed.notified();
+                {
+                    let is_expected =
+                        self.group.table().expected(shard).is_some_and(|member| **member == self.group.own);
+                    let state = slot.state();
+                    let instance = open(&state);
+                    if instance.is_some()
+                        || !(state.is_held || state.passed.is_some() || (is_expected && state.is_wanted))
+                    {
+                        return instance;
+                    }
+                }
+                changed.await;
+            }
+        };
         // Boxed, so that the usual request does not carry a timer.
-        Box::pin(tokio::time::timeout(patience(), slot.until(settled))).await.ok()?
+        Box::pin(tokio::time::timeout(patience(), settled)).await.ok()?
     }
 }
 
@@ -134,7 +239,10 @@ impl<S: Service> Slot<S> {
             assigned: None,
             refused_since: None,
             is_held: false,
-            is_backing_off: false,
+            is_receiving: false,
+            is_asked: false,
+            load_failed_at: None,
+            pause: Duration::ZERO,
             instance: None,
             passed: None,
             problem: None,
@@ -146,13 +254,10 @@ impl<S: Service> Slot<S> {
         lock(&self.state)
     }
 
-    pub(super) fn update(&self, change: impl FnOnce(&mut SlotState<S>)) {
-        change(&mut self.state());
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut SlotState<S>) -> T) -> T {
+        let result = change(&mut self.state());
         self.changed.notify_waiters();
-    }
-
-    pub(super) fn note_passed(&self, token: u64, state: Option<Vec<u8>>, lasts: Duration) {
-        self.state().passed = Some(Passed { token, state, until: Instant::now() + lasts });
+        result
     }
 
     pub(super) async fn until<T>(&self, look: impl Fn(&SlotState<S>) -> Option<T>) -> T {

@@ -1,6 +1,12 @@
 //! Shards on whole nodes, in virtual time.
 
 mod bad_input;
+mod bank;
 mod fleet;
+mod loading;
 mod moves;
+mod nested;
+mod overlapping;
+mod overload;
+mod releases;
 mod stuck;

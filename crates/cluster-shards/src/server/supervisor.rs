@@ -1,0 +1,144 @@
+//! Runs a keeper for each shard that this node wants or holds, and tells the members and health how that goes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cluster_manager::shards::Announcement;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::keeper::Keeper;
+use super::slots::Slots;
+use crate::assignment::VERSION;
+use crate::service::Service;
+
+/// After its last shard, a node that shuts down redirects requests until its announcement has spread.
+const LINGER: Duration = Duration::from_millis(300);
+
+/// How often a node that has not served yet looks at the voters, on which its readiness depends.
+const STARTING_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) struct Supervisor<S: Service> {
+    slots: Arc<Slots<S>>,
+    said: Announcement,
+    is_draining: bool,
+    is_unhealthy: watch::Receiver<bool>,
+    had_quorum: Instant,
+    logged: Option<String>,
+}
+
+impl<S: Service> Supervisor<S> {
+    pub(super) fn new(slots: Arc<Slots<S>>) -> Self {
+        let mut said = Announcement::default();
+        said.version = VERSION;
+        said.count = slots.group.count;
+        let is_unhealthy = slots.group.host.watch_unhealthy();
+        let supervisor =
+            Self { slots, said, is_draining: false, is_unhealthy, had_quorum: Instant::now(), logged: None };
+        // A probe may come before the task has run.
+        supervisor.report_readiness(false);
+        supervisor
+    }
+
+    /// Runs until a shutdown has moved all shards, or the node has stopped.
+    pub(super) async fn run(mut self, service: Arc<S>) {
+        let slots = Arc::clone(&self.slots);
+        let group = &slots.group;
+        let mut keepers = FuturesUnordered::new();
+        let mut revision = None;
+        let mut due = Instant::now();
+        group.changed.notify_one();
+        while !(self.is_draining && keepers.is_empty()) {
+            tokio::select! {
+                biased;
+                () = group.host.draining(), if !self.is_draining => {
+                    self.is_draining = true;
+                    revision = None;
+                }
+                Some(()) = keepers.next() => continue,
+                Ok(()) = self.is_unhealthy.changed() => {}
+                _ = timeout_at(due, group.changed.notified()) => {}
+            }
+            let latest = group.table().revision();
+            if revision.replace(latest) != revision {
+                let added = slots.plan(self.is_draining).into_iter();
+                keepers.extend(added.map(|slot| Keeper { slots: &slots, slot, service: &service }.run()));
+            }
+            let now = Instant::now();
+            let has_shards = !keepers.is_empty();
+            self.announce(now, has_shards);
+            self.report_readiness(has_shards);
+            let probation = slots.probation();
+            let interval = if has_shards && !probation.has_served() { STARTING_INTERVAL } else { group.pause_budget };
+            due = probation.withdrawn_until(now).unwrap_or(now + interval);
+        }
+        group.host.announce(None);
+        sleep(LINGER).await;
+    }
+
+    /// Whether this node leaves its share to the others, because it has never served and is not fit to.
+    fn is_withdrawn(&self, now: Instant) -> bool {
+        let probation = self.slots.probation();
+        let is_unfit =
+            probation.withdrawn_until(now).is_some() || (!probation.has_served() && *self.is_unhealthy.borrow());
+        drop(probation);
+        is_unfit && self.slots.group.table().is_served_by_others()
+    }
+
+    fn announce(&mut self, now: Instant, has_shards: bool) {
+        let group = &self.slots.group;
+        let is_withdrawn = self.is_withdrawn(now);
+        self.said.weight = if self.is_draining || is_withdrawn { 0 } else { group.weight.load(Ordering::Relaxed) };
+        let mut stuck = self.slots.describe(&mut self.said).or(self.slots.admission.problem());
+        // A shard that waits for its first lease has no failure to report.
+        if !has_shards || group.host.has_quorum() {
+            self.had_quorum = now;
+        } else if now - self.had_quorum >= group.pause_budget {
+            stuck = Some("no majority of the voters grants it leases: see its health".into());
+        }
+        if stuck != self.logged
+            && let Some(problem) = &stuck
+        {
+            tracing::warn!(node = %group.own, group = group.name, problem, "shards are stuck");
+        }
+        self.logged.clone_from(&stuck);
+        if self.said.problem.is_none() {
+            self.said.problem = if stuck.is_none() && self.has_share(has_shards) {
+                self.slots.probation().problem().map(str::to_owned)
+            } else {
+                stuck
+            };
+        }
+        group.host.announce(Some(&self.said));
+    }
+
+    /// Whether this node has shards to load, or may have once the assignment counts it.
+    fn has_share(&self, has_shards: bool) -> bool {
+        let group = &self.slots.group;
+        let table = group.table();
+        // The table may be ahead of the keepers.
+        group.weight.load(Ordering::Relaxed) > 0 && (has_shards || !table.is_server() || !table.wanted().is_empty())
+    }
+
+    fn report_readiness(&self, has_shards: bool) {
+        let unready = self.unready(has_shards);
+        self.slots.group.host.update_stats(|stats| stats.unready = unready);
+    }
+
+    fn unready(&self, has_shards: bool) -> Option<String> {
+        let group = &self.slots.group;
+        if self.slots.probation().has_served() || !self.has_share(has_shards) {
+            return None;
+        }
+        if let Some(problem) = self.slots.probation().problem() {
+            return Some(format!("this node cannot load any shard of the group {:?}: {problem}", group.name));
+        }
+        // A newcomer needs a moment to reach the voters. If others are served by them, it is given longer.
+        let grace = group.pause_budget / if group.table().is_unserved() { 16 } else { 1 };
+        let waits_for_voters = self.had_quorum.elapsed() >= grace;
+        (!waits_for_voters)
+            .then(|| format!("this node has not loaded its first shard of the group {:?} yet", group.name))
+    }
+}

@@ -1,0 +1,83 @@
+//! Saved state moves along however planned moves overlap, and a shutdown that drops any says so.
+
+use crate::bank::{Bank, Order, tally};
+use crate::fleet::{MS, P, S};
+
+#[test]
+fn state_moves_along_when_shutdowns_overlap() {
+    for apart in [10 * MS, 70 * MS] {
+        let mut bank = Bank::new(128, 10 * MS, 64).open(6);
+        bank.books().save_takes = 50 * MS;
+        let mut reports = Vec::new();
+        for i in 3..7 {
+            reports.push(bank.shut_down(i, 25 * S));
+            bank.world.run_for(apart);
+        }
+        bank.world.run_for(P);
+        assert_eq!(bank.lost(), 0);
+        assert!(reports.iter_mut().all(|report| report.try_recv().unwrap().is_clean()));
+    }
+}
+
+#[test]
+fn state_moves_along_when_joins_overlap() {
+    for (save_takes, apart) in [(50 * MS, 50 * MS), (S, 500 * MS)] {
+        let mut bank = Bank::new(128, 10 * MS, 64).open(2);
+        bank.books().save_takes = save_takes;
+        for i in 5..9 {
+            bank.start(i);
+            bank.world.run_for(apart);
+        }
+        bank.world.run_for(3 * P);
+        assert_eq!(bank.lost(), 0);
+        assert!((3..9).all(|i| bank.shards_at(i).len() <= 128 * 5 / 4 / 6), "{:?}", bank.health(0).shards);
+    }
+}
+
+#[test]
+fn the_successor_goes_before_a_member_that_stands_in() {
+    let mut bank = Bank::new(64, 10 * MS, 64).open(4);
+    for shard in bank.shards_at(3) {
+        bank.send(shard, Order::Wait(S), S / 2);
+    }
+    bank.world.run_for(2 * S);
+    // After a timeout, the next request makes another member ask for the lease.
+    assert_eq!(bank.lost(), 0);
+    bank.shut_down(3, 25 * S);
+    bank.world.run_for(P);
+    assert_eq!(bank.lost(), 0);
+}
+
+#[test]
+fn a_shutdown_that_runs_short_of_time_moves_the_rest_at_once() {
+    let mut bank = Bank::new(128, 10 * MS, 64).open(2);
+    bank.books().save_takes = 2 * S;
+    let mut report = bank.shut_down(3, 12 * S);
+    bank.world.run_for(13 * S);
+    assert_eq!(bank.lost(), 0);
+    assert!(report.try_recv().unwrap().is_clean());
+}
+
+#[test]
+fn a_shutdown_that_drops_state_is_not_clean() {
+    for (servers, save_takes) in [(2, 4 * S), (1, MS)] {
+        let mut bank = Bank::new(128, 10 * MS, 64).open(servers);
+        bank.books().save_takes = save_takes;
+        let mut report = bank.shut_down(3, 12 * S);
+        bank.world.run_for(13 * S);
+        bank.start(3 + servers);
+        let error = report.try_recv().unwrap().into_result().unwrap_err().to_string();
+        let lost = bank.lost();
+        assert!(error.contains(&format!("the state of {lost} shards")), "{lost}: {error}");
+    }
+}
+
+#[test]
+fn stopping_comes_before_save() {
+    let mut bank = Bank::new(32, 10 * MS, 8).open(1);
+    bank.books().save_awaits_stopping = true;
+    bank.start(4);
+    bank.repeat(32, 5, |bank, n| bank.send(n, Order::Read, S));
+    assert_eq!(tally(&bank.calls(S)), [160, 0, 0]);
+    assert!(bank.lost() == 0 && !bank.shards_at(4).is_empty());
+}
