@@ -115,9 +115,11 @@ fn elsewhere<T>(group: &Group, shard: u32) -> Answer<T> {
 async fn serve_stream<S: Service>(slots: &Slots<S>, from: &Context, stream: LinkStream) -> io::Result<()> {
     let group = &slots.group;
     // Version 0.4 sends only offers, and does not say when its shutdown runs short of time.
-    let of_old_owner = || Purpose::Offer { is_urgent: !group.table().takes_shards(from.node()) };
+    let of_old_owner = || Purpose::Offer { is_urgent: !group.table().takes_shards(from.node()), failures: 0 };
     match wire::read_header(from.headers()).unwrap_or_else(of_old_owner) {
-        Purpose::Offer { is_urgent } => handover::receive(slots, from.node(), is_urgent, stream).await,
+        Purpose::Offer { is_urgent, failures } => {
+            handover::receive(slots, from.node(), is_urgent, failures, stream).await
+        }
         Purpose::Locate(routed) => {
             accept(group, &routed).map_err(io::Error::other)?;
             let is_served = slots.instance(routed.shard, None, || WAIT_MAX).await.is_some();

@@ -34,7 +34,7 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// # Errors
     /// A shard that was handed over goes back, with `passed`. Otherwise the load is repeated under a new token, after
-    /// a pause. Health shows the error.
+    /// a pause. Health shows the error. After up to ten failures, `passed` is dropped.
     fn load(
         &self,
         shard: &Shard,
@@ -47,7 +47,8 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`HandlerError::rejected`] says that nothing was done. After [`HandlerError::failed`] or a panic, the state may
-    /// differ from the store, so it is dropped and the shard is loaded anew.
+    /// differ from the store, so it is dropped and the shard is loaded anew. `?` on the error of a request to another
+    /// shard counts as failed, so return `rejected` instead if it was not sent and nothing has changed yet.
     fn handle(
         &self,
         shard: &Shard,

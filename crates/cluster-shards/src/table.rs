@@ -29,6 +29,8 @@ pub(crate) struct Table {
     /// The shards that this node asks for in place of another member, with the ticks that are left.
     standing_in: BTreeMap<u32, u8>,
     crashes: Crashes,
+    /// Whether this node is behind with its own loads. As a stand-in, it would only make a shard load twice.
+    pub(crate) is_behind: bool,
     /// Rises whenever what this node should do may have changed.
     revision: u64,
 }
@@ -64,6 +66,7 @@ impl Table {
             shards: vec![Entry::default(); count as usize],
             standing_in: BTreeMap::new(),
             crashes: Crashes::default(),
+            is_behind: false,
             revision: 0,
         }
     }
@@ -141,7 +144,8 @@ impl Table {
             let entry = &mut self.shards[shard as usize];
             entry.unowned_ticks = if entry.announcers == 0 { entry.unowned_ticks.wrapping_add(1) } else { 0 };
             let round = entry.unowned_ticks / PATIENCE;
-            if round > 0 && self.substitute(shard, round).is_some_and(|member| **member == self.own) {
+            if round > 0 && !self.is_behind && self.substitute(shard, round).is_some_and(|member| **member == self.own)
+            {
                 self.stand_in(shard);
             }
         }

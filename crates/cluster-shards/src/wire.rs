@@ -77,8 +77,9 @@ pub(crate) struct Edge {
 /// The header of a stream.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Purpose {
-    /// An [`Offer`] follows. An urgent one does not wait until the load can begin.
-    Offer { is_urgent: bool },
+    /// An [`Offer`] follows. An urgent one does not wait until the load can begin. `failures` counts the failed loads
+    /// of its state.
+    Offer { is_urgent: bool, failures: u8 },
     /// Asks whether a shard is served. The reply is an [`Answer`].
     Locate(Routed<()>),
     /// Asks what a request waits behind. The reply is a list of [`Edge`]s.
@@ -176,7 +177,7 @@ mod tests {
         assert_eq!(header(&id).get("cluster-shards").unwrap(), b"\xac\x02\x05");
         let routed = Routed { fingerprint: *b"12345678", shard: 7, is_rescue: true, request: () };
         for (purpose, bytes) in [
-            (Purpose::Offer { is_urgent: true }, &b"\x00\x01"[..]),
+            (Purpose::Offer { is_urgent: true, failures: 3 }, &b"\x00\x01\x03"[..]),
             (Purpose::Locate(routed), b"\x0112345678\x07\x01"),
             (Purpose::Trace { shard: 7, id }, b"\x02\x07\xac\x02\x05"),
         ] {

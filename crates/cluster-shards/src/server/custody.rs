@@ -34,14 +34,14 @@ impl Drop for Custody {
 /// What a `save` has returned, until it is loaded or another member has it.
 pub(super) struct Saved {
     pub(super) bytes: Vec<u8>,
-    /// How many loads have failed with it on this node.
-    pub(super) failures: u32,
+    /// How many loads have failed with it on any member.
+    pub(super) failures: u8,
     custody: Custody,
 }
 
 impl Saved {
-    pub(super) const fn new(bytes: Vec<u8>, custody: Custody) -> Self {
-        Self { bytes, failures: 0, custody }
+    pub(super) const fn new(bytes: Vec<u8>, failures: u8, custody: Custody) -> Self {
+        Self { bytes, failures, custody }
     }
 
     pub(super) fn release(mut self) {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::custody::{Custody, Saved};
 use super::loads::Need;
 use super::probation::Verdict;
-use super::slots::{Arrival, Passed, Reservation, Slot, Slots};
+use super::slots::{Passed, Reservation, Slot, Slots};
 use crate::service::Service;
 use crate::table::Member;
 use crate::wire::{self, Offer, Purpose};
@@ -67,7 +67,7 @@ impl<'a, S: Service> Handover<'a, S> {
         loop {
             if !group.table().is_crashing(member) {
                 let permit = self.slots.departures.acquire().await.ok();
-                match self.offer(member, false).await {
+                match self.offer(member, Purpose::Offer { is_urgent: false, failures: 0 }).await {
                     Ok(successor) => return Successor { permit, ..successor },
                     Err(Refusal::Busy) => {
                         self.slot.state().refused_since = None;
@@ -82,11 +82,11 @@ impl<'a, S: Service> Handover<'a, S> {
         }
     }
 
-    async fn offer(&self, member: &Member, is_urgent: bool) -> Result<Successor<'a>, Refusal> {
+    async fn offer(&self, member: &Member, purpose: Purpose) -> Result<Successor<'a>, Refusal> {
         let group = &self.slots.group;
         let limit = group.pause_budget / 4;
         let cluster = group.cluster.upgrade().ok_or(Refusal::Other)?;
-        let header = wire::header(&Purpose::Offer { is_urgent });
+        let header = wire::header(&purpose);
         let opened = cluster.open_stream_with(member, S::Request::CHANNEL, header, None, limit).await;
         let mut stream = opened.map_err(|_unreachable| Refusal::Other)?;
         let offer = Offer { fingerprint: group.fingerprint, shard: self.slot.shard, token: self.token };
@@ -114,6 +114,7 @@ impl<'a, S: Service> Handover<'a, S> {
         saved: &mut Option<Saved>,
     ) {
         let group = &self.slots.group;
+        let failures = saved.as_ref().map_or(0, |saved| saved.failures);
         // Long enough for version 0.4, which takes only what it is assigned, to hear that this node has withdrawn.
         let last_round = Instant::now() + group.pause_budget / 8;
         let mut pause = PAUSE_MIN;
@@ -123,7 +124,8 @@ impl<'a, S: Service> Handover<'a, S> {
             let refusing = self.slot.state().refusing().cloned();
             members.sort_by_key(|member| Some(member) == refusing.as_ref());
             for member in members.iter().take(SUCCESSORS_MAX) {
-                if let Ok(mut successor) = Box::pin(self.offer(member, true)).await
+                if let Ok(mut successor) =
+                    Box::pin(self.offer(member, Purpose::Offer { is_urgent: true, failures })).await
                     && self.send(&mut successor, saved).await
                 {
                     return;
@@ -170,6 +172,7 @@ pub(super) async fn receive<S: Service>(
     slots: &Slots<S>,
     from: &NodeId,
     is_urgent: bool,
+    failures: u8,
     mut stream: LinkStream,
 ) -> io::Result<()> {
     let group = &slots.group;
@@ -179,18 +182,21 @@ pub(super) async fn receive<S: Service>(
     }
     // Half of the time for which the owner waits.
     let limit = group.pause_budget / 8;
-    let accepted = timeout(limit, accept(slots, from, offer.shard, is_urgent)).await?;
+    let accepted = timeout(limit, accept(slots, from, offer, is_urgent)).await?;
     let (receiving, reservation) = accepted.map_err(io::Error::other)?;
     let precedence = group.host.precedence(group.layout(), offer.shard);
     wire::confirm(&mut stream).await?;
     let bytes = wire::read_state(&mut stream).await?;
-    // Otherwise the owner's release could reach the voters first, and another member would come between.
-    timeout(limit, precedence.confirmed()).await?;
+    // Otherwise the owner's release could reach the voters first, and another member would come between. If the
+    // voters are slow, that is only a risk.
+    let _in_time = timeout(limit, precedence.confirmed()).await;
     let passed = Passed {
         token: offer.token,
-        saved: bytes.map(|bytes| Saved::new(bytes, Custody::new(group, offer.shard))),
+        saved: bytes.map(|bytes| Saved::new(bytes, failures, Custody::new(group, offer.shard))),
         until: Instant::now() + group.pause_budget,
-        arrival: Some(Arrival { from: from.clone(), reservation, precedence }),
+        from: Some(from.clone()),
+        reservation,
+        _precedence: precedence,
     };
     receiving.0.update(|state| state.passed = Some(passed));
     drop(receiving);
@@ -201,7 +207,7 @@ pub(super) async fn receive<S: Service>(
 async fn accept<S: Service>(
     slots: &Slots<S>,
     from: &NodeId,
-    shard: u32,
+    offer: Offer,
     is_urgent: bool,
 ) -> Result<(Receiving<S>, Option<Reservation>), &'static str> {
     const NOT_WANTED: &str = "it is not assigned to this node";
@@ -211,9 +217,9 @@ async fn accept<S: Service>(
         if !group.table().takes_shards(&group.own) || slots.probation().problem().is_some() {
             return Err("this node takes no shards");
         }
-        slots.stand_in(shard).await
+        slots.stand_in(offer.shard).await
     } else {
-        slots.wanted(shard).ok_or(NOT_WANTED)?
+        slots.wanted(offer.shard).ok_or(NOT_WANTED)?
     };
     if !group.host.has_quorum() {
         return Err("this node reaches no majority of the voters");
@@ -221,12 +227,14 @@ async fn accept<S: Service>(
     if !is_urgent {
         reservation = Some(reserve(slots, from).await?);
     } else if slot.state().load_failed_at.is_some_and(|at| at.elapsed() < group.pause_budget) {
-        // Or a shard that no member can load would go round for ever.
         return Err("this node has just failed to load it");
     }
     slot.update(|state| {
         if !state.is_wanted || state.is_held || state.is_receiving {
             return Err(NOT_WANTED);
+        }
+        if state.passed.as_ref().is_some_and(|passed| passed.token >= offer.token) {
+            return Err("a later offer has overtaken it");
         }
         state.is_receiving = true;
         state.passed = None;

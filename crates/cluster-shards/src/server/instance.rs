@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::admission::{Admission, Budget, Queue};
+use super::admission::{Admission, Admitted, Budget, Queue};
 use crate::cycles::{HANDLER, Handler, Waits};
 use crate::group::lock;
 use crate::planted::Bug;
@@ -143,10 +143,11 @@ impl<S: Service> Instance<S> {
             now = Instant::now();
         }
         let Some(turn) = turn else { return Ok(None) };
-        let admitted = match admission.try_begin(&self.turn, budget, now) {
-            Some(admitted) => admitted,
-            None => Box::pin(admission.begin(&self.turn, self.context.1.index, budget, self.waits.awaited())).await?,
-        };
+        let mut admitted = admission.try_begin(&self.turn, budget, now);
+        if admitted.is_none() {
+            admitted = Box::pin(self.wait_for_room(admission, budget)).await?;
+        }
+        let Some(admitted) = admitted else { return Ok(None) };
         if !self.is_owned() {
             return Ok(None);
         }
@@ -175,6 +176,20 @@ impl<S: Service> Instance<S> {
             outcome.map(Some)
         } else {
             Err(HandlerError::failed("the shard's lease ended during the request"))
+        }
+    }
+
+    /// `None` if the shard is about to close, which must not wait for the handlers of others.
+    async fn wait_for_room<'a>(
+        &'a self,
+        admission: &'a Admission,
+        budget: Budget,
+    ) -> Result<Option<Admitted<'a>>, HandlerError> {
+        let (_, shard) = &*self.context;
+        tokio::select! {
+            biased;
+            admitted = admission.begin(&self.turn, shard.index, budget, self.waits.awaited()) => admitted.map(Some),
+            () = shard.term.stopping() => Ok(None),
         }
     }
 

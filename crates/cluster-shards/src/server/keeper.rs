@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_manager::shards::ShardHost;
 use cluster_manager::types::Seed;
-use cluster_manager::{HandlerError, LeadError, StopReason, Term};
+use cluster_manager::{HandlerError, LeadError, NodeId, StopReason, Term};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::custody::{Custody, Saved};
@@ -13,7 +13,7 @@ use super::handover::{Handover, Successor};
 use super::instance::{Instance, caught};
 use super::loads::{LoadPermit, Need};
 use super::probation::FailedLoad;
-use super::slots::{Arrival, Passed, Reservation, Slot, SlotState, Slots};
+use super::slots::{Passed, Reservation, Slot, SlotState, Slots};
 use crate::planted::Bug;
 use crate::service::{Service, Shard};
 use crate::tasks::Runner;
@@ -22,8 +22,11 @@ use crate::wire::STATE_LEN_MAX;
 /// The first pause after a failure. It doubles until the shard has answered a request.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 
-/// After this many failed loads, which take about four seconds, the saved state may be the cause and is dropped.
-const FAILURES_WITH_STATE_MAX: u32 = 8;
+/// After this many failed loads, which take some seconds, the saved state may be the cause and is dropped.
+const FAILURES_MAX: u8 = 10;
+
+/// Up to this many, the member may be the cause, and passes the shard on.
+const FAILURES_TO_PASS_MAX: u8 = 4;
 
 /// The most characters of an error that are announced.
 const PROBLEM_LEN_MAX: usize = 300;
@@ -89,7 +92,9 @@ impl<S: Service> Keeper<'_, S> {
             tracing::warn!(node = %group.own, group = group.name, shard, problem, "a shard is not served");
             self.slot.state().problem = Some(self.in_brief(&problem));
             group.changed.notify_one();
-            self.back_off().await;
+            if self.slot.state().passed.is_none() {
+                self.back_off().await;
+            }
         }
     }
 
@@ -121,14 +126,8 @@ impl<S: Service> Keeper<'_, S> {
         let shard = Shard { index: self.slot.shard, count: group.count, term, tasks: Arc::default() };
         let handover = Handover { slots: self.slots, slot: &self.slot, token: shard.token() };
         let _holding = Holding(self);
-        let (mut saved, arrival) = self.begin_term(&shard.term);
-        let (from, reservation) = match arrival {
-            Some(Arrival { from, reservation, precedence }) => {
-                drop(precedence);
-                (Some(from), reservation)
-            }
-            None => (None, None),
-        };
+        let (mut saved, from, reservation) = self.begin_term(&shard.term);
+        let was_trial = reservation.is_some();
         let mut tasks = shard.tasks.runner();
         let loaded = tokio::select! {
             biased;
@@ -147,39 +146,61 @@ impl<S: Service> Keeper<'_, S> {
                 unloaded.map(drop)
             }
         };
-        let is_leaving = shard.term.stop_reason() == Some(StopReason::Shutdown) || !self.slot.state().is_wanted;
+        let failures = saved.as_ref().map_or(0, |saved| saved.failures);
         if let Some(successor) = successor {
             handover.complete(successor, &mut saved).await;
-        } else if outcome.is_err() && from.is_some() {
+        } else if outcome.is_err() && (was_trial || (from.is_some() && (1..=FAILURES_TO_PASS_MAX).contains(&failures)))
+        {
             handover.give_away(from.as_ref(), None, &mut saved).await;
-        } else if is_leaving && saved.is_some() {
-            handover.give_away(None, None, &mut saved).await;
         }
-        self.keep(saved, shard.token());
+        if let Some(saved) = saved
+            && failures < FAILURES_MAX
+        {
+            self.preserve(saved, &shard.term, &handover).await;
+        }
         outcome
     }
 
-    fn begin_term(&self, term: &Term) -> (Option<Saved>, Option<Arrival>) {
+    /// Gets state that has no successor to the next term, wherever that is.
+    async fn preserve(&self, saved: Saved, term: &Term, handover: &Handover<'_, S>) {
+        if saved.failures > 0 {
+            // With the lease, because another member's term would make the state useless.
+            tokio::select! {
+                biased;
+                () = term.stopping() => {}
+                () = self.back_off() => {}
+            }
+        }
+        let mut saved = Some(saved);
+        if term.stop_reason() == Some(StopReason::Shutdown) || !self.slot.state().is_wanted {
+            handover.give_away(None, None, &mut saved).await;
+        }
+        self.keep(saved, term.token());
+    }
+
+    fn begin_term(&self, term: &Term) -> (Option<Saved>, Option<NodeId>, Option<Reservation>) {
         let mut state = self.slot.state();
         state.is_held = true;
         state.refused_since = None;
-        let Some(passed) = state.passed.take() else { return (None, None) };
+        let Some(passed) = state.passed.take() else { return (None, None, None) };
         let is_current = term.directly_follows(passed.token) || self.slots.group.has(Bug::UsesStaleState);
-        (if is_current { passed.saved } else { None }, passed.arrival)
+        (if is_current { passed.saved } else { None }, passed.from, passed.reservation)
     }
 
     /// Keeps state that no other member has taken for this node's next term, if it wants one.
     fn keep(&self, saved: Option<Saved>, token: u64) {
         let group = &self.slots.group;
-        if saved.as_ref().is_some_and(|saved| saved.failures <= FAILURES_WITH_STATE_MAX)
-            && group.table().takes_shards(&group.own)
-        {
+        if saved.is_some() && group.table().takes_shards(&group.own) {
             let until = Instant::now() + 2 * group.pause_budget;
-            self.slot.update(|state| state.passed = Some(Passed { token, saved, until, arrival: None }));
+            // A shard has one precedence at a time.
+            self.slot.state().passed = None;
+            let _precedence = group.host.precedence(group.layout(), self.slot.shard);
+            let passed = Passed { token, saved, until, from: None, reservation: None, _precedence };
+            self.slot.update(|state| state.passed = Some(passed));
         }
     }
 
-    /// `None` if the shard was no longer wanted before its load could begin. `saved` is taken if it succeeds.
+    /// `None` if the shard was given up before its load could begin. `saved` is taken if it succeeds.
     async fn load(
         &self,
         shard: &Shard,
@@ -193,7 +214,7 @@ impl<S: Service> Keeper<'_, S> {
             Some(Reservation { trial, permit }) => (Some(trial), permit),
             None => tokio::select! {
                 biased;
-                () = self.slot.until(|state| (!state.is_wanted).then_some(())), if saved.is_none() => return Ok(None),
+                () = self.better_elsewhere(), if saved.is_none() => return Ok(None),
                 permit = self.permit(is_retry) => (None, permit),
             },
         };
@@ -211,7 +232,7 @@ impl<S: Service> Keeper<'_, S> {
         let now = Instant::now();
         let took = now - began;
         if let Some(permit) = permit {
-            permit.finish(took, loaded.is_ok());
+            permit.finish(took, S::TIMEOUT, loaded.is_ok());
         }
         self.slot.state().load_failed_at = loaded.is_err().then_some(now);
         if let Err(problem) = &loaded {
@@ -224,7 +245,9 @@ impl<S: Service> Keeper<'_, S> {
             };
             self.slots.probation().handle_failure(now, failure);
             if let Some(saved) = saved {
-                saved.failures += 1;
+                // So that loads that hang are not tried ten times.
+                let weight = if took < group.pause_budget { 1 } else { FAILURES_TO_PASS_MAX };
+                saved.failures = saved.failures.saturating_add(weight);
             }
         } else {
             self.slots.probation().handle_success(now, shard.index);
@@ -240,6 +263,16 @@ impl<S: Service> Keeper<'_, S> {
         self.slots.loaded.notify_waiters();
         group.changed.notify_one();
         loaded.map(Some)
+    }
+
+    /// Completes when a shard that waits for its load should be left to another member.
+    async fn better_elsewhere(&self) {
+        let unwanted = || self.slot.until(|state| (!state.is_wanted).then_some(()));
+        while timeout(self.slots.group.pause_budget, unwanted()).await.is_err() {
+            if self.slots.probation().is_failing() {
+                return;
+            }
+        }
     }
 
     async fn permit(&self, is_retry: bool) -> LoadPermit {
@@ -310,7 +343,7 @@ impl<S: Service> Keeper<'_, S> {
             let words = format!("its state has {} bytes, and at most {STATE_LEN_MAX} can be passed", bytes.len());
             return Err(HandlerError::failed(words));
         }
-        Ok(Some(Saved::new(bytes, custody)))
+        Ok(Some(Saved::new(bytes, 0, custody)))
     }
 
     async fn bounded<T>(what: &str, work: impl Future<Output = Result<T, HandlerError>>) -> Result<T, String> {

@@ -29,7 +29,6 @@ struct Position {
 
 pub(super) struct Loads {
     group: Arc<Group>,
-    timeout: Duration,
     state: Mutex<State>,
 }
 
@@ -51,9 +50,9 @@ struct Queued<'a> {
 }
 
 impl Loads {
-    pub(super) fn new(group: Arc<Group>, timeout: Duration) -> Arc<Self> {
-        let state = State { window: Window::new(Instant::now(), timeout), queue: BTreeMap::new(), numbers: 0 };
-        Arc::new(Self { group, timeout, state: Mutex::new(state) })
+    pub(super) fn new(group: Arc<Group>) -> Arc<Self> {
+        let state = State { window: Window::new(Instant::now()), queue: BTreeMap::new(), numbers: 0 };
+        Arc::new(Self { group, state: Mutex::new(state) })
     }
 
     /// `is_retry` says that the shard's last load has failed. Cancel safe.
@@ -79,6 +78,10 @@ impl Loads {
         }
     }
 
+    pub(super) fn has_queue(&self) -> bool {
+        !lock(&self.state).queue.is_empty()
+    }
+
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = lock(&self.state);
         let result = change(&mut state);
@@ -91,12 +94,12 @@ impl Loads {
 }
 
 impl LoadPermit {
-    pub(super) fn finish(self, took: Duration, has_succeeded: bool) {
+    pub(super) fn finish(self, took: Duration, timeout: Duration, has_succeeded: bool) {
         let State { window, queue, .. } = &mut *lock(&self.loads.state);
         if has_succeeded {
             window.handle_success(self.number, took, !queue.is_empty());
-        } else if took >= self.loads.timeout {
-            window.handle_timeout(self.number);
+        } else {
+            window.handle_failure(self.number, took, timeout);
         }
         self.loads.group.host.update_stats(|stats| {
             stats.loads += 1;

@@ -65,6 +65,10 @@ impl Probation {
         self.first_success.is_some()
     }
 
+    pub(super) const fn is_failing(&self) -> bool {
+        self.backoff.is_some()
+    }
+
     pub(super) fn has_failed(&self, shard: u32) -> bool {
         self.failed.contains(&shard)
     }
@@ -104,7 +108,9 @@ impl Probation {
     }
 
     pub(super) fn handle_failure(&mut self, now: Instant, load: FailedLoad) {
-        if !self.failed.insert(load.shard) && !load.was_offered {
+        // It counts anew if others have since shown that the store works.
+        let is_news = self.backoff.take_if(|backoff| load.do_others_serve && !backoff.is_own_fault).is_some();
+        if !self.failed.insert(load.shard) && !load.was_offered && !is_news {
             return;
         }
         let pause = match &self.backoff {

@@ -80,14 +80,10 @@ pub(super) struct Passed {
     /// It is dropped if the lease has not come by then.
     pub(super) until: Instant,
     /// `None` if that term was this node's.
-    pub(super) arrival: Option<Arrival>,
-}
-
-pub(super) struct Arrival {
-    pub(super) from: NodeId,
-    /// `None` if the offer was urgent.
+    pub(super) from: Option<NodeId>,
+    /// `None` then too, and if the offer was urgent.
     pub(super) reservation: Option<Reservation>,
-    pub(super) precedence: Precedence,
+    pub(super) _precedence: Precedence,
 }
 
 /// What lets the load of an offered shard begin at once.
@@ -103,7 +99,7 @@ impl<S: Service> Slots<S> {
             moves: AtomicU64::new(0),
             departures: Semaphore::new(MOVES_MAX),
             admission: Admission::new(Arc::clone(&group)),
-            loads: Loads::new(Arc::clone(&group), S::TIMEOUT),
+            loads: Loads::new(Arc::clone(&group)),
             probation: Mutex::new(Probation::new(group.pause_budget)),
             planned: Notify::new(),
             loaded: Notify::new(),
@@ -159,6 +155,13 @@ impl<S: Service> Slots<S> {
         }
         self.planned.notify_waiters();
         added
+    }
+
+    /// Whether loads wait for their permits, or most have failed.
+    pub(super) fn is_behind(&self) -> bool {
+        let slots = lock(&self.by_shard);
+        let failed = slots.values().filter(|slot| slot.state().load_failed_at.is_some()).count();
+        2 * failed > slots.len() || self.loads.has_queue()
     }
 
     /// Fills in the announcement, and returns what is stuck without having failed.

@@ -66,6 +66,8 @@ impl<S: Service> Supervisor<S> {
                 let added = slots.plan(self.is_draining).into_iter();
                 keepers.extend(added.map(|slot| Keeper { slots: &slots, slot, service: &service }.run()));
             }
+            let is_behind = slots.is_behind();
+            group.table().is_behind = is_behind;
             let now = Instant::now();
             let has_shards = !keepers.is_empty();
             self.announce(now, has_shards);

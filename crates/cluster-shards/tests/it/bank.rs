@@ -35,6 +35,9 @@ impl TypedRequest for Order {
 #[derive(Debug, Default)]
 pub(crate) struct Books {
     pub(crate) queries_per_load: u32,
+    pub(crate) load_timeout: Option<Duration>,
+    /// A load that is passed state fails after this time.
+    pub(crate) passed_fails_after: Option<Duration>,
     pub(crate) save_takes: Duration,
     pub(crate) save_awaits_stopping: bool,
     /// The members on which every load fails.
@@ -97,8 +100,16 @@ impl Service for Accounts {
             std::future::pending::<()>().await;
         }
         let queries = self.books().queries_per_load;
+        let deadline = Instant::now() + self.books().load_timeout.unwrap_or(60 * S);
         for _ in 0..queries {
-            self.store.query(|()| ()).await?;
+            tokio::time::timeout_at(deadline, self.store.query(|()| ())).await.map_err(std::io::Error::from)??;
+        }
+        let fails_after = self.books().passed_fails_after;
+        if let Some(after) = fails_after
+            && passed.is_some()
+        {
+            sleep(after).await;
+            return Err(HandlerError::failed("the state is damaged"));
         }
         if self.books().broken.contains(&self.node) {
             return Err(HandlerError::failed("wrong password"));
@@ -141,6 +152,7 @@ pub(crate) struct Bank {
     pub(crate) store: SimStore<()>,
     /// On the first voter, which serves nothing.
     pub(crate) caller: Shards<Order>,
+    pub(crate) servers: BTreeMap<usize, Shards<Order>>,
     /// A key of each shard, in order.
     pub(crate) keys: Vec<String>,
     /// The number of shards that servers are started with.
@@ -164,7 +176,7 @@ impl Bank {
         assert_eq!(keys.len(), count as usize);
         let books = Arc::new(Mutex::new(Books { queries_per_load: 1, ..Books::default() }));
         let store = SimStore::new((), latency, workers);
-        Self { world, store, caller, keys: keys.into_values().collect(), count, books }
+        Self { world, store, caller, servers: BTreeMap::new(), keys: keys.into_values().collect(), count, books }
     }
 
     /// With servers that have settled, and a balance of 1 in each shard.
@@ -190,6 +202,7 @@ impl Bank {
             let shards = Shards::new(&cluster, "bank", self.count).unwrap();
             let books = Arc::clone(&self.books);
             shards.serve(Accounts { node, shards: shards.clone(), store: self.store.pool(10), books }, 1).unwrap();
+            self.servers.insert(node, shards);
         });
     }
 

@@ -65,3 +65,14 @@ fn a_shard_is_given_up_only_when_its_load_can_begin() {
     assert_eq!(tally(&bank.calls(3 * S)), [960, 0, 0]);
     assert!(bank.shards_at(3).len() <= 60);
 }
+
+/// A load takes 2 s alone, and the service gives it 5 s.
+#[test]
+fn fewer_loads_run_after_the_store_has_timed_them_out() {
+    let mut bank = Bank::new(32, 100 * MS, 1);
+    bank.books().queries_per_load = 20;
+    bank.books().load_timeout = Some(5 * S);
+    bank.start(3);
+    bank.world.run_for(2 * 32 * 2 * S);
+    assert_eq!(bank.unowned(), 0);
+}

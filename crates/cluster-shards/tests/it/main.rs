@@ -10,3 +10,4 @@ mod overlapping;
 mod overload;
 mod releases;
 mod stuck;
+mod tasks;

@@ -1,5 +1,7 @@
 //! Saved state moves along however planned moves overlap, and a shutdown that drops any says so.
 
+use cluster_testkit::StoreFault;
+
 use crate::bank::{Bank, Order, tally};
 use crate::fleet::{MS, P, S};
 
@@ -80,4 +82,31 @@ fn stopping_comes_before_save() {
     bank.repeat(32, 5, |bank, n| bank.send(n, Order::Read, S));
     assert_eq!(tally(&bank.calls(S)), [160, 0, 0]);
     assert!(bank.lost() == 0 && !bank.shards_at(4).is_empty());
+}
+
+#[test]
+fn state_outlasts_a_short_outage_of_the_store_in_its_move() {
+    let mut bank = Bank::new(32, 10 * MS, 8).open(2);
+    bank.store.set_fault(Some(StoreFault::Down));
+    bank.start(5);
+    bank.world.run_for(3 * S / 2);
+    bank.store.set_fault(None);
+    assert!(bank.books().loads.len() > 3);
+    assert_eq!(bank.lost(), 0);
+}
+
+#[test]
+fn state_that_no_member_can_load_is_dropped_in_the_end() {
+    let mut bank = Bank::new(1, 10 * MS, 8).open(3);
+    // Each member gets the shard once, so that none is on trial.
+    for owner in 3..6 {
+        for (i, server) in &bank.servers {
+            server.set_weight(if *i == owner { u32::MAX } else { 1 });
+        }
+        bank.world.run_for(S);
+    }
+    bank.books().passed_fails_after = Some(7 * S);
+    bank.servers[&5].set_weight(0);
+    bank.world.run_for(S);
+    assert_eq!(bank.lost(), 1);
 }

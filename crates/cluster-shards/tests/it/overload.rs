@@ -93,3 +93,22 @@ fn goodput_returns_soon_after_the_store() {
     bank.repeat(50, 5, |bank, n| bank.send(n, Order::Deposit, S));
     assert_eq!(tally(&bank.calls(S)), [250, 0, 0]);
 }
+
+#[test]
+fn health_counts_queues_refusals_and_loads() {
+    let mut bank = Bank::new(8, 100 * MS, 8).open(1);
+    bank.send(0, Order::Wait(2 * S), 5 * S);
+    bank.world.run_for(100 * MS);
+    bank.repeat(3, 1, |bank, _| bank.send(0, Order::Read, 1_500 * MS));
+    assert_eq!(bank.health(3).shard_stats[0].requests_waiting, 3);
+    assert!(bank.ask(0, Order::Read, S / 2).unwrap_err().is_overloaded());
+    let stats = bank.health(3).shard_stats.remove(0);
+    assert_eq!((stats.requests_waiting, stats.requests_refused), (0, 4));
+    assert_eq!((stats.loads, stats.loads_failed, stats.load_time), (8, 0, 800 * MS));
+
+    bank.books().broken.insert(3);
+    bank.send(1, bank.forward(MS, 1, Order::Read), S);
+    bank.world.run_for(200 * MS);
+    let stats = bank.health(3).shard_stats.remove(0);
+    assert_eq!((stats.cycles, stats.states_dropped, stats.loads_failed), (1, 1, 1));
+}

@@ -112,3 +112,16 @@ fn members_that_have_nothing_to_load_or_wait_for_voters_are_ready() {
     bank.world.run_for(2 * S);
     assert!(bank.health(3).is_ready(), "{}", bank.health(3));
 }
+
+#[test]
+fn a_member_that_cannot_load_leaves_its_share_to_those_that_start_later() {
+    let mut bank = Bank::new(32, 10 * MS, 8);
+    bank.books().broken.insert(3);
+    bank.start(3);
+    bank.world.run_for(S);
+    bank.start(4);
+    bank.world.run_for(P);
+    for shard in 0..32 {
+        bank.ask(shard, Order::Read, S).unwrap();
+    }
+}

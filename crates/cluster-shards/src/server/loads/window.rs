@@ -18,8 +18,8 @@ const SLACK: Duration = Duration::from_millis(2);
 
 #[derive(Debug)]
 pub(super) struct Window {
-    /// That of one load.
-    timeout: Duration,
+    /// After how long a load has last timed out.
+    timeout: Option<Duration>,
     limit: usize,
     /// The limit falls below this only by timeouts.
     floor: usize,
@@ -44,9 +44,9 @@ struct Load {
 }
 
 impl Window {
-    pub(super) const fn new(now: Instant, timeout: Duration) -> Self {
+    pub(super) const fn new(now: Instant) -> Self {
         Self {
-            timeout,
+            timeout: None,
             limit: LIMIT_START,
             floor: LIMIT_START,
             baseline: None,
@@ -62,7 +62,7 @@ impl Window {
     pub(super) fn begin(&mut self, now: Instant, is_retry: bool) -> Result<u64, Instant> {
         if self.running.is_empty() && now - self.changed >= STALL_MIN {
             // What was learnt of the store may no longer hold.
-            *self = Self::new(now, self.timeout);
+            *self = Self::new(now);
         }
         let stall = self.stall.max(2 * self.baseline.unwrap_or_default());
         let mut counted = 0;
@@ -88,7 +88,7 @@ impl Window {
         if load.limit <= self.floor {
             *baseline = (3 * *baseline + took) / 4;
         }
-        let may_time_out_again = self.floor < LIMIT_START && took > self.timeout / 4;
+        let may_time_out_again = self.timeout.is_some_and(|timeout| took > timeout / 4);
         if took > 3 * *baseline / 2 + SLACK || may_time_out_again {
             // Loads that began together are slow together, and take back only a third.
             if self.limit > self.floor.max(2 * load.limit / 3) {
@@ -101,12 +101,15 @@ impl Window {
         self.stall = STALL_MIN;
     }
 
-    pub(super) fn handle_timeout(&mut self, number: u64) {
+    pub(super) fn handle_failure(&mut self, number: u64, took: Duration, timeout: Duration) {
+        // The store may have a shorter timeout of its own.
+        let has_timed_out = took >= timeout.min(STALL_MIN);
         // If it ran alone or was overtaken, other loads were not the cause.
-        if self.running.len() > 1 && number > self.succeeded {
+        if has_timed_out && self.running.len() > 1 && number > self.succeeded {
             self.limit = (self.limit / 2).max(1);
             self.floor = self.floor.min(self.limit);
-            self.stall = self.timeout.min(2 * self.stall);
+            self.stall = took.min(2 * self.stall);
+            self.timeout = Some(took);
             self.baseline = None;
         }
     }
