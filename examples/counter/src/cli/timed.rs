@@ -43,6 +43,7 @@ impl Timed {
 impl Service for Timed {
     type Request = Add;
     type State = Counts;
+    const FAST_FAILOVER: bool = true;
 
     async fn load(&self, shard: &Shard, passed: Option<Vec<u8>>) -> Result<Counts, HandlerError> {
         let began = wall_time();

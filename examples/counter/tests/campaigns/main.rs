@@ -1,5 +1,6 @@
 //! The counters as real processes, and under faults in simulated worlds.
 
+mod applications;
 mod history;
 mod linearizable;
 mod nemesis;

@@ -1,0 +1,49 @@
+//! Sharded applications drawn from a seed, over a store that takes time, under a load that does not slow down.
+//!
+//! `SIMULATION_SEED=A..B cargo xtask campaigns drawn_services` runs other seeds.
+
+mod faults;
+mod ledger;
+mod model;
+mod process;
+
+use cluster_shards::Bug;
+use cluster_testkit::Simulation;
+
+use ledger::Ledger;
+use model::{Application, FAULTS, NODES};
+
+fn simulation(bug: Option<Bug>) -> Simulation {
+    Simulation::drawn(move |seed| {
+        let app = Application::draw(seed);
+        Simulation::new(NODES)
+            .at_least(NODES)
+            .sharing(move || Ledger::new(app))
+            .system(move |node| process::run(node, bug))
+            .nemesis(FAULTS.start..app.calm(), faults::run)
+            .then_quiet(app.end() - app.calm())
+            .recovering()
+            .at_the_end("the application", |end| end.shared::<Ledger>().check())
+    })
+}
+
+#[test]
+fn drawn_services_keep_every_invariant() {
+    // The store's faults are not in a schedule, so a failure is not shrunk.
+    simulation(None).seeds(0..10).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+fn each_planted_collapse_is_found() {
+    for (bug, invariant) in [
+        (Bug::NeverSheds, ledger::HOT_KEY),
+        (Bug::LoadsAllAtOnce, ledger::GOODPUT),
+        (Bug::IgnoresCycles, ledger::CYCLES),
+        (Bug::ForgetsArrivals, ledger::STATE),
+    ] {
+        let mut failures = (0..40).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
+        let found = failures.find(|failure| failure.to_string().contains(invariant));
+        let seed = found.unwrap_or_else(|| panic!("{bug:?} was not found")).seed;
+        assert!(simulation(None).seeds([seed]).try_run().is_ok(), "seed {seed} fails without {bug:?} too");
+    }
+}
