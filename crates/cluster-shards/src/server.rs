@@ -23,7 +23,6 @@ mod supervisor;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use cluster_manager::{ChannelTaken, Cluster, Context, HandlerError, LinkStream, TypedRequest, stream_fn};
 use tokio::time::timeout;
@@ -35,9 +34,6 @@ use crate::wire::{self, Answer, Purpose, Routed};
 use instance::Reply;
 use slots::Slots;
 use supervisor::Supervisor;
-
-/// The longest that a request or a probe waits here for a shard that is expected, before its caller looks again.
-const WAIT_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) fn start<S: Service>(
     cluster: &Cluster,
@@ -81,11 +77,11 @@ async fn answer<S: Service>(
     routed: Routed<S::Request>,
 ) -> Result<Answer<Reply<S>>, HandlerError> {
     accept(&slots.group, &routed)?;
-    let patience = || from.time_left().map_or(WAIT_MAX, |left| WAIT_MAX.min(left / 2));
+    let id = wire::read_header(from.headers());
     let mut request = Some(routed.request);
     let mut closed = None;
-    while let Some(instance) = slots.instance(routed.shard, closed.as_ref(), patience).await {
-        if let Some(reply) = instance.handle(&slots.admission, &from, &mut request).await? {
+    while let Some(instance) = slots.instance(routed.shard, closed.as_ref(), &from, id.is_some()).await {
+        if let Some(reply) = instance.handle(&slots.admission, &from, id, &mut request).await? {
             return Ok(Answer::Done(reply));
         }
         closed = Some(instance);
@@ -122,7 +118,7 @@ async fn serve_stream<S: Service>(slots: &Slots<S>, from: &Context, stream: Link
         }
         Purpose::Locate(routed) => {
             accept(group, &routed).map_err(io::Error::other)?;
-            let is_served = slots.instance(routed.shard, None, || WAIT_MAX).await.is_some();
+            let is_served = slots.instance(routed.shard, None, from, false).await.is_some();
             wire::answer_probe(stream, if is_served { Answer::Done(()) } else { elsewhere(group, routed.shard) }).await
         }
         Purpose::Trace { shard, id } => {

@@ -20,7 +20,7 @@ use crate::cycles::{HANDLER, Handler, Waits};
 use crate::group::lock;
 use crate::planted::Bug;
 use crate::service::{Service, Shard};
-use crate::wire::{self, RequestId};
+use crate::wire::RequestId;
 
 pub(super) type Reply<S> = <<S as Service>::Request as TypedRequest>::Reply;
 type Handling<S> = BoxFuture<'static, (<S as Service>::State, Result<Reply<S>, HandlerError>)>;
@@ -130,11 +130,11 @@ impl<S: Service> Instance<S> {
         &self,
         admission: &Admission,
         from: &Context,
+        id: Option<RequestId>,
         request: &mut Option<S::Request>,
     ) -> Result<Option<Reply<S>>, HandlerError> {
         let mut now = Instant::now();
         let budget = Budget { arrived: now, deadline: from.deadline().unwrap_or(now) };
-        let id = wire::read_header(from.headers());
         let _incoming = id.map(|id| self.waits.add_incoming(id));
         // The waits are boxed, so that the usual request stays small.
         let mut turn = self.turn.try_acquire(1);

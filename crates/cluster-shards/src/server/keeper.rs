@@ -138,7 +138,14 @@ impl<S: Service> Keeper<'_, S> {
         let outcome = match loaded {
             Ok(Some(state)) => {
                 let instance = self.open(&shard, state);
-                (successor, saved) = instance.beside(self.serve(&shard, &instance, &handover, tasks)).await?;
+                let served = instance.beside(self.serve(&shard, &instance, &handover, tasks)).await;
+                if served.is_err() && self.slot.state().is_wanted {
+                    // This node loads it again. At a stand-in, it would take a load there and a move back.
+                    self.close();
+                    self.back_off().await;
+                    self.keep(None, shard.token());
+                }
+                (successor, saved) = served?;
                 Ok(())
             }
             unloaded => {
@@ -175,7 +182,9 @@ impl<S: Service> Keeper<'_, S> {
         if term.stop_reason() == Some(StopReason::Shutdown) || !self.slot.state().is_wanted {
             handover.give_away(None, None, &mut saved).await;
         }
-        self.keep(saved, term.token());
+        if saved.is_some() {
+            self.keep(saved, term.token());
+        }
     }
 
     fn begin_term(&self, term: &Term) -> (Option<Saved>, Option<NodeId>, Option<Reservation>) {
@@ -187,10 +196,10 @@ impl<S: Service> Keeper<'_, S> {
         (if is_current { passed.saved } else { None }, passed.from, passed.reservation)
     }
 
-    /// Keeps state that no other member has taken for this node's next term, if it wants one.
+    /// Makes this node its own successor, if it takes shards at all.
     fn keep(&self, saved: Option<Saved>, token: u64) {
         let group = &self.slots.group;
-        if saved.is_some() && group.table().takes_shards(&group.own) {
+        if group.table().takes_shards(&group.own) {
             let until = Instant::now() + 2 * group.pause_budget;
             // A shard has one precedence at a time.
             self.slot.state().passed = None;

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use cluster_manager::NodeId;
 use cluster_manager::shards::{Announcement, Precedence};
+use cluster_manager::{Context, NodeId};
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::admission::Admission;
 use super::custody::Saved;
@@ -21,6 +21,9 @@ use crate::table::Member;
 
 /// How many shards leave this node at a time. Each has its state in memory twice.
 const MOVES_MAX: usize = 16;
+
+/// The longest that a request or a probe waits here for a shard that is expected, before its caller looks again.
+const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Locks are taken in this order: the slots, the group's table, one slot.
 pub(super) struct Slots<S: Service> {
@@ -56,6 +59,7 @@ pub(super) struct SlotState<S: Service> {
     pub(super) is_receiving: bool,
     /// Whether a request has found it unloaded.
     pub(super) is_asked: bool,
+    nested_waiting: usize,
     /// Set if the last load has failed.
     pub(super) load_failed_at: Option<Instant>,
     /// The last pause after a failure.
@@ -196,12 +200,13 @@ impl<S: Service> Slots<S> {
     }
 
     /// The loaded shard, other than one that was found closed. If the shard is expected here or is leaving, this waits
-    /// for the end of that, within `patience`.
+    /// for the end of that, for a while.
     pub(super) async fn instance(
         &self,
         shard: u32,
         closed: Option<&Arc<Instance<S>>>,
-        patience: impl FnOnce() -> Duration,
+        from: &Context,
+        is_nested: bool,
     ) -> Option<Arc<Instance<S>>> {
         let open = |state: &SlotState<S>| {
             state.instance.clone().filter(|instance| closed.is_none_or(|closed| !Arc::ptr_eq(closed, instance)))
@@ -214,24 +219,46 @@ impl<S: Service> Slots<S> {
             slot.update(|state| state.is_asked = true);
         }
         let settled = async {
+            // The request of a handler holds up another shard, so it goes first. Otherwise a retry could close the
+            // cycle again whose failure has caused this load.
+            let _nested = is_nested.then(|| Nested::new(&slot));
             loop {
                 let changed = slot.changed.notified();
                 {
                     let is_expected =
                         self.group.table().expected(shard).is_some_and(|member| **member == self.group.own);
                     let state = slot.state();
-                    let instance = open(&state);
-                    if instance.is_some()
-                        || !(state.is_held || state.passed.is_some() || (is_expected && state.is_wanted))
-                    {
-                        return instance;
+                    let is_coming = state.is_held || state.passed.is_some() || (is_expected && state.is_wanted);
+                    match open(&state) {
+                        Some(instance) if is_nested || state.nested_waiting == 0 => return Some(instance),
+                        None if !is_coming => return None,
+                        _ => {}
                     }
                 }
-                changed.await;
+                // The table does not say when it expects another member.
+                let _ = timeout(WAIT_MAX, changed).await;
             }
         };
+        let left = from.time_left().unwrap_or(Duration::MAX);
+        let limit = if is_nested { left / 2 } else { WAIT_MAX.min(left / 2) };
         // Boxed, so that the usual request does not carry a timer.
-        Box::pin(tokio::time::timeout(patience(), settled)).await.ok()?
+        Box::pin(timeout(limit, settled)).await.ok()?
+    }
+}
+
+/// Counts a handler's request that waits for a shard to be loaded.
+struct Nested<'a, S: Service>(&'a Slot<S>);
+
+impl<'a, S: Service> Nested<'a, S> {
+    fn new(slot: &'a Slot<S>) -> Self {
+        slot.state().nested_waiting += 1;
+        Self(slot)
+    }
+}
+
+impl<S: Service> Drop for Nested<'_, S> {
+    fn drop(&mut self) {
+        self.0.update(|state| state.nested_waiting -= 1);
     }
 }
 
@@ -244,6 +271,7 @@ impl<S: Service> Slot<S> {
             is_held: false,
             is_receiving: false,
             is_asked: false,
+            nested_waiting: 0,
             load_failed_at: None,
             pause: Duration::ZERO,
             instance: None,

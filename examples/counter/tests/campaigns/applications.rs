@@ -33,6 +33,13 @@ fn drawn_services_keep_every_invariant() {
     simulation(None).seeds(0..10).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// In these, a retry or a stand-in can get ahead of the request that waits for a cycle's shard to be loaded again.
+#[test]
+fn the_reload_after_a_cycle_costs_no_other_request() {
+    let seeds = [70_156, 70_215, 70_235, 70_279, 70_339, 70_461, 70_497];
+    simulation(None).seeds(seeds).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn each_planted_collapse_is_found() {
     for (bug, invariant) in [
