@@ -33,6 +33,8 @@ pub static HAPROXY: Tool = Tool::new("haproxy", "haproxy -v");
 pub static CURL: Tool = Tool::new("curl", "curl --version");
 /// Reads JSON in recipes.
 pub static JQ: Tool = Tool::new("jq", "jq --version");
+/// Finds the workers of HAProxy.
+pub static PGREP: Tool = Tool::new("pgrep", "command -v pgrep");
 /// Gives a command a terminal.
 pub static SCRIPT: Tool = Tool::new("`script` of util-linux", "script --version");
 
