@@ -62,6 +62,16 @@ pub(crate) enum Task {
     },
     /// Test clusters of many real processes on real networks with real faults
     Integration(IntegrationArgs),
+    /// Leave agents, recipes, watches and held locks nearly idle, and check that nothing is lost or grows; needs Linux,
+    /// Python 3.11, HAProxy, curl and jq, and is not part of the gate
+    Idle {
+        /// How long to run, in whole minutes
+        #[arg(long, value_name = "TIME", default_value = "2h", value_parser = humantime::parse_duration)]
+        duration: Duration,
+        /// The binary `cluster` [default: that of the tests]
+        #[arg(long, value_name = "FILE")]
+        agent: Option<PathBuf>,
+    },
     /// Run benchmarks, each next to a baseline
     Bench {
         /// layer1 (the default), links, keys, manager, membership, raft, sim, or peers (other people's crates), optionally

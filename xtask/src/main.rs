@@ -13,6 +13,7 @@ mod coverage;
 mod crates;
 mod descriptors;
 mod drift;
+mod idle;
 mod integration;
 mod interrupt;
 mod mutants;
@@ -41,6 +42,7 @@ fn main() -> ExitCode {
         Task::Campaigns { args } => tests::campaigns(&root, &args),
         Task::Crypto { library } => tests::crypto(&root, &library),
         Task::Integration(args) => integration::run(&root, &args),
+        Task::Idle { duration, agent } => idle::run(&root, duration, agent),
         Task::Bench { what } => bench::run(&root, &what),
         Task::Sim { args } => sim::run(&root, &args),
         Task::Examples => tests::examples(&root),
