@@ -6,6 +6,7 @@ mod exit;
 mod job;
 mod term;
 
+use std::convert::Infallible;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,6 +20,9 @@ use exit::LockError;
 use job::{Job, Signals, is_from_keyboard};
 pub(crate) use job::{become_command, delegate_to_watcher};
 use term::Term;
+
+/// How often an agent that is away is asked for the rest of `--hold-at-least`.
+const RETAKE_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn lock(agent: &Agent, args: LockArgs) -> Result<ExitCode, Failure> {
     let outcome = run(agent, &args).await;
@@ -48,11 +52,29 @@ async fn run(agent: &Agent, args: &LockArgs) -> Result<ExitCode, LockError> {
         tokio::select! {
             biased;
             signal = signals.next() => is_cancelled |= is_from_keyboard(signal),
-            _ = term.changed() => {}
             () = sleep(least.saturating_sub(began.elapsed())) => {}
+            never = keep(agent, args, term) => match never {},
         }
     }
     if is_cancelled { Err(LockError::Cancelled) } else { Ok(code) }
+}
+
+/// Holds the name after the job. A term cannot outlast its agent or its roster, so the name is taken again after those.
+async fn keep<'a>(agent: &'a Agent, args: &'a LockArgs, mut term: Term<'a>) -> Infallible {
+    loop {
+        let (term::Change::Stopping(why) | term::Change::Lost(why)) = term.changed().await;
+        drop(term);
+        tracing::warn!(
+            "the lock {:?} has ended within --hold-at-least, so another machine may repeat the job until it is taken again: {why}",
+            args.name
+        );
+        term = loop {
+            sleep(RETAKE_INTERVAL).await;
+            if let Ok(term) = Term::acquire(agent, args).await {
+                break term;
+            }
+        };
+    }
 }
 
 /// Returns when whatever is left of the job is to be killed.
@@ -65,7 +87,7 @@ async fn supervise(job: &mut Job, term: &mut Term<'_>, signals: &mut Signals, ki
             biased;
             code = job.ended() => break code,
             change = term.changed() => match change {
-                term::Change::Lost(why) => return Ending::Lost(why),
+                term::Change::Lost(why) => return Ending::Lost(given_up.unwrap_or(why)),
                 term::Change::Stopping(why) => {
                     given_up = Some(why);
                     job.ask_to_end();

@@ -1,6 +1,7 @@
 //! The command of `cluster lock` and all its descendants, on Linux. This runs in the [`watcher`].
 
 mod descendants;
+mod tree;
 mod watcher;
 
 use std::ops::ControlFlow;

@@ -3,7 +3,7 @@
 
 use std::io::Write as _;
 use std::net::TcpListener;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use outside_tools::skip_without;
@@ -193,4 +193,28 @@ fn ctrl_c_stops_a_script_whether_its_step_runs_waits_or_keeps_the_lock() {
         assert!(!dir.join("went-on").exists(), "{step}");
     }
     assert_eq!(voter.lock(&[], "exit 130").wait().0, Some(130), "a code is no signal");
+}
+
+#[test]
+fn killing_a_job_reads_nothing_about_the_other_processes_of_the_machine() {
+    const BYSTANDERS: u64 = 500;
+    let voter = Voter::start();
+    let bystander = |_| KilledOnDrop(Command::new("sleep").arg("100").spawn().expect("it starts"));
+    let _bystanders = Vec::from_iter((0..BYSTANDERS).map(bystander));
+    // The kernel adds the reads of a process that has ended to those of its parent.
+    let counting = ["sh", "-c", r#""$0" "$@"; sed -n 's/^syscr: //p' /proc/$$/io"#];
+    let (_, said, errors) =
+        started(voter.command(&counting, &["--kill-after", "100ms"], "timeout 20 sleep 20 &")).wait();
+    let reads = said[0].as_u64().expect("a number");
+    assert!(reads < BYSTANDERS, "{reads} reads");
+    assert!(errors.contains("are killed"), "{errors}");
+}
+
+#[test]
+fn a_job_that_outlasts_its_agents_shutdown_is_told_so() {
+    let voter = Voter::start();
+    let mut deaf = voter.lock(&[], r#"trap '' TERM; echo \"held\"; sleep 20"#);
+    says(&mut deaf, "held");
+    voter.agent.signal(Signal::TERM);
+    deaf.until_error("the command was killed: the agent is shutting down");
 }

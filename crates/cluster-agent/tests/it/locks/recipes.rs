@@ -54,6 +54,29 @@ fn a_python_program_keeps_its_lock_or_learns_that_it_is_lost() {
 }
 
 #[test]
+fn a_cron_job_whose_agent_restarts_warns_and_keeps_the_rest_of_its_time() {
+    let voter = super::Voter::start();
+    let socket = format!("{}/admin", voter.site.dir.path().display());
+    let start = || voter.site.agent("member", &["--profile", "local", "--admin", &socket, "--join", &voter.agent.bind]);
+    let member = start();
+    let mut command = cluster_command();
+    command.args(["lock", "job", "--admin", &socket, "--hold-at-least", "100s", "--", "sh", "-c", "echo $$"]);
+    let mut cron = started(command);
+    let job = format!("/proc/{}", cron.until("its id", |_| true));
+    crate::saved::eventually("the job has ended", || !Path::new(&job).exists());
+    member.signal(Signal::TERM);
+    member.wait();
+    cron.until_error("another machine may repeat the job");
+
+    let _restarted = start();
+    within(TIMEOUT, || has(text(&cluster(&["leaders", "--admin", &socket]).stdout), "job is led by member"));
+    assert_eq!(voter.lock(&["--try"], "true").wait().0, Some(75));
+    cron.signal(Signal::TERM);
+    let (code, said, _) = cron.wait();
+    assert_eq!((code, said.len()), (Some(0), 1));
+}
+
+#[test]
 fn a_cron_job_on_every_machine_runs_once() {
     let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/locks.md")).expect("a page");
     let line = manual.lines().find_map(|line| line.split_once("* root cluster ")).expect("a line of a crontab").1;

@@ -1,7 +1,6 @@
 //! A child process and all that descend from it. This process is their subreaper, so none can leave the tree, whatever
 //! group, session or user it takes, and all have ended exactly when no child is left.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus};
@@ -10,11 +9,12 @@ use std::time::Duration;
 use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use procfs::process::{Process, Stat, all_processes};
+use procfs::process::{Process, Stat};
 use rustix::process::{WaitOptions, wait};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::timeout;
 
+use super::tree;
 use crate::Failure;
 
 /// A process can fork between the search and the signal, so both are repeated: for a second in all.
@@ -95,18 +95,7 @@ impl Descendants {
 
     /// Parents come before their children, so that a shell is ended before it can begin its next step.
     pub(super) fn list(&self) -> Vec<Stat> {
-        let mut by_parent: BTreeMap<i32, Vec<Stat>> = BTreeMap::new();
-        for stat in all_processes().into_iter().flatten().filter_map(|process| process.ok()?.stat().ok()) {
-            by_parent.entry(stat.ppid).or_default().push(stat);
-        }
-        let mut found = by_parent.remove(&Pid::this().as_raw()).unwrap_or_default();
-        found.retain(|stat| stat.starttime >= self.began);
-        let mut visited = 0;
-        while let Some(parent) = found.get(visited) {
-            found.extend(by_parent.remove(&parent.pid).unwrap_or_default());
-            visited += 1;
-        }
-        found
+        tree::descendants(self.began)
     }
 
     /// Collects the children that have ended, and returns whether any is left.
