@@ -5,6 +5,7 @@ use std::time::Duration;
 use cluster_manager::NodeId;
 use serde::Deserialize;
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 
 use super::ask::AdminRequest;
 use super::{Agent, parsed, print};
@@ -14,6 +15,8 @@ use crate::{Failure, list};
 
 /// A recovery waits out the longest lease, which only the agent knows.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The answer to `GET /leaders`.
 #[derive(Default, Deserialize)]
@@ -56,6 +59,18 @@ impl Leaders {
         is_lost.then(|| format!("too few voters answer; missing: {}", missing.join(",")))
     }
 
+    /// The roster in force, if it is the wanted one (by default the agent's own) and no voter is missing.
+    fn complete_roster(&self, wanted: Option<&[String]>) -> Result<String, Failure> {
+        let Some(Quorum { in_force, missing, .. }) = &self.quorum else {
+            return Err(Failure::new("this agent does not follow the voters: ask a voter of version 0.4 or later"));
+        };
+        let wanted = wanted.or(self.roster.as_deref());
+        match in_force {
+            Some(roster) if missing.is_empty() && wanted.is_none_or(|it| it == roster) => Ok(plain(&roster.join(","))),
+            _ => Err(Failure::new(plain(&format!("{}; see `cluster health`", self.roster_lines().join("; "))))),
+        }
+    }
+
     fn roster_lines(&self) -> Vec<String> {
         let given = self.roster.as_ref().map(|voters| format!("this agent was given the roster {}", voters.join(",")));
         let Some(Quorum { in_force, missing, .. }) = &self.quorum else {
@@ -86,19 +101,35 @@ pub(crate) async fn leaders(agent: &Agent, args: MembersArgs) -> Result<(), Fail
 }
 
 pub(crate) async fn roster(agent: &Agent, args: RosterArgs) -> Result<(), Failure> {
-    let voters: Vec<&str> = args.roster.voters().iter().map(|voter| voter.as_str()).collect();
-    AdminRequest::post("/roster", Some(json!({ "roster": voters }))).of(agent).await?.success()?;
-    for voter in args.roster.voters() {
-        super::kv::warn_if_unknown(agent, voter).await;
+    if let Some(roster) = &args.roster {
+        AdminRequest::post("/roster", Some(json!({ "roster": names(roster.voters()) }))).of(agent).await?.success()?;
+        for voter in roster.voters() {
+            super::kv::warn_if_unknown(agent, voter).await;
+        }
+        print(&format!(
+            "{roster} comes into force when all its voters and a majority of the old roster have it; change --roster, too\n"
+        ))?;
     }
-    print(&format!(
-        "{} comes into force when all its voters and a majority of the old roster have it; change --roster, too\n",
-        args.roster
-    ))
+    let Some(limit) = args.wait else { return Ok(()) };
+    let wanted = args.roster.map(|roster| names(roster.voters()));
+    let began = Instant::now();
+    loop {
+        // An agent that does not answer may be starting.
+        match Leaders::of(agent).await.and_then(|leaders| leaders.complete_roster(wanted.as_deref())) {
+            Ok(roster) => return print(&format!("{roster} is in force, and all its voters vote\n")),
+            Err(why) if began.elapsed() >= *limit => {
+                return Err(Failure::new(format!("the voters are not ready after {limit}: {why}")));
+            }
+            Err(_) => sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+fn names(nodes: &[NodeId]) -> Vec<String> {
+    nodes.iter().map(NodeId::to_string).collect()
 }
 
 pub(crate) async fn recover(agent: &Agent, args: RecoverArgs) -> Result<(), Failure> {
-    let names = |nodes: &[NodeId]| Vec::from_iter(nodes.iter().map(NodeId::to_string));
     let body = json!({
         "roster": names(args.roster.voters()),
         "stopped": names(&list::all(args.stopped)),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::agent::{Agent, Site, cluster, cluster_command, cluster_command_by, text};
+use crate::agent::{Agent, Site, TIMEOUT, cluster, cluster_command, cluster_command_by, has, text, within};
 
 /// The pause budget of the profile `local`.
 pub(crate) const P: Duration = Duration::from_secs(2);
@@ -129,4 +129,27 @@ fn a_lock_needs_a_roster_with_its_agent_and_a_valid_name() {
     assert!(ask(&["roster", "n1"]).status.success());
     assert!(error(&["lock", "", "--", "true"]).contains("a name has 1 to 128 bytes"));
     assert!(ask(&["lock", "job", "--timeout", "20s", "--", "true"]).status.success());
+}
+
+#[test]
+fn roster_waits_for_its_voters_in_any_order_and_names_what_is_missing() {
+    const ALL: &str = "db7,db8,db9,db10,db11";
+    let site = Site::new("demo");
+    let first = site.agent("db7", &[&VOTERS[..5], &["db7"]].concat());
+    let roster = |args: &[&str]| {
+        let done = cluster(&[&["roster", "--admin", admin(&first)], args].concat());
+        (done.status.code(), text(&done.stderr))
+    };
+    assert_eq!(roster(&["--wait", "30s"]), (Some(0), String::new()));
+    for args in [&[ALL, "--wait", "300ms"][..], &["--wait", "0s"]] {
+        let (code, errors) = roster(args);
+        assert!(code == Some(1) && errors.contains("which is not in force"), "{errors}");
+    }
+
+    let start = |name| site.agent(name, &[&VOTERS[..5], &[ALL, "--join", &first.bind]].concat());
+    let mut others = Vec::from_iter(ALL.split(',').skip(1).map(start));
+    assert_eq!(roster(&[ALL, "--wait", "30s"]).0, Some(0));
+    others.truncate(2);
+    assert!(cluster(&["lock", "job", "--try", "--admin", admin(&first), "--", "true"]).status.success());
+    within(TIMEOUT, || has(roster(&["--wait", "0s"]).1, "missing: db10,db11"));
 }
