@@ -1,6 +1,7 @@
 //! `cluster lock` between agents as processes.
 
 mod clients;
+mod flock;
 mod processes;
 mod recipes;
 
