@@ -1,5 +1,6 @@
 //! `cluster kv`: the keys of the members.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{IsTerminal as _, Read as _, stdout};
 
@@ -15,6 +16,9 @@ use crate::Failure;
 use crate::cli::{KvCommand, KvGetArgs, KvSetArgs};
 use crate::plain::{plain, plain_lines};
 use crate::spans::millis;
+
+/// Up to this many keys are read one by one, because their common prefix may match far more.
+const LOOKUPS_MAX: usize = 16;
 
 pub(crate) async fn kv(agent: &Agent, command: KvCommand) -> Result<(), Failure> {
     let batch = match command {
@@ -36,10 +40,13 @@ pub(crate) async fn kv(agent: &Agent, command: KvCommand) -> Result<(), Failure>
 /// Names the keys that only other members have, because removing them here does nothing.
 async fn warn_of_foreign_keys(agent: &Agent, keys: &[String]) -> Result<(), Failure> {
     let health: Value = parsed(&AdminRequest::get("/healthz").of(agent).await?.body)?;
-    for key in keys {
-        if holder_of(agent, key, health["node"].as_str()).await?.is_none()
-            && let Some(holder) = holder_of(agent, key, None).await?
-        {
+    let mut keys = BTreeSet::from_iter(keys.iter().map(String::as_str));
+    for own in look_up(agent, &keys, health["node"].as_str()).await? {
+        keys.remove(own.key.as_str());
+    }
+    for Entry { key, node, .. } in look_up(agent, &keys, None).await? {
+        if keys.remove(key.as_str()) {
+            let holder = plain(&node);
             tracing::warn!(
                 "the key {key:?} is not removed: it belongs to {holder}, and only that member can remove it"
             );
@@ -48,11 +55,26 @@ async fn warn_of_foreign_keys(agent: &Agent, keys: &[String]) -> Result<(), Fail
     Ok(())
 }
 
-/// The first member that has the key; with `node`, only that one counts.
-async fn holder_of(agent: &Agent, key: &str, node: Option<&str>) -> Result<Option<String>, Failure> {
-    let query = [("key", Some(key.to_owned())), ("node", node.map(str::to_owned)), ("limit", Some("1".to_owned()))];
-    let entries: Vec<Entry> = parsed(&AdminRequest::get(with_query("/kv", &query)).of(agent).await?.success()?)?;
-    Ok(entries.first().map(|entry| plain(&entry.node)))
+/// An entry for each of the keys that exists, and perhaps other entries. With `node`, only that member counts.
+async fn look_up(agent: &Agent, keys: &BTreeSet<&str>, node: Option<&str>) -> Result<Vec<Entry>, Failure> {
+    let read = async |by, text: &str, limit: Option<&str>| {
+        let query =
+            [(by, Some(text.to_owned())), ("node", node.map(str::to_owned)), ("limit", limit.map(str::to_owned))];
+        parsed::<Vec<Entry>>(&AdminRequest::get(with_query("/kv", &query)).of(agent).await?.success()?)
+    };
+    if keys.len() > LOOKUPS_MAX {
+        return read("prefix", &common_prefix(keys), None).await;
+    }
+    let mut entries = Vec::new();
+    for key in keys {
+        entries.extend(read("key", key, Some("1")).await?);
+    }
+    Ok(entries)
+}
+
+fn common_prefix(keys: &BTreeSet<&str>) -> String {
+    let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return String::new() };
+    first.chars().zip(last.chars()).map_while(|(a, b)| (a == b).then_some(a)).collect()
 }
 
 fn batch(args: KvSetArgs) -> Result<Value, Failure> {

@@ -4,9 +4,10 @@ use std::process::Stdio;
 
 use rustix::process::Signal;
 use serde_json::json;
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::admin::{get, http};
-use crate::agent::{Agent, Site, cluster, cluster_command, text};
+use crate::agent::{Agent, Site, TIMEOUT, cluster, cluster_command, has, text, within};
 
 #[test]
 fn keys_are_set_read_watched_and_removed_and_all_members_are_asked() {
@@ -56,6 +57,37 @@ fn keys_are_set_read_watched_and_removed_and_all_members_are_asked() {
     assert!(code == Some(1) && words.starts_with("n1: hello\nn2 did not answer: "), "{words}");
     agents[1].signal(Signal::KILL);
     watch.until("the departure", |line| line["removed"] == json!(["web/a b&last"]) && line["departed"] == true);
+}
+
+#[test]
+fn removing_2000_keys_takes_a_few_requests_and_still_names_a_foreign_one() {
+    let site = Site::new("prod");
+    let agents = site.cluster(2, &["--admin", "127.0.0.1:0"]);
+    let [n1, n2] = [0, 1].map(|i| agents[i].admin.clone().expect("an admin address"));
+    let keys = Vec::from_iter((0..2_000).map(|i| format!("web/{i}")));
+    let set = serde_json::Map::from_iter(keys[..1_900].iter().map(|key| (key.clone(), json!("1"))));
+    assert_eq!(http(&n1, "POST", "/kv", &json!({ "set": set }).to_string()).0, 204);
+    assert_eq!(http(&n2, "POST", "/kv", r#"{"set": {"web/0": "", "web/1999": "", "web/19x": ""}}"#).0, 204);
+    within(TIMEOUT, || has(get(&n1, "/kv?node=n2").1, "web/1999"));
+
+    // Each connection carries one request.
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let proxy = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port");
+    let address = proxy.local_addr().expect("an address").to_string();
+    let upstream = n1.clone();
+    runtime.spawn(async move {
+        for _request in 0..4 {
+            let (mut client, _) = proxy.accept().await.expect("a client");
+            let mut agent = TcpStream::connect(&upstream).await.expect("the agent answers");
+            // The client reports a broken connection.
+            let _ = tokio::io::copy_bidirectional(&mut client, &mut agent).await;
+        }
+    });
+    let done = cluster_command().args(["kv", "del", "--admin", &address]).args(&keys).output().expect("it runs");
+    let errors = text(&done.stderr);
+    assert!(done.status.success(), "four requests were not enough: {errors}");
+    assert!(errors.lines().count() == 1 && errors.contains("\"web/1999\" is not removed"), "{errors}");
+    assert_eq!(get(&n1, "/kv?node=n1").1, "[]");
 }
 
 #[test]
