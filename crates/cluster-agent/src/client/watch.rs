@@ -4,13 +4,15 @@
 //! cannot speak for the other members. So an agent that restarts never shows the command an empty cluster.
 
 use std::convert::Infallible;
-use std::process::Stdio;
+use std::io;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
+use hyper::body::Bytes;
 use serde_json::{Map, Value};
 use tokio::io::AsyncWriteExt as _;
-use tokio::process::{Child, Command};
+use tokio::process::{Child, ChildStdin, Command};
 
 use super::ask::{AdminRequest, Streaming, with_query};
 use super::{Agent, parsed};
@@ -38,19 +40,41 @@ pub(crate) async fn watch(agent: &Agent, args: WatchArgs) -> Result<(), Failure>
         () = stop.asked() => {}
         failure = watcher.run() => return Err(failure),
     }
-    // A command that has all its input may finish, unless a second signal comes.
-    if let Some(mut running) = watcher.running.take_if(|child| child.stdin.is_none()) {
+    // The command may finish, unless a second signal comes.
+    if let Some(running) = &mut watcher.running {
         tokio::select! {
             biased;
-            () = stop.asked() => {}
-            _ = running.wait() => {}
+            () = stop.asked() => {
+                // Killed before its input is closed, so that it never takes a part for the whole.
+                let _ = running.child.kill().await;
+            }
+            _ = running.finish() => {}
         }
     }
-    // Killed before its input is closed, so that it never takes a part for the whole.
-    if let Some(running) = &mut watcher.running {
-        let _ = running.kill().await;
-    }
     Ok(())
+}
+
+/// One run of the command.
+struct Run {
+    child: Child,
+    stdin: Option<ChildStdin>,
+    unwritten: Bytes,
+}
+
+impl Run {
+    /// Cancel safe.
+    async fn finish(&mut self) -> io::Result<ExitStatus> {
+        if let Some(stdin) = &mut self.stdin {
+            // A command need not read its input, and may leave it open in a daemon that never does.
+            tokio::select! {
+                biased;
+                _ = stdin.write_all_buf(&mut self.unwritten) => {}
+                _ = self.child.wait() => {}
+            }
+        }
+        self.stdin = None;
+        self.child.wait().await
+    }
 }
 
 struct Watcher<'a> {
@@ -58,7 +82,7 @@ struct Watcher<'a> {
     changes_path: String,
     list_path: String,
     command: Command,
-    running: Option<Child>,
+    running: Option<Run>,
     /// The list that the command has last handled with success.
     handled: Option<Vec<Map<String, Value>>>,
     /// The last warning, which is not repeated.
@@ -116,7 +140,7 @@ impl<'a> Watcher<'a> {
             if self.handled.as_ref() != Some(&list) {
                 // A run that fails may have done half of its work, so the next one is due whatever the list is then.
                 self.handled = None;
-                self.run_command(&[&body[..], b"\n"].concat()).await?;
+                self.run_command([&body[..], b"\n"].concat().into()).await?;
                 self.handled = Some(list);
             }
             self.warning.clear();
@@ -124,16 +148,12 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    async fn run_command(&mut self, input: &[u8]) -> Result<(), Interruption> {
+    async fn run_command(&mut self, input: Bytes) -> Result<(), Interruption> {
         let program = self.command.as_std().get_program().display().to_string();
         let fatal = |e| Interruption::Fatal(Failure::new(format!("{program} cannot be run: {e}")));
-        let child = self.running.insert(self.command.spawn().map_err(fatal)?);
-        if let Some(stdin) = &mut child.stdin {
-            // A command need not read its input.
-            let _ = stdin.write_all(input).await;
-        }
-        // This closes the input.
-        let status = child.wait().await.map_err(fatal)?;
+        let mut child = self.command.spawn().map_err(fatal)?;
+        let run = self.running.insert(Run { stdin: child.stdin.take(), child, unwritten: input });
+        let status = run.finish().await.map_err(fatal)?;
         self.running = None;
         if status.success() { Ok(()) } else { Err(Failure::new(format!("{program} has failed ({status})")).into()) }
     }

@@ -179,6 +179,23 @@ fn watch_runs_its_command_for_each_change_and_again_after_a_failure() {
 }
 
 #[test]
+fn watch_treats_a_list_that_fills_the_pipe_like_a_short_one() {
+    let site = Site::new("prod");
+    let a = site.agent("a", &ADMIN);
+    for key in 0..4 {
+        run(&a, &["kv", "set", &format!("web/{key}={}", "x".repeat(60_000))]);
+    }
+    let watch = |script| spawn(&a, &["watch", "--prefix", "web/", "--", "sh", "-c", script]);
+    let (code, lists, _) = watch("kill $PPID; cat").wait();
+    assert_eq!((code, lists.first().map(nodes)), (Some(0), Some(vec!["a"; 4])), "a signal lets the command finish");
+
+    let mut unread = watch("exec 3<&0; while kill -0 $PPID; do sleep 1; done & echo 1");
+    unread.until("the first run", |_| true);
+    run(&a, &["kv", "del", "web/0"]);
+    unread.until_from(1, "the next run, although a daemon has the input of the first", |_| true);
+}
+
+#[test]
 fn errors_are_short_json_and_bodies_are_read_as_they_are_meant() {
     let agent = Site::new("prod").agent("a", &ADMIN);
     let admin = admin(&agent);
