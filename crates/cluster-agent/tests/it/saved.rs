@@ -374,3 +374,14 @@ fn the_openssl_recipe_runs_as_written() {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     assert_eq!(Agent::new("db-1", command).until("ready", |_| true)["node"], "db-1");
 }
+
+#[test]
+fn a_state_file_is_written_behind_its_symbolic_link() {
+    let site = Site::new("prod");
+    let link = site.dir.path().join("state.json");
+    std::fs::create_dir(site.dir.path().join("disk")).expect("made");
+    std::os::unix::fs::symlink("disk/state.json", &link).expect("linked");
+    let _agent = site.agent("a", &["--profile", "local", "--roster", "a", "--state", link.to_str().expect("a path")]);
+    eventually("the state is written", || link.exists());
+    assert!(link.is_symlink());
+}

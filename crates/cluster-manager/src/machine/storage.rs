@@ -97,7 +97,7 @@ pub trait Storage: Send + Sync + fmt::Debug {
 /// The longest file that is read, in MiB: the state of 400,000 members.
 const FILE_MIB_MAX: u64 = 64;
 
-/// The disk of this machine. It reads files of up to 64 MiB.
+/// The disk of this machine. It reads files of up to 64 MiB, and follows symbolic links.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemStorage;
 
@@ -115,6 +115,7 @@ impl Storage for SystemStorage {
     }
 
     fn set_aside(&self, path: &Path) -> io::Result<PathBuf> {
+        let path = &resolved(path);
         let free = |n: u32| {
             let candidate = path.with_extension(if n == 0 { "damaged".to_owned() } else { format!("damaged-{n}") });
             (!candidate.exists()).then_some(candidate)
@@ -127,11 +128,29 @@ impl Storage for SystemStorage {
     }
 
     fn remove_unfinished(&self, path: &Path) -> io::Result<usize> {
-        replacing::remove_unfinished(&SystemFiles, path)
+        replacing::remove_unfinished(&SystemFiles, &resolved(path))
     }
 }
 
 /// Replaces a file on the disk of this machine, on the caller's thread.
 pub(crate) fn replace_now(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    replacing::replace(&SystemFiles, path, bytes)
+    replacing::replace(&SystemFiles, &resolved(path), bytes)
+}
+
+/// The file that a link names, which need not exist yet. Renaming onto the link would leave an outdated file behind it.
+fn resolved(path: &Path) -> PathBuf {
+    /// As in Linux. Links can form a circle.
+    const LINKS_MAX: usize = 40;
+
+    let mut path = path.to_owned();
+    // A device, such as `/dev/null`, must not be replaced.
+    if path.metadata().is_ok_and(|target| !target.is_file()) {
+        return path;
+    }
+    for _ in 0..LINKS_MAX {
+        let Ok(target) = path.read_link() else { break };
+        path.pop();
+        path.push(target);
+    }
+    path
 }
