@@ -41,7 +41,7 @@ kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir certs --bind-addr
 } >/dev/null
 eventually kubectl get --raw /readyz
 kube-controller-manager --kubeconfig config --leader-elect=false --secure-port 0 \
-  --controllers serviceaccount,deployment,replicaset,statefulset >controllers.log 2>&1 &
+  --controllers serviceaccount,deployment,replicaset,statefulset,disruption >controllers.log 2>&1 &
 kube-apiserver --version
 
 for file in "$manifests"/*.yaml; do
@@ -53,3 +53,40 @@ for file in "$manifests"/*.yaml; do
   eventually has_three_pods "$name"
   echo "ok    $name.yaml is accepted, and its three pods are made"
 done
+
+# From here on, this script reports the voters' readiness, as a kubelet would.
+kubectl config set-context check --namespace voters
+report() {
+  kubectl patch pod "$1" --subresource status -p '{"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "'"$2"'"}]}}'
+}
+uids() { kubectl get pods "$@" -o 'jsonpath={range .items[*]}{.metadata.uid}{"\n"}{end}'; }
+is_observed() { kubectl get statefulset voter -o 'jsonpath={.metadata.generation} {.status.observedGeneration}' | grep -x '\(.*\) \1'; }
+
+kubectl patch statefulset voter -p '{"spec": {"minReadySeconds": 0}}'
+report voter-0 False
+report voter-1 True
+report voter-2 True
+majority=$(uids voter-1 voter-2)
+kubectl rollout restart statefulset voter
+eventually is_observed
+[ "$(uids voter-1 voter-2)" = "$majority" ]
+(TIMEOUT=5 sh "$manifests/restart.sh" voter 2>&1 || true) | grep 'stopped at voter-0'
+[ "$(uids voter-1 voter-2)" = "$majority" ]
+echo "ok    while a voter is down, a restart leaves the other two alone"
+
+before=$(uids)
+while sleep 1; do
+  for pod in $(kubectl get pods --field-selector status.phase=Pending -o 'jsonpath={.items[*].metadata.name}'); do
+    report "$pod" True || true
+  done
+done >kubelet.log 2>&1 &
+sh "$manifests/restart.sh" voter
+[ "$(uids | grep -cvxF "$before")" = 3 ]
+echo "ok    otherwise it replaces all three"
+
+kubectl create namespace upgrade
+kubectl config set-context check --namespace upgrade
+grep -v updateStrategy "$manifests/voters.yaml" | kubectl apply --server-side -f -
+grep '^kubectl patch statefulset voter' "$manifests/../README.md" | sh
+kubectl apply --server-side -f "$manifests/voters.yaml"
+echo "ok    after the README's patch, voters with rolling updates accept the manifest"

@@ -3,7 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: cluster
-  labels: { app: cluster }
+  labels: { app: cluster, app.kubernetes.io/part-of: cluster }
 spec:
   clusterIP: None
   # Agents must find each other before they are ready.

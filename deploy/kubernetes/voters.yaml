@@ -3,7 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: voter
-  labels: { app: cluster-voter }
+  labels: { app: cluster-voter, app.kubernetes.io/part-of: cluster }
 spec:
   clusterIP: None
   # Agents must find each other before they are ready.
@@ -33,6 +33,8 @@ spec:
   replicas: 3
   # After a power cut a pod waits for the members in its state file, so all must start at once.
   podManagementPolicy: Parallel
+  # A rolling update would stop a voter while another is down. restart.sh replaces the pods instead.
+  updateStrategy: { type: OnDelete }
   # Longer than the pause budget, so that a restarted voter votes before the next one goes, whatever its version.
   minReadySeconds: 20
   selector:
