@@ -122,11 +122,30 @@ ip link add eth0 up type bridge
 ip addr add 10.77.0.1/16 dev eth0
 systemctl start cluster-agent
 /cluster members | grep -F 10.77.0.1:7946
+# The service socket is set up once, and tried after the next boot.
+echo CLUSTER_BIND=127.0.0.1:7946 >>/etc/cluster/agent.env
+groupadd --system cluster-services
+install -D -m 644 /root/service-socket.conf -t /etc/systemd/system/cluster-agent.service.d/
+mv /root/try-after-reboot /root/try
+touch /root/done
+TRY
+  cp systemd/service-socket.conf "$root/root"
+  cat >"$root/root/try-after-reboot" <<'TRY'
+export CLUSTER_ADMIN=/run/cluster/service
+as_nobody() { setpriv --reuid nobody --regid nogroup --groups "$@"; }
+trap 'journalctl -u cluster-agent --no-pager | tail -n 20' ERR
+for verb in start restart; do
+  systemctl $verb cluster-agent
+  as_nobody cluster-services /cluster kv set a=1
+done
+as_nobody nogroup /cluster kv set a=1 2>&1 | grep 'is restricted'
+as_nobody cluster-services /cluster members --admin /run/cluster/admin 2>&1 | grep 'is restricted'
 touch /root/done
 TRY
 }
 
 unit_runs() {
+  rm -f "$work"/root/root/{done,said}
   container --boot -- --unit=try.service >/dev/null
   [ -e "$work/root/root/done" ] || { cat "$work/root/root/said"; return 1; }
 }
@@ -138,6 +157,7 @@ fi
 if able "systemd: the agent runs as a service" "$cluster" systemd-nspawn ip; then
   if make_root >/dev/null 2>&1 && container /bin/true >/dev/null; then
     check "systemd: the agent runs as a service" unit_runs
+    check "systemd: the service socket works after a reboot" unit_runs
   else
     skipped=$((skipped + 1))
     echo "skip  systemd: the agent runs as a service: no container can be started here, which needs root"
@@ -181,7 +201,7 @@ able "kubernetes: the secret" "$cluster" kubectl && check "kubernetes: the secre
 
 # --- Python
 
-python=(recipes/cluster_lock.py ../bench/leader/handover.py)
+python=(recipes/cluster_lock.py ../bench/leader/handover.py ../crates/cluster-agent/tests/idle/*.py)
 able "python: ruff" ruff && check "python: ruff" ruff check --no-cache --target-version py310 "${python[@]}" ../crates/cluster-agent/tests/openapi
 able "python: mypy" mypy && check "python: mypy" timeout 120 mypy --strict --cache-dir /dev/null "${python[@]}"
 

@@ -8,10 +8,14 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     CARGO_PROFILE_DIST_STRIP=true cargo build --profile dist --locked --features full \
     && install -D target/dist/cluster /image/usr/bin/cluster \
     && install -D -m 644 -t /image/usr/share/doc/cluster LICENSE-MIT LICENSE-APACHE \
+    && mkdir /empty \
     && ldd target/dist/cluster | grep -o '/[^ ]*' | xargs cp -L --parents -t /image
 
 FROM scratch
 COPY --from=build /image /
+# A new volume takes the owner of its directory.
+COPY --from=build --chown=65532:65532 /empty /state
+COPY --from=build --chown=65532:65532 /empty /run/cluster
 USER 65532:65532
 ENV PATH=/usr/bin CLUSTER_ADMIN=127.0.0.1:8001
 STOPSIGNAL SIGTERM
