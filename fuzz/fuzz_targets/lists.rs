@@ -1,9 +1,9 @@
 //! Any text as the value of a flag or a variable.
 #![no_main]
 
-// The agent is a program, so its reader cannot be imported.
+// Importing the crate would build an HTTP server for one parser.
 #[expect(dead_code, reason = "the agent uses the rest")]
-#[path = "../../crates/cluster-agent/src/list.rs"]
+#[path = "../../crates/cluster-admin/src/list.rs"]
 mod list;
 
 libfuzzer_sys::fuzz_target!(|text: &str| {

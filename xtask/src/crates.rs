@@ -9,7 +9,7 @@ use crate::shell::{output, run};
 
 /// The crates and arguments to build with. Crates that support another cryptography library are built with all features
 /// except that one: the validated library needs CMake and Go, and `cargo xtask crypto` tests it.
-const ALONE: [(&str, &[&str]); 22] = [
+const ALONE: [(&str, &[&str]); 23] = [
     ("cluster-sites", &["--all-features"]),
     ("cluster-types", &[]),
     ("cluster-failure", &[]),
@@ -24,6 +24,7 @@ const ALONE: [(&str, &[&str]); 22] = [
     ("cluster-pool", &["--features", "mock,qlog,planted"]),
     ("cluster-manager", &[]),
     ("cluster-manager", &["--features", "mock,planted,qlog,dns"]),
+    ("cluster-admin", &[]),
     ("cluster-agent", &[]),
     ("cluster-agent", &["--features", "full"]),
     ("cluster-grpc", &[]),

@@ -1,29 +1,22 @@
 //! The command line and its help.
 
-mod address;
 mod admin;
 mod kv;
 mod locks;
 mod members;
 mod pki;
 mod token;
-mod variables;
 mod verbs;
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use clap::builder::BoolishValueParser;
-use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
-use cluster_manager::{NodeId, Profile, Readiness};
+use clap::error::ErrorKind;
+use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
+pub(crate) use cluster_admin::cli::{AdminAt, AgentArgs, with_port};
+use cluster_manager::NodeId;
 
-use crate::discover::{Discover, Seed};
-use crate::keys::KeyArgs;
-use crate::list::{List, Pairs};
-use crate::plain::{plain, shown};
-pub(crate) use address::{Address, with_port};
-pub(crate) use admin::{AdminArgs, AdminAt, Role};
+use crate::plain::shown;
+pub(crate) use admin::AdminArgs;
 pub(crate) use kv::{KvCommand, KvGetArgs, KvSetArgs};
 pub(crate) use locks::{LockArgs, RecoverArgs, RosterArgs};
 pub(crate) use members::{OwnerArgs, TargetsArgs, WatchArgs};
@@ -55,9 +48,7 @@ impl Cli {
 
     /// Parses the command line and the variables.
     pub(crate) fn from_command_line() -> Self {
-        let (command, args) = variables::applied(Self::whole());
-        let parsed = command.try_get_matches_from(args).and_then(|matches| Self::from_arg_matches(&matches));
-        parsed.map_err(with_plain_values).map_err(variables::named_in).unwrap_or_else(|error| {
+        cluster_admin::cli::parse(Self::whole(), std::env::args_os().collect()).unwrap_or_else(|error| {
             let (said, shown) = (error.to_string(), shown(&error.to_string()));
             match error.kind() {
                 ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => error.exit(),
@@ -68,20 +59,6 @@ impl Cli {
             }
         })
     }
-}
-
-/// Escapes the values that an error quotes: a line break in one would begin a line of its own.
-fn with_plain_values(mut error: clap::Error) -> clap::Error {
-    for kind in [ContextKind::InvalidValue, ContextKind::InvalidArg, ContextKind::InvalidSubcommand] {
-        if let Some(ContextValue::String(value)) = error.get(kind)
-            && plain(value) != *value
-        {
-            error.insert(kind, ContextValue::String(plain(value)));
-            // A tip repeats the value.
-            error.insert(ContextKind::Suggested, ContextValue::None);
-        }
-    }
-    error
 }
 
 #[derive(Debug, Subcommand)]
@@ -161,97 +138,6 @@ pub(crate) enum Command {
     },
     /// Watch real agents on this machine form a cluster, lose one member, and see another one leave.
     Demo(DemoArgs),
-}
-
-/// Flags override the environment, which overrides the file.
-#[derive(Debug, Clone, Default, Args)]
-pub(crate) struct AgentArgs {
-    /// This node's name: 1 to 64 of a-z A-Z 0-9 . _ - [default with a token: the host's name; with --cert: the name in
-    /// the certificate]
-    #[arg(long, env = "CLUSTER_NAME", value_name = "NAME")]
-    pub(crate) name: Option<NodeId>,
-    /// The address to bind, for UDP and TCP; port 0 picks a free port [default with a token: port 7946 of every
-    /// interface]
-    #[arg(long, env = "CLUSTER_BIND", value_name = "IP[:PORT]")]
-    pub(crate) bind: Option<Address>,
-    /// The address that other members dial, if it is not the bound one [default with a token: found by the route to a
-    /// seed]
-    #[arg(long, env = "CLUSTER_ADVERTISE", value_name = "IP[:PORT]")]
-    pub(crate) advertise: Option<Address>,
-    /// A second address at which other members reach this node, such as an IPv6 address in addition to an IPv4 one
-    #[arg(long, env = "CLUSTER_ADVERTISE_ALSO", value_name = "IP[:PORT]")]
-    pub(crate) advertise_also: Option<Address>,
-    /// A member to join through, on port 7946 unless another is given; may be repeated, any one is enough. Polled
-    /// for as long as the agent runs
-    #[arg(long, env = "CLUSTER_JOIN", value_name = "HOST[:PORT]")]
-    pub(crate) join: Vec<List<Seed>>,
-    /// Where to look for other members, for as long as the agent runs: dns:NAME:PORT, srv:NAME or file:PATH
-    #[arg(long, env = "CLUSTER_DISCOVER", value_name = "WHERE")]
-    pub(crate) discover: Vec<List<Discover>>,
-    /// Become ready only after N members have been present, this node included; 1 starts a cluster if no other member
-    /// is found
-    #[arg(long, env = "CLUSTER_EXPECT", value_name = "N")]
-    pub(crate) expect: Option<usize>,
-    /// How much of its cluster the node must reach to stay ready: any (other member), majority, or always
-    /// [default: any]
-    #[arg(long, env = "CLUSTER_READINESS", value_name = "POLICY")]
-    pub(crate) readiness: Option<Readiness>,
-    /// The agents that vote on locks, usually three or five; the same on each of them. `--readiness majority` counts them
-    #[arg(long, env = "CLUSTER_ROSTER", value_name = "NAMES")]
-    pub(crate) roster: Vec<List<NodeId>>,
-    /// Free an agent's locks as soon as a kernel reports that its process has ended; a forged report gives a lock two
-    /// holders [default: false]
-    #[arg(long, env = "CLUSTER_TRUST_KERNEL", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
-    #[arg(value_parser = BoolishValueParser::new())]
-    pub(crate) trust_kernel: Option<bool>,
-    /// Answer admin commands and serve the status page here: on a loopback address, on a socket that only this user can
-    /// open, or both [default with a token: the socket /tmp/cluster-UID/admin]
-    #[arg(long, env = "CLUSTER_ADMIN", value_name = "IP:PORT|PATH")]
-    pub(crate) admin: Vec<List<AdminAt>>,
-    /// What every user of this machine may do through the loopback address [default: read]
-    #[arg(long, env = "CLUSTER_ADMIN_ROLE", value_name = "ROLE")]
-    pub(crate) admin_role: Option<Role>,
-    /// A socket for services: the users in its group may read, write keys and take locks, and nothing else
-    #[arg(long, env = "CLUSTER_SERVICE_SOCKET", value_name = "PATH")]
-    pub(crate) service_socket: Option<PathBuf>,
-    /// A client that may change things from other machines; other clients with a certificate may only read
-    #[arg(long, env = "CLUSTER_OPERATOR", value_name = "CLIENT")]
-    pub(crate) operator: Vec<List<NodeId>>,
-    /// Answer /metrics, /healthz and /readyz here as well, and nothing else: on any address, for anyone
-    #[arg(long, env = "CLUSTER_METRICS", value_name = "IP:PORT")]
-    pub(crate) metrics: Option<SocketAddr>,
-    /// The kind of network that the cluster runs in: lan, wan or local [default: lan]
-    #[arg(long, env = "CLUSTER_PROFILE", value_name = "PROFILE")]
-    pub(crate) profile: Option<Profile>,
-    /// The failure domain of this node
-    #[arg(long, env = "CLUSTER_ZONE", value_name = "ZONE")]
-    pub(crate) zone: Option<String>,
-    /// Metadata that this node publishes; may be repeated, or several with commas between them
-    #[arg(long, env = "CLUSTER_META", value_name = "KEY=VALUE")]
-    pub(crate) meta: Vec<Pairs>,
-    /// Remember the members in this file, to find them again after a restart without seeds. Voters need it
-    #[arg(long, env = "CLUSTER_STATE", value_name = "FILE")]
-    pub(crate) state: Option<PathBuf>,
-    /// Read settings from this TOML file; its keys are the names of the long flags
-    #[arg(long, env = "CLUSTER_CONFIG", value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// The format of the events on standard output [default: text]
-    #[arg(long, env = "CLUSTER_EVENTS", value_name = "FORMAT")]
-    pub(crate) events: Option<EventFormat>,
-    #[command(flatten)]
-    pub(crate) keys: KeyArgs,
-}
-
-/// How events are written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub(crate) enum EventFormat {
-    /// One JSON object per line
-    Json,
-    /// Sentences for people
-    #[default]
-    Text,
-    /// Nothing
-    None,
 }
 
 #[derive(Debug, Clone, Args)]

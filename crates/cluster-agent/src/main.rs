@@ -1,97 +1,24 @@
 //! The `cluster` binary. Every command exits with 0 if it succeeded, 1 if it failed, with the reason, and 2 if it was
 //! not understood.
 
-mod admin;
-mod agent;
-mod cause;
 mod cli;
 mod client;
 mod completions;
 mod config_check;
 #[cfg(unix)]
 mod demo;
-mod discover;
-mod doctor;
-mod echo;
-mod events;
-mod keys;
-mod list;
-mod logging;
-#[cfg_attr(not(unix), path = "notify/elsewhere.rs")]
-mod notify;
-mod origin;
 mod pki;
-mod plain;
 // Other systems lack some metrics of the process.
 #[cfg(all(test, target_os = "linux"))]
 mod reference;
-mod reload;
-mod settings;
-mod signals;
-mod spans;
-mod texts;
-mod token;
 mod token_command;
 
-use std::error::Error;
-use std::fmt;
 use std::process::{ExitCode, Termination};
 
+use cluster_admin::failure::Failure;
+use cluster_admin::{admin, agent, doctor, keys, list, logging, plain, reload, settings, signals, spans, token};
+
 use cli::{AdminArgs, Cli, Command, ConfigCommand};
-
-/// Why a command failed: a sentence, with what to do about it if that is known.
-#[derive(Debug)]
-pub(crate) struct Failure {
-    message: String,
-    code: u8,
-}
-
-impl Failure {
-    /// The command failed.
-    pub(crate) fn new(message: impl fmt::Display) -> Self {
-        Self { message: plain::shown(&message.to_string()), code: 1 }
-    }
-
-    /// An error and all of its sources, in one line.
-    pub(crate) fn from_error(error: &dyn Error) -> Self {
-        let mut message = error.to_string();
-        let mut cause = error.source();
-        while let Some(error) = cause {
-            // Errors of other libraries may say their cause themselves.
-            if !message.contains(&error.to_string()) {
-                message = format!("{message}: {error}");
-            }
-            cause = error.source();
-        }
-        Self::new(plain::plain(&message))
-    }
-
-    /// The command was not understood.
-    pub(crate) fn usage(message: impl fmt::Display) -> Self {
-        Self::new(message).with_code(2)
-    }
-
-    /// The same failure with another exit code.
-    pub(crate) fn with_code(self, code: u8) -> Self {
-        Self { code, ..self }
-    }
-
-    /// A required option is missing.
-    pub(crate) fn missing(flag: &str) -> Self {
-        Self::usage(format!("--{flag} is missing; give it as a flag, in the environment, or in the --config file"))
-    }
-
-    /// The settings file, or an option that overrides it, has an invalid value.
-    pub(crate) fn in_file(key: &str, problem: &dyn fmt::Display) -> Self {
-        Self::usage(format!("the --config file's {key}: {}", plain::plain(&problem.to_string())))
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
 
 #[expect(clippy::print_stderr, reason = "the one place that tells people why a command failed")]
 fn main() -> ExitCode {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use cluster_manager::pool::Role;
 use cluster_manager::pool::identity::CertificateReport;
-use cluster_manager::{NodeId, Pki, PkiError};
+use cluster_manager::{Pki, PkiError};
 
 use crate::Failure;
 use crate::cli::PkiCommand;
@@ -134,26 +134,4 @@ fn with_plain_fields(report: &CertificateReport) -> CertificateReport {
     report.file = plain(&report.file.to_string_lossy()).into();
     report.names.iter_mut().chain(&mut report.problem).chain([&mut report.issuer]).for_each(|text| *text = plain(text));
     report
-}
-
-/// The error when an agent finds no keys, with the two commands that create them.
-pub(crate) fn advice(error: &PkiError, name: Option<&NodeId>) -> Failure {
-    let (PkiError::NoAuthority { dir } | PkiError::CannotIssue { dir, .. }) = error else {
-        return Failure::from_error(error);
-    };
-    let has_authority = dir.join("ca.crt").exists();
-    let (dir, name) = (plain(&dir.to_string_lossy()), name.map_or("NAME", NodeId::as_str));
-    let error = Failure::from_error(error);
-    if has_authority {
-        return Failure::new(format!(
-            "{error}\non the machine that has ca.key, issue a certificate for this node:\n  cluster pki issue DIR --name {name}\n\
-             and copy {name}.crt, {name}.key and {name}.secret to {dir}\n\
-             if the cluster has a token, use `cluster token issue` on a machine that has it"
-        ));
-    }
-    Failure::new(format!(
-        "{error}\nmake an authority once, and a certificate for this node:\n  \
-         cluster pki init {dir} --cluster NAME\n  cluster pki issue {dir} --name {name}\n\
-         if the cluster has a token, leave --pki out, or use `cluster token issue`"
-    ))
 }

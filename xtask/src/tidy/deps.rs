@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Which crates of the workspace each crate may use.
-const EDGES: [(&str, &[&str]); 24] = [
+const EDGES: [(&str, &[&str]); 25] = [
     ("cluster-sites", &[]),
     ("cluster-types", &[]),
     ("cluster-failure", &["cluster-types"]),
@@ -18,7 +18,8 @@ const EDGES: [(&str, &[&str]); 24] = [
         "cluster-manager",
         &["cluster-sites", "cluster-types", "cluster-failure", "cluster-pool", "cluster-gossip", "cluster-lifeline"],
     ),
-    ("cluster-agent", &["cluster-manager"]),
+    ("cluster-admin", &["cluster-manager"]),
+    ("cluster-agent", &["cluster-manager", "cluster-admin"]),
     ("cluster-grpc", &["cluster-manager"]),
     ("cluster-shards", &["cluster-manager"]),
     ("cluster-raft", &["cluster-manager"]),

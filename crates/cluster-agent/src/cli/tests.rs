@@ -1,6 +1,7 @@
 //! The command line is consistent, documented, and names bad arguments.
 
 use super::*;
+use crate::list::Pairs;
 use clap::CommandFactory;
 
 #[test]

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::agent::{Site, TIMEOUT, rest};
 use crate::shards::Server;
 
-const PAGE: &str = include_str!("../../src/admin/page.html");
+const PAGE: &str = include_str!("../../../cluster-admin/src/admin/page.html");
 
 /// A script for the cells of the matrix that differ from what most members see.
 const DISAGREEMENTS: &str = "[...document.querySelectorAll('.matrix .odd')].map(cell => cell.ariaLabel).join()";

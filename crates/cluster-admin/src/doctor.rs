@@ -1,0 +1,248 @@
+//! `cluster doctor`: each agent reports its own state and its view of the others, and one of them finds what does not
+//! match.
+
+mod findings;
+pub mod pairs;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, UNIX_EPOCH};
+
+use cluster_manager::pool::{LinkClass, PeerError};
+use cluster_manager::{Channel, Cluster, Context, HandlerError, MessageError, NodeId, State, TypedRequest};
+use futures_util::{StreamExt, stream};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cause;
+use crate::spans::{micros, millis};
+
+pub use findings::{Finding, Level};
+
+/// An agent that takes longer to answer has a problem.
+const TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// Concurrent requests: each may need a new connection.
+const AT_ONCE: usize = 64;
+
+/// A link begins with short packets. By this time it has found out how long they may be.
+const MTU_FOUND_AFTER: Duration = Duration::from_secs(30);
+
+/// A path that carries packets of this length is not narrow, even if others have jumbo frames.
+const ETHERNET: u16 = 1_452;
+
+/// The state of each member, as the agent that asks sees it.
+type States = BTreeMap<String, String>;
+
+/// Asks an agent for its own state and its view of the others.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Examine;
+
+impl TypedRequest for Examine {
+    const CHANNEL: Channel = Channel(3);
+    type Reply = Checkup;
+}
+
+/// An agent's own state and its view of the others.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Checkup {
+    version: String,
+    unix_ms: u64,
+    /// The settings that must be the same on all agents, in words.
+    settings: Vec<(String, String)>,
+    /// The longest round trip that the settings are made for.
+    longest_path_ms: u64,
+    ready: bool,
+    problems: Vec<String>,
+    /// Packets that found the socket's receive buffer full, since the start.
+    packets_dropped: u64,
+    /// The system's limit for that buffer, if known.
+    buffer_bytes_max: Option<u64>,
+    sees: Vec<PeerView>,
+}
+
+/// One member, as another one sees it.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct PeerView {
+    node: String,
+    state: String,
+    round_trip_us: Option<u64>,
+    /// The longest packet that the path to it is known to carry, in bytes of UDP payload.
+    largest_packet: Option<u16>,
+}
+
+/// A member that was asked.
+#[derive(Debug, Clone)]
+pub(crate) struct Examinee {
+    node: String,
+    answer: Result<Answer, Silence>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Answer {
+    took: Duration,
+    /// How far its clock is ahead of that of the agent that asks.
+    clock_ahead_ms: i64,
+    checkup: Checkup,
+}
+
+/// Why a member has not reported its state.
+#[derive(Debug, Clone)]
+pub(crate) enum Silence {
+    /// It is reachable, but does not understand the request.
+    NoAgent,
+    /// With the reason.
+    Unreachable(String),
+    /// It was declared failed this long ago, for this cause.
+    Failed(Duration, &'static str),
+    /// It left for a restart this long ago.
+    Away(Duration),
+}
+
+/// The result of the whole examination.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Examination {
+    pub asked: usize,
+    pub answered: usize,
+    pub took_ms: u64,
+    states: States,
+    pub(crate) agents: Vec<Agent>,
+    /// Empty unless all pairs were tried.
+    pub pairs: Vec<pairs::Pair>,
+    pub findings: Vec<Finding>,
+}
+
+/// An agent that has answered.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Agent {
+    node: String,
+    version: String,
+    ready: bool,
+    answered_in_us: u64,
+    clock_ahead_ms: i64,
+    /// The members that it is linked to, or sees otherwise than [`Examination::states`].
+    sees: Vec<PeerView>,
+}
+
+/// Answers [`Examine`].
+pub(crate) async fn checkup(context: Context, _: Examine) -> Result<Checkup, HandlerError> {
+    let cluster = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this agent is shutting down"))?;
+    let (health, config) = (cluster.health().await, cluster.config());
+    // Control links do not search for long packets.
+    let links = cluster.links(LinkClass::Data);
+    let settled = links.iter().filter(|link| link.age() >= MTU_FOUND_AFTER);
+    let paths: BTreeMap<&NodeId, u16> =
+        settled.filter_map(|link| Some((link.node(), link.path()?.mtu.min(ETHERNET)))).collect();
+    let sees = cluster.members().into_iter().map(|member| PeerView {
+        state: member.state.as_str().to_owned(),
+        round_trip_us: member.rtt.map(micros),
+        largest_packet: paths.get(&member.node).copied(),
+        node: member.node.to_string(),
+    });
+    let dropped = cluster.metrics_now().value("cluster_limits_reached_total", "socket");
+    Ok(Checkup {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        unix_ms: unix_ms(),
+        settings: config.shared().into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+        longest_path_ms: millis(config.swim.probe_timeout),
+        ready: health.is_ready(),
+        problems: health.problems(),
+        packets_dropped: dropped.unwrap_or_default() as u64,
+        buffer_bytes_max: std::fs::read_to_string("/proc/sys/net/core/rmem_max")
+            .ok()
+            .and_then(|max| max.trim().parse().ok()),
+        sees: sees.collect(),
+    })
+}
+
+/// Keeps the sights that say more than `states` does: another state, or a path. All sights of a thousand agents would
+/// be a million.
+fn beyond(states: &States, mut sees: Vec<PeerView>) -> Vec<PeerView> {
+    let seen: BTreeSet<&String> = sees.iter().map(|sight| &sight.node).collect();
+    let unknown = |node: &String| PeerView {
+        node: node.clone(),
+        state: "unknown".into(),
+        round_trip_us: None,
+        largest_packet: None,
+    };
+    let mut kept: Vec<PeerView> = states.keys().filter(|node| !seen.contains(node)).map(unknown).collect();
+    sees.retain(|sight| {
+        sight.round_trip_us.is_some() || sight.largest_packet.is_some() || states.get(&sight.node) != Some(&sight.state)
+    });
+    kept.append(&mut sees);
+    kept
+}
+
+/// Asks every member, this agent included.
+pub(crate) async fn examine(cluster: &Cluster) -> Examination {
+    let started = tokio::time::Instant::now();
+    let (live, others): (Vec<_>, Vec<_>) = cluster.members().into_iter().partition(|member| member.state.is_live());
+    let states: States =
+        live.iter().chain(&others).map(|member| (member.node.to_string(), member.state.to_string())).collect();
+    let asked = live.into_iter().map(|member| ask(cluster, member.node, &states));
+    let mut examinees: Vec<Examinee> = stream::iter(asked).buffer_unordered(AT_ONCE).collect().await;
+    // Members that have left are not missing.
+    examinees.extend(others.iter().filter_map(|member| {
+        let span = member.state_for.unwrap_or_default();
+        let silence = match member.state {
+            State::Failed => Silence::Failed(span, cause::of(cluster, member)?),
+            State::Away => Silence::Away(span),
+            _ => return None,
+        };
+        Some(Examinee { node: member.node.to_string(), answer: Err(silence) })
+    }));
+    examinees.sort_by(|a, b| a.node.cmp(&b.node));
+    let agents: Vec<Agent> = examinees.iter().filter_map(Agent::of).collect();
+    Examination {
+        asked: examinees.len(),
+        answered: agents.len(),
+        took_ms: millis(started.elapsed()),
+        agents,
+        pairs: Vec::new(),
+        findings: findings::of(&examinees, &states),
+        states,
+    }
+}
+
+/// As [`examine`], and then every agent that has answered tries its paths to all members.
+pub(crate) async fn examine_with_pairs(cluster: &Cluster) -> Examination {
+    let mut examination = examine(cluster).await;
+    let agents = examination.agents.iter().filter_map(|agent| agent.node.parse().ok()).collect();
+    examination.pairs = pairs::try_all(cluster, agents).await;
+    examination.findings.extend(pairs::findings(&examination.pairs));
+    examination.findings.sort_by_key(|finding| finding.level);
+    examination
+}
+
+async fn ask(cluster: &Cluster, node: NodeId, states: &States) -> Examinee {
+    let (began, began_at) = (tokio::time::Instant::now(), unix_ms());
+    let answer = match cluster.ask(&node, &Examine, TIMEOUT).await {
+        Ok(checkup) => {
+            let took = began.elapsed();
+            // Assumes that the agent read its clock half way between the request and the reply.
+            let here = i128::from(began_at) + i128::from(millis(took / 2));
+            let clock_ahead_ms = i64::try_from(i128::from(checkup.unix_ms) - here).unwrap_or(i64::MAX);
+            Ok(Answer { took, clock_ahead_ms, checkup: Checkup { sees: beyond(states, checkup.sees), ..checkup } })
+        }
+        Err(MessageError::Peer(PeerError::Refused { .. }) | MessageError::Unreadable { .. }) => Err(Silence::NoAgent),
+        Err(error) => Err(Silence::Unreachable(error.to_string())),
+    };
+    Examinee { node: node.to_string(), answer }
+}
+
+impl Agent {
+    fn of(examinee: &Examinee) -> Option<Self> {
+        let Answer { took, clock_ahead_ms, checkup } = examinee.answer.clone().ok()?;
+        Some(Self {
+            node: examinee.node.clone(),
+            version: checkup.version,
+            ready: checkup.ready,
+            answered_in_us: micros(took),
+            clock_ahead_ms,
+            sees: checkup.sees,
+        })
+    }
+}
+
+fn unix_ms() -> u64 {
+    millis(UNIX_EPOCH.elapsed().unwrap_or_default())
+}

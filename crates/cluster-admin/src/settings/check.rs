@@ -1,0 +1,157 @@
+//! Finds out whether an agent could start with a settings file, without starting one and without writing anything.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use cluster_manager::pool::Revocations;
+use cluster_manager::{ClusterConfig, Storage, SystemStorage};
+
+use super::{File, Settings, read};
+use crate::cli::{AdminAt, AgentArgs};
+use crate::failure::Failure;
+use crate::keys::{KeyArgs, Keys};
+use crate::{reload, token};
+
+/// Reads and checks a file as an agent would, and returns a summary in one line. Settings that can also come from flags
+/// may be missing.
+pub fn check(path: &Path) -> Result<String, Failure> {
+    let file = read(path)?;
+    let unsaid = |key: &str| format!("no {key}");
+    let token = token::Variable::read();
+    let has_token = file.token_file.is_some() || token::source(None, &token, true)?.is_some();
+    let has_no_keys =
+        !has_token && file.pki.is_none() && file.cert.is_none() && file.key.is_none() && file.ca.is_none();
+    let has_no_name = file.name.is_none() && file.cert.is_none() && (file.pki.is_some() || !has_token);
+    let has_no_bind = file.bind.is_none() && !has_token;
+    let missing: Vec<String> = [("name", has_no_name), ("bind", has_no_bind), ("pki", has_no_keys)]
+        .into_iter()
+        .filter(|(_, missing)| *missing)
+        .map(|(key, _)| unsaid(key))
+        .collect();
+    // Placeholders for the values that the command line will provide.
+    let args = AgentArgs {
+        name: has_no_name.then(|| "unnamed".parse().ok()).flatten(),
+        bind: has_no_bind.then(|| SocketAddr::from(([127, 0, 0, 1], 1)).into()),
+        keys: KeyArgs { token, pki: has_no_keys.then(PathBuf::new), ..KeyArgs::default() },
+        ..AgentArgs::default()
+    };
+    let (has_name, without_keys) = (file.name.is_some(), has_no_keys.then(|| revoked_by(&file)));
+    let has_unverified_lists = has_no_keys && !file.crl.0.is_empty();
+    let settings = Settings::merge(args, file)?;
+    check_places(&settings)?;
+    let revoked = without_keys.unwrap_or_else(|| settings.keys.check(settings.name.as_ref().filter(|_| has_name)))?;
+    let mut words = vec![format!("pauses of {:?} are tolerated", settings.config.swim.budget.pause())];
+    words.push(format!("a silent member is declared failed after {:?}", settings.config.swim.budget.total()));
+    words.extend(has_unverified_lists.then(|| "crl is not verified, because the file names no authority".to_owned()));
+    words.extend(reload::summary("revoked", &revoked.in_words()));
+    words.extend(missing.into_iter().map(|missing| format!("{missing} in the file, so a flag must provide it")));
+    Ok(words.join("; "))
+}
+
+/// Checks what otherwise only a start would reveal: addresses that this machine does not have, files that cannot be made.
+fn check_places(settings: &Settings) -> Result<(), Failure> {
+    check_own_addresses(&settings.config, matches!(settings.keys, Keys::Token(..)))?;
+    settings.metrics.iter().try_for_each(|addr| check_address("metrics", addr.ip()))?;
+    settings.state.iter().try_for_each(|path| check_state(path))?;
+    settings.admin.iter().try_for_each(|place| match place {
+        AdminAt::Loopback(addr) => check_address("admin", addr.ip()),
+        AdminAt::Socket(path) => check_socket("admin", path),
+    })?;
+    if let Some(path) = &settings.service_socket {
+        check_socket("service-socket", path)?;
+        if settings.admin.iter().any(|place| collide(place, &AdminAt::Socket(path.clone()))) {
+            return Err(Failure::in_file("service-socket", &"it is also the admin socket: choose another path"));
+        }
+    }
+    let places: Vec<AdminAt> = settings.admin.iter().cloned().chain(settings.metrics.map(AdminAt::Loopback)).collect();
+    match places.iter().enumerate().find(|(at, one)| places[at + 1..].iter().any(|other| collide(one, other))) {
+        Some((_, place)) => Err(Failure::in_file("admin", &format!("{place} is given twice, in admin or metrics"))),
+        None => Ok(()),
+    }
+}
+
+/// Whether the second place cannot be bound once the first is.
+fn collide(one: &AdminAt, other: &AdminAt) -> bool {
+    let real = |path: &Path| Some(Path::new(".").join(path).parent()?.canonicalize().ok()?.join(path.file_name()?));
+    match (one, other) {
+        (AdminAt::Socket(one), AdminAt::Socket(other)) => real(one) == real(other),
+        (AdminAt::Loopback(one), AdminAt::Loopback(other)) => {
+            let is_within = other.ip().is_unspecified() && one.is_ipv4() == other.is_ipv4();
+            one.port() != 0 && one.port() == other.port() && (one.ip() == other.ip() || is_within)
+        }
+        _ => false,
+    }
+}
+
+fn check_own_addresses(config: &ClusterConfig, finds_its_own: bool) -> Result<(), Failure> {
+    match config.advertise {
+        None if config.bind.ip().is_unspecified() && !finds_its_own => {
+            return Err(Failure::in_file(
+                "bind",
+                &format!("{} cannot be dialled by others: set advertise to a reachable address", config.bind),
+            ));
+        }
+        Some(addr) if addr.ip().is_unspecified() || addr.port() == 0 => {
+            return Err(Failure::in_file("advertise", &format!("{addr} cannot be dialled")));
+        }
+        _ => {}
+    }
+    check_address("bind", config.bind.ip())?;
+    if let Some(addr) = config.advertise_also.filter(|addr| addr.ip().is_unspecified() || addr.port() == 0) {
+        return Err(Failure::in_file("advertise-also", &format!("{addr} cannot be dialled")));
+    }
+    Ok(())
+}
+
+/// The revocations of a file that leaves the keys to flags. Without an authority, lists can only be read.
+fn revoked_by(file: &File) -> Result<Revocations, Failure> {
+    let named = file.revoked.iter().try_fold(Revocations::none(), |all, path| all.with_entries_in(path));
+    let named = named.map_err(|e| Failure::in_file("revoked", &Failure::from_error(&e)))?;
+    let all = file.crl.0.iter().try_fold(named, |all, path| all.with_lists_in(path));
+    all.map_err(|e| Failure::in_file("crl", &Failure::from_error(&e)))
+}
+
+/// Uses any port: whether the configured one is free matters only when the agent starts.
+fn check_address(key: &str, ip: IpAddr) -> Result<(), Failure> {
+    let missing = |error| Failure::in_file(key, &format!("this machine has no address {ip}: {error}"));
+    std::net::UdpSocket::bind((ip, 0)).map(drop).map_err(missing)
+}
+
+fn check_directory_of(key: &str, path: &Path) -> Result<(), Failure> {
+    match path.parent().filter(|dir| !dir.as_os_str().is_empty() && !dir.is_dir()) {
+        Some(dir) => Err(Failure::in_file(key, &format!("there is no directory {}", dir.display()))),
+        None => Ok(()),
+    }
+}
+
+fn check_state(path: &Path) -> Result<(), Failure> {
+    check_directory_of("state", path)?;
+    match SystemStorage.read(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(Failure::in_file(
+            "state",
+            &format!("{} cannot be used: {error}; give the path of a file", path.display()),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// A socket that is there already is no obstacle: it may be that of the agent which is to be restarted.
+fn check_socket(key: &str, path: &Path) -> Result<(), Failure> {
+    check_directory_of(key, path)?;
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::FileTypeExt;
+        let wrong = |why: &dyn std::fmt::Display| {
+            Failure::in_file(key, &format!("the socket {} cannot be made: {why}", path.display()))
+        };
+        std::os::unix::net::SocketAddr::from_pathname(path).map_err(|_long| wrong(&"its path is too long"))?;
+        if matches!(path.to_string_lossy().rsplit('/').next(), Some("" | "." | "..")) {
+            return Err(wrong(&"that is the path of a directory"));
+        }
+        if path.symlink_metadata().is_ok_and(|found| !found.file_type().is_socket()) {
+            return Err(wrong(&"something else has that name"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,46 @@
+//! The messages between agents that commands cause: texts, which the receiver prints among its events, echoes, and
+//! checkups.
+
+use cluster_manager::{Channel, Context, HandlerError, NodeId, Router, TypedMessage};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+use tokio::sync::broadcast;
+
+use crate::doctor;
+use crate::echo::Echo;
+use crate::failure::Failure;
+
+/// Texts kept for slow readers; a reader that falls further behind is told how many it missed.
+const WAITING_MAX: usize = 256;
+
+/// A text for people to read: `cluster send`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Text(pub(crate) String);
+
+impl TypedMessage for Text {
+    const CHANNEL: Channel = Channel(1);
+}
+
+/// A received text.
+#[derive(Debug)]
+pub(crate) struct Heard {
+    pub(crate) from: NodeId,
+    pub(crate) text: String,
+}
+
+/// The handlers for these messages, and a channel that delivers the texts to any number of readers.
+pub(crate) fn router() -> Result<(Router, broadcast::Sender<Arc<Heard>>), Failure> {
+    let (texts, _nobody_yet) = broadcast::channel(WAITING_MAX);
+    let sender = texts.clone();
+    let take = move |from: Context, Text(text): Text| {
+        tracing::info!(target: "cluster::texts", from = %from.node(), len = text.len(), "received a text message");
+        let sent = sender.send(Arc::new(Heard { from: from.node().clone(), text }));
+        async move { sent.map(drop).map_err(|_nobody| HandlerError::rejected("nobody reads this agent's output")) }
+    };
+    let echo = |_from: Context, Echo(text): Echo| async move { Ok(text) };
+    // These handlers never block, so they run on the links' own tasks.
+    let router =
+        Router::builder().on(take).answer(echo).answer(doctor::checkup).answer(doctor::pairs::try_paths).build();
+    Ok((router.map_err(|e| Failure::from_error(&e))?, texts))
+}
