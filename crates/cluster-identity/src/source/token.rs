@@ -213,6 +213,9 @@ impl CredentialsSource for TokenSource {
 }
 
 fn host_name() -> Result<NodeId, PkiError> {
+    #[cfg(unix)]
+    let name = Ok(rustix::system::uname().nodename().to_owned());
+    #[cfg(not(unix))]
     let name = hostname::get().map_err(|e| e.to_string());
     name.and_then(|name| NodeId::new(&name.to_string_lossy()).map_err(|e| e.to_string())).map_err(|reason| {
         PkiError::Environment { what: "the host's name".into(), reason: format!("{reason}; give the node a name") }
