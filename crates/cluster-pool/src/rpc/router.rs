@@ -43,8 +43,8 @@ pub use handlers::{
 #[cfg(feature = "mock")]
 pub use handlers::{MockMessageHandler, MockRequestHandler, MockStreamHandler};
 use memory::Memory;
-pub use table::ChannelTaken;
 use table::Handlers;
+pub use table::{ADMIN_HEADER, ChannelTaken};
 
 use crate::context::{Context, Origin, Owner, Work};
 use crate::deadline::after;
@@ -186,6 +186,14 @@ impl Router {
         removed.contains(&true)
     }
 
+    /// Passes what has the [`ADMIN_HEADER`] to the present handlers of `admin` from now on.
+    #[doc(hidden)]
+    pub fn set_admin_handlers(&self, admin: &Self) {
+        self.0.messages.set_admin(&admin.0.messages);
+        self.0.requests.set_admin(&admin.0.requests);
+        self.0.streams.set_admin(&admin.0.streams);
+    }
+
     /// The same router with an owner, such as the handle of the node it belongs to. Handlers reached through the
     /// returned router find `owner` in their [`Context`].
     #[must_use]
@@ -260,7 +268,7 @@ impl Router {
 
     /// Passes a message to its handler. Returns why it was not taken, if so.
     pub(crate) async fn take(&self, context: &Context, received: Received) -> Detail {
-        let Some(handler) = self.0.messages.get(context.channel()) else {
+        let Some(handler) = self.0.messages.get(context.channel(), context.headers()) else {
             return self.unserved(context.node(), context.channel());
         };
         add(&self.0.counters.messages);

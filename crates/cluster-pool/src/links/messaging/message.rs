@@ -16,6 +16,8 @@ use super::packing::Compression;
 use crate::transport::{CloseCode, StreamPriority};
 
 /// Selects the receiver's handler for a message: a number that both sides agree on, 16 bits on the wire.
+///
+/// Streams on 65534 serve observers, and `cluster-grpc` uses 65535. Agents up to version 0.4 send to 1 to 5.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[doc(alias = "method", alias = "route")]
 pub struct Channel(pub u16);

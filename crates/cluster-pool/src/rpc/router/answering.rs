@@ -83,7 +83,7 @@ impl Router {
     /// Runs the handler of a request with a context from the caller.
     pub(crate) async fn handle(&self, context: &Context, body: Bytes, now: Instant) -> Answer {
         let counters = &self.0.counters;
-        let Some(requests) = self.0.requests.get(context.channel()) else {
+        let Some(requests) = self.0.requests.get(context.channel(), context.headers()) else {
             add(&counters.refused);
             return Answer::Nobody;
         };

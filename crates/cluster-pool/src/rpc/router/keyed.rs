@@ -167,7 +167,7 @@ impl Receiver<'_> {
         }
         let context = router.context(link, channel, headers.clone(), None);
         let received = Received { channel, headers, body, priority, life: link.life() };
-        let Some(inbox) = router.inbox(link).filter(|_| !router.0.messages.has(channel)) else {
+        let Some(inbox) = router.inbox(link).filter(|_| !router.0.messages.takes(channel, &received.headers)) else {
             return Some(router.take(&context, received).await);
         };
         let put = inbox.put(Arrived { received, number, settling: Arc::clone(settling), _held: held }).await;

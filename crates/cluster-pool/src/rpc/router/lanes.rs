@@ -184,7 +184,7 @@ impl Serving<'_> {
             (body, held) = self.telling(unpacked).await??;
         }
         let received = Received { channel, headers, body, priority: self.priority, life: self.link.life() };
-        if self.router.0.messages.has(channel) {
+        if self.router.0.messages.takes(channel, &received.headers) {
             let (router, settling) = (self.router, Arc::clone(&self.settling));
             let context = router.context(self.link, channel, received.headers.clone(), None);
             let handling = settling.handle(number);

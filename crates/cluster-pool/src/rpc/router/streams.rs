@@ -43,7 +43,7 @@ impl Router {
 
     /// Passes a stream to its handler, until it returns or the deadline passes.
     pub(crate) async fn handle_stream(&self, context: &Context, stream: LinkStream) {
-        let Some(handler) = self.0.streams.get(context.channel()) else {
+        let Some(handler) = self.0.streams.get(context.channel(), context.headers()) else {
             add(&self.0.counters.refused);
             return stream.end(CloseCode::UNSUPPORTED);
         };

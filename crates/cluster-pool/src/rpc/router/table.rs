@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use crate::messaging::Channel;
+use crate::messaging::{Channel, Headers};
+
+/// Marks what operators' tools send. It has channels of its own, so it never reaches an application's handler or inbox.
+#[doc(hidden)]
+pub const ADMIN_HEADER: &str = "cluster-admin";
 
 /// The channel already has a handler of this kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -16,32 +20,45 @@ pub struct ChannelTaken {
 
 /// The handlers of one kind.
 #[derive(Debug)]
-pub(super) struct Handlers<H: ?Sized>(
+pub(super) struct Handlers<H: ?Sized> {
     /// Locked to look up, add or remove a handler.
-    RwLock<BTreeMap<Channel, Arc<H>>>,
-);
+    application: RwLock<BTreeMap<Channel, Arc<H>>>,
+    /// The same for what has the [`ADMIN_HEADER`].
+    admin: RwLock<BTreeMap<Channel, Arc<H>>>,
+}
 
 impl<H: ?Sized> Default for Handlers<H> {
     fn default() -> Self {
-        Self(RwLock::default())
+        Self { application: RwLock::default(), admin: RwLock::default() }
     }
 }
 
 impl<H: ?Sized> Handlers<H> {
-    pub(super) fn get(&self, channel: Channel) -> Option<Arc<H>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(&channel).cloned()
+    pub(super) fn get(&self, channel: Channel, headers: &Headers) -> Option<Arc<H>> {
+        let handlers = if headers.get(ADMIN_HEADER).is_some() { &self.admin } else { &self.application };
+        handlers.read().unwrap_or_else(PoisonError::into_inner).get(&channel).cloned()
+    }
+
+    /// Whether a message is handled or refused here, instead of going to an inbox.
+    pub(super) fn takes(&self, channel: Channel, headers: &Headers) -> bool {
+        self.has(channel) || headers.get(ADMIN_HEADER).is_some()
+    }
+
+    pub(super) fn set_admin(&self, other: &Self) {
+        let handlers = other.application.read().unwrap_or_else(PoisonError::into_inner).clone();
+        *self.admin.write().unwrap_or_else(PoisonError::into_inner) = handlers;
     }
 
     pub(super) fn has(&self, channel: Channel) -> bool {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).contains_key(&channel)
+        self.application.read().unwrap_or_else(PoisonError::into_inner).contains_key(&channel)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).is_empty()
+        self.application.read().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
     pub(super) fn add(&self, channel: Channel, handler: Arc<H>) -> Result<(), ChannelTaken> {
-        match self.0.write().unwrap_or_else(PoisonError::into_inner).entry(channel) {
+        match self.application.write().unwrap_or_else(PoisonError::into_inner).entry(channel) {
             Entry::Vacant(vacant) => {
                 vacant.insert(handler);
                 Ok(())
@@ -52,6 +69,6 @@ impl<H: ?Sized> Handlers<H> {
 
     /// Work in progress is finished.
     pub(super) fn remove(&self, channel: Channel) -> bool {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).remove(&channel).is_some()
+        self.application.write().unwrap_or_else(PoisonError::into_inner).remove(&channel).is_some()
     }
 }
