@@ -92,9 +92,9 @@ fn warn_if_revoked(pki: &Pki, certificate: &Path, now: u64) {
         return;
     }
     let report = pki.report(now).into_iter().flatten().find(|report| report.file == certificate);
-    if let Some(problem @ "it is revoked") = report.and_then(|report| report.problem).as_deref() {
+    if report.is_some_and(|report| report.is_revoked()) {
         warn(&format!(
-            "{} cannot be used: {problem}. To replace a revoked key, delete its file and begin again. To use a revoked \
+            "{} cannot be used: it is revoked. To replace a revoked key, delete its file and begin again. To use a revoked \
              name, take it out of the file `revoked`",
             certificate.display()
         ));

@@ -33,6 +33,7 @@ use crate::driver::Command;
 use crate::keys::Keys;
 use crate::metadata_change::MetadataChange;
 use crate::node_thread::NodeThread;
+use crate::problem::Slots;
 use crate::shutdown::ShutdownReport;
 use crate::start::{Handles, Parts};
 use weak::OwnHandle;
@@ -52,6 +53,7 @@ pub use weak::WeakCluster;
 #[derive(Debug)]
 struct Inner {
     held: Handles,
+    problems: Slots,
     /// The address of the process that has this node's name, once the name is lost.
     name_lost: watch::Receiver<Option<SocketAddr>>,
     /// Locked for the whole shutdown: a second call waits and gets the same report.
@@ -125,8 +127,13 @@ impl Cluster {
     /// to it.
     fn assembled(parts: Parts, running: Running, handle: &OwnHandle) -> (Self, Events) {
         let Parts { held, events, name_lost, release } = parts;
-        let inner =
-            Inner { held, name_lost, shutdown: AsyncMutex::new(None), running: Mutex::new(Some((release, running))) };
+        let inner = Inner {
+            held,
+            problems: Slots::default(),
+            name_lost,
+            shutdown: AsyncMutex::new(None),
+            running: Mutex::new(Some((release, running))),
+        };
         let cluster = Self(Arc::new(inner));
         // Set only here.
         let _ = handle.set(cluster.downgrade());

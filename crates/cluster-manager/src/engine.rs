@@ -182,7 +182,6 @@ impl Engine {
             missing: swim.missing(),
             has_majority: self.leases.has_majority(self.last_turn, swim),
             quorum: self.leases.quorum(self.last_turn, swim),
-            roster_problems: self.leases.problems(self.last_turn, swim),
             clock_offset: swim.clock_offset(),
             live_others,
             most_seen: self.most_seen,
@@ -199,6 +198,7 @@ impl Engine {
             places_left_out: self.places_left_out,
             ..Health::default()
         }
+        .with_roster_problems(self.leases.problems(self.last_turn, swim))
     }
 
     /// Why the last dial of a member failed, if there has been no link since.

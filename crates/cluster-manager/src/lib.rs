@@ -23,6 +23,7 @@ mod joining;
 mod machine;
 #[doc(hidden)]
 pub mod planted;
+mod problem;
 mod report;
 mod services;
 #[doc(hidden)]
@@ -66,6 +67,7 @@ pub use leading::{LeadError, Leader, StopReason, Term};
 pub use lifelines::{LifelineEnded, Lifelines};
 pub use metrics::Metrics;
 pub use placement::{Placement, PlacementId};
+pub use problem::{Problem, ProblemKind, ProblemSlot, Severity};
 pub use readiness::Readiness;
 pub use services::shards;
 pub use shutdown::{Phase, PhaseReport, ShutdownError, ShutdownReport};

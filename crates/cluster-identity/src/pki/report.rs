@@ -42,7 +42,15 @@ pub struct CertificateReport {
     pub problem: Option<String>,
 }
 
+const REVOKED: &str = "it is revoked";
+
 impl CertificateReport {
+    /// Whether its problem is that it is revoked.
+    #[must_use]
+    pub fn is_revoked(&self) -> bool {
+        self.problem.as_deref() == Some(REVOKED)
+    }
+
     fn new(file: &Path, certificate: &CertificateDer<'_>, unix_s: u64) -> Result<Self, PkiError> {
         let facts = CertificateFacts::of(certificate).map_err(|e| PkiError::unusable(file, &e))?;
         let mut names: Vec<String> = facts.uris.into_iter().chain(facts.dns_names).collect();
@@ -117,7 +125,7 @@ impl Pki {
         let revoked = Arc::new(self.checked_revocations(&holders)?);
         for (report, authority) in reports.iter_mut().zip(&authorities) {
             if revoked.fingerprints_name(authority) {
-                report.problem = Some("it is revoked".to_owned());
+                report.problem = Some(REVOKED.to_owned());
             }
         }
         let chains = Chains::under(&authorities, &default_provider()).map(|chains| chains.with_revoked(&revoked));
@@ -127,7 +135,7 @@ impl Pki {
             let report = CertificateReport::new(&path, &chain[0], unix_s)?;
             let problem = match revoked.holds(&holder) || chains.as_ref().is_ok_and(|by| is_revoked(by, &chain, unix_s))
             {
-                true => Some("it is revoked".to_owned()),
+                true => Some(REVOKED.to_owned()),
                 false if self.path(&holder, "key").exists() => self.check(holder, unix_s).err().map(|e| in_words(&e)),
                 false => None,
             };

@@ -15,6 +15,7 @@ use crate::driver::Command;
 use crate::explain::{ExplainError, Explanation, LinkReport, RECENT_MAX};
 use crate::health::Health;
 use crate::metrics::{Metrics, Sources};
+use crate::problem::{ProblemKind, ProblemSlot};
 use crate::standing::Standing;
 
 /// A loop that works answers within microseconds.
@@ -177,13 +178,22 @@ impl Cluster {
         Health { joining, only_itself_at, expected: self.0.config.expect, readiness: self.0.config.readiness, ..health }
     }
 
+    /// Makes room for a problem of your own in this node's [health](Self::health).
+    #[must_use]
+    pub fn problem_slot(&self, kind: ProblemKind) -> ProblemSlot {
+        self.0.problems.add(kind)
+    }
+
     /// Adds what is known without the membership loop.
     fn complete_health(&self, mut health: Health) -> Health {
         if let Some(port) = self.0.tcp_port.upgrade() {
             port.complete(&mut health);
         }
         let certificate = &self.0.certificate;
+        let (reported, reported_severity) = self.0.problems.read();
         Health {
+            reported,
+            reported_severity,
             discoveries: self.0.searches.statuses(),
             certificate_left: Some(certificate.left()),
             certificate_span: Some(certificate.span()),

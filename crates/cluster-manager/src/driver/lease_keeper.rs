@@ -8,6 +8,7 @@ use cluster_types::Instant;
 
 use crate::engine::Engine;
 use crate::peer_cache::RecordWriter;
+use crate::problem::{Problem, ProblemKind};
 use crate::services::keys::{KeyWatch, Keys};
 use crate::services::leading::Leading;
 
@@ -123,9 +124,11 @@ impl LeaseKeeper {
         }
     }
 
-    pub(super) fn problem(&self, now: Instant) -> Option<String> {
+    pub(super) fn problem(&self, now: Instant) -> Option<Problem> {
         let words = "the state file cannot be written, so this node may not vote on leases: check its disk and its log";
-        self.writing_since.filter(|since| now.since(*since) > WRITE_SLOW).map(|_| words.to_owned())
+        self.writing_since
+            .filter(|since| now.since(*since) > WRITE_SLOW)
+            .map(|_| ProblemKind::STATE_UNWRITABLE.with(words))
     }
 }
 

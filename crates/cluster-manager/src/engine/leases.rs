@@ -14,6 +14,7 @@ use cluster_gossip::{PeerInfo, Standing, Statement, Swim};
 use cluster_types::{Feature, Finding, Instant, NodeId, State};
 
 use super::output::Output;
+use crate::problem::Problem;
 use crate::report::health::Quorum;
 use admission::Admission;
 use wire::Datagram;
@@ -277,7 +278,7 @@ impl Leases {
         problems::quorum(now, &self.lease, swim)
     }
 
-    pub(super) fn problems(&self, now: Instant, swim: &Swim) -> Vec<String> {
+    pub(super) fn problems(&self, now: Instant, swim: &Swim) -> Vec<Problem> {
         problems::problems(now, &self.lease, swim)
     }
 }

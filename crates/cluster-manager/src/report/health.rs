@@ -16,6 +16,7 @@ use cluster_pool::{Stall, Way};
 use cluster_types::NodeId;
 
 use crate::keys::KeyStatus;
+use crate::problem::{Problem, Severity};
 use crate::readiness::Readiness;
 use crate::services::shards::{ShardGroup, ShardStats};
 pub use discovery::DiscoveryStatus;
@@ -72,6 +73,12 @@ pub struct Health {
     pub quorum: Option<Quorum>,
     /// What is wrong with its [roster](crate::Cluster::roster), in words.
     pub roster_problems: Vec<String>,
+    /// The same with their kinds.
+    pub(crate) roster_diagnosis: Vec<Problem>,
+    /// What the application and libraries have put into their slots.
+    pub(crate) reported: Vec<Problem>,
+    /// The highest severity among those.
+    pub(crate) reported_severity: Severity,
     /// The number of names that it [leads](crate::Cluster::lead).
     pub names_led: usize,
     /// The groups of shards that members serve.
@@ -168,7 +175,10 @@ impl Health {
     /// Whether the process works at all. If not, restart it.
     #[must_use]
     pub const fn is_live(&self) -> bool {
-        self.loop_answers && !self.name_lost && self.address_gone.is_none()
+        self.loop_answers
+            && !self.name_lost
+            && self.address_gone.is_none()
+            && !matches!(self.reported_severity, Severity::Fatal)
     }
 
     /// Whether it takes part in its cluster, so that it can be sent work.
@@ -181,8 +191,17 @@ impl Health {
             && self.reaches_enough()
             && self.application_healthy
             && !expired
+            && matches!(self.reported_severity, Severity::Warning)
             && self.are_shards_ready()
             && !matches!(self.quorum, Some(Quorum { is_catching_up: true, .. }))
+    }
+
+    pub(crate) fn with_roster_problems(mut self, problems: impl IntoIterator<Item = Problem>) -> Self {
+        for problem in problems {
+            self.roster_problems.push(problem.text.clone());
+            self.roster_diagnosis.push(problem);
+        }
+        self
     }
 
     const fn are_shards_ready(&self) -> bool {

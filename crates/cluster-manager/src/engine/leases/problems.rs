@@ -7,6 +7,7 @@ use cluster_gossip::Swim;
 use cluster_types::{Instant, NodeId};
 
 use super::LEASES;
+use crate::problem::{Problem, ProblemKind as Kind};
 use crate::report::health::Quorum;
 use crate::services::keys::ANNOUNCEMENTS;
 
@@ -29,7 +30,7 @@ pub(super) fn quorum(now: Instant, lease: &Lease, swim: &Swim) -> Option<Quorum>
 }
 
 /// Empty if all is well, or if the node has nothing to do with leases.
-pub(super) fn problems(now: Instant, lease: &Lease, swim: &Swim) -> Vec<String> {
+pub(super) fn problems(now: Instant, lease: &Lease, swim: &Swim) -> Vec<Problem> {
     let Some(quorum) = quorum(now, lease, swim) else { return Vec::new() };
     let mut problems = Vec::from_iter(abstention(now, lease));
     problems.extend(lost_majority(now, lease, &quorum));
@@ -38,41 +39,41 @@ pub(super) fn problems(now: Instant, lease: &Lease, swim: &Swim) -> Vec<String> 
     for (roster, voter) in named.iter().flat_map(|roster| roster.voters().iter().map(move |voter| (roster, voter))) {
         let is_gone = swim.member(voter).is_some_and(|member| !member.state().is_live());
         if is_gone || !lease.reaches(now, voter) {
-            problems.push(why_absent(voter, roster, lease, swim, quorum.has_majority()));
+            problems.push(Kind::VOTER_MISSING.with(why_absent(voter, roster, lease, swim, quorum.has_majority())));
         } else if lease.view().cannot_write(voter) {
-            problems.push(format!(
+            problems.push(Kind::STATE_UNWRITABLE.with(format!(
                 "voter {voter} cannot write its state file, so it counts as missing: check its disk, and restart no \
                  other voter until then"
-            ));
+            )));
         }
     }
     let term = swim.config().budget.total();
     problems.extend(lease.view().era().filter(|era| era.longest < term).map(|era| {
-        format!(
+        Kind::LEASE_SHORT.with(format!(
             "leases last {:.1?}, less than this node's pause budget of {term:.1?}: give all voters the same profile",
             era.longest
-        )
+        ))
     }));
     problems
 }
 
-fn abstention(now: Instant, lease: &Lease) -> Option<String> {
+fn abstention(now: Instant, lease: &Lease) -> Option<Problem> {
     match lease.view().abstention(now)? {
-        Abstention::Starting(until) => Some(format!(
+        Abstention::Starting(until) => Some(Kind::VOTER_STARTING.with(format!(
             "this voter has just started, and votes in {:.1?}: restart no other voter until then",
             until.since(now)
-        )),
-        Abstention::Unconfirmed => Some(format!(
+        ))),
+        Abstention::Unconfirmed => Some(Kind::VOTER_UNCONFIRMED.with(format!(
             "this voter does not vote: it was given the roster {}, and cannot tell whether {} is still in force; let it \
              reach the other voters of both",
             lease.wish()?,
             lease.in_force()?
-        )),
+        ))),
         _ => None,
     }
 }
 
-fn lost_majority(now: Instant, lease: &Lease, quorum: &Quorum) -> Option<String> {
+fn lost_majority(now: Instant, lease: &Lease, quorum: &Quorum) -> Option<Problem> {
     let roster = quorum.in_force.as_ref().filter(|_| !quorum.has_majority())?;
     let list = |voters: &[&NodeId]| Vec::from_iter(voters.iter().map(|voter| voter.as_str())).join(",");
     let is_silent = |voter: &&NodeId| !lease.reaches(now, voter) && !lease.view().hears(voter);
@@ -83,56 +84,56 @@ fn lost_majority(now: Instant, lease: &Lease, quorum: &Quorum) -> Option<String>
     let stopped = if stopped.is_empty() { stopped } else { format!(" --stopped {stopped}") };
     let recover = format!("start the new voters, and run `cluster recover NEW_ROSTER{stopped}` on one of them");
     let advice = if roster.voters().len() - silent.len() < roster.majority() {
-        format!("bring them back or, if they have stopped for good, {recover}")
+        Kind::MAJORITY_LOST.with(format!("bring them back or, if they have stopped for good, {recover}"))
     } else if pledges.iter().any(|pledge| *pledge != pledges[0]) {
-        format!("they have accepted different next rosters, so {recover}")
+        Kind::MAJORITY_LOST.with(format!("they have accepted different next rosters, so {recover}"))
     } else if let Some(next) = pledges.first() {
-        format!("the roster is changing to {next}, which waits for the running terms to end")
+        Kind::NO_QUORUM.with(format!("the roster is changing to {next}, which waits for the running terms to end"))
     } else {
-        "if that lasts, see their health".to_owned()
+        Kind::NO_QUORUM.with("if that lasts, see their health")
     };
     let missing = list(&Vec::from_iter(&quorum.missing));
-    Some(format!(
+    Some(advice.kind.with(format!(
         "no majority of the roster {roster} votes, so this node cannot lead: votes of {missing} are missing; {advice}"
-    ))
+    )))
 }
 
-fn rosters(lease: &Lease, own: &NodeId) -> Vec<String> {
+fn rosters(lease: &Lease, own: &NodeId) -> Vec<Problem> {
     let mut problems = Vec::from_iter(lease.view().strangers().map(|(node, theirs)| match lease.rival() {
-        Some(_) => format!(
+        Some(_) => Kind::ROSTER_CONFLICT.with(format!(
             "another roster, {theirs}, came into force at {node}, so this node neither votes nor leads: restart the \
              voters of the wrong roster with the right one and without their state files"
-        ),
-        None => format!(
+        )),
+        None => Kind::ROSTER_CONFLICT.with(format!(
             "{node} follows the roster {theirs}, which was formed separately, and is ignored: restart it with this cluster's \
              roster and without its state file"
-        ),
+        )),
     }));
     let Some(wish) = lease.wish() else {
         let words = "no roster is in force at the members that this node knows, so it cannot lead: start three or five \
                      members of version 0.4 with the same roster";
-        problems.extend(lease.in_force().is_none().then(|| words.to_owned()));
+        problems.extend(lease.in_force().is_none().then(|| Kind::NO_ROSTER.with(words)));
         return problems;
     };
     if !wish.contains(own) {
-        problems.push(format!(
+        problems.push(Kind::ROSTER_MISMATCH.with(format!(
             "the roster {wish} lacks this node, so it does not vote and is never in good standing: add {own} to the \
              roster, or give this node none"
-        ));
+        )));
     }
     problems.extend(lease.differing().map(|(node, theirs)| {
-        format!("{node} has the roster {theirs}, and this node has {wish}: give all voters the same roster, and other members none")
+        Kind::ROSTER_MISMATCH.with(format!("{node} has the roster {theirs}, and this node has {wish}: give all voters the same roster, and other members none"))
     }));
     match lease.in_force() {
         Some(roster) if roster == wish => {}
-        Some(roster) => problems.push(format!(
+        Some(roster) => problems.push(Kind::ROSTER_MISMATCH.with(format!(
             "this node was given the roster {wish}, but {roster} is in force: if its setting is out of date, give it \
              {roster} or no roster; to change the roster, start the voters of {wish}, and give that roster to them and \
              to a majority of {roster}"
-        )),
-        None => problems.push(format!(
+        ))),
+        None => problems.push(Kind::NO_ROSTER.with(format!(
             "the roster {wish} is not in force yet, so no node leads: all its voters must meet once and agree to it"
-        )),
+        ))),
     }
     problems
 }

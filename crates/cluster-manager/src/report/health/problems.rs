@@ -6,6 +6,7 @@ use cluster_gossip::keys::Lack;
 use cluster_pool::Way;
 
 use super::Health;
+use crate::problem::{Problem, ProblemKind as Kind};
 
 /// How soon an expiry is reported: a week ahead, to leave more time than a weekend. Certificates that last a day or an
 /// hour are reported in their last quarter; in their last twentieth if they are renewed automatically, because some
@@ -28,13 +29,24 @@ impl Health {
     /// What keeps it from being live or ready, and other problems worth a look; empty if all is well.
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
+        self.diagnose().into_iter().map(|problem| problem.text).collect()
+    }
+
+    /// The same [problems](Self::problems), each with a kind that programs can rely on.
+    #[must_use]
+    pub fn diagnose(&self) -> Vec<Problem> {
         match (self.loop_answers, self.leaving) {
-            (false, true) => vec!["the node has stopped".into()],
+            (false, true) => vec![Kind::STOPPED.with("the node has stopped")],
             (false, false) => {
-                vec!["the membership loop did not answer within a second: restart the process if this persists".into()]
+                vec![
+                    Kind::LOOP_STUCK.with(
+                        "the membership loop did not answer within a second: restart the process if this persists",
+                    ),
+                ]
             }
             (true, _) => [
                 self.fatal(),
+                self.reported.clone(),
                 self.membership(),
                 self.machine(),
                 self.trust(),
@@ -48,37 +60,41 @@ impl Health {
     }
 
     /// The problems that only a restart solves.
-    fn fatal(&self) -> Vec<String> {
+    fn fatal(&self) -> Vec<Problem> {
         present([
-            self.name_lost.then(|| "another live process has this node's name: stop this one, or give it another name".into()),
+            self.name_lost.then(|| Kind::NAME_LOST.with("another live process has this node's name: stop this one, or give it another name")),
             self.address_gone.map(|ip| {
-                format!("the others know this node by {ip}, which this machine no longer has: restart it with a current address")
+                Kind::ADDRESS_GONE.with(format!("the others know this node by {ip}, which this machine no longer has: restart it with a current address"))
             }),
         ])
     }
 
     /// Why the node does not take part in its cluster, or not fully.
-    fn membership(&self) -> Vec<String> {
+    fn membership(&self) -> Vec<Problem> {
         let mut problems = present([
-            self.leaving.then(|| "the node is leaving".into()),
-            self.joining.then(|| self.join_problem()),
+            self.leaving.then(|| Kind::LEAVING.with("the node is leaving")),
+            self.joining.then(|| Kind::JOINING.with(self.join_problem())),
             self.only_itself_at.as_ref().filter(|_| !self.joining).map(|seed| {
-                format!("this node is alone, and its seed {seed} has led to no other: it keeps polling the seed; if there are others, check the seed and the address that this node advertises; if not, expect 1 member")
+                Kind::ALONE.with(format!("this node is alone, and its seed {seed} has led to no other: it keeps polling the seed; if there are others, check the seed and the address that this node advertises; if not, expect 1 member"))
             }),
             self.partition_problem(),
             self.state_set_aside.as_ref().filter(|_| self.live_others == 0).map(|kept| {
                 let kept = kept.display();
-                format!(
+                Kind::STATE_UNREADABLE.with(format!(
                     "its state file could not be read, and is kept as {kept}: use `cluster join` to find the others"
-                )
+                ))
             }),
-            (!self.application_healthy).then(|| "the application says that it is unhealthy: see its log".into()),
+            (!self.application_healthy).then(|| Kind::APPLICATION_UNHEALTHY.with("the application says that it is unhealthy: see its log")),
         ]);
-        problems.extend(self.roster_problems.iter().cloned());
-        problems.extend(self.shard_stats.iter().filter_map(|stats| stats.unready.clone()));
-        problems.extend(self.shards.iter().flat_map(|group| &group.problems).cloned());
+        problems.extend(self.roster_diagnosis.iter().cloned());
+        problems.extend(
+            self.shard_stats.iter().filter_map(|stats| Some(Kind::SHARDS_NOT_LOADED.with(stats.unready.as_ref()?))),
+        );
+        problems.extend(self.shards.iter().flat_map(|group| &group.diagnosis).cloned());
         let failing = self.discoveries.iter().filter_map(|discovery| discovery.last_error.as_ref());
-        problems.extend(failing.map(|error| format!("discovery is failing: {error}; check its name or path")));
+        problems.extend(failing.map(|error| {
+            Kind::DISCOVERY_FAILING.with(format!("discovery is failing: {error}; check its name or path"))
+        }));
         problems
     }
 
@@ -99,7 +115,7 @@ impl Health {
         format!("no seed has let this node in yet{failed}; {remedy}, or expect 1 member to start a new cluster")
     }
 
-    fn partition_problem(&self) -> Option<String> {
+    fn partition_problem(&self) -> Option<Problem> {
         let what = match (self.isolated, self.reaches_enough()) {
             (true, _) => "this node is isolated, it hears no other member".to_owned(),
             (false, false) if self.missing == 0 => "this node is in a minority of its roster or its cluster".to_owned(),
@@ -111,81 +127,85 @@ impl Health {
         let lacks_voters =
             self.quorum.as_ref().is_some_and(|quorum| quorum.in_force.is_some() && !quorum.has_majority());
         let forget = if lacks_voters { "" } else { ", or forget the members that will not return" };
-        Some(format!("{what}: check its network{forget}{}", why.unwrap_or_default()))
+        let kind = if self.isolated { Kind::ISOLATED } else { Kind::MINORITY };
+        Some(kind.with(format!("{what}: check its network{forget}{}", why.unwrap_or_default())))
     }
 
     /// The problems of the machine that the node runs on.
-    fn machine(&self) -> Vec<String> {
+    fn machine(&self) -> Vec<Problem> {
         let seconds = self.withheld.as_secs();
         present([
             (self.withheld >= WITHHELD_MUCH).then(|| {
-                format!("a CPU quota throttled this process for {seconds} s of the last minute: give it more, or a limit that lets it run in bursts (cpu.max of its control group)")
+                Kind::CPU_THROTTLED.with(format!("a CPU quota throttled this process for {seconds} s of the last minute: give it more, or a limit that lets it run in bursts (cpu.max of its control group)"))
             }),
-            (self.local_health >= 4).then(|| "this node's local health is poor: check the machine's load and packet loss".into()),
-            self.clock_offset.map(|offset| format!("this node's clock is {offset} most others: sync it with NTP")),
+            (self.local_health >= 4).then(|| Kind::LOCAL_HEALTH_POOR.with("this node's local health is poor: check the machine's load and packet loss")),
+            self.clock_offset.map(|offset| Kind::CLOCK_OFFSET.with(format!("this node's clock is {offset} most others: sync it with NTP"))),
         ])
     }
 
     /// The problems with certificates, and with members that cannot be believed.
-    fn trust(&self) -> Vec<String> {
-        let outdated = self.outdated_lists.iter().map(|list| format!("{list}: fetch a new list"));
+    fn trust(&self) -> Vec<Problem> {
+        let outdated =
+            self.outdated_lists.iter().map(|list| Kind::CRL_OUTDATED.with(format!("{list}: fetch a new list")));
         let muted = self.muted.iter().map(|node| {
-            format!("{node} keeps sending invalid membership updates and is ignored: inspect it, or revoke it")
+            Kind::MEMBER_MUTED.with(format!(
+                "{node} keeps sending invalid membership updates and is ignored: inspect it, or revoke it"
+            ))
         });
         self.certificate_problem()
             .into_iter()
-            .chain(self.unverified_list.clone())
+            .chain(self.unverified_list.as_ref().map(|why| Kind::CRL_UNVERIFIED.with(why)))
             .chain(outdated)
             .chain(muted)
             .collect()
     }
 
     /// Missing lifelines and control links.
-    fn links(&self) -> Vec<String> {
+    fn links(&self) -> Vec<Problem> {
         let down = self.links_wanted.saturating_sub(self.links_up);
         present([
             (self.lifelines == 0 && self.lifelines_missing > 0).then(|| {
-                "no other member is reachable over TCP: crashes take seconds to detect, not milliseconds; allow TCP on the same port as UDP".into()
+                Kind::LIFELINES_MISSING.with("no other member is reachable over TCP: crashes take seconds to detect, not milliseconds; allow TCP on the same port as UDP")
             }),
             (self.lifelines > 0 && self.lifelines_missing > 0).then(|| {
-                format!("TCP does not get through to {} of the observed members: their crashes take seconds to detect, not milliseconds; allow TCP on the same port as UDP", self.lifelines_missing)
+                Kind::LIFELINES_MISSING.with(format!("TCP does not get through to {} of the observed members: their crashes take seconds to detect, not milliseconds; allow TCP on the same port as UDP", self.lifelines_missing))
             }),
             (self.lifelines_proxied > 0).then(|| {
-                format!("a proxy, or a NAT that changes source ports, is on the way to {} of the observed members: their crashes take seconds to detect, not milliseconds; exempt the port from it, or turn lifelines off", self.lifelines_proxied)
+                Kind::LIFELINES_PROXIED.with(format!("a proxy, or a NAT that changes source ports, is on the way to {} of the observed members: their crashes take seconds to detect, not milliseconds; exempt the port from it, or turn lifelines off", self.lifelines_proxied))
             }),
             self.tcp_closed.as_ref().map(|(addr, reason)| {
-                format!("this node cannot listen on TCP at {addr}: {reason}; its crash would take seconds to detect, and only UDP reaches it; free the port: the node keeps trying")
+                Kind::TCP_CLOSED.with(format!("this node cannot listen on TCP at {addr}: {reason}; its crash would take seconds to detect, and only UDP reaches it; free the port: the node keeps trying"))
             }),
             (down > 0).then(|| {
                 let known = self.links_missing.iter().take(LINKS_SHOWN);
                 let why: String = known.map(|(node, why)| format!("; none to {node}: {why}")).collect();
-                format!("{down} of {} control links are down{why}; check the firewalls if this persists", self.links_wanted)
+                Kind::LINKS_DOWN.with(format!("{down} of {} control links are down{why}; check the firewalls if this persists", self.links_wanted))
             }),
         ])
     }
 
     /// The problems with the network paths between this node and others.
-    fn paths(&self) -> Vec<String> {
+    fn paths(&self) -> Vec<Problem> {
         let unreached = self.unreached_by.iter().map(|(node, addr)| {
-            format!(
+            Kind::NOT_DIALABLE.with(format!(
                 "{node} does not reach this node at {addr}, its advertised address: advertise one that others can dial"
-            )
+            ))
         });
         let not_reached = self.not_reached.iter().map(|(node, addr)| {
-            format!("{node} does not answer at {addr}, its advertised address: messages to it will fail; check its firewall and the address that it advertises")
+            Kind::MEMBER_NOT_DIALABLE.with(format!("{node} does not answer at {addr}, its advertised address: messages to it will fail; check its firewall and the address that it advertises"))
         });
         let detours = self.detours.iter().map(|(node, way)| match way {
-            Way::Tcp => format!("{node} is reached over TCP only, which is slower: allow UDP between the two"),
-            _ => format!(
+            Way::Tcp => Kind::DETOUR.with(format!("{node} is reached over TCP only, which is slower: allow UDP between the two")),
+            _ => Kind::DETOUR.with(format!(
                 "{node} is reached from another port of this node only: traffic between the usual ports is being dropped, for example by a stale NAT \
                  mapping, or one dead path of several; check the connection tracking and the routes between them"
-            ),
+            )),
         });
         unreached.chain(not_reached).chain(detours).collect()
     }
 
     /// The members whose keys this node lacks.
-    fn key_problems(&self) -> Vec<String> {
+    fn key_problems(&self) -> Vec<Problem> {
         let of = |lack: Lack| {
             let all = Vec::from_iter(self.keys.lacking.iter().filter(|of| of.1 == lack).map(|(node, _)| node.as_str()));
             let (shown, rest) = all.split_at(all.len().min(LACKING_SHOWN));
@@ -195,23 +215,25 @@ impl Health {
         let held = self.keys.size;
         present([
             of(Lack::NoRoom).map(|what| {
-                format!(
+                Kind::KEYS_NO_ROOM.with(format!(
                     "{what}: they do not fit beside the {held} bytes that it holds; remove keys, or raise its limit"
-                )
+                ))
             }),
             of(Lack::Unverified).map(|what| {
-                format!("{what}: their signatures cannot be verified; check that their certificates are valid here")
+                Kind::KEYS_UNVERIFIED.with(format!(
+                    "{what}: their signatures cannot be verified; check that their certificates are valid here"
+                ))
             }),
         ])
     }
 
-    fn stall_problems(&self) -> Vec<String> {
+    fn stall_problems(&self) -> Vec<Problem> {
         let (shown, rest) = self.stalls.split_at(self.stalls.len().min(STALLS_SHOWN));
         let more = (!rest.is_empty()).then(|| format!("{} more channels are stuck: the log names them", rest.len()));
-        shown.iter().map(ToString::to_string).chain(more).collect()
+        shown.iter().map(ToString::to_string).chain(more).map(|text| Kind::CHANNEL_STALLED.with(text)).collect()
     }
 
-    fn certificate_problem(&self) -> Option<String> {
+    fn certificate_problem(&self) -> Option<Problem> {
         let left = self.certificate_left?;
         let share = if self.renewal.is_some() { 20 } else { 4 };
         let soon = self.certificate_span.map_or(CERTIFICATE_SOON, |span| CERTIFICATE_SOON.min(span / share));
@@ -225,9 +247,13 @@ impl Health {
         };
         if left.is_zero() {
             let effect = "existing links stay up for an hour; new links fail, as do messages that need them";
-            return Some(format!("this node's certificate is not valid now: {effect}; {cause}"));
+            return Some(
+                Kind::CERTIFICATE_INVALID.with(format!("this node's certificate is not valid now: {effect}; {cause}")),
+            );
         }
-        let words = || format!("this node's certificate expires in {}; {cause}", rounded(left));
+        let words = || {
+            Kind::CERTIFICATE_EXPIRING.with(format!("this node's certificate expires in {}; {cause}", rounded(left)))
+        };
         (left < soon || failing.is_some()).then(words)
     }
 }
@@ -240,6 +266,6 @@ fn rounded(left: Duration) -> String {
     }
 }
 
-fn present(problems: impl IntoIterator<Item = Option<String>>) -> Vec<String> {
+fn present(problems: impl IntoIterator<Item = Option<Problem>>) -> Vec<Problem> {
     problems.into_iter().flatten().collect()
 }

@@ -14,7 +14,14 @@ use crate::services::shards::{ShardGroup, ShardMember, ShardStats};
 fn sources() -> Sources {
     let discovery = crate::discovery::DiscoveryStatus { what: "dns db:1".into(), ..Default::default() };
     let members = vec![ShardMember { node: "n1".parse().unwrap(), weight: 1, owned: 6, moves: 3 }];
-    let shards = vec![ShardGroup { name: "orders".into(), count: 8, unowned: 2, members, problems: Vec::new() }];
+    let shards = vec![ShardGroup {
+        name: "orders".into(),
+        count: 8,
+        unowned: 2,
+        members,
+        problems: Vec::new(),
+        diagnosis: Vec::new(),
+    }];
     let shard_stats = vec![ShardStats { group: "orders".into(), ..ShardStats::default() }];
     let quorum = Some(Quorum { answering: vec!["n1".parse().unwrap()], ..Quorum::default() });
     Sources {

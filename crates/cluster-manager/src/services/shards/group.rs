@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_types::NodeId;
 
 use super::{Announcement, PREFIX};
+use crate::problem::{Problem, ProblemKind as Kind};
 use crate::services::leading::Leading;
 
 /// A group of shards. Every member knows all groups, whether it serves them or not.
@@ -21,6 +22,8 @@ pub struct ShardGroup {
     pub members: Vec<ShardMember>,
     /// What is wrong, in words.
     pub problems: Vec<String>,
+    /// The same with their kinds.
+    pub diagnosis: Vec<Problem>,
 }
 
 /// One member's part in a [`ShardGroup`].
@@ -76,28 +79,34 @@ fn group(name: String, all: &[(NodeId, Announcement)]) -> Option<ShardGroup> {
     let count = layout.count as usize;
     let unowned = count - BTreeSet::from_iter(agreeing().flat_map(|said| &said.owned)).len();
     let disagreement = all.iter().find(|(_, said)| !agrees(said)).map(|(node, said)| {
-        format!(
+        Kind::SHARD_COUNT_MISMATCH.with(format!(
             "{node} divides the group {name:?} into {} shards, and {largest} into {count}, so only one of them can \
              serve: give all members the same number",
             said.count
-        )
+        ))
     });
     let lack = if agreeing().all(|said| said.weight == 0) {
-        Some(format!("no member takes shards of the group {name:?}: let one serve it with a weight above 0"))
+        Some(
+            Kind::SHARDS_UNSERVED
+                .with(format!("no member takes shards of the group {name:?}: let one serve it with a weight above 0")),
+        )
     } else {
         (unowned > 0).then(|| {
-            format!("{unowned} of {count} shards of the group {name:?} have no owner: if that lasts, see the health of its members and of the voters")
+            Kind::SHARDS_UNOWNED.with(format!("{unowned} of {count} shards of the group {name:?} have no owner: if that lasts, see the health of its members and of the voters"))
         })
     };
     // The member that serves least is more likely the cause than those that stand in for it.
     let failing = all.iter().filter(|(_, said)| said.problem.is_some()).min_by_key(|(_, said)| said.owned.len());
-    let failure = failing.and_then(|(node, said)| Some(format!("{node}, group {name:?}: {}", said.problem.as_ref()?)));
+    let failure = failing.and_then(|(node, said)| {
+        Some(Kind::SHARDS_FAILING.with(format!("{node}, group {name:?}: {}", said.problem.as_ref()?)))
+    });
     let member = |(node, said): &(NodeId, Announcement)| ShardMember {
         node: node.clone(),
         weight: said.weight,
         owned: said.owned.len(),
         moves: said.moves,
     };
-    let problems = [disagreement, lack, failure].into_iter().flatten().collect();
-    Some(ShardGroup { name, count, unowned, members: all.iter().map(member).collect(), problems })
+    let diagnosis = Vec::from_iter([disagreement, lack, failure].into_iter().flatten());
+    let problems = diagnosis.iter().map(Problem::to_string).collect();
+    Some(ShardGroup { name, count, unowned, members: all.iter().map(member).collect(), problems, diagnosis })
 }

@@ -1,0 +1,91 @@
+//! Problems that an application or a library adds to its node's health. They are stored, not asked for, so health
+//! answers even while their owner hangs.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use super::{Problem, ProblemKind};
+
+/// What a reported problem does to its node's probes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[non_exhaustive]
+pub enum Severity {
+    /// Nothing: it is only listed.
+    #[default]
+    Warning,
+    /// The node is not ready.
+    Unready,
+    /// The node is not live either, so its supervisor restarts it.
+    Fatal,
+}
+
+/// A place for one problem in a node's health. Clones share it, and the problem goes with the last of them. It does not
+/// keep the node alive.
+///
+/// ```
+/// use cluster_manager::{Cluster, ProblemKind, Severity};
+///
+/// const STORE_DOWN: ProblemKind = ProblemKind::new("store_down");
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let cluster = Cluster::local("a", &Cluster::local_authority("demo")?).start().await?;
+/// let store = cluster.problem_slot(STORE_DOWN);
+/// store.set(Severity::Unready, "the store refuses connections: see its log");
+/// let health = cluster.health().await;
+/// assert!(!health.is_ready() && health.diagnose().iter().any(|problem| problem.kind == STORE_DOWN));
+///
+/// drop(store);
+/// assert!(cluster.health().await.is_ready());
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug, Clone)]
+pub struct ProblemSlot {
+    kind: ProblemKind,
+    content: Arc<Content>,
+}
+
+type Content = Mutex<Option<(Severity, Problem)>>;
+
+impl ProblemSlot {
+    /// Reports the problem, in place of the last one. The text should say what is wrong and what to do.
+    pub fn set(&self, severity: Severity, text: impl Into<String>) {
+        *lock(&self.content) = Some((severity, self.kind.with(text)));
+    }
+
+    /// Withdraws the problem.
+    pub fn clear(&self) {
+        *lock(&self.content) = None;
+    }
+}
+
+/// All slots of a node.
+#[derive(Debug, Default)]
+pub(crate) struct Slots(Mutex<Vec<Weak<Content>>>);
+
+impl Slots {
+    pub(crate) fn add(&self, kind: ProblemKind) -> ProblemSlot {
+        let content = Arc::default();
+        let mut slots = lock(&self.0);
+        slots.retain(|slot| slot.strong_count() > 0);
+        slots.push(Arc::downgrade(&content));
+        ProblemSlot { kind, content }
+    }
+
+    /// The problems, and the highest of their severities.
+    pub(crate) fn read(&self) -> (Vec<Problem>, Severity) {
+        let mut problems = Vec::new();
+        let mut highest = Severity::Warning;
+        for slot in lock(&self.0).iter().filter_map(Weak::upgrade) {
+            if let Some((severity, problem)) = lock(&slot).clone() {
+                highest = highest.max(severity);
+                problems.push(problem);
+            }
+        }
+        (problems, highest)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
