@@ -312,6 +312,12 @@ impl Cluster {
         let _ = self.command(Command::SetHealth(healthy)).await;
     }
 
+    /// Drains this node, or takes it back. A drained node moves its shards to the other members, and stays a member, a
+    /// voter and a caller. It still serves a group that only drained members take. A restart ends the drain.
+    pub fn set_drained(&self, is_drained: bool) {
+        crate::services::shards::set_drained(&self.0.leading, is_drained);
+    }
+
     /// Broadcasts a small message, of at most 200 bytes, to every member by gossip. Best effort: each member receives
     /// it at most once, as the event `broadcast`, and there is no acknowledgement.
     ///

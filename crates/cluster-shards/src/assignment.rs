@@ -3,20 +3,11 @@
 
 use std::collections::BTreeMap;
 
+pub(crate) use cluster_manager::shards::{hash, shard_of};
 use cluster_manager::types::Seed;
 
 /// The version of both functions. Stores hold data by shard, so [`shard_of`] can never change within a version.
 pub(crate) const VERSION: u32 = 1;
-
-/// 64-bit FNV-1a, mixed by SplitMix64.
-pub(crate) fn hash(bytes: &[u8]) -> u64 {
-    let fold = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    Seed::new(bytes.iter().fold(0xcbf2_9ce4_8422_2325, fold)).draw(0)
-}
-
-pub(crate) fn shard_of(key: &[u8], count: u32) -> u32 {
-    (hash(key) % u64::from(count)) as u32
-}
 
 struct Bidder {
     index: usize,

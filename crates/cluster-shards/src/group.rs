@@ -38,6 +38,7 @@ pub(crate) struct Group {
 
 impl Group {
     pub(crate) fn new(cluster: &Cluster, host: ShardHost, name: &str, count: u32) -> Self {
+        host.expect_servers(count);
         Self {
             name: name.to_owned(),
             count,

@@ -24,6 +24,7 @@ use tokio_util::task::TaskTracker;
 pub(crate) use candidacy::{Candidacy, Mode};
 pub use error::LeadError;
 pub use precedence::Precedence;
+pub(crate) use servers::Followed;
 pub use servers::ShardStats;
 pub use term::{StopReason, Term};
 

@@ -1,9 +1,10 @@
 //! What a node knows about groups of shards, and what the crate `cluster-shards` needs of it. Applications use that crate.
 
 mod group;
+mod key;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use cluster_failure::lease::Part;
 use cluster_types::NodeId;
@@ -13,12 +14,17 @@ use super::keys::{KeyEvent, KeyWatch};
 #[doc(hidden)]
 pub use super::leading::Precedence;
 pub use super::leading::ShardStats;
-use super::leading::{Candidacy, LeadError, Leading, Mode, StopReason, Term};
+use super::leading::{Candidacy, Followed, LeadError, Leading, Mode, StopReason, Term};
 pub(crate) use group::groups;
 pub use group::{ShardGroup, ShardMember};
+#[doc(hidden)]
+pub use key::{hash, shard_of};
 
 /// Followed by the group's name and a NUL.
 const PREFIX: &str = "shards/";
+
+/// A member has this key while it is drained.
+const DRAINED: &str = "drained";
 
 /// The most shards in a group.
 pub const SHARDS_MAX: u32 = 65_536;
@@ -57,6 +63,7 @@ pub struct ShardHost {
     group: String,
     key: String,
     fast_failover: AtomicBool,
+    followed: OnceLock<Arc<Followed>>,
 }
 
 /// The announcements of all members about one group.
@@ -94,6 +101,7 @@ impl ShardHost {
             group: group.to_owned(),
             key: format!("{PREFIX}{group}\0"),
             fast_failover: AtomicBool::new(false),
+            followed: OnceLock::new(),
         }
     }
 
@@ -165,6 +173,32 @@ impl ShardHost {
         self.leading.servers.is_unhealthy.subscribe()
     }
 
+    /// Keeps the group in this node's health while no member serves it, for as long as this host lives.
+    #[doc(hidden)]
+    pub fn expect_servers(&self, count: u32) {
+        self.followed.get_or_init(|| self.leading.servers.follow(&self.group, count));
+    }
+
+    /// Follows whether this node is drained.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn watch_drained(&self) -> tokio::sync::watch::Receiver<bool> {
+        self.leading.servers.is_drained.subscribe()
+    }
+
+    /// Whether this node is drained, and a member that is not takes shards of the group.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_relieved(&self) -> bool {
+        if !*self.leading.servers.is_drained.borrow() {
+            return false;
+        }
+        let drained = drained(&self.leading);
+        let mut others =
+            self.leading.directory.keys().scan(&self.key).into_iter().filter(|entry| !drained.contains(&entry.node));
+        others.any(|entry| Announcement::decode(&entry.value).is_some_and(|said| said.weight > 0))
+    }
+
     /// The node's wall clock.
     #[doc(hidden)]
     #[must_use]
@@ -190,4 +224,21 @@ impl ShardHost {
     pub fn delay_shutdown<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         self.leading.movers.track_future(work)
     }
+}
+
+pub(crate) fn set_drained(leading: &Leading, is_drained: bool) {
+    // Under the channel's lock, so that concurrent calls leave the key and the flag alike.
+    leading.servers.is_drained.send_modify(|flag| {
+        *flag = is_drained;
+        if is_drained {
+            // It fails only once the node has stopped.
+            let _ = leading.directory.keys().set(DRAINED, "");
+        } else {
+            leading.directory.keys().remove(DRAINED);
+        }
+    });
+}
+
+fn drained(leading: &Leading) -> Vec<NodeId> {
+    leading.directory.keys().scan(DRAINED).into_iter().map(|entry| entry.node).collect()
 }

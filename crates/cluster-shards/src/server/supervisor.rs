@@ -47,6 +47,7 @@ impl<S: Service> Supervisor<S> {
         let slots = Arc::clone(&self.slots);
         let group = &slots.group;
         let mut keepers = FuturesUnordered::new();
+        let mut is_drained = group.host.watch_drained();
         let mut revision = None;
         let mut due = Instant::now();
         group.changed.notify_one();
@@ -59,6 +60,7 @@ impl<S: Service> Supervisor<S> {
                 }
                 Some(()) = keepers.next() => continue,
                 Ok(()) = self.is_unhealthy.changed() => {}
+                Ok(()) = is_drained.changed() => {}
                 _ = timeout_at(due, group.changed.notified()) => {}
             }
             let latest = group.table().revision();
@@ -89,10 +91,15 @@ impl<S: Service> Supervisor<S> {
         is_unfit && self.slots.group.table().is_served_by_others()
     }
 
+    fn weight(&self) -> u32 {
+        let group = &self.slots.group;
+        if group.host.is_relieved() { 0 } else { group.weight.load(Ordering::Relaxed) }
+    }
+
     fn announce(&mut self, now: Instant, has_shards: bool) {
         let group = &self.slots.group;
         let is_withdrawn = self.is_withdrawn(now);
-        self.said.weight = if self.is_draining || is_withdrawn { 0 } else { group.weight.load(Ordering::Relaxed) };
+        self.said.weight = if self.is_draining || is_withdrawn { 0 } else { self.weight() };
         let mut stuck = self.slots.describe(&mut self.said).or(self.slots.admission.problem());
         // A shard that waits for its first lease has no failure to report.
         if !has_shards || group.host.has_quorum() {
@@ -106,22 +113,22 @@ impl<S: Service> Supervisor<S> {
             tracing::warn!(node = %group.own, group = group.name, problem, "shards are stuck");
         }
         self.logged.clone_from(&stuck);
-        if self.said.problem.is_none() {
-            self.said.problem = if stuck.is_none() && self.has_share(has_shards) {
-                self.slots.probation().problem().map(str::to_owned)
-            } else {
-                stuck
-            };
+        let failure = self.slots.probation().problem().map(str::to_owned);
+        if failure.is_some() && self.has_share(has_shards) && (self.said.problem.is_some() || stuck.is_none()) {
+            // The failure that readiness names, so that health shows it once.
+            self.said.problem = failure;
+        } else if self.said.problem.is_none() {
+            self.said.problem = stuck;
         }
         group.host.announce(Some(&self.said));
     }
 
     /// Whether this node has shards to load, or may have once the assignment counts it.
     fn has_share(&self, has_shards: bool) -> bool {
-        let group = &self.slots.group;
-        let table = group.table();
+        let weight = self.weight();
+        let table = self.slots.group.table();
         // The table may be ahead of the keepers.
-        group.weight.load(Ordering::Relaxed) > 0 && (has_shards || !table.is_server() || !table.wanted().is_empty())
+        weight > 0 && (has_shards || !table.is_server() || !table.wanted().is_empty())
     }
 
     fn report_readiness(&self, has_shards: bool) {

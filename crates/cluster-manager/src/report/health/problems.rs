@@ -87,14 +87,24 @@ impl Health {
             (!self.application_healthy).then(|| Kind::APPLICATION_UNHEALTHY.with("the application says that it is unhealthy: see its log")),
         ]);
         problems.extend(self.roster_diagnosis.iter().cloned());
-        problems.extend(
-            self.shard_stats.iter().filter_map(|stats| Some(Kind::SHARDS_NOT_LOADED.with(stats.unready.as_ref()?))),
-        );
-        problems.extend(self.shards.iter().flat_map(|group| &group.diagnosis).cloned());
+        problems.extend(self.shard_problems());
         let failing = self.discoveries.iter().filter_map(|discovery| discovery.last_error.as_ref());
         problems.extend(failing.map(|error| {
             Kind::DISCOVERY_FAILING.with(format!("discovery is failing: {error}; check its name or path"))
         }));
+        problems
+    }
+
+    fn shard_problems(&self) -> Vec<Problem> {
+        let unready = Vec::from_iter(self.shard_stats.iter().filter_map(|stats| stats.unready.as_ref()));
+        let mut problems = Vec::from_iter(unready.iter().map(|why| Kind::SHARDS_NOT_LOADED.with(*why)));
+        for group in &self.shards {
+            // A newcomer that cannot load also announces the error that keeps it unready.
+            let announced = group.members.iter().filter_map(|member| member.problem.as_ref());
+            let shown = Vec::from_iter(announced.filter(|error| unready.iter().any(|why| why.ends_with(*error))));
+            let is_new = |problem: &&Problem| !shown.iter().any(|error| problem.text.ends_with(*error));
+            problems.extend(group.diagnosis.iter().filter(is_new).cloned());
+        }
         problems
     }
 

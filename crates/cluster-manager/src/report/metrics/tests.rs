@@ -13,7 +13,15 @@ use crate::services::shards::{ShardGroup, ShardMember, ShardStats};
 
 fn sources() -> Sources {
     let discovery = crate::discovery::DiscoveryStatus { what: "dns db:1".into(), ..Default::default() };
-    let members = vec![ShardMember { node: "n1".parse().unwrap(), weight: 1, owned: 6, moves: 3 }];
+    let members = vec![ShardMember {
+        node: "n1".parse().unwrap(),
+        weight: 1,
+        owned: 6,
+        moves: 3,
+        shards: (0..6).collect(),
+        is_drained: false,
+        problem: None,
+    }];
     let shards = vec![ShardGroup {
         name: "orders".into(),
         count: 8,

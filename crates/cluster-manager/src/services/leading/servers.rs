@@ -1,6 +1,6 @@
 //! What the servers of shards on this node report to its health, its metrics and its shutdown.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -33,11 +33,20 @@ pub struct ShardStats {
     pub states_dropped: u64,
 }
 
+/// A group that this node calls or serves.
+#[derive(Debug)]
+pub(crate) struct Followed {
+    pub(crate) name: String,
+    pub(crate) count: u32,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Servers {
     stats: Mutex<Vec<ShardStats>>,
     /// What the application has last said of itself.
     pub(crate) is_unhealthy: watch::Sender<bool>,
+    pub(crate) is_drained: watch::Sender<bool>,
+    followed: Mutex<Vec<Weak<Followed>>>,
 }
 
 impl Servers {
@@ -52,6 +61,19 @@ impl Servers {
             all.push(ShardStats { group: group.to_owned(), ..ShardStats::default() });
         }
         change(&mut all[index]);
+    }
+
+    /// The group counts as followed until the result is dropped.
+    pub(crate) fn follow(&self, name: &str, count: u32) -> Arc<Followed> {
+        let group = Arc::new(Followed { name: name.to_owned(), count });
+        let mut all = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|group| group.strong_count() > 0);
+        all.push(Arc::downgrade(&group));
+        group
+    }
+
+    pub(crate) fn followed(&self) -> Vec<Arc<Followed>> {
+        self.followed.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).collect()
     }
 
     pub(crate) fn stats(&self) -> Vec<ShardStats> {

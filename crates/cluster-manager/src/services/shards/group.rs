@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_types::NodeId;
 
-use super::{Announcement, PREFIX};
+use super::{Announcement, PREFIX, drained, shard_of};
 use crate::problem::{Problem, ProblemKind as Kind};
-use crate::services::leading::Leading;
+use crate::services::leading::{Followed, Leading};
 
 /// A group of shards. Every member knows all groups, whether it serves them or not.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,9 +38,30 @@ pub struct ShardMember {
     pub owned: usize,
     /// How many it has handed over since its start.
     pub moves: u64,
+    /// The shards that it serves, in ascending order.
+    pub shards: Vec<u32>,
+    /// Whether it is [drained](crate::Cluster::set_drained).
+    pub is_drained: bool,
+    /// Why it cannot serve a shard, in words.
+    pub problem: Option<String>,
 }
 
 impl ShardGroup {
+    /// The shard of a key.
+    #[must_use]
+    pub fn shard_of(&self, key: impl AsRef<[u8]>) -> u32 {
+        // The count is another member's word.
+        shard_of(key.as_ref(), (self.count as u32).max(1))
+    }
+
+    fn unserved(Followed { name, count }: &Followed) -> Self {
+        let problem =
+            Kind::SHARDS_UNSERVED.with(format!("no member serves the group {name:?}: start one of its servers"));
+        let count = *count as usize;
+        let problems = vec![problem.to_string()];
+        Self { name: name.clone(), count, unowned: count, members: Vec::new(), problems, diagnosis: vec![problem] }
+    }
+
     /// The part of one member.
     #[must_use]
     pub fn member(&self, node: &str) -> Option<&ShardMember> {
@@ -58,7 +79,14 @@ pub(crate) fn groups(leading: &Leading) -> Vec<ShardGroup> {
         let Some(holders) = leading.holders(name) else { break };
         all.iter_mut().filter(|(node, _)| !holders.contains(node)).for_each(|(_, said)| disown(said));
     }
-    by_name.into_iter().filter_map(|(name, all)| group(name, &all)).collect()
+    let drained = drained(leading);
+    let mut groups = Vec::from_iter(by_name.into_iter().filter_map(|(name, all)| group(name, &all, &drained)));
+    for followed in leading.servers.followed() {
+        if let Err(index) = groups.binary_search_by(|group| group.name.cmp(&followed.name)) {
+            groups.insert(index, ShardGroup::unserved(&followed));
+        }
+    }
+    groups
 }
 
 /// A member whose application hangs loses its leases, but cannot withdraw its announcement.
@@ -72,7 +100,7 @@ fn disown(said: &mut Announcement) {
     }
 }
 
-fn group(name: String, all: &[(NodeId, Announcement)]) -> Option<ShardGroup> {
+fn group(name: String, all: &[(NodeId, Announcement)], drained: &[NodeId]) -> Option<ShardGroup> {
     let (largest, layout) = all.iter().max_by_key(|(_, said)| said.owned.len())?;
     let agrees = |said: &Announcement| (said.version, said.count) == (layout.version, layout.count);
     let agreeing = || all.iter().map(|(_, said)| said).filter(|said| agrees(said));
@@ -105,6 +133,9 @@ fn group(name: String, all: &[(NodeId, Announcement)]) -> Option<ShardGroup> {
         weight: said.weight,
         owned: said.owned.len(),
         moves: said.moves,
+        shards: said.owned.clone(),
+        is_drained: drained.contains(node),
+        problem: said.problem.clone(),
     };
     let diagnosis = Vec::from_iter([disagreement, lack, failure].into_iter().flatten());
     let problems = diagnosis.iter().map(Problem::to_string).collect();
