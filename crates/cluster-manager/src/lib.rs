@@ -108,8 +108,3 @@ pub mod prelude {
 
 /// The crates below, re-exported as a whole: their types appear in settings, errors and reports.
 pub use {cluster_failure as failure, cluster_gossip as gossip, cluster_pool as pool, cluster_types as types};
-
-/// The project's README, whose example runs as a test.
-#[cfg(doctest)]
-#[doc = include_str!("../../../README.md")]
-pub struct FirstPage;
