@@ -11,6 +11,7 @@ use super::Cluster;
 use crate::driver::Command;
 use crate::error::JoinError;
 use crate::join::{JoinReport, Seed as JoinSeed};
+use crate::problem::Severity;
 use crate::state_file::Remembered;
 
 /// The first and the longest pause between two looks at the health, whose many inputs announce no change.
@@ -19,7 +20,8 @@ const LOOK_MAX: Duration = Duration::from_millis(100);
 
 impl Cluster {
     /// Waits until this node [is ready](crate::Health::is_ready) and knows the members of its cluster, or that it is the
-    /// first. There is no timeout; meanwhile, [`health`](Self::health) says what is missing.
+    /// first. There is no timeout; meanwhile, [`health`](Self::health) says what is missing. Problems in
+    /// [slots](Self::problem_slot) do not count, because their owner may need the cluster to solve them.
     ///
     /// # Errors
     /// The node's name is taken, or it is shutting down.
@@ -29,7 +31,8 @@ impl Cluster {
     pub async fn ready(&self) -> Result<(), JoinError> {
         let mut pause = LOOK_FIRST;
         loop {
-            let health = self.health().await;
+            let mut health = self.health().await;
+            health.reported_severity = Severity::Warning;
             if let Some(holder) = *self.0.name_lost.borrow() {
                 return Err(JoinError::NameTaken { holder });
             }

@@ -94,7 +94,7 @@ fn lost_majority(now: Instant, lease: &Lease, quorum: &Quorum) -> Option<Problem
     };
     let missing = list(&Vec::from_iter(&quorum.missing));
     Some(advice.kind.with(format!(
-        "no majority of the roster {roster} votes, so this node cannot lead: votes of {missing} are missing; {advice}"
+        "no majority of the roster {roster} votes, so locks and shards wait: votes of {missing} are missing; {advice}"
     )))
 }
 
@@ -110,8 +110,8 @@ fn rosters(lease: &Lease, own: &NodeId) -> Vec<Problem> {
         )),
     }));
     let Some(wish) = lease.wish() else {
-        let words = "no roster is in force at the members that this node knows, so it cannot lead: start three or five \
-                     members of version 0.4 with the same roster";
+        let words = "no roster is in force at the members that this node knows, so locks and shards wait: if that \
+                     lasts, start three or five members of version 0.4 with the same roster";
         problems.extend(lease.in_force().is_none().then(|| Kind::NO_ROSTER.with(words)));
         return problems;
     };
