@@ -199,6 +199,14 @@ impl ShardHost {
         others.any(|entry| Announcement::decode(&entry.value).is_some_and(|said| said.weight > 0))
     }
 
+    /// Whether some server of the group is drained.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_drained_server(&self) -> bool {
+        let drained = drained(&self.leading);
+        self.leading.directory.keys().scan(&self.key).iter().any(|entry| drained.contains(&entry.node))
+    }
+
     /// The node's wall clock.
     #[doc(hidden)]
     #[must_use]

@@ -52,7 +52,16 @@ impl<'a, S: Service> Handover<'a, S> {
     pub(super) async fn find_successor(&self) -> Option<Successor<'a>> {
         let is_own = |assigned: &Option<Member>| assigned.as_deref() == Some(&self.slots.group.own);
         loop {
-            let member = self.slot.until(|state| (!is_own(&state.assigned)).then(|| state.assigned.clone())).await?;
+            let assigned = self.slot.until(|state| (!is_own(&state.assigned)).then(|| state.assigned.clone())).await;
+            let Some(member) = assigned else {
+                let group = &self.slots.group;
+                if !group.host.has_drained_server() {
+                    return None;
+                }
+                // It takes shards again once it hears that nobody else does.
+                timeout(group.pause_budget, self.slot.until(|state| state.assigned.clone())).await.ok()?;
+                continue;
+            };
             tokio::select! {
                 biased;
                 () = self.slot.until(|state| (state.assigned.as_ref() != Some(&member)).then_some(())) => {}
@@ -144,11 +153,12 @@ impl<'a, S: Service> Handover<'a, S> {
         let shard = self.slot.shard;
         let bytes = saved.as_ref().map(|saved| &saved.bytes[..]);
         let sent = wire::send_state(&mut successor.stream, bytes, group.pause_budget / 2).await;
-        self.slots.moves.fetch_add(1, Ordering::Relaxed);
         if let Err(error) = sent {
             tracing::warn!(group = group.name, shard, to = %successor.member, %error, "a shard's successor did not take its state");
+            group.host.update_stats(|stats| stats.moves_failed += 1);
             return false;
         }
+        self.slots.moves.fetch_add(1, Ordering::Relaxed);
         tracing::debug!(group = group.name, shard, to = %successor.member, "a shard moves");
         group.table().handle_owner(shard, &successor.member);
         if let Some(saved) = saved.take() {

@@ -6,6 +6,7 @@ mod fleet;
 mod loading;
 mod moves;
 mod nested;
+mod operators;
 mod overlapping;
 mod overload;
 mod releases;

@@ -27,6 +27,8 @@ pub struct ShardStats {
     pub loads_failed: u64,
     /// The time that all of them took.
     pub load_time: Duration,
+    /// The moves whose successor did not take the shard after all.
+    pub moves_failed: u64,
     /// The shards whose state is in this node's memory.
     pub states_held: u64,
     /// The states that were dropped without a `save`, or whose saved form did not reach the next owner.
