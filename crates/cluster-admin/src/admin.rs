@@ -1,4 +1,4 @@
-//! The agent's HTTP server: for the commands that ask an agent, for metrics collectors, and for supervisors. It answers
+//! A node's HTTP server: for the commands of `cluster`, for metrics collectors, and for supervisors. It answers
 //! on loopback, on a Unix socket, and on clients' links.
 
 mod answers;
@@ -20,9 +20,11 @@ mod shards;
 #[cfg_attr(not(unix), path = "admin/socket/elsewhere.rs")]
 mod socket;
 mod stream;
+mod summaries;
 mod verbs;
 mod visitor;
 
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,11 +34,10 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use cluster_manager::Cluster;
 use tokio::sync::{broadcast, oneshot, watch};
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
 use crate::cli::Role;
 use crate::failure::Failure;
-use crate::settings::Settings;
 use crate::texts::Heard;
 use bounded::BoundedListener;
 use caught_up::CaughtUp;
@@ -66,7 +67,10 @@ pub(crate) struct Parts {
     leave: watch::Sender<Option<Leave>>,
     /// Texts that members have sent.
     texts: broadcast::Sender<Arc<Heard>>,
-    settings: Arc<Settings>,
+    /// For a debug bundle.
+    settings: Arc<dyn Debug + Send + Sync>,
+    /// The port that was asked for, not the one that 0 has picked.
+    pub(crate) metrics_port: Option<u16>,
     caught_up: Arc<CaughtUp>,
     locks: locks::clients::Clients,
 }
@@ -75,9 +79,16 @@ impl Parts {
     pub(crate) fn new(
         leave: watch::Sender<Option<Leave>>,
         texts: broadcast::Sender<Arc<Heard>>,
-        settings: Arc<Settings>,
+        settings: Arc<dyn Debug + Send + Sync>,
     ) -> Self {
-        Self { leave, texts, settings, caught_up: Arc::default(), locks: locks::clients::Clients::default() }
+        Self {
+            leave,
+            texts,
+            settings,
+            metrics_port: None,
+            caught_up: Arc::default(),
+            locks: locks::clients::Clients::default(),
+        }
     }
 
     fn of(self, cluster: Cluster, readers: Readers) -> Shared {
@@ -101,14 +112,14 @@ impl Shared {
 
 /// The running server.
 #[derive(Debug)]
-pub struct Admin {
+pub struct Server {
     /// The address or path, in the form that `--admin` takes.
     place: String,
     stop: oneshot::Sender<()>,
-    server: JoinHandle<()>,
+    server: JoinSet<()>,
 }
 
-impl Admin {
+impl Server {
     /// Answers requests on this machine. Callers are not identified on an address: there, all of them have `role`.
     pub(crate) fn start(listening: Listening, cluster: Cluster, parts: Parts, role: Role) -> Result<Self, Failure> {
         let routes = routes::router();
@@ -123,12 +134,7 @@ impl Admin {
 
     /// Serves metrics and health only, to anyone.
     pub(crate) fn start_metrics(listening: Listening, cluster: Cluster) -> Result<Self, Failure> {
-        let router = Router::new()
-            .route("/metrics", get(answers::metrics))
-            .route("/healthz", get(answers::healthz))
-            .route("/readyz", get(answers::readyz))
-            .fallback(answers::only_metrics);
-        Self::serve(BoundedListener::for_all(listening), router.with_state(cluster))
+        Self::serve(BoundedListener::for_all(listening), probes(cluster))
     }
 
     /// Serves another agent's status page to browsers on this machine only.
@@ -140,8 +146,8 @@ impl Admin {
         let failed = |e| Failure::new(format!("the address cannot be used: {e}"));
         let place = bounded.local_addr().map_err(failed)?;
         let (stop, stopped) = oneshot::channel();
-        #[expect(clippy::disallowed_methods, reason = "joined by `stop`")]
-        let server = tokio::spawn(bounded.serve(router, stopped));
+        let mut server = JoinSet::new();
+        server.spawn(bounded.serve(router, stopped));
         Ok(Self { place, stop, server })
     }
 
@@ -150,14 +156,21 @@ impl Admin {
     }
 
     /// Finishes the requests in flight, within 200 ms, and stops.
-    pub async fn stop(self) {
+    pub async fn stop(mut self) {
         // The server may have stopped already.
         let _ = self.stop.send(());
-        let abort = self.server.abort_handle();
-        if tokio::time::timeout(Duration::from_millis(200), self.server).await.is_err() {
-            abort.abort();
-        }
+        let _ = tokio::time::timeout(Duration::from_millis(200), self.server.join_next()).await;
     }
+}
+
+/// The routes for anyone.
+pub(crate) fn probes(cluster: Cluster) -> Router {
+    let router = Router::new()
+        .route("/metrics", get(answers::metrics))
+        .route("/healthz", get(answers::healthz))
+        .route("/readyz", get(answers::readyz))
+        .fallback(answers::only_metrics);
+    router.with_state(cluster)
 }
 
 impl FromRef<Shared> for Cluster {

@@ -97,6 +97,17 @@ pub struct AgentArgs {
     pub events: Option<EventFormat>,
     #[command(flatten)]
     pub keys: KeyArgs,
+    #[arg(skip)]
+    pub program: Program,
+}
+
+/// Whose process a node runs in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Program {
+    #[default]
+    Agent,
+    /// It keeps its standard output and its channels to itself, and may block its runtime.
+    Application,
 }
 
 /// How events are written.

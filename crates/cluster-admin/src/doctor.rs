@@ -7,12 +7,16 @@ pub mod pairs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
+use cluster_manager::pool::router::ADMIN_HEADER;
 use cluster_manager::pool::{LinkClass, PeerError};
-use cluster_manager::{Channel, Cluster, Context, HandlerError, MessageError, NodeId, State, TypedRequest};
+use cluster_manager::{
+    Channel, Cluster, Context, HandlerError, MessageError, NodeId, ProblemKind, Reply, State, TypedRequest,
+};
 use futures_util::{StreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::calls::{self, AT_ONCE};
 use crate::cause;
 use crate::spans::{micros, millis};
 
@@ -20,9 +24,6 @@ pub use findings::{Finding, Level};
 
 /// An agent that takes longer to answer has a problem.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
-
-/// Concurrent requests: each may need a new connection.
-const AT_ONCE: usize = 64;
 
 /// A link begins with short packets. By this time it has found out how long they may be.
 const MTU_FOUND_AFTER: Duration = Duration::from_secs(30);
@@ -58,6 +59,24 @@ pub(crate) struct Checkup {
     /// The system's limit for that buffer, if known.
     buffer_bytes_max: Option<u64>,
     sees: Vec<PeerView>,
+    /// The kind of each problem. Agents up to version 0.4 neither send this nor accept it.
+    #[serde(skip_serializing_if = "Vec::is_empty", skip_deserializing)]
+    kinds: Vec<String>,
+}
+
+impl Checkup {
+    fn read(reply: &Reply) -> Option<Self> {
+        let with_kinds = reply.decode().map(|(checkup, kinds): (Self, _)| Self { kinds, ..checkup });
+        with_kinds.or_else(|_| reply.decode()).ok()
+    }
+
+    fn has_lost_majority(&self) -> bool {
+        if self.kinds.is_empty() {
+            // The words of released agents cannot change any more.
+            return self.problems.iter().any(|problem| problem.contains("`cluster recover "));
+        }
+        self.kinds.iter().any(|kind| kind == ProblemKind::MAJORITY_LOST.as_str())
+    }
 }
 
 /// One member, as another one sees it.
@@ -139,7 +158,12 @@ pub(crate) async fn checkup(context: Context, _: Examine) -> Result<Checkup, Han
         node: member.node.to_string(),
     });
     let dropped = cluster.metrics_now().value("cluster_limits_reached_total", "socket");
+    let mut kinds = Vec::new();
+    if context.headers().get(ADMIN_HEADER).is_some() {
+        kinds.extend(health.diagnose().iter().map(|problem| problem.kind.to_string()));
+    }
     Ok(Checkup {
+        kinds,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         unix_ms: unix_ms(),
         settings: config.shared().into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
@@ -215,15 +239,15 @@ pub(crate) async fn examine_with_pairs(cluster: &Cluster) -> Examination {
 
 async fn ask(cluster: &Cluster, node: NodeId, states: &States) -> Examinee {
     let (began, began_at) = (tokio::time::Instant::now(), unix_ms());
-    let answer = match cluster.ask(&node, &Examine, TIMEOUT).await {
-        Ok(checkup) => {
+    let answer = match calls::call(cluster, &node, &Examine, TIMEOUT).await.map(|reply| Checkup::read(&reply)) {
+        Ok(Some(checkup)) => {
             let took = began.elapsed();
             // Assumes that the agent read its clock half way between the request and the reply.
             let here = i128::from(began_at) + i128::from(millis(took / 2));
             let clock_ahead_ms = i64::try_from(i128::from(checkup.unix_ms) - here).unwrap_or(i64::MAX);
             Ok(Answer { took, clock_ahead_ms, checkup: Checkup { sees: beyond(states, checkup.sees), ..checkup } })
         }
-        Err(MessageError::Peer(PeerError::Refused { .. }) | MessageError::Unreadable { .. }) => Err(Silence::NoAgent),
+        Ok(None) | Err(MessageError::Peer(PeerError::Refused { .. })) => Err(Silence::NoAgent),
         Err(error) => Err(Silence::Unreachable(error.to_string())),
     };
     Examinee { node: node.to_string(), answer }

@@ -1,8 +1,20 @@
 //! The admin interface of a node, and its start from the environment.
+//!
+//! # Entry points
+//!
+//! - [`Node::from_env`] starts a node with the agent's settings, and [`Node::run`] runs it until it is told to stop.
+//! - [`Admin::builder`] gives the admin interface to a node that you have started yourself.
+//! - [`Probes`] mounts the probes and metrics in your own server.
+//! - [`init_logging`] logs as the agent does.
+//!
+#![doc = include_str!("../README.md")]
 
 mod cause;
 mod echo;
+mod error;
 mod events;
+mod interface;
+mod node;
 #[cfg_attr(not(unix), path = "notify/elsewhere.rs")]
 mod notify;
 mod origin;
@@ -13,6 +25,8 @@ mod texts;
 pub mod admin;
 #[doc(hidden)]
 pub mod agent;
+#[doc(hidden)]
+pub mod calls;
 #[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]
@@ -39,3 +53,18 @@ pub mod signals;
 pub mod spans;
 #[doc(hidden)]
 pub mod token;
+
+#[doc(inline)]
+pub use cli::Role;
+pub use error::Error;
+pub use interface::{Admin, AdminBuilder, Probes};
+pub use node::Node;
+
+/// Installs the agent's `tracing` subscriber, which writes to standard error and never blocks. `CLUSTER_LOG` and
+/// `CLUSTER_LOG_FORMAT` configure it, `cluster log` changes its levels, and `cluster debug` saves its latest lines.
+///
+/// # Errors
+/// One of the variables is invalid, or the process has a subscriber already.
+pub fn init_logging() -> Result<(), Error> {
+    logging::start().map_err(Error)
+}

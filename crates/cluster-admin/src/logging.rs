@@ -92,7 +92,8 @@ pub fn start() -> Result<(), Failure> {
             false => lines.with_writer(move || OneLine(Lines(jobs.clone()))).boxed(),
         };
         let (filter, handle) = reload::Layer::new(filter);
-        tracing_subscriber::registry().with(filter).with(lines).init();
+        let installed = tracing_subscriber::registry().with(filter).with(lines).try_init();
+        installed.map_err(|e| Failure::new(format!("logging cannot be started: {e}")))?;
         // As above.
         let _ = FILTER.set(handle);
     }
@@ -102,7 +103,8 @@ pub fn start() -> Result<(), Failure> {
 /// Changes the log levels from now on; accepts what `CLUSTER_LOG` accepts.
 pub(crate) fn change(levels: &str) -> Result<(), String> {
     let filter = understood(levels).map_err(|error| format!("{levels}: {error}; expected {LEVELS}"))?;
-    FILTER.get().ok_or("this process does not log")?.reload(filter).map_err(|error| error.to_string())
+    let handle = FILTER.get().ok_or("this application sets its log levels itself: it has not called `init_logging`")?;
+    handle.reload(filter).map_err(|error| error.to_string())
 }
 
 /// Describes the accepted levels, for error messages.

@@ -10,7 +10,7 @@ use cluster_manager::config::file::{LinkSettings, MembershipSettings, PeerSettin
 use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Readiness, Roster, address};
 use serde::Deserialize;
 
-use crate::cli::{Address, AdminAt, AgentArgs, EventFormat, Role};
+use crate::cli::{Address, AdminAt, AgentArgs, EventFormat, Program, Role};
 use crate::discover::{Discover, Seed};
 use crate::failure::Failure;
 use crate::keys::{KeyArgs, Keys, refuse_key};
@@ -38,6 +38,7 @@ pub struct Settings {
     pub(crate) config: ClusterConfig,
     pub(crate) state: Option<PathBuf>,
     pub(crate) events: EventFormat,
+    pub(crate) program: Program,
 }
 
 /// The settings file as written. Every key is the name of a flag.
@@ -185,7 +186,11 @@ impl Settings {
             operators: if args.operator.is_empty() { operators } else { list::all(args.operator) },
             metrics: args.metrics.or(file.metrics),
             state,
-            events: args.events.or(file_events).unwrap_or_default(),
+            events: args.events.or(file_events).unwrap_or(match args.program {
+                Program::Agent => EventFormat::Text,
+                Program::Application => EventFormat::None,
+            }),
+            program: args.program,
         })
     }
 }

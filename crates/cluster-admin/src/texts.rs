@@ -1,7 +1,7 @@
 //! The messages between agents that commands cause: texts, which the receiver prints among its events, echoes, and
 //! checkups.
 
-use cluster_manager::{Channel, Context, HandlerError, NodeId, Router, TypedMessage};
+use cluster_manager::{Channel, ChannelTaken, Context, HandlerError, NodeId, Router, TypedMessage};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -9,7 +9,6 @@ use tokio::sync::broadcast;
 
 use crate::doctor;
 use crate::echo::Echo;
-use crate::failure::Failure;
 
 /// Texts kept for slow readers; a reader that falls further behind is told how many it missed.
 const WAITING_MAX: usize = 256;
@@ -29,10 +28,13 @@ pub(crate) struct Heard {
     pub(crate) text: String,
 }
 
-/// The handlers for these messages, and a channel that delivers the texts to any number of readers.
-pub(crate) fn router() -> Result<(Router, broadcast::Sender<Arc<Heard>>), Failure> {
-    let (texts, _nobody_yet) = broadcast::channel(WAITING_MAX);
-    let sender = texts.clone();
+/// Delivers the texts to any number of readers.
+pub(crate) fn channel() -> broadcast::Sender<Arc<Heard>> {
+    broadcast::Sender::new(WAITING_MAX)
+}
+
+/// Adds the handlers for these messages.
+pub(crate) fn serve(router: &Router, sender: broadcast::Sender<Arc<Heard>>) -> Result<(), ChannelTaken> {
     let take = move |from: Context, Text(text): Text| {
         tracing::info!(target: "cluster::texts", from = %from.node(), len = text.len(), "received a text message");
         let sent = sender.send(Arc::new(Heard { from: from.node().clone(), text }));
@@ -40,7 +42,8 @@ pub(crate) fn router() -> Result<(Router, broadcast::Sender<Arc<Heard>>), Failur
     };
     let echo = |_from: Context, Echo(text): Echo| async move { Ok(text) };
     // These handlers never block, so they run on the links' own tasks.
-    let router =
-        Router::builder().on(take).answer(echo).answer(doctor::checkup).answer(doctor::pairs::try_paths).build();
-    Ok((router.map_err(|e| Failure::from_error(&e))?, texts))
+    router.on(take)?;
+    router.answer(echo)?;
+    router.answer(doctor::checkup)?;
+    router.answer(doctor::pairs::try_paths)
 }

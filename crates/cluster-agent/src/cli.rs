@@ -5,6 +5,7 @@ mod kv;
 mod locks;
 mod members;
 mod pki;
+mod shards;
 mod token;
 mod verbs;
 
@@ -21,6 +22,7 @@ pub(crate) use kv::{KvCommand, KvGetArgs, KvSetArgs};
 pub(crate) use locks::{LockArgs, RecoverArgs, RosterArgs};
 pub(crate) use members::{OwnerArgs, TargetsArgs, WatchArgs};
 pub(crate) use pki::PkiCommand;
+pub(crate) use shards::{DrainArgs, ShardsArgs};
 pub(crate) use token::TokenCommand;
 pub(crate) use verbs::{BroadcastArgs, DebugArgs, ForgetArgs, JoinArgs, LogArgs, MetaArgs, PageArgs, TopArgs};
 
@@ -105,6 +107,12 @@ pub(crate) enum Command {
     Roster(RosterArgs),
     /// Put a new roster in force after a majority of the voters is lost for good.
     Recover(RecoverArgs),
+    /// Show who serves the shards of each group, how many have moved, and why some have no owner.
+    Shards(ShardsArgs),
+    /// Make the member that is asked move its shards to the others, until `cluster undrain` or its restart.
+    Drain(DrainArgs),
+    /// Make a drained member take its share of the shards again.
+    Undrain(AdminArgs),
     /// Change what an agent logs, until it stops.
     Log(LogArgs),
     /// Make an agent reload its private key, certificates and revocations now, as SIGHUP does.

@@ -43,7 +43,7 @@ fn main() -> ExitCode {
 
 fn run(command: Command) -> Result<ExitCode, Failure> {
     match command {
-        Command::Agent(args) => block_on(agent::run(args))?,
+        Command::Agent(args) => done(block_on(agent::run(args))?),
         Command::Members(args) => ask(args.admin.clone(), async |agent| client::members(agent, args).await),
         Command::Explain(args) => ask(args.admin.clone(), async |agent| client::explain(agent, args).await),
         Command::Health(args) => ask(args.admin.clone(), async |agent| client::health(agent, args).await),
@@ -63,6 +63,9 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Leaders(args) => ask(args.admin.clone(), async |agent| client::leaders(agent, args).await),
         Command::Roster(args) => ask(args.admin.clone(), async |agent| client::roster(agent, args).await),
         Command::Recover(args) => ask(args.admin.clone(), async |agent| client::recover(agent, args).await),
+        Command::Shards(args) => ask(args.admin.clone(), async |agent| client::shards(agent, args).await),
+        Command::Drain(args) => ask(args.admin.clone(), async |agent| client::drain(agent, args).await),
+        Command::Undrain(args) => ask(args, client::undrain),
         Command::Log(args) => ask(args.admin.clone(), async |agent| client::log(agent, args).await),
         Command::Reload(args) => ask(args, client::reload),
         Command::Leave(args) => ask(args.admin.clone(), async |agent| client::leave(agent, args).await),

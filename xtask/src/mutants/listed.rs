@@ -18,7 +18,7 @@ pub(super) struct Part {
     pub(super) at_least: u32,
 }
 
-pub(super) const PARTS: [Part; 10] = [
+pub(super) const PARTS: [Part; 11] = [
     Part { name: "types", package: "cluster-types", modules: &[""], at_least: 90 },
     Part { name: "failure", package: "cluster-failure", modules: &[""], at_least: 90 },
     Part { name: "core", package: "cluster-gossip", modules: &["swim", "plan"], at_least: 85 },
@@ -28,6 +28,7 @@ pub(super) const PARTS: [Part; 10] = [
     Part { name: "client", package: "cluster-pool", modules: &["rpc/client"], at_least: 80 },
     Part { name: "quic", package: "cluster-transport", modules: &["quic"], at_least: 80 },
     Part { name: "manager", package: "cluster-manager", modules: &[""], at_least: 80 },
+    Part { name: "admin", package: "cluster-admin", modules: &[""], at_least: 80 },
     Part { name: "agent", package: "cluster-agent", modules: &[""], at_least: 80 },
 ];
 

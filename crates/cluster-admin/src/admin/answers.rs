@@ -10,8 +10,9 @@ use axum::extract::{Path, Query, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use cluster_manager::pool::in_words;
-use cluster_manager::{Cluster, ExplainError, Fate, Health, Message, MessageError, NodeId, Outcome, Priority};
+use cluster_manager::pool::CloseCode;
+use cluster_manager::pool::peer::NotSent;
+use cluster_manager::{Cluster, ExplainError, Fate, Health, Message, MessageError, NodeId, Outcome, Priority, Receipt};
 use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -19,8 +20,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use super::explained::Explained;
-use super::shards::ShardGroup;
+use super::summaries::{Problem, ShardGroup};
 use super::{Leave, Shared, Visitor, process};
+use crate::calls;
 use crate::doctor::{self, Examination};
 use crate::echo::Echo;
 use crate::spans::micros;
@@ -115,8 +117,12 @@ pub(super) async fn leave(State(shared): State<Shared>, payload: Bytes) -> Answe
             .map_err(|e| wrong(format!("{e}; send nothing, or {{\"restart_within_ms\": MS}}")))?,
     };
     let restart_within = payload.restart_within_ms.map(Duration::from_millis);
-    // Fails only if the agent is leaving already.
-    let _ = shared.parts.leave.send(Some(Leave { restart_within }));
+    shared.parts.leave.send(Some(Leave { restart_within })).map_err(|_nobody_waits| {
+        Refused::new(
+            StatusCode::CONFLICT,
+            "this application takes no requests to leave: stop it through its supervisor",
+        )
+    })?;
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -127,6 +133,8 @@ pub(super) struct HealthReport {
     live: bool,
     ready: bool,
     problems: Vec<String>,
+    /// The same problems, each with its kind. Empty at the address of `--metrics`.
+    diagnosis: Vec<Problem>,
     /// Whether it has lost contact with all other members.
     isolated: bool,
     /// The same on agents that see the same members.
@@ -171,6 +179,7 @@ fn health_response(cluster: &Cluster, healthy: bool, health: &Health, is_known: 
         live: health.is_live(),
         ready: health.is_ready(),
         problems,
+        diagnosis: if is_known { health.diagnose().iter().map(Into::into).collect() } else { Vec::new() },
         isolated: health.isolated,
         view: cluster.view().id.to_string(),
         others: health.live_others,
@@ -272,10 +281,16 @@ pub(super) async fn send(
     let payload = body(payload)?;
     let (node, timeout, priority) = (parse(&payload.node)?, payload.timeout(), payload.priority()?);
     let message = Message::of(&Text(payload.text)).map_err(wrong)?.with_priority(priority).with_time_to_live(timeout);
-    let ticket = shared.cluster.send(&node, message).await.map_err(|e| failed(&e))?;
-    let outcome = tokio::time::timeout(timeout, ticket).await;
+    let ticket =
+        shared.cluster.send(&node, message.with_headers(calls::headers())).await.map_err(|e| failed(&node, &e))?;
+    let outcome = tokio::time::timeout(timeout, ticket.receipt()).await;
     match outcome {
-        Ok(outcome @ Outcome::Delivered { .. }) => Ok(Json(Sent { outcome: outcome.to_string() })),
+        Ok(Receipt { outcome: outcome @ Outcome::Delivered { .. }, .. }) => {
+            Ok(Json(Sent { outcome: outcome.to_string() }))
+        }
+        Ok(Receipt { outcome: Outcome::NotSent(NotSent::Refused(CloseCode::UNSUPPORTED)), .. }) => {
+            Err(Refused(StatusCode::BAD_GATEWAY, calls::unserved(&node)))
+        }
         Ok(outcome) => Err(Refused(StatusCode::BAD_GATEWAY, format!("to {node}: {outcome}"))),
         Err(_elapsed) => {
             let words = format!("to {node}: no outcome within {timeout:?}; see `cluster explain {node}`");
@@ -298,12 +313,13 @@ pub(super) async fn request(
     let (node, timeout) = (parse(&payload.node)?, payload.timeout());
     payload.priority()?;
     let started = tokio::time::Instant::now();
-    let reply = shared.cluster.ask(&node, &Echo(payload.text), timeout).await.map_err(|e| failed(&e))?;
+    let reply =
+        calls::ask(&shared.cluster, &node, &Echo(payload.text), timeout).await.map_err(|e| failed(&node, &e))?;
     Ok(Json(Echoed { reply, took_us: micros(started.elapsed()) }))
 }
 
 /// The response also says whether the message may have been handled.
-fn failed(error: &MessageError) -> Refused {
+fn failed(node: &NodeId, error: &MessageError) -> Refused {
     let status = match error {
         MessageError::NotAMember { .. } => StatusCode::NOT_FOUND,
         MessageError::Myself | MessageError::Typed(_) => StatusCode::BAD_REQUEST,
@@ -313,7 +329,7 @@ fn failed(error: &MessageError) -> Refused {
         Fate::NotSent => "it was certainly not handled",
         Fate::MaybeDelivered => "it may have been handled",
     };
-    Refused(status, format!("{} ({known})", in_words(error)))
+    Refused(status, format!("{} ({known})", calls::in_words(node, error)))
 }
 
 /// The response for unknown paths on the server for metrics and health.

@@ -6,7 +6,7 @@ use axum::Extension;
 use axum::middleware::from_fn;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::router::ChannelTaken;
-use cluster_manager::{Channel, Cluster, Context, NodeId, stream_fn};
+use cluster_manager::{Channel, Cluster, Context, NodeId, Router, stream_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 
@@ -22,7 +22,7 @@ pub const ADMIN: Channel = Channel(4);
 const DRAIN_GRACE: Duration = Duration::from_millis(500);
 
 /// Starts answering clients. `operators` may also change things.
-pub(crate) fn serve(cluster: &Cluster, operators: Vec<NodeId>, parts: Parts) -> Result<(), ChannelTaken> {
+pub(crate) fn serve(router: &Router, operators: Vec<NodeId>, parts: Parts) -> Result<(), ChannelTaken> {
     let of_operators = Readers::new();
     let of_others = Readers::new();
     let answer = move |context: Context, stream: LinkStream| {
@@ -48,7 +48,7 @@ pub(crate) fn serve(cluster: &Cluster, operators: Vec<NodeId>, parts: Parts) -> 
             }
         }
     };
-    cluster.router().on_stream(ADMIN, stream_fn(answer))
+    router.on_stream(ADMIN, stream_fn(answer))
 }
 
 fn visitor(context: &Context, operators: &[NodeId]) -> Visitor {

@@ -154,7 +154,7 @@ pub(super) struct TargetGroup {
 pub(super) async fn targets(State(shared): State<Shared>, uri: Uri) -> Answer<Json<Vec<TargetGroup>>> {
     let TargetsQuery { port, meta } = query(&uri)?;
     let has_meta = having(meta)?;
-    let port = port.or_else(|| NonZeroU16::new(shared.parts.settings.metrics?.port())).ok_or_else(|| {
+    let port = port.or_else(|| NonZeroU16::new(shared.parts.metrics_port?)).ok_or_else(|| {
         Refused::new(StatusCode::CONFLICT, "the agent has no --metrics with a fixed port: give the port to scrape")
     })?;
     shared.caught_up().await?;

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::answers::Refused;
 use super::openapi::{self, Route};
-use super::{BODY_LEN_MAX, Shared, answers, debug, explained, kv, locks, members, stream, verbs, visitor};
+use super::{BODY_LEN_MAX, Shared, answers, debug, explained, kv, locks, members, shards, stream, verbs, visitor};
 use crate::cli::Role::{Operate, Read, Service};
 use crate::doctor::Examination;
 use crate::events::Line;
@@ -32,7 +32,7 @@ pub fn for_readers() -> impl Iterator<Item = &'static str> {
 }
 
 fn table() -> Vec<Route> {
-    [membership(), keys(), leaders(), messages(), diagnosis(), control()].into_iter().flatten().collect()
+    [membership(), keys(), leaders(), messages(), diagnosis(), control(), sharding()].into_iter().flatten().collect()
 }
 
 fn membership() -> Vec<Route> {
@@ -212,7 +212,24 @@ fn control() -> Vec<Route> {
         Route::post("/leave", Operate, answers::leave)
             .summary("Leave the cluster and exit")
             .optional_body::<answers::LeaveBody>()
-            .empty(202, "The agent is leaving."),
+            .empty(202, "The agent is leaving.")
+            .error(409, "The application takes no requests to leave."),
+    ]
+}
+
+fn sharding() -> Vec<Route> {
+    vec![
+        Route::get("/shards", Read, shards::list)
+            .summary("List the groups of shards, with the owner of each shard")
+            .query::<shards::ShardsQuery>()
+            .json::<Vec<shards::ShardMap>>(200, "The groups, as their members announce them.")
+            .error(404, "No member serves the group.")
+            .error(503, NOT_HEARD),
+        Route::post("/drain", Operate, shards::drain)
+            .summary("Move this node's shards to the other members, or take its share back")
+            .body::<shards::DrainBody>()
+            .json::<shards::DrainedNode>(200, "The shards have begun to move.")
+            .error(409, "The node serves no shards, or no other member would take them."),
     ]
 }
 

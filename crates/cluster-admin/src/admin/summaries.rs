@@ -1,8 +1,22 @@
-//! The groups of shards in an agent's health. The agent serves none, but hears what the members announce.
+//! Problems and groups of shards, as a node's health shows them.
 
 use cluster_manager::shards;
 use schemars::JsonSchema;
 use serde::Serialize;
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Problem {
+    /// A stable name for programs, such as `majority_lost`. Later versions and applications add their own.
+    kind: &'static str,
+    /// What is wrong and what to do. The wording may change.
+    text: String,
+}
+
+impl From<&cluster_manager::Problem> for Problem {
+    fn from(problem: &cluster_manager::Problem) -> Self {
+        Self { kind: problem.kind.as_str(), text: problem.text.clone() }
+    }
+}
 
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct ShardGroup {

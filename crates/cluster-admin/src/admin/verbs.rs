@@ -7,9 +7,8 @@ use axum::Json;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
-use cluster_manager::pool::in_words;
 use cluster_manager::{ForgetError, JoinSeed, SeedOutcome};
-use futures_util::StreamExt;
+use futures_util::{StreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +16,7 @@ use super::answers::{Answer, NODE_NAME, Refused, TIMEOUT_MAX, integer, wrong};
 use super::{Shared, members};
 use crate::echo::Echo;
 use crate::plain::plain;
-use crate::{logging, reload};
+use crate::{calls, logging, reload};
 
 /// The body of a request. If it is invalid, the error shows what to send.
 pub(super) fn json_body<T>(extracted: Result<Json<T>, JsonRejection>, like: &str) -> Answer<T> {
@@ -141,10 +140,16 @@ pub(super) async fn request_all(
 ) -> Answer<Json<Vec<Reply>>> {
     let Question { text, timeout_ms } = json_body(question, r#"{"text": TEXT}"#)?;
     let timeout = Duration::from_millis(timeout_ms.unwrap_or(5_000)).min(TIMEOUT_MAX);
-    let replies: BTreeMap<_, _> = shared.cluster.ask_where(|_| true, &Echo(text), timeout).collect().await;
+    let cluster = &shared.cluster;
+    let echo = &Echo(text);
+    let asked = cluster.live_members().into_iter().map(|member| async move {
+        let reply = calls::ask(cluster, &member.node, echo, timeout).await;
+        (member.node, reply)
+    });
+    let replies: BTreeMap<_, _> = stream::iter(asked).buffer_unordered(calls::AT_ONCE).collect().await;
     let listed = replies.into_iter().map(|(node, reply)| match reply {
         Ok(reply) => Reply::Answered { node: node.to_string(), reply },
-        Err(error) => Reply::Failed { node: node.to_string(), error: in_words(&error) },
+        Err(error) => Reply::Failed { node: node.to_string(), error: calls::in_words(&node, &error) },
     });
     Ok(Json(listed.collect()))
 }

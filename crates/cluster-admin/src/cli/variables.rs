@@ -18,7 +18,7 @@ pub(super) fn applied(command: clap::Command, mut args: Vec<OsString>) -> (clap:
         (asked, at) = (below, at + 1);
     }
     origin::record(asked.get_arguments().filter_map(|arg| source_of(arg, &args)).collect());
-    if at > 1 {
+    if !asked.has_subcommands() {
         args.splice(at..at, flags_for(asked, &args));
     }
     (command, args)

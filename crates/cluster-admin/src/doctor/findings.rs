@@ -28,6 +28,9 @@ pub enum Level {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     pub level: Level,
+    /// A stable name for programs. It is empty for what an agent up to version 0.4 reports.
+    #[serde(default)]
+    pub(crate) kind: String,
     /// The nodes that it is about.
     pub(crate) nodes: Vec<String>,
     pub(crate) what: String,
@@ -77,6 +80,7 @@ fn silent(examinees: &[Examinee]) -> Vec<Finding> {
         .collect();
     let unreachable = examinees.iter().filter_map(|examinee| match &examinee.answer {
         Err(Silence::Unreachable(why)) => Some(Finding {
+            kind: "no_report".into(),
             level: Level::Problem,
             nodes: vec![examinee.node.clone()],
             what: format!("it is a live member but did not report its status: {why}"),
@@ -84,15 +88,15 @@ fn silent(examinees: &[Examinee]) -> Vec<Finding> {
         }),
         _ => None,
     });
-    // Agents of all versions report their problems only as text.
-    let mut problems = examinees.iter().flat_map(|examinee| &examinee.answer).flat_map(|it| &it.checkup.problems);
-    let otherwise = match problems.any(|problem| problem.contains("`cluster recover ")) {
+    let mut answers = examinees.iter().flat_map(|examinee| &examinee.answer);
+    let otherwise = match answers.any(|answer| answer.checkup.has_lost_majority()) {
         true => |_: &str| "follow the advice below on the lost majority of voters".to_owned(),
         false => |node: &str| format!("remove it if it will not return: `cluster forget {node}`"),
     };
     let gone = examinees.iter().filter_map(|examinee| {
-        let (level, what, remedy) = match &examinee.answer {
+        let (kind, level, what, remedy) = match &examinee.answer {
             Err(Silence::Failed(span, cause)) => (
+                "member_failed",
                 Level::Problem,
                 format!("it has failed, {} ago: {cause}", in_words(*span)),
                 format!(
@@ -102,32 +106,36 @@ fn silent(examinees: &[Examinee]) -> Vec<Finding> {
                 ),
             ),
             Err(Silence::Away(span)) => (
+                "member_away",
                 Level::Note,
                 format!("it left to restart {} ago", in_words(*span)),
                 "wait: it is declared failed if it is not back in time".into(),
             ),
             _ => return None,
         };
-        Some(Finding { level, nodes: vec![examinee.node.clone()], what, remedy })
+        Some(Finding { kind: kind.into(), level, nodes: vec![examinee.node.clone()], what, remedy })
     });
     let non_agents = (!non_agents.is_empty()).then(|| Finding {
+        kind: "no_admin_interface".into(),
         level: Level::Note,
         nodes: non_agents,
         what: "not an agent of this version: its view is unknown".into(),
-        remedy: "upgrade it if it is an agent; a node inside an application reports through `Cluster::health`".into(),
+        remedy: "upgrade it if it is an agent; an application can report through the crate cluster-admin".into(),
     });
     unreachable.chain(gone).chain(non_agents).collect()
 }
 
 /// Problems that agents report about themselves, grouped, because several may have the same one.
 fn own_problems(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
-    let mut by_problem: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut by_problem: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
     for (node, answer) in answers {
-        for problem in &answer.checkup.problems {
-            by_problem.entry(problem).or_default().push((*node).to_owned());
+        for (index, problem) in answer.checkup.problems.iter().enumerate() {
+            let kind = answer.checkup.kinds.get(index).map_or("", String::as_str);
+            by_problem.entry((problem, kind)).or_default().push((*node).to_owned());
         }
     }
-    let finding = |(what, nodes): (&str, Vec<String>)| Finding {
+    let finding = |((what, kind), nodes): ((&str, &str), Vec<String>)| Finding {
+        kind: kind.into(),
         level: Level::Problem,
         nodes,
         what: what.to_owned(),
@@ -149,6 +157,7 @@ fn clocks(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
         let seconds = apart.unsigned_abs() as f64 / 1_000.0;
         let side = if apart > 0 { "ahead of" } else { "behind" };
         is_wrong.then(|| Finding {
+            kind: "clock_offset".into(),
             level: Level::Problem,
             nodes: vec![(*node).to_owned()],
             what: format!("its clock is {seconds:.1} s {side} the others'"),
@@ -184,6 +193,7 @@ fn settings(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
             name => name,
         };
         (values.len() > 1).then(|| Finding {
+            kind: "settings_differ".into(),
             level: Level::Problem,
             nodes: others,
             what: format!("{name}: {}", words.join(", ")),
@@ -206,7 +216,7 @@ fn disputed(answers: &BTreeMap<&str, &Answer>, states: &States) -> Vec<Finding> 
                 None => by_state.entry("unknown").or_default().push(by),
             }
         }
-        found.extend(by_state.into_iter().map(|(state, by)| Finding {
+        found.extend(by_state.into_iter().map(|(state, by)| Finding { kind: "state_disputed".into(),
             level: Level::Problem,
             nodes: vec![(*node).to_owned()],
             what: format!("{state} at {}, but it answers here", some(&by)),
@@ -233,6 +243,7 @@ fn paths(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
     let Some((pair, (ms, limit))) = long.iter().max_by_key(|(_, (ms, _))| *ms) else { return Vec::new() };
     let others = if long.len() == 1 { String::new() } else { format!("; {} pairs are too slow", long.len()) };
     vec![Finding {
+        kind: "path_slow".into(),
         level: Level::Problem,
         nodes: pair.iter().map(|node| (*node).to_owned()).collect(),
         what: format!("a round trip between them takes {ms} ms, but the settings are tuned for {limit} ms{others}"),
@@ -250,6 +261,7 @@ fn narrow_paths(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
     let ((least, from, to), (usual, ..)) = (*paths.first()?, paths[paths.len() / 2]);
     let narrow = paths.partition_point(|(bytes, ..)| *bytes < usual);
     (narrow > 0).then(|| Finding {
+        kind: "path_narrow".into(),
         level: Level::Note,
         nodes: vec![from.to_owned(), to.to_owned()],
         what: format!(
@@ -265,6 +277,7 @@ fn drops(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
     let (node, worst) = dropping().max_by_key(|(_, answer)| answer.checkup.packets_dropped)?;
     let limit = worst.checkup.buffer_bytes_max.map(|bytes| format!(" (it is {bytes} there)")).unwrap_or_default();
     Some(Finding {
+        kind: "packets_dropped".into(),
         level: Level::Note,
         nodes: dropping().map(|(node, _)| (*node).to_owned()).collect(),
         what: format!("a full receive buffer has dropped packets, {} at {node}", worst.checkup.packets_dropped),
@@ -280,6 +293,7 @@ fn versions(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
     let words: Vec<String> =
         by_version.iter().map(|(version, nodes)| format!("{version} at {}", some(nodes))).collect();
     (by_version.len() > 1).then(|| Finding {
+        kind: "versions_differ".into(),
         level: Level::Note,
         nodes: by_version.values().flatten().map(|node| (*node).to_owned()).collect(),
         what: format!("several versions: {}", words.join(", ")),

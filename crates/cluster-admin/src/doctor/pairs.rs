@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::findings::{Finding, Level, some};
+use crate::calls;
 use crate::echo::Echo;
 use crate::spans::micros;
 
@@ -57,7 +58,7 @@ pub(crate) async fn try_paths(context: Context, _: TryPaths) -> Result<Vec<Pair>
 }
 
 async fn try_path(cluster: &Cluster, to: &NodeId) -> Result<Path, String> {
-    match cluster.ask(to, &Echo(String::new()), PATH_TIMEOUT).await {
+    match calls::ask(cluster, to, &Echo(String::new()), PATH_TIMEOUT).await {
         // A member that is no agent has answered too.
         Ok(_) | Err(MessageError::Peer(PeerError::Refused { .. }) | MessageError::Unreadable { .. }) => {}
         Err(error) => return Err(error.to_string()),
@@ -70,7 +71,7 @@ async fn try_path(cluster: &Cluster, to: &NodeId) -> Result<Path, String> {
 /// Has these agents try their paths. An agent that does not report counts as a blocked path from this one.
 pub(super) async fn try_all(cluster: &Cluster, agents: Vec<NodeId>) -> Vec<Pair> {
     let of_one = async |agent: NodeId| {
-        cluster.ask(&agent, &TryPaths, PATH_TIMEOUT * 2).await.unwrap_or_else(|error| {
+        calls::ask(cluster, &agent, &TryPaths, PATH_TIMEOUT * 2).await.unwrap_or_else(|error| {
             let path = Path::Blocked { reason: format!("it has not reported its paths: {}", in_words(&error)) };
             vec![Pair { from: cluster.node().to_string(), to: agent.to_string(), path }]
         })
@@ -80,16 +81,17 @@ pub(super) async fn try_all(cluster: &Cluster, agents: Vec<NodeId>) -> Vec<Pair>
 
 /// One finding for each member that some do not reach, and one for each that some reach over TCP only.
 pub(super) fn findings(pairs: &[Pair]) -> Vec<Finding> {
-    let mut troubled: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
+    let mut troubled: BTreeMap<(&str, &str, &str), Vec<&str>> = BTreeMap::new();
     for Pair { from, to, path } in pairs {
-        let trouble = match path {
+        let (kind, trouble) = match path {
             Path::Udp { .. } => continue,
-            Path::Tcp { .. } => "reached over TCP only",
-            Path::Blocked { .. } => "not reached",
+            Path::Tcp { .. } => ("path_tcp_only", "reached over TCP only"),
+            Path::Blocked { .. } => ("path_blocked", "not reached"),
         };
-        troubled.entry((to, trouble)).or_default().push(from);
+        troubled.entry((to, kind, trouble)).or_default().push(from);
     }
-    let finding = |((to, trouble), from): ((&str, &str), Vec<&str>)| Finding {
+    let finding = |((to, kind, trouble), from): ((&str, &str, &str), Vec<&str>)| Finding {
+        kind: kind.to_owned(),
         level: Level::Problem,
         nodes: vec![to.to_owned()],
         what: format!("{trouble} from {}", some(&from)),

@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cluster_admin::calls;
+use cluster_manager::Credentials;
 use cluster_manager::pool::identity::CredentialsSource;
 use cluster_manager::pool::{ConnectionConfig, ConnectionManager, Role};
-use cluster_manager::{Credentials, Headers};
 use tokio::net::TcpStream;
 
 use crate::Failure;
@@ -78,6 +79,14 @@ impl Agent {
         Failure::new(format!("the agent at {} has stopped", self.at))
     }
 
+    /// What to check if something else than an admin interface answers.
+    pub(super) fn doubt(&self) -> &'static str {
+        match self.way {
+            Way::Links(_) => "if it is an application, does it serve remote clients with the crate cluster-admin?",
+            _ => "is this its admin address? For its cluster address, use --remote",
+        }
+    }
+
     /// The `Host` header of a request.
     pub(super) fn host(&self) -> &str {
         match self.way {
@@ -103,7 +112,7 @@ impl Agent {
             })?,
             Way::Links(connections) => {
                 let connection = connections.get_connection().await.map_err(|e| Failure::from_error(&e))?;
-                let stream = connection.open_stream(ADMIN, Headers::new(), None, CONNECT).await;
+                let stream = connection.open_stream(ADMIN, calls::headers(), None, CONNECT).await;
                 Box::new(stream.map_err(|e| Failure::from_error(&e))?)
             }
         })

@@ -143,10 +143,7 @@ impl AdminRequest {
 }
 
 fn broken(agent: &Agent, e: &dyn std::fmt::Display) -> Failure {
-    Failure::new(format!(
-        "{} does not respond like an agent: {e}; is this its admin address? For its cluster address, use --remote",
-        agent.at()
-    ))
+    Failure::new(format!("{} does not respond like an agent: {e}; {}", agent.at(), agent.doubt()))
 }
 
 /// A path with those parameters that have a value.

@@ -9,7 +9,7 @@ use axum::routing::get;
 use super::ask::AdminRequest;
 use super::{Agent, print};
 use crate::Failure;
-use crate::admin::{Admin, Listening, for_readers};
+use crate::admin::{Listening, Server, for_readers};
 use crate::cli::PageArgs;
 
 pub(crate) async fn page(agent: &Agent, args: PageArgs) -> Result<(), Failure> {
@@ -19,7 +19,7 @@ pub(crate) async fn page(agent: &Agent, args: PageArgs) -> Result<(), Failure> {
     let router = for_readers().fold(Router::new(), |router, path| router.route(path, get(pass_on)));
     let refuse = get(|| async { (StatusCode::FORBIDDEN, "this address shows only what every reader may see\n") });
     let router = router.fallback_service(refuse).with_state(agent.clone());
-    let server = Admin::start_page(Listening::at("page's", args.at).await?, router)?;
+    let server = Server::start_page(Listening::at("page's", args.at).await?, router)?;
     print(&format!("the page of {} is at http://{}/ until Ctrl-C\n", agent.at(), server.place()))?;
     let asked = tokio::signal::ctrl_c().await;
     server.stop().await;

@@ -33,9 +33,14 @@ pub(super) fn rows(body: &[u8]) -> Result<Vec<Row>, Failure> {
 pub(super) fn lines(rows: Vec<Row>) -> Vec<String> {
     let heading = ["NODE", "STATE", "FOR", "ADDRESS", "RTT", "METADATA"].map(str::to_owned);
     let cells: Vec<[String; 6]> = std::iter::once(heading).chain(rows.into_iter().map(cells)).collect();
+    aligned(&cells)
+}
+
+/// A line for each row, with the columns under each other.
+pub(super) fn aligned<const N: usize>(cells: &[[String; N]]) -> Vec<String> {
     let width = |column: usize| cells.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..6).map(width).collect();
-    let line = |row: &[String; 6]| {
+    let widths: Vec<usize> = (0..N).map(width).collect();
+    let line = |row: &[String; N]| {
         let padded: Vec<String> = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:<width$}")).collect();
         padded.join("  ").trim_end().to_owned() + "\n"
     };

@@ -1,0 +1,51 @@
+//! Calls between the admin interfaces of nodes. A header keeps them from the application's handlers, which may use the
+//! same channels. Agents up to version 0.4 ignore it, and answer all the same.
+
+use std::time::Duration;
+
+use cluster_manager::pool::router::ADMIN_HEADER;
+use cluster_manager::pool::{self, CloseCode};
+use cluster_manager::{Cluster, Headers, MessageError, NodeId, PeerError, Reply, Request, TypedRequest};
+
+/// Concurrent calls to members: each may need a new connection.
+pub(crate) const AT_ONCE: usize = 64;
+
+/// The headers of every message, request and stream for an admin interface.
+pub fn headers() -> Headers {
+    Headers::from_iter([(ADMIN_HEADER, &[][..])])
+}
+
+pub(crate) async fn call<R: TypedRequest + Sync>(
+    cluster: &Cluster,
+    node: &NodeId,
+    request: &R,
+    timeout: Duration,
+) -> Result<Reply, MessageError> {
+    cluster.call(node, Request::of(request, timeout)?.with_headers(headers())).await
+}
+
+pub(crate) async fn ask<R: TypedRequest + Sync>(
+    cluster: &Cluster,
+    node: &NodeId,
+    request: &R,
+    timeout: Duration,
+) -> Result<R::Reply, MessageError> {
+    let reply = call(cluster, node, request, timeout).await?;
+    reply.read::<R>().map_err(|source| MessageError::Unreadable { node: node.clone(), source })
+}
+
+/// Whether the member has answered that it has no such handler.
+fn is_unserved(error: &MessageError) -> bool {
+    matches!(error, MessageError::Peer(PeerError::Refused { code: CloseCode::UNSUPPORTED, .. }))
+}
+
+/// An error with its causes. A missing handler is not one that the application could add to its router.
+pub(crate) fn in_words(node: &NodeId, error: &MessageError) -> String {
+    if is_unserved(error) { unserved(node) } else { pool::in_words(error) }
+}
+
+pub(crate) fn unserved(node: &NodeId) -> String {
+    format!(
+        "{node} is reachable, but serves no admin interface: its application can add one with the crate cluster-admin"
+    )
+}

@@ -1,0 +1,136 @@
+//! A node that is started and stopped like the agent, inside an application.
+
+mod environment;
+pub(crate) mod start;
+mod stop;
+
+use std::time::Duration;
+
+use cluster_manager::{Cluster, ClusterBuilder, ProblemSlot};
+use tokio::sync::watch;
+use tokio_util::sync::DropGuard;
+
+use crate::admin::Leave;
+use crate::error::Error;
+use crate::events::Writer;
+use crate::interface::Admin;
+use crate::logging;
+use crate::signals::{HangUp, Stop};
+
+/// Together they stay below the 30 s that Kubernetes gives a pod by default.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A member of a cluster with its admin interface, configured by the agent's variables and settings file.
+///
+/// It joins at once, but its readiness probe fails until [`run`](Self::run) or [`run_with`](Self::run_with) is called.
+/// Add your handlers, shards and checks in between.
+#[derive(Debug)]
+#[must_use = "the node is not ready until it is run"]
+pub struct Node {
+    admin: Admin,
+    writer: Option<Writer>,
+    starting: ProblemSlot,
+    leave: watch::Receiver<Option<Leave>>,
+    stopping: DropGuard,
+    drain_timeout: Duration,
+    shutdown_timeout: Duration,
+}
+
+impl Node {
+    /// Starts a node from the variables `CLUSTER_TOKEN`, `CLUSTER_JOIN`, `CLUSTER_ADMIN`, `CLUSTER_METRICS`,
+    /// `CLUSTER_CONFIG` and all others that `cluster agent --help` lists. If the node has to find its address, this waits
+    /// for the machine's network.
+    ///
+    /// Unlike the agent, it has no default socket, and prints events only if `CLUSTER_EVENTS` says so.
+    ///
+    /// # Errors
+    /// A setting is missing or invalid, the keys cannot be read, or a port is taken. Nothing is left running.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn from_env() -> Result<Self, Error> {
+        Self::from_env_with(|builder| builder).await
+    }
+
+    /// As [`from_env`](Self::from_env), and lets `change` add a router, features or a discovery before the start. The
+    /// builder has the environment's settings already, so what `change` sets overrides them.
+    ///
+    /// # Errors
+    /// As for [`from_env`](Self::from_env).
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn from_env_with(change: impl FnOnce(ClusterBuilder) -> ClusterBuilder) -> Result<Self, Error> {
+        let mut settings = environment::settings().map_err(environment::error)?;
+        let builder = change(start::prepare(&settings).await.map_err(environment::error)?);
+        settings.config = builder.settings().clone();
+        start::start(builder, settings).await.map_err(environment::error)
+    }
+
+    /// The handle for messages, locks, keys and shards.
+    #[must_use]
+    pub const fn cluster(&self) -> &Cluster {
+        &self.admin.cluster
+    }
+
+    /// The admin interface, for readiness checks and probes.
+    pub const fn admin(&self) -> &Admin {
+        &self.admin
+    }
+
+    /// Sets how long the work of [`run_with`](Self::run_with) may go on once the node is stopping; 8 s by default.
+    pub const fn with_drain_timeout(mut self, timeout: Duration) -> Self {
+        self.drain_timeout = timeout;
+        self
+    }
+
+    /// Sets the timeout of [`Cluster::shutdown`], which moves the shards and leaves; 20 s by default.
+    pub const fn with_shutdown_timeout(mut self, timeout: Duration) -> Self {
+        self.shutdown_timeout = timeout;
+        self
+    }
+
+    /// Completes when the application should finish its work: the node has turned unready, or was dropped.
+    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.stopping.token().clone().cancelled_owned()
+    }
+
+    /// Runs until SIGTERM, SIGINT or `cluster leave`. The node then turns unready, moves its shards and leaves.
+    ///
+    /// This installs handlers for those signals, and for SIGHUP, which reloads the keys. They stay for the life of the
+    /// process. Under systemd, it also reports the start and feeds the watchdog.
+    ///
+    /// # Errors
+    /// A second signal has cut the shutdown short, the node has stopped otherwise, or another process has its name. In
+    /// the last case it does not leave, because that would be in the other's name. End the process after any of them.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the admin interface, and drops this handle of the node.
+    pub async fn run(self) -> Result<(), Error> {
+        let work = self.stopping();
+        self.run_with(work).await
+    }
+
+    /// As [`run`](Self::run), beside the application's own `work`, such as its server. That should end soon after
+    /// [`stopping`](Self::stopping), and the node keeps serving until it has. If it ends earlier, the node leaves too.
+    /// Returns its output.
+    ///
+    /// # Errors
+    /// As for [`run`](Self::run), or the work was dropped at the [drain timeout](Self::with_drain_timeout). The node
+    /// has then left all the same.
+    ///
+    /// # Cancel safety
+    /// As for [`run`](Self::run).
+    pub async fn run_with<W: IntoFuture>(self, work: W) -> Result<W::Output, Error> {
+        let stop = Stop::listen().map_err(Error)?;
+        let hang_up = HangUp::listen().map_err(Error)?;
+        let outcome = self.run_until_stopped(stop, hang_up, work.into_future()).await;
+        // The process is about to end, and would lose its last lines.
+        logging::finish();
+        outcome.map_err(environment::error)
+    }
+}

@@ -1,0 +1,42 @@
+//! An application's settings: those of an agent that was given no flags.
+
+use clap::Args as _;
+
+use crate::cli::{self, AgentArgs, Program};
+use crate::error::Error;
+use crate::failure::Failure;
+use crate::settings::Settings;
+
+/// Advice that only the agent's user can follow.
+const ABOUT_FLAGS: [&str; 2] = ["as a flag, ", "as flags, "];
+
+fn command() -> clap::Command {
+    AgentArgs::augment_args(clap::Command::new("node")).disable_help_flag(true)
+}
+
+pub(super) fn settings() -> Result<Settings, Failure> {
+    let args = cli::parse(command(), vec!["node".into()]);
+    let args = args.map_err(|error| Failure::usage(error.to_string().trim_start_matches("error: ").trim_end()))?;
+    Settings::load(AgentArgs { program: Program::Application, ..args })
+}
+
+/// Names each setting by its variable, because the agent's flags mean nothing to an application.
+pub(super) fn error(failure: Failure) -> Error {
+    let command = command();
+    let as_variable = |word: &str| {
+        let long = word.strip_prefix("--")?.trim_end_matches([',', ';', ':']);
+        let variable = command.get_arguments().find(|arg| arg.get_long() == Some(long))?.get_env()?;
+        Some(format!("{}{}", variable.display(), &word["--".len() + long.len()..]))
+    };
+    let message = ABOUT_FLAGS.iter().fold(failure.to_string(), |message, advice| message.replace(advice, ""));
+    // Later lines and backticks quote commands or files.
+    let (first, rest) = message.split_at(message.find('\n').unwrap_or(message.len()));
+    let mut words = Vec::new();
+    let mut is_quoted = false;
+    for word in first.split(' ') {
+        let variable = if is_quoted { None } else { as_variable(word) };
+        words.push(variable.unwrap_or_else(|| word.to_owned()));
+        is_quoted ^= word.matches('`').count() % 2 == 1;
+    }
+    Error(Failure::new(words.join(" ") + rest).with_code(failure.code))
+}

@@ -1,0 +1,94 @@
+//! From settings to a running node, for the agent and for applications alike.
+
+use std::sync::Arc;
+
+use cluster_manager::{Cluster, ClusterBuilder, ClusterConfig, ProblemKind, Profile, Severity, StartError};
+use tokio_util::sync::CancellationToken;
+
+use super::{DRAIN_TIMEOUT, Node, SHUTDOWN_TIMEOUT};
+use crate::cli::EventFormat;
+use crate::discover::Discover;
+use crate::events::{Ready, Writer};
+use crate::failure::Failure;
+use crate::interface::AdminBuilder;
+use crate::keys::{Keys, advice, other_name};
+use crate::origin::origin;
+use crate::settings::Settings;
+
+/// Reads the keys, and waits for the network if the address is to be found.
+pub(crate) async fn prepare(settings: &Settings) -> Result<ClusterBuilder, Failure> {
+    let source = settings.keys.source(settings.name.as_ref())?;
+    let builder = Cluster::from_source(source, Profile::Lan).await.map_err(|e| advice(&e, settings.name.as_ref()))?;
+    if let Some(name) =
+        settings.name.as_ref().filter(|name| builder.identity().is_ok_and(|i| i.as_node() != Some(name)))
+    {
+        return Err(Failure::usage(
+            builder.identity().map_or_else(ToString::to_string, |holder| other_name(name, holder)),
+        ));
+    }
+    let builder = builder.config(settings.config.clone()).seeds(&settings.join);
+    let builder = match settings.keys {
+        Keys::Token(..) => builder.find_address(settings.discover.iter().filter_map(Discover::towards)),
+        Keys::Directory(_) | Keys::Files(_) => builder,
+    };
+    if matches!(settings.keys, Keys::Token(_, Some(_))) {
+        tracing::warn!(
+            target: "cluster::agent", "a token is accepted beside this node's certificate: restart without it once every node has one"
+        );
+    }
+    let builder = settings.discover.iter().fold(builder, |builder, discover| discover.add_to(builder));
+    let builder = match &settings.state {
+        Some(path) => builder.state(path),
+        None => builder,
+    };
+    builder.wait_for_network().await.map_err(|e| not_started(&e, &settings.config))
+}
+
+pub(crate) async fn start(builder: ClusterBuilder, settings: Settings) -> Result<Node, Failure> {
+    let settings = Arc::new(settings);
+    let bound = AdminBuilder::of(Arc::clone(&settings)).bind().await?;
+    let (cluster, events) = builder.start_subscribed().await.map_err(|e| not_started(&e, &settings.config))?;
+    // Nothing is awaited from here on: members may be waiting with calls for a node that has restarted.
+    let starting = cluster.problem_slot(ProblemKind::STARTING);
+    starting.set(Severity::Unready, "the application is starting: it has not called `Node::run` yet");
+    let admin = bound.serve(cluster.clone())?;
+    let leave = admin.leave.subscribe();
+    let mut writer = None;
+    if settings.events != EventFormat::None {
+        let ready = Ready {
+            node: cluster.node().clone(),
+            bind: cluster.local_addr(),
+            advertise: cluster.advertised_addr(),
+            admin: admin.addresses(),
+            boot: cluster.life().boot(),
+        };
+        let started = Writer::start(settings.events, ready, events, admin.texts.subscribe());
+        writer = Some(started.map_err(|e| Failure::new(format!("the output thread cannot be started: {e}")))?);
+    }
+    let stopping = CancellationToken::new().drop_guard();
+    Ok(Node {
+        admin,
+        writer,
+        starting,
+        leave,
+        stopping,
+        drain_timeout: DRAIN_TIMEOUT,
+        shutdown_timeout: SHUTDOWN_TIMEOUT,
+    })
+}
+
+fn not_started(error: &StartError, config: &ClusterConfig) -> Failure {
+    let undialable = |key, addr| {
+        Failure::usage(format!(
+            "{}: {addr} cannot be dialled by others: give the address and port that they reach",
+            origin(key)
+        ))
+    };
+    match *error {
+        StartError::NotDialable { addr } if config.advertise == Some(addr) => undialable("advertise", addr),
+        StartError::NotDialable { addr } if config.advertise_also == Some(addr) => undialable("advertise-also", addr),
+        StartError::NotDialable { .. } => Failure::usage(format!("{error}: give it as --advertise IP:PORT")),
+        StartError::Address(_) => Failure::usage(format!("{error}: --advertise IP, or --bind IP")),
+        _ => Failure::from_error(error),
+    }
+}
