@@ -12,14 +12,23 @@ mod member;
 #[cfg(feature = "bench")]
 mod pooled;
 mod remote;
+mod serve;
 #[cfg(feature = "bench")]
 mod timed;
 
 use clap::{Parser, value_parser};
 
-/// Sharded counters as real processes on 127.0.0.1.
+/// Sharded counters as real processes.
 #[derive(Debug, Parser)]
 pub(crate) enum Cli {
+    /// Serves counters until SIGTERM or `cluster leave`. The variables of `cluster agent` configure it.
+    Serve {
+        /// The number of shards; the same on all servers.
+        #[arg(long, default_value_t = 256)]
+        shards: u32,
+    },
+    /// Stands in for the servers' database, in memory. It is configured like them, with CLUSTER_NAME=database.
+    Database,
     /// Counts through a scale-out, a rolling restart and a kill, and checks every answer.
     Demo {
         /// The members that serve, after the scale-out. Three voters run beside them.
@@ -41,6 +50,8 @@ pub(crate) enum Cli {
 impl Cli {
     pub(crate) async fn run(self) -> Result<(), member::Failure> {
         match self {
+            Self::Serve { shards } => serve::counters(shards).await,
+            Self::Database => serve::database().await,
             Self::Demo { servers, settings } => demo::run(servers, settings).await,
             Self::Cost(settings) => cost::run(settings).await,
             #[cfg(feature = "bench")]

@@ -25,7 +25,7 @@ const EDGES: [(&str, &[&str]); 25] = [
     ("cluster-raft", &["cluster-manager"]),
     ("services", &["cluster-manager", "cluster-grpc"]),
     ("raft_kv", &["cluster-manager", "cluster-raft"]),
-    ("counter", &["cluster-manager", "cluster-shards"]),
+    ("counter", &["cluster-manager", "cluster-admin", "cluster-shards"]),
     ("raft_rs", &["cluster-manager"]),
     ("systems", &["cluster-manager"]),
     ("traces", &["cluster-manager"]),

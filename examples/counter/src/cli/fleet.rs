@@ -55,9 +55,16 @@ impl Fleet {
 
     pub(super) fn start(&mut self, name: &str) -> Result<(), Failure> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["member", name]).arg(self.dir.path()).arg(self.cluster.local_addr().to_string());
-        command.arg(format!("--shards={}", self.settings.shards));
-        command.args(self.settings.trust_kernel.then_some("--trust-kernel")).args(&self.member_args);
+        command.args(["member", &format!("--shards={}", self.settings.shards)]).args(&self.member_args);
+        // The user's own variables may describe a real cluster.
+        command.env_clear().envs(std::env::vars_os().filter(|(key, _)| !key.to_string_lossy().starts_with("CLUSTER_")));
+        command.env("CLUSTER_NAME", name).env("CLUSTER_PKI", self.dir.path().join("pki"));
+        command.env("CLUSTER_BIND", "127.0.0.1:0").env("CLUSTER_JOIN", self.cluster.local_addr().to_string());
+        command.env("CLUSTER_TRUST_KERNEL", self.settings.trust_kernel.to_string());
+        if VOTERS.contains(&name) {
+            command.env("CLUSTER_ROSTER", VOTERS.join(","));
+            command.env("CLUSTER_STATE", self.dir.path().join(format!("{name}.json")));
+        }
         self.processes.insert(name.to_owned(), command.stdin(Stdio::piped()).kill_on_drop(true).spawn()?);
         Ok(())
     }

@@ -1,14 +1,20 @@
 //! One process: a voter, or a member that serves counters.
 
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
+use std::io;
+use std::path::Path;
+use std::pin::pin;
+use std::time::UNIX_EPOCH;
+#[cfg(feature = "bench")]
+use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-use cluster_manager::{Channel, Cluster, ClusterBuilder, Context, NodeId, Pki, Profile, Roster, TypedRequest};
+use cluster_admin::Node;
+use cluster_manager::{Channel, Cluster, ClusterBuilder, Context, NodeId, Pki, Profile, TypedRequest};
 use cluster_shards::Shards;
 use counter::{Add, Counters};
+use futures_util::future::select;
 use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
 
 use super::remote::Remote;
 #[cfg(feature = "bench")]
@@ -40,11 +46,8 @@ impl Settings {
 
 #[derive(Debug, Args)]
 pub(crate) struct Member {
-    name: NodeId,
-    dir: PathBuf,
-    seed: SocketAddr,
-    #[command(flatten)]
-    settings: Settings,
+    #[arg(long)]
+    shards: u32,
     /// The directory of the socket of the benchmark's database.
     #[cfg(feature = "bench")]
     #[arg(long)]
@@ -56,28 +59,25 @@ pub(crate) struct Member {
 
 impl Member {
     pub(super) async fn run(self) -> Result<(), Failure> {
-        let builder = self.settings.builder(&self.name, &self.dir)?.seeds([self.seed]);
-        let cluster = if VOTERS.contains(&self.name.as_str()) {
-            let roster = Roster::new(VOTERS)?;
-            let state = self.dir.join(format!("{}.json", self.name));
-            builder.state(state).configure(|config| config.roster = Some(roster)).start().await?
-        } else {
-            let cluster = builder.start().await?;
+        let node = Node::from_env().await?;
+        let cluster = node.cluster();
+        if cluster.roster().is_none() {
             cluster.router().answer(|_: Context, _: ByName| async { Ok(0) })?;
-            self.serve(&cluster)?;
-            cluster
-        };
-        // A service would wait for SIGTERM. This way, no process outlives a demonstration that is killed.
-        tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await?;
-        cluster.shutdown(Duration::from_secs(20)).await;
+            self.serve(cluster)?;
+        }
+        // This way, no process outlives a demonstration that is killed.
+        let (end, input_ended) = oneshot::channel();
+        std::thread::spawn(move || end.send(io::copy(&mut io::stdin(), &mut io::sink())));
+        let stopping = pin!(node.stopping());
+        node.run_with(select(input_ended, stopping)).await?;
         Ok(())
     }
 
     fn serve(&self, cluster: &Cluster) -> Result<(), Failure> {
-        let counters = Shards::new(cluster, GROUP, self.settings.shards)?;
+        let counters = Shards::new(cluster, GROUP, self.shards)?;
         #[cfg(feature = "bench")]
         if let Some(host) = &self.postgres {
-            let store = Pooled::new(host, self.settings.shards, Duration::from_millis(self.latency_ms))?;
+            let store = Pooled::new(host, self.shards, Duration::from_millis(self.latency_ms))?;
             return Ok(counters.serve(Timed::new(cluster, store)?, 1)?);
         }
         Ok(counters.serve(Counters(Remote::new(cluster)?), 1)?)

@@ -1,4 +1,4 @@
-//! Stands in for your database: it lives in the process that drives the demonstration, which is never killed.
+//! Stands in for your database: it lives in the memory of `counter database`, or of the demonstration.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -9,7 +9,7 @@ use counter::store::{Counts, Database, Store};
 use serde::{Deserialize, Serialize};
 
 /// The member that has the database.
-pub(super) const HOST: &str = "driver";
+pub(super) const HOST: &str = "database";
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Query {
