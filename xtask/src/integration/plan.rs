@@ -164,6 +164,10 @@ impl Place {
         if debug {
             return Built::workspace(root);
         }
+        if self.stage == "voters" {
+            // Its tests also run this example.
+            Built::by(root, &["build", "--release", "--package", "counter"])?;
+        }
         Built::by(root, &["test", "--no-run", "--release", "--package", self.package, "--test", self.target])
     }
 

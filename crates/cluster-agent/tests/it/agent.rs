@@ -17,6 +17,13 @@ pub(crate) fn cluster_command() -> Command {
     command_of(Path::new(env!("CARGO_BIN_EXE_cluster")))
 }
 
+/// Another program of this build, by its path from the directory of `cluster`.
+pub(crate) fn built(program: &str) -> PathBuf {
+    let path = Path::new(env!("CARGO_BIN_EXE_cluster")).with_file_name(program);
+    assert!(path.exists(), "{} is not built: run this test through `cargo xtask`", path.display());
+    path
+}
+
 /// The same for an agent of any version.
 pub(crate) fn command_of(agent: &Path) -> Command {
     let mut command = Command::new(agent);

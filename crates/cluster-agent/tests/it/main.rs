@@ -5,6 +5,7 @@
 
 mod admin;
 mod agent;
+mod applications;
 mod bad_days;
 mod changes;
 mod commands;

@@ -43,6 +43,14 @@ fn voters_of_0_3_0_grant_no_shards() {
     checked(4, "with voters of 0.3.0 no shard has an owner, and health asks for their upgrade");
 }
 
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn commands_pass_between_0_4_0_and_this_version() {
+    let _loopback = Lan::new(0);
+    crate::applications::embedded::check_old_agents(Site::of(&agent_of("0.4.0"), "prod"));
+    checked(3, "commands of either version ask either agent, which reaches the other; an application examines both");
+}
+
 /// The old agent makes the directory of keys and the state file. The new one has only these to find its cluster.
 #[test]
 #[ignore = "needs the released agents: cargo xtask compat"]

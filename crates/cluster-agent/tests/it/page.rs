@@ -191,6 +191,15 @@ fn the_page_shows_shards_their_moves_and_those_without_an_owner() {
     browser.until("#shards tbody", "new");
     old.shards.set_weight(0);
     browser.until("#shards tbody", &[["new", "7", "1", "0"], ["old", "0", "0", "7"]].concat().concat());
+    let cells = |part: &str| {
+        browser.read(&format!("[...document.querySelectorAll('#shards {part} i')].map(i => i.title.slice(6)).join()"))
+    };
+    assert_eq!(cells("tbody tr:first-child"), "1,2,3,4,5,6,7");
+    assert_eq!(cells("tfoot"), "0");
+    old.cluster.set_drained(true);
+    browser.until("#shards tbody", "olddrained");
+    browser.until("#voters", "Voting: 1 of 1. Locks and shards need 1.n1");
+    assert_eq!(browser.read("[...document.querySelectorAll('.name:has(.tag) a')].map(a => a.text).join()"), "n1");
     browser.check_fit("shards");
 }
 

@@ -38,7 +38,7 @@ impl Service for Orders {
 /// A member that serves the 8 shards of the group `orders`.
 pub(crate) struct Server {
     pub(crate) shards: Shards<Ping>,
-    cluster: Cluster,
+    pub(crate) cluster: Cluster,
     runtime: Runtime,
 }
 
@@ -67,6 +67,22 @@ fn health_shows_the_shards_to_readers_only() {
     let expected = json!([{ "name": "orders", "count": 8, "unowned": 1, "members": [member] }]);
     within(TIMEOUT, || has(shards(voter.admin.as_ref().unwrap()).to_string(), &expected.to_string()));
     assert_eq!(shards(&public), json!([]));
+}
+
+#[test]
+fn the_command_names_the_owner_of_a_key_or_says_why_it_has_none() {
+    let site = Site::new("prod");
+    let voter = site.agent("n1", &["--roster", "n1", "--admin", "127.0.0.1:0"]);
+    let run = |args: &[&str]| cluster(&[args, &["--admin", voter.admin.as_deref().unwrap()]].concat());
+    assert_eq!(text(&run(&["shards"]).stdout), "no member serves shards\n");
+    let server = Server::start(&site, "app", &voter);
+    within(TIMEOUT, || has(text(&run(&["shards", "orders"]).stdout), "app: 1-7\nno owner: 0\n"));
+    let key_in = |shard| (0..).map(|n| format!("key {n}&")).find(|key| server.shards.shard_of(key) == shard).unwrap();
+    assert_eq!(text(&run(&["shards", "orders", &key_in(5)]).stdout), "shard 5 of orders is served by app\n");
+    within(TIMEOUT, || has(text(&run(&["shards", "orders", &key_in(0)]).stdout), "its table is damaged"));
+    assert_eq!(run(&["shards", "orders", &key_in(0)]).status.code(), Some(1));
+    has(text(&run(&["shards", "order"]).stderr), "known groups: orders").unwrap();
+    has(text(&run(&["drain"]).stderr), "n1 serves no shards").unwrap();
 }
 
 /// The site's agents are of version 0.3.0.

@@ -1,6 +1,7 @@
 //! Locks under what operators do to voters: real agents, each on a machine with its own network and disk.
 
 pub(crate) mod advice;
+mod counters;
 mod fleet;
 pub(crate) mod history;
 mod runbooks;

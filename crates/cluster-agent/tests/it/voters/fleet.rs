@@ -10,23 +10,33 @@ use cluster_testkit::lan::{Lan, run};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::agent::{Agent, Site, TIMEOUT, cluster_command, command_of_by, text, within};
+use crate::agent::{Agent, Site, TIMEOUT, built, cluster_command, command_of_by, text, within};
 use crate::locks::started;
 
 pub(super) const MACHINES: &str = "abcdef";
+
+/// The place of one more machine.
+const DATABASE: usize = MACHINES.len() + 1;
 
 pub(super) struct Fleet {
     pub(super) lan: Lan,
     pub(super) site: Site,
     pub(super) agents: BTreeMap<char, Agent>,
     pub(super) profile: &'static str,
+    /// With it, the machines run `counter serve` instead of the agent.
+    database: Option<Agent>,
 }
 
 impl Fleet {
     /// No agent runs yet.
     pub(super) fn new() -> Self {
-        let fleet =
-            Self { lan: Lan::new(MACHINES.len()), site: Site::new("prod"), agents: BTreeMap::new(), profile: "local" };
+        let fleet = Self {
+            lan: Lan::new(DATABASE),
+            site: Site::new("prod"),
+            agents: BTreeMap::new(),
+            profile: "local",
+            database: None,
+        };
         for name in MACHINES.chars() {
             fs::create_dir_all(path(name, "disk")).expect("made");
             run(&format!("mount -t tmpfs -o size=64k none {}", path(name, "disk").display()));
@@ -37,11 +47,29 @@ impl Fleet {
 
     /// The voters a, b and c, after their first election.
     pub(super) fn of_three() -> Self {
+        Self::new().with_three_voters()
+    }
+
+    /// The same with processes of `examples/counter`, and no agent.
+    pub(super) fn of_three_counters() -> Self {
         let mut fleet = Self::new();
-        "abc".chars().for_each(|name| fleet.start_with(name, "a,b,c"));
-        fleet.hold('c').release();
-        fleet.until_no_problem("abc");
-        fleet
+        fleet.database = Some(Agent::run("database", fleet.counter("database", DATABASE, &["database"])));
+        fleet.with_three_voters()
+    }
+
+    fn with_three_voters(mut self) -> Self {
+        "abc".chars().for_each(|name| self.start_with(name, "a,b,c"));
+        self.hold('c').release();
+        self.until_no_problem("abc");
+        self
+    }
+
+    fn counter(&self, name: &str, place: usize, args: &[&str]) -> Command {
+        let mut command = command_of_by(&built("counter"), "ip", &["netns", "exec", &format!("n{place}")]);
+        command.args(args).env("CLUSTER_NAME", name).env("CLUSTER_BIND", format!("{}:7000", Lan::ip(place)));
+        command.env("CLUSTER_PKI", self.site.pki()).env("CLUSTER_PROFILE", self.profile);
+        command.env("CLUSTER_METRICS", "127.0.0.1:8002");
+        command
     }
 
     /// Sets the roster for the next start.
@@ -56,12 +84,20 @@ impl Fleet {
 
     pub(super) fn start(&mut self, name: char) {
         let address = |name| format!("{}:7000", Lan::ip(place(name)));
-        let mut command = command_of_by(&self.site.program, "ip", &["netns", "exec", &format!("n{}", place(name))]);
+        let mut command = match self.database {
+            Some(_) => self.counter(&name.to_string(), place(name), &["serve", "--shards=32"]),
+            None => command_of_by(&self.site.program, "ip", &["netns", "exec", &format!("n{}", place(name))]),
+        };
         let settings = fs::read_to_string(path(name, "agent.env")).expect("it can be read");
         command.envs(settings.lines().filter_map(|line| line.split_once('=')));
         command.env("CLUSTER_ADMIN", path(name, "admin")).env("CLUSTER_STATE", path(name, "disk/state.json"));
         command.env("CLUSTER_JOIN", Vec::from_iter(self.agents.keys().copied().map(address)).join(","));
         command.env("CLUSTER_LOG", "info");
+        if let Some(database) = &self.database {
+            command.env("CLUSTER_JOIN", &database.bind);
+            self.agents.insert(name, Agent::run(&name.to_string(), command));
+            return;
+        }
         let agent = self.site.spawn_with(command, &name.to_string(), &address(name), &["--profile", self.profile]);
         self.agents.insert(name, agent.ready());
     }

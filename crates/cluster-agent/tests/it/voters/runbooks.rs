@@ -37,16 +37,19 @@ fn shell(fleet: &Fleet, name: char, line: &str) {
 #[test]
 #[ignore = "needs networks of its own: cargo xtask integration voters"]
 fn the_roster_grows_shrinks_and_has_a_voter_replaced() {
-    let mut fleet = Fleet::of_three();
-    follow(&mut fleet, "Grow");
+    grow_shrink_and_replace(&mut Fleet::of_three());
+}
+
+pub(super) fn grow_shrink_and_replace(fleet: &mut Fleet) {
+    follow(fleet, "Grow");
     fleet.until_no_problem("abcde");
     let first = fleet.hold('e').release();
-    follow(&mut fleet, "Shrink");
+    follow(fleet, "Shrink");
     fleet.until_no_problem("abcde");
     let second = fleet.hold('e').release();
     "cde".chars().for_each(|name| fleet.stop(name, Signal::KILL));
     fleet.until_said("a", "health", |said| said.contains("replace it in the roster"));
-    follow(&mut fleet, "Replace a voter");
+    follow(fleet, "Replace a voter");
     fleet.until_no_problem("abd");
     fleet.stop('b', Signal::KILL);
     assert!(first < second && second < fleet.hold('d').release());
@@ -56,7 +59,10 @@ fn the_roster_grows_shrinks_and_has_a_voter_replaced() {
 #[test]
 #[ignore = "needs networks of its own: cargo xtask integration voters"]
 fn a_lost_disk_a_restored_backup_and_an_upgrade_end_no_term_elsewhere() {
-    let mut fleet = Fleet::of_three();
+    lose_a_disk_restore_and_upgrade(&mut Fleet::of_three());
+}
+
+pub(super) fn lose_a_disk_restore_and_upgrade(fleet: &mut Fleet) {
     let backup = fleet.state('c');
     fleet.start('f');
     fleet.until_ready('f');
@@ -65,9 +71,9 @@ fn a_lost_disk_a_restored_backup_and_an_upgrade_end_no_term_elsewhere() {
         fleet.stop('c', Signal::KILL);
         fleet.set_state('c', state.as_deref());
         fleet.configure('c', "c");
-        follow(&mut fleet, runbook);
+        follow(fleet, runbook);
     }
-    follow(&mut fleet, "Upgrade");
+    follow(fleet, "Upgrade");
     fleet.until_no_problem("abcf");
     leader.release();
     checked(4, "the runbooks for a lost disk, a backup and an upgrade, while a member that does not vote holds a lock");
@@ -76,10 +82,13 @@ fn a_lost_disk_a_restored_backup_and_an_upgrade_end_no_term_elsewhere() {
 #[test]
 #[ignore = "needs networks of its own: cargo xtask integration voters"]
 fn a_lost_majority_is_recovered_and_an_old_voter_changes_nothing() {
-    let mut fleet = Fleet::of_three();
+    recover_a_lost_majority(&mut Fleet::of_three());
+}
+
+pub(super) fn recover_a_lost_majority(fleet: &mut Fleet) {
     let before = fleet.hold('b').release();
     "bc".chars().for_each(|name| fleet.stop(name, Signal::KILL));
-    follow(&mut fleet, "Lose the majority");
+    follow(fleet, "Lose the majority");
     fleet.until_all_vote("ade", "a,d,e");
     let leader = fleet.hold('d');
     fleet.start('b');
