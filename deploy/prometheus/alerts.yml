@@ -4,6 +4,7 @@ groups:
   - name: cluster-page
     rules:
       - alert: ClusterWithoutMajority
+        # Fires when at most half of the members are ready, and at most half of the job's targets.
         # Pods that were scaled away may stay `failed`, but they are no longer targets.
         expr: |
           sum by (job) (cluster_ready)
@@ -18,6 +19,7 @@ groups:
             Start the nodes that are down. On each node that runs, `cluster health` says why it is not ready.
 
       - alert: ClusterVotersWithoutMajority
+        # Fires when no node reaches a majority of the voters, and there were voters in the last hour.
         # Voters that have all gone export nothing, so the last hour tells that there were some.
         expr: |
           count by (job) (max_over_time(cluster_voters[1h]) > 0)
@@ -32,6 +34,7 @@ groups:
             majority" in docs/voters.md.
 
       - alert: ClusterSplit
+        # Fires when some node sees fewer members alive than there are live nodes.
         expr: count by (job) (cluster_live == 1) > min by (job) (cluster_members{state="alive"})
         for: 2m
         labels: { severity: page }
@@ -44,6 +47,7 @@ groups:
             cluster's port, they merge without help. Nodes that have never met need `--discover` or `--join`.
 
       - alert: ClusterShardsUnowned
+        # Fires when no node sees an owner for every shard of a group that existed in the last hour.
         # A group whose members have all gone is not exported, so the last hour tells that there was one.
         expr: |
           count by (job, group) (max_over_time(cluster_shards_unowned[1h]))
@@ -58,6 +62,7 @@ groups:
             silence this for an hour if the group was retired.
 
       - alert: ClusterCertificateExpires
+        # Fires when a certificate is in the last twentieth of its life.
         # Some certificates last an hour, some a year. Agents of 0.2.0 do not say how long: for them, two weeks tell.
         expr: |
           cluster_certificate_seconds
@@ -71,6 +76,7 @@ groups:
             `cluster health` on the node says why it is not renewed. Replace the file: the agent reads it within 30 s.
 
       - alert: ClusterNotSeen
+        # Fires when no node's metrics arrive.
         # With several clusters, write one rule for each: absent(cluster_live{job="..."}).
         expr: absent(cluster_live)
         for: 2m
@@ -84,6 +90,7 @@ groups:
   - name: cluster-ticket
     rules:
       - alert: ClusterMemberFailed
+        # Fires when some node lists a failed member.
         expr: max by (job) (cluster_members{state="failed"}) > 0
         for: 10m
         labels: { severity: ticket }
@@ -95,6 +102,7 @@ groups:
             takes out one that will not return.
 
       - alert: ClusterVoterMissing
+        # Fires when some node gets no vote from one of the voters.
         expr: max by (job) (cluster_voters - cluster_voters_answering) > 0
         for: 10m
         labels: { severity: ticket }
@@ -105,6 +113,7 @@ groups:
             `cluster health` on a voter names them. Start them, or follow "Replace a voter" in docs/voters.md.
 
       - alert: ClusterNodeNotReady
+        # Fires when a node is not ready.
         expr: cluster_ready == 0
         for: 10m
         labels: { severity: ticket }
@@ -114,6 +123,7 @@ groups:
           action: "`cluster health` on the node says why."
 
       - alert: ClusterCallsStuck
+        # Fires when a node's messages or requests make no progress on some channel.
         expr: sum without (what) (cluster_stuck) > 0
         for: 5m
         labels: { severity: ticket }
@@ -123,6 +133,7 @@ groups:
           action: "`cluster health` on the node names the member and the channel."
 
       - alert: ClusterShardsDisputed
+        # Fires when some nodes see shards of a group without an owner, and others do not.
         # An owner that hangs cannot withdraw its announcement, and only the voters know that its leases have ended.
         expr: count by (job, group) (cluster_shards_unowned > 0) and on (job, group) cluster_shards_unowned == 0
         for: 5m
@@ -133,6 +144,7 @@ groups:
           action: "`cluster health` on a voter names an owner that has lost its leases: restart it. Otherwise run `cluster doctor`."
 
       - alert: ClusterCertificateNotRenewed
+        # Fires when a certificate for more than two weeks is in its last week, or a renewal has failed in the last hour.
         # A certificate that lasts less than two weeks is renewed automatically.
         expr: |
           cluster_certificate_seconds < 7 * 86400 and (
@@ -149,6 +161,7 @@ groups:
             `cluster pki issue DIR --name {{ $labels.node }}` and copy the new one to the node.
 
       - alert: ClusterMessagesLost
+        # Fires when a node's messages are dropped, expire or are rejected.
         expr: sum without (outcome) (rate(cluster_messages_total{outcome=~"dropped|expired|rejected"}[5m])) > 0
         for: 10m
         labels: { severity: ticket }
@@ -159,6 +172,7 @@ groups:
             Run `cluster explain` for the other members: the line `messages` says which one it is, and why.
 
       - alert: ClusterNodeOverloaded
+        # Fires when a quota throttles a node for over a tenth of the time, or its local health is above 3.
         expr: rate(cluster_cpu_withheld_seconds_total[5m]) > 0.1 or cluster_local_health > 3
         for: 10m
         labels: { severity: ticket }
@@ -168,6 +182,7 @@ groups:
           action: Raise its CPU limit, or move other work off its machine.
 
       - alert: ClusterLinksDown
+        # Fires when a node lacks some of its control links.
         expr: cluster_links_up < cluster_links_wanted
         for: 10m
         labels: { severity: ticket }
@@ -177,6 +192,7 @@ groups:
           action: "`cluster doctor` names the paths. UDP must pass on the cluster's port."
 
       - alert: ClusterFalseClaims
+        # Fires when a node has received forged or malformed gossip in the last hour.
         expr: increase(cluster_claims_forged_total[1h]) + increase(cluster_gossip_malformed_total[1h]) > 0
         labels: { severity: ticket }
         annotations:
@@ -186,6 +202,7 @@ groups:
             `cluster health` names a member that keeps doing it. If it is compromised, revoke it with `cluster pki revoke`.
 
       - alert: ClusterHandlerPanicked
+        # Fires when a handler has panicked in the last hour.
         expr: increase(cluster_handled_total{what="panicked"}[1h]) > 0
         labels: { severity: ticket }
         annotations:

@@ -8,12 +8,14 @@ use crate::shell::output;
 use crate::{Outcome, ci, tests, tidy};
 
 /// Files that tests read from outside their package, and those packages.
-const READ_BY: [(&str, &[&str]); 9] = [
-    ("README.md", &["cluster-manager"]),
+const READ_BY: [(&str, &[&str]); 11] = [
+    ("README.md", &["guide"]),
     ("compat/", &["cluster-agent", "cluster-manager", "guide", "raft_kv"]),
     ("docs/guide/", &["guide"]),
     ("docs/guide/from-tonic.md", &["cluster-grpc"]),
     ("examples/services/", &["cluster-grpc"]),
+    ("deploy/prometheus/alerts.yml", &["cluster-agent"]),
+    ("docs/health.md", &["cluster-agent"]),
     ("docs/identity.md", &["cluster-agent"]),
     ("docs/metrics.md", &["cluster-agent"]),
     ("docs/settings.md", &["cluster-agent"]),

@@ -1,6 +1,10 @@
 //! Compiles and runs the programs of the guide (`docs/guide`) exactly as printed there, and those of earlier releases.
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/production.md")]
+struct Production;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../README.md")]
 struct FirstPage;
 
