@@ -20,7 +20,7 @@ pub(crate) struct ShardsArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DrainArgs {
-    /// Wait until the member serves no shard, and fail if that takes longer than this
+    /// Wait until other members serve all its shards, and fail if that takes longer than this
     #[arg(long, value_name = "DURATION")]
     pub(crate) wait: Option<humantime::Duration>,
     #[command(flatten)]

@@ -137,21 +137,28 @@ fn ranges(shards: &[u32]) -> String {
 }
 
 pub(crate) async fn drain(agent: &Agent, args: DrainArgs) -> Result<(), Failure> {
+    let before = groups(agent).await?;
     let node = set_drained(agent, true).await?;
     let Some(wait) = args.wait else {
         return print(&format!("{node} is moving its shards to the other members: see `cluster shards`\n"));
     };
     let began = Instant::now();
     loop {
-        let groups: Vec<Group> = parsed(&AdminRequest::get("/shards").of(agent).await?.success()?)?;
-        let own = groups.iter().flat_map(|group| &group.members).filter(|member| member.node == node);
-        let left: usize = own.map(|member| member.shards.len()).sum();
+        let mut left = 0;
+        for group in groups(agent).await? {
+            // A shard whose state is still on its way has no owner.
+            let known = before.iter().find(|former| former.name == group.name);
+            let is_moving = |shard: &&u32| known.is_none_or(|former| former.unowned.binary_search(shard).is_err());
+            if let Some(own) = group.members.iter().find(|member| member.node == node) {
+                left += own.shards.len() + group.unowned.iter().filter(is_moving).count();
+            }
+        }
         if left == 0 {
             return print(&format!("{node} is drained\n"));
         }
         if began.elapsed() >= *wait {
             let advice = "the drain goes on; see `cluster shards`";
-            return Err(Failure::new(format!("{node} still serves {left} shards after {wait}: {advice}")));
+            return Err(Failure::new(format!("{left} shards have no new owner after {wait}: {advice}")));
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -159,6 +166,10 @@ pub(crate) async fn drain(agent: &Agent, args: DrainArgs) -> Result<(), Failure>
 
 pub(crate) async fn undrain(agent: &Agent) -> Result<(), Failure> {
     print(&format!("{} takes its share of the shards again\n", set_drained(agent, false).await?))
+}
+
+async fn groups(agent: &Agent) -> Result<Vec<Group>, Failure> {
+    parsed(&AdminRequest::get("/shards").of(agent).await?.success()?)
 }
 
 /// Returns the member's name.

@@ -40,7 +40,9 @@ fn counters_answer_the_probes_and_the_commands_and_can_be_drained() {
     assert!(fleet.run('a', "log info").status.success());
 
     for name in ['a', 'b'] {
+        fleet.until_said(&name.to_string(), "shards", |said| said.contains(", 0 without"));
         assert_eq!(text(&fleet.run(name, "drain --wait 30s").stdout), format!("{name} is drained\n"));
+        has(text(&fleet.run(name, "shards").stdout), ", 0 without").unwrap();
     }
     until_shards(&fleet, |said| said.contains("a drained 0") && said.contains("c serving 32"));
     fleet.until_said("c", "shards", |said| said.matches("drained").count() == 2);
