@@ -26,9 +26,11 @@ mod visitor;
 
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::extract::FromRef;
+use axum::http::StatusCode;
 use axum::middleware::from_fn;
 use axum::routing::get;
 use axum::{Extension, Router};
@@ -71,6 +73,8 @@ pub(crate) struct Parts {
     settings: Arc<dyn Debug + Send + Sync>,
     /// The port that was asked for, not the one that 0 has picked.
     pub(crate) metrics_port: Option<u16>,
+    /// Set while the application's runtime runs no tasks.
+    pub(crate) is_hung: Arc<AtomicBool>,
     caught_up: Arc<CaughtUp>,
     locks: locks::clients::Clients,
 }
@@ -86,6 +90,7 @@ impl Parts {
             texts,
             settings,
             metrics_port: None,
+            is_hung: Arc::default(),
             caught_up: Arc::default(),
             locks: locks::clients::Clients::default(),
         }
@@ -106,7 +111,17 @@ struct Shared {
 impl Shared {
     /// Fails unless the node has joined and heard the other members, or does so in a moment.
     async fn caught_up(&self) -> answers::Answer<()> {
+        self.check_links_run()?;
         self.parts.caught_up.wait(&self.cluster).await
+    }
+
+    /// Fails if calls and keys hang with the application. An answer would be outdated, or blame the other members.
+    fn check_links_run(&self) -> answers::Answer<()> {
+        if self.parts.is_hung.load(Ordering::Relaxed) && self.cluster.config().quic.threads == 0 {
+            let words = "this node's application hangs, and its calls and keys with it: see `cluster health`, or ask another member";
+            return Err(answers::Refused::new(StatusCode::SERVICE_UNAVAILABLE, words));
+        }
+        Ok(())
     }
 }
 

@@ -195,11 +195,14 @@ fn health_response(cluster: &Cluster, healthy: bool, health: &Health, is_known: 
 }
 
 /// Asks all members, so it may take a few seconds.
-pub(super) async fn doctor(State(shared): State<Shared>) -> Json<Examination> {
-    Json(doctor::examine(&shared.cluster).await)
+pub(super) async fn doctor(State(shared): State<Shared>) -> Answer<Json<Examination>> {
+    shared.check_links_run()?;
+    Ok(Json(doctor::examine(&shared.cluster).await))
 }
 
-pub(super) async fn doctor_with_pairs(State(cluster): State<Cluster>) -> Answer<Json<Examination>> {
+pub(super) async fn doctor_with_pairs(State(shared): State<Shared>) -> Answer<Json<Examination>> {
+    shared.check_links_run()?;
+    let cluster = shared.cluster;
     let (members, most) = (cluster.live_members().len(), doctor::pairs::MEMBERS_MAX);
     if members > most {
         return Err(wrong(format!(

@@ -14,7 +14,7 @@ use crate::doctor::Examination;
 use crate::events::Line;
 use crate::reload::Reloaded;
 
-const NOT_HEARD: &str = "The agent has not joined its cluster and heard the other members yet, or has stopped.";
+const NOT_HEARD: &str = "The agent has not joined its cluster and heard the other members yet, has stopped, or hangs.";
 const TOO_MANY: &str = "This address or socket has too many readers already.";
 
 /// All routes. The caller adds who is asking, as an [`axum::Extension`].
@@ -166,11 +166,13 @@ fn diagnosis() -> Vec<Route> {
             .json::<answers::HealthReport>(503, "It is not ready."),
         Route::get("/doctor", Read, answers::doctor)
             .summary("Ask every agent for its state, and compare them")
-            .json::<Examination>(200, "What they say, and what does not match."),
+            .json::<Examination>(200, "What they say, and what does not match.")
+            .error(503, "The application hangs."),
         // For operators, because it makes all agents open connections to all members.
         Route::get("/doctor/pairs", Operate, answers::doctor_with_pairs)
             .summary("Compare the agents, and try the path between every two")
             .json::<Examination>(200, "What they say, and what does not match.")
+            .error(503, "The application hangs.")
             .error(400, "There are more than 256 members."),
         Route::get("/debug/settings", Operate, debug::settings)
             .summary("Read the settings in effect")

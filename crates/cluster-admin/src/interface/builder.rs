@@ -177,10 +177,8 @@ impl Bound {
         let _entered = runtime.enter();
         let mut checks = JoinSet::new();
         if thread.is_some() {
-            checks.spawn(checks::watch_runtime(
-                cluster.problem_slot(ProblemKind::APPLICATION_HANGS),
-                application.clone(),
-            ));
+            let slot = cluster.problem_slot(ProblemKind::APPLICATION_HANGS);
+            checks.spawn(checks::watch_runtime(slot, application.clone(), Arc::clone(&parts.is_hung)));
         }
         let start = |(place, role)| Server::start(place, cluster.clone(), parts.clone(), role);
         let servers = places.into_iter().map(start).collect::<Result<_, _>>()?;

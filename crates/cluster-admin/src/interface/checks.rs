@@ -3,6 +3,8 @@
 
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster_manager::{ProblemSlot, Severity};
@@ -43,7 +45,7 @@ where
 }
 
 /// Gives the application's runtime an empty task every second. Never returns.
-pub(super) async fn watch_runtime(slot: ProblemSlot, application: Handle) {
+pub(super) async fn watch_runtime(slot: ProblemSlot, application: Handle, is_hung: Arc<AtomicBool>) {
     loop {
         let mut task = application.spawn(async {});
         // Counted, not read from a clock: a pause of the whole process is one second, however long it was.
@@ -51,11 +53,13 @@ pub(super) async fn watch_runtime(slot: ProblemSlot, application: Handle) {
         while timeout(SECOND, &mut task).await.is_err() {
             seconds += 1;
             if seconds >= UNREADY_AFTER {
+                is_hung.store(true, Ordering::Relaxed);
                 let severity = if seconds >= FATAL_AFTER { Severity::Fatal } else { Severity::Unready };
                 let advice = "look for a deadlock or a blocking call, and restart the process if this persists";
                 slot.set(severity, format!("the application's runtime has run no new task for {seconds} s: {advice}"));
             }
         }
+        is_hung.store(false, Ordering::Relaxed);
         slot.clear();
         sleep(SECOND).await;
     }
@@ -76,8 +80,11 @@ mod tests {
         world.start_cluster(1);
         let cluster = world.cluster(0).clone();
         world.block_on(async move {
-            let mut watching =
-                Box::pin(watch_runtime(cluster.problem_slot(ProblemKind::APPLICATION_HANGS), application));
+            let mut watching = Box::pin(watch_runtime(
+                cluster.problem_slot(ProblemKind::APPLICATION_HANGS),
+                application,
+                Arc::default(),
+            ));
             for (seconds, is_ready, is_live) in
                 [(1.5, true, true), (1.0, false, true), (27.0, false, true), (1.0, false, false)]
             {

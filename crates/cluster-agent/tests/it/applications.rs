@@ -75,12 +75,16 @@ fn its_listeners_answer_while_its_runtime_hangs_and_say_so() {
     until_ready(&admin);
     tell(&site, "hang", true);
     until_unready(&admin, "application_hangs");
-    for path in ["/", "/metrics", "/members", "/explain/n1", "/leaders", "/shards", "/kv"] {
+    for path in ["/", "/metrics", "/members", "/explain/n1", "/leaders"] {
         assert_eq!(get(&admin, path).0, 200, "{path}");
     }
-    has(get(&admin, "/doctor").1, "application_hangs").unwrap();
+    for path in ["/shards", "/kv", "/doctor", "/doctor/pairs"] {
+        let (status, body) = get(&admin, path);
+        assert!(status == 503 && body.contains("application hangs"), "{path}: {body}");
+    }
     tell(&site, "hang", false);
     until_ready(&admin);
+    assert_eq!(get(&admin, "/doctor").0, 200);
 }
 
 #[test]
