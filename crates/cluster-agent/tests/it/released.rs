@@ -55,7 +55,7 @@ fn flags_variables_routes_fields_metrics_and_exit_codes_are_kept() {
 /// No cluster shows every kind of event, so this reads the snapshots that the unit tests hold equal to the output.
 #[test]
 fn the_fields_of_every_event_are_kept() {
-    let snapshots = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/events/snapshots");
+    let snapshots = Path::new(env!("CARGO_MANIFEST_DIR")).join("../cluster-admin/src/events/snapshots");
     let files = snapshots.read_dir().expect("a directory").map(|file| file.expect("a file").path());
     let now: Facts =
         files.filter(|file| file.extension() == Some("snap".as_ref())).flat_map(|f| lines_of(&f)).collect();
