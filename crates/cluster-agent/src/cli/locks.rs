@@ -71,8 +71,8 @@ pub(crate) struct RosterArgs {
     /// The names of the voters, with commas between them
     #[arg(value_name = "NAMES", value_parser = roster, required_unless_present = "wait")]
     pub(crate) roster: Option<Roster>,
-    /// Wait until the roster is in force and all its voters vote, and fail after this long. Without NAMES, change nothing
-    /// and wait for the roster that the agent has
+    /// Wait until the roster is in force and, on a voter, until all voters vote; fail after this long. Without NAMES,
+    /// change nothing and wait for the roster that the agent has
     #[arg(long, value_name = "DURATION")]
     pub(crate) wait: Option<humantime::Duration>,
     #[command(flatten)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_manager::NodeId;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::ask::AdminRequest;
@@ -59,16 +59,19 @@ impl Leaders {
         is_lost.then(|| format!("too few voters answer; missing: {}", missing.join(",")))
     }
 
-    /// The roster in force, if it is the wanted one (by default the agent's own) and no voter is missing.
-    fn complete_roster(&self, wanted: Option<&[String]>) -> Result<String, Failure> {
-        let Some(Quorum { in_force, missing, .. }) = &self.quorum else {
-            return Err(Failure::new("this agent does not follow the voters: ask a voter of version 0.4 or later"));
-        };
-        let wanted = wanted.or(self.roster.as_deref());
-        match in_force {
-            Some(roster) if missing.is_empty() && wanted.is_none_or(|it| it == roster) => Ok(plain(&roster.join(","))),
-            _ => Err(Failure::new(plain(&format!("{}; see `cluster health`", self.roster_lines().join("; "))))),
+    /// What a wait at the agent `own` has reached, or why it goes on. Only a voter knows first-hand who votes.
+    fn check_roster(&self, own: &str, named: Option<&[String]>) -> Result<String, String> {
+        let no_voter = || format!("{own} cannot tell who votes: ask a voter of version 0.4 or later");
+        let unfinished = || format!("{}; see `cluster health`", self.roster_lines().join("; "));
+        let Quorum { in_force, missing, .. } = self.quorum.as_ref().ok_or_else(no_voter)?;
+        let wanted = named.or(self.roster.as_deref());
+        let roster =
+            in_force.as_deref().filter(|it| wanted.is_none_or(|wanted| wanted == *it)).ok_or_else(unfinished)?;
+        let reached = format!("{} is in force", roster.join(","));
+        if !roster.iter().any(|voter| voter == own) {
+            return if named.is_some() { Ok(reached) } else { Err(no_voter()) };
         }
+        if missing.is_empty() { Ok(reached + ", and all its voters vote") } else { Err(unfinished()) }
     }
 
     fn roster_lines(&self) -> Vec<String> {
@@ -115,14 +118,20 @@ pub(crate) async fn roster(agent: &Agent, args: RosterArgs) -> Result<(), Failur
     let began = Instant::now();
     loop {
         // An agent that does not answer may be starting.
-        match Leaders::of(agent).await.and_then(|leaders| leaders.complete_roster(wanted.as_deref())) {
-            Ok(roster) => return print(&format!("{roster} is in force, and all its voters vote\n")),
+        match poll_roster(agent, wanted.as_deref()).await {
+            Ok(reached) => return print(&(plain(&reached) + "\n")),
             Err(why) if began.elapsed() >= *limit => {
                 return Err(Failure::new(format!("the voters are not ready after {limit}: {why}")));
             }
             Err(_) => sleep(POLL_INTERVAL).await,
         }
     }
+}
+
+async fn poll_roster(agent: &Agent, named: Option<&[String]>) -> Result<String, Failure> {
+    let health: Value = parsed(&AdminRequest::get("/healthz").of(agent).await?.body)?;
+    let own = health["node"].as_str().unwrap_or_default();
+    Leaders::of(agent).await?.check_roster(own, named).map_err(|why| Failure::new(plain(&why)))
 }
 
 fn names(nodes: &[NodeId]) -> Vec<String> {

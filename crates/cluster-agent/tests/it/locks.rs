@@ -150,6 +150,12 @@ fn roster_waits_for_its_voters_in_any_order_and_names_what_is_missing() {
     let start = |name| site.agent(name, &[&VOTERS[..5], &[ALL, "--join", &first.bind]].concat());
     let mut others = Vec::from_iter(ALL.split(',').skip(1).map(start));
     assert_eq!(roster(&[ALL, "--wait", "30s"]).0, Some(0));
+    let outsider = start("web");
+    outsider.until_error("lacks this node");
+    let ask_outsider = |args: &[&str]| cluster(&[&["roster", "--admin", admin(&outsider)], args].concat());
+    assert!(text(&ask_outsider(&[ALL, "--wait", "30s"]).stdout).ends_with(" is in force\n"));
+    assert!(text(&ask_outsider(&["--wait", "0s"]).stderr).contains("ask a voter"));
+
     others.truncate(2);
     assert!(cluster(&["lock", "job", "--try", "--admin", admin(&first), "--", "true"]).status.success());
     within(TIMEOUT, || has(roster(&["--wait", "0s"]).1, "missing: db10,db11"));
