@@ -49,11 +49,12 @@ async fn run(agent: &Agent, args: &LockArgs) -> Result<ExitCode, LockError> {
     let survivors = job.kill().await;
     let code = ending.exit_code(survivors)?;
     if let Some(least) = args.hold_at_least.filter(|_| !was_asked_to_end) {
+        let queueing = LockArgs { try_once: false, timeout: None, ..args.clone() };
         tokio::select! {
             biased;
             signal = signals.next() => is_cancelled |= is_from_keyboard(signal),
             () = sleep(least.saturating_sub(began.elapsed())) => {}
-            never = keep(agent, args, term) => match never {},
+            never = keep(agent, &queueing, term) => match never {},
         }
     }
     if is_cancelled { Err(LockError::Cancelled) } else { Ok(code) }
@@ -69,10 +70,10 @@ async fn keep<'a>(agent: &'a Agent, args: &'a LockArgs, mut term: Term<'a>) -> I
             args.name
         );
         term = loop {
-            sleep(RETAKE_INTERVAL).await;
             if let Ok(term) = Term::acquire(agent, args).await {
                 break term;
             }
+            sleep(RETAKE_INTERVAL).await;
         };
     }
 }

@@ -77,10 +77,10 @@ impl Descendants {
             if !self.reap() {
                 return None;
             }
-            for process in self.list() {
+            tree::descendants(self.began, |process| {
                 // It has ended, or is reported below.
                 let _ = kill(Pid::from_raw(process.pid), Signal::SIGKILL);
-            }
+            });
             // The next round sees who is left.
             let _ = timeout(KILL_INTERVAL, self.all_ended()).await;
         }
@@ -95,7 +95,7 @@ impl Descendants {
 
     /// Parents come before their children, so that a shell is ended before it can begin its next step.
     pub(super) fn list(&self) -> Vec<Stat> {
-        tree::descendants(self.began)
+        tree::descendants(self.began, |_| {})
     }
 
     /// Collects the children that have ended, and returns whether any is left.
