@@ -5,14 +5,14 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
-use hyper::body::Bytes;
 use serde_json::{Map, Value};
 use tokio::io::AsyncWriteExt as _;
-use tokio::process::{Child, ChildStdin, Command};
+use tokio::process::{Child, Command};
+use tokio::task::JoinSet;
 
 use super::ask::{AdminRequest, Streaming, with_query};
 use super::{Agent, parsed};
@@ -46,35 +46,12 @@ pub(crate) async fn watch(agent: &Agent, args: WatchArgs) -> Result<(), Failure>
             biased;
             () = stop.asked() => {
                 // Killed before its input is closed, so that it never takes a part for the whole.
-                let _ = running.child.kill().await;
+                let _ = running.kill().await;
             }
-            _ = running.finish() => {}
+            _ = running.wait() => {}
         }
     }
     Ok(())
-}
-
-/// One run of the command.
-struct Run {
-    child: Child,
-    stdin: Option<ChildStdin>,
-    unwritten: Bytes,
-}
-
-impl Run {
-    /// Cancel safe.
-    async fn finish(&mut self) -> io::Result<ExitStatus> {
-        if let Some(stdin) = &mut self.stdin {
-            // A command need not read its input, and may leave it open in a daemon that never does.
-            tokio::select! {
-                biased;
-                _ = stdin.write_all_buf(&mut self.unwritten) => {}
-                _ = self.child.wait() => {}
-            }
-        }
-        self.stdin = None;
-        self.child.wait().await
-    }
 }
 
 struct Watcher<'a> {
@@ -82,7 +59,9 @@ struct Watcher<'a> {
     changes_path: String,
     list_path: String,
     command: Command,
-    running: Option<Run>,
+    running: Option<Child>,
+    /// Writes the input until the next run. The command may leave it to a daemon, which may never read it.
+    writer: JoinSet<io::Result<()>>,
     /// The list that the command has last handled with success.
     handled: Option<Vec<Map<String, Value>>>,
     /// The last warning, which is not repeated.
@@ -113,7 +92,16 @@ impl<'a> Watcher<'a> {
             args.command.split_first().ok_or_else(|| Failure::usage("the command is missing"))?;
         let mut command = Command::new(program);
         command.args(arguments).stdin(Stdio::piped()).kill_on_drop(true);
-        Ok(Self { agent, changes_path, list_path, command, running: None, handled: None, warning: String::new() })
+        Ok(Self {
+            agent,
+            changes_path,
+            list_path,
+            command,
+            running: None,
+            writer: JoinSet::new(),
+            handled: None,
+            warning: String::new(),
+        })
     }
 
     async fn run(&mut self) -> Failure {
@@ -140,7 +128,7 @@ impl<'a> Watcher<'a> {
             if self.handled.as_ref() != Some(&list) {
                 // A run that fails may have done half of its work, so the next one is due whatever the list is then.
                 self.handled = None;
-                self.run_command([&body[..], b"\n"].concat().into()).await?;
+                self.run_command([&body[..], b"\n"].concat()).await?;
                 self.handled = Some(list);
             }
             self.warning.clear();
@@ -148,12 +136,15 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    async fn run_command(&mut self, input: Bytes) -> Result<(), Interruption> {
+    async fn run_command(&mut self, input: Vec<u8>) -> Result<(), Interruption> {
         let program = self.command.as_std().get_program().display().to_string();
         let fatal = |e| Interruption::Fatal(Failure::new(format!("{program} cannot be run: {e}")));
-        let mut child = self.command.spawn().map_err(fatal)?;
-        let run = self.running.insert(Run { stdin: child.stdin.take(), child, unwritten: input });
-        let status = run.finish().await.map_err(fatal)?;
+        self.writer.shutdown().await;
+        let child = self.running.insert(self.command.spawn().map_err(fatal)?);
+        if let Some(mut stdin) = child.stdin.take() {
+            self.writer.spawn(async move { stdin.write_all(&input).await });
+        }
+        let status = child.wait().await.map_err(fatal)?;
         self.running = None;
         if status.success() { Ok(()) } else { Err(Failure::new(format!("{program} has failed ({status})")).into()) }
     }

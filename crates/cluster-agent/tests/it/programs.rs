@@ -189,6 +189,9 @@ fn watch_treats_a_list_that_fills_the_pipe_like_a_short_one() {
     let (code, lists, _) = watch("kill $PPID; cat").wait();
     assert_eq!((code, lists.first().map(nodes)), (Some(0), Some(vec!["a"; 4])), "a signal lets the command finish");
 
+    let mut late = watch("exec 3<&0; (while kill -0 $$; do sleep 0.01; done; cat <&3) &");
+    late.until("the whole list, read in the background", |list| nodes(list).len() == 4);
+
     let mut unread = watch("exec 3<&0; while kill -0 $PPID; do sleep 1; done & echo 1");
     unread.until("the first run", |_| true);
     run(&a, &["kv", "del", "web/0"]);
