@@ -56,17 +56,19 @@ async fn warn_of_foreign_keys(agent: &Agent, keys: &[String]) -> Result<(), Fail
 }
 
 /// An entry for each of the keys that exists, and perhaps other entries. With `node`, only that member counts.
+/// A warning is not worth reading the whole cluster, so of many unrelated keys only the first are sought there.
 async fn look_up(agent: &Agent, keys: &BTreeSet<&str>, node: Option<&str>) -> Result<Vec<Entry>, Failure> {
     let read = async |by, text: &str, limit: Option<&str>| {
         let query =
             [(by, Some(text.to_owned())), ("node", node.map(str::to_owned)), ("limit", limit.map(str::to_owned))];
         parsed::<Vec<Entry>>(&AdminRequest::get(with_query("/kv", &query)).of(agent).await?.success()?)
     };
-    if keys.len() > LOOKUPS_MAX {
-        return read("prefix", &common_prefix(keys), None).await;
+    let prefix = common_prefix(keys);
+    if keys.len() > LOOKUPS_MAX && (node.is_some() || !prefix.is_empty()) {
+        return read("prefix", &prefix, None).await;
     }
     let mut entries = Vec::new();
-    for key in keys {
+    for key in keys.iter().take(LOOKUPS_MAX) {
         entries.extend(read("key", key, Some("1")).await?);
     }
     Ok(entries)
