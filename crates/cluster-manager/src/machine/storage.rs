@@ -143,8 +143,12 @@ fn resolved(path: &Path) -> PathBuf {
     const LINKS_MAX: usize = 40;
 
     let mut path = path.to_owned();
-    // A device, such as `/dev/null`, must not be replaced.
-    if path.metadata().is_ok_and(|target| !target.is_file()) {
+    // Neither a device, such as `/dev/null`, nor the target of a link that the kernel refuses to follow may be replaced.
+    let may_follow = match path.metadata() {
+        Ok(target) => target.is_file(),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    };
+    if !may_follow {
         return path;
     }
     for _ in 0..LINKS_MAX {
