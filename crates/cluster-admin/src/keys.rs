@@ -126,6 +126,9 @@ impl KeyArgs {
 
     fn files(self, secret: Option<PathBuf>) -> Result<Keys, Failure> {
         let (naming, lists) = (self.naming()?, list::all(self.crl).into_iter());
+        let files = [("cert", &self.cert), ("key", &self.key), ("ca", &self.ca)];
+        let given =
+            Vec::from_iter(files.iter().filter(|(_, path)| path.is_some()).map(|(key, _)| origin(key))).join(" and ");
         match (self.pki, self.cert, self.key, self.ca) {
             (Some(dir), None, None, None) => {
                 let pki = lists.fold(Pki::new(dir).named_by(naming), Pki::with_revocation_list);
@@ -143,8 +146,10 @@ impl KeyArgs {
             (None, None, None, None) => Err(Failure::usage(
                 "the node's credentials are not configured: set CLUSTER_TOKEN to what `cluster token new` prints, or give --token-file, --pki DIR, or --cert, --key and --ca, as flags, in the environment or in the --config file",
             )),
-            (Some(_), ..) => Err(Failure::usage("give either --pki, or --cert, --key and --ca")),
-            (None, ..) => Err(Failure::usage("--cert, --key and --ca belong together: give all three")),
+            (Some(_), ..) => Err(Failure::usage(format!("{} cannot be used with {given}: remove one", origin("pki")))),
+            (None, ..) => {
+                Err(Failure::usage(format!("--cert, --key and --ca belong together: give all three, not only {given}")))
+            }
         }
     }
 

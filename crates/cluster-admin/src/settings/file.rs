@@ -8,6 +8,7 @@ use toml::de::{DeTable, DeValue};
 use super::File;
 use crate::failure::Failure;
 use crate::keys::refuse_key;
+use crate::origin::given_as;
 use crate::plain::plain;
 
 /// The longest settings file, in MiB.
@@ -22,9 +23,10 @@ const PASTED: [char; 5] = ['\u{a0}', '“', '”', '‘', '’'];
 pub(super) fn read(path: &Path) -> Result<File, Failure> {
     refuse_key("config", path)?;
     let name = plain(&path.to_string_lossy());
+    let source = given_as("config").unwrap_or_else(|| "--config".to_owned());
     let bytes = input::read(path, FILE_MIB_MAX);
-    let bytes = bytes.map_err(|e| Failure::usage(format!("the --config file {name} cannot be read: {e}")))?;
-    parse(&bytes).map_err(|why| Failure::usage(format!("the --config file {name}: {why}")))
+    let bytes = bytes.map_err(|e| Failure::usage(format!("the {source} file {name} cannot be read: {e}")))?;
+    parse(&bytes).map_err(|why| Failure::usage(format!("the {source} file {name}: {why}")))
 }
 
 fn parse(bytes: &[u8]) -> Result<File, String> {

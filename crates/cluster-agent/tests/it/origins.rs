@@ -41,6 +41,15 @@ fn an_error_names_the_flag_the_variable_or_the_file() {
 }
 
 #[test]
+fn errors_about_files_name_their_variables() {
+    let cert = ("CLUSTER_CERT", "a.crt");
+    for variables in [&[("CLUSTER_CONFIG", "gone.toml")][..], &[cert], &[cert, ("CLUSTER_PKI", "keys")]] {
+        let said = error("agent --name a --bind 127.0.0.1:0", variables, "");
+        assert!(variables.iter().all(|(name, _)| said.contains(name)), "{said}");
+    }
+}
+
+#[test]
 fn a_boolean_may_be_written_in_the_usual_ways() {
     for value in ["1", "0", "True", "yes", "off"] {
         let said = error(AGENT, &[("CLUSTER_TRUST_KERNEL", value)], "profile = 'moon'");
