@@ -16,6 +16,7 @@ install -D -m 755 "$binary" "$package/usr/bin/cluster-fabric"
 sed 's,/usr/bin/cluster ,/usr/bin/cluster-fabric ,' systemd/cluster-agent.service |
   install -D -m 644 /dev/stdin "$package/usr/lib/systemd/system/cluster-agent.service"
 install -D -m 600 systemd/agent.env "$package/etc/cluster/agent.env"
+install -D -m 644 systemd/service-socket.conf -t "$package/usr/share/cluster-agent"
 cat ../LICENSE-MIT ../LICENSE-APACHE | install -D -m 644 /dev/stdin "$package/usr/share/doc/cluster-agent/copyright"
 "$binary" man "$package/usr/share/man/man1"
 mv "$package"/usr/share/man/man1/cluster{,-fabric}.1

@@ -74,6 +74,8 @@ eventually is_observed
 [ "$(uids voter-1 voter-2)" = "$majority" ]
 echo "ok    while a voter is down, a restart leaves the other two alone"
 
+report voter-0 False
+report voter-1 False
 before=$(uids)
 while sleep 1; do
   for pod in $(kubectl get pods --field-selector status.phase=Pending -o 'jsonpath={.items[*].metadata.name}'); do
@@ -82,7 +84,7 @@ while sleep 1; do
 done >kubelet.log 2>&1 &
 sh "$manifests/restart.sh" voter
 [ "$(uids | grep -cvxF "$before")" = 3 ]
-echo "ok    otherwise it replaces all three"
+echo "ok    if the new pods get ready, it replaces all three, also when two were down"
 
 kubectl create namespace upgrade
 kubectl config set-context check --namespace upgrade

@@ -17,6 +17,8 @@ metadata:
   name: cluster
 spec:
   maxUnavailable: 1
+  # Otherwise restart.sh could not repair several pods that are down.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: { app: cluster }
 ---

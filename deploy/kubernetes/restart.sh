@@ -26,7 +26,7 @@ evict() {
 
 is_replaced() {
   echo "its successor is not ready"
-  new=$(uid "$@") && [ "$new" != "$old" ] && is_ready "$@"
+  new=$(uid "$@") && ! echo "$old" | grep -qF "$new" && is_ready "$@"
 }
 
 # Without the budget, nothing would refuse an eviction.
@@ -34,16 +34,21 @@ namespace=$(kubectl "$@" get poddisruptionbudget "$name" -o 'jsonpath={.metadata
 replicas=$(kubectl "$@" get statefulset "$name" -o 'jsonpath={.spec.replicas}')
 settle=$(kubectl "$@" get statefulset "$name" -o 'jsonpath={.spec.minReadySeconds}')
 
-# A pod that is down goes first: the change may be what repairs it.
-pods=
+down= up=
 for pod in $(seq -f "$name-%g" 0 $((replicas - 1))); do
-  if is_ready "$@"; then pods="$pods $pod"; else pods="$pod $pods"; fi
+  if is_ready "$@"; then up="$up $pod"; else down="$down $pod"; fi
 done
 
-for pod in $pods; do
-  old=$(uid "$@")
-  retry evict "$@"
-  retry is_replaced "$@"
-  echo "$pod is replaced and ready"
+# Pods that are down go first, because the change may repair them, and together, because one alone may not get ready.
+for pods in ${down:+"$down"} $up; do
+  old=
+  for pod in $pods; do
+    old="$old $(uid "$@")"
+    retry evict "$@"
+  done
+  for pod in $pods; do
+    retry is_replaced "$@"
+    echo "$pod is replaced and ready"
+  done
   sleep "${settle:-0}"
 done

@@ -20,6 +20,8 @@ metadata:
   name: voter
 spec:
   maxUnavailable: 1
+  # Otherwise restart.sh could not repair several pods that are down.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: { app: cluster-voter }
 ---

@@ -5,13 +5,12 @@ master=$(cat "$1")
 shift
 checked=$(haproxy -c "$@" 2>&1) || { printf '%s\n' "$checked" >&2; exit 1; }
 
-newest_worker() { pgrep -n -P "$master" || true; }
-before=$(newest_worker)
+before=$(pgrep -P "$master" || true)
 # HAProxy drops a signal that comes while it is still loading.
 for _ in $(seq 30); do
   kill -USR2 "$master"
   sleep 1
-  [ "$(newest_worker)" = "$before" ] || exit 0
+  if pgrep -P "$master" | grep -qvxF "$before"; then exit 0; fi
 done
 echo "HAProxy (process $master) has started no new worker in 30 s: see its log" >&2
 exit 1
