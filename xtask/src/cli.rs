@@ -65,7 +65,7 @@ pub(crate) enum Task {
     /// Leave agents, recipes, watches and held locks nearly idle, and check that nothing is lost or grows; needs Linux,
     /// Python 3.11, HAProxy, curl and jq, and is not part of the gate
     Idle {
-        /// How long to run, in whole minutes
+        /// How long to run, in whole minutes and at least four
         #[arg(long, value_name = "TIME", default_value = "2h", value_parser = humantime::parse_duration)]
         duration: Duration,
         /// The binary `cluster` [default: that of the tests]

@@ -132,12 +132,17 @@ class Site:
             self.expect("the end of a cron job", (job.process.wait(TIMEOUT_SECONDS), job.err.read_text()), (0, ""))
         self.expect("the output of all cron jobs", [line for job in jobs for line in job.lines()], ["ran"])
 
+    def check_brief_locks(self, name: str) -> None:
+        """Each round has a new name, of which nothing may remain. Its first holder dies, and its second releases it."""
+        variables = {"PYTHONPATH": str(self.recipes)}
+        for end in ["os._exit(0)", "pass"]:
+            code = f"import os, cluster_lock\nwith cluster_lock.hold({socket_of('a')!r}, {name!r}): {end}"
+            job = Program("brief", [sys.executable, "-B", "-c", code], variables)
+            self.expect(f"the end of {name}", (job.process.wait(TIMEOUT_SECONDS), job.err.read_text()), (0, ""))
+
     def check_growth(self) -> None:
         for name, usages in self.usages.items():
             quarter = len(usages) // 4
-            if quarter == 0:
-                say(f"{name}: too few rounds to judge growth")
-                continue
             early = median(usages[quarter : 2 * quarter])
             late = median(usages[-quarter:])
             say(f"{name}: {early} -> {late}")
@@ -150,7 +155,7 @@ class Site:
         self.start_agent("latecomer")
         self.start_service("latecomer")
         wait_for("the watches", lambda: all("latecomer" in self.programs[it].out.read_text() for it in WATCHES))
-        for name in [*HOLDERS, *WATCHES, "waiter", "backends"]:
+        for name in self.programs.keys() - {"haproxy"}:
             self.expect(f"the warnings of {name}", self.programs[name].err.read_text(), "")
         holder = self.programs["lock"]
         waiter = self.programs["waiter"]
@@ -205,6 +210,7 @@ def run(site: Site, released_recipes: Path, seconds: int) -> None:
     began = time.monotonic()
     for elapsed in range(ROUND_SECONDS, seconds + ROUND_SECONDS, ROUND_SECONDS):
         site.check_cron()
+        site.check_brief_locks(f"brief-{elapsed}")
         time.sleep(max(0, began + elapsed - time.monotonic()))
         site.check_round()
         memory = [site.usages[name][-1].memory_kib for name in AGENTS]
@@ -219,6 +225,8 @@ def main() -> None:
     for flag in ["--agent", "--recipes", "--released-recipes"]:
         parser.add_argument(flag, type=lambda path: Path(path).resolve(), required=True)
     args = parser.parse_args()
+    if args.seconds < 4 * ROUND_SECONDS:
+        parser.error("growth is judged by quarters of the run, so it takes at least four minutes")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
     directory = tempfile.mkdtemp(prefix="cluster-idle-")
