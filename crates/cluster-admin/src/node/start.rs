@@ -26,6 +26,16 @@ pub(crate) async fn prepare(settings: &Settings) -> Result<ClusterBuilder, Failu
             builder.identity().map_or_else(ToString::to_string, |holder| other_name(name, holder)),
         ));
     }
+    if let Some(roster) = &settings.config.roster
+        && let Some(node) = builder.identity().ok().and_then(|identity| identity.as_node())
+        && !roster.contains(node)
+    {
+        tracing::warn!(
+            target: "cluster::agent",
+            "{}: the roster {roster} lacks this node, so {node} does not vote: list the voters by name, and give other members no roster",
+            origin("roster")
+        );
+    }
     let builder = builder.config(settings.config.clone()).seeds(&settings.join);
     let builder = match settings.keys {
         Keys::Token(..) => builder.find_address(settings.discover.iter().filter_map(Discover::towards)),
