@@ -288,7 +288,7 @@ impl Leading {
             tracing::warn!(roster = %order.roster, stopped = ?order.stopped, "recovering the roster at an operator's request");
             lease.recover(now, Some(order));
         }
-        state.seats.apply_requests(lease, state.is_stopping);
+        state.seats.apply_requests(now, lease, state.is_stopping);
         state.is_releasing = lease.is_releasing(now);
     }
 
@@ -327,6 +327,7 @@ impl Leading {
         if std::mem::replace(&mut state.is_voter, lease.is_voter()) != state.is_voter {
             state.seats.all().for_each(Seat::wake);
         }
+        state.seats.expire_promises(now);
         let stalled = state.seats.expel_stalled(now);
         if state.seats.has_requests() {
             self.requested.notify_one();

@@ -88,7 +88,9 @@ impl<'a> Candidacy<'a> {
             seat.queue.remove(&self.number);
             return Ok(term);
         }
-        match term.map(|_| own).or(seat.holder.as_ref()).filter(|_| self.mode == Mode::Try) {
+        let is_promised = seat.term.as_ref().is_some_and(|term| term.promised_until() > self.leading.clock.now());
+        match (term.is_some() || is_promised).then_some(own).or(seat.holder.as_ref()).filter(|_| self.mode == Mode::Try)
+        {
             Some(holder) => Err(LeadError::Taken { name: self.name.to_string(), holder: holder.clone() }),
             None => Ok(None),
         }

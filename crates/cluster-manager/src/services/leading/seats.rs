@@ -20,6 +20,8 @@ pub(super) struct Seats {
     touched: BTreeSet<Name>,
     /// When to check whether each term's caller still runs.
     checks: BTreeSet<(Instant, Name)>,
+    /// When to release the names whose jobs have ended within a [promise](Term::promise).
+    deferred: BTreeSet<(Instant, Name)>,
     /// One for all terms with the same backers, so that a renewal costs the same for any number of names.
     renewals: BTreeMap<u16, Arc<Renewal>>,
     /// The names for which this node goes first. Each token is cancelled once the voters know.
@@ -104,13 +106,22 @@ impl Seats {
     }
 
     /// Passes what the callers want to the lease.
-    pub(super) fn apply_requests(&mut self, lease: &mut Lease, is_stopping: bool) {
+    pub(super) fn apply_requests(&mut self, now: Instant, lease: &mut Lease, is_stopping: bool) {
         for name in std::iter::from_fn(|| self.touched.pop_first()).take(REQUESTS_PER_TURN) {
             let Some(seat) = self.by_name.get_mut(&name) else { continue };
             let is_wanted = !seat.queue.is_empty() && !is_stopping;
             let is_needed = seat.is_taken || (is_wanted && seat.suits_first());
-            if seat.term.take_if(|term| !term.is_valid() || !is_needed).is_some() {
+            if let Some(term) = seat.term.as_ref().filter(|term| !term.is_valid() || !is_needed) {
                 self.checks.remove(&(seat.check_at, name.clone()));
+                let promised_until = term.promised_until();
+                if promised_until > now {
+                    // There is no caller left to check, but a shutdown still has to wait.
+                    seat.check_at = Instant::END;
+                    self.checks.insert((seat.check_at, name.clone()));
+                    self.deferred.insert((promised_until, name));
+                    continue;
+                }
+                seat.term = None;
                 if seat.is_taken {
                     lease.resign(&name);
                 } else {
@@ -168,6 +179,13 @@ impl Seats {
             renewal.set(lease.renewed_until(*backers));
             Arc::strong_count(renewal) > 1
         });
+    }
+
+    /// Lets the loop release the names whose promises have run out.
+    pub(super) fn expire_promises(&mut self, now: Instant) {
+        while self.deferred.first().is_some_and(|(at, _)| *at <= now) {
+            self.touched.extend(self.deferred.pop_first().map(|(_, name)| name));
+        }
     }
 
     /// Gives up the terms whose callers have not run for too long, and returns them.

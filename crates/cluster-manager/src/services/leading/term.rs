@@ -52,6 +52,8 @@ struct Validity {
     renewal: Option<Arc<Renewal>>,
     /// The term ends then, unless its task runs before.
     confirmed_until: Instant,
+    /// The name is not released before then, even if the term is over.
+    promised_until: Instant,
 }
 
 /// Until when some voters renew their terms, in nanoseconds since [`Instant::ORIGIN`].
@@ -71,13 +73,15 @@ impl Renewal {
 impl Term {
     pub(super) fn new(name: Name, held: Held, clock: Clock, pause_budget: Duration) -> Self {
         let confirmed_until = clock.now() + pause_budget;
+        let renewal = Some(Arc::default());
+        let validity = Validity { until: held.until, renewal, confirmed_until, promised_until: Instant::ORIGIN };
         Self(Arc::new(Shared {
             name,
             token: held.token,
             previous: held.previous,
             clock,
             pause_budget,
-            validity: Mutex::new(Validity { until: held.until, renewal: Some(Arc::default()), confirmed_until }),
+            validity: Mutex::new(validity),
             stopping: CancellationToken::new(),
             reason: OnceLock::new(),
             is_graceful: AtomicBool::new(false),
@@ -122,7 +126,34 @@ impl Term {
     /// How long the term stays valid if it is not renewed, and its job goes on.
     #[must_use]
     pub fn left(&self) -> Duration {
+        self.left_of(&mut self.validity())
+    }
+
+    /// Promises time to work that does not stop when the job is dropped, such as another process. Returns how long that
+    /// work may go on, counted from before this call: what is [left](Self::left), but no more than `at_most`.
+    ///
+    /// This node does not hand the name over within that time, even if the job ends or the node shuts down.
+    #[must_use]
+    pub fn promise(&self, at_most: Duration) -> Duration {
         let mut validity = self.validity();
+        let promised = self.left_of(&mut validity).min(at_most);
+        if !promised.is_zero() {
+            validity.promised_until = validity.promised_until.max(self.0.clock.now() + promised);
+        }
+        promised
+    }
+
+    /// Says that nothing relies on the [promises](Self::promise) any more. Call it before the job ends, so that the name
+    /// is then handed over at once.
+    pub fn clear_promises(&self) {
+        self.validity().promised_until = Instant::ORIGIN;
+    }
+
+    pub(super) fn promised_until(&self) -> Instant {
+        self.validity().promised_until
+    }
+
+    fn left_of(&self, validity: &mut Validity) -> Duration {
         let Some(renewal) = &validity.renewal else { return Duration::ZERO };
         let until = validity.until.max(renewal.until()).min(validity.confirmed_until);
         // After that load: a thread that is stopped between the two reads the later time.
