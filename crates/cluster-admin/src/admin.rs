@@ -77,6 +77,7 @@ pub(crate) struct Parts {
     pub(crate) is_hung: Arc<AtomicBool>,
     caught_up: Arc<CaughtUp>,
     locks: locks::clients::Clients,
+    holders: Arc<locks::holders::Holders>,
 }
 
 impl Parts {
@@ -93,6 +94,7 @@ impl Parts {
             is_hung: Arc::default(),
             caught_up: Arc::default(),
             locks: locks::clients::Clients::default(),
+            holders: Arc::default(),
         }
     }
 

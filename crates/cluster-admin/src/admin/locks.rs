@@ -2,6 +2,8 @@
 //! events say `held` when the term begins and `stopping` when it should end, and the response ends with the term.
 
 pub(super) mod clients;
+pub(super) mod holders;
+pub(super) mod requests;
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -24,7 +26,7 @@ use tokio::time::timeout;
 use super::Shared;
 use super::answers::{Answer, NODE_NAME, Refused, integer, wrong};
 use super::backlog::MayGoUnread;
-use super::caught_up::{PATIENCE, check_running};
+use super::caught_up::{PATIENCE, check_running, stopped};
 use super::verbs::json_body;
 use super::visitor::Visitor;
 use crate::spans::millis;
@@ -48,14 +50,7 @@ pub(super) async fn lock(
     body: Result<Json<LockBody>, JsonRejection>,
 ) -> Answer<(Extension<MayGoUnread>, Sse<impl Stream<Item = Result<Event, Infallible>>>)> {
     let body = json_body(body, r#"{"name": NAME}"#)?;
-    if matches!(visitor, Visitor::Client(..)) {
-        let words =
-            "a remote client cannot take a lock, because its command could outlive it: ask the agent on this machine";
-        return Err(Refused::new(StatusCode::CONFLICT, words));
-    }
-    require_voters(&shared.cluster).await?;
-    let permit =
-        shared.parts.locks.admit(&body.name).map_err(|why| Refused::new(StatusCode::SERVICE_UNAVAILABLE, why))?;
+    let permit = admit(&shared, &visitor, &body.name).await?;
     let try_once = body.try_once;
     let mut events = Box::pin(term_events(shared.cluster, body, permit).fuse());
     // The status tells the outcome of an attempt. A waiter gets its status at once.
@@ -63,6 +58,18 @@ pub(super) async fn lock(
     let rest = events.filter_map(|event| std::future::ready(event.ok()));
     let events = stream::iter(first.transpose().map_err(refusal)?).chain(rest).map(Ok);
     Ok((Extension(MayGoUnread), Sse::new(events.take_until(Box::pin(visitor.closing()))).keep_alive(KeepAlive::new())))
+}
+
+/// A place for one more client that holds or waits for a name.
+async fn admit(shared: &Shared, visitor: &Visitor, name: &str) -> Answer<Permit> {
+    if matches!(visitor, Visitor::Client(..)) {
+        let words =
+            "a remote client cannot take a lock, because its command could outlive it: ask the agent on this machine";
+        return Err(Refused::new(StatusCode::CONFLICT, words));
+    }
+    require_voters(&shared.cluster).await?;
+
+    shared.parts.locks.admit(name).map_err(|why| Refused::new(StatusCode::SERVICE_UNAVAILABLE, why))
 }
 
 /// Without voters, a client would wait for ever. But an agent that is still joining may find some, and those of a
@@ -124,6 +131,14 @@ pub(super) struct Held<'a> {
     reason: Option<&'static str>,
 }
 
+fn stop_reason(term: &Term) -> Option<&'static str> {
+    Some(match term.stop_reason()? {
+        StopReason::Shutdown => "shutdown",
+        StopReason::RosterChange => "roster_change",
+        _ => "expired",
+    })
+}
+
 /// The job of a lock. It lasts until the client closes the response or falls silent, or the term is over. A request
 /// has one term.
 async fn report(term: Term, news: Option<mpsc::Sender<Event>>, unconfirmed: impl Future<Output = ()>) {
@@ -134,12 +149,7 @@ async fn report(term: Term, news: Option<mpsc::Sender<Event>>, unconfirmed: impl
         // An error means that the response has ended, and this future with it.
         let _ = news.try_send(Event::default().event("held").data(data(None)));
         stopping.await;
-        let reason = match term.stop_reason() {
-            Some(StopReason::Shutdown) => "shutdown",
-            Some(StopReason::RosterChange) => "roster_change",
-            _ => "expired",
-        };
-        let _ = news.try_send(Event::default().event("stopping").data(data(Some(reason))));
+        let _ = news.try_send(Event::default().event("stopping").data(data(stop_reason(&term))));
         std::future::pending().await
     };
     tokio::select! {

@@ -7,6 +7,7 @@ use axum::{Json, Router};
 use serde_json::{Map, Value};
 
 use super::answers::Refused;
+use super::locks::requests;
 use super::openapi::{self, Route};
 use super::{BODY_LEN_MAX, Shared, answers, debug, explained, kv, locks, members, shards, stream, verbs, visitor};
 use crate::cli::Role::{Operate, Read, Service};
@@ -93,6 +94,22 @@ fn leaders() -> Vec<Route> {
         Route::get("/leaders", Read, locks::leaders)
             .summary("List the locks and leaders")
             .json::<locks::Leaders>(200, "The leaders and the voters, as this agent knows them."),
+        Route::post("/lock/acquire", Service, requests::acquire)
+            .summary("Acquire a lock, or ask again for a lost answer")
+            .body::<requests::AcquireBody>()
+            .json::<requests::Grant>(200, "The caller holds the lock.")
+            .error(409, "The agent knows of no voters, or the caller is on another machine.")
+            .error(423, "The name did not become free within `wait_ms`.")
+            .error(503, "The agent is stopping, too many clients hold or wait for locks, or too few voters answer."),
+        Route::post("/lock/renew", Service, requests::renew)
+            .summary("Renew a lock")
+            .body::<requests::RenewBody>()
+            .json::<requests::Grant>(200, "The caller has held the lock without a gap.")
+            .error(410, "The caller does not hold the lock."),
+        Route::post("/lock/release", Service, requests::release)
+            .summary("Release a lock")
+            .body::<requests::ReleaseBody>()
+            .json::<requests::Released>(200, "The caller does not hold the lock any more."),
         Route::post("/lock", Service, locks::lock)
             .summary("Hold a lock for as long as the response is open")
             .body::<locks::LockBody>()

@@ -4,6 +4,7 @@ mod clients;
 mod flock;
 mod processes;
 mod recipes;
+mod requests;
 
 use std::fs::File;
 use std::process::{Command, Stdio};

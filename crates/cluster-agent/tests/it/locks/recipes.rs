@@ -23,8 +23,32 @@ with hold("admin", "job") as lock:
         time.sleep(0.05)
 "#;
 
+const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/recipes");
+const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/programs");
+
+#[test]
+fn a_python_program_shares_its_lock_with_threads_and_child_processes() {
+    skip_without!(PYTHON);
+    let site = Site::new("demo");
+    let socket = format!("{}/admin", site.dir.path().display());
+    let _agent = site.agent("n1", &["--profile", "local", "--roster", "n1", "--admin", &socket]);
+    let mut command = Command::new("python3");
+    command.args(["-B", &format!("{PROGRAMS}/shared_lock.py")]).env("PYTHONPATH", RECIPES).current_dir(site.dir.path());
+    let (code, _, errors) = started(command).wait();
+    assert_eq!(code, Some(0), "{errors}");
+}
+
 #[test]
 fn a_python_program_keeps_its_lock_or_learns_that_it_is_lost() {
+    keep_and_lose_lock(RECIPES);
+}
+
+#[test]
+fn the_released_python_recipe_still_works() {
+    keep_and_lose_lock(&format!("{PROGRAMS}/recipes-0.4.0"));
+}
+
+fn keep_and_lose_lock(recipes: &str) {
     skip_without!(PYTHON);
     let site = Site::new("demo");
     let dir = site.dir.path();
@@ -33,7 +57,7 @@ fn a_python_program_keeps_its_lock_or_learns_that_it_is_lost() {
     let holder = || {
         let mut command = Command::new("python3");
         command.args(["-B", "-c", PYTHON]).current_dir(dir);
-        command.env("PYTHONPATH", Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/recipes"));
+        command.env("PYTHONPATH", recipes);
         let mut holder = started(command);
         holder.until("its token", |line| line.is_u64());
         holder

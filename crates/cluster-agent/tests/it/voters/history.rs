@@ -32,6 +32,7 @@ pub(crate) fn check(released: Option<PathBuf>) {
     let span = Duration::from_secs(number("INTEGRATION_SOAK_SECONDS").unwrap_or(20));
     note(&format!("seed {seed}"));
     let mut rng = fastrand::Rng::with_seed(seed);
+    let is_mixed = released.is_some();
     let mut world = World::new(rng.fork(), released);
     let contenders = Contenders::start(&mut rng);
     let began = Instant::now();
@@ -52,12 +53,15 @@ pub(crate) fn check(released: Option<PathBuf>) {
         world.repair();
         slowest = slowest.max(world.check());
     }
+    let by_requests = contenders.terms_by_requests();
+    assert!(by_requests > 0 || is_mixed, "no term was held by plain requests");
     let (terms, commands) = contenders.finish();
     assert!(terms > 1 && commands > 1, "{terms} terms and {commands} commands show nothing");
     checked(
         6,
         &format!(
-            "seed {seed}: {acts} acts, {terms} terms, {commands} commands, no overlap; a lock within {slowest:.1?}"
+            "seed {seed}: {acts} acts, {terms} terms ({by_requests} by plain requests), {commands} commands, \
+             no overlap; a lock within {slowest:.1?}"
         ),
     );
 }

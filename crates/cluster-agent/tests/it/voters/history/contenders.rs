@@ -1,10 +1,11 @@
-//! Two clients on every machine. One holds the name `term` through the routes, and records for how long its agent has
-//! promised it. The other runs commands under the name `job`, where a file lock of the kernel is the witness.
+//! Three clients on every machine. Two hold the name `term`, by the stream and by plain requests, and record for how
+//! long their agent has promised it. The third runs commands under the name `job`, where a file lock of the kernel is
+//! the witness.
 
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::process::Stdio;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -35,6 +36,7 @@ pub(super) struct Contenders {
 struct Shared {
     is_over: AtomicBool,
     terms: Mutex<Vec<Term>>,
+    terms_by_requests: AtomicUsize,
 }
 
 /// A time in which a client had the right to act.
@@ -51,7 +53,7 @@ impl Contenders {
         let shared = Arc::new(Shared::default());
         let mut threads = Vec::new();
         for machine in MACHINES.chars() {
-            for contend in [Shared::hold_term, Shared::run_command] {
+            for contend in [Shared::hold_term, Shared::hold_by_requests, Shared::run_command] {
                 let shared = Arc::clone(&shared);
                 let mut rng = rng.fork();
                 threads.push(std::thread::spawn(move || {
@@ -89,6 +91,10 @@ impl Contenders {
         (terms.len(), lines.len())
     }
 
+    pub(super) fn terms_by_requests(&self) -> usize {
+        self.shared.terms_by_requests.load(Ordering::Relaxed)
+    }
+
     pub(super) fn finish(mut self) -> (usize, usize) {
         self.shared.is_over.store(true, Ordering::Relaxed);
         self.threads.drain(..).for_each(|thread| thread.join().expect("no panic"));
@@ -114,6 +120,50 @@ impl Shared {
         let until = promised.min(Instant::now());
         self.terms.lock().ok()?.push(Term { machine, token, from, until });
         Some(())
+    }
+
+    /// Some clients lose an answer, and some fall silent and use all the time that they were promised.
+    fn hold_by_requests(&self, machine: char, rng: &mut Rng) -> Option<()> {
+        let secret = format!("{:032x}", rng.u128(..));
+        let ttl = P.mul_f64(0.25 + 1.25 * rng.f64());
+        let acquire = json!({ "name": "term", "secret": secret, "ttl_ms": ttl.as_millis() });
+        if rng.u8(..5) == 0 {
+            self.wait_for_grant(machine, &acquire)?;
+        }
+        let (token, mut promised) = self.wait_for_grant(machine, &acquire)?;
+        let from = Instant::now();
+        let end = from + holding_time(rng);
+        let holder = json!({ "name": "term", "secret": secret, "token": token });
+        loop {
+            promised = promised_by(machine, "/lock/renew", &holder).map_or(promised, |until| until.max(promised));
+            if Instant::now() >= end.min(promised) || self.is_over() {
+                break;
+            }
+            rest(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now())));
+        }
+        let releases = rng.u8(..8) != 0;
+        let until = if releases { promised.min(Instant::now()) } else { promised };
+        if until > from {
+            self.terms.lock().ok()?.push(Term { machine, token, from, until });
+            self.terms_by_requests.fetch_add(1, Ordering::Relaxed);
+        }
+        if releases {
+            post(machine, "/lock/release", &holder)?.read_to_end(&mut Vec::new()).ok()?;
+        }
+        Some(())
+    }
+
+    /// Returns the token, and the end of the promised time.
+    fn wait_for_grant(&self, machine: char, body: &Value) -> Option<(u64, Instant)> {
+        let asked = Instant::now();
+        let mut stream = post(machine, "/lock/acquire", body)?;
+        let mut answer = String::new();
+        while let Err(error) = stream.read_to_string(&mut answer) {
+            if error.kind() != ErrorKind::WouldBlock || self.is_over() {
+                return None;
+            }
+        }
+        Some((number_in(&answer, "token")?, asked + Duration::from_millis(number_in(&answer, "left_ms")?)))
     }
 
     fn token_from(&self, events: &mut BufReader<UnixStream>) -> Option<u64> {
@@ -162,11 +212,19 @@ fn holding_time(rng: &mut Rng) -> Duration {
 }
 
 fn valid_until(machine: char, token: u64) -> Option<Instant> {
+    promised_by(machine, "/lock/left", &json!({ "name": "term", "token": token }))
+}
+
+fn promised_by(machine: char, route: &str, body: &Value) -> Option<Instant> {
     let asked = Instant::now();
     let mut answer = String::new();
-    post(machine, "/lock/left", &json!({ "name": "term", "token": token }))?.read_to_string(&mut answer).ok()?;
-    let left_ms = serde_json::from_str::<Value>(answer.split_once("\r\n\r\n")?.1).ok()?["left_ms"].as_u64()?;
+    post(machine, route, body)?.read_to_string(&mut answer).ok()?;
+    let left_ms = number_in(&answer, "left_ms")?;
     (left_ms > 0).then(|| asked + Duration::from_millis(left_ms))
+}
+
+fn number_in(answer: &str, field: &str) -> Option<u64> {
+    serde_json::from_str::<Value>(answer.split_once("\r\n\r\n")?.1).ok()?[field].as_u64()
 }
 
 fn post(machine: char, route: &str, body: &Value) -> Option<UnixStream> {
