@@ -46,6 +46,17 @@ pub(super) enum Inquiry {
     Answered(NodeId),
 }
 
+/// The refusals of a claim that the other voters may still grant.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub(super) struct Refusals {
+    pub(super) voters: u16,
+    /// Those of them that will say when their reason has ended.
+    pub(super) queued: u16,
+    pub(super) holder: Option<NodeId>,
+    /// The claim waits for the other votes until then.
+    pub(super) until: Instant,
+}
+
 /// The state of one name. Sets of voters have a bit for each, in the order of the roster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct Campaign {
@@ -62,8 +73,9 @@ pub(super) struct Campaign {
     pub(super) votes: BTreeMap<u16, u64>,
     /// A majority has granted the claim, which waits for the other votes until then.
     pub(super) decide_at: Option<Instant>,
+    pub(super) refusals: Option<Refusals>,
     previous: u64,
-    /// The voter that refused the last claim, if it will say when that has changed.
+    /// The voters that refused the last claim, and will say when that has changed.
     pub(super) awaited: u16,
     /// When to claim again on the word of any other voter.
     pub(super) backoff: Retry,
@@ -129,6 +141,7 @@ impl Campaign {
         self.previous = previous;
         self.votes = BTreeMap::new();
         self.decide_at = None;
+        self.refusals = None;
         self.phase = Phase::Holding { until, is_ending: false };
         self.ticket = 0;
         self.backoff = Retry::default();

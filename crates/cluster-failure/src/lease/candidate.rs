@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_types::{Instant, Life, NodeId};
 
 use super::agenda::{Agenda, Changes};
-use super::campaign::{Campaign, Held, Inquiry, Phase};
+use super::campaign::{Campaign, Held, Inquiry, Phase, Refusals};
 use super::config::{LeaseConfig, Retry};
 use super::line::Line;
 use super::message::{Ack, Ask, Claim, Era, Name, Stamp, Vote};
@@ -33,7 +33,7 @@ pub(super) struct Candidate {
     starts: Agenda<Name>,
     /// No term ends before its time here. A claim is given up then.
     lapses: Agenda<Name>,
-    /// When claims that have a majority stop waiting for the other votes.
+    /// When claims that have a majority or a refusal stop waiting for the other votes.
     decisions: Agenda<Name>,
     changes: Changes,
     stamp: Stamp,
@@ -173,6 +173,7 @@ impl Candidate {
             self.changes.note(name);
         }
         self.lapses.remove(name);
+        self.decisions.remove(name);
         self.quorum.each(ALL, |line| line.drop_claim(name));
         self.quorum.each(campaign.asked, |line| line.release(campaign.claim(name)));
         if campaign.ticket != 0 {
@@ -180,6 +181,7 @@ impl Candidate {
         }
         campaign.phase = Phase::Waiting;
         campaign.decide_at = None;
+        campaign.refusals = None;
         campaign.votes.clear();
         campaign.asked = 0;
         campaign.backers = 0;
@@ -271,10 +273,7 @@ impl Candidate {
         let Some(campaign) = self.campaigns.get_mut(name).filter(|campaign| campaign.token == claim.token) else {
             return;
         };
-        if let Some(holder) = remark.and_then(|remark| remark.holder.clone()).filter(|_| vote == Vote::Yield) {
-            campaign.inquiry = Inquiry::Answered(holder);
-            self.changes.note(name);
-        }
+        let holder = remark.and_then(|remark| remark.holder.clone());
         match (vote, campaign.phase) {
             // A voter of version 0.3 does not compare layouts.
             (Vote::Granted, _) if campaign.seeks_votes() && (remark.is_some() || Part::of(name).is_none()) => {
@@ -292,16 +291,16 @@ impl Candidate {
             // It has a majority without this voter.
             _ if campaign.decide_at.is_some() => {}
             (Vote::Yield, Phase::Claiming) => {
-                // Longer than the rival waits before it asks again. It may have a longer term than this node.
-                let longest = self.quorum.era().map_or(self.config.term, |era| era.longest);
-                campaign.backoff.put_off(now, self.config.retry * 4, longest / self.config.renewals * 2);
-                campaign.awaited = if remark.is_some_and(|remark| remark.is_queued) { voter } else { 0 };
-                let must_poll =
-                    campaign.inquiry == Inquiry::Open || self.quorum.those(Line::has_queues) & self.granting == 0;
-                self.give_up(name);
-                if must_poll {
-                    self.wake(name, 0);
+                let until = now + self.config.straggler_wait();
+                let refusals = campaign.refusals.get_or_insert_with(|| Refusals { until, ..Refusals::default() });
+                refusals.voters |= voter;
+                if remark.is_some_and(|remark| remark.is_queued) {
+                    refusals.queued |= voter;
                 }
+                if holder.is_some() {
+                    refusals.holder = holder;
+                }
+                self.count_votes(now, name);
             }
             (Vote::Stale, Phase::Claiming) => {
                 self.give_up(name);
@@ -318,7 +317,7 @@ impl Candidate {
         let until = self.quorum.renewed_until(campaign.backers);
         if until <= now {
             campaign.decide_at = None;
-            return;
+            return self.count_refusals(now, name);
         }
         // Every majority has a voter of each earlier term, so the one that names the lowest tokens is right, too.
         let mut earlier = campaign.earlier_tokens(self.quorum.those(|line| line.until() > now));
@@ -337,6 +336,28 @@ impl Candidate {
         self.changes.note(name);
         // The voters are told at once who has won.
         self.quorum.each(ALL, |line| line.claim(name));
+    }
+
+    /// Gives up a refused claim, unless a majority can still grant it: one voter may merely have missed a release.
+    fn count_refusals(&mut self, now: Instant, name: &Name) {
+        let Some(campaign) = self.campaigns.get_mut(name) else { return };
+        let Some(refusals) = &mut campaign.refusals else { return };
+        if now < refusals.until && self.quorum.renewed_until(campaign.backers | !refusals.voters) > now {
+            return self.decisions.set(name, refusals.until, ());
+        }
+        if let Some(holder) = refusals.holder.take() {
+            campaign.inquiry = Inquiry::Answered(holder);
+            self.changes.note(name);
+        }
+        // Longer than the rival waits before it asks again. It may have a longer term than this node.
+        let longest = self.quorum.era().map_or(self.config.term, |era| era.longest);
+        campaign.backoff.put_off(now, self.config.retry * 4, longest / self.config.renewals * 2);
+        campaign.awaited = refusals.queued & !campaign.backers;
+        let must_poll = campaign.inquiry == Inquiry::Open || self.quorum.those(Line::has_queues) & self.granting == 0;
+        self.give_up(name);
+        if must_poll {
+            self.wake(name, 0);
+        }
     }
 
     /// Claims the names whose time has come, and returns when to look again.

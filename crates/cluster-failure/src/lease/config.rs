@@ -44,7 +44,7 @@ impl LeaseConfig {
         self.term / 2
     }
 
-    /// How long a claim that has its majority may wait for the other votes.
+    /// How long a claim that has its majority, or a refusal, may wait for the other votes.
     pub(super) fn straggler_wait(&self) -> Duration {
         self.term / 64
     }

@@ -4,6 +4,7 @@
 
 mod fleet;
 mod operators;
+mod rules;
 mod scenarios;
 mod succession;
 mod world;
