@@ -284,29 +284,52 @@ impl History {
 
     fn pledge_to_offer(&self) -> Option<&Roster> {
         let wish = self.wish()?;
-        let era = self.record.era.as_ref();
-        let agrees = |node: &NodeId, report: &Report| match &report.status.next {
-            Some(next) => next == wish,
-            None => era.is_none_or(|era| !era.roster.contains(node)),
+        let is_allowed = match &self.record.era {
+            None => self.may_begin_history(wish),
+            Some(era) if era.roster == *wish => self.may_lengthen_leases(era),
+            Some(era) => self.may_end(era, wish) && self.could_elect(wish),
         };
-        let is_allowed = match era {
-            None => self.reports.all().all(|(node, report)| {
-                let takes_part = report.status.next.is_some() || wish.contains(node);
-                agrees(node, report) && !(takes_part && report.status.era.is_some())
-            }),
-            // A longer duration needs an era of its own, from which restarted voters learn how long to wait.
-            Some(era) if era.roster == *wish => {
-                self.reports.is_unanimous(wish, |_, report| report.upholds(era) && report.status.term > era.longest)
-            }
-            Some(era) => {
-                let agreed =
-                    self.reports.count(&era.roster, |node, report| agrees(node, report) && report.follows(era));
-                agreed >= era.roster.majority() && self.is_confirmed && self.rival().is_none()
-            }
-        };
-        (is_allowed && self.reports.is_unanimous(wish, agrees)).then_some(wish)
+        (is_allowed && self.reports.is_unanimous(wish, |node, report| self.agrees(node, report, wish))).then_some(wish)
     }
 
+    /// A node that was given no roster agrees to any, unless it is a voter already.
+    fn agrees(&self, node: &NodeId, report: &Report, wish: &Roster) -> bool {
+        match &report.status.next {
+            Some(next) => next == wish,
+            None => self.record.era.as_ref().is_none_or(|era| !era.roster.contains(node)),
+        }
+    }
+
+    /// No node that takes part may know of an era or of another roster: their leader would run beside the new one.
+    fn may_begin_history(&self, wish: &Roster) -> bool {
+        self.reports.all().all(|(node, report)| {
+            let takes_part = report.status.next.is_some() || wish.contains(node);
+            self.agrees(node, report, wish) && !(takes_part && report.status.era.is_some())
+        })
+    }
+
+    /// A longer duration needs an era of its own, from which restarted voters learn how long to wait. Otherwise they
+    /// would elect a second leader within the first one's lease.
+    fn may_lengthen_leases(&self, era: &Era) -> bool {
+        self.reports.is_unanimous(&era.roster, |_, report| report.upholds(era) && report.status.term > era.longest)
+    }
+
+    /// A majority has to agree, or the pledge could never be fulfilled. A node that may have forgotten a pledge offers
+    /// none: the era could get two successors, each with a leader.
+    fn may_end(&self, era: &Era, wish: &Roster) -> bool {
+        let agreed =
+            self.reports.count(&era.roster, |node, report| self.agrees(node, report, wish) && report.follows(era));
+        agreed >= era.roster.majority() && self.is_confirmed && self.rival().is_none()
+    }
+
+    /// A pledge ends all terms, so it waits until a majority of the next roster is past its start. This has no bearing
+    /// on safety.
+    fn could_elect(&self, roster: &Roster) -> bool {
+        let is_starting = |report: &Report| report.presence.is_some_and(|presence| presence.is_starting);
+        self.reports.count(roster, |_, report| !is_starting(report)) >= roster.majority()
+    }
+
+    /// Those that have pledged must have no grants left, or a leader of this era would run beside one of the next.
     fn successor(&self) -> Option<Era> {
         let pledge = self.pledge()?;
         let era = self.record.era.as_ref();

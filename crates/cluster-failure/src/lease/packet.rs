@@ -28,6 +28,8 @@ pub struct Presence {
     pub has_quorum: bool,
     /// Whether a write of its record is overdue. Version 0.4 does not say.
     pub cannot_write: bool,
+    /// Whether it has started too recently to vote. Version 0.4 does not say.
+    pub is_starting: bool,
 }
 
 /// The asker's position among those that wait for a name.

@@ -50,7 +50,8 @@ impl Datagram {
                 let next = status.next.as_ref().map(names);
                 let body: WireStatus<'_> = (era, next, is_pledged, is_quiet, nanos(term), floor, wants_reply);
                 let Some(presence) = presence else { return envelope(STATUS, &body) };
-                extended(STATUS, &(body, presence.nonce, presence.has_quorum), presence.cannot_write.then_some(true))
+                let flags = [presence.cannot_write, presence.is_starting];
+                extended(STATUS, &(body, presence.nonce, presence.has_quorum), flags.contains(&true).then_some(flags))
             }
             Self::Lease(Packet::Ask(Ask { life, stamp: sent, era, term, leaves_out, claims, releases }, tickets)) => {
                 let (claims, releases) = (claims.iter().map(claim).collect(), releases.iter().map(claim).collect());
@@ -152,7 +153,7 @@ fn read_presence((nonce, has_quorum): (u64, bool), rest: &[u8]) -> Presence {
     let mut presence = Presence::default();
     presence.nonce = nonce;
     presence.has_quorum = has_quorum;
-    presence.cannot_write = read(rest).unwrap_or(false);
+    [presence.cannot_write, presence.is_starting] = read(rest).unwrap_or_default();
     presence
 }
 
@@ -283,7 +284,7 @@ mod tests {
         let (number, term) = (NUMBER_MAX - 1, Duration::from_nanos(u64::MAX));
         let (era, next) = (Some(Era { number, roster: roster.clone(), longest: term }), Some(roster));
         let status = Status { era, next, is_pledged: true, is_quiet: false, term, floor: number, wants_reply: true };
-        let status = Datagram::Lease(Packet::Status(status, Some(read_presence((u64::MAX, true), &[1]))));
+        let status = Datagram::Lease(Packet::Status(status, Some(read_presence((u64::MAX, true), &[0, 1]))));
         assert!(status.encode().len() <= DATAGRAM_LEN_MAX);
         assert_eq!(Datagram::decode(&status.encode()), Some(status));
     }
