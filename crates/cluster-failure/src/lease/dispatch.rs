@@ -47,7 +47,7 @@ impl Lease {
             ceiling: history.ceiling(),
             bit: era.roster.bits(|voter| voter == from),
         };
-        history.reserve(ask.claims.iter().map(|claim| claim.token).max().unwrap_or(0));
+        history.reserve(now, ask.claims.iter().map(|claim| claim.token).max().unwrap_or(0));
         let ack = self.voter.handle_ask(now, from, ask, tickets, limits);
         self.outbox.extend(ack.map(|ack| (from.clone(), ack)));
     }

@@ -157,7 +157,7 @@ impl StatusExchange {
         if self.history.abstention(now).is_some() {
             voter.floors.bind();
         }
-        self.history.reserve(voter.floors.highest());
+        self.history.reserve(now, voter.floors.highest());
         self.history.time_write(now);
     }
 

@@ -24,6 +24,9 @@ use reports::{Report, Reports};
 /// How many tokens one write reserves.
 const TOKENS_RESERVED: u64 = 1 << 20;
 
+/// How many it reserves while the voter is starting. That is a millisecond of the clock, and any start takes longer.
+const TOKENS_RESERVED_AT_START: u64 = 1 << 10;
+
 /// Why a voter grants nothing at present.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -169,9 +172,14 @@ impl History {
     }
 
     /// Raises the ceiling well before tokens reach it.
-    pub(super) fn reserve(&mut self, token: u64) {
-        if self.record.era.is_some() && token.saturating_add(TOKENS_RESERVED / 2) > self.record.ceiling {
-            self.record.ceiling = token.saturating_add(TOKENS_RESERVED);
+    ///
+    /// The next process begins at the ceiling, so with a full reserve each quick restart would push the tokens further
+    /// ahead of the clock. The full one is taken shortly before the first vote, which then need not wait for the disk.
+    pub(super) fn reserve(&mut self, now: Instant, token: u64) {
+        let is_starting = now + self.config.renewal() * 2 < self.votes_from();
+        let reserved = if is_starting { TOKENS_RESERVED_AT_START } else { TOKENS_RESERVED };
+        if self.record.era.is_some() && token.saturating_add(reserved / 2) > self.record.ceiling {
+            self.record.ceiling = token.saturating_add(reserved);
         }
     }
 
