@@ -330,6 +330,7 @@ impl Candidate {
                 return self.decisions.set(name, decide_at, ());
             }
         }
+        assert!(self.is_open, "no term begins in an era that is ending");
         campaign.win(until, *earlier.last().expect("a majority has voted"));
         self.decisions.remove(name);
         self.lapses.set(name, until, ());
@@ -367,6 +368,7 @@ impl Candidate {
         // Without a majority they are dropped: all names are woken when it returns.
         while let Some(name) = self.starts.pop(now) {
             let Some(campaign) = self.campaigns.get_mut(&name).filter(|_| self.granting != 0) else { continue };
+            assert!(!campaign.is_held(), "a term keeps its token");
             self.last_token = self.last_token.max(floor).saturating_add(1);
             campaign.phase = Phase::Claiming;
             campaign.token = self.last_token;

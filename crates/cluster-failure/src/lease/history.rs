@@ -251,10 +251,17 @@ impl History {
             self.is_confirmed = era.roster == *wish || self.reports.confirm(&self.own, era, wish, self.votes_from());
         }
         if self.pledge().is_none() {
-            self.record.pledge = self.pledge_to_join().or_else(|| self.pledge_to_offer()).cloned();
+            if let Some(next) = self.pledge_to_join().or_else(|| self.pledge_to_offer()) {
+                self.make_pledge(next.clone());
+            }
         } else if let Some(era) = self.successor() {
             self.enter(era);
         }
+    }
+
+    fn make_pledge(&mut self, next: Roster) {
+        let former = self.record.pledge.replace(next);
+        assert!(former.is_none(), "a node pledges once in an era");
     }
 
     fn enter(&mut self, era: Era) {
@@ -367,7 +374,11 @@ impl History {
 
     /// Ends all terms by a change to the same roster.
     pub(super) fn renew_era(&mut self) {
-        self.record.pledge = self.pledge().or(self.own_era().map(|era| &era.roster)).cloned();
+        if let Some(era) = self.own_era()
+            && self.pledge().is_none()
+        {
+            self.make_pledge(era.roster.clone());
+        }
     }
 
     pub(super) fn rosters(&self) -> impl Iterator<Item = &Roster> {

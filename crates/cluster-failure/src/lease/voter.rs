@@ -130,10 +130,11 @@ impl Voter {
     pub(super) fn expire(&mut self, now: Instant) {
         self.endorsements.expire(now);
         while let Some(process) = self.expiries.pop(now) {
-            if self.sessions.get(&process).is_some_and(|session| session.until.is_some()) {
+            if let Some(until) = self.sessions.get(&process).and_then(|session| session.until) {
+                assert!(until <= now, "no grant expires before its time");
                 self.end_session(now, &process, Outcome::Expired);
-            } else {
-                self.sessions.remove(&process);
+            } else if let Some(session) = self.sessions.remove(&process) {
+                assert!(session.names.is_empty(), "no grant outlives its session");
             }
         }
         self.queues.expire(now);
@@ -323,8 +324,10 @@ impl Voter {
                     is_held: claim.is_held,
                     fast_failover: ticket.fast_failover,
                 };
-                self.grants.insert(claim.name.clone(), grant);
-                session.names.insert(claim.name.clone());
+                assert!(session.until.is_some(), "a grant needs a session that lasts");
+                let former = self.grants.insert(claim.name.clone(), grant);
+                let is_new = session.names.insert(claim.name.clone());
+                assert!(former.is_none() && is_new, "a name has one holder");
                 self.floors.note_granted(&claim.name);
                 self.journal.note(&claim.name, &asker.0, claim.token, Outcome::Granted);
             }

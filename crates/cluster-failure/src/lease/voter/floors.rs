@@ -41,6 +41,7 @@ impl Floors {
 
     /// Makes the highest floor bind all names.
     pub(in crate::lease) fn bind(&mut self) {
+        assert!(self.highest >= self.common, "the common floor never falls");
         self.common = self.highest;
         while let Some((_, token)) = self.recent.pop_if(Instant::END, |_| true) {
             self.forgotten = self.forgotten.max(token);
@@ -78,6 +79,7 @@ impl Floors {
     }
 
     pub(super) fn note_ended(&mut self, now: Instant, name: &Name, token: u64, keep: Duration) {
+        let former = self.of(name);
         let token = token.max(self.before_grant.remove(name).unwrap_or(self.common));
         self.note(token);
         self.recent.set(name, now + keep, token);
@@ -87,6 +89,7 @@ impl Floors {
             self.layouts.set(&layout, now + keep, highest);
         }
         self.forget(now);
+        assert!(self.of(name) >= former.max(token), "a floor never falls, and covers each term that has ended");
     }
 
     fn forget(&mut self, now: Instant) {
