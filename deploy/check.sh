@@ -202,6 +202,7 @@ able "kubernetes: the secret" "$cluster" kubectl && check "kubernetes: the secre
 # --- Python
 
 python=(recipes/cluster_lock.py ../bench/leader/handover.py ../crates/cluster-agent/tests/idle/*.py)
+python+=(../crates/cluster-agent/tests/{programs/shared_lock,openapi/clients/call}.py)
 able "python: ruff" ruff && check "python: ruff" ruff check --no-cache --target-version py310 "${python[@]}" ../crates/cluster-agent/tests/openapi
 able "python: mypy" mypy && check "python: mypy" timeout 120 mypy --strict --cache-dir /dev/null "${python[@]}"
 

@@ -45,6 +45,8 @@ pub(crate) enum Task {
     Fresh,
     /// Compare the agent's answers with its OpenAPI description; needs schemathesis, and is not part of the gate
     Openapi,
+    /// Call the agent with generated Python, Go and TypeScript clients; docs/dev/tasks.md lists the tools
+    Clients,
     /// Run the manual's programs in a new project, with the newest dependencies; needs the network, and is not part of
     /// the gate
     Drift,

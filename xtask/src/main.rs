@@ -55,6 +55,7 @@ fn main() -> ExitCode {
         Task::Check { since } => check::run(&root, since.as_deref()),
         Task::Compat { filter, keep, random } => compat::run(&root, filter, keep, random),
         Task::Fresh => tests::fresh(&root),
+        Task::Clients => tests::clients(&root),
         Task::Openapi => tests::openapi(&root),
         Task::Drift => drift::run(&root),
         Task::Stable { args } => stable::run(&root, &args),

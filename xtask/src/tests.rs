@@ -110,3 +110,9 @@ pub(crate) fn examples(root: &Path) -> Outcome {
 pub(crate) fn openapi(root: &Path) -> Outcome {
     run(root, "bash", &["crates/cluster-agent/tests/openapi/check.sh", Built::workspace(root)?.program("cluster")?])
 }
+
+/// Calls an agent with clients that are generated from its description.
+pub(crate) fn clients(root: &Path) -> Outcome {
+    let args = ["--test", "it", "--", "generated_clients::", "--include-ignored"];
+    cargo(root, &[("CLUSTER_REQUIRE_TOOLS", "1")], &["test"], &args)
+}

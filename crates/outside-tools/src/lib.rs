@@ -23,6 +23,8 @@ pub static OPENSSL: Tool = Tool::new("OpenSSL 3 or later", "openssl version | gr
 /// Runs the recipes in Python.
 pub static PYTHON: Tool =
     Tool::new("Python 3.10 or later", "python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))'");
+/// Generates a client of the agent.
+pub static OPENAPI_PYTHON_CLIENT: Tool = Tool::new("openapi-python-client", "command -v openapi-python-client");
 /// Draws pages.
 pub static CHROMIUM: Tool = Tool::new("chromium", "chromium --version");
 /// Operates pages.

@@ -84,6 +84,11 @@ pub(super) fn query<T: DeserializeOwned>(uri: &Uri) -> Answer<T> {
     Query::try_from_uri(&uri).map(|Query(query)| query).map_err(|e| wrong(e.body_text()))
 }
 
+/// Reads a parameter that is `true` or `false` in any case: Python's requests sends `True`.
+pub(super) fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    String::deserialize(deserializer)?.to_ascii_lowercase().parse().map_err(serde::de::Error::custom)
+}
+
 /// Reads an integer as JSON Schema defines it: `1500.0`, which Python makes of `1.5 * 1000`, is one too.
 pub(super) fn integer<'de, D: Deserializer<'de>, T: DeserializeOwned>(deserializer: D) -> Result<T, D::Error> {
     let value = Value::deserialize(deserializer)?;

@@ -84,7 +84,7 @@ pub(super) struct ListQuery {
     #[schemars(pattern(PAIR))]
     meta: Option<String>,
     /// Answer with 503 until the agent has joined its cluster.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "super::answers::flag")]
     complete: bool,
 }
 

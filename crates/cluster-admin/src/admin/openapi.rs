@@ -1,6 +1,8 @@
 //! The OpenAPI 3.1 description. Its schemas are JSON Schema, which schemars derives from the types that the handlers
 //! read and write; this file only arranges them by route.
 
+mod portable;
+
 use axum::handler::Handler;
 use axum::http::Method;
 use axum::routing::{self, MethodRouter};
@@ -13,6 +15,9 @@ use super::answers::{ErrorBody, NODE_NAME};
 use crate::cli::Role;
 
 const JSON: &str = "application/json";
+
+const STREAM_WARNING: &str = "Call this only with a client for server-sent events. Most generated clients return when \
+                              the stream has ended, and what it said is no longer true by then.";
 
 /// Schemas are made only when the description is asked for.
 type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
@@ -116,6 +121,9 @@ impl Route {
             "parameters": self.parameters(inputs),
             "responses": responses,
         });
+        if self.responses.iter().any(|response| matches!(response.content, Content::Events(_))) {
+            operation["description"] = STREAM_WARNING.into();
+        }
         if let Some(body) = self.body {
             operation["requestBody"] =
                 json!({ "required": self.is_body_required, "content": { JSON: { "schema": body(inputs) } } });
@@ -129,7 +137,9 @@ impl Route {
             let schema = json!({ "type": "string", "pattern": NODE_NAME });
             parameters.push(json!({ "name": "node", "in": "path", "required": true, "schema": schema }));
         }
-        let query = self.query.map(|query| query(inputs).to_value()).unwrap_or_default();
+        let mut query = self.query.map(|query| query(inputs)).unwrap_or_default();
+        portable::rewrite(&mut query);
+        let query = query.to_value();
         for (name, mut schema) in query["properties"].as_object().cloned().unwrap_or_default() {
             // An `Option` is `[TYPE, "null"]`, but a query has no null.
             if let Some(kind) = schema["type"].get(0).cloned() {
@@ -156,7 +166,7 @@ impl Response {
 }
 
 pub(super) fn description(routes: &[Route]) -> Value {
-    let mut settings = SchemaSettings::draft2020_12();
+    let mut settings = SchemaSettings::draft2020_12().with_transform(portable::rewrite);
     settings.definitions_path = "/components/schemas".into();
     // A field that may be null can be left out of a request, but is always there in a response.
     let mut inputs = settings.clone().for_deserialize().into_generator();

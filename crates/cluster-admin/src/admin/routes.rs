@@ -111,7 +111,7 @@ fn leaders() -> Vec<Route> {
             .body::<requests::ReleaseBody>()
             .json::<requests::Released>(200, "The caller does not hold the lock any more."),
         Route::post("/lock", Service, locks::lock)
-            .summary("Hold a lock for as long as the response is open")
+            .summary("Hold a lock for as long as the response is open; generated clients need /lock/acquire")
             .body::<locks::LockBody>()
             .events::<locks::Held<'static>>("`held`, then perhaps `stopping`. The response ends with the term.")
             .error(409, "The agent knows of no voters, or the caller is on another machine.")

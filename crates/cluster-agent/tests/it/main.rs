@@ -12,6 +12,7 @@ mod commands;
 mod doctor;
 mod exhaustion;
 mod forgetting;
+mod generated_clients;
 mod identity;
 mod kv;
 mod life;

@@ -60,7 +60,7 @@ pub(in crate::admin) struct RenewBody {
 pub(in crate::admin) struct ReleaseBody {
     name: String,
     secret: String,
-    /// Leave it out only if the answer to the acquisition was lost.
+    /// Keeps a late request from ending a later term with the same secret.
     #[serde(default, deserialize_with = "integer")]
     token: Option<u64>,
 }
