@@ -305,6 +305,12 @@ impl Lease {
         self.candidate.quorum().renewed_until(backers)
     }
 
+    /// The highest floor of tokens that this node knows. Its next claim has a higher token.
+    #[must_use]
+    pub const fn token_floor(&self) -> u64 {
+        self.voter.floors.highest()
+    }
+
     /// The holder that a voter has named since [`inquire`](Self::inquire).
     #[must_use]
     pub fn refused_for(&self, name: &str) -> Option<&NodeId> {

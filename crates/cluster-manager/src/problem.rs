@@ -103,6 +103,8 @@ impl ProblemKind {
     pub const ROSTER_CONFLICT: Self = Self("roster_conflict");
     /// Leases are shorter than this node's pause budget.
     pub const LEASE_SHORT: Self = Self("lease_short");
+    /// Fencing tokens are ahead of this voter's clock.
+    pub const TOKENS_AHEAD: Self = Self("tokens_ahead");
     /// This node has not loaded its first shard of a group.
     pub const SHARDS_NOT_LOADED: Self = Self("shards_not_loaded");
     /// Some shards have no owner.

@@ -78,7 +78,7 @@ async fn require_voters(cluster: &Cluster) -> Answer<()> {
     let roster = cluster.roster();
     if roster.as_ref().is_some_and(|roster| roster.contains(cluster.node()))
         || !timeout(PATIENCE, cluster.find_voters()).await.is_ok_and(|voters| voters.is_empty())
-        || cluster.health().await.quorum.is_some_and(|quorum| quorum.in_force.is_some())
+        || cluster.health().await.quorum.is_some_and(|quorum| quorum.in_force.is_some() && !quorum.is_hearsay)
     {
         return Ok(());
     }
@@ -194,7 +194,7 @@ pub(super) struct Leaders {
     leaders: Vec<LedName>,
     /// The live members that say that they vote.
     voters: Vec<String>,
-    /// Null while this agent neither votes nor asks for a name.
+    /// Null while this agent neither knows of a roster nor asks for a name.
     quorum: Option<Quorum>,
 }
 

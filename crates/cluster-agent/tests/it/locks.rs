@@ -2,6 +2,7 @@
 
 mod clients;
 mod flock;
+mod health;
 mod processes;
 mod recipes;
 mod requests;

@@ -11,7 +11,7 @@ impl Driver {
         let (lifelines, lifelines_missing) = self.lifelines.count();
         let (withheld, withheld_total) = (self.withheld.lately(), self.withheld.total());
         let held_up = Health { gaps, gaps_total, withheld, withheld_total, ..self.engine.health() };
-        let held_up = held_up.with_roster_problems(self.leases.problem(self.clock.now()));
+        let held_up = self.leases.complete_health(self.clock.now(), &self.engine, held_up);
         let name_lost = self.name_lost.borrow().is_some();
         let ways = self.links.values().map(|link| (link.node().clone(), link.way()));
         let detours = ways.filter(|(_, way)| *way != Way::Usual).collect();

@@ -4,16 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_failure::lease::{Decision, Era, Lease, Record, RecoveryError};
-use cluster_types::Instant;
+use cluster_types::{Instant, NodeId};
 
 use crate::engine::Engine;
+use crate::health::{Health, Quorum};
 use crate::peer_cache::RecordWriter;
 use crate::problem::{Problem, ProblemKind};
 use crate::services::keys::{KeyWatch, Keys};
-use crate::services::leading::Leading;
+use crate::services::leading::{Hearsay, Leading, VoterNotice};
 
 /// A write that takes longer is reported.
 const WRITE_SLOW: Duration = Duration::from_secs(5);
+
+/// Tokens that are further ahead of the wall clock are reported. A restart alone can put them a second or two ahead.
+const TOKENS_AHEAD_MAX: Duration = Duration::from_secs(5);
 
 /// What wakes the loop for a lease.
 pub(super) enum Input {
@@ -32,7 +36,9 @@ pub(crate) struct LeaseKeeper {
     turn: u64,
     /// Begun when this node first takes part, so that others pay nothing for it.
     voters: Option<KeyWatch>,
-    is_voter: bool,
+    announced: Option<VoterNotice>,
+    notices: KeyWatch,
+    hearsay: Hearsay,
     logged: Logged,
 }
 
@@ -46,7 +52,17 @@ struct Logged {
 
 impl LeaseKeeper {
     pub(crate) fn new(leading: Arc<Leading>, writer: Option<RecordWriter>) -> Self {
-        Self { leading, writer, writing_since: None, turn: 0, voters: None, is_voter: false, logged: Logged::default() }
+        Self {
+            notices: leading.directory.watch_notices(),
+            leading,
+            writer,
+            writing_since: None,
+            turn: 0,
+            voters: None,
+            announced: None,
+            hearsay: Hearsay::default(),
+            logged: Logged::default(),
+        }
     }
 
     pub(super) fn announcements(&self) -> &Keys {
@@ -56,11 +72,19 @@ impl LeaseKeeper {
     pub(super) async fn next_input(&mut self) -> Input {
         let saved = async { self.writer.as_mut()?.saved.recv().await };
         let voters = async { self.voters.as_mut()?.next().await };
+        // Only health reads them, so they need no turn of the loop.
+        let follow_notices = async {
+            while self.notices.next().await.is_some() {
+                self.hearsay.update(self.leading.directory.notices());
+            }
+            std::future::pending().await
+        };
         tokio::select! {
             biased;
             Some(record) = saved => Input::Saved(record),
             () = self.leading.requested.notified() => Input::Requested,
             Some(_) = voters => Input::Voters,
+            never = follow_notices => never,
         }
     }
 
@@ -105,18 +129,19 @@ impl LeaseKeeper {
         for Decision { name, claimant, token, outcome, .. } in lease.take_decisions() {
             tracing::debug!(?name, %claimant, token, ?outcome, "this voter has decided on a lease");
         }
-        self.announce(lease);
         self.logged.follow(now, lease);
+        self.announce(now, &engine.swim().own().node, engine.lease().0);
     }
 
-    fn announce(&mut self, lease: &Lease) {
+    fn announce(&mut self, now: Instant, own: &NodeId, lease: &Lease) {
         if self.voters.is_none() && lease.view().takes_part() {
             self.voters = Some(self.leading.directory.watch_voters());
         }
-        if self.is_voter != lease.is_voter() {
-            self.is_voter = lease.is_voter();
-            self.leading.directory.announce_voter(self.is_voter);
-            if self.is_voter && self.writer.is_none() {
+        let notice = VoterNotice::of(now, own, lease);
+        if self.announced != notice {
+            self.leading.directory.announce_voter(notice.as_ref());
+            let former = std::mem::replace(&mut self.announced, notice);
+            if former.is_none() && self.writer.is_none() {
                 tracing::warn!(
                     "this voter has no state file, so it forgets the roster in force when it restarts: give it one"
                 );
@@ -124,12 +149,54 @@ impl LeaseKeeper {
         }
     }
 
-    pub(super) fn problem(&self, now: Instant) -> Option<Problem> {
+    /// Adds what the engine cannot know.
+    pub(super) fn complete_health(&self, now: Instant, engine: &Engine, mut health: Health) -> Health {
+        let mut problems = Vec::from_iter(self.problem(now));
+        problems.extend(self.tokens_ahead(engine.lease().0));
+        if health.quorum.as_ref().is_none_or(|quorum| quorum.answering.is_empty() && quorum.missing.is_empty())
+            && let Some(quorum) = self.hearsay.quorum(engine.swim())
+        {
+            problems.extend(missing_voters(&quorum));
+            health.quorum = Some(quorum);
+        }
+        health.with_roster_problems(problems)
+    }
+
+    fn tokens_ahead(&self, lease: &Lease) -> Option<Problem> {
+        let clock = Duration::from_millis(self.leading.clock.unix_ms());
+        let ahead = Duration::from_micros(lease.token_floor()).saturating_sub(clock);
+        (lease.is_voter() && ahead > TOKENS_AHEAD_MAX).then(|| {
+            ProblemKind::TOKENS_AHEAD.with(format!(
+                "fencing tokens are {} s ahead of this node's clock, so they can fall if state files are lost: check the \
+                 clock; if it is right, keep those files, and after losing one give `cluster recover` a --token-floor",
+                ahead.as_secs()
+            ))
+        })
+    }
+
+    fn problem(&self, now: Instant) -> Option<Problem> {
         let words = "the state file cannot be written, so this node may not vote on leases: check its disk and its log";
         self.writing_since
             .filter(|since| now.since(*since) > WRITE_SLOW)
             .map(|_| ProblemKind::STATE_UNWRITABLE.with(words))
     }
+}
+
+fn missing_voters(quorum: &Quorum) -> Option<Problem> {
+    if quorum.missing.is_empty() {
+        return None;
+    }
+    let (kind, effect) = match &quorum.in_force {
+        None => (ProblemKind::NO_ROSTER, "the first election needs every voter, so no lock is granted".to_owned()),
+        Some(roster) if quorum.has_majority() => {
+            (ProblemKind::VOTER_MISSING, format!("the roster {roster} is incomplete"))
+        }
+        Some(roster) => {
+            (ProblemKind::NO_QUORUM, format!("no majority of the roster {roster} votes, so no lock is granted"))
+        }
+    };
+    let missing = Vec::from_iter(quorum.missing.iter().map(NodeId::as_str)).join(",");
+    Some(kind.with(format!("{effect}: votes of {missing} are missing; start them, or see the health of a voter")))
 }
 
 impl Logged {

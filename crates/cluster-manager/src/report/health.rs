@@ -69,7 +69,7 @@ pub struct Health {
     /// Whether it is with a majority: of its roster, or of the expected members, or of those before any newcomers.
     /// `None` if only the numbers of live and missing members decide.
     pub has_majority: Option<bool>,
-    /// The state of the voters; `None` if this node neither has a roster nor asks for leases.
+    /// The state of the voters; `None` if this node neither knows of a roster nor asks for leases.
     pub quorum: Option<Quorum>,
     /// What is wrong with its [roster](crate::Cluster::roster), in words.
     pub roster_problems: Vec<String>,

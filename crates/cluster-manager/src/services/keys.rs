@@ -152,6 +152,11 @@ impl Keys {
         watch
     }
 
+    /// As [`watch`](Self::watch), but it starts no task in a cluster without keys, and may never catch up.
+    pub(crate) fn watch_passively(&self, prefix: &str) -> KeyWatch {
+        KeyWatch::new(Arc::clone(&self.0), prefix)
+    }
+
     /// Limits the size of the other members' keys that this node holds; [`TOTAL_SIZE_MAX`] at first. The keys of a
     /// member that do not fit are left out as a whole, and [`health`](crate::Cluster::health) names it. Keys that are
     /// held stay until they grow.

@@ -16,9 +16,10 @@ pub(super) fn quorum(now: Instant, lease: &Lease, swim: &Swim) -> Option<Quorum>
     let view = Some(lease.view()).filter(|view| view.takes_part())?;
     let voters = lease.in_force().or(lease.wish()).into_iter().flat_map(Roster::voters).cloned();
     let is_gone = |voter: &NodeId| swim.member(voter).is_some_and(|member| !member.state().is_live());
-    let (answering, missing) =
-        voters.partition(|voter| view.is_voting(now, voter) && !view.cannot_write(voter) && !is_gone(voter));
-    let mut quorum = Quorum { in_force: lease.in_force().cloned(), answering, missing, is_catching_up: false };
+    // Before the first election nobody votes, and only those that stay away hold it up.
+    let answers = |voter: &NodeId| if view.era().is_some() { view.is_voting(now, voter) } else { view.hears(voter) };
+    let (answering, missing) = voters.partition(|voter| answers(voter) && !view.cannot_write(voter) && !is_gone(voter));
+    let mut quorum = Quorum { in_force: lease.in_force().cloned(), answering, missing, ..Quorum::default() };
     quorum.is_catching_up = match view.abstention(now) {
         _ if view.cannot_write(&swim.own().node) => true,
         Some(Abstention::Starting(_)) => true,
@@ -34,7 +35,7 @@ pub(super) fn problems(now: Instant, lease: &Lease, swim: &Swim) -> Vec<Problem>
     let Some(quorum) = quorum(now, lease, swim) else { return Vec::new() };
     let mut problems = Vec::from_iter(abstention(now, lease));
     problems.extend(lost_majority(now, lease, &quorum));
-    problems.extend(rosters(lease, &swim.own().node));
+    problems.extend(rosters(lease, &quorum, &swim.own().node));
     let named = lease.in_force().or(lease.wish());
     for (roster, voter) in named.iter().flat_map(|roster| roster.voters().iter().map(move |voter| (roster, voter))) {
         let is_gone = swim.member(voter).is_some_and(|member| !member.state().is_live());
@@ -98,7 +99,7 @@ fn lost_majority(now: Instant, lease: &Lease, quorum: &Quorum) -> Option<Problem
     )))
 }
 
-fn rosters(lease: &Lease, own: &NodeId) -> Vec<Problem> {
+fn rosters(lease: &Lease, quorum: &Quorum, own: &NodeId) -> Vec<Problem> {
     let mut problems = Vec::from_iter(lease.view().strangers().map(|(node, theirs)| match lease.rival() {
         Some(_) => Kind::ROSTER_CONFLICT.with(format!(
             "another roster, {theirs}, came into force at {node}, so this node neither votes nor leads: restart the \
@@ -132,10 +133,22 @@ fn rosters(lease: &Lease, own: &NodeId) -> Vec<Problem> {
              to a majority of {roster}"
         ))),
         None => problems.push(Kind::NO_ROSTER.with(format!(
-            "the roster {wish} is not in force yet, so no node leads: all its voters must meet once and agree to it"
+            "the roster {wish} is not in force yet, so no node leads: all its voters must meet once and agree to it{}",
+            without_the_missing(quorum, own)
         ))),
     }
     problems
+}
+
+/// The way to a first election if some voters will never come.
+fn without_the_missing(quorum: &Quorum, own: &NodeId) -> String {
+    if quorum.missing.is_empty() || !quorum.answering.contains(own) {
+        return String::new();
+    }
+    let list = |voters: &[NodeId]| Vec::from_iter(voters.iter().map(NodeId::as_str)).join(",");
+    let present = list(&quorum.answering);
+    let missing = list(&quorum.missing);
+    format!("; only if the missing ones have stopped for good, run `cluster recover {present} --stopped {missing}`")
 }
 
 fn why_absent(voter: &NodeId, roster: &Roster, lease: &Lease, swim: &Swim, has_majority: bool) -> String {

@@ -69,8 +69,8 @@ metrics! { |m|
     suspicions_refuted_total Counter "" "suspicions of this node that it refuted: others did not hear it for a while" => m.of_loop()?.stats.refuted;
     good_standing Gauge "" "1 while this node has quorum, that is, a majority has answered it recently; absent if its application never asks for its standing" => m.good_standing?;
     names_led Gauge "" "locks and leader elections whose lease this node holds" => m.health.names_led;
-    voters Gauge "" "voters in the roster; absent if this node neither votes nor asks for a lease" => m.health.quorum.as_ref().map(|quorum| quorum.answering.len() + quorum.missing.len())?;
-    voters_answering Gauge "" "voters that grant leases to this node: more than half are needed" => m.health.quorum.as_ref()?.answering.len();
+    voters Gauge "" "voters in the roster; absent if this node neither votes nor asks for a lease" => m.health.quorum.as_ref()?.first_hand().map(|quorum| quorum.answering.len() + quorum.missing.len())?;
+    voters_answering Gauge "" "voters that grant leases to this node: more than half are needed" => m.health.quorum.as_ref()?.first_hand()?.granting();
     shards_owned Gauge "group" "shards that this node serves" => by(m.own_shards().map(|(group, own)| (group, own.owned)));
     shards_unowned Gauge "group" "shards that no member serves" => by(m.health.shards.iter().map(|group| (&group.name, group.unowned)));
     shard_moves_total Counter "group" "shards that this node has handed over to other members" => by(m.own_shards().map(|(group, own)| (group, own.moves)));

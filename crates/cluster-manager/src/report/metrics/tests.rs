@@ -31,7 +31,8 @@ fn sources() -> Sources {
         diagnosis: Vec::new(),
     }];
     let shard_stats = vec![ShardStats { group: "orders".into(), ..ShardStats::default() }];
-    let quorum = Some(Quorum { answering: vec!["n1".parse().unwrap()], ..Quorum::default() });
+    let quorum =
+        Some(Quorum { in_force: "n1".parse().ok(), answering: vec!["n1".parse().unwrap()], ..Quorum::default() });
     Sources {
         good_standing: Some(true),
         node: "n1".into(),

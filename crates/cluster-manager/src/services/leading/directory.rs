@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cluster_failure::lease::Part;
 use cluster_types::NodeId;
 
-use super::{Leader, Term};
+use super::{Leader, Term, VoterNotice};
 use crate::services::keys::{KeyEvent, KeyWatch, Keys};
 
 const VOTER: &str = "voter";
@@ -29,17 +29,26 @@ impl Directory {
         &self.0
     }
 
-    fn announce(&self, key: &str, is_so: bool) {
-        if is_so {
+    fn announce(&self, key: &str, value: Option<Vec<u8>>) {
+        if let Some(value) = value {
             // It fails only once the node has stopped: the most names that a node may lead take half of the room.
-            let _ = self.0.set(key, []);
+            let _ = self.0.set(key, value);
         } else {
             self.0.remove(key);
         }
     }
 
-    pub(crate) fn announce_voter(&self, is_voter: bool) {
-        self.announce(VOTER, is_voter);
+    pub(crate) fn announce_voter(&self, notice: Option<&VoterNotice>) {
+        self.announce(VOTER, notice.map(VoterNotice::encode));
+    }
+
+    pub(crate) fn notices(&self) -> BTreeMap<NodeId, Option<VoterNotice>> {
+        let entries = self.0.scan(VOTER).into_iter().take(VOTERS_MAX);
+        entries.map(|entry| (entry.node, VoterNotice::decode(&entry.value))).collect()
+    }
+
+    pub(crate) fn watch_notices(&self) -> KeyWatch {
+        self.0.watch_passively(VOTER)
     }
 
     pub(crate) fn voters(&self) -> Vec<NodeId> {
@@ -58,7 +67,7 @@ impl Directory {
 
     pub(super) fn announce_term(&self, term: &Term, is_held: bool) {
         if Part::of(term.name()).is_none() {
-            self.announce(&format!("{LEADER}{}\0{}", term.name(), term.token()), is_held);
+            self.announce(&format!("{LEADER}{}\0{}", term.name(), term.token()), is_held.then(Vec::new));
         }
     }
 

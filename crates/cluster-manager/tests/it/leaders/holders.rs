@@ -113,3 +113,26 @@ fn a_job_learns_that_it_stops_for_a_change_of_roster() {
     let reason = office.world.block_on(async { tokio::time::timeout(3 * P, cluster.hold("job", job)).await });
     assert_eq!(reason, Ok(Ok(Some(StopReason::RosterChange))));
 }
+
+#[test]
+fn a_promise_keeps_the_name_after_its_job_unless_it_is_cleared() {
+    for clears in [false, true] {
+        let mut office = Office::with(4, three_vote);
+        let cluster = office.world.cluster(3).clone();
+        let job = async |term: Term| {
+            assert_eq!(term.promise(2 * S), 2 * S);
+            if clears {
+                term.clear_promises();
+            }
+            term
+        };
+        let held = office.world.block_on(async { tokio::time::timeout(3 * P, cluster.hold("job", job)).await });
+        assert!(office.ask(3, |_| held.unwrap().unwrap().promise(S)).is_zero());
+        let again = office.world.block_on(cluster.try_hold("job", |_| async {}));
+        assert_eq!(matches!(again, Err(LeadError::Taken { .. })), !clears);
+        office.campaign(0, None);
+        let expected = if clears { MS..50 * MS } else { 2 * S..3 * S };
+        let took = office.hand_over(3);
+        assert!(expected.contains(&took), "{took:?}");
+    }
+}
