@@ -132,3 +132,17 @@ fn a_cron_job_on_every_machine_runs_once() {
         }
     }
 }
+
+#[test]
+fn the_manuals_plain_requests_hold_a_lock() {
+    skip_without!(CURL, JQ);
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/locks.md")).expect("a page");
+    let script = manual.split("```").find(|block| block.contains("post acquire")).expect("a script");
+    let site = Site::new("demo");
+    let socket = format!("{}/admin", site.dir.path().display());
+    let _agent = site.agent("n1", &["--profile", "local", "--roster", "n1", "--admin", &socket]);
+    let mut command = Command::new("timeout");
+    command.args(["30", "sh", "-ec", script.trim_start_matches("sh")]).env("CLUSTER_ADMIN", &socket);
+    let done = command.output().expect("it runs");
+    assert!(text(&done.stdout).ends_with(r#""stopping":null}{"released":true}"#), "{done:?}");
+}
