@@ -42,7 +42,7 @@ fn rosters_that_are_incomplete_or_differ() {
     fleet.profile = "local";
     fleet.restart_without_file('a', "a,b,typo");
     fleet.start('f');
-    fleet.until_said("f", "leaders", |said| said.contains("live voters that it knows: a"));
+    fleet.until_said("f", "leaders", |said| said.contains("missing: b,typo\n"));
     let waiter = started(client('f', "lock job -- true"));
     fleet.until_advised("f", "start three or five members");
     fleet.until_advised("a", "all its voters must meet once");
