@@ -21,7 +21,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-# How long the agent may take to answer, in seconds, and how often a request is sent if its connection breaks.
+# How long the agent may take to answer, in seconds, and how often a request is sent if its answer is lost or late.
 _PATIENCE = 10
 _ATTEMPTS = 3
 
@@ -42,15 +42,20 @@ class Lock:
 
     def check(self, seconds: float = 0.5) -> int:
         """Returns the fencing token if the lock is ours for that much longer, and raises otherwise."""
-        asked = _now()
         # The block may end while another thread or process takes its step, so the release has to wait for that.
-        grant = self._renew(busy=0 if _caller() == self._owner else seconds)
-        if asked + grant["left_ms"] / 1000 <= _now() + seconds:
-            raise LockError(f"{self.name} is lost, or valid for less than {seconds} s")
-        return self.token
+        is_worker = _caller() != self._owner
+        latency = 0.05
+        for _ in range(_ATTEMPTS):
+            asked = _now()
+            left = self._renew(busy=seconds + latency if is_worker else 0)["left_ms"] / 1000
+            took = _now() - asked
+            if took + seconds < left and (took < latency or not is_worker):
+                return self.token
+            latency = 4 * max(latency, took)
+        raise LockError(f"{self.name} is lost, or valid for less than {seconds} s")
 
     def stopping(self) -> bool:
-        """Whether the block should end soon, because the agent shuts down or the roster changes."""
+        """Renews the lock, and says whether the block should end for a shutdown or a change of roster."""
         return self._renew(busy=0)["stopping"] is not None
 
     def _renew(self, busy: float) -> dict[str, Any]:

@@ -7,11 +7,18 @@ import sys
 import time
 import unittest
 from concurrent.futures import Executor, ProcessPoolExecutor, ThreadPoolExecutor
+from unittest import mock
 
 from cluster_lock import Lock, LockError, hold
 
 # Longer than the test may take, so that only a release frees a name.
 TTL = 600
+
+
+def begin_step(lock: Lock) -> float:
+    began = time.monotonic()
+    lock.check(0.5)
+    return began + 0.5
 
 
 class SharedLock(unittest.TestCase):
@@ -29,10 +36,22 @@ class SharedLock(unittest.TestCase):
         with workers:
             with hold("admin", "job", ttl=TTL) as lock:
                 self.assertEqual(set(workers.map(Lock.check, [lock] * 20)), {lock.token})
-                step_ends = time.monotonic() + 0.5
-                workers.submit(lock.check, 0.5).result()
+                step_ends = workers.submit(begin_step, lock).result()
             with hold("admin", "job", timeout=0):
                 self.assertGreaterEqual(time.monotonic(), step_ends)
+                self.assertIsInstance(workers.submit(lock.check).exception(), LockError)
+
+    def test_a_worker_does_not_rely_on_an_answer_from_before_the_release(self) -> None:
+        renew = Lock._renew
+        with contextlib.ExitStack() as block, ThreadPoolExecutor(1) as workers:
+            lock = block.enter_context(hold("admin", "job", ttl=TTL))
+
+            def answer_late(lock: Lock, busy: float) -> object:
+                answer = renew(lock, busy)
+                block.close()
+                return answer
+
+            with mock.patch.object(Lock, "_renew", answer_late):
                 self.assertIsInstance(workers.submit(lock.check).exception(), LockError)
 
     def test_a_child_that_leaves_the_block_releases_nothing(self) -> None:
