@@ -50,7 +50,8 @@ pub(super) async fn lock(
     body: Result<Json<LockBody>, JsonRejection>,
 ) -> Answer<(Extension<MayGoUnread>, Sse<impl Stream<Item = Result<Event, Infallible>>>)> {
     let body = json_body(body, r#"{"name": NAME}"#)?;
-    let permit = admit(&shared, &visitor, &body.name).await?;
+    require_local(&visitor)?;
+    let permit = admit(&shared, &body.name).await?;
     let try_once = body.try_once;
     let mut events = Box::pin(term_events(shared.cluster, body, permit).fuse());
     // The status tells the outcome of an attempt. A waiter gets its status at once.
@@ -60,13 +61,17 @@ pub(super) async fn lock(
     Ok((Extension(MayGoUnread), Sse::new(events.take_until(Box::pin(visitor.closing()))).keep_alive(KeepAlive::new())))
 }
 
-/// A place for one more client that holds or waits for a name.
-async fn admit(shared: &Shared, visitor: &Visitor, name: &str) -> Answer<Permit> {
+fn require_local(visitor: &Visitor) -> Answer<()> {
     if matches!(visitor, Visitor::Client(..)) {
         let words =
             "a remote client cannot take a lock, because its command could outlive it: ask the agent on this machine";
         return Err(Refused::new(StatusCode::CONFLICT, words));
     }
+    Ok(())
+}
+
+/// A place for one more client that holds or waits for a name.
+async fn admit(shared: &Shared, name: &str) -> Answer<Permit> {
     require_voters(&shared.cluster).await?;
 
     shared.parts.locks.admit(name).map_err(|why| Refused::new(StatusCode::SERVICE_UNAVAILABLE, why))

@@ -99,6 +99,7 @@ fn leaders() -> Vec<Route> {
             .body::<requests::AcquireBody>()
             .json::<requests::Grant>(200, "The caller holds the lock.")
             .error(409, "The agent knows of no voters, or the caller is on another machine.")
+            .error(410, "A release with this secret has ended the wait.")
             .error(423, "The name did not become free within `wait_ms`.")
             .error(503, "The agent is stopping, too many clients hold or wait for locks, or too few voters answer."),
         Route::post("/lock/renew", Service, requests::renew)

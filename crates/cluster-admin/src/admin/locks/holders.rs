@@ -5,11 +5,12 @@
 //! task is dropped.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use cluster_manager::Term;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -28,20 +29,29 @@ pub(super) struct Promise {
     pub(super) left: Duration,
 }
 
-#[derive(Debug, Default)]
+/// What the open copies of one request for a name share.
+pub(super) struct Acquisition {
+    secret: String,
+    /// Single attempts take turns, or one could find the name taken by the other.
+    pub(super) turn: Semaphore,
+    is_withdrawn: watch::Sender<bool>,
+}
+
+#[derive(Default)]
 pub(crate) struct Holders {
     /// Also locked while a promise is made, so that none follows a release.
     state: Mutex<State>,
     added: Notify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct State {
+    /// By name and secret.
+    acquisitions: BTreeMap<(String, String), Weak<Acquisition>>,
     by_name: BTreeMap<String, Holder>,
     keepers: JoinSet<()>,
 }
 
-#[derive(Debug)]
 struct Holder {
     secret: String,
     term: Term,
@@ -58,21 +68,60 @@ struct Deadlines {
     is_released: bool,
 }
 
+impl Acquisition {
+    pub(super) async fn withdrawn(&self) {
+        // It cannot fail, because this has the sender.
+        let _ = self.is_withdrawn.subscribe().wait_for(|is_withdrawn| *is_withdrawn).await;
+    }
+}
+
+/// Shows no secrets.
+impl fmt::Debug for Holders {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Holders").finish_non_exhaustive()
+    }
+}
+
 impl Holders {
+    /// Begins an acquisition, or joins the one that the client has begun.
+    pub(super) fn acquisition(&self, client: Credentials<'_>) -> Arc<Acquisition> {
+        let mut state = self.lock();
+        state.acquisitions.retain(|_, acquisition| acquisition.strong_count() > 0);
+        let known = state.acquisitions.entry((client.name.to_owned(), client.secret.to_owned())).or_default();
+        if let Some(acquisition) = known.upgrade() {
+            return acquisition;
+        }
+        let acquisition = Arc::new(Acquisition {
+            secret: client.secret.to_owned(),
+            turn: Semaphore::new(1),
+            is_withdrawn: watch::Sender::new(false),
+        });
+        *known = Arc::downgrade(&acquisition);
+        acquisition
+    }
+
     /// Takes over a term that has just begun. It lasts while `holding` is polled, which completes if it is lost.
-    pub(super) fn add(&self, secret: &str, term: Term, ttl: Duration, holding: impl Future + Send + 'static) {
+    pub(super) fn add(
+        &self,
+        acquisition: &Acquisition,
+        term: Term,
+        ttl: Duration,
+        holding: impl Future + Send + 'static,
+    ) {
         let now = Instant::now();
         let end = now + ttl;
         let (deadlines, followed) = watch::channel(Deadlines { promise: end, ttl: end, busy: now, is_released: false });
         let mut state = self.lock();
         // A request that was held up for a whole term must not displace its successor.
-        if !term.is_valid() {
+        if !term.is_valid() || *acquisition.is_withdrawn.borrow() {
             return;
         }
         state.by_name.retain(|_, holder| holder.term.is_valid());
         while state.keepers.try_join_next().is_some() {}
         state.keepers.spawn(keep(term.clone(), followed, holding));
-        state.by_name.insert(term.name().to_owned(), Holder { secret: secret.to_owned(), term, ttl, deadlines });
+        state
+            .by_name
+            .insert(term.name().to_owned(), Holder { secret: acquisition.secret.clone(), term, ttl, deadlines });
         drop(state);
         self.added.notify_waiters();
     }
@@ -105,7 +154,7 @@ impl Holders {
         }
     }
 
-    /// Ends the client's term, and returns whether it had one.
+    /// Ends the client's term, and returns whether it had one. Without a token, it also ends the client's wait.
     pub(super) async fn release(&self, client: Credentials<'_>) -> bool {
         let Some(holder) = self.remove(client) else { return false };
         holder.deadlines.send_modify(|deadlines| deadlines.is_released = true);
@@ -116,6 +165,12 @@ impl Holders {
 
     fn remove(&self, client: Credentials<'_>) -> Option<Holder> {
         let mut state = self.lock();
+        if client.token.is_none()
+            && let Some(known) = state.acquisitions.remove(&(client.name.to_owned(), client.secret.to_owned()))
+            && let Some(acquisition) = known.upgrade()
+        {
+            acquisition.is_withdrawn.send_replace(true);
+        }
         state.find(client)?;
         state.by_name.remove(client.name)
     }

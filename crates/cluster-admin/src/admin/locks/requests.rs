@@ -13,9 +13,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::clients::Permit;
-use super::holders::{Credentials, Promise};
+use super::holders::{Acquisition, Credentials, Promise};
 use super::{
-    Answer, Refused, Shared, Visitor, admit, integer, json_body, millis, refusal, stop_reason, stopped, wrong,
+    Answer, Refused, Shared, Visitor, admit, integer, json_body, millis, refusal, require_local, stop_reason, stopped,
+    wrong,
 };
 
 /// Keeps out values such as a process id, with which two clients would take each other for one.
@@ -60,7 +61,7 @@ pub(in crate::admin) struct RenewBody {
 pub(in crate::admin) struct ReleaseBody {
     name: String,
     secret: String,
-    /// Keeps a late request from ending a later term with the same secret.
+    /// Keeps a late request from ending a later term with the same secret. Without it, a wait ends too.
     #[serde(default, deserialize_with = "integer")]
     token: Option<u64>,
 }
@@ -102,21 +103,31 @@ pub(in crate::admin) async fn acquire(
 ) -> Answer<Json<Grant>> {
     let body = json_body(body, r#"{"name": NAME, "secret": RANDOM_TEXT}"#)?;
     body.check()?;
+    require_local(&visitor)?;
     let client = Credentials { name: &body.name, secret: &body.secret, token: None };
     let holders = &shared.parts.holders;
-    tokio::select! {
+    let acquisition = holders.acquisition(client);
+    let outcome = tokio::select! {
         biased;
-        () = holders.held_by(client) => {}
-        outcome = campaign(&shared, &visitor, &body) => outcome?,
+        () = acquisition.withdrawn() => {
+            return Err(Refused::new(StatusCode::GONE, "a release with this secret has ended the wait"));
+        }
+        () = holders.held_by(client) => Ok(()),
+        outcome = campaign(&shared, &acquisition, &body) => outcome,
+    };
+    // Even if this copy of the request has failed, another may have succeeded.
+    if let Some(promise) = holders.renew(client, Duration::ZERO) {
+        return Ok(grant(promise));
     }
-    holders.renew(client, Duration::ZERO).map(grant).ok_or_else(|| refusal(LeadError::Expired))
+    outcome.and(Err(refusal(LeadError::Expired)))
 }
 
 /// Makes the client a holder. Until then the request itself waits, so a client that hangs up leaves the queue.
-async fn campaign(shared: &Shared, visitor: &Visitor, body: &AcquireBody) -> Answer<()> {
+async fn campaign(shared: &Shared, acquisition: &Acquisition, body: &AcquireBody) -> Answer<()> {
     let cluster = &shared.cluster;
-    let permit = admit(shared, visitor, &body.name).await?;
+    let permit = admit(shared, &body.name).await?;
     let wait = body.wait_ms.map_or(Duration::MAX, Duration::from_millis);
+    let _turn = if wait.is_zero() { acquisition.turn.acquire().await.ok() } else { None };
     let (began, mut terms) = mpsc::channel(1);
     let mut holding = Box::pin(hold(cluster.clone(), body.name.clone(), wait.is_zero(), began, permit));
     let term = tokio::select! {
@@ -129,7 +140,7 @@ async fn campaign(shared: &Shared, visitor: &Visitor, body: &AcquireBody) -> Ans
         () = tokio::time::sleep(wait), if !wait.is_zero() => return Err(timed_out(cluster, &body.name, wait).await),
     };
     let ttl = body.ttl_ms.map_or_else(|| cluster.config().swim.budget.total(), Duration::from_millis);
-    shared.parts.holders.add(&body.secret, term, ttl, async move {
+    shared.parts.holders.add(acquisition, term, ttl, async move {
         tokio::select! {
             biased;
             _ = terms.recv() => {}

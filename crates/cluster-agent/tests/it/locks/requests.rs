@@ -148,6 +148,32 @@ fn no_successor_begins_within_the_promised_time_however_the_agent_ends() {
 }
 
 #[test]
+fn a_shutdown_that_cannot_wait_for_the_promised_time_releases_nothing() {
+    let site = Site::new("demo");
+    // Its pause budget is longer than a shutdown waits.
+    let agents = site.cluster(2, &["--profile", "lan", "--admin", "127.0.0.1:0", "--roster", "n1"]);
+    let holder = Client::at(&agents[1]);
+    let token = holder.acquire();
+    agents[1].signal(Signal::TERM);
+    Client::at(&agents[0]).succeed(&holder.until_stopping(token, "shutdown"));
+}
+
+#[test]
+fn a_release_without_a_token_ends_a_wait() {
+    let voter = Voter::start();
+    Client::at(&voter.agent).acquire();
+    let waiter = Client::at(&voter.agent);
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| waiter.post("acquire", json!({})).0);
+        within(TIMEOUT, || {
+            assert_eq!(waiter.post("release", json!({})).1["released"], false);
+            waiting.is_finished().then_some(()).ok_or("it still waits".into())
+        });
+        assert_eq!(waiting.join().unwrap(), 410);
+    });
+}
+
+#[test]
 fn a_change_of_roster_waits_for_the_promised_time_but_not_for_the_time_to_live() {
     let site = Site::new("demo");
     let agents = site.cluster(3, &VOTERS);

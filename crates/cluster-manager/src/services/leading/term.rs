@@ -132,7 +132,8 @@ impl Term {
     /// Promises time to work that does not stop when the job is dropped, such as another process. Returns how long that
     /// work may go on, counted from before this call: what is [left](Self::left), but no more than `at_most`.
     ///
-    /// This node does not hand the name over within that time, even if the job ends or the node shuts down.
+    /// This node does not hand the name over within that time, even if the job ends or the node shuts down. Only
+    /// [`trust_kernel`](crate::ClusterConfig::trust_kernel) and fast failover cut it short, when this process dies.
     #[must_use]
     pub fn promise(&self, at_most: Duration) -> Duration {
         let mut validity = self.validity();
