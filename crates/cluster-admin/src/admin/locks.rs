@@ -208,6 +208,8 @@ struct Quorum {
     in_force: Option<Vec<String>>,
     answering: Vec<String>,
     missing: Vec<String>,
+    /// Whether this agent goes by what the voters announce, instead of asking them.
+    hearsay: bool,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -226,6 +228,7 @@ pub(super) async fn leaders(State(cluster): State<Cluster>) -> Json<Leaders> {
         in_force: listed(it.in_force),
         answering: names(&it.answering),
         missing: names(&it.missing),
+        hearsay: it.is_hearsay,
     });
     Json(Leaders { roster: listed(cluster.roster()), leaders, voters: names(&cluster.voters()), quorum })
 }

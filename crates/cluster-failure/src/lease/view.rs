@@ -32,6 +32,12 @@ impl<'a> View<'a> {
         self.exchange.history.era().filter(|_| self.takes_part())
     }
 
+    /// Whether this node asks the voters itself, and so knows which of them grant.
+    #[must_use]
+    pub const fn has_sessions(self) -> bool {
+        self.quorum.era().is_some()
+    }
+
     /// Why this node grants nothing; `None` if it does, or if no roster names it.
     #[must_use]
     pub fn abstention(self, now: Instant) -> Option<Abstention> {

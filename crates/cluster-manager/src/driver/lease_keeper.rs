@@ -152,8 +152,10 @@ impl LeaseKeeper {
     /// Adds what the engine cannot know.
     pub(super) fn complete_health(&self, now: Instant, engine: &Engine, mut health: Health) -> Health {
         let mut problems = Vec::from_iter(self.problem(now));
-        problems.extend(self.tokens_ahead(engine.lease().0));
-        if health.quorum.as_ref().is_none_or(|quorum| quorum.answering.is_empty() && quorum.missing.is_empty())
+        let lease = engine.lease().0;
+        problems.extend(self.tokens_ahead(lease));
+        if !lease.is_voter()
+            && !lease.view().has_sessions()
             && let Some(quorum) = self.hearsay.quorum(engine.swim())
         {
             problems.extend(missing_voters(&quorum));

@@ -46,6 +46,8 @@ fn a_member_that_has_never_asked_for_a_lock_names_the_missing_voters() {
     until_said(&member, "leaders --json", r#""in_force":["n1","n2","n3"],"answering":["n1","n2","n3"]"#);
     until_said(&member, "health --json", r#""problems":[]"#);
     assert!(!get(admin(&member), "/metrics").1.contains("cluster_voters{"), "alerts count only first-hand reports");
+    let given = site.agent("given", &[&VOTERS[..], &["--join", &agents[0].bind]].concat());
+    until_said(&given, "leaders --json", r#""missing":[],"hearsay":true"#);
     for (voter, missing) in agents.iter().zip(["n1", "n1,n2", "n1,n2,n3"]) {
         voter.signal(Signal::KILL);
         until_said(&member, "leaders", &format!("missing: {missing}\n"));

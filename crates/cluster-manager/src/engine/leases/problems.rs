@@ -140,9 +140,10 @@ fn rosters(lease: &Lease, quorum: &Quorum, own: &NodeId) -> Vec<Problem> {
     problems
 }
 
-/// The way to a first election if some voters will never come.
+/// The way to a first election if some voters will never come. A minority is not told: it may be cut off from
+/// voters that elect leaders.
 fn without_the_missing(quorum: &Quorum, own: &NodeId) -> String {
-    if quorum.missing.is_empty() || !quorum.answering.contains(own) {
+    if quorum.missing.is_empty() || quorum.answering.len() <= quorum.missing.len() || !quorum.answering.contains(own) {
         return String::new();
     }
     let list = |voters: &[NodeId]| Vec::from_iter(voters.iter().map(NodeId::as_str)).join(",");

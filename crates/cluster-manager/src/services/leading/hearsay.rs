@@ -8,6 +8,7 @@ use cluster_gossip::Swim;
 use cluster_types::{Instant, NodeId};
 
 use crate::health::Quorum;
+use crate::services::keys::ANNOUNCEMENTS;
 
 /// What a voter announces about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,8 +72,13 @@ impl Hearsay {
             return None;
         }
         let (answering, missing) = voters.iter().cloned().partition(|voter| {
-            let abstains = matches!(self.0.get(voter), Some(Some(notice)) if chosen.is_in_force && !notice.is_voting);
-            !abstains && swim.member(voter).is_some_and(|member| member.state().is_live())
+            let Some(member) = swim.member(voter).filter(|member| member.state().is_live()) else { return false };
+            match self.0.get(voter) {
+                _ if !chosen.is_in_force => true,
+                Some(notice) => notice.as_ref().is_none_or(|notice| notice.is_voting),
+                // Version 0.3 announces nothing.
+                None => !member.claim.facts.features().has(ANNOUNCEMENTS),
+            }
         });
         let in_force = chosen.is_in_force.then(|| chosen.roster.clone());
         Some(Quorum { in_force, answering, missing, is_catching_up: false, is_hearsay: true })
