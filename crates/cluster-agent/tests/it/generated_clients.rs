@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use crate::admin::get;
 use crate::agent::{Site, TIMEOUT, has, text, within};
 use crate::output::KilledOnDrop;
+use crate::shards::Server;
 
 const GENERATE: &str =
     "openapi-generator-cli generate -i openapi.json --global-property apiTests=false,modelTests=false";
@@ -83,6 +84,10 @@ fn check(build: &str, run: &str) {
     locks(&mut client);
     members_and_keys(&mut client);
     messages(&mut client);
+    let _server = Server::start(&site, "server", &agent);
+    within(TIMEOUT, || has(get(admin, "/shards").1, "orders"));
+    assert_eq!(client.call("get_shards", json!({ "group": "orders", "key": "k" }))[0]["count"], 8);
+    has(client.try_call("post_drain", json!({ "drained": true }))["error"].to_string(), "serves no shards").unwrap();
     diagnosis(&mut client);
 
     other.signal(Signal::TERM);
@@ -162,8 +167,14 @@ impl Client {
         Self { process: KilledOnDrop(process), answers, uncalled: operations_without_streams(&description) }
     }
 
-    /// `input` is the body if the operation takes one, and otherwise its parameters.
     fn call(&mut self, name: &str, input: Value) -> Value {
+        let answer = self.try_call(name, input);
+        assert!(answer["error"].is_null(), "{name}: {answer}");
+        answer
+    }
+
+    /// `input` is the body if the operation takes one, and otherwise its parameters.
+    fn try_call(&mut self, name: &str, input: Value) -> Value {
         let operation = self.uncalled.remove(name).expect(name);
         let schema = operation["requestBody"]["content"]["application/json"]["schema"]["$ref"].as_str();
         let model = schema.and_then(|pointer| pointer.rsplit('/').next());

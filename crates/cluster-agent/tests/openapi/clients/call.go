@@ -52,6 +52,9 @@ func (c call) execute(client *generated.APIClient) any {
 	// The answer if there is one, the response, and the error.
 	results := request.MethodByName("Execute").Call(nil)
 	err, _ := results[len(results)-1].Interface().(error)
+	if refusal, ok := err.(*generated.GenericOpenAPIError); ok && refusal.Model() != nil {
+		return refusal.Model()
+	}
 	check(err)
 	if len(results) < 3 {
 		return nil

@@ -13,8 +13,6 @@ def with_openapi_python_client(url: str, call: dict[str, Any]) -> object:
         arguments["body"] = getattr(import_module("generated.models"), call["model"]).from_dict(call["body"])
     operation = import_module(f"generated.api.{call['tag']}.{call['operation']}")
     response = operation.sync_detailed(client=client, **arguments)
-    if response.status_code >= 300:
-        sys.exit(str(response))
     return response.parsed
 
 
@@ -22,7 +20,10 @@ def with_openapi_generator(url: str, call: dict[str, Any]) -> object:
     package = import_module("openapi_client")
     api = getattr(package, f"{call['tag'].title()}Api")(package.ApiClient(package.Configuration(url)))
     bodies = [getattr(package, call["model"]).from_dict(call["body"])] if call["model"] else []
-    return getattr(api, call["operation"])(*bodies, **call["parameters"])
+    try:
+        return getattr(api, call["operation"])(*bodies, **call["parameters"])
+    except package.ApiException as refusal:
+        return {"error": refusal.data.error}
 
 
 def main() -> None:

@@ -18,6 +18,13 @@ function camelCase(name: string): string {
   return name[0].toLowerCase() + name.slice(1).replace(/_(.)/g, (_, letter: string) => letter.toUpperCase());
 }
 
+async function refusal(error: unknown): Promise<generated.ErrorBody> {
+  if (error instanceof generated.ResponseError) {
+    return generated.ErrorBodyFromJSON(await error.response.json());
+  }
+  throw error;
+}
+
 async function main(): Promise<void> {
   const config = new generated.Configuration({ basePath: process.argv[2] });
   const apis = { read: generated.ReadApi, service: generated.ServiceApi, operate: generated.OperateApi };
@@ -27,7 +34,7 @@ async function main(): Promise<void> {
       call.parameters[camelCase(call.model)] = Reflect.get(generated, `${call.model}FromJSON`)(call.body);
     }
     const api = new apis[call.tag](config);
-    const answer: unknown = await Reflect.get(api, camelCase(call.operation)).call(api, call.parameters);
+    const answer: unknown = await Reflect.get(api, camelCase(call.operation)).call(api, call.parameters).catch(refusal);
     console.log(JSON.stringify(answer ?? null));
   }
 }
