@@ -47,12 +47,14 @@ class Lock:
         latency = 0.05
         for _ in range(_ATTEMPTS):
             asked = _now()
-            left = self._renew(busy=seconds + latency if is_worker else 0)["left_ms"] / 1000
+            grant = self._renew(busy=seconds + latency if is_worker else 0)
+            left = grant["left_ms"] / 1000
             took = _now() - asked
             if took + seconds < left and (took < latency or not is_worker):
                 return self.token
             latency = 4 * max(latency, took)
-        raise LockError(f"{self.name} is lost, or valid for less than {seconds} s")
+        why = grant["stopping"] or "the ttl or the pause budget is too short, or the agent or its voters are slow"
+        raise LockError(f"{self.name} is valid for less than {seconds} s: {why}")
 
     def stopping(self) -> bool:
         """Renews the lock, and says whether the block should end for a shutdown or a change of roster."""
@@ -65,7 +67,7 @@ class Lock:
 
 @contextlib.contextmanager
 def hold(admin: str, name: str, *, ttl: float | None = None, timeout: float | None = None) -> Iterator[Lock]:
-    """Waits for the lock. A block that ends without an error has held it throughout.
+    """Waits for the lock at the agent's socket. A block that ends without an error has held it throughout.
 
     The lock is lost after `ttl` seconds without a `check`; the default is the agent's pause budget. `timeout` limits
     the wait, and 0 makes one attempt.
@@ -95,6 +97,8 @@ def _post(admin: str, path: str, body: object, timeout: float | None, failure: s
         answer: dict[str, Any] = json.loads(content)
     except (OSError, ValueError, http.client.HTTPException) as error:
         raise LockError(f"{failure}: no answer from the agent at {admin}: {error}") from error
+    if status == http.HTTPStatus.GONE:
+        raise LockError(f"{failure}: it was released or not renewed in time, or the agent's lease has ended")
     if status != http.HTTPStatus.OK:
         raise LockError(f"{failure}: {answer['error']}")
     return answer
