@@ -1,5 +1,7 @@
 //! The loop's side of leases: it passes requests from the callers to the engine, terms back, and records to the disk.
 
+mod hearsay;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,11 +9,12 @@ use cluster_failure::lease::{Decision, Era, Lease, Record, RecoveryError};
 use cluster_types::{Instant, NodeId};
 
 use crate::engine::Engine;
-use crate::health::{Health, Quorum};
+use crate::health::Health;
 use crate::peer_cache::RecordWriter;
 use crate::problem::{Problem, ProblemKind};
 use crate::services::keys::{KeyWatch, Keys};
-use crate::services::leading::{Hearsay, Leading, VoterNotice};
+use crate::services::leading::{Leading, VoterNotice};
+use hearsay::{Hearsay, missing_voters};
 
 /// A write that takes longer is reported.
 const WRITE_SLOW: Duration = Duration::from_secs(5);
@@ -182,23 +185,6 @@ impl LeaseKeeper {
             .filter(|since| now.since(*since) > WRITE_SLOW)
             .map(|_| ProblemKind::STATE_UNWRITABLE.with(words))
     }
-}
-
-fn missing_voters(quorum: &Quorum) -> Option<Problem> {
-    if quorum.missing.is_empty() {
-        return None;
-    }
-    let (kind, effect) = match &quorum.in_force {
-        None => (ProblemKind::NO_ROSTER, "the first election needs every voter, so no lock is granted".to_owned()),
-        Some(roster) if quorum.has_majority() => {
-            (ProblemKind::VOTER_MISSING, format!("the roster {roster} is incomplete"))
-        }
-        Some(roster) => {
-            (ProblemKind::NO_QUORUM, format!("no majority of the roster {roster} votes, so no lock is granted"))
-        }
-    };
-    let missing = Vec::from_iter(quorum.missing.iter().map(NodeId::as_str)).join(",");
-    Some(kind.with(format!("{effect}: votes of {missing} are missing; start them, or see the health of a voter")))
 }
 
 impl Logged {

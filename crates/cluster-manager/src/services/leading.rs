@@ -5,7 +5,7 @@
 mod candidacy;
 mod directory;
 mod error;
-mod hearsay;
+mod notice;
 mod precedence;
 mod seats;
 mod servers;
@@ -24,7 +24,7 @@ use tokio_util::task::TaskTracker;
 
 pub(crate) use candidacy::{Candidacy, Mode};
 pub use error::LeadError;
-pub(crate) use hearsay::{Hearsay, VoterNotice};
+pub(crate) use notice::VoterNotice;
 pub use precedence::Precedence;
 pub(crate) use servers::Followed;
 pub use servers::ShardStats;

@@ -3,55 +3,21 @@
 
 use std::collections::BTreeMap;
 
-use cluster_failure::lease::{Lease, Roster};
+use cluster_failure::lease::Roster;
 use cluster_gossip::Swim;
-use cluster_types::{Instant, NodeId};
+use cluster_types::NodeId;
 
 use crate::health::Quorum;
+use crate::problem::{Problem, ProblemKind};
 use crate::services::keys::ANNOUNCEMENTS;
-
-/// What a voter announces about itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct VoterNotice {
-    roster: Roster,
-    /// Otherwise the voter was only given the roster.
-    is_in_force: bool,
-    is_voting: bool,
-}
-
-impl VoterNotice {
-    /// `None` if no roster names this node.
-    pub(crate) fn of(now: Instant, own: &NodeId, lease: &Lease) -> Option<Self> {
-        if !lease.is_voter() {
-            return None;
-        }
-        let view = lease.view();
-        let pledged = || view.pledges().map(|(_, roster)| roster).next();
-        Some(Self {
-            roster: lease.in_force().or(lease.wish()).or_else(pledged)?.clone(),
-            is_in_force: lease.in_force().is_some(),
-            is_voting: view.abstention(now).is_none() && !view.cannot_write(own),
-        })
-    }
-
-    pub(super) fn encode(&self) -> Vec<u8> {
-        let voters = Vec::from_iter(self.roster.voters().iter().map(NodeId::as_str));
-        postcard::to_extend(&(voters, self.is_in_force, self.is_voting), Vec::new()).expect("a vector has room")
-    }
-
-    /// `None` for the empty value of version 0.4.
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (voters, is_in_force, is_voting): (Vec<&str>, _, _) = postcard::from_bytes(bytes).ok()?;
-        Some(Self { roster: Roster::new(voters).ok()?, is_in_force, is_voting })
-    }
-}
+use crate::services::leading::VoterNotice;
 
 /// The latest notices.
 #[derive(Debug, Default)]
-pub(crate) struct Hearsay(BTreeMap<NodeId, Option<VoterNotice>>);
+pub(super) struct Hearsay(BTreeMap<NodeId, Option<VoterNotice>>);
 
 impl Hearsay {
-    pub(crate) fn update(&mut self, notices: BTreeMap<NodeId, Option<VoterNotice>>) {
+    pub(super) fn update(&mut self, notices: BTreeMap<NodeId, Option<VoterNotice>>) {
         // Announcements go with their members, but the last ones still tell who is missing.
         if notices.is_empty() {
             for notice in self.0.values_mut().flatten() {
@@ -63,7 +29,7 @@ impl Hearsay {
     }
 
     /// `None` if no roster was announced, or none of its voters is remembered as a member.
-    pub(crate) fn quorum(&self, swim: &Swim) -> Option<Quorum> {
+    pub(super) fn quorum(&self, swim: &Swim) -> Option<Quorum> {
         let notices = || self.0.values().flatten();
         let support = |roster: &Roster| notices().filter(|notice| notice.roster == *roster).count();
         let chosen = notices().max_by_key(|notice| (notice.is_in_force, support(&notice.roster)))?;
@@ -83,4 +49,21 @@ impl Hearsay {
         let in_force = chosen.is_in_force.then(|| chosen.roster.clone());
         Some(Quorum { in_force, answering, missing, is_catching_up: false, is_hearsay: true })
     }
+}
+
+pub(super) fn missing_voters(quorum: &Quorum) -> Option<Problem> {
+    if quorum.missing.is_empty() {
+        return None;
+    }
+    let (kind, effect) = match &quorum.in_force {
+        None => (ProblemKind::NO_ROSTER, "the first election needs every voter, so no lock is granted".to_owned()),
+        Some(roster) if quorum.has_majority() => {
+            (ProblemKind::VOTER_MISSING, format!("the roster {roster} is incomplete"))
+        }
+        Some(roster) => {
+            (ProblemKind::NO_QUORUM, format!("no majority of the roster {roster} votes, so no lock is granted"))
+        }
+    };
+    let missing = Vec::from_iter(quorum.missing.iter().map(NodeId::as_str)).join(",");
+    Some(kind.with(format!("{effect}: votes of {missing} are missing; start them, or see the health of a voter")))
 }
