@@ -156,7 +156,9 @@ class Site:
         self.start_service("latecomer")
         wait_for("the watches", lambda: all("latecomer" in self.programs[it].out.read_text() for it in WATCHES))
         for name in self.programs.keys() - {"haproxy"}:
-            self.expect(f"the warnings of {name}", self.programs[name].err.read_text(), "")
+            # The agent rightly warns of the brief holders that died.
+            warnings = [it for it in self.programs[name].err.read_text().splitlines() if 'name="brief-' not in it]
+            self.expect(f"the warnings of {name}", warnings, [])
         holder = self.programs["lock"]
         waiter = self.programs["waiter"]
         holder.process.terminate()
