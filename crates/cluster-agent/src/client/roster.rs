@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_manager::NodeId;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::ask::AdminRequest;
@@ -62,7 +62,7 @@ impl Leaders {
     /// What a wait at the agent `own` has reached, or why it goes on. Only a voter knows first-hand who votes.
     fn check_roster(&self, own: &str, named: Option<&[String]>) -> Result<String, String> {
         let no_voter = || format!("{own} cannot tell who votes: ask a voter of version 0.4 or later");
-        let unfinished = || format!("{}; see `cluster health`", self.roster_lines().join("; "));
+        let unfinished = || self.roster_lines().join("; ");
         let Quorum { in_force, missing, .. } = self.quorum.as_ref().ok_or_else(no_voter)?;
         let wanted = named.or(self.roster.as_deref());
         let roster =
@@ -109,9 +109,11 @@ pub(crate) async fn roster(agent: &Agent, args: RosterArgs) -> Result<(), Failur
         for voter in roster.voters() {
             super::kv::warn_if_unknown(agent, voter).await;
         }
-        print(&format!(
-            "{roster} comes into force when all its voters and a majority of the old roster have it; change --roster, too\n"
-        ))?;
+        if args.wait.is_none() {
+            print(&format!(
+                "{roster} comes into force when all its voters and a majority of the old roster have it; change --roster, too\n"
+            ))?;
+        }
     }
     let Some(limit) = args.wait else { return Ok(()) };
     let wanted = args.roster.map(|roster| names(roster.voters()));
@@ -129,9 +131,16 @@ pub(crate) async fn roster(agent: &Agent, args: RosterArgs) -> Result<(), Failur
 }
 
 async fn poll_roster(agent: &Agent, named: Option<&[String]>) -> Result<String, Failure> {
-    let health: Value = parsed(&AdminRequest::get("/healthz").of(agent).await?.body)?;
-    let own = health["node"].as_str().unwrap_or_default();
-    Leaders::of(agent).await?.check_roster(own, named).map_err(|why| Failure::new(plain(&why)))
+    #[derive(Deserialize)]
+    struct Health {
+        node: String,
+        problems: Vec<String>,
+    }
+    let Health { node, problems } = parsed(&AdminRequest::get("/healthz").of(agent).await?.body)?;
+    Leaders::of(agent).await?.check_roster(&node, named).map_err(|why| {
+        let lines = std::iter::once(&why).chain(&problems).map(|line| plain(line));
+        Failure::new(Vec::from_iter(lines).join("\n  "))
+    })
 }
 
 fn names(nodes: &[NodeId]) -> Vec<String> {

@@ -147,6 +147,7 @@ fn roster_waits_for_its_voters_in_any_order_and_names_what_is_missing() {
     for args in [&[ALL, "--wait", "300ms"][..], &["--wait", "0s"]] {
         let (code, errors) = roster(args);
         assert!(code == Some(1) && errors.contains("which is not in force"), "{errors}");
+        assert!(errors.contains("start the voters of"), "the advice of health: {errors}");
     }
 
     let start = |name| site.agent(name, &[&VOTERS[..5], &[ALL, "--join", &first.bind]].concat());
