@@ -133,6 +133,10 @@ pub(super) async fn drain(
         let words = format!("{node} serves no shards: ask the server itself, with --admin or --remote");
         return Err(Refused::new(StatusCode::CONFLICT, words));
     }
+    let mut problems = groups.iter().flat_map(|group| &group.diagnosis);
+    if drained && let Some(mismatch) = problems.find(|problem| problem.kind == ProblemKind::SHARD_COUNT_MISMATCH) {
+        return Err(Refused::new(StatusCode::CONFLICT, mismatch));
+    }
     let takes_over = |member: &ShardMember| member.node != *node && member.weight > 0 && !member.is_drained;
     if drained && let Some(group) = groups.iter().find(|group| !group.members.iter().any(takes_over)) {
         let words =
@@ -140,6 +144,6 @@ pub(super) async fn drain(
         return Err(Refused::new(StatusCode::CONFLICT, words));
     }
     cluster.set_drained(drained);
-    tracing::info!(drained, "an operator has changed whether this node takes shards");
+    tracing::info!(target: "cluster::admin::shards", drained, "an operator has changed whether this node takes shards");
     Ok(Json(DrainedNode { node: node.to_string() }))
 }

@@ -186,24 +186,28 @@ impl ShardHost {
         self.leading.servers.is_drained.subscribe()
     }
 
-    /// Whether this node is drained, and a member that is not takes shards of the group.
+    /// Whether this node is drained, and a member that is not takes shards of the group as this one divides it.
     #[doc(hidden)]
     #[must_use]
-    pub fn is_relieved(&self) -> bool {
+    pub fn is_relieved(&self, own: &Announcement) -> bool {
         if !*self.leading.servers.is_drained.borrow() {
             return false;
         }
         let drained = drained(&self.leading);
         let mut others =
             self.leading.directory.keys().scan(&self.key).into_iter().filter(|entry| !drained.contains(&entry.node));
-        others.any(|entry| Announcement::decode(&entry.value).is_some_and(|said| said.weight > 0))
+        let takes_over = |said: Announcement| said.weight > 0 && (said.version, said.count) == (own.version, own.count);
+        others.any(|entry| Announcement::decode(&entry.value).is_some_and(takes_over))
     }
 
-    /// Whether some server of the group is drained.
+    /// Whether some server of the group is drained, and could stand in.
     #[doc(hidden)]
     #[must_use]
-    pub fn has_drained_server(&self) -> bool {
-        let drained = drained(&self.leading);
+    pub fn has_drained_server(&self, own: &NodeId) -> bool {
+        let mut drained = drained(&self.leading);
+        if self.leading.draining.is_cancelled() {
+            drained.retain(|node| node != own);
+        }
         self.leading.directory.keys().scan(&self.key).iter().any(|entry| drained.contains(&entry.node))
     }
 

@@ -55,7 +55,7 @@ impl<'a, S: Service> Handover<'a, S> {
             let assigned = self.slot.until(|state| (!is_own(&state.assigned)).then(|| state.assigned.clone())).await;
             let Some(member) = assigned else {
                 let group = &self.slots.group;
-                if !group.host.has_drained_server() {
+                if !group.host.has_drained_server(&group.own) {
                     return None;
                 }
                 // It takes shards again once it hears that nobody else does.

@@ -93,7 +93,7 @@ impl<S: Service> Supervisor<S> {
 
     fn weight(&self) -> u32 {
         let group = &self.slots.group;
-        if group.host.is_relieved() { 0 } else { group.weight.load(Ordering::Relaxed) }
+        if group.host.is_relieved(&self.said) { 0 } else { group.weight.load(Ordering::Relaxed) }
     }
 
     fn announce(&mut self, now: Instant, has_shards: bool) {

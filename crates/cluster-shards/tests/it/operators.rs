@@ -41,6 +41,17 @@ fn a_drained_member_gets_the_state_of_the_last_other_server() {
 }
 
 #[test]
+fn a_server_with_another_number_of_shards_relieves_nobody() {
+    let mut fleet = Fleet::new(1, false);
+    assert_eq!(fleet.ask("k", Ask::Count, S).unwrap(), 1);
+    fleet.start(4, 2 * COUNT);
+    fleet.world.run_for(S);
+    fleet.world.cluster(3).set_drained(true);
+    fleet.world.run_for(3 * P);
+    assert_eq!(fleet.ask("k", Ask::Count, S).unwrap(), 2);
+}
+
+#[test]
 fn a_caller_reports_a_group_whose_servers_have_all_gone() {
     let mut fleet = Fleet::new(1, false);
     fleet.world.crash(3);

@@ -81,6 +81,7 @@ metrics! { |m|
     shard_loads_total Counter "group" "loads of shards that have ended, well or not" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.loads)));
     shard_loads_failed_total Counter "group" "loads of shards that failed or timed out" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.loads_failed)));
     shard_load_seconds_total Counter "group" "time that the loads of shards took" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.load_time)));
+    shard_moves_failed_total Counter "group" "moves whose successor did not take the shard after all" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.moves_failed)));
     shard_states_dropped_total Counter "group" "states of shards that were dropped unsaved, or did not reach the next owner" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.states_dropped)));
     lifelines Gauge "" "members to which this node holds a lifeline, the idle TCP connection that reveals a crash at once" => m.health.lifelines;
     lifelines_proxied Gauge "" "members whose lifeline goes through a proxy, so that a crash takes seconds to detect" => m.health.lifelines_proxied;
