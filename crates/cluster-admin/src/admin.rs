@@ -37,6 +37,7 @@ use axum::{Extension, Router};
 use cluster_manager::Cluster;
 use tokio::sync::{broadcast, oneshot, watch};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use crate::cli::Role;
 use crate::failure::Failure;
@@ -75,6 +76,8 @@ pub(crate) struct Parts {
     pub(crate) metrics_port: Option<u16>,
     /// Set while the application's runtime runs no tasks.
     pub(crate) is_hung: Arc<AtomicBool>,
+    /// Ends the responses to remote clients, which run in the node's tasks.
+    pub(crate) ended: CancellationToken,
     caught_up: Arc<CaughtUp>,
     locks: locks::clients::Clients,
     holders: Arc<locks::holders::Holders>,
@@ -91,6 +94,7 @@ impl Parts {
             texts,
             settings,
             metrics_port: None,
+            ended: CancellationToken::new(),
             is_hung: Arc::default(),
             caught_up: Arc::default(),
             locks: locks::clients::Clients::default(),

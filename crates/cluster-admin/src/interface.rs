@@ -14,6 +14,7 @@ use cluster_manager::{Cluster, ProblemKind, Router};
 use tokio::runtime::Handle;
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use crate::admin::{Leave, Server};
 use crate::texts::Heard;
@@ -47,6 +48,7 @@ pub struct Admin {
     /// Locked only to add a task.
     checks: Mutex<JoinSet<()>>,
     application: Handle,
+    ended: CancellationToken,
     pub(crate) leave: watch::Sender<Option<Leave>>,
     pub(crate) texts: broadcast::Sender<Arc<Heard>>,
     _thread: Option<ServerThread>,
@@ -114,5 +116,6 @@ impl Admin {
 impl Drop for Admin {
     fn drop(&mut self) {
         self.cluster.router().set_admin_handlers(&Router::new());
+        self.ended.cancel();
     }
 }

@@ -31,6 +31,7 @@ pub(crate) fn serve(router: &Router, operators: Vec<NodeId>, parts: Parts) -> Re
         async move {
             // `None` if the node is about to stop.
             let Some(cluster) = Cluster::of(&context) else { return };
+            let interface_ended = parts.ended.clone();
             let router = routes::router().layer(from_fn(bounded::whole_request)).layer(Extension(visitor));
             let router = router.with_state(parts.of(cluster, readers));
             let service = TowerToHyperService::new(router);
@@ -38,6 +39,7 @@ pub(crate) fn serve(router: &Router, operators: Vec<NodeId>, parts: Parts) -> Re
             let ended = tokio::select! {
                 biased;
                 ended = answering.as_mut() => ended,
+                () = interface_ended.cancelled() => return,
                 () = context.winding_down() => {
                     answering.as_mut().graceful_shutdown();
                     tokio::time::timeout(DRAIN_GRACE, answering).await.unwrap_or(Ok(()))

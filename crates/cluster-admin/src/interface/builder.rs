@@ -78,7 +78,8 @@ impl AdminBuilder {
     /// Starts the interface of `cluster`.
     ///
     /// # Errors
-    /// An address is taken or is not a loopback address, or a socket cannot be made. Nothing listens then.
+    /// An address is taken or is not a loopback address, a socket cannot be made, or the node has an interface
+    /// already. Nothing listens then.
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -148,6 +149,11 @@ impl AdminBuilder {
 
 impl Bound {
     pub(crate) fn serve(self, cluster: Cluster) -> Result<Admin, Failure> {
+        if cluster.router().has_admin_handlers() {
+            return Err(Failure::new(
+                "this node's router has an admin interface already: drop that one first, and give each node its own router",
+            ));
+        }
         let Self { builder, places, metrics, thread } = self;
         let settings: Arc<dyn Debug + Send + Sync> = match builder.settings.clone() {
             Some(settings) => settings,
@@ -166,7 +172,6 @@ impl Bound {
         };
         let handlers = Router::new();
         add_handlers(&handlers).map_err(Failure::new)?;
-        cluster.router().set_admin_handlers(&handlers);
         if builder.is_agent() {
             // Agents and commands up to version 0.4 call the channels of applications.
             add_handlers(cluster.router()).map_err(Failure::new)?;
@@ -183,6 +188,17 @@ impl Bound {
         let start = |(place, role)| Server::start(place, cluster.clone(), parts.clone(), role);
         let servers = places.into_iter().map(start).collect::<Result<_, _>>()?;
         let metrics = metrics.map(|place| Server::start_metrics(place, cluster.clone())).transpose()?;
-        Ok(Admin { servers, metrics, checks: Mutex::new(checks), application, leave, texts, _thread: thread, cluster })
+        cluster.router().set_admin_handlers(&handlers);
+        Ok(Admin {
+            ended: parts.ended,
+            servers,
+            metrics,
+            checks: Mutex::new(checks),
+            application,
+            leave,
+            texts,
+            _thread: thread,
+            cluster,
+        })
     }
 }

@@ -186,6 +186,13 @@ impl Router {
         removed.contains(&true)
     }
 
+    /// Whether an admin interface answers requests here.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_admin_handlers(&self) -> bool {
+        self.0.requests.has_admin()
+    }
+
     /// Passes what has the [`ADMIN_HEADER`] to the present handlers of `admin` from now on.
     #[doc(hidden)]
     pub fn set_admin_handlers(&self, admin: &Self) {

@@ -1,6 +1,7 @@
 //! Commands of real agents against a node in the test's process, whose application uses the agent's channel numbers.
 
 use std::net::{TcpListener, TcpStream};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::UNIX_EPOCH;
@@ -129,9 +130,17 @@ fn an_interface_serves_only_where_and_whom_it_is_asked_to() {
     drop(admin);
     assert!(!socket.exists() && TcpStream::connect(addr).is_err());
 
-    let _admin = app.serve(Admin::builder().remote(["ops".parse().unwrap()])).unwrap();
+    let admin = app.serve(Admin::builder().remote(["ops".parse().unwrap()])).unwrap();
+    has(app.serve(Admin::builder()).unwrap_err().to_string(), "already").unwrap();
     has(remote("members"), "n1").unwrap();
     has(remote("drain"), "read-only").unwrap();
+    let mut events = command_of(&site.program);
+    events.args(["events", "--as=intern", "--remote", &app.cluster.local_addr().to_string(), "--pki"]).arg(site.pki());
+    events.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut events = Agent::new("events", events);
+    events.until("its snapshot", |_| true);
+    drop(admin);
+    events.wait();
 }
 
 /// The site's agents are of version 0.4.0.

@@ -44,6 +44,10 @@ impl<H: ?Sized> Handlers<H> {
         self.has(channel) || headers.get(ADMIN_HEADER).is_some()
     }
 
+    pub(super) fn has_admin(&self) -> bool {
+        !self.admin.read().unwrap_or_else(PoisonError::into_inner).is_empty()
+    }
+
     pub(super) fn set_admin(&self, other: &Self) {
         let handlers = other.application.read().unwrap_or_else(PoisonError::into_inner).clone();
         *self.admin.write().unwrap_or_else(PoisonError::into_inner) = handlers;
