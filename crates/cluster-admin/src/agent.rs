@@ -1,5 +1,6 @@
 //! `cluster agent`: a node without an application.
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use crate::admin;
@@ -13,7 +14,7 @@ use crate::signals::{HangUp, Stop};
 /// output, it stays below the promised 8 s.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(7);
 
-pub async fn run(args: Box<AgentArgs>) -> Result<(), Failure> {
+pub async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
     admin::note_start();
     let settings = Settings::load(*args)?;
     let mut stop = Stop::listen()?;
@@ -21,10 +22,12 @@ pub async fn run(args: Box<AgentArgs>) -> Result<(), Failure> {
     // Before the admin addresses are bound: a command would wait for an answer.
     let builder = tokio::select! {
         biased;
-        () = stop.asked() => return Ok(()),
+        () = stop.asked() => return Ok(ExitCode::SUCCESS),
         builder = prepare(&settings) => builder?,
     };
     let node = start(builder, settings).await?.with_shutdown_timeout(SHUTDOWN_TIMEOUT);
     let work = node.stopping();
-    node.run_until_stopped(stop, hang_up, work).await
+    let ended = node.run_until_stopped(stop, hang_up, work).await?;
+    // After a second signal nothing is printed, because standard error may be blocked.
+    Ok(if ended.is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

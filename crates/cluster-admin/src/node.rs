@@ -13,6 +13,7 @@ use tokio_util::sync::DropGuard;
 use crate::admin::Leave;
 use crate::error::Error;
 use crate::events::Writer;
+use crate::failure::Failure;
 use crate::interface::Admin;
 use crate::logging;
 use crate::signals::{HangUp, Stop};
@@ -131,6 +132,8 @@ impl Node {
         let outcome = self.run_until_stopped(stop, hang_up, work.into_future()).await;
         // The process is about to end, and would lose its last lines.
         logging::finish();
-        outcome.map_err(environment::error)
+        outcome
+            .map_err(environment::error)?
+            .ok_or_else(|| Error(Failure::new("a second signal has cut the shutdown short")))
     }
 }

@@ -1,8 +1,13 @@
 //! Reports the agent's state to its supervisor, as systemd expects with `Type=notify` and `WatchdogSec=`. Without
 //! `NOTIFY_SOCKET`, nothing is sent.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use cluster_manager::Cluster;
 use sd_notify::NotifyState;
+
+/// Whether this crate has told the supervisor that the process is up. If not, a reload must not say so either.
+static IS_RUNNING: AtomicBool = AtomicBool::new(false);
 
 /// Reports a change of the agent's state.
 fn send(states: &[NotifyState<'_>]) {
@@ -12,19 +17,30 @@ fn send(states: &[NotifyState<'_>]) {
 }
 
 pub(crate) fn ready() {
+    IS_RUNNING.store(true, Ordering::Relaxed);
     send(&[NotifyState::Ready]);
 }
 
 pub(crate) fn stopping() {
+    IS_RUNNING.store(false, Ordering::Relaxed);
     send(&[NotifyState::Stopping]);
 }
 
-/// Reports that the agent is reloading, until it reports that it is [`ready`].
+/// Reports that the agent is reloading, until it reports that it has [`reloaded`].
 pub(crate) fn reloading() {
+    if !IS_RUNNING.load(Ordering::Relaxed) {
+        return;
+    }
     // Older versions of systemd accept the state without the time.
     let since = NotifyState::monotonic_usec_now().ok();
     let states: Vec<NotifyState<'_>> = [NotifyState::Reloading].into_iter().chain(since).collect();
     send(&states);
+}
+
+pub(crate) fn reloaded() {
+    if IS_RUNNING.load(Ordering::Relaxed) {
+        send(&[NotifyState::Ready]);
+    }
 }
 
 /// Feeds the watchdog twice per interval while the node works. The node's own loop must answer, not only this task.

@@ -69,6 +69,6 @@ pub(crate) async fn now(cluster: &Cluster) -> Result<Reloaded, RenewalError> {
         }
         Err(error) => tracing::error!(target: "cluster::reload", "{error}"),
     }
-    notify::ready();
+    notify::reloaded();
     reloaded
 }

@@ -43,7 +43,7 @@ fn main() -> ExitCode {
 
 fn run(command: Command) -> Result<ExitCode, Failure> {
     match command {
-        Command::Agent(args) => done(block_on(agent::run(args))?),
+        Command::Agent(args) => block_on(agent::run(args))?,
         Command::Members(args) => ask(args.admin.clone(), async |agent| client::members(agent, args).await),
         Command::Explain(args) => ask(args.admin.clone(), async |agent| client::explain(agent, args).await),
         Command::Health(args) => ask(args.admin.clone(), async |agent| client::health(agent, args).await),

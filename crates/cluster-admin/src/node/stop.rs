@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use cluster_manager::{NodeId, ProblemKind, Severity};
+use cluster_manager::{NodeId, ProblemKind, Severity, ShutdownReport};
+use futures_util::FutureExt as _;
 use futures_util::future::maybe_done;
+use tokio::task::unconstrained;
 use tokio::time::timeout;
 
 use super::Node;
@@ -12,31 +14,30 @@ use crate::signals::{HangUp, Stop};
 use crate::{notify, reload};
 
 impl Node {
+    /// `None` if a second signal has cut the shutdown short.
     pub(crate) async fn run_until_stopped<T>(
         self,
         mut stop: Stop,
         hang_up: HangUp,
         work: impl Future<Output = T>,
-    ) -> Result<T, Failure> {
+    ) -> Result<Option<T>, Failure> {
         let cluster = self.cluster().clone();
         let mut work = Box::pin(maybe_done(work));
         self.starting.clear();
         notify::ready();
 
         let mut by_signal = false;
-        let outcome = tokio::select! {
+        let mut has_ended = false;
+        tokio::select! {
             biased;
-            () = stop.asked() => {
-                by_signal = true;
-                Ok(())
-            }
-            _ = self.admin.leave_requested() => Ok(()),
-            holder = cluster.name_lost() => Err(name_taken(cluster.node(), holder)),
-            () = &mut work => Ok(()),
-            () = reload::on(hang_up, &cluster) => Ok(()),
-            () = notify::feed_watchdog(&cluster) => Ok(()),
-            () = cluster.stopped() => Err(ended_by_itself()),
-        };
+            () = stop.asked() => by_signal = true,
+            _ = self.admin.leave_requested() => {}
+            _ = cluster.name_lost() => {}
+            () = &mut work => {}
+            () = reload::on(hang_up, &cluster) => {}
+            () = notify::feed_watchdog(&cluster) => {}
+            () = cluster.stopped() => has_ended = true,
+        }
         notify::stopping();
         let leaving = cluster.problem_slot(ProblemKind::LEAVING);
         leaving.set(Severity::Unready, "the process is stopping: it finishes its work and moves its shards");
@@ -54,27 +55,32 @@ impl Node {
             let output = work.as_mut().take_output().ok_or_else(|| not_drained(self.drain_timeout));
             // It may hold a lock, for which the shutdown would wait.
             drop(work);
-            self.shut_down(outcome.is_ok()).await;
-            outcome.and(output)
+            // The name may also be lost during the drain. The node must not leave in another one's name.
+            if let Some(holder) = unconstrained(cluster.name_lost()).now_or_never() {
+                return (Err(name_taken(cluster.node(), holder)), None);
+            }
+            if has_ended {
+                return (Err(ended_otherwise()), None);
+            }
+            (output, Some(self.shut_down().await))
         };
-        tokio::select! {
+        let (output, report) = tokio::select! {
             biased;
-            () = cut_short => Err(Failure::new("a second signal has cut the shutdown short")),
-            output = in_order => output,
-        }
-    }
-
-    /// A node whose name belongs to another one must not leave in that name, so it stops without a leave.
-    async fn shut_down(self, politely: bool) {
-        let restart_within = self.leave.borrow().and_then(|leave| leave.restart_within);
-        let report = match (politely, restart_within) {
-            (true, None) => Some(self.cluster().shutdown(self.shutdown_timeout).await),
-            (true, Some(within)) => Some(self.cluster().shutdown_to_restart(within, self.shutdown_timeout).await),
-            (false, _) => None,
+            () = cut_short => return Ok(None),
+            ended = in_order => ended,
         };
         self.admin.stop().await;
         if let Some((writer, report)) = self.writer.zip(report) {
             writer.finish(report).await;
+        }
+        output.map(Some)
+    }
+
+    async fn shut_down(&self) -> ShutdownReport {
+        let restart_within = self.leave.borrow().and_then(|leave| leave.restart_within);
+        match restart_within {
+            Some(within) => self.cluster().shutdown_to_restart(within, self.shutdown_timeout).await,
+            None => self.cluster().shutdown(self.shutdown_timeout).await,
         }
     }
 }
@@ -85,9 +91,11 @@ fn not_drained(timeout: Duration) -> Failure {
     ))
 }
 
-/// The node was not told to stop: one of its threads has panicked, and has printed why.
-fn ended_by_itself() -> Failure {
-    Failure::new("the node stopped unexpectedly, which is a bug; see the log above")
+/// One of the node's threads has panicked, and has printed why; or the application has shut the node down itself.
+fn ended_otherwise() -> Failure {
+    Failure::new(
+        "the node stopped unexpectedly, which is a bug unless `Cluster::shutdown` was called; see the log above",
+    )
 }
 
 fn name_taken(name: &NodeId, holder: std::net::SocketAddr) -> Failure {

@@ -8,6 +8,8 @@ pub(crate) const fn stopping() {}
 
 pub(crate) const fn reloading() {}
 
+pub(crate) const fn reloaded() {}
+
 pub(crate) async fn feed_watchdog(_cluster: &Cluster) {
     std::future::pending().await
 }
