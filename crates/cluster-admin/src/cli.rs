@@ -66,7 +66,7 @@ pub struct AgentArgs {
     #[arg(long, env = "CLUSTER_ADMIN", value_name = "IP:PORT|PATH")]
     pub admin: Vec<List<AdminAt>>,
     /// What every user of this machine may do through the loopback address [default: read]
-    #[arg(long, env = "CLUSTER_ADMIN_ROLE", value_name = "ROLE")]
+    #[arg(long, env = "CLUSTER_ADMIN_ROLE", value_name = "ROLE", value_parser = Role::parser())]
     pub admin_role: Option<Role>,
     /// A socket for services: the users in its group may read, write keys and take locks, and nothing else
     #[arg(long, env = "CLUSTER_SERVICE_SOCKET", value_name = "PATH")]

@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use clap::ValueEnum;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use serde::Deserialize;
+use serde::de::value::{Error, StrDeserializer};
 
 use crate::plain::plain;
 
@@ -61,7 +62,7 @@ impl fmt::Display for AdminAt {
 }
 
 /// What a caller may do. Each role includes those before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, ValueEnum, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Role {
@@ -75,6 +76,17 @@ pub enum Role {
 }
 
 impl Role {
+    /// Not derived, because that would make clap's version a part of this crate's API.
+    pub(super) fn parser() -> impl TypedValueParser<Value = Self> {
+        let roles = [
+            (Self::Read, "Read only"),
+            (Self::Service, "Read, write keys and take locks"),
+            (Self::Operate, "Read and change things: send, join, forget, leave and so on"),
+        ];
+        let names = PossibleValuesParser::new(roles.map(|(role, help)| PossibleValue::new(role.as_str()).help(help)));
+        names.try_map(|name| Self::deserialize(StrDeserializer::<Error>::new(&name)))
+    }
+
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Read => "read",
