@@ -127,21 +127,23 @@ fn silent(examinees: &[Examinee]) -> Vec<Finding> {
 
 /// Problems that agents report about themselves, grouped, because several may have the same one.
 fn own_problems(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
-    let mut by_problem: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
+    let mut by_problem: BTreeMap<&str, Finding> = BTreeMap::new();
     for (node, answer) in answers {
         for (index, problem) in answer.checkup.problems.iter().enumerate() {
-            let kind = answer.checkup.kinds.get(index).map_or("", String::as_str);
-            by_problem.entry((problem, kind)).or_default().push((*node).to_owned());
+            let finding = by_problem.entry(problem).or_insert_with(|| Finding {
+                level: Level::Problem,
+                kind: String::new(),
+                nodes: Vec::new(),
+                what: problem.clone(),
+                remedy: String::new(),
+            });
+            finding.nodes.push((*node).to_owned());
+            if let Some(kind) = answer.checkup.kinds.get(index) {
+                finding.kind.clone_from(kind);
+            }
         }
     }
-    let finding = |((what, kind), nodes): ((&str, &str), Vec<String>)| Finding {
-        kind: kind.into(),
-        level: Level::Problem,
-        nodes,
-        what: what.to_owned(),
-        remedy: String::new(),
-    };
-    by_problem.into_iter().map(finding).collect()
+    by_problem.into_values().collect()
 }
 
 /// Agents whose clocks are far from the median.
