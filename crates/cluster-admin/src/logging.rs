@@ -110,8 +110,8 @@ pub(crate) fn change(levels: &str) -> Result<(), String> {
 /// Describes the accepted levels, for error messages.
 const LEVELS: &str = "a level (error, warn, info, debug, trace), or levels by target, as in info,cluster_pool=debug";
 
-/// Warnings, and the result of reloading keys, because an operator has just asked for it.
-const DEFAULT: &str = "warn,cluster::reload=info";
+/// Warnings, an application's start and stop, and the result of reloading keys, because an operator has just asked for it.
+const DEFAULT: &str = "warn,cluster::reload=info,cluster::node=info";
 
 fn filter(levels: &str) -> Result<Targets, Failure> {
     let levels = if levels.is_empty() { DEFAULT } else { levels };

@@ -69,7 +69,12 @@ impl Node {
         let mut settings = environment::settings().map_err(environment::error)?;
         let builder = change(start::prepare(&settings).await.map_err(environment::error)?);
         settings.config = builder.settings().clone();
-        start::start(builder, settings).await.map_err(environment::error)
+        let node = start::start(builder, settings).await.map_err(environment::error)?;
+        let cluster = node.cluster();
+        let admin = node.admin.addresses();
+        let metrics = node.admin.metrics_addr().map(tracing::field::display);
+        tracing::info!(target: "cluster::node", ?admin, metrics, "{} listens on {}", cluster.node(), cluster.local_addr());
+        Ok(node)
     }
 
     /// The handle for messages, locks, keys and shards.
@@ -130,6 +135,9 @@ impl Node {
         let stop = Stop::listen().map_err(Error)?;
         let hang_up = HangUp::listen().map_err(Error)?;
         let outcome = self.run_until_stopped(stop, hang_up, work.into_future()).await;
+        if matches!(outcome, Ok(Some(_))) {
+            tracing::info!(target: "cluster::node", "the node has left its cluster");
+        }
         // The process is about to end, and would lose its last lines.
         logging::finish();
         outcome

@@ -87,6 +87,8 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
         lost: usize,
         #[serde(default)]
         tokens: Vec<String>,
+        #[serde(default)]
+        drained: bool,
     }
     let path = if args.live { "/healthz" } else { "/readyz" };
     let Answer { status, body } = AdminRequest::get(path).of(agent).await?;
@@ -102,6 +104,9 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
         let members = if response.others == 1 { "member" } else { "members" };
         let mut text = format!("{state}: {} other live {members}, {} failed\n", response.others, response.lost);
         response.problems.iter().for_each(|problem| text += &format!("  {}\n", plain(problem)));
+        if response.drained {
+            text += "it is drained of its shards, until `cluster undrain`\n";
+        }
         response.tokens.iter().for_each(|token| text += &format!("token {} is accepted; {CAUTION}\n", plain(token)));
         print(&text)?;
     }

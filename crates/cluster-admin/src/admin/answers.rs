@@ -153,6 +153,8 @@ pub(super) struct HealthReport {
     lifelines: usize,
     /// How much it trusts its own judgement, from 0 (fully) to 8.
     local_health: u8,
+    /// Whether it was told to give its shards away.
+    drained: bool,
     /// The fingerprints of the tokens that it accepts.
     tokens: Vec<String>,
     /// The groups of shards that members serve. Empty at the address of `--metrics`.
@@ -193,6 +195,11 @@ fn health_response(cluster: &Cluster, healthy: bool, health: &Health, is_known: 
         links_wanted: health.links_wanted,
         lifelines: health.lifelines,
         local_health: health.local_health,
+        drained: health
+            .shards
+            .iter()
+            .filter_map(|group| group.member(cluster.node().as_str()))
+            .any(|own| own.is_drained),
         tokens: if is_known { health.tokens.clone() } else { Vec::new() },
         shards: health.shards.iter().filter(|_| is_known).map(Into::into).collect(),
     };

@@ -40,7 +40,7 @@ impl Listening {
     pub async fn at(what: &str, addr: SocketAddr) -> Result<Self, Failure> {
         let hint = |e: &io::Error| match e.kind() {
             io::ErrorKind::AddrInUse => {
-                "; another agent may be using it: choose a different address, and check variables such as CLUSTER_ADMIN"
+                "; another agent may be using it: choose a different address, and check CLUSTER_ADMIN and CLUSTER_METRICS"
             }
             _ => "",
         };

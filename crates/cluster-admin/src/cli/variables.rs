@@ -18,10 +18,32 @@ pub(super) fn applied(command: clap::Command, mut args: Vec<OsString>) -> (clap:
         (asked, at) = (below, at + 1);
     }
     origin::record(asked.get_arguments().filter_map(|arg| source_of(arg, &args)).collect());
+    // Other commands' output may be read by programs, and they fail by themselves if a setting is missing.
+    if asked.get_arguments().any(|arg| arg.get_id() == "bind") {
+        warn_of_typos(asked);
+    }
     if !asked.has_subcommands() {
         args.splice(at..at, flags_for(asked, &args));
     }
     (command, args)
+}
+
+/// Names that are further from a known one may be the application's own, or come from Kubernetes.
+fn warn_of_typos(command: &clap::Command) {
+    let known = Vec::from_iter(command.get_arguments().filter_map(|arg| arg.get_env()?.to_str()));
+    for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+        let is_meant = |known: &&&str| strsim::osa_distance(known, &name) == 1 && std::env::var_os(known).is_none();
+        if !known.contains(&name.as_str())
+            && let Some(meant) = known.iter().find(is_meant)
+        {
+            warn(&format!("{} is not a setting: did you mean {meant}?", name.escape_debug()));
+        }
+    }
+}
+
+fn warn(words: &str) {
+    // Nobody can be told that standard error is closed.
+    let _ = writeln!(std::io::stderr(), "warning: {words}");
 }
 
 /// The long name of an argument that is given, and its flag or variable.
@@ -76,10 +98,6 @@ fn flags_for(command: &clap::Command, args: &[OsString]) -> Vec<OsString> {
     let flag = |arg: &clap::Arg| {
         let (name, long) = (arg.get_env()?, arg.get_long().filter(|long| !is_given(args, &[long]))?);
         let meant = variable(name)?.into_string().ok()?;
-        let warn = |words: &str| {
-            // Nobody can be told that standard error is closed.
-            let _ = writeln!(std::io::stderr(), "warning: {words}");
-        };
         if meant.contains(" #") || meant.contains("\t#") {
             let words = "is part of the value: if it begins a comment, put that on a line of its own";
             warn(&format!("the `#` in {} {words}", name.display()));

@@ -170,6 +170,14 @@ fn its_variables_override_its_settings_file_and_a_reader_changes_nothing() {
 }
 
 #[test]
+fn a_mistyped_variable_gets_a_warning() {
+    let site = Site::new("prod");
+    let (app, _) = start(&site, &[("CLUSTER_JION", "x"), ("CLUSTER_SIZE", "3"), ("CLUSTER_AS", "ops")]);
+    app.signal(Signal::KILL);
+    assert_eq!(app.wait().2, "warning: CLUSTER_JION is not a setting: did you mean CLUSTER_JOIN?");
+}
+
+#[test]
 fn an_error_names_the_variable_or_the_port() {
     let site = Site::new("prod");
     let tcp = TcpListener::bind("127.0.0.1:0").unwrap();

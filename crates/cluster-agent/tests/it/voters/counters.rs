@@ -47,6 +47,7 @@ fn counters_answer_the_probes_and_the_commands_and_can_be_drained() {
     until_shards(&fleet, |said| said.contains("a drained 0") && said.contains("c serving 32"));
     fleet.until_said("c", "shards", |said| said.matches("drained").count() == 2);
     fleet.until_no_problem("abc");
+    has(text(&fleet.run('a', "health").stdout), "it is drained").unwrap();
     has(text(&fleet.run('c', "drain").stderr), "no member but c takes shards").unwrap();
     // The drained members stand in when nobody else is left, and only for so long.
     fleet.stop('c', Signal::KILL);
