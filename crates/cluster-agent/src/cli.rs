@@ -14,9 +14,9 @@ use std::path::PathBuf;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 pub(crate) use cluster_admin::cli::{AdminAt, AgentArgs, with_port};
+use cluster_admin::plain::shown;
 use cluster_manager::NodeId;
 
-use crate::plain::shown;
 pub(crate) use admin::AdminArgs;
 pub(crate) use kv::{KvCommand, KvGetArgs, KvSetArgs};
 pub(crate) use locks::{LockArgs, RecoverArgs, RosterArgs};

@@ -18,17 +18,17 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use cluster_admin::doctor::{Examination, Level};
+use cluster_admin::failure::Failure;
+use cluster_admin::plain::{plain, plain_lines};
+use cluster_admin::spans::millis;
+use cluster_admin::token::CAUTION;
 use http_body_util::BodyExt;
 use humantime::format_duration;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::Failure;
 use crate::cli::{DoctorArgs, ExplainArgs, HealthArgs, LeaveArgs, MembersArgs, RequestArgs, SendArgs};
-use crate::doctor::{Examination, Level};
-use crate::plain::{plain, plain_lines};
-use crate::spans::millis;
-use crate::token::CAUTION;
 pub(crate) use agent::Agent;
 use ask::{AdminRequest, Answer};
 pub(crate) use kv::kv;

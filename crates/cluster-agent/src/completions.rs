@@ -4,8 +4,8 @@ use std::io::Write;
 use std::path::Path;
 
 use clap_complete::Shell;
+use cluster_admin::failure::Failure;
 
-use crate::Failure;
 use crate::cli::Cli;
 
 pub(crate) fn print(shell: Shell) -> Result<(), Failure> {

@@ -7,12 +7,12 @@ mod script;
 use std::io::Write;
 use std::time::Duration;
 
+use cluster_admin::failure::Failure;
+use cluster_admin::signals::{HangUp, Stop};
 use cluster_manager::Pki;
 use serde::Serialize;
 
-use crate::Failure;
 use crate::cli::DemoArgs;
-use crate::signals::{HangUp, Stop};
 use script::DemoRun;
 
 /// What the demo measured, in milliseconds.

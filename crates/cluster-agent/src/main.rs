@@ -16,7 +16,7 @@ mod token_command;
 use std::process::{ExitCode, Termination};
 
 use cluster_admin::failure::Failure;
-use cluster_admin::{admin, agent, doctor, keys, list, logging, plain, reload, settings, signals, spans, token};
+use cluster_admin::{agent, logging};
 
 use cli::{AdminArgs, Cli, Command, ConfigCommand};
 

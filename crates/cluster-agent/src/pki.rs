@@ -3,15 +3,15 @@
 use std::io::Write;
 use std::path::Path;
 
+use cluster_admin::failure::Failure;
+use cluster_admin::keys::KeyArgs;
+use cluster_admin::list::List;
+use cluster_admin::plain::{plain, plain_lines};
 use cluster_manager::pool::Role;
 use cluster_manager::pool::identity::CertificateReport;
 use cluster_manager::{Pki, PkiError};
 
-use crate::Failure;
 use crate::cli::PkiCommand;
-use crate::keys::KeyArgs;
-use crate::list::List;
-use crate::plain::{plain, plain_lines};
 
 pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();

@@ -2,13 +2,13 @@
 
 use std::io::Write;
 
+use cluster_admin::failure::Failure;
+use cluster_admin::plain::plain;
+use cluster_admin::token::{CAUTION, Variable, source};
 use cluster_manager::pool::identity::Validity;
 use cluster_manager::{Pki, Token, TokenSource};
 
-use crate::Failure;
 use crate::cli::TokenCommand;
-use crate::plain::plain;
-use crate::token::{CAUTION, Variable, source};
 
 pub(crate) fn run(command: TokenCommand) -> Result<(), Failure> {
     let failed = |e| Failure::from_error(&e);

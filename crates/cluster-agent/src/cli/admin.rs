@@ -3,10 +3,9 @@
 use clap::Args;
 use cluster_admin::cli::AdminAt;
 pub(super) use cluster_admin::cli::loopback;
+use cluster_admin::keys::KeyArgs;
+use cluster_admin::list::List;
 use cluster_manager::NodeId;
-
-use crate::keys::KeyArgs;
-use crate::list::List;
 
 /// Which agent a command asks.
 #[derive(Debug, Clone, Args)]

@@ -1,10 +1,10 @@
 //! Arguments of the commands for member keys.
 
 use clap::{Args, Subcommand};
+use cluster_admin::list::key_value;
 use cluster_manager::NodeId;
 
 use super::admin::AdminArgs;
-use crate::list::key_value;
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum KvCommand {

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
+use cluster_admin::list::List;
 use cluster_manager::pool::in_words;
 use cluster_manager::{NodeId, Roster};
 
 use super::admin::AdminArgs;
-use crate::list::List;
 
 #[derive(Debug, Clone, Args)]
 #[command(mut_arg("remote", |arg| arg.help("Always refused: a lock needs the agent on this machine")))]

@@ -4,9 +4,9 @@ use std::ffi::OsString;
 use std::num::{NonZeroU16, NonZeroU32};
 
 use clap::Args;
+use cluster_admin::list::key_value;
 
 use super::admin::AdminArgs;
-use crate::list::key_value;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct MetaFilter {

@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use cluster_admin::failure::Failure;
 use cluster_manager::pool::Role;
 use cluster_manager::{ClusterName, NodeId};
-
-use crate::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PkiCommand {

@@ -1,7 +1,8 @@
 //! The command line is consistent, documented, and names bad arguments.
 
+use cluster_admin::list::Pairs;
+
 use super::*;
-use crate::list::Pairs;
 use clap::CommandFactory;
 
 #[test]

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use cluster_admin::list::key_value;
 use cluster_manager::{JoinSeed, NodeId};
 
 use super::admin::{AdminArgs, loopback};
-use crate::list::key_value;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct JoinArgs {

@@ -4,17 +4,17 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cluster_admin::admin::{ADMIN, Socket, Stream};
 use cluster_admin::calls;
+use cluster_admin::failure::Failure;
+use cluster_admin::keys::Keys;
+use cluster_admin::list;
 use cluster_manager::Credentials;
 use cluster_manager::pool::identity::CredentialsSource;
 use cluster_manager::pool::{ConnectionConfig, ConnectionManager, Role};
 use tokio::net::TcpStream;
 
-use crate::Failure;
-use crate::admin::{ADMIN, Socket, Stream};
 use crate::cli::{AdminArgs, AdminAt, with_port};
-use crate::keys::Keys;
-use crate::list;
 
 /// How long a member may take to accept a client.
 const CONNECT: Duration = Duration::from_secs(5);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::body::Body;
+use cluster_admin::failure::Failure;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response, StatusCode, header};
@@ -12,7 +13,6 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 use super::agent::Agent;
-use crate::Failure;
 
 /// An agent on the same machine answers at once unless something is wrong with it.
 const TIMEOUT: Duration = Duration::from_secs(5);

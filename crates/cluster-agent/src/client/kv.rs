@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{IsTerminal as _, Read as _, stdout};
 
+use cluster_admin::failure::Failure;
+use cluster_admin::plain::{plain, plain_lines};
+use cluster_admin::spans::millis;
 use cluster_manager::NodeId;
 use cluster_manager::keys::VALUE_LEN_MAX;
 use hyper::StatusCode;
@@ -12,10 +15,7 @@ use serde_json::{Map, Value, json};
 
 use super::ask::{AdminRequest, with_query};
 use super::{Agent, parsed, print, print_bytes, print_stream};
-use crate::Failure;
 use crate::cli::{KvCommand, KvGetArgs, KvSetArgs};
-use crate::plain::{plain, plain_lines};
-use crate::spans::millis;
 
 /// Up to this many keys are read one by one, because their common prefix may match far more.
 const LOOKUPS_MAX: usize = 16;

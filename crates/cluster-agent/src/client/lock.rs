@@ -11,10 +11,10 @@ use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use cluster_admin::failure::Failure;
 use tokio::time::{Instant, sleep};
 
 use super::Agent;
-use crate::Failure;
 use crate::cli::LockArgs;
 use exit::LockError;
 use job::{Job, Signals, is_from_keyboard};

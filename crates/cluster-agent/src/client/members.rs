@@ -1,13 +1,13 @@
 //! `cluster owner` and `cluster targets`.
 
+use cluster_admin::failure::Failure;
+use cluster_admin::plain::plain;
 use serde::Deserialize;
 
 use super::ask::{AdminRequest, with_query};
 use super::table::Row;
 use super::{Agent, parsed, print};
-use crate::Failure;
 use crate::cli::{OwnerArgs, TargetsArgs};
-use crate::plain::plain;
 
 pub(crate) async fn owner(agent: &Agent, args: OwnerArgs) -> Result<(), Failure> {
     #[derive(Deserialize)]

@@ -5,11 +5,11 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use cluster_admin::admin::{Listening, Server, for_readers};
+use cluster_admin::failure::Failure;
 
 use super::ask::AdminRequest;
 use super::{Agent, print};
-use crate::Failure;
-use crate::admin::{Listening, Server, for_readers};
 use crate::cli::PageArgs;
 
 pub(crate) async fn page(agent: &Agent, args: PageArgs) -> Result<(), Failure> {

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use cluster_admin::failure::Failure;
+use cluster_admin::list;
+use cluster_admin::plain::plain;
 use cluster_manager::NodeId;
 use serde::Deserialize;
 use serde_json::json;
@@ -10,8 +13,6 @@ use tokio::time::{Instant, sleep};
 use super::ask::AdminRequest;
 use super::{Agent, parsed, print};
 use crate::cli::{MembersArgs, RecoverArgs, RosterArgs};
-use crate::plain::plain;
-use crate::{Failure, list};
 
 /// A recovery waits out the longest lease, which only the agent knows.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use cluster_admin::failure::Failure;
+use cluster_admin::plain::plain;
 use cluster_manager::ProblemKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -10,9 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::ask::{AdminRequest, with_query};
 use super::table::aligned;
 use super::{Agent, parsed, print};
-use crate::Failure;
 use crate::cli::{DrainArgs, ShardsArgs};
-use crate::plain::plain;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

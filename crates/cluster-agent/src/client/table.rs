@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster_admin::failure::Failure;
+use cluster_admin::plain::plain;
+use cluster_admin::spans::in_words;
 use serde::Deserialize;
-
-use crate::Failure;
-use crate::plain::plain;
-use crate::spans::in_words;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Row {

@@ -6,15 +6,15 @@ mod keyboard;
 use std::io::{IsTerminal, stdout};
 use std::time::{Duration, UNIX_EPOCH};
 
+use cluster_admin::failure::Failure;
+use cluster_admin::plain::plain;
+use cluster_admin::signals::Stop;
 use serde::Deserialize;
 
 use super::ask::{AdminRequest, Answer};
 use super::table::{self, Row};
 use super::{Agent, parsed, print};
-use crate::Failure;
 use crate::cli::TopArgs;
-use crate::plain::plain;
-use crate::signals::Stop;
 
 /// Switches to the alternate screen without a cursor, and back.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use cluster_admin::failure::Failure;
+use cluster_admin::plain::plain;
+use cluster_admin::reload::Reloaded;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use super::ask::{AdminRequest, Answer};
 use super::{Agent, DOCTOR_TIMEOUT, parsed, print};
-use crate::Failure;
 use crate::cli::{BroadcastArgs, DebugArgs, ForgetArgs, JoinArgs, LogArgs, MetaArgs};
-use crate::plain::plain;
-use crate::reload::Reloaded;
 
 /// How long a join takes if no seed answers, including name resolution.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);

@@ -8,6 +8,8 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
+use cluster_admin::failure::Failure;
+use cluster_admin::signals::Stop;
 use http_body_util::BodyExt as _;
 use serde_json::{Map, Value};
 use tokio::io::AsyncWriteExt as _;
@@ -16,9 +18,7 @@ use tokio::task::JoinSet;
 
 use super::ask::{AdminRequest, Streaming, with_query};
 use super::{Agent, parsed};
-use crate::Failure;
 use crate::cli::WatchArgs;
-use crate::signals::Stop;
 
 /// Changes within this time lead to one run.
 const SETTLE: Duration = Duration::from_millis(100);

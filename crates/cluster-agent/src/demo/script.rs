@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cluster_admin::failure::Failure;
+use cluster_admin::spans::millis;
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -13,9 +15,7 @@ use tokio::time::Instant;
 
 use super::child::{Agent, Heard};
 use super::{Figures, LEAVE_TIMEOUT, MEET_TIMEOUT, NOTICE_TIMEOUT};
-use crate::Failure;
 use crate::cli::DemoArgs;
-use crate::spans::millis;
 
 /// Each member has this many observers, if there are enough members.
 const OBSERVERS: usize = 10;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use clap::Arg;
+use cluster_admin::settings::Settings;
 
 use super::{markdown, ranges, source};
 use crate::cli::{AgentArgs, Cli};
-use crate::settings::Settings;
 
 pub(super) fn table() -> String {
     markdown::table("key | value | default | effect", flags().iter().map(row))

@@ -5,9 +5,10 @@ use std::ffi::OsStr;
 use std::io;
 use std::process::{ExitCode, ExitStatus};
 
-use crate::Failure;
+use cluster_admin::failure::Failure;
+use cluster_admin::plain::plain;
+
 use crate::cli::LockArgs;
-use crate::plain::plain;
 
 const UNAVAILABLE: u8 = 69;
 const LOST: u8 = 74;

@@ -9,6 +9,7 @@ use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
+use cluster_admin::failure::Failure;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigSet, Signal, kill, killpg};
 use nix::unistd::Pid;
@@ -16,7 +17,6 @@ use procfs::process::Stat;
 use tokio::time::{Instant, timeout};
 
 use super::exit::{cannot_run, code_of};
-use crate::Failure;
 use crate::cli::LockArgs;
 use descendants::Descendants;
 pub(crate) use watcher::delegate_to_watcher;

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::pin::pin;
 use std::time::Duration;
 
+use cluster_admin::failure::Failure;
 use futures_util::future::LocalBoxFuture;
 use http_body_util::BodyExt as _;
 use hyper::StatusCode;
@@ -16,7 +17,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::exit::LockError;
 use super::job::is_suspended;
-use crate::Failure;
 use crate::cli::LockArgs;
 use crate::client::ask::{AdminRequest, Streaming};
 use crate::client::roster::Leaders;

@@ -6,6 +6,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
+use cluster_admin::failure::Failure;
 use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -15,7 +16,6 @@ use tokio::signal::unix::{self, SignalKind};
 use tokio::time::timeout;
 
 use super::tree;
-use crate::Failure;
 
 /// A process can fork between the search and the signal, so both are repeated: for a second in all.
 const KILL_ROUNDS: usize = 100;

@@ -5,13 +5,13 @@ use std::ops::ControlFlow;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use cluster_admin::failure::Failure;
+use cluster_admin::signals::{HangUp, Stop};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
 use super::exit::{cannot_run, code_of};
-use crate::Failure;
 use crate::cli::LockArgs;
-use crate::signals::{HangUp, Stop};
 
 /// No signal tells of the end of a process group.
 const GROUP_POLL_INTERVAL: Duration = Duration::from_millis(10);
