@@ -56,6 +56,10 @@ pub enum Loss {
     InboxWaitsForEver,
     /// A queue holds a hundred messages, and handlers wait for room in it for ever.
     HandlersWaitToSend,
+    /// All lanes share the room of one queue, which goes to whoever fits first.
+    LanesShareRoom,
+    /// The handlers of items with keys stand still while a reply to their sender is written.
+    WritesStopHandlers,
 }
 
 impl Loss {

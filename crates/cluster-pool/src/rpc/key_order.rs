@@ -18,6 +18,13 @@ struct Queues<K> {
     numbers: u64,
 }
 
+impl<K: Ord + Clone> Queues<K> {
+    fn first_of(&mut self, key: &K) -> Option<&mut Option<Waker>> {
+        let ((found, _), waker) = self.positions.range_mut((key.clone(), 0)..).next()?;
+        (found == key).then_some(waker)
+    }
+}
+
 impl<K> Default for KeyOrder<K> {
     fn default() -> Self {
         Self(Arc::new(Mutex::new(Queues { positions: BTreeMap::new(), numbers: 0 })))
@@ -36,6 +43,22 @@ impl<K: Ord + Clone> KeyOrder<K> {
         let id = (key, queues.numbers);
         queues.positions.insert(id.clone(), None);
         Position { order: self.clone(), id }
+    }
+
+    /// Whether anybody is in the key's queue.
+    pub(crate) fn has(&self, key: &K) -> bool {
+        self.queues().first_of(key).is_some()
+    }
+
+    /// Makes the first in the key's queue check what it [waits for](Position::until).
+    pub(crate) fn wake_first(&self, key: &K) {
+        let waker = self.queues().first_of(key).and_then(Option::take);
+        waker.into_iter().for_each(Waker::wake);
+    }
+
+    pub(crate) fn wake_all(&self) {
+        let wakers: Vec<Waker> = self.queues().positions.values_mut().filter_map(Option::take).collect();
+        wakers.into_iter().for_each(Waker::wake);
     }
 
     /// The number of positions in all queues.
@@ -63,6 +86,18 @@ impl<K: Ord + Clone> Position<K> {
             Poll::Pending
         })
         .await;
+    }
+
+    /// Waits until it is the first, and then for a condition. Whoever changes that calls [`KeyOrder::wake_first`].
+    pub(crate) async fn until(&self, is_met: impl Fn() -> bool) {
+        self.first().await;
+        std::future::poll_fn(|cx| {
+            // Before the check, so that no change is missed.
+            self.order.queues().positions.insert(self.id.clone(), Some(cx.waker().clone()));
+            if is_met() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        self.order.queues().positions.insert(self.id.clone(), None);
     }
 }
 

@@ -137,10 +137,12 @@ impl Peer {
         if pool.has_loss(Loss::HandlersWaitToSend) {
             config.queue_len_max = 100;
         }
+        let mut bounds = config.bounds();
+        bounds.is_per_lane &= !pool.has_loss(Loss::LanesShareRoom);
         let inbox = router.join_inbox(&node);
         let state = State {
             addr,
-            queue: SendQueue::new(config.bounds()),
+            queue: SendQueue::new(bounds),
             flows: Flows::default(),
             course: Lifecycle::new(&config),
             metrics: PeerMetrics::default(),
@@ -156,8 +158,8 @@ impl Peer {
             origin: Moment::now(),
             state: Mutex::new(state),
             wake: Notify::new(),
-            room: Notify::new(),
-            lines: KeyOrder::default(),
+            lane_lines: KeyOrder::default(),
+            flow_lines: KeyOrder::default(),
             queued: Notify::new(),
             ended: Notify::new(),
             status: Latest::new(PeerState::Idle),

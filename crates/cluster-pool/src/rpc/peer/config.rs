@@ -29,7 +29,7 @@ pub struct PeerConfig {
     /// Default: `60s`. Range: above `0s`, up to `365d`.
     pub queue_age_max: Duration,
     /// What happens when the queue is full: old messages are dropped, the new one is rejected, or its sender waits
-    /// (backpressure).
+    /// (backpressure). With `wait`, each priority has the queue's limits to itself, and so have the items with keys.
     /// Default: `wait`. Range: `drop-oldest`, `refuse` or `wait`.
     pub overflow: Overflow,
     /// The largest body that is sent, and the largest reply that is read. To go above the default, also raise the
@@ -191,7 +191,12 @@ impl PeerConfig {
     }
 
     pub(super) const fn bounds(&self) -> Bounds {
-        Bounds { len_max: self.queue_len_max, bytes_max: self.queue_bytes_max, age_max: self.queue_age_max }
+        Bounds {
+            len_max: self.queue_len_max,
+            bytes_max: self.queue_bytes_max,
+            age_max: self.queue_age_max,
+            is_per_lane: matches!(self.overflow, Overflow::Wait),
+        }
     }
 }
 

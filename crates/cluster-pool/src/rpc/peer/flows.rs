@@ -40,7 +40,11 @@ struct Outstanding {
 
 /// The flows that have messages without an outcome.
 #[derive(Debug, Default)]
-pub(super) struct Flows(BTreeMap<Flow, Outstanding>);
+pub(super) struct Flows {
+    flows: BTreeMap<Flow, Outstanding>,
+    /// Since when no key has moved, while any has messages.
+    keys_moved_at: Option<Instant>,
+}
 
 fn weight_of(message: &Message) -> usize {
     message.body.len() + message.headers.size() + ITEM_OVERHEAD
@@ -52,53 +56,65 @@ fn channel_of(message: &Message) -> Option<Channel> {
 
 impl Flows {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.flows.is_empty()
     }
 
     /// If the message's key has too much outstanding for it: that many messages and bytes.
     pub(super) fn full(&self, message: &Message) -> Option<(usize, usize)> {
-        let flow = self.0.get(&Flow::Key(message.order_key?))?;
+        let flow = self.flows.get(&Flow::Key(message.order_key?))?;
         (flow.bytes + weight_of(message) > KEY_BYTES_MAX).then_some((flow.channels.len(), flow.bytes))
     }
 
     pub(super) fn add(&mut self, message: &Message, now: Instant) {
         let new = || Outstanding { channels: VecDeque::new(), bytes: 0, moved_at: now, jam: None };
-        let flow = self.0.entry(Flow::of(message)).or_insert_with(new);
+        let flow = self.flows.entry(Flow::of(message)).or_insert_with(new);
         flow.channels.push_back(channel_of(message));
         flow.bytes += weight_of(message);
+        if message.order_key.is_some() {
+            self.keys_moved_at.get_or_insert(now);
+        }
     }
 
     /// Notes an outcome. It is progress only if it comes from the receiver, at `answered_at`.
     pub(super) fn remove(&mut self, message: &Message, answered_at: Option<Instant>) {
-        let Some(flow) = self.0.get_mut(&Flow::of(message)) else { return };
+        let Some(flow) = self.flows.get_mut(&Flow::of(message)) else { return };
         let index = flow.channels.iter().position(|channel| *channel == channel_of(message));
         flow.channels.remove(index.unwrap_or(0));
         flow.bytes -= weight_of(message);
         flow.moved_at = answered_at.unwrap_or(flow.moved_at);
         flow.jam = flow.jam.and_then(|(jam, left)| Some((jam, left.checked_sub(1)?)));
         if flow.channels.is_empty() {
-            self.0.remove(&Flow::of(message));
+            self.flows.remove(&Flow::of(message));
+        }
+        if message.order_key.is_some() {
+            let has_keys = matches!(self.flows.last_key_value(), Some((Flow::Key(_), _)));
+            self.keys_moved_at = answered_at.or(self.keys_moved_at).filter(|_| has_keys);
         }
     }
 
     /// Declares a jam, which lasts until the messages that are outstanding now have their outcomes.
     pub(super) fn set_jam(&mut self, flow: Flow, jam: Jam) {
-        if let Some(flow) = self.0.get_mut(&flow).filter(|flow| flow.jam.is_none_or(|(known, _)| known < jam)) {
+        if let Some(flow) = self.flows.get_mut(&flow).filter(|flow| flow.jam.is_none_or(|(known, _)| known < jam)) {
             flow.jam = Some((jam, flow.channels.len()));
         }
     }
 
     pub(super) fn jam(&self, flow: Flow) -> Option<Jam> {
-        Some(self.0.get(&flow)?.jam?.0)
+        Some(self.flows.get(&flow)?.jam?.0)
     }
 
-    /// Since when a flow has not moved. An empty one waits for the others, with which it shares the queue.
+    pub(super) fn has(&self, flow: Flow) -> bool {
+        self.flows.contains_key(&flow)
+    }
+
+    /// Since when a flow has not moved. An empty key waits for the others, with which it shares its lane.
     pub(super) fn moved_at(&self, flow: Flow) -> Option<Instant> {
-        self.0.get(&flow).map(|flow| flow.moved_at).or_else(|| self.0.values().map(|flow| flow.moved_at).min())
+        let of_lane = self.keys_moved_at.filter(|_| matches!(flow, Flow::Key(_)));
+        self.flows.get(&flow).map(|flow| flow.moved_at).or(of_lane)
     }
 
     /// For each flow, the channel of its oldest message and since when it has not moved. Requests alone may be long polls.
     pub(super) fn heads(&self) -> impl Iterator<Item = (Channel, Instant)> {
-        self.0.values().filter_map(|flow| Some((*flow.channels.iter().flatten().next()?, flow.moved_at)))
+        self.flows.values().filter_map(|flow| Some((*flow.channels.iter().flatten().next()?, flow.moved_at)))
     }
 }

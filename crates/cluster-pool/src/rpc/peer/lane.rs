@@ -269,9 +269,9 @@ impl Lane {
     }
 
     fn settle(&mut self, number: u64, code: CloseCode) -> Option<(Waiting, CloseCode)> {
-        if let Some(writing) = self.writing.iter_mut().find(|writing| writing.number == number) {
+        if let Ok(at) = self.writing.binary_search_by_key(&number, |writing| writing.number) {
             // Refused because of its length, which the receiver reads first.
-            let waiting = writing.waiting.take()?;
+            let waiting = self.writing[at].waiting.take()?;
             self.in_flight_bytes -= waiting.message.body.len();
             return Some((waiting, code));
         }

@@ -21,8 +21,9 @@ pub enum Overflow {
     DropOldest,
     /// The message is rejected and handed back.
     Refuse,
-    /// The sender waits for room: first come, first served within a priority or key. A handler waits only while the
-    /// queue moves, and then uses [its reserve](crate::PeerConfig::queue_reserve_bytes).
+    /// The sender waits for room: first come, first served. Each priority has the queue's limits to itself, and so
+    /// have the items with keys. A handler waits only while the queue moves, and then uses
+    /// [its reserve](crate::PeerConfig::queue_reserve_bytes).
     #[default]
     Wait,
 }
@@ -76,13 +77,15 @@ pub(super) struct Bounds {
     pub(super) len_max: usize,
     pub(super) bytes_max: usize,
     pub(super) age_max: Duration,
+    /// Whether the limits apply to each lane, and not to all together.
+    pub(super) is_per_lane: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct SendQueue {
     bounds: Bounds,
     lanes: [VecDeque<Waiting>; LANES],
-    bytes: usize,
+    bytes: [usize; LANES],
     /// Nothing expires before this. Recomputed only once it has passed.
     earliest: Instant,
     turns: PriorityRotation,
@@ -95,7 +98,7 @@ impl SendQueue {
         Self {
             bounds,
             lanes: Default::default(),
-            bytes: 0,
+            bytes: [0; LANES],
             earliest: Instant::END,
             turns: PriorityRotation::default(),
             is_sorted: [true; LANES],
@@ -115,19 +118,26 @@ impl SendQueue {
         !self.lanes[lane].is_empty()
     }
 
-    pub(super) const fn bytes(&self) -> usize {
-        self.bytes
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.iter().sum()
     }
 
-    /// Whether a message fits. One that exceeds the byte limit by itself fits only into an empty queue.
+    /// The messages and bytes that count against the limits for a message of this lane.
+    pub(super) fn used(&self, lane: usize) -> (usize, usize) {
+        if self.bounds.is_per_lane { (self.lanes[lane].len(), self.bytes[lane]) } else { (self.len(), self.bytes()) }
+    }
+
+    /// Whether a message fits. One that exceeds the byte limit by itself fits only alone.
     pub(super) fn has_room_for(&self, message: &Message) -> bool {
-        self.is_empty()
-            || (self.len() < self.bounds.len_max && self.bytes + weight_of(message) <= self.bounds.bytes_max)
+        let (len, bytes) = self.used(message.lane());
+        len == 0 || (len < self.bounds.len_max && bytes + weight_of(message) <= self.bounds.bytes_max)
     }
 
-    /// Whether a message fits with so many bytes beyond the limits.
+    /// Whether a message fits if all lanes together may have so many bytes beyond their limits.
     pub(super) fn has_reserve_for(&self, message: &Message, reserve: usize) -> bool {
-        self.bytes + weight_of(message) <= self.bounds.bytes_max.saturating_add(reserve)
+        let mut bytes = self.bytes;
+        bytes[message.lane()] += weight_of(message);
+        bytes.iter().map(|bytes| bytes.saturating_sub(self.bounds.bytes_max)).sum::<usize>() <= reserve
     }
 
     /// Removes messages to make room for a new one: the oldest of the lowest priorities, none above its own. If that is
@@ -148,7 +158,7 @@ impl SendQueue {
                 }
                 return None;
             };
-            self.bytes -= oldest.weight();
+            self.bytes[oldest.message.lane()] -= oldest.weight();
             dropped.push(oldest);
         }
         let place = message.priority.index();
@@ -160,7 +170,7 @@ impl SendQueue {
     pub(super) fn push(&mut self, message: Message, outcome: Sender, now: Instant) {
         let age = message.time_to_live.map_or(self.bounds.age_max, |ttl| ttl.min(self.bounds.age_max));
         let waiting = Waiting { message, outcome, queued_at: now, expires_at: now + age, sent: None };
-        self.bytes += waiting.weight();
+        self.bytes[waiting.message.lane()] += waiting.weight();
         self.earliest = self.earliest.min(waiting.expires_at);
         let lane = waiting.message.lane();
         let last = self.lanes[lane].back();
@@ -171,7 +181,7 @@ impl SendQueue {
     /// Puts back a message that was taken but must be sent again: it is the next of its priority. (This may exceed the
     /// limits by the messages that lanes had taken.)
     pub(super) fn push_front(&mut self, waiting: Waiting) {
-        self.bytes += waiting.weight();
+        self.bytes[waiting.message.lane()] += waiting.weight();
         self.earliest = self.earliest.min(waiting.expires_at);
         let lane = &mut self.lanes[waiting.message.lane()];
         always!(sites::PUT_BACK_IN_ORDER, lane.front().is_none_or(|next| waiting.queued_at <= next.queued_at));
@@ -181,7 +191,7 @@ impl SendQueue {
 
     /// The planted bug: puts it at the end.
     pub(super) fn push_back_again(&mut self, waiting: Waiting) {
-        self.bytes += waiting.weight();
+        self.bytes[waiting.message.lane()] += waiting.weight();
         self.lanes[waiting.message.lane()].push_back(waiting);
     }
 
@@ -193,7 +203,7 @@ impl SendQueue {
         });
         let lane = self.turns.next(ready)?;
         let waiting = self.lanes[lane].pop_front()?;
-        self.bytes -= waiting.weight();
+        self.bytes[waiting.message.lane()] -= waiting.weight();
         Some(waiting)
     }
 
@@ -201,7 +211,7 @@ impl SendQueue {
     pub(super) fn pop_keyed(&mut self, is_ready: impl FnOnce(usize) -> bool) -> Option<Waiting> {
         let lane = &mut self.lanes[KEYED_LANE];
         lane.front().filter(|next| is_ready(next.message.body.len()))?;
-        lane.pop_front().inspect(|waiting| self.bytes -= waiting.weight())
+        lane.pop_front().inspect(|waiting| self.bytes[waiting.message.lane()] -= waiting.weight())
     }
 
     /// Removes all expired messages.
@@ -223,7 +233,9 @@ impl SendQueue {
             self.earliest = candidates.map(|waiting| waiting.expires_at).fold(self.earliest, Ord::min);
         }
         sometimes!(sites::EXPIRED_WAITING, !expired.is_empty());
-        self.bytes -= expired.iter().map(Waiting::weight).sum::<usize>();
+        for waiting in &expired {
+            self.bytes[waiting.message.lane()] -= waiting.weight();
+        }
         expired
     }
 
@@ -239,7 +251,7 @@ impl SendQueue {
 
     /// Removes all messages, in order.
     pub(super) fn drain(&mut self) -> Vec<Waiting> {
-        self.bytes = 0;
+        self.bytes = [0; LANES];
         self.lanes.iter_mut().flat_map(|lane| lane.drain(..)).collect()
     }
 }

@@ -1,7 +1,11 @@
 //! Puts messages into the queue of a peer.
+//!
+//! A sender that has to wait stands in the line of its flow, which keeps the order, and then in that of its lane, which
+//! hands out room in the order of asking. Only the first of a line is woken, so a burst costs linear time.
 
 use std::convert::Infallible;
 use std::pin::pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -11,12 +15,14 @@ use super::error::{RejectReason, Rejected};
 use super::flows::{Flow, Jam};
 use super::lifecycle::PeerState;
 use super::queue::Overflow;
+use super::shared::State;
 use crate::links::read_budget::STALL_TIMEOUT;
 use crate::messaging::packing;
 use crate::messaging::{Message, NotSent, Outcome, Priority, Ticket};
 use crate::planted::{Bug, Loss};
 use crate::rpc::anywhere::anywhere;
 use crate::rpc::context::{self, Work};
+use crate::rpc::key_order::Position;
 use crate::rpc::stalls::{REPORT_AFTER, StallKind};
 use crate::transport::LinkClass;
 
@@ -64,7 +70,7 @@ impl Peer {
         let jammed = pin!(self.jammed(flow));
         let mut jammed = pin!(anywhere(jammed));
         // First come, first served: a later caller must not take room that an earlier one has waited for.
-        let position = shared.lines.enter(flow);
+        let position = shared.flow_lines.enter(flow);
         let mut jam = tokio::select! {
             biased;
             () = position.first() => None,
@@ -76,22 +82,37 @@ impl Peer {
             position.first().await;
         }
         let (mut message, plain) = self.pack(make.await?);
+        let mut turn = None;
         loop {
-            let mut room = pin!(shared.room.notified());
-            room.as_mut().enable();
             message.time_to_live = deadline.map(|deadline| deadline - Instant::now()).or(message.time_to_live);
-            match self.enqueue(message, jam) {
+            match self.enqueue(message, turn.take(), jam) {
                 Err(Rejected { reason: RejectReason::Full { .. }, message: back, .. }) if waits && jam.is_none() => {
                     message = back;
                 }
                 outcome => return Ok(outcome.map_err(|rejected| self.hand_back(rejected, plain))),
             }
-            jam = tokio::select! {
+            tokio::select! {
                 biased;
-                jam = &mut jammed => Some(jam),
-                () = room => None,
-            };
+                found = &mut jammed => jam = Some(found),
+                first = self.room_for(&message, &position) => turn = Some(first),
+            }
         }
+    }
+
+    /// Waits for room in the message's key, and only then in its lane: a full key must not hold up the lane's line.
+    async fn room_for(&self, message: &Message, in_flow: &Position<Flow>) -> Position<usize> {
+        let shared = self.shared();
+        let is_closed_or = |has_room: fn(&State, &Message) -> bool| {
+            let state = shared.state();
+            state.course.state() == PeerState::Closed || has_room(&state, message)
+        };
+        let fits_key = || is_closed_or(|state, message| state.flows.full(message).is_none());
+        if !fits_key() {
+            in_flow.until(fits_key).await;
+        }
+        let in_lane = shared.lane_lines.enter(message.lane());
+        in_lane.until(|| is_closed_or(|state, message| state.queue.has_room_for(message))).await;
+        in_lane
     }
 
     /// Returns when the caller must stop waiting for a flow that does not move, because that may be waiting for it.
@@ -106,14 +127,19 @@ impl Peer {
         };
         // Any task may be what a stuck handler waits for, as an actor with a full mailbox is.
         let is_handler_stuck = || shared.router.stalls().iter().any(|stall| stall.kind == StallKind::IncomingMessages);
-        while shared.state().flows.jam(flow) < Some(jam) {
-            let is_still = shared.state().flows.moved_at(flow).is_some_and(|at| shared.now().since(at) >= timeout);
-            if is_still && (jam == Jam::Handlers || is_handler_stuck()) {
-                break;
+        loop {
+            let (known, moved_at, is_empty) = {
+                let flows = &shared.state().flows;
+                (flows.jam(flow), flows.moved_at(flow), !flows.has(flow))
+            };
+            let still_for = moved_at.map_or(Duration::ZERO, |at| shared.now().since(at));
+            if known >= Some(jam) || still_for >= timeout && (jam == Jam::Handlers || is_handler_stuck()) {
+                return jam;
             }
-            tokio::time::sleep(STALL_TIMEOUT.min(timeout / 4)).await;
+            // Nobody declares a jam in an empty flow, and there may be very many of them.
+            let quiet_for = if is_empty { timeout.saturating_sub(still_for) } else { Duration::ZERO };
+            tokio::time::sleep(STALL_TIMEOUT.min(timeout / 4).max(quiet_for)).await;
         }
-        jam
     }
 
     /// Like [`send`](Self::send), but never waits: with [`Overflow::Wait`] a full queue hands the message back.
@@ -122,7 +148,7 @@ impl Peer {
     /// As for [`send`](Self::send).
     pub fn try_send(&self, message: Message) -> Result<Ticket, Rejected> {
         let (message, plain) = self.pack(message);
-        self.enqueue(message, None).map_err(|rejected| self.hand_back(rejected, plain))
+        self.enqueue(message, None, None).map_err(|rejected| self.hand_back(rejected, plain))
     }
 
     /// The message, packed if the current link's receiver can unpack it, and its plain body in case it is handed back.
@@ -146,8 +172,13 @@ impl Peer {
         rejected
     }
 
-    /// In a jam, the message may use the reserve.
-    fn enqueue(&self, mut message: Message, jam: Option<Jam>) -> Result<Ticket, Rejected> {
+    /// `turn` is the first position in the lane's line, if the sender has waited. In a jam, the message may use the reserve.
+    fn enqueue(
+        &self,
+        mut message: Message,
+        turn: Option<Position<usize>>,
+        jam: Option<Jam>,
+    ) -> Result<Ticket, Rejected> {
         let shared = self.shared();
         context::trace_here(&mut message.headers);
         let reject = |reason, message| Err(Rejected { node: shared.node.clone(), reason, message });
@@ -155,16 +186,17 @@ impl Peer {
         if len > max {
             return reject(RejectReason::TooLong { len, max }, message);
         }
+        let overtakes = turn.is_none() && jam.is_none() && shared.lane_lines.has(&message.lane());
         let now = shared.now();
         let mut state = shared.state();
         let full_key = state.flows.full(&message);
-        let (len, bytes) = full_key.unwrap_or((state.queue.len(), state.queue.bytes()));
+        let (len, bytes) = full_key.unwrap_or_else(|| state.queue.used(message.lane()));
         let full = RejectReason::Full { len, bytes };
         if state.course.state() == PeerState::Closed {
             return reject(RejectReason::Closed, message);
         }
         let mut dropped = Vec::new();
-        if full_key.is_some() || !state.queue.has_room_for(&message) {
+        if overtakes || full_key.is_some() || !state.queue.has_room_for(&message) {
             let made = match (shared.config.overflow, jam) {
                 (_, Some(jam)) => {
                     state.flows.set_jam(Flow::of(&message), jam);

@@ -134,6 +134,7 @@ impl<'a> Session<'a> {
         let now = self.shared.now();
         let stamp = self.lease.clock().stamp(self.shared.origin + now.since_origin());
         let mut state = self.shared.state();
+        let queued = state.queue.len();
         let (mut without_lane, mut too_late) = (None, Vec::new());
         loop {
             let lanes = &self.lanes;
@@ -156,11 +157,14 @@ impl<'a> Session<'a> {
             if let Some(lane) = &mut self.lanes[index] {
                 let number = waiting.sent.map_or_else(|| state.next_number(index), |sent| sent.number);
                 lane.write(waiting, number, now, stamp);
-                self.used_at = Moment::now();
-                self.shared.room.notify_waiters();
             }
         }
+        let has_taken = state.queue.len() < queued;
         drop(state);
+        if has_taken {
+            self.used_at = Moment::now();
+            self.shared.offer_room();
+        }
         self.shared.end_all(too_late, Outcome::MaybeDelivered(Unknown::Restarted));
         if let (Some(index), None) = (without_lane, &self.opening) {
             self.open(index);

@@ -36,10 +36,10 @@ pub(super) struct Shared {
     pub(super) state: Mutex<State>,
     /// Notified when the driver has something to do.
     pub(super) wake: Notify,
-    /// Notified when there is room in the queue.
-    pub(super) room: Notify,
-    /// Senders that wait for room, by flow: the first of each watches the queue, the others wait behind it.
-    pub(super) lines: KeyOrder<Flow>,
+    /// Senders that are not queued yet, by flow. The first of each may wait for room in its key.
+    pub(super) flow_lines: KeyOrder<Flow>,
+    /// The firsts of flows that wait for room in the queue, by lane.
+    pub(super) lane_lines: KeyOrder<usize>,
     /// Notified when a message is queued and none was outstanding.
     pub(super) queued: Notify,
     /// Notified when a message has an outcome.
@@ -137,11 +137,21 @@ impl Shared {
             ended.iter().for_each(|waiting| metrics.note_outcome(waiting.known(outcome), took(waiting)));
         }
         for waiting in ended {
+            if let Some(key) = waiting.message.order_key {
+                self.flow_lines.wake_first(&Flow::Key(key));
+            }
             let outcome = waiting.known(outcome);
             waiting.outcome.resolve(outcome);
         }
-        self.room.notify_waiters();
+        self.offer_room();
         self.ended.notify_waiters();
+    }
+
+    /// Wakes the first sender of each lane, after messages have left the queue.
+    pub(super) fn offer_room(&self) {
+        for lane in 0..LANES {
+            self.lane_lines.wake_first(&lane);
+        }
     }
 
     /// Ends the messages that have expired.
@@ -169,6 +179,7 @@ impl Shared {
             self.router.leave_inbox(&self.node, &self.inbox);
         }
         self.wake.notify_one();
-        self.room.notify_waiters();
+        self.flow_lines.wake_all();
+        self.offer_room();
     }
 }

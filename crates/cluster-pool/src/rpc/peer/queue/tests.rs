@@ -13,7 +13,7 @@ fn message(priority: Priority, number: u16, len: usize) -> Message {
 }
 
 fn queue(len_max: usize, bytes_max: usize) -> SendQueue {
-    SendQueue::new(Bounds { len_max, bytes_max, age_max: Duration::from_secs(60) })
+    SendQueue::new(Bounds { len_max, bytes_max, age_max: Duration::from_secs(60), is_per_lane: false })
 }
 
 fn push(queue: &mut SendQueue, message: Message, now: Instant) {
@@ -86,6 +86,16 @@ fn each_expires_at_its_own_time_wherever_it_stands() {
     assert_eq!(queue.oldest(at(60)), Some(Duration::from_millis(60)));
     assert_eq!(numbers(&queue.expire(at(60_010))), [3, 1], "none is kept for longer than the queue keeps anything");
     assert_eq!((queue.len(), queue.bytes(), queue.next_expiry()), (0, 0, None));
+}
+
+#[test]
+fn lanes_with_room_of_their_own_share_one_reserve() {
+    let mut queue = SendQueue::new(Bounds { is_per_lane: true, ..queue(10, 1_000).bounds });
+    let weighing = |priority, weight| message(priority, 0, weight - ENTRY);
+    push(&mut queue, weighing(Priority::Low, 1_300), at(0));
+    push(&mut queue, weighing(Priority::High, 900), at(0));
+    assert_eq!([100, 101].map(|weight| queue.has_room_for(&weighing(Priority::High, weight))), [true, false]);
+    assert_eq!([300, 301].map(|weight| queue.has_reserve_for(&weighing(Priority::High, weight), 500)), [true, false]);
 }
 
 #[derive(Debug, Clone)]
