@@ -76,8 +76,9 @@ struct Inner {
     credit: Credit,
     clock: LinkClock,
     unread: Unread,
-    /// A planted bug.
+    /// Planted bugs.
     bug: Option<Bug>,
+    writes_stop_handlers: bool,
 }
 
 /// What a pool gives a new link.
@@ -85,6 +86,7 @@ pub(crate) struct Terms {
     pub(crate) winding_down: CancellationToken,
     pub(crate) credit: Credit,
     pub(crate) bug: Option<Bug>,
+    pub(crate) writes_stop_handlers: bool,
 }
 
 /// An authenticated connection to one life of a peer, after both hellos.
@@ -105,7 +107,7 @@ impl Link {
         remote: Hello,
         class: LinkClass,
         outbound: bool,
-        Terms { winding_down, credit, bug }: Terms,
+        Terms { winding_down, credit, bug, writes_stop_handlers }: Terms,
     ) -> Self {
         let (dead, active, idle) = (AtomicBool::new(false), AtomicUsize::new(0), Notify::new());
         let since = Moment::now();
@@ -132,6 +134,7 @@ impl Link {
             clock: LinkClock::new(since),
             unread: Unread::default(),
             bug,
+            writes_stop_handlers,
         }))
     }
 
@@ -199,6 +202,11 @@ impl Link {
     /// Whether both ends are members that limit requests by bytes, as they do from version 0.4 on.
     pub(crate) fn counts_bytes(&self) -> bool {
         self.0.remote.unpacks & COUNTS_BYTES != 0 && !self.0.remote.client && !self.0.credit.is_client
+    }
+
+    /// Whether that bug is planted.
+    pub(crate) fn writes_stop_handlers(&self) -> bool {
+        self.0.writes_stop_handlers
     }
 
     pub(crate) fn clock(&self) -> &LinkClock {

@@ -16,6 +16,7 @@ mod lanes;
 mod memory;
 mod ordering;
 mod read_ahead;
+mod reporting;
 mod requests;
 mod stats;
 mod streams;

@@ -2,7 +2,7 @@
 //! the link that they arrived on. If the sender repeats a message on the next link, it is recognised, and the sender
 //! learns the outcome that it missed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
@@ -17,7 +17,7 @@ use crate::transport::CloseCode;
 const ODD_MAX: usize = 1_024;
 
 /// Bytes of unreported reasons and replies, beyond which only the outcomes are kept.
-const DETAILS_MAX: usize = 32 << 20;
+pub(crate) const DETAILS_MAX: usize = 32 << 20;
 
 #[derive(Debug, Default)]
 struct State {
@@ -30,7 +30,7 @@ struct State {
     /// Some outcomes up to this number have been forgotten.
     forgotten: u64,
     /// The outcomes to report.
-    settled: Vec<(u64, CloseCode)>,
+    settled: VecDeque<(u64, CloseCode)>,
     /// The frames with their reasons and replies.
     details: BytesMut,
     /// The number of lanes so far. The latest one reports the outcomes.
@@ -49,7 +49,7 @@ impl State {
                 self.forgotten = self.forgotten.max(number);
             }
         }
-        self.settled.push((number, code));
+        self.settled.push_back((number, code));
     }
 }
 
@@ -59,6 +59,8 @@ pub(crate) struct Settling {
     /// Locked for a few lines at a time.
     state: Mutex<State>,
     some: Notify,
+    /// Notified when a lane has taken outcomes to report.
+    reported: Notify,
 }
 
 impl Settling {
@@ -78,7 +80,7 @@ impl Settling {
             // For the oldest messages, it is no longer known whether they were delivered.
             let otherwise = if number <= state.forgotten { CloseCode::FAILED } else { CloseCode::DONE };
             let code = state.odd.get(&number).copied().unwrap_or(otherwise);
-            state.settled.push((number, code));
+            state.settled.push_back((number, code));
             drop(state);
             self.some.notify_waiters();
         }
@@ -143,20 +145,47 @@ impl Settling {
         }
     }
 
+    /// Like [`explain`](Self::explain), but drops nothing: it waits until fewer than `ahead_max` bytes are unreported.
+    pub(crate) async fn explain_behind(&self, ahead_max: usize, number: u64, code: CloseCode, detail: &[u8]) {
+        self.when(
+            |state| state.details.len() < ahead_max,
+            |state| wire::keyed::detail(&mut state.details, number, code, detail),
+        )
+        .await;
+    }
+
+    /// Waits until fewer than `max` outcomes are unreported.
+    pub(crate) async fn unreported_below(&self, max: usize) {
+        self.when(|state| state.settled.len() < max, |_| {}).await;
+    }
+
+    async fn when(&self, has_room: impl Fn(&State) -> bool, change: impl FnOnce(&mut State)) {
+        loop {
+            let reported = self.reported.notified();
+            {
+                let mut state = self.state();
+                if has_room(&state) {
+                    return change(&mut state);
+                }
+            }
+            reported.await;
+        }
+    }
+
     /// Takes up to `max` outcomes to report. Returns their number, and the frames to write.
     pub(crate) fn report(&self, max: usize) -> (usize, Bytes) {
         // The outcomes first, so that none is taken without its detail.
         let settled = self.take(max);
         let mut frames = std::mem::take(&mut self.state().details);
         frames.extend_from_slice(&wire::settled(&settled));
+        self.reported.notify_waiters();
         (settled.len(), frames.freeze())
     }
 
     fn take(&self, max: usize) -> Vec<(u64, CloseCode)> {
         let settled = &mut self.state().settled;
         let taken = settled.len().min(max);
-        let rest = settled.split_off(taken);
-        std::mem::replace(settled, rest)
+        settled.drain(..taken).collect()
     }
 }
 
@@ -198,6 +227,11 @@ impl Handling<'_> {
     /// Leaves the outcome to whoever has the message now.
     pub(crate) const fn pass_on(self) {
         std::mem::forget(self);
+    }
+
+    /// For a message whose detail has been recorded.
+    pub(crate) fn explained(mut self, code: CloseCode) {
+        self.code = code;
     }
 
     /// Without a detail, the message was taken.

@@ -200,7 +200,12 @@ impl Shared {
         let is_client = self.hello.read().unwrap_or_else(PoisonError::into_inner).client;
         let credit = Credit::new(self.config.open_streams_max, is_client);
         let parent = if outbound && self.winding_down.is_cancelled() { &self.closing } else { &self.winding_down };
-        Terms { winding_down: parent.child_token(), credit, bug: self.config.planted() }
+        Terms {
+            winding_down: parent.child_token(),
+            credit,
+            bug: self.config.planted(),
+            writes_stop_handlers: self.config.has_loss(Loss::WritesStopHandlers),
+        }
     }
 
     /// The class whose settings the transport applies to a connection.

@@ -2,25 +2,29 @@
 //! and are handled concurrently from there.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 
 use bytes::Bytes;
 use cluster_types::envelope::EnvelopeError;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
 use super::answering::Answer;
-use super::lanes::ACK_BATCH_MAX;
-use super::memory::NO_MEMORY;
+use super::memory::{HeldReply, NO_MEMORY};
+use super::reporting::Reporter;
 use super::{Router, add, refusal, unpacking};
 use crate::links::frame::{FrameBuffer, FrameError};
 use crate::links::link::{Link, LinkStream};
 use crate::links::messaging::wire::keyed::{Item, read_item};
 use crate::links::messaging::{Arrived, Detail, KEYED_LANE, Received, Settling, wire};
 use crate::links::read_budget::{Reservation, Share};
-use crate::transport::CloseCode;
+use crate::transport::{CloseCode, RecvHalf};
+
+/// Unreported outcomes at which nothing more is read: twice the window of a sender that reads them.
+const UNREPORTED_MAX: usize = 1 << 16;
 
 pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, reader: FrameBuffer, series: u64) {
     let turn = tokio::select! {
@@ -29,7 +33,8 @@ pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, 
         turn = router.0.turns.take(link, KEYED_LANE, series) => turn,
     };
     let settling = Arc::clone(&turn.settling);
-    let receiver = Receiver { router, link, settling: &settling };
+    let reporter = Reporter::begin(&settling);
+    let receiver = Receiver { router, link, settling: &settling, reporter: &reporter };
     let mut lane = Lane { receiver, reader, number: 0, running: FuturesUnordered::new() };
     match lane.run(&mut stream).await {
         Ok(()) => stream.send.finish(),
@@ -54,26 +59,31 @@ struct Lane<'a> {
 
 impl Lane<'_> {
     async fn run(&mut self, LinkStream { send, recv }: &mut LinkStream) -> Result<(), FrameError> {
-        let Receiver { router, link, settling } = self.receiver;
-        let generation = settling.begin_lane();
+        let Receiver { link, reporter, .. } = self.receiver;
+        let mut reading = pin!(self.read_and_handle(&mut **recv));
+        let reading = std::future::poll_fn(|cx| {
+            if link.writes_stop_handlers() && reporter.is_writing() { Poll::Pending } else { reading.as_mut().poll(cx) }
+        });
+        tokio::select! {
+            biased;
+            _over = link.closed() => Err(io::Error::from(io::ErrorKind::NotConnected).into()),
+            written = reporter.run(link, &mut **send) => Ok(written?),
+            read = reading => read,
+        }
+    }
+
+    async fn read_and_handle(&mut self, recv: &mut dyn RecvHalf) -> Result<(), FrameError> {
+        let Receiver { router, link, settling, .. } = self.receiver;
         let room = Some(router.0.room.of(link, Share::Keyed));
-        let mut closed = std::pin::pin!(link.closed());
-        let mut sent_go_away = false;
         loop {
+            let frame = async {
+                settling.unreported_below(UNREPORTED_MAX).await;
+                self.reader.next(recv, router.frame_len_max(), room).await
+            };
             tokio::select! {
                 biased;
-                _over = &mut closed => return Err(io::Error::from(io::ErrorKind::NotConnected).into()),
-                // Before the handlers, so that replies do not pile up.
-                is_latest = settling.some(generation) => match is_latest {
-                    true => send.write_all(&settling.report(ACK_BATCH_MAX).1).await?,
-                    false => return Ok(()),
-                },
-                () = link.winding_down(), if !sent_go_away => {
-                    sent_go_away = true;
-                    send.write_all(&wire::go_away()).await?;
-                }
                 Some(()) = self.running.next() => tokio::task::coop::consume_budget().await,
-                frame = self.reader.next(&mut **recv, router.frame_len_max(), room) => match frame {
+                frame = frame => match frame {
                     Ok(Some((kind, body))) => self.handle_frame(kind, body)?,
                     Ok(None) => return Ok(()),
                     Err(FrameError::Envelope(EnvelopeError::TooLong { .. })) => {
@@ -113,7 +123,7 @@ impl Lane<'_> {
     }
 
     fn accept(&mut self, item: Item, held: Option<Reservation>) -> Result<(), FrameError> {
-        let receiver @ Receiver { router, link, settling } = self.receiver;
+        let receiver @ Receiver { router, link, settling, reporter } = self.receiver;
         let len = if item.is_packed { unpacking::len_of(&item.body)? } else { item.body.len() };
         if len > router.0.room.limits.message_len_max {
             self.refuse(CloseCode::TOO_LARGE, TOO_LONG);
@@ -132,10 +142,15 @@ impl Lane<'_> {
             let _memory = memory;
             position.first().await;
             // Boxed, so that the items which wait stay small.
-            match Box::pin(receiver.handle(item, number, due, held)).await {
-                Some(detail) => handling.ended(detail),
-                None => handling.pass_on(),
-            }
+            Box::pin(async move {
+                let handled = receiver.handle(item, number, due, held).await;
+                drop(position);
+                match handled {
+                    Some((detail, _unsent)) => reporter.settle(handling, number, detail).await,
+                    None => handling.pass_on(),
+                }
+            })
+            .await;
         }));
         Ok(())
     }
@@ -148,30 +163,41 @@ struct Receiver<'a> {
     router: &'a Router,
     link: &'a Link,
     settling: &'a Arc<Settling>,
+    reporter: &'a Reporter<'a>,
 }
 
-impl Receiver<'_> {
+impl<'a> Receiver<'a> {
     /// Returns `None` if the item is in the inbox, which settles it.
-    async fn handle(self, item: Item, number: u64, due: Instant, mut held: Option<Reservation>) -> Option<Detail> {
-        let Self { router, link, settling } = self;
+    async fn handle(
+        self,
+        item: Item,
+        number: u64,
+        due: Instant,
+        mut held: Option<Reservation>,
+    ) -> Option<(Detail, HeldReply<'a>)> {
+        let Self { router, link, settling, .. } = self;
         let Item { channel, priority, deadline_ms, headers, mut body, .. } = item;
         if item.is_packed {
             (body, held) = match unpacking::unpack(router.0.unpacked.of(link, Share::Keyed), body, held).await {
                 Ok(unpacked) => unpacked,
-                Err(error) => return Some(refusal(CloseCode::MISMATCH, &error.to_string())),
+                Err(error) => return Some((refusal(CloseCode::MISMATCH, &error.to_string()), None)),
             };
         }
         if deadline_ms > 0 {
             let asked = wire::Asked { channel, deadline_ms, headers, body };
-            return Some(detail_of(router.answer_on(link, asked, due, due).await, item.reply_len_max as usize));
+            let mut answer = router.answer_on(link, asked, due, due).await;
+            let unsent = router.hold_reply(link, channel, &mut answer);
+            return Some((detail_of(answer, item.reply_len_max as usize), unsent));
         }
         let context = router.context(link, channel, headers.clone(), None);
         let received = Received { channel, headers, body, priority, life: link.life() };
         let Some(inbox) = router.inbox(link).filter(|_| !router.0.messages.takes(channel, &received.headers)) else {
-            return Some(router.take(&context, received).await);
+            return Some((router.take(&context, received).await, None));
         };
         let put = inbox.put(Arrived { received, number, settling: Arc::clone(settling), _held: held }).await;
-        put.inspect(|()| add(&router.0.counters.messages)).err().map(|_back| router.unserved(link.node(), channel))
+        put.inspect(|()| add(&router.0.counters.messages))
+            .err()
+            .map(|_back| (router.unserved(link.node(), channel), None))
     }
 }
 

@@ -41,7 +41,18 @@ pub(super) async fn serve(
     let place = settling.begin_lane();
     // Reports are small, and senders keep their messages until they get them.
     stream.send.set_priority(StreamPriority::High);
-    let lane = Serving { router, link, stream, reader, priority, settling, place, number: 0, unreported: 0 };
+    let lane = Serving {
+        router,
+        link,
+        stream,
+        reader,
+        priority,
+        settling,
+        place,
+        number: 0,
+        unreported: 0,
+        unwritten: Bytes::new(),
+    };
     lane.run().await;
 }
 
@@ -58,6 +69,8 @@ struct Serving<'a> {
     number: u64,
     /// Messages whose outcome has not been reported yet.
     unreported: u64,
+    /// The rest of a report whose writing was interrupted.
+    unwritten: Bytes,
 }
 
 impl Serving<'_> {
@@ -188,17 +201,11 @@ impl Serving<'_> {
             let (router, settling) = (self.router, Arc::clone(&self.settling));
             let context = router.context(self.link, channel, received.headers.clone(), None);
             let handling = settling.handle(number);
-            let mut taken = pin!(router.take(&context, received));
-            let mut can_write = true;
-            let detail = loop {
-                tokio::select! {
-                    biased;
-                    detail = &mut taken => break detail,
-                    // The handler may be waiting for a caller that waits for the outcome of an earlier message.
-                    settles_here = settling.some(self.place), if can_write => {
-                        can_write = settles_here && self.write_settled().await.is_ok();
-                    }
-                }
+            let detail = tokio::select! {
+                biased;
+                detail = router.take(&context, received) => detail,
+                // The handler may be waiting for a caller that waits for the outcome of an earlier message.
+                never = self.keep_reporting() => match never {},
             };
             handling.ended(detail);
             return Ok(());
@@ -245,11 +252,19 @@ impl Serving<'_> {
         self.settling.handle(arrived.number).ended(self.router.unserved(self.link.node(), arrived.received.channel));
     }
 
+    /// May be dropped in the middle of a report, if another outcome follows.
+    async fn keep_reporting(&mut self) -> std::convert::Infallible {
+        while self.settling.some(self.place).await && self.write_settled().await.is_ok() {}
+        std::future::pending().await
+    }
+
     async fn write_settled(&mut self) -> std::io::Result<()> {
+        self.stream.send.write_all_buf(&mut self.unwritten).await?;
         let (reported, frames) = self.settling.report(ACK_BATCH_MAX);
         // Some may belong to an earlier link.
         self.unreported = self.unreported.saturating_sub(reported as u64);
-        self.stream.send.write_all(&frames).await
+        self.unwritten = frames;
+        self.stream.send.write_all_buf(&mut self.unwritten).await
     }
 }
 
