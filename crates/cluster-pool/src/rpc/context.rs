@@ -54,6 +54,8 @@ struct Inner {
     deadline: Option<Moment>,
     /// Whether the calls that the handler makes may go on after the deadline.
     is_detached: AtomicBool,
+    /// Whether it holds room in the node's queue to itself.
+    is_queued_here: AtomicBool,
     owner: Owner,
     /// Locked for a single look.
     end: Mutex<End>,
@@ -75,7 +77,18 @@ impl Context {
     ) -> Self {
         let (node, owner, end) = (node.clone(), owner.clone(), Mutex::new(End::NotYet(None)));
         let is_detached = AtomicBool::new(false);
-        Self(Arc::new(Inner { work: OnceLock::new(), node, from, channel, headers, deadline, is_detached, owner, end }))
+        Self(Arc::new(Inner {
+            work: OnceLock::new(),
+            node,
+            from,
+            channel,
+            headers,
+            deadline,
+            is_detached,
+            is_queued_here: AtomicBool::new(false),
+            owner,
+            end,
+        }))
     }
 
     /// The sender, by its certificate.
@@ -177,6 +190,14 @@ impl Context {
 
     fn inherited_deadline(&self) -> Option<Moment> {
         if self.0.is_detached.load(Ordering::Relaxed) { None } else { self.0.deadline }
+    }
+
+    pub(crate) fn note_queued_here(&self) {
+        self.0.is_queued_here.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_queued_here(&self) -> bool {
+        self.0.is_queued_here.load(Ordering::Relaxed)
     }
 
     /// Marks the handler as begun, and as over when the result is dropped.

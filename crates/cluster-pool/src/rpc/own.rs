@@ -5,29 +5,34 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use cluster_types::{Life, NodeId};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::anywhere::anywhere;
-use crate::context::{self, Context, Work};
+use crate::context::{self, Context};
 use crate::deadline::after;
 use crate::link::LinkStream;
 use crate::links::read_budget::ITEM_OVERHEAD;
-use crate::messaging::{Channel, Headers, Message, OrderKey, Outcome, Received, Request, Sender, Ticket};
+use crate::messaging::{
+    Channel, Headers, KEYED_LANE, LANES, Message, NotSent, OrderKey, Outcome, Received, Request, Sender, Ticket,
+};
 use crate::peer::exchange::{refused, unserved};
 use crate::peer::{PeerError, RejectReason, Rejected, Reply};
+use crate::router::placement::{RUNTIME_ENDED, has_threads, in_task};
 use crate::router::{Answer, Router};
 use crate::rpc::key_order::{KEY_BYTES_MAX, KeyOrder, Position};
 use crate::rpc::limiter::{Limiter, Permit};
 use crate::rpc::stalls::REPORT_AFTER;
+use crate::starts::Starts;
 use crate::transport::{CloseCode, pipe};
 
-/// Bytes of messages that may wait; after that their senders do. Handlers have as much again, and do not wait.
+/// Bytes that may wait in each lane; after that their senders do. Handlers have a reserve of as much, and do not wait.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
 /// The most streams that may wait for their handlers; after that their callers do.
@@ -43,11 +48,10 @@ pub struct Own {
     node: Arc<NodeId>,
     life: Life,
     messages: mpsc::Sender<Queued>,
-    room: Arc<Limiter>,
+    rooms: [Arc<Limiter>; LANES],
     reserve: Arc<Limiter>,
     keys: Arc<Mutex<KeyLimits>>,
-    /// Messages without a key are one queue.
-    order: KeyOrder<Option<OrderKey>>,
+    order: KeyOrder<Flow>,
     /// All messages that are not handled yet.
     unhandled: KeyOrder<()>,
     streams: mpsc::Sender<Opened>,
@@ -56,6 +60,9 @@ pub struct Own {
     /// Cancelled when open streams are to end soon.
     winding_down: CancellationToken,
 }
+
+/// What is handled in order: the items of one lane, and of one key if they have any.
+type Flow = (usize, Option<OrderKey>);
 
 /// A stream on its way to its handler.
 type Opened = (Context, LinkStream, TaskTrackerToken);
@@ -80,32 +87,55 @@ impl KeyLimits {
     }
 }
 
-/// A message on its way to its handler.
+/// A message, or a request with a key, on its way to its handler.
 #[derive(Debug)]
 struct Queued {
     context: Context,
-    received: Received,
-    outcome: Sender,
-    position: Position<Option<OrderKey>>,
+    item: Item,
+    expires_at: Option<Instant>,
+    position: Position<Flow>,
     permits: Vec<Permit>,
     _unhandled: Position<()>,
 }
 
+#[derive(Debug)]
+enum Item {
+    Message(Received, Sender),
+    Request(Bytes, oneshot::Sender<Answer>),
+}
+
 impl Queued {
-    async fn handle(mut self, router: &Router) {
-        self.position.first().await;
-        let life = self.received.life;
-        // Boxed, so that the messages which wait stay small.
-        self.outcome.detail = Box::pin(router.take(&self.context, self.received)).await;
-        let code = self.outcome.detail.as_ref().map_or(CloseCode::DONE, |detail| detail.0);
-        self.outcome.resolve(Outcome::of(code, life));
+    async fn handle(self, router: &Router, starts: &Starts) {
+        let first = self.position.first();
+        let is_in_time = match self.expires_at {
+            Some(at) => tokio::time::timeout_at(at, first).await.is_ok() && Instant::now() < at,
+            None => {
+                first.await;
+                true
+            }
+        };
+        // The handlers are boxed, so that the items which wait stay small. A caller may have gone.
+        match self.item {
+            Item::Message(_, outcome) if !is_in_time => return outcome.resolve(Outcome::NotSent(NotSent::Expired)),
+            Item::Request(_, caller) if !is_in_time => return drop(caller.send(Answer::Late)),
+            Item::Message(received, mut outcome) => {
+                let life = received.life;
+                outcome.detail = Box::pin(router.take(&self.context, received, Some(starts))).await;
+                let code = outcome.detail.as_ref().map_or(CloseCode::DONE, |detail| detail.0);
+                outcome.resolve(Outcome::of(code, life));
+            }
+            Item::Request(body, caller) => {
+                let answer = Box::pin(router.handle(&self.context, body, Instant::now(), Some(starts))).await;
+                drop(caller.send(answer));
+            }
+        }
         self.permits.into_iter().for_each(Permit::succeed);
     }
 }
 
 impl Own {
-    /// Creates it for a node and its router. The returned future handles messages one after the other, and streams
-    /// concurrently. It ends when the last clone is dropped, and open streams end with it.
+    /// Creates it for a node and its router. The returned future handles messages, requests with keys and
+    /// streams. It ends when the last clone is dropped, and open streams end with it.
     pub fn new(router: &Router, node: NodeId, life: Life) -> (Self, impl Future<Output = ()> + Send + 'static) {
         // The limiters bound it.
         let (messages, queued) = mpsc::channel(Semaphore::MAX_PERMITS);
@@ -115,7 +145,7 @@ impl Own {
             node: Arc::new(node),
             life,
             messages,
-            room: Limiter::new(QUEUE_BYTES_MAX),
+            rooms: std::array::from_fn(|_| Limiter::new(QUEUE_BYTES_MAX)),
             reserve: Limiter::new(QUEUE_BYTES_MAX),
             keys: Arc::default(),
             order: KeyOrder::default(),
@@ -157,13 +187,13 @@ impl Own {
         self.open.reopen();
     }
 
-    /// Like [`Peer::call`](crate::Peer::call), but the handler runs in the caller's task.
+    /// Like [`Peer::call`](crate::Peer::call). Without a key, the handler runs on the caller's runtime.
     ///
     /// # Errors
     /// As for [`Peer::call`](crate::Peer::call), except the errors of a link.
     ///
     /// # Cancel safety
-    /// Safe: the handler is dropped.
+    /// Safe: the handler is dropped, unless the request has a key and has been queued.
     pub async fn call(&self, mut request: Request) -> Result<Reply, PeerError> {
         let (len, max) = (request.body.len(), self.router.room().limits.message_len_max);
         if len > max {
@@ -174,15 +204,12 @@ impl Own {
         let channel = request.channel;
         let context = self.context(channel, request.headers, Some(deadline));
         let answer = async {
-            let position = request.order_key.map(|key| self.order.enter(Some(key)));
-            if let Some(position) = &position
-                && tokio::time::timeout_at(deadline, position.first()).await.is_err()
-            {
-                return Answer::Late;
+            match request.order_key {
+                Some(key) => Box::pin(self.call_in_order(key, context, request.body, deadline)).await,
+                None => Ok(self.router.handle(&context, request.body, Instant::now(), None).await),
             }
-            self.router.handle(&context, request.body, Instant::now()).await
         };
-        match anywhere(pin!(answer)).await {
+        match anywhere(pin!(answer)).await? {
             Answer::Reply(body) => Ok(Reply { life: self.life, body }),
             Answer::Refusal(code, words) => Err(refused(&self.node, code, words)),
             Answer::Nobody => Err(unserved(NodeId::clone(&self.node), channel)),
@@ -190,8 +217,47 @@ impl Own {
         }
     }
 
-    /// Like [`Peer::send`](crate::Peer::send). The messages without a key that a node sends to itself are handled one
-    /// after the other, in order. 32 MiB may wait, each counting 1 KiB more, and as much again from message handlers.
+    async fn call_in_order(
+        &self,
+        key: OrderKey,
+        context: Context,
+        body: Bytes,
+        deadline: Instant,
+    ) -> Result<Answer, PeerError> {
+        let flow = (KEYED_LANE, Some(key));
+        let permits = self.permits(flow, body.len() + context.headers().size());
+        let Ok(Some(permits)) = tokio::time::timeout_at(deadline, permits).await else {
+            return Ok(Answer::Refusal(CloseCode::OVERLOADED, "its queue had no room in time".to_owned()));
+        };
+        let slot =
+            self.messages.try_reserve().map_err(|_ended| PeerError::Closed { node: NodeId::clone(&self.node) })?;
+        let (caller, answer) = oneshot::channel();
+        slot.send(self.queued(flow, context, Item::Request(body, caller), Some(deadline), permits));
+        let answer = tokio::time::timeout_at(deadline, answer).await.unwrap_or(Ok(Answer::Late));
+        Ok(answer.unwrap_or_else(|_dropped| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned())))
+    }
+
+    fn queued(
+        &self,
+        flow: Flow,
+        context: Context,
+        item: Item,
+        expires_at: Option<Instant>,
+        permits: Vec<Permit>,
+    ) -> Queued {
+        context.note_queued_here();
+        Queued {
+            context,
+            item,
+            expires_at,
+            position: self.order.enter(flow),
+            permits,
+            _unhandled: self.unhandled.enter(()),
+        }
+    }
+
+    /// Like [`Peer::send`](crate::Peer::send), with the same order. 32 MiB may wait for each priority and for the items
+    /// with keys, each counting 1 KiB more, and another 32 MiB from their handlers.
     ///
     /// # Errors
     /// The message is too long, the node has ended, or the queue is full and cannot move. It is handed back.
@@ -205,25 +271,26 @@ impl Own {
             return Err(reject(RejectReason::TooLong { len, max }, message));
         }
         context::trace_here(&mut message.headers);
-        let Some(permits) = self.permits(message.order_key, len + message.headers.size() + ITEM_OVERHEAD).await else {
-            let bytes = self.room.in_use() + self.reserve.in_use();
+        let flow = (message.lane(), message.order_key);
+        let Some(permits) = self.permits(flow, len + message.headers.size()).await else {
+            let bytes = self.rooms[message.lane()].in_use() + self.reserve.in_use();
             return Err(reject(RejectReason::Full { len: self.unhandled.len(), bytes }, message));
         };
         let Ok(slot) = self.messages.reserve().await else { return Err(reject(RejectReason::Closed, message)) };
-        let position = self.order.enter(message.order_key);
+        let expires_at = message.time_to_live.map(|ttl| after(Instant::now(), ttl));
         let Message { channel, headers, body, priority, .. } = message;
         let context = self.context(channel, headers.clone(), None);
         let received = Received { channel, headers, body, priority, life: self.life };
         let (outcome, ticket) = Ticket::new();
-        slot.send(Queued { context, received, outcome, position, permits, _unhandled: self.unhandled.enter(()) });
+        slot.send(self.queued(flow, context, Item::Message(received, outcome), expires_at, permits));
         Ok(ticket)
     }
 
-    async fn permits(&self, key: Option<OrderKey>, weight: usize) -> Option<Vec<Permit>> {
+    async fn permits(&self, (lane, key): Flow, len: usize) -> Option<Vec<Permit>> {
+        let weight = len + ITEM_OVERHEAD;
         let of_key = key.map(|key| self.keys.lock().unwrap_or_else(PoisonError::into_inner).of(key));
-        let limiters = of_key.iter().chain([&self.room]);
-        let is_own = || Context::current().is_some_and(|context| context.link().is_none());
-        if context::work_here() == Some(Work::Message) && is_own() {
+        let limiters = of_key.iter().chain([&self.rooms[lane]]);
+        if Context::current().is_some_and(|context| context.is_queued_here()) {
             // The queue waits for this handler.
             let at_once: Option<Vec<Permit>> = limiters.map(|limiter| limiter.try_acquire(weight)).collect();
             return at_once.or_else(|| Some(vec![self.reserve.try_acquire(weight)?]));
@@ -267,12 +334,13 @@ impl Own {
 
 /// Handles each message in its turn, until no more can be sent.
 async fn serve_messages(router: Router, mut queued: mpsc::Receiver<Queued>) {
+    let starts = Starts::default();
     let mut running = FuturesUnordered::new();
     loop {
         tokio::select! {
             biased;
             Some(()) = running.next() => tokio::task::coop::consume_budget().await,
-            Some(next) = queued.recv() => running.push(next.handle(&router)),
+            Some(next) = queued.recv() => running.push(next.handle(&router, &starts)),
             else => return,
         }
     }
@@ -287,10 +355,13 @@ async fn serve_streams(router: Router, mut opened: mpsc::Receiver<Opened>) {
             Some(()) = served.next() => {}
             next = opened.recv(), if served.len() < STREAMS_MAX => {
                 let Some((context, stream, open)) = next else { return };
-                let router = &router;
-                served.push(async move {
+                let router = router.clone();
+                let handling = Box::pin(async move {
                     router.handle_stream(&context, stream).await;
                     drop(open);
+                });
+                served.push(async {
+                    if has_threads() { in_task(None, handling).await.unwrap_or_default() } else { handling.await }
                 });
             }
         }

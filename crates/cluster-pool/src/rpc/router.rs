@@ -15,6 +15,7 @@ mod keyed;
 mod lanes;
 mod memory;
 mod ordering;
+pub(crate) mod placement;
 mod read_ahead;
 mod reporting;
 mod requests;
@@ -44,6 +45,7 @@ pub use handlers::{
 #[cfg(feature = "mock")]
 pub use handlers::{MockMessageHandler, MockRequestHandler, MockStreamHandler};
 use memory::Memory;
+use placement::{Placement, RUNTIME_ENDED, in_task};
 use table::Handlers;
 pub use table::{ADMIN_HEADER, ChannelTaken};
 
@@ -58,6 +60,7 @@ use crate::rpc::stalls::REPORT_AFTER;
 pub use crate::rpc::stalls::{Stall, StallKind};
 use crate::spans;
 use crate::spawn::Spawner;
+use crate::starts::Starts;
 use crate::transport::CloseCode;
 pub use stats::RouterStats;
 use stats::{Counters, add};
@@ -74,11 +77,18 @@ struct Requests {
     handler: Arc<dyn RequestHandler>,
     /// Permits for the requests handled at once. More wait, and so do their requesters.
     limit: Option<Arc<Limiter>>,
+    placement: Placement,
+}
+
+#[derive(Debug)]
+struct Messages {
+    handler: Arc<dyn MessageHandler>,
+    placement: Placement,
 }
 
 #[derive(Debug, Default)]
 struct Table {
-    messages: Handlers<dyn MessageHandler>,
+    messages: Handlers<Messages>,
     requests: Handlers<Requests>,
     streams: Handlers<dyn StreamHandler>,
     /// Where handlers run, if not in the links' own tasks.
@@ -120,13 +130,11 @@ impl Router {
     /// # Errors
     /// The channel already has a handler for messages.
     pub fn on_message(&self, channel: Channel, handler: Arc<dyn MessageHandler>) -> Result<(), ChannelTaken> {
-        self.0.messages.add(
-            channel,
-            match &self.0.elsewhere {
-                Some(there) => Arc::new(Elsewhere::new(handler, Arc::clone(there))),
-                None => handler,
-            },
-        )
+        let handler = match &self.0.elsewhere {
+            Some(there) => Arc::new(Elsewhere::new(handler, Arc::clone(there))),
+            None => handler,
+        };
+        self.0.messages.add(channel, Arc::new(Messages { handler, placement: Placement::new() }))
     }
 
     /// Handles a channel's requests from now on, as many at once as fit into [memory](crate::ReadLimits).
@@ -153,9 +161,8 @@ impl Router {
             Some(there) => Arc::new(Elsewhere::new(handler, Arc::clone(there))),
             None => handler,
         };
-        self.0
-            .requests
-            .add(channel, Arc::new(Requests { handler, limit: (at_once != UNLIMITED).then(|| Limiter::new(at_once)) }))
+        let limit = (at_once != UNLIMITED).then(|| Limiter::new(at_once));
+        self.0.requests.add(channel, Arc::new(Requests { handler, limit, placement: Placement::new() }))
     }
 
     /// Handles a channel's streams from now on.
@@ -274,15 +281,28 @@ impl Router {
         Context::new((own, Origin::Own(winding_down.clone())), channel, headers, deadline, &self.1)
     }
 
-    /// Passes a message to its handler. Returns why it was not taken, if so.
-    pub(crate) async fn take(&self, context: &Context, received: Received) -> Detail {
-        let Some(handler) = self.0.messages.get(context.channel(), context.headers()) else {
+    /// Passes a message to its handler. Returns why it was not taken, if so. A caller whose task runs other handlers
+    /// too passes its `starts`.
+    pub(crate) async fn take(&self, context: &Context, received: Received, starts: Option<&Starts>) -> Detail {
+        let Some(messages) = self.0.messages.get(context.channel(), context.headers()) else {
             return self.unserved(context.node(), context.channel());
         };
+        let Some(starts) = starts.filter(|_| messages.placement.takes_task()) else {
+            return self.take_here(&messages, context, received).await;
+        };
+        let start = starts.acquire().await;
+        let router = self.clone();
+        let context = context.clone();
+        let taking = Box::pin(async move { router.take_here(&messages, &context, received).await });
+        in_task(Some(start), taking).await.unwrap_or_else(|| refusal(CloseCode::FAILED, RUNTIME_ENDED))
+    }
+
+    async fn take_here(&self, messages: &Messages, context: &Context, received: Received) -> Detail {
+        let Messages { handler, placement } = messages;
         add(&self.0.counters.messages);
         let handled = tokio::select! {
             biased;
-            handled = self.guarded(context, Work::Message, handler.handle_message(context, received)) => handled,
+            handled = self.guarded(context, Work::Message, Some(placement), handler.handle_message(context, received)) => handled,
             never = self.report_stall(context) => match never {},
         };
         match handled {
@@ -331,8 +351,20 @@ impl Router {
     }
 
     /// Runs a handler in isolation: if it panics, the result is `Err` with the panic's message.
-    async fn guarded<T>(&self, context: &Context, work: Work, handler: impl Future<Output = T>) -> Result<T, String> {
+    async fn guarded<T>(
+        &self,
+        context: &Context,
+        work: Work,
+        placement: Option<&Placement>,
+        handler: impl Future<Output = T>,
+    ) -> Result<T, String> {
         let note_held = |held: Duration| {
+            if let Some(placement) = placement {
+                placement.note_poll(held);
+            }
+            if held < guarded::HELD_MAX {
+                return;
+            }
             add(&self.0.counters.blocked);
             let (peer, channel) = (context.node(), context.channel());
             self.0.blocked_log.say(|held_back| {

@@ -16,6 +16,7 @@ use crate::gauge::{Gauge, Raised};
 pub(crate) use crate::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
 use crate::read_budget::SHORT;
 use crate::spares::{Spares, SparesSlot};
+use crate::starts::Starts;
 use crate::transport::LinkClass;
 
 /// Requests that are opening a stream of their own. Towards a node that grants no further streams for them, also those
@@ -75,6 +76,7 @@ pub(crate) struct Credit {
     /// The memory of the peer's short requests and keyed messages, until they are handled.
     pub(crate) short_bytes: Gauge,
     pub(crate) replies: ReplyBacklog,
+    pub(crate) starts: Starts,
 }
 
 impl Credit {
@@ -99,6 +101,7 @@ impl Credit {
             answer_opening: Semaphore::new(1),
             short_bytes: Gauge::default(),
             replies: ReplyBacklog::default(),
+            starts: Starts::default(),
         }
     }
 

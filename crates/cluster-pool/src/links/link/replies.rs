@@ -41,6 +41,10 @@ impl ReplyBacklog {
         self.bytes.load(Ordering::Acquire) >= WEIGHT_MAX
     }
 
+    pub(crate) fn is_full(&self, channel: Channel) -> bool {
+        self.is_large() && self.full(channel).is_some()
+    }
+
     fn full(&self, channel: Channel) -> Option<Arc<Notify>> {
         let channels = self.channels();
         channels.get(&channel).filter(|backlog| backlog.weight >= WEIGHT_MAX).map(|backlog| Arc::clone(&backlog.shrunk))

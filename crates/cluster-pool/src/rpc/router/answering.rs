@@ -1,6 +1,7 @@
 //! Handles requests, and answers those that have a stream of their own.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use tokio::task::unconstrained;
 use tokio::time::Instant;
 
 use super::memory::{HeldReply, NO_MEMORY};
+use super::placement::{RUNTIME_ENDED, in_task};
 use super::{Requests, Router, StallKind, add, after_ms};
 use crate::context::{Context, Work};
 use crate::frame::note_end;
@@ -17,6 +19,7 @@ use crate::messaging::{Channel, Compression, packing, wire};
 use crate::read_budget::Reservation;
 use crate::rpc::deadline::is_stale;
 use crate::rpc::limiter::Denied;
+use crate::starts::Starts;
 use crate::transport::{CloseCode, RecvHalf, SendHalf};
 
 /// The result of a request.
@@ -69,31 +72,68 @@ impl Router {
     /// since `queued`.
     pub(super) async fn answer_on(&self, link: &Link, asked: wire::Asked, due: Instant, queued: Instant) -> Answer {
         let deadline = after_ms(due, asked.deadline_ms);
-        let replies = &link.credit().replies;
-        if replies.is_large() {
-            let _in_time = Box::pin(tokio::time::timeout_at(deadline, replies.room(asked.channel))).await;
-        }
-        let now = Instant::now();
-        if now < deadline && is_stale(queued, now, deadline) {
-            return self.overloaded("the request had waited for most of its time before a handler could begin");
-        }
-        self.handle(&self.context(link, asked.channel, asked.headers, Some(deadline)), asked.body, now).await
+        let context = self.context(link, asked.channel, asked.headers, Some(deadline));
+        self.handle(&context, asked.body, queued, Some(&link.credit().starts)).await
     }
 
     /// Runs the handler of a request with a context from the caller.
-    pub(crate) async fn handle(&self, context: &Context, body: Bytes, now: Instant) -> Answer {
-        let counters = &self.0.counters;
+    pub(crate) async fn handle(
+        &self,
+        context: &Context,
+        body: Bytes,
+        queued: Instant,
+        starts: Option<&Starts>,
+    ) -> Answer {
+        if replies_are_full(context) {
+            Box::pin(room_for_reply(context)).await;
+        }
         let Some(requests) = self.0.requests.get(context.channel(), context.headers()) else {
-            add(&counters.refused);
+            add(&self.0.counters.refused);
             return Answer::Nobody;
         };
-        let unanswered = Unanswered { router: self, context, since: now };
+        if requests.placement.takes_task() {
+            return Box::pin(self.handle_in_task(requests, context.clone(), body, queued, starts)).await;
+        }
+        self.handle_here(&requests, context, body, queued).await
+    }
+
+    async fn handle_in_task(
+        &self,
+        requests: Arc<Requests>,
+        context: Context,
+        body: Bytes,
+        queued: Instant,
+        starts: Option<&Starts>,
+    ) -> Answer {
+        let start = loop {
+            let Some(starts) = starts else { break None };
+            let start = starts.acquire().await;
+            // The handlers before this one have made their replies meanwhile.
+            if !replies_are_full(&context) {
+                break Some(start);
+            }
+            drop(start);
+            if !room_for_reply(&context).await {
+                return self.late();
+            }
+        };
+        let router = self.clone();
+        let handling = Box::pin(async move { router.handle_here(&requests, &context, body, queued).await });
+        in_task(start, handling).await.unwrap_or_else(|| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned()))
+    }
+
+    async fn handle_here(&self, requests: &Requests, context: &Context, body: Bytes, queued: Instant) -> Answer {
+        let now = Instant::now();
         let deadline = context.deadline().unwrap_or_else(|| after_ms(now, u32::MAX));
+        if now < deadline && is_stale(queued, now, deadline) {
+            return self.overloaded("the request had waited for most of its time before a handler could begin");
+        }
+        let unanswered = Unanswered { router: self, context, since: now };
         if now >= deadline {
             return self.late();
         }
-        add(&counters.requests);
-        let Requests { handler, limit } = &*requests;
+        add(&self.0.counters.requests);
+        let Requests { handler, limit, placement } = requests;
         // The limit is the application's, so a slow queue is reported but not shed.
         let is_stuck = |_| {
             unanswered.note_failure();
@@ -111,7 +151,7 @@ impl Router {
         };
         let handled = tokio::select! {
             biased;
-            handled = self.guarded(context, Work::Request, handler.handle_request(context, body)) => handled,
+            handled = self.guarded(context, Work::Request, Some(placement), handler.handle_request(context, body)) => handled,
             // In a block, so that a handler which answers at once costs no timer. Unconstrained, so that a busy one
             // cannot keep it from firing.
             () = async { unconstrained(tokio::time::sleep_until(deadline)).await } => return self.late(),
@@ -225,6 +265,16 @@ impl Router {
             stream.send.finish();
         }
     }
+}
+
+fn replies_are_full(context: &Context) -> bool {
+    context.link().is_some_and(|link| link.credit().replies.is_full(context.channel()))
+}
+
+/// Waits until the channel has few enough unsent replies. Returns `false` if the deadline comes first.
+async fn room_for_reply(context: &Context) -> bool {
+    let Some((link, deadline)) = context.link().zip(context.deadline()) else { return true };
+    tokio::time::timeout_at(deadline, link.credit().replies.room(context.channel())).await.is_ok()
 }
 
 /// Writes an answer and finishes its stream, or resets it once the requester no longer waits.

@@ -9,20 +9,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A handler that runs this long without yielding delays others by more than they expect of a network.
-const HELD_MAX: Duration = Duration::from_millis(100);
+pub(super) const HELD_MAX: Duration = Duration::from_millis(100);
 
 /// Runs a handler. If it panics, returns `Err` with the panic's message. State that it shares with others is the
-/// handler's own responsibility: a lock that it held is poisoned, as usual. `note_held` is called when the handler has
-/// held its thread for too long.
+/// handler's own responsibility: a lock that it held is poisoned, as usual. `note_held` is called with the time
+/// that each poll has held its thread.
 pub(super) async fn guarded<T>(handler: impl Future<Output = T>, note_held: impl Fn(Duration)) -> Result<T, String> {
     let mut handler = std::pin::pin!(handler);
     std::future::poll_fn(|cx| {
         let began = Instant::now();
         let polled = catch_unwind(AssertUnwindSafe(|| handler.as_mut().poll(cx)));
-        let held = began.elapsed();
-        if held >= HELD_MAX {
-            note_held(held);
-        }
+        note_held(began.elapsed());
         match polled {
             Ok(Poll::Pending) => Poll::Pending,
             Ok(Poll::Ready(done)) => Poll::Ready(Ok(done)),
@@ -45,7 +42,7 @@ mod tests {
     // thread.
     #[tokio::test(start_paused = true)]
     async fn a_panic_is_words_and_a_result_is_itself() {
-        let never = |held| unreachable!("it held its thread for {held:?}");
+        let never = |held| assert_eq!(held, Duration::ZERO);
         assert_eq!(guarded(async { 7 }, never).await, Ok(7));
         let number = 3;
         let panicked = guarded(
@@ -68,6 +65,6 @@ mod tests {
             }
         };
         assert_eq!(guarded(works, |for_so_long| held.borrow_mut().push(for_so_long.as_millis())).await, Ok(()));
-        assert_eq!(*held.borrow(), [100, 3_000]);
+        assert_eq!(*held.borrow(), [99, 100, 3_000, 0]);
     }
 }

@@ -192,7 +192,7 @@ impl<'a> Receiver<'a> {
         let context = router.context(link, channel, headers.clone(), None);
         let received = Received { channel, headers, body, priority, life: link.life() };
         let Some(inbox) = router.inbox(link).filter(|_| !router.0.messages.takes(channel, &received.headers)) else {
-            return Some((router.take(&context, received).await, None));
+            return Some((router.take(&context, received, Some(&link.credit().starts)).await, None));
         };
         let put = inbox.put(Arrived { received, number, settling: Arc::clone(settling), _held: held }).await;
         put.inspect(|()| add(&router.0.counters.messages))

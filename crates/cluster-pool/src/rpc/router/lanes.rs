@@ -203,7 +203,7 @@ impl Serving<'_> {
             let handling = settling.handle(number);
             let detail = tokio::select! {
                 biased;
-                detail = router.take(&context, received) => detail,
+                detail = router.take(&context, received, None) => detail,
                 // The handler may be waiting for a caller that waits for the outcome of an earlier message.
                 never = self.keep_reporting() => match never {},
             };

@@ -2,7 +2,7 @@
 //! is done.
 //!
 //! A request is first polled in place. Most handlers that answer from memory are done then and cost no task; the others
-//! continue concurrently. Answers that are ready at the same time are sent together.
+//! continue concurrently, or [get tasks](super::placement). Answers that are ready at the same time are sent together.
 
 use std::collections::BTreeMap;
 use std::future::Future;

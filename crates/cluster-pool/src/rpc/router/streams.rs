@@ -47,7 +47,7 @@ impl Router {
             add(&self.0.counters.refused);
             return stream.end(CloseCode::UNSUPPORTED);
         };
-        let handled = self.guarded(context, Work::Stream, handler.handle_stream(context, stream));
+        let handled = self.guarded(context, Work::Stream, None, handler.handle_stream(context, stream));
         let ended = match context.deadline() {
             Some(deadline) => tokio::time::timeout_at(deadline, handled).await,
             None => Ok(handled.await),
