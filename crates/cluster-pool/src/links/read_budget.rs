@@ -2,13 +2,15 @@
 //! argument why nobody waits for it for ever.
 //!
 //! A sender's own share is taken for the whole length that it announces, so that its frames cannot wait for each other.
-//! The memory of all senders is taken as bytes arrive, so that an announcement costs the others nothing.
+//! The memory of all senders is taken as bytes arrive, so that an announcement costs the others nothing. Its last
+//! sixteenth is kept for senders that hold little: of that, each takes at most half of what the others leave.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dashmap::DashMap;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::gauge::Gauge;
 
@@ -56,7 +58,7 @@ pub struct ReadLimits {
     /// member, which limits each channel to [a part of that](crate::PeerConfig::request_bytes_max).
     pub sender_bytes_max: usize,
     /// The same for all senders together, counting the bytes that have arrived. Default 256 MiB. When they are used up,
-    /// one more message or request is read to its end.
+    /// one more message or request is read to its end. The last sixteenth is kept for senders that hold little.
     pub bytes_max: usize,
     /// Bytes of requests and keyed messages up to 4 KiB that are not handled yet, each counting 1 KiB more. Default
     /// 256 MiB. One link may take half of what the others leave; further ones are refused as overloaded.
@@ -131,16 +133,55 @@ pub(crate) struct ReadBudget {
     pub(crate) limits: ReadLimits,
     all: Arc<Common>,
     /// By certificate identity. Entries of senders that have gone are removed when there are many.
-    senders: DashMap<(String, Share), Weak<Semaphore>>,
+    senders: DashMap<(String, Share), Weak<Account>>,
 }
 
 /// What all senders draw on.
 #[derive(Debug)]
 struct Common {
     units_max: u32,
-    units: Arc<Semaphore>,
+    free: AtomicU32,
+    freed: Notify,
     /// One frame may go on without units: otherwise half-read frames could wait for each other.
     overdraft: Arc<Semaphore>,
+}
+
+impl Common {
+    /// Waits until so many units are free, besides those that the sender must leave to others.
+    async fn take(&self, units: u32, sender: &Account) {
+        if sender.line.available_permits() > 0 && self.try_take(units, sender) {
+            return;
+        }
+        cluster_sites::reachable!(crate::sites::LONG_WAITS_FOR_ROOM);
+        let _first = sender.line.acquire().await;
+        loop {
+            let freed = self.freed.notified();
+            if self.try_take(units, sender) {
+                return;
+            }
+            freed.await;
+        }
+    }
+
+    fn try_take(&self, units: u32, sender: &Account) -> bool {
+        let to_leave = sender.arrived.load(Ordering::Acquire).min(self.units_max / 16);
+        let rest = |free: u32| free.checked_sub(units).filter(|rest| *rest >= to_leave);
+        let is_taken = self.free.fetch_update(Ordering::AcqRel, Ordering::Acquire, rest).is_ok();
+        if is_taken {
+            sender.arrived.fetch_add(units, Ordering::AcqRel);
+        }
+        is_taken
+    }
+}
+
+/// One share of one sender.
+#[derive(Debug)]
+struct Account {
+    announced: Arc<Semaphore>,
+    /// Its units of the memory of all senders.
+    arrived: AtomicU32,
+    /// Held by the one of its frames that is woken when such units are freed.
+    line: Semaphore,
 }
 
 /// With more shares than this, those that hold nothing are removed.
@@ -155,8 +196,14 @@ impl Default for ReadBudget {
 impl ReadBudget {
     pub(crate) fn new(limits: ReadLimits) -> Self {
         let units_max = units(limits.bytes_max);
-        let [units, overdraft] = [units_max as usize, 1].map(|permits| Arc::new(Semaphore::new(permits)));
-        Self { limits, all: Arc::new(Common { units_max, units, overdraft }), senders: DashMap::default() }
+        let overdraft = Arc::new(Semaphore::new(1));
+        let all = Arc::new(Common { units_max, free: AtomicU32::new(units_max), freed: Notify::new(), overdraft });
+        Self { limits, all, senders: DashMap::default() }
+    }
+
+    /// Removes the shares that hold nothing.
+    pub(crate) fn prune(&self) {
+        self.senders.retain(|_, share| share.strong_count() > 0);
     }
 
     /// The room of one sender.
@@ -164,13 +211,14 @@ impl ReadBudget {
         Room { budget: self, sender, share, waits: None }
     }
 
-    fn share_of(&self, sender: String, share: Share, bytes_max: usize) -> Arc<Semaphore> {
+    fn share_of(&self, sender: String, share: Share, bytes_max: usize) -> Arc<Account> {
         if self.senders.len() > SENDERS {
-            self.senders.retain(|_, share| share.strong_count() > 0);
+            self.prune();
         }
         let mut entry = self.senders.entry((sender, share)).or_default();
         entry.upgrade().unwrap_or_else(|| {
-            let share = Arc::new(Semaphore::new(units(bytes_max) as usize));
+            let announced = Arc::new(Semaphore::new(units(bytes_max) as usize));
+            let share = Arc::new(Account { announced, arrived: AtomicU32::new(0), line: Semaphore::new(1) });
             *entry = Arc::downgrade(&share);
             share
         })
@@ -201,8 +249,14 @@ impl Room<'_> {
     pub(crate) async fn admit(self, len: usize) -> Reservation {
         let share = self.budget.share_of(self.sender.sender(), self.share, self.bytes_max());
         // A frame longer than the share takes all of it.
-        let of_sender = acquire(&share, units(len.min(self.bytes_max()))).await;
-        Reservation { all: Arc::clone(&self.budget.all), of_all: None, overdraft: None, _of_sender: of_sender }
+        let of_sender = acquire(&share.announced, units(len.min(self.bytes_max()))).await;
+        Reservation {
+            all: Arc::clone(&self.budget.all),
+            sender: share,
+            of_all: 0,
+            overdraft: None,
+            _of_sender: of_sender,
+        }
     }
 }
 
@@ -210,7 +264,8 @@ impl Room<'_> {
 #[derive(Debug)]
 pub(crate) struct Reservation {
     all: Arc<Common>,
-    of_all: Option<OwnedSemaphorePermit>,
+    sender: Arc<Account>,
+    of_all: u32,
     overdraft: Option<OwnedSemaphorePermit>,
     _of_sender: OwnedSemaphorePermit,
 }
@@ -221,19 +276,23 @@ impl Reservation {
     /// # Cancel safety
     /// Safe.
     pub(crate) async fn cover(&mut self, bytes: usize) {
-        let held = self.of_all.as_ref().map_or(0, |held| held.num_permits() as u32);
-        let missing = units(bytes).min(self.all.units_max).saturating_sub(held);
+        let missing = units(bytes).min(self.all.units_max).saturating_sub(self.of_all);
         if missing == 0 || self.overdraft.is_some() {
             return;
         }
         tokio::select! {
             biased;
-            more = acquire(&self.all.units, missing) => match &mut self.of_all {
-                Some(held) => held.merge(more),
-                None => self.of_all = Some(more),
-            },
+            () = self.all.take(missing, &self.sender) => self.of_all += missing,
             overdraft = acquire(&self.all.overdraft, 1) => self.overdraft = Some(overdraft),
         }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.sender.arrived.fetch_sub(self.of_all, Ordering::AcqRel);
+        self.all.free.fetch_add(self.of_all, Ordering::AcqRel);
+        self.all.freed.notify_waiters();
     }
 }
 
