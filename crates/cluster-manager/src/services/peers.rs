@@ -18,7 +18,7 @@ use cluster_gossip::SharedNodeRegistry;
 use cluster_pool::{
     ConnectionPool, Own, OwnedPeer, Peer, PeerConfig, PeerEvent, PeerEvents, PeerMetrics, PeerState, Router, Spawner,
 };
-use cluster_types::{Delivery, Event, EventKind, Member, NodeId, Seed, State};
+use cluster_types::{Delivery, Event, EventKind, Life, Member, NodeId, Seed, State};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -279,14 +279,28 @@ impl Shared {
         match kind {
             EventKind::Failed(member, _) | EventKind::Left(member) | EventKind::Reaped(member) => {
                 self.remove(member.node());
+                self.free(member.node());
             }
-            EventKind::Alive(member) | EventKind::Updated(member) | EventKind::Joined(member) => self.refresh(member),
+            EventKind::Alive(member) | EventKind::Updated(member) | EventKind::Joined(member) => {
+                self.refresh(member);
+                self.free(member.node());
+            }
             EventKind::LinkUp { node, .. } => {
                 if let Some(peer) = self.peer(node) {
                     peer.note_alive();
                 }
             }
             _ => {}
+        }
+    }
+
+    /// Frees what the ended processes of a member have left here, and the rest once it is reaped.
+    fn free(&self, node: &NodeId) {
+        if let Some(member) = self.registry.snapshot().member(node.as_str()) {
+            self.router.drop_replies(|sender, life| sender == node && has_ended(member, life));
+        } else {
+            self.router.forget(node, self.config.queue_age_max);
+            self.pool.forget(node);
         }
     }
 
@@ -335,7 +349,13 @@ impl Shared {
     fn handle_snapshot(&self) {
         let known: Vec<NodeId> = self.peers().keys().cloned().collect();
         known.iter().for_each(|node| self.remove(node));
+        let members = self.registry.snapshot();
+        self.router.drop_replies(|sender, life| members.member(sender.as_str()).is_none_or(|it| has_ended(it, life)));
     }
+}
+
+fn has_ended(member: &Member, life: Life) -> bool {
+    life < member.claim.life || life == member.claim.life && !member.state().is_live()
 }
 
 /// Follows membership until the peers are closed.

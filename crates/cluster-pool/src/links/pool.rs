@@ -271,6 +271,14 @@ impl ConnectionPool {
         self.links_of(node, life).iter().for_each(|link| link.close(CloseCode::SILENT));
     }
 
+    /// Frees what is kept about a member that has been reaped. Its counts stay in the totals.
+    #[doc(hidden)]
+    pub fn forget(&self, node: &NodeId) {
+        self.0.counters.forget(node);
+        self.0.addresses.forget(node);
+        self.0.second.note(node, None);
+    }
+
     fn links_of(&self, node: &NodeId, life: Life) -> Vec<Link> {
         if self.has_loss(crate::planted::Loss::KeepsLinkToDeadLife) {
             return Vec::new();

@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_types::NodeId;
+use cluster_types::{Life, NodeId};
 use dashmap::DashMap;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -214,6 +214,21 @@ impl Router {
     #[must_use]
     pub fn owned_by(&self, owner: Arc<dyn Any + Send + Sync>) -> Self {
         Self(Arc::clone(&self.0), Some(owner), Arc::default())
+    }
+
+    /// Drops the replies that are kept for the next link of members' processes which have ended.
+    #[doc(hidden)]
+    pub fn drop_replies(&self, has_ended: impl Fn(&NodeId, Life) -> bool) {
+        self.0.turns.drop_replies(has_ended);
+    }
+
+    /// Frees what is kept about a member that has been reaped. A sender repeats a message for `repeats_for` at most.
+    #[doc(hidden)]
+    pub fn forget(&self, member: &NodeId, repeats_for: Duration) {
+        self.drop_replies(|node, _| node == member);
+        self.0.turns.forget(member, repeats_for);
+        self.0.room.prune();
+        self.0.unpacked.prune();
     }
 
     pub(crate) fn activity(&self) -> &Activity {

@@ -35,6 +35,8 @@ struct State {
     details: BytesMut,
     /// The number of lanes so far. The latest one reports the outcomes.
     lanes: u64,
+    /// The sender seems gone, so no replies are kept for its next lane.
+    is_abandoned: bool,
 }
 
 impl State {
@@ -91,10 +93,24 @@ impl Settling {
     pub(crate) fn begin_lane(&self) -> u64 {
         let mut state = self.state();
         state.lanes += 1;
+        state.is_abandoned = false;
         let lane = state.lanes;
         drop(state);
         self.some.notify_waiters();
         lane
+    }
+
+    /// Keeps only outcomes for the next lane.
+    pub(crate) fn abandon(&self) {
+        self.state().is_abandoned = true;
+    }
+
+    /// Notes that no lane reports any more.
+    pub(crate) fn end_lanes(&self) {
+        let mut state = self.state();
+        if state.is_abandoned {
+            state.details = BytesMut::new();
+        }
     }
 
     /// Accepts a message, which is now on its way to the application. If the guard is dropped before the message has
@@ -138,9 +154,9 @@ impl Settling {
 
     /// Records the reason or the reply for a message that is about to be settled.
     pub(crate) fn explain(&self, number: u64, code: CloseCode, detail: &[u8]) {
-        let details = &mut self.state().details;
+        let State { details, is_abandoned, .. } = &mut *self.state();
         // They pile up only while there is no lane to report them.
-        if details.len() < DETAILS_MAX {
+        if details.len() < DETAILS_MAX && !*is_abandoned {
             wire::keyed::detail(details, number, code, detail);
         }
     }

@@ -68,6 +68,10 @@ impl Addresses {
         before.saturating_sub(self.0.len()) as u64
     }
 
+    pub(super) fn forget(&self, node: &NodeId) {
+        self.0.retain(|_, entry| entry.dial.is_some() || entry.node.as_ref() != Some(node));
+    }
+
     /// Ends a dial; `found` is the node that answered, if any.
     pub(super) fn end_dial(&self, addr: SocketAddr, found: Option<NodeId>) {
         match found {

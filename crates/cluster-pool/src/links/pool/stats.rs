@@ -99,6 +99,10 @@ impl Counters {
         }
     }
 
+    pub(super) fn forget(&self, peer: &NodeId) {
+        self.lock().peers.remove(peer);
+    }
+
     /// Counts a failed dial by address, when it is not known which node the address belongs to.
     pub(super) fn note_failed_addr(&self) {
         let mut stats = self.lock();

@@ -8,13 +8,13 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cluster_types::Life;
+use cluster_types::{Life, NodeId};
 use dashmap::DashMap;
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use crate::link::{Link, LinkId};
-use crate::messaging::Settling;
+use crate::messaging::{KEYED_LANE, Settling};
 
 /// A sender's identity in its certificate, its life and the index of a lane.
 type Sender = (String, Life, usize);
@@ -32,6 +32,7 @@ pub(super) struct Turn<'a> {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
+        self.settling.end_lanes();
         if let Some(mut entry) = self.turns.0.get_mut(&self.sender) {
             entry.used_at = Instant::now();
         }
@@ -52,12 +53,15 @@ struct Entry {
     /// By series, the most recently begun last.
     settling: Vec<(u64, Arc<Settling>)>,
     used_at: Instant,
+    /// The sender's name, unless it is a client.
+    member: Option<NodeId>,
+    is_reaped: bool,
 }
 
 impl Default for Entry {
     fn default() -> Self {
         let (turns, taken) = (Arc::default(), Arc::default());
-        Self { turns, held: None, taken, settling: Vec::new(), used_at: Instant::now() }
+        Self { turns, held: None, taken, settling: Vec::new(), used_at: Instant::now(), member: None, is_reaped: false }
     }
 }
 
@@ -124,8 +128,32 @@ impl OrderingQueues {
                 () = taken => {}
             }
         };
-        let settling = self.0.entry(sender.clone()).or_default().settling(series);
-        Turn { settling, _guard: guard, turns: self, sender }
+        let mut entry = self.0.entry(sender.clone()).or_default();
+        entry.member = (!link.remote().client).then(|| link.node().clone());
+        entry.is_reaped = false;
+        Turn { settling: entry.settling(series), _guard: guard, turns: self, sender }
+    }
+
+    pub(super) fn drop_replies(&self, has_ended: impl Fn(&NodeId, Life) -> bool) {
+        for entry in &self.0 {
+            let (_, life, lane) = *entry.key();
+            if lane == KEYED_LANE && entry.member.as_ref().is_some_and(|member| has_ended(member, life)) {
+                for (_, settling) in &entry.settling {
+                    settling.abandon();
+                    if !entry.is_busy() {
+                        settling.end_lanes();
+                    }
+                }
+            }
+        }
+    }
+
+    /// Removes a member's entries. Those whose messages it might still repeat go with a later member's.
+    pub(super) fn forget(&self, member: &NodeId, repeats_for: Duration) {
+        self.0.retain(|_, entry| {
+            entry.is_reaped |= entry.member.as_ref() == Some(member);
+            !entry.is_reaped || entry.is_busy() || entry.used_at.elapsed() < repeats_for
+        });
     }
 
     /// Removes entries for a sender's earlier lives, which send nothing more, and, if there are many entries, those
@@ -169,6 +197,19 @@ mod tests {
         let _busy = Arc::clone(&queues.0.get(&known[1]).unwrap().turns);
         queues.make_room(&known[2]);
         assert_eq!(known.map(|sender| queues.0.contains_key(&sender)), [false, true, true, true, true, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reaped_member_is_forgotten_once_it_can_repeat_nothing() {
+        let minute = Duration::from_secs(60);
+        let entry =
+            |name: &str| (sender(name, 1, Priority::Low), Entry { member: name.parse().ok(), ..Entry::default() });
+        let queues = OrderingQueues(["a", "b", "c"].into_iter().map(entry).collect());
+        queues.forget(&"a".parse().unwrap(), minute);
+        assert_eq!(queues.0.len(), 3);
+        tokio::time::advance(minute).await;
+        queues.forget(&"b".parse().unwrap(), minute);
+        assert_eq!(Vec::from_iter(queues.0.iter().map(|entry| entry.key().0.clone())), ["c"]);
     }
 
     /// If a sender were forgotten early, a message that it repeats would be handled twice.
