@@ -3,6 +3,7 @@
 mod clock;
 pub(crate) mod credit;
 pub(crate) mod drain;
+mod ended;
 mod error;
 pub(crate) mod gathering;
 mod opening;
@@ -33,11 +34,13 @@ use crate::transport::{CloseCode, Connection, ConnectionError, LinkClass, PathSt
 use clock::LinkClock;
 use credit::Credit;
 use drain::Drain;
+use ended::Writers;
 pub use error::RequestError;
 use gathering::Gathering;
 use requests::Requests;
 pub(crate) use stream::{InUse, Kept, OneWay};
 pub use stream::{LinkRecv, LinkSend, LinkStream};
+pub(crate) use unread::Holder;
 use unread::Unread;
 
 /// Tells apart the links to one peer, so that the late end of one cannot affect its successor.
@@ -76,6 +79,7 @@ struct Inner {
     credit: Credit,
     clock: LinkClock,
     unread: Unread,
+    writers: Writers,
     /// Planted bugs.
     bug: Option<Bug>,
     writes_stop_handlers: bool,
@@ -133,6 +137,7 @@ impl Link {
             credit,
             clock: LinkClock::new(since),
             unread: Unread::default(),
+            writers: Writers::default(),
             bug,
             writes_stop_handlers,
         }))

@@ -22,9 +22,10 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 
-use super::{Link, LinkStream};
+use super::Link;
 use crate::transport::{CloseCode, RecvHalf};
 use buffered::Buffered;
+pub(crate) use buffered::Holder;
 
 /// The bound, in windows of a stream. A link with no more streams than this is never swept.
 const WINDOWS_MAX: usize = 256;
@@ -45,8 +46,8 @@ pub(super) struct Unread {
 
 impl Link {
     /// Puts a stream of the application under the bound.
-    pub(crate) fn limit_unread(&self, LinkStream { send, recv }: LinkStream) -> LinkStream {
-        let half = Arc::new(Mutex::new(Buffered::new(recv)));
+    pub(super) fn limit_unread(&self, recv: Box<dyn RecvHalf>, holder: Holder) -> Box<dyn RecvHalf> {
+        let half = Arc::new(Mutex::new(Buffered::new(recv, holder)));
         let mut streams = lock(&self.0.unread.streams);
         let key = streams.last_key_value().map_or(0, |(last, _)| last + 1);
         streams.insert(key, Arc::downgrade(&half));
@@ -55,7 +56,14 @@ impl Link {
         if count == WINDOWS_MAX + 1 {
             self.0.unread.crowded.notify_one();
         }
-        LinkStream { send, recv: Box::new(LimitedRecv { link: self.clone(), key, half }) }
+        Box::new(LimitedRecv { link: self.clone(), key, half })
+    }
+
+    pub(super) fn release_ended_readers(&self) {
+        let all: Vec<_> = lock(&self.0.unread.streams).values().filter_map(Weak::upgrade).collect();
+        for stream in all {
+            lock(&stream).release_if_ended();
+        }
     }
 
     /// Waits for the next sweep, and returns how many streams it has stopped.
@@ -116,7 +124,7 @@ async fn measure(stream: &Mutex<Buffered>, len_max: usize) -> usize {
     lock(stream).unread_len(len_max)
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -21,6 +21,7 @@ pub(super) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
     let mut again = AGAIN_MIN.max(2 * link.rtt());
     let (mut heard_at, mut last_sent) = (Instant::now(), None);
     loop {
+        link.release_ended();
         if link.close_if_settled() {
             return ended(link);
         }

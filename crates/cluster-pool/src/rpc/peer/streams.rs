@@ -10,7 +10,7 @@ use super::error::PeerError;
 use super::exchange::{NO_STREAM, unopened, unsent, unwritten};
 use crate::context;
 use crate::link::stripes::{STRIPES, join};
-use crate::link::{Kept, Link, LinkStream};
+use crate::link::{Holder, Kept, Link, LinkStream};
 use crate::messaging::{Channel, Headers, wire};
 use crate::pool::Lease;
 use crate::transport::StreamPriority;
@@ -47,7 +47,7 @@ impl Wanted {
         };
         link.grant(credit.streams_open());
         let stream = self.begin(link, Kept::new(place), || self.head(credit.streams_open())).await?;
-        Ok(link.limit_unread(stream))
+        Ok(link.hand_out(stream, Holder::Opener))
     }
 
     /// Opens the streams of a large transfer on a link of its own. The lease ends with the streams.
@@ -57,7 +57,7 @@ impl Wanted {
             let head = || if place == 0 { self.head(0) } else { wire::stripe(place) };
             stripes.push(self.begin(own.link(), Kept::new(own.clone()), head).await?);
         }
-        Ok(join(stripes))
+        Ok(own.link().hand_out(join(stripes), Holder::Opener))
     }
 
     fn head(&self, open: usize) -> Bytes {

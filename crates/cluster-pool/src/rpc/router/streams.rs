@@ -8,7 +8,7 @@ use super::stats::add;
 use crate::context::{Context, Work};
 use crate::frame::FrameBuffer;
 use crate::link::stripes::join;
-use crate::link::{Link, LinkStream};
+use crate::link::{Holder, Link, LinkStream};
 use crate::transport::{CloseCode, StreamPriority};
 
 /// How long the streams of a large transfer may take to begin. They do so before any carries data.
@@ -35,10 +35,8 @@ impl Router {
                     return stream.end(CloseCode::PROTOCOL);
                 }
             }
-        } else {
-            stream = link.limit_unread(stream);
         }
-        self.handle_stream(context, stream).await;
+        self.handle_stream(context, link.hand_out(stream, Holder::Handler)).await;
     }
 
     /// Passes a stream to its handler, until it returns or the deadline passes.

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use tokio::io::ReadBuf;
 
-use crate::transport::{CloseCode, RecvHalf};
+use crate::transport::{CloseCode, RecvHalf, StreamEnded, stream_code};
 
 /// The bytes that are read ahead at a time.
 const CHUNK_LEN: usize = 16 << 10;
@@ -17,8 +17,19 @@ const CHUNK_LEN: usize = 16 << 10;
 const EVICTED: &str = "the stream was stopped here: it was not read, and the unread streams of its link held too much \
                        memory; read or drop each stream";
 
+/// Which end of a stream the application has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Holder {
+    Opener,
+    Handler,
+}
+
 pub(super) struct Buffered {
-    half: Box<dyn RecvHalf>,
+    /// `None` once it is released.
+    half: Option<Box<dyn RecvHalf>>,
+    holder: Holder,
+    /// The code with which the peer has reset it.
+    reset: Option<CloseCode>,
     chunks: VecDeque<Bytes>,
     /// The bytes in `chunks`.
     len: usize,
@@ -38,8 +49,17 @@ enum Rest {
 }
 
 impl Buffered {
-    pub(super) fn new(half: Box<dyn RecvHalf>) -> Self {
-        Self { half, chunks: VecDeque::new(), len: 0, rest: Rest::Open, sweeps: 0, reader: Waker::noop().clone() }
+    pub(super) fn new(half: Box<dyn RecvHalf>, holder: Holder) -> Self {
+        Self {
+            half: Some(half),
+            holder,
+            reset: None,
+            chunks: VecDeque::new(),
+            len: 0,
+            rest: Rest::Open,
+            sweeps: 0,
+            reader: Waker::noop().clone(),
+        }
     }
 
     pub(super) fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
@@ -62,11 +82,33 @@ impl Buffered {
             return Poll::Ready(Err(error));
         }
         self.reader.clone_from(cx.waker());
-        Pin::new(&mut *self.half).poll_read(cx, buf)
+        self.poll_half(cx, buf)
+    }
+
+    fn poll_half(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Some(half) = &mut self.half else {
+            return Poll::Ready(self.reset.map_or(Ok(()), |code| Err(StreamEnded(code).into())));
+        };
+        let read = Pin::new(&mut **half).poll_read(cx, buf);
+        if let Poll::Ready(Err(error)) = &read {
+            self.reset = self.reset.or(stream_code(error));
+        }
+        read
+    }
+
+    /// Drops the half if all has been read. A handler whose stream was finished may still be working on what it read.
+    pub(super) fn release_if_ended(&mut self) {
+        self.read_ahead(1);
+        let is_finished = matches!(self.rest, Rest::Ended(None) | Rest::Evicted) && self.holder == Holder::Opener;
+        if self.len == 0 && (self.reset.is_some() || is_finished) {
+            self.half = None;
+        }
     }
 
     pub(super) fn stop(&mut self, code: CloseCode) {
-        self.half.stop(code);
+        if let Some(half) = &mut self.half {
+            half.stop(code);
+        }
         self.chunks = VecDeque::new();
         self.len = 0;
         if matches!(self.rest, Rest::Open) {
@@ -106,9 +148,10 @@ impl Buffered {
 
     fn read_ahead(&mut self, len_max: usize) {
         let mut space = [MaybeUninit::uninit(); CHUNK_LEN];
+        let reader = self.reader.clone();
         while self.len < len_max && matches!(self.rest, Rest::Open) {
             let mut buf = ReadBuf::uninit(&mut space[..CHUNK_LEN.min(len_max - self.len)]);
-            match Pin::new(&mut *self.half).poll_read(&mut Context::from_waker(&self.reader), &mut buf) {
+            match self.poll_half(&mut Context::from_waker(&reader), &mut buf) {
                 Poll::Pending => return,
                 Poll::Ready(Ok(())) if !buf.filled().is_empty() => {
                     self.len += buf.filled().len();
