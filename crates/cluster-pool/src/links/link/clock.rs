@@ -6,6 +6,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// A minimum is kept for one or two of these, so that clocks may drift. Heartbeats, which no stream delays, renew it.
@@ -16,6 +17,8 @@ const WINDOW_MS: i64 = 5_000;
 pub(crate) struct LinkClock {
     origin: Instant,
     offsets: Mutex<Offsets>,
+    /// Notified when a request seems late. The peer's clock may merely have stood still.
+    pub(crate) doubted: Notify,
 }
 
 /// The smallest differences of two windows, in milliseconds.
@@ -28,12 +31,24 @@ struct Offsets {
 
 impl LinkClock {
     pub(super) const fn new(origin: Instant) -> Self {
-        Self { origin, offsets: Mutex::new(Offsets { window_began: 0, current: i64::MAX, previous: i64::MAX }) }
+        Self {
+            origin,
+            offsets: Mutex::new(Offsets { window_began: 0, current: i64::MAX, previous: i64::MAX }),
+            doubted: Notify::const_new(),
+        }
     }
 
     /// The stamp for what is sent now.
     pub(crate) fn stamp(&self, now: Instant) -> u64 {
         now.saturating_duration_since(self.origin).as_millis() as u64
+    }
+
+    /// Notes the stamp of an answer, which cannot have been sent before its question.
+    pub(crate) fn note_answer(&self, stamp: u64, asked_at: Instant) {
+        let least = self.stamp(asked_at).cast_signed().saturating_sub_unsigned(stamp);
+        let mut offsets = self.offsets.lock().unwrap_or_else(PoisonError::into_inner);
+        offsets.current = offsets.current.max(least);
+        offsets.previous = offsets.previous.max(least);
     }
 
     /// Notes a stamp of the peer, and returns when it would have arrived had it not waited.

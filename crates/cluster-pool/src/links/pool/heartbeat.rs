@@ -6,6 +6,7 @@
 //! seconds, which tolerates a pause of five, or at least enough bytes to show that the peer is busy and not gone.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -36,6 +37,8 @@ pub(super) const DRAIN: u8 = 3;
 pub(super) struct Heartbeat {
     /// The highest number answered.
     answered: AtomicU64,
+    /// The number and time of the last question.
+    asked: Mutex<Option<(u64, Instant)>>,
 }
 
 fn datagram(link: &Link, kind: u8, number: u64) -> Bytes {
@@ -46,6 +49,28 @@ fn datagram(link: &Link, kind: u8, number: u64) -> Bytes {
 }
 
 impl Heartbeat {
+    fn asked(&self) -> MutexGuard<'_, Option<(u64, Instant)>> {
+        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends a question, and returns its number.
+    fn ask(&self, link: &Link) -> Result<u64, ConnectionError> {
+        let number = self.asked().map_or(1, |(last, _)| last + 1);
+        *self.asked() = Some((number, Instant::now()));
+        link.send_datagram(datagram(link, QUESTION, number)).map(|()| number)
+    }
+
+    /// Asks out of turn when the link's clock is in doubt. Returns if the link has ended.
+    pub(super) async fn check_clock(&self, link: &Link) -> ConnectionError {
+        loop {
+            link.clock().doubted.notified().await;
+            if let Err(error) = self.ask(link) {
+                return error;
+            }
+            tokio::time::sleep(link.stall_timeout()).await;
+        }
+    }
+
     /// Handles a datagram from the peer: answers a question, notes an answer and ignores anything else.
     pub(super) fn handle(&self, link: &Link, bytes: &[u8]) {
         if let Some((&DRAIN, report)) = bytes.split_first() {
@@ -57,7 +82,11 @@ impl Heartbeat {
         };
         let number = u64::from_le_bytes(*number);
         if let (QUESTION | ANSWER, Some(stamp)) = (kind, bytes[9..].first_chunk()) {
-            link.clock().due(u64::from_le_bytes(*stamp), Instant::now());
+            let stamp = u64::from_le_bytes(*stamp);
+            link.clock().due(stamp, Instant::now());
+            if let Some((_, asked_at)) = self.asked().filter(|(last, _)| kind == ANSWER && *last == number) {
+                link.clock().note_answer(stamp, asked_at);
+            }
         }
         match kind {
             // A link that has ended needs no answer.
@@ -69,7 +98,6 @@ impl Heartbeat {
 
     /// Sends questions while the link is in use. If no answer comes, closes the link and returns.
     pub(super) async fn watch(&self, link: &Link) -> ConnectionError {
-        let mut number = 0;
         // The first unanswered question: its number, when it was sent, and the bytes received by then.
         let mut unanswered: Option<(u64, Instant, u64)> = None;
         let mut looked_at = Instant::now();
@@ -98,10 +126,10 @@ impl Heartbeat {
                 }
                 (*asked_at, *received) = (Instant::now(), now);
             }
-            number += 1;
-            if let Err(error) = link.send_datagram(datagram(link, QUESTION, number)) {
-                return error;
-            }
+            let number = match self.ask(link) {
+                Ok(number) => number,
+                Err(error) => return error,
+            };
             unanswered.get_or_insert((number, looked_at, link.bytes().1));
         }
     }

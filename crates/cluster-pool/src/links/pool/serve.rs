@@ -300,6 +300,7 @@ pub(super) async fn run_link(running: Running) {
         never = watch_unread(&shared, &link) => match never {},
         error = read_datagrams(&shared, &link, &pulse) => error,
         error = pulse.watch(&link), if link.class() != LinkClass::Control => error,
+        error = pulse.check_clock(&link) => error,
         error = drain::run_drain(&link, heartbeat::DRAIN), if link.class() != LinkClass::Control => error,
         error = accept_streams(&shared, &link) => error,
     };

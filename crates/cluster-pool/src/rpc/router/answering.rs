@@ -125,7 +125,11 @@ impl Router {
     async fn handle_here(&self, requests: &Requests, context: &Context, body: Bytes, queued: Instant) -> Answer {
         let now = Instant::now();
         let deadline = context.deadline().unwrap_or_else(|| after_ms(now, u32::MAX));
-        if now < deadline && is_stale(queued, now, deadline) {
+        let has_waited = is_stale(queued, now, deadline);
+        if let Some(link) = context.link().filter(|_| has_waited || now >= deadline) {
+            link.clock().doubted.notify_one();
+        }
+        if has_waited && now < deadline {
             return self.overloaded("the request had waited for most of its time before a handler could begin");
         }
         let unanswered = Unanswered { router: self, context, since: now };
