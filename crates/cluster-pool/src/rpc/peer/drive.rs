@@ -156,15 +156,15 @@ fn chain(error: &PoolError) -> String {
     }
 }
 
-/// Whether this node could not dial, or the peer had no capacity for a handshake. An open circuit breaker would turn a
-/// busy second into half a minute of failed requests.
+/// Whether this node could not dial, or the peer had no capacity for a handshake or a link. An open circuit breaker
+/// would turn a busy second into half a minute of failed requests.
 fn is_deferred(error: &PoolError) -> bool {
     match error {
         PoolError::PoolFull { .. } | PoolError::Closing => true,
         PoolError::Dial { source, .. } => matches!(
             **source,
             DialError::Connect(ConnectError::Handshake { source: ConnectionError::GivenUp, .. })
-                | DialError::Hello(HelloError::Connection(ConnectionError::GivenUp))
+                | DialError::Hello(HelloError::Full | HelloError::Connection(ConnectionError::GivenUp))
         ),
         _ => false,
     }
