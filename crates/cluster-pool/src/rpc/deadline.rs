@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Limits every timeout to a day, so that no sum overflows.
+/// Limits every timeout to the 49 days that the wire can carry, so that no sum overflows.
 pub(crate) fn after(now: Instant, timeout: Duration) -> Instant {
-    now + timeout.min(Duration::from_secs(86_400))
+    now + timeout.min(Duration::from_millis(u64::from(u32::MAX)))
 }
 
 /// Whether a request has waited for four fifths of its time. Behind a queue that long, every reply would come too late.

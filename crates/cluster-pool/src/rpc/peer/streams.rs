@@ -62,8 +62,8 @@ impl Wanted {
 
     fn head(&self, open: usize) -> Bytes {
         let left = self.ends.map(|end| end.saturating_duration_since(Moment::now()).as_millis());
-        // 0 stands for no deadline.
-        let deadline_ms = left.map_or(0, |ms| u32::try_from(ms).unwrap_or(u32::MAX).max(1));
+        // 0 stands for no deadline. One that is too far off for the wire must not end the stream early.
+        let deadline_ms = left.and_then(|ms| u32::try_from(ms.max(1)).ok()).unwrap_or(0);
         let (channel, headers) = (self.channel, self.headers.clone());
         wire::stream(&wire::Opened { channel, headers, deadline_ms, open: open as u32 })
     }
