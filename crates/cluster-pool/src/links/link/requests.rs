@@ -175,14 +175,18 @@ impl Requests {
 
     /// Ends the requests that wait for a lane which will not be opened any more.
     pub(super) fn end_unopened(&self) {
-        if self.state().stage == Stage::Wanted {
-            self.end_all(0, None);
+        let state = self.state();
+        if state.stage == Stage::Wanted {
+            Self::end_locked(state, 0, None);
         }
     }
 
     /// Ends the lane and every request on it.
     fn end_all(&self, written: u64, code: Option<CloseCode>) {
-        let mut state = self.state();
+        Self::end_locked(self.state(), written, code);
+    }
+
+    fn end_locked(mut state: MutexGuard<'_, State>, written: u64, code: Option<CloseCode>) {
         state.stage = Stage::Over;
         state.out = BytesMut::new();
         let places: Vec<(usize, bool)> =
