@@ -9,15 +9,19 @@ use cluster_testkit::StackWorld;
 use tokio::sync::Semaphore;
 
 use super::jams::answer_messages;
-use super::rig::{Count, ECHO, Load, MS, OTHER, S, WORK, forward_in_a_ring, within, world, world_with};
+use super::rig::{Count, ECHO, Load, MS, OTHER, S, WORK, forward_in_a_ring, ring, within, world, world_with};
 
 #[test]
 fn beyond_the_budget_forwarded_requests_are_refused_promptly() {
-    // A task cannot be told from an outside caller, so it waits until nothing has moved for a second.
-    for (from_a_task, prompt) in [(false, 500 * MS), (true, 1_500 * MS)] {
+    // A task cannot be told from an outside caller, so it waits until nothing has moved for 10 s.
+    for (from_a_task, prompt) in [(false, 500 * MS), (true, 10_500 * MS)] {
         let (mut world, nodes) = world_with(|config| config.peers.request_bytes_max = 50_000);
         forward_in_a_ring(&nodes, from_a_task);
-        let failures = Load::in_a_ring(&mut world, &nodes, vec![8], 200, Duration::ZERO).failures(&mut world);
+        let mut load = Load::default();
+        for (node, next) in ring(&nodes) {
+            world.block_on(async { load.add(node, &next, &vec![8].into(), 200, Duration::ZERO, 60 * S) });
+        }
+        let failures = load.failures(&mut world);
         assert!(!failures.is_empty());
         for ended in failures {
             let error = ended.error.unwrap().to_string();

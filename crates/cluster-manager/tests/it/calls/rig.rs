@@ -86,7 +86,8 @@ pub(super) fn forward_in_a_ring(nodes: &[Cluster; 3], from_a_task: bool) {
             async move {
                 let Some(hops) = body[0].checked_sub(1) else { return Ok(Bytes::new()) };
                 let node = Cluster::of(&context).unwrap();
-                let ask = async move { node.request(&next, WORK, vec![hops; body.len()], 5 * S).await };
+                let timeout = context.time_left().unwrap();
+                let ask = async move { node.request(&next, WORK, vec![hops; body.len()], timeout).await };
                 let reply = if from_a_task { JoinSet::from_iter([ask]).join_all().await.remove(0) } else { ask.await };
                 Ok(reply?.body)
             }

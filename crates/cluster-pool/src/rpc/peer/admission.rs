@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -86,13 +87,13 @@ impl Admission {
     }
 
     /// Takes the request's bytes from its budget, or returns how many are in flight. `len` is called once the request
-    /// is the next. `is_stuck` is asked after each second without a reply.
+    /// is the next. `is_stuck` is asked after each second without a reply, with the time since the last.
     pub(super) async fn bytes(
         &self,
         channel: Channel,
         deadline: Instant,
         mut len: impl FnMut() -> usize,
-        is_stuck: impl Fn() -> bool,
+        is_stuck: impl Fn(Duration) -> bool,
     ) -> Result<Permit, usize> {
         let is_nested = context::work_here() == Some(Work::Request);
         let budget = self.budget(channel, is_nested);
@@ -100,7 +101,7 @@ impl Admission {
         let mut weigh = || len() + if self.is_count_set { 0 } else { ITEM_OVERHEAD };
         let permit = match is_nested {
             true => budget.try_acquire(weigh()),
-            false => budget.acquire(deadline, weigh, |_| is_stuck()).await.ok(),
+            false => budget.acquire(deadline, weigh, is_stuck).await.ok(),
         };
         permit.ok_or_else(|| budget.in_use())
     }

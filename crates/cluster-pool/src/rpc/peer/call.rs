@@ -19,7 +19,7 @@ use crate::links::messaging::{Channel, Detail, Message, NotSent, OrderKey, Outco
 use crate::rpc::context::{self, Work};
 use crate::rpc::deadline::after;
 use crate::rpc::limiter::{Denied, Permit};
-use crate::rpc::stalls::StallKind;
+use crate::rpc::stalls::{REPORT_AFTER, StallKind};
 use crate::transport::CloseCode;
 
 pub(super) struct Call<'a> {
@@ -65,10 +65,10 @@ impl<'a> Call<'a> {
     ) -> Result<(Counted, Permit), PeerError> {
         let shared = self.peer.shared();
         let counted = self.count(held).await?;
-        // This may be a task that one of the running handlers has spawned and waits for.
-        let is_stuck = || {
+        // This may be a task that one of the running handlers has spawned and waits for. Most likely it is not.
+        let is_stuck = |still_for| {
             self.note_failure();
-            shared.router.activity().answering.get() > 0
+            still_for >= REPORT_AFTER && shared.router.activity().answering.get() > 0
         };
         let permit = shared.admission.bytes(self.channel, self.deadline, len, is_stuck).await.map_err(|bytes| {
             self.note_busy();
