@@ -276,7 +276,6 @@ impl ConnectionPool {
     pub fn forget(&self, node: &NodeId) {
         self.0.counters.forget(node);
         self.0.addresses.forget(node);
-        self.0.second.note(node, None);
     }
 
     fn links_of(&self, node: &NodeId, life: Life) -> Vec<Link> {

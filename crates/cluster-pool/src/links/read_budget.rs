@@ -149,7 +149,8 @@ struct Common {
 impl Common {
     /// Waits until so many units are free, besides those that the sender must leave to others.
     async fn take(&self, units: u32, sender: &Account) {
-        if sender.line.available_permits() > 0 && self.try_take(units, sender) {
+        // Ahead of the line, so that freed memory completes one frame, and is not spread over all that are half read.
+        if self.try_take(units, sender) {
             return;
         }
         cluster_sites::reachable!(crate::sites::LONG_WAITS_FOR_ROOM);
