@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cluster_manager::{Cluster, Context, Fate, Message, Router, State, message_fn, request_fn, stream_fn};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::rig::{Count, ECHO, Load, MS, OTHER, S, WORK, within, world};
 
@@ -89,4 +89,68 @@ fn a_dropped_node_sends_its_queue() {
         });
         assert_eq!(arrived.get(), expected);
     }
+}
+
+#[test]
+fn a_stream_that_its_handler_has_dropped_holds_up_no_shutdown() {
+    for is_bulk in [false, true] {
+        let (mut world, [a, b, _]) = world();
+        let obey = stream_fn(|context: Context, stream| async move {
+            context.winding_down().await;
+            drop(stream);
+        });
+        b.router().on_stream(WORK, obey).unwrap();
+        let open = async {
+            if is_bulk { a.open_bulk(b.node(), WORK, S).await } else { a.open_stream(b.node(), WORK, S).await }
+        };
+        let mut stream = world.block_on(open).unwrap();
+        world.run_for(S);
+        let report = within(&mut world, S, a.shutdown(10 * S));
+        assert!(report.is_clean(), "{report}");
+        for _ in 0..2 {
+            within(&mut world, MS, stream.read_u8()).unwrap_err();
+            within(&mut world, MS, stream.write_u8(0)).unwrap_err();
+        }
+    }
+}
+
+#[test]
+fn a_handler_holds_up_a_shutdown_only_if_its_stream_was_not_cancelled() {
+    for is_finished in [false, true] {
+        let (mut world, [a, b, _]) = world();
+        let work = stream_fn(|_, stream| async move {
+            tokio::time::sleep(5 * S).await;
+            drop(stream);
+        });
+        b.router().on_stream(WORK, work).unwrap();
+        let mut stream = world.block_on(a.open_stream(b.node(), WORK, S)).unwrap();
+        world.run_for(S);
+        if is_finished {
+            stream.send.finish();
+        }
+        drop(stream);
+        let began = world.now();
+        within(&mut world, 5 * S, b.shutdown(10 * S));
+        assert_eq!(world.now().since(began) > S, is_finished);
+    }
+}
+
+#[test]
+fn a_shutdown_waits_for_the_reader_of_a_stream_with_unread_bytes() {
+    let (mut world, [a, b, _]) = world();
+    let write = stream_fn(|_, mut stream| async move {
+        stream.write_all(b"last").await.unwrap();
+        stream.send.finish();
+    });
+    b.router().on_stream(WORK, write).unwrap();
+    let mut stream = world.block_on(a.open_stream(b.node(), WORK, S)).unwrap();
+    world.run_for(S);
+    let mut text = String::new();
+    within(&mut world, 5 * S, async {
+        let mut shutdown = std::pin::pin!(a.shutdown(10 * S));
+        tokio::time::timeout(2 * S, &mut shutdown).await.unwrap_err();
+        stream.read_to_string(&mut text).await.unwrap();
+        shutdown.await;
+    });
+    assert_eq!(text, "last");
 }
