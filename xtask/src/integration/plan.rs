@@ -25,7 +25,7 @@ struct Place {
 /// The stage of `cargo xtask compat`.
 const COMPAT: &str = "compat";
 
-const PLACES: [Place; 7] = [
+const PLACES: [Place; 8] = [
     Place {
         stage: COMPAT,
         package: "cluster-agent",
@@ -50,6 +50,15 @@ const PLACES: [Place; 7] = [
         within: "crates",
         target: "loopback",
         modules: &[],
+        at_once: 1,
+        networks: false,
+    },
+    Place {
+        stage: "links",
+        package: "cluster-manager",
+        within: "crates",
+        target: "threads",
+        modules: &["churn"],
         at_once: 1,
         networks: false,
     },
@@ -92,7 +101,8 @@ const PLACES: [Place; 7] = [
 ];
 
 /// Takes minutes, and is therefore not part of the gate: whole modules, and single tests.
-const LONG: [&str; 5] = [
+const LONG: [&str; 6] = [
+    "churn",
     "measured",
     "two_hundred_pods_that_came_and_went_cost_little_and_a_partition_still_heals",
     "a_full_disk_costs_one_node_until_there_is_room",
