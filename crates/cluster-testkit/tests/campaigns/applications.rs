@@ -3,6 +3,7 @@
 //! `SIMULATION_SEED=A..B cargo xtask campaigns drawn_applications` runs other seeds.
 
 mod faults;
+mod isolation;
 mod ledger;
 mod model;
 mod process;
@@ -36,8 +37,24 @@ fn drawn_applications_keep_every_invariant() {
     Simulation::drawn(simulation).seeds(0..10).run();
 }
 
+fn crowded(seed: u64) -> Simulation {
+    let app = Arc::new(Application::draw(seed).crowded());
+    Simulation::new(app.nodes)
+        .at_least(app.nodes)
+        .over(isolation::path())
+        .then_quiet(isolation::END)
+        .sharing(move || Ledger::new(Arc::clone(&app)))
+        .system(process::run)
+        .at_the_end("the application", |end| end.shared::<Ledger>().check())
+}
+
+#[test]
+fn drawn_applications_leave_a_light_flow_its_latency() {
+    Simulation::drawn(crowded).seeds(0..10).run();
+}
+
 /// Asserts that some seed breaks this invariant with the bug, and passes without it.
-fn assert_found(loss: Loss, invariant: &str) {
+fn assert_found(simulation: fn(u64) -> Simulation, loss: Loss, invariant: &str) {
     let planted =
         Simulation::drawn(move |seed| simulation(seed).configure(move |config| config.pool.loss = Some(loss)));
     let mut failures = SEARCH.filter_map(|seed| planted.clone().seeds([seed]).try_run().err());
@@ -48,15 +65,25 @@ fn assert_found(loss: Loss, invariant: &str) {
 
 #[test]
 fn requests_that_share_permits_are_found() {
-    assert_found(Loss::RequestsSharePermits, "goodput recovers");
+    assert_found(simulation, Loss::RequestsSharePermits, "goodput recovers");
 }
 
 #[test]
 fn an_inbox_that_waits_for_ever_is_found() {
-    assert_found(Loss::InboxWaitsForEver, ledger::OUTCOME);
+    assert_found(simulation, Loss::InboxWaitsForEver, ledger::OUTCOME);
 }
 
 #[test]
 fn handlers_that_wait_to_send_are_found() {
-    assert_found(Loss::HandlersWaitToSend, ledger::OUTCOME);
+    assert_found(simulation, Loss::HandlersWaitToSend, ledger::OUTCOME);
+}
+
+#[test]
+fn lanes_that_share_their_room_are_found() {
+    assert_found(crowded, Loss::LanesShareRoom, isolation::ISOLATION);
+}
+
+#[test]
+fn writes_that_stop_handlers_are_found() {
+    assert_found(crowded, Loss::WritesStopHandlers, isolation::ISOLATION);
 }

@@ -30,6 +30,7 @@ pub(super) struct Application {
     pub(super) nodes: usize,
     pub(super) flows: Vec<Flow>,
     pub(super) hang: Option<Hang>,
+    pub(super) crowd: Option<Crowd>,
     /// In order of time. The last is a heal, after all bursts and the hang.
     pub(super) faults: Vec<(Duration, Act)>,
 }
@@ -94,6 +95,72 @@ impl Hang {
     }
 }
 
+/// Heavy flows to one node, to which the first node also sends a light one.
+#[derive(Debug, Clone)]
+pub(super) struct Crowd {
+    pub(super) target: usize,
+    /// With their senders.
+    pub(super) heavy: Vec<(usize, Heavy)>,
+    pub(super) light_len: usize,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Heavy {
+    /// Small messages that keep their queue full.
+    Backlog {
+        is_urgent: bool,
+    },
+    /// A burst over so many keys.
+    Keys {
+        count: u32,
+    },
+    /// Long requests that wait for their handlers.
+    Uploads {
+        len: usize,
+    },
+    KeyedReply {
+        len: u32,
+    },
+}
+
+pub(super) const SMALL_LEN: usize = 1_000;
+pub(super) const KEYED_BURST: usize = 300;
+pub(super) const UPLOADS: usize = 8;
+
+impl Crowd {
+    fn draw(draws: &mut Draws) -> Self {
+        let mut kinds = vec![
+            Heavy::Backlog { is_urgent: draws.below(2) == 0 },
+            Heavy::Keys { count: pick(draws, &[1, 10, 300]) },
+            Heavy::Uploads { len: pick(draws, &[5_000, 300_000]) },
+            Heavy::KeyedReply { len: pick(draws, &[100_000, 5_000_000, 5_000_000]) },
+        ];
+        draws.shuffle(&mut kinds);
+        kinds.truncate(pick(draws, &[1, 2, 3]));
+        let heavy = kinds.into_iter().map(|kind| (pick(draws, &[0, 0, 0, 2]), kind)).collect();
+        Self { target: usize::from(draws.below(8) > 0), heavy, light_len: pick(draws, &[100, 2_000, 16_000]) }
+    }
+
+    /// If a burst of keys shares the light flow's stream: its bytes, and those of the uploads that take turns with it.
+    pub(super) fn bytes_ahead(&self) -> u32 {
+        let mut burst = 0;
+        let mut uploads = 0;
+        for flow in &self.heavy {
+            match flow {
+                (0, Heavy::Keys { .. }) => burst = KEYED_BURST * SMALL_LEN,
+                (0, Heavy::Uploads { len }) => uploads = UPLOADS * len,
+                _ => {}
+            }
+        }
+        (burst + uploads.min(UPLOADS * burst)) as u32
+    }
+
+    /// The length of the keyed reply that shares the light flow's stream, or 0.
+    pub(super) fn keyed_reply_len(&self) -> u32 {
+        self.heavy.iter().map(|flow| if let (0, Heavy::KeyedReply { len }) = flow { *len } else { 0 }).sum()
+    }
+}
+
 impl Application {
     pub(super) fn draw(seed: u64) -> Self {
         let is_relay = seed % 8 == 7;
@@ -119,7 +186,13 @@ impl Application {
         let bursts = flows.iter().filter_map(|flow| flow.burst).map(|(at, _)| at);
         let ends = faults.iter().map(|(at, _)| *at).chain(bursts).chain(hang.iter().map(|hang| hang.during.end));
         faults.push((ends.fold(start, Duration::max), Act::Heal));
-        Self { seed, nodes, flows, hang, faults }
+        Self { seed, nodes, flows, hang, crowd: None, faults }
+    }
+
+    /// The same flows, with heavy ones in place of the faults.
+    pub(super) fn crowded(self) -> Self {
+        let crowd = Crowd::draw(&mut self.seed.derive("crowd", 0).stream());
+        Self { hang: None, crowd: Some(crowd), faults: vec![(self.calm(), Act::Heal)], ..self }
     }
 
     pub(super) fn is_faultless(&self) -> bool {

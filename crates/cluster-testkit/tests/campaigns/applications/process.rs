@@ -19,7 +19,7 @@ use tokio::time::{sleep, sleep_until, timeout_at};
 
 use super::ledger::{Ledger, ORDER, OUTCOME};
 use super::model::{Ending, Flow, Hop, Kind, LOAD_START, SECOND, Target, channel, up_to};
-use super::stalls;
+use super::{isolation, stalls};
 
 const KEYS: u64 = 8;
 const LONG_POLL: Duration = Duration::from_secs(3);
@@ -37,6 +37,9 @@ pub(super) async fn run(node: SimNode) -> Result<(), Box<dyn Error + Send + Sync
     node.start(node.builder().router(process.router())).await?;
     for flow in 0..ledger.app.flows.len() {
         node.spawn(Arc::clone(&process).offer_load(flow, booted));
+    }
+    if let Some(crowd) = &ledger.app.crowd {
+        isolation::start(&node, crowd);
     }
     stalls::watch(&node, &ledger).await;
     // The handlers hold the process weakly, or they would keep their own node from ending.
