@@ -153,6 +153,28 @@ async fn a_large_transfer_starves_no_small_request() {
     }
 }
 
+/// The loss stands for another flow's burst. Cubic alone would stay below 1 MB/s for ten seconds.
+#[tokio::test(start_paused = true)]
+async fn a_transfer_on_a_long_path_recovers_from_an_early_loss() {
+    let model = path(80, ms(100), ms(25));
+    let pair = pair(1, model.clone(), Congestion::Cubic);
+    let Wire::Simulated(net, _) = pair._cluster.wire() else { unreachable!("it is simulated") };
+    let lose_early = async {
+        while pair.sunk.bytes() == 0 {
+            tokio::time::sleep(ms(10)).await;
+        }
+        net.set_model(model.clone().with_loss(0.2));
+        tokio::time::sleep(ms(300)).await;
+        net.set_model(model);
+        tokio::time::sleep(ms(5_000)).await;
+    };
+    tokio::select! {
+        biased;
+        () = pour(&pair.peer, Way::Bulk) => unreachable!("it goes on"),
+        () = lose_early => assert!(pair.sunk.bytes() > 10_000_000, "{} bytes", pair.sunk.bytes()),
+    }
+}
+
 /// A stream that is not read uses up its own credit and no other stream's.
 #[tokio::test(start_paused = true)]
 async fn eight_streams_that_nobody_reads_hold_up_nobody() {

@@ -4,6 +4,9 @@
 //! As in Compound TCP (Tan et al., 2006), a second window follows the delay instead: it grows while round trips show no
 //! queue, and shrinks when they do. The larger of the two applies. Unlike there, the second one exists only once losses
 //! have gone on although Cubic gave way again and again. On a clean path this is Cubic.
+//!
+//! A long path also gets a second slow start. Another flow's burst may end the first at a tiny window, from which Cubic
+//! needs tens of seconds there.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -31,6 +34,13 @@ const OVERTAKEN_ONE_IN: u64 = 100;
 /// The share of losses is taken over about so many packets.
 const PACKETS_COUNTED: u64 = 1_000;
 
+/// On a shorter path, or with more packets in its window, Cubic needs no second start.
+const LONG_PATH: Duration = Duration::from_millis(50);
+const SMALL_WINDOW: u64 = 1_000;
+
+/// The second start begins after so many round trips with neither a loss nor a queue.
+const CALM_ROUNDS: u32 = 3;
+
 /// The least window, as in BBR. quinn stays strictly below the window, so Cubic's two packets let only one leave, whose
 /// acknowledgement the peer delays by 25 ms. A link with long packets starts at this window.
 const PACKETS_MIN: u64 = 4;
@@ -41,13 +51,14 @@ pub(super) struct CompoundConfig;
 impl ControllerFactory for CompoundConfig {
     fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
         let cubic = Arc::<CubicConfig>::default().build(now, current_mtu);
-        Box::new(Compound { cubic, headroom: Headroom::new(now, current_mtu) })
+        Box::new(Compound { cubic, headroom: Headroom::new(now, current_mtu), has_restarted: false })
     }
 }
 
 struct Compound {
     cubic: Box<dyn Controller>,
     headroom: Headroom,
+    has_restarted: bool,
 }
 
 /// The second window.
@@ -57,6 +68,8 @@ struct Headroom {
     mtu: u64,
     round: Round,
     lossy_rounds: u32,
+    /// Round trips since the last with a loss or a queue.
+    calm_rounds: u32,
     bytes_since_loss: u64,
     /// When the latest packet that is acknowledged was sent.
     newest_sent: Instant,
@@ -92,7 +105,16 @@ impl Round {
 impl Headroom {
     fn new(now: Instant, mtu: u16) -> Self {
         let (round, lately) = (Round::new(now), Counts::default());
-        Self { window: 0, mtu: mtu.into(), round, lossy_rounds: 0, bytes_since_loss: 0, newest_sent: now, lately }
+        Self {
+            window: 0,
+            mtu: mtu.into(),
+            round,
+            lossy_rounds: 0,
+            calm_rounds: 0,
+            bytes_since_loss: 0,
+            newest_sent: now,
+            lately,
+        }
     }
 
     fn note_ack(&mut self, now: Instant, sent: Instant, bytes: u64) {
@@ -112,6 +134,11 @@ impl Headroom {
         self.lately.lost += bytes;
     }
 
+    /// Whether a loss has ended slow start far below what the path seems to carry.
+    fn is_start_cut_short(&self, base: Duration, cubic: u64) -> bool {
+        self.lossy_rounds > 0 && self.calm_rounds >= CALM_ROUNDS && base >= LONG_PATH && cubic < SMALL_WINDOW * self.mtu
+    }
+
     /// Adjusts the window if a round trip is over. `base` is the shortest that the path has ever had.
     fn end_round(&mut self, now: Instant, base: Duration, cubic: u64) {
         if self.newest_sent <= self.round.began {
@@ -121,6 +148,7 @@ impl Headroom {
         self.lossy_rounds = self.lossy_rounds.saturating_add(round.has_loss.into());
         let is_lossy = self.lossy_rounds >= LOSSY_AFTER && self.bytes_since_loss <= CLEAN_AFTER * self.mtu;
         let has_queue = round.shortest > base + QUEUE_MIN.min(base / 8);
+        self.calm_rounds = if round.has_loss || has_queue { 0 } else { self.calm_rounds.saturating_add(1) };
         let Counts { acked, lost, overtaken } = self.lately;
         let one_in = if overtaken * OVERTAKEN_ONE_IN > acked { LOST_OR_LATE_ONE_IN } else { LOST_ONE_IN };
         let is_full = has_queue || lost * one_in > acked + lost;
@@ -149,6 +177,12 @@ impl Controller for Compound {
         self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
         self.headroom.note_ack(now, sent, bytes);
         self.headroom.end_round(now, rtt.min(), self.cubic.window());
+        if !self.has_restarted && self.headroom.is_start_cut_short(rtt.min(), self.cubic.window()) {
+            let mut config = CubicConfig::default();
+            config.initial_window(self.cubic.window());
+            self.cubic = Arc::new(config).build(now, self.headroom.mtu as u16);
+            self.has_restarted = true;
+        }
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest_acked: Option<u64>) {
@@ -181,7 +215,7 @@ impl Controller for Compound {
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
-        Box::new(Self { cubic: self.cubic.clone_box(), headroom: self.headroom.clone() })
+        Box::new(Self { cubic: self.cubic.clone_box(), headroom: self.headroom.clone(), ..*self })
     }
 
     fn initial_window(&self) -> u64 {
