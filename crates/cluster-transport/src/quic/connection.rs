@@ -29,7 +29,7 @@ use crate::transport::{
     BiStream, CertificateFault, CloseCode, ConnectError, Connection, ConnectionError, LinkClass, PathStats, RecvHalf,
     SendHalf, Side, Way,
 };
-use halves::{QuicRecv, QuicSend};
+use halves::{Crowd, QuicRecv, QuicSend};
 
 /// State shared by a transport and its connections.
 #[derive(Debug)]
@@ -96,6 +96,7 @@ pub(super) struct QuicConnection {
     common: Arc<Common>,
     /// quinn's task for this connection.
     task: Option<Mover>,
+    crowd: Crowd,
     /// The extra endpoint, if the connection uses a port of its own.
     detour: Option<Arc<Detour>>,
 }
@@ -146,7 +147,8 @@ impl QuicConnection {
         let fingerprint = Fingerprint::of(certificate);
         let shows = if connection.side().is_client() { TlsRole::Server } else { TlsRole::Client };
         let shown = common.judge.shown(shows, identity, chain);
-        Ok(Self { connection, fingerprint, shown, closed_with: OnceLock::new(), common, task, detour: None })
+        let crowd = Crowd::new(task.clone());
+        Ok(Self { connection, fingerprint, shown, closed_with: OnceLock::new(), common, task, crowd, detour: None })
     }
 
     fn note_dropped(&self, datagrams: u64) {
@@ -223,22 +225,22 @@ impl Connection for QuicConnection {
 
     async fn open_bi(&self) -> Result<BiStream, ConnectionError> {
         let (send, recv) = self.connection.open_bi().await.map_err(|e| self.error(e))?;
-        Ok((Box::new(QuicSend::new(send)), Box::new(QuicRecv::new(recv))))
+        Ok((Box::new(QuicSend::new(send, &self.crowd)), Box::new(QuicRecv::new(recv, &self.crowd))))
     }
 
     async fn accept_bi(&self) -> Result<BiStream, ConnectionError> {
         let (send, recv) = self.connection.accept_bi().await.map_err(|e| self.error(e))?;
-        Ok((Box::new(QuicSend::new(send)), Box::new(QuicRecv::new(recv))))
+        Ok((Box::new(QuicSend::new(send, &self.crowd)), Box::new(QuicRecv::new(recv, &self.crowd))))
     }
 
     async fn open_uni(&self) -> Result<Box<dyn SendHalf>, ConnectionError> {
         let send = self.connection.open_uni().await.map_err(|e| self.error(e))?;
-        Ok(Box::new(QuicSend::new(send)))
+        Ok(Box::new(QuicSend::new(send, &self.crowd)))
     }
 
     async fn accept_uni(&self) -> Result<Box<dyn RecvHalf>, ConnectionError> {
         let recv = self.connection.accept_uni().await.map_err(|e| self.error(e))?;
-        Ok(Box::new(QuicRecv::new(recv)))
+        Ok(Box::new(QuicRecv::new(recv, &self.crowd)))
     }
 
     fn send_datagram(&self, bytes: Bytes) -> Result<(), ConnectionError> {

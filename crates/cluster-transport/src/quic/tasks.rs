@@ -21,7 +21,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::spawn::Spawner;
 
@@ -78,6 +78,8 @@ struct Work {
     /// Where it is to continue.
     way: Mutex<Option<Arc<dyn Spawner>>>,
     moves: AtomicU32,
+    /// Whether its next poll lets the other ready tasks run first.
+    goes_last: AtomicBool,
 }
 
 impl fmt::Debug for Work {
@@ -142,6 +144,12 @@ impl Mover {
         self.0.wake_by_ref();
     }
 
+    /// Lets the tasks that are ready run before this one's next poll, so that what they write shares packets. A runtime
+    /// with several threads would otherwise run it right after each task that wakes it.
+    pub(super) fn go_last(&self) {
+        self.0.goes_last.store(true, Ordering::Relaxed);
+    }
+
     /// Polls the task's work on this thread, unless it is being polled already.
     pub(super) fn help(&self) {
         if let Ok(mut future) = self.0.future.try_lock() {
@@ -182,10 +190,11 @@ impl Runtime for Tasks {
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
         let number = self.0.next.fetch_add(1, Ordering::Relaxed);
         let (future, task, way) = (Mutex::new(Some(future)), Mutex::default(), Mutex::default());
-        let work = Arc::new(Work { number, future, task, way, moves: AtomicU32::default() });
+        let work =
+            Arc::new(Work { number, future, task, way, moves: AtomicU32::default(), goes_last: AtomicBool::default() });
         lock(&self.0.works).insert(number, Arc::clone(&work));
         NEWEST.set(Some(Mover(Arc::clone(&work))));
-        self.0.home.spawn(Box::pin(Task { work, state: Arc::clone(&self.0), place: Place::Home }));
+        self.0.home.spawn(Box::pin(Task { work, state: Arc::clone(&self.0), place: Place::Home, has_yielded: false }));
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
@@ -242,6 +251,7 @@ struct Task {
     work: Arc<Work>,
     state: Arc<State>,
     place: Place,
+    has_yielded: bool,
 }
 
 impl Task {
@@ -249,7 +259,7 @@ impl Task {
     fn moved(&mut self, place: Place) -> Pin<Box<Self>> {
         self.place = Place::Left;
         self.work.moves.fetch_add(1, Ordering::Relaxed);
-        Box::pin(Self { work: Arc::clone(&self.work), state: Arc::clone(&self.state), place })
+        Box::pin(Self { work: Arc::clone(&self.work), state: Arc::clone(&self.state), place, has_yielded: false })
     }
 }
 
@@ -273,8 +283,19 @@ impl Future for Task {
             there.spawn(self.moved(Place::Away));
             return Poll::Ready(());
         }
+        let goes_last = work.goes_last.swap(false, Ordering::Relaxed) && !self.has_yielded && runs_newest_first();
+        self.has_yielded = goes_last;
+        if goes_last {
+            // A task that wakes itself goes to the end of the queue.
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         if work.poll(&mut lock(&work.future)) { Poll::Ready(()) } else { Poll::Pending }
     }
+}
+
+fn runs_newest_first() -> bool {
+    Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
 impl Drop for Task {

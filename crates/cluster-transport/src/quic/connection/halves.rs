@@ -2,13 +2,37 @@
 
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::quic::tasks::Mover;
 use crate::transport::{CloseCode, RecvHalf, SendHalf, StreamEnded, StreamPriority};
+
+/// More open halves than a link's lanes have.
+const CROWD_MIN: usize = 24;
+
+/// The task of a connection. Each open half has a clone, which counts it.
+#[derive(Debug, Clone)]
+pub(super) struct Crowd(Arc<Option<Mover>>);
+
+impl Crowd {
+    pub(super) fn new(task: Option<Mover>) -> Self {
+        Self(Arc::new(task))
+    }
+
+    /// Among many streams, others are likely to finish at the same time.
+    fn note_finish(&self) {
+        if let Some(task) = &*self.0
+            && Arc::strong_count(&self.0) >= CROWD_MIN
+        {
+            task.go_last();
+        }
+    }
+}
 
 /// quinn finishes a stream that is dropped, which makes a cancelled message look complete. This wrapper resets the
 /// stream instead, unless it was finished.
@@ -17,13 +41,14 @@ pub(super) struct QuicSend {
     ended: bool,
     /// Created on first use.
     stopped: Option<Stopped>,
+    crowd: Crowd,
 }
 
 type Stopped = Pin<Box<dyn Future<Output = Result<Option<VarInt>, quinn::StoppedError>> + Send + Sync>>;
 
 impl QuicSend {
-    pub(super) const fn new(stream: SendStream) -> Self {
-        Self { stream, ended: false, stopped: None }
+    pub(super) fn new(stream: SendStream, crowd: &Crowd) -> Self {
+        Self { stream, ended: false, stopped: None, crowd: crowd.clone() }
     }
 }
 
@@ -41,6 +66,7 @@ impl Drop for QuicSend {
 
 impl SendHalf for QuicSend {
     fn finish(&mut self) {
+        self.crowd.note_finish();
         self.ended = true;
         // Fails only if the stream is already finished or reset, which is fine.
         let _ = self.stream.finish();
@@ -98,12 +124,13 @@ impl AsyncWrite for QuicSend {
 #[derive(Debug)]
 pub(super) struct QuicRecv {
     stream: RecvStream,
+    _crowd: Crowd,
     ended: bool,
 }
 
 impl QuicRecv {
-    pub(super) const fn new(stream: RecvStream) -> Self {
-        Self { stream, ended: false }
+    pub(super) fn new(stream: RecvStream, crowd: &Crowd) -> Self {
+        Self { stream, _crowd: crowd.clone(), ended: false }
     }
 }
 
