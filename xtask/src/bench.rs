@@ -19,7 +19,9 @@ static BENCHES: [Bench; 8] = [
     Bench { name: "layer1", parts: &["heartbeat", "phi", "merge_rule", "publish"], measure: layer1 },
     Bench {
         name: "links",
-        parts: &["pool", "request", "messages", "bulk", "paths", "tcp", "thread", "latency", "memory", "lock"],
+        parts: &[
+            "pool", "request", "messages", "bulk", "paths", "beside", "tcp", "thread", "latency", "memory", "lock",
+        ],
         measure: |root, part| peers(root, &["links"], part),
     },
     Bench {
@@ -38,7 +40,8 @@ static BENCHES: [Bench; 8] = [
     Bench { name: "sim", parts: &["targets", "stack", "engine"], measure: worlds },
 ];
 
-const WHOLE_NODES: [&str; 9] = ["request", "grpc", "services", "tower", "load", "saturated", "calls", "life", "agents"];
+const WHOLE_NODES: [&str; 10] =
+    ["request", "grpc", "services", "tower", "load", "saturated", "calls", "threads", "life", "agents"];
 
 /// Comparisons with other people's programs and crates.
 const OTHERS: [&str; 5] = ["agents", "crash", "lifeguard", "rapid", "ping"];

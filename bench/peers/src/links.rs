@@ -6,7 +6,7 @@
 //! over the blocks. Time is the CPU time of the whole process, which contains both ends.
 
 pub(crate) mod echo;
-mod flow;
+pub(crate) mod flow;
 pub(crate) mod grpc;
 pub(crate) mod measure;
 mod memory;
@@ -88,12 +88,13 @@ fn pair_ratio([a, b]: &[Sample; 2], of: impl Fn(&Sample) -> Duration) -> f64 {
 }
 
 /// The parts by name.
-const PARTS: [(&str, &str, fn()); 10] = [
+const PARTS: [(&str, &str, fn()); 11] = [
     ("pool", "A connection from a pool that has one", pools::compare),
     ("request", "A request of 64 bytes and its reply", requests),
     ("messages", "Messages, each acknowledged by its receiver", flow::messages),
     ("bulk", "Large transfers", flow::bulk),
     ("paths", "One large transfer over long, lossy and unruly paths", paths::compare),
+    ("beside", "A large transfer beside TCP at 200 ms, ten times", paths::beside_tcp),
     ("tcp", "Packets over TCP, as where UDP is blocked", over_tcp),
     ("thread", "Endpoint and driver on a thread of their own, beside one runtime of two threads for all", threads),
     ("latency", "Latency at a fixed load", open_loop::compare),

@@ -65,12 +65,12 @@ enum What {
     },
     /// Links: a connection from a pool, a request, memory, latency; compared with bb8, deadpool, bare quinn and tonic.
     Links {
-        /// Only one part: pool, request, messages, bulk, paths, tcp, thread, latency, memory or lock.
+        /// Only one part: pool, request, messages, bulk, paths, beside, tcp, thread, latency, memory or lock.
         part: Option<String>,
     },
     /// Whole nodes: a request by name, membership under load, start and shutdown, agents at rest.
     Manager {
-        /// Only one part: request, grpc, services, tower, load, saturated, life or agents.
+        /// Only one part: request, grpc, services, tower, load, saturated, calls, threads, life or agents.
         part: Option<String>,
         /// The agent's binary, for the agents at rest.
         #[arg(long)]

@@ -4,6 +4,7 @@
 pub(crate) mod agents;
 mod calls;
 pub(crate) mod saturated;
+mod threads;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use cluster_manager::{Authority, Channel, Cluster, Host, NodeId, Profile, Reply,
 use tower::ServiceExt;
 
 use crate::links::measure::alternate;
-use crate::links::{Ask, FLAVOURS, Flavour, HEAD, block, echo, grpc, requests_for, row};
+use crate::links::{Ask, FLAVOURS, Flavour, HEAD, block, echo, flow, grpc, requests_for, row};
 
 const ECHO: Channel = Channel(1);
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -110,8 +111,8 @@ fn services() {
             (a, b, grpc::over_tls().await)
         });
         cluster_grpc::serve(&b, cluster_grpc::Services::new().with(grpc::EchoService)).expect("nobody does yet");
-        let (ask, pull) = grpc::by(cluster_grpc::channel(&a, b.node()));
-        let (ask_tls, pull_tls) = grpc::by(tls);
+        let (ask, pull) = grpc::by(cluster_grpc::channel(&a, b.node()), grpc::ECHO);
+        let (ask_tls, pull_tls) = grpc::by(tls, grpc::ECHO);
         compare_requests(flavour.name(), &runtime, &ask, &ask_tls);
         const MEBIBYTES: usize = 64;
         let run = |pull: &grpc::Pull| runtime.block_on(pull(MEBIBYTES));
@@ -123,11 +124,14 @@ fn services() {
             let (c, d) = (start_with(quic.clone(), &authority, "c"), start_with(quic, &authority, "d"));
             meet(&c, &d).await;
             cluster_grpc::serve(&d, cluster_grpc::Services::new().with(grpc::EchoService)).expect("nobody does yet");
-            let pull = grpc::by(cluster_grpc::channel(&c, d.node())).1;
+            let pull = grpc::by(cluster_grpc::channel(&c, d.node()), grpc::ECHO).1;
             (c, d, pull)
         });
         let pair = alternate(MEBIBYTES, || run(&pull), || run(&pull_tls));
         row("the same, our packets limited to those of Ethernet", flavour.name(), 1, &pair);
+        let (bare, _sink) = runtime.block_on(echo::bare_sink());
+        let pair = alternate(MEBIBYTES, || run(&pull), || runtime.block_on(flow::transfer_bare(&bare)));
+        row("the same, beside a stream of bare quinn", flavour.name(), 1, &pair);
     }
 }
 
@@ -291,7 +295,7 @@ fn begin_and_end() {
 }
 
 pub(crate) fn compare(part: Option<&str>, agent: Option<&Path>) {
-    let parts: [(&str, &str, &dyn Fn()); 9] = [
+    let parts: [(&str, &str, &dyn Fn()); 10] = [
         ("request", "A request by name and its reply, 64 bytes", &requests),
         ("grpc", "The same beside gRPC, nodes as they are started", &beside_grpc),
         ("services", "gRPC by tonic's clients and services, over links and over TLS", &services),
@@ -299,6 +303,7 @@ pub(crate) fn compare(part: Option<&str>, agent: Option<&Path>) {
         ("load", "Five members, 10,000 requests a second", &under_load),
         ("saturated", "A thousand long requests at once", &saturated::compare),
         ("calls", "Many callers, and more load than the handlers can serve", &calls::compare),
+        ("threads", "Handlers that compute, and many keys", &threads::compare),
         ("life", "Beginning and ending, five nodes in one process", &begin_and_end),
         ("agents", "Sixteen agents at rest", &|| agents::at_rest(agent)),
     ];

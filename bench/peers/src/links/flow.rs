@@ -120,6 +120,16 @@ async fn transfer(peer: &Peer, own: bool) {
     stream.recv.read_to_end(&mut Vec::new()).await.expect("it has all");
 }
 
+/// Sends 64 MiB on one stream.
+pub(crate) async fn transfer_bare(connection: &quinn::Connection) {
+    let (mut send, mut recv) = connection.open_bi().await.expect("it is open");
+    for _ in 0..CHUNKS {
+        send.write_all(&[7; READ]).await.expect("it is open");
+    }
+    send.finish().expect("it is open");
+    recv.read_to_end(16).await.expect("it has all");
+}
+
 /// Packets over TCP, compared with UDP.
 pub(crate) fn bulk_over_tcp() {
     println!(
@@ -145,14 +155,7 @@ pub(crate) fn bulk() {
         let (pair, bare) = runtime.block_on(async { (pair().await, echo::bare_sink().await) });
         for (what, own) in [("on the shared link", false), ("with a connection of its own", true)] {
             let ours = || transfer(&pair.peer, own);
-            let bare = async || {
-                let (mut send, mut recv) = bare.0.open_bi().await.expect("it is open");
-                for _ in 0..CHUNKS {
-                    send.write_all(&[7; READ]).await.expect("it is open");
-                }
-                send.finish().expect("it is open");
-                recv.read_to_end(16).await.expect("it has all");
-            };
+            let bare = || transfer_bare(&bare.0);
             let sample = alternate(CHUNKS, || runtime.block_on(ours()), || runtime.block_on(bare()));
             print(&format!("64 MiB {what}"), flavour, READ, &sample);
         }

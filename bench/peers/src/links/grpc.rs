@@ -26,7 +26,8 @@ use super::Ask;
 use super::echo::Echo;
 use super::transfer::{Counted, Ends, Going};
 
-const ECHO: &str = "/bench.Echo/Echo";
+pub(crate) const ECHO: &str = "/bench.Echo/Echo";
+pub(crate) const COMPUTE: &str = "/bench.Echo/Compute";
 const STREAM: &str = "/bench.Echo/Stream";
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -74,15 +75,22 @@ impl NamedService for EchoService {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Unary;
+struct Unary(fn(Bytes) -> Bytes);
 
 impl UnaryService<Bytes> for Unary {
     type Response = Bytes;
     type Future = std::future::Ready<Result<Response<Bytes>, Status>>;
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        std::future::ready(Ok(Response::new(request.into_inner())))
+        std::future::ready(Ok(Response::new(self.0(request.into_inner()))))
     }
+}
+
+/// An echo that takes a millisecond of CPU time.
+pub(crate) fn compute(body: Bytes) -> Bytes {
+    let began = cpu_time::ThreadTime::now();
+    while began.elapsed().as_millis() < 1 {}
+    body
 }
 
 /// Sends as many 1 MiB messages as the request has bytes.
@@ -114,7 +122,8 @@ impl Service<http::Request<Body>> for EchoService {
         Box::pin(async move {
             Ok(match request.uri().path() {
                 STREAM => grpc.server_streaming(Stream, request).await,
-                _ => grpc.unary(Unary, request).await,
+                COMPUTE => grpc.unary(Unary(compute), request).await,
+                _ => grpc.unary(Unary(std::convert::identity), request).await,
             })
         })
     }
@@ -123,8 +132,8 @@ impl Service<http::Request<Body>> for EchoService {
 /// Requests this many 1 MiB messages, and reads them.
 pub(crate) type Pull = Arc<dyn Fn(usize) -> Pin<Box<dyn Future<Output = ()>>>>;
 
-/// Both over any kind of channel.
-pub(crate) fn by<T>(channel: T) -> (Ask, Pull)
+/// A unary method and the stream, over any kind of channel.
+pub(crate) fn by<T>(channel: T, method: &'static str) -> (Ask, Pull)
 where
     T: GrpcService<Body> + Clone + Send + Sync + 'static,
     T::Future: Send,
@@ -137,7 +146,7 @@ where
         Box::pin(async move {
             client.ready().await.map_err(Into::into).expect("it is open");
             client
-                .unary(Request::new(body), PathAndQuery::from_static(ECHO), AsItIs)
+                .unary(Request::new(body), PathAndQuery::from_static(method), AsItIs)
                 .await
                 .expect("answered")
                 .into_inner()
@@ -163,7 +172,7 @@ where
 /// tonic with TLS over TCP.
 pub(crate) async fn grpc() -> Echo {
     let (channel, tasks) = over_tls().await;
-    Echo::new(by(channel).0, tasks)
+    Echo::new(by(channel, ECHO).0, tasks)
 }
 
 /// Streams 1 MiB messages from a server at an address, for as long as the client reads them.

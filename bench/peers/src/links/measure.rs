@@ -26,11 +26,15 @@ fn median(mut spans: Vec<Duration>) -> Duration {
 }
 
 /// The medians of blocks in the order A B B A, after one uncounted block of each.
-pub(crate) fn alternate(operations: usize, mut a: impl FnMut(), mut b: impl FnMut()) -> [Sample; 2] {
+pub(crate) fn alternate(operations: usize, a: impl FnMut(), b: impl FnMut()) -> [Sample; 2] {
+    alternate_for(ROUNDS, operations, a, b)
+}
+
+pub(crate) fn alternate_for(rounds: usize, operations: usize, mut a: impl FnMut(), mut b: impl FnMut()) -> [Sample; 2] {
     a();
     b();
     let mut samples = [Vec::new(), Vec::new()];
-    for _ in 0..ROUNDS {
+    for _ in 0..rounds {
         for which in [0, 1, 1, 0] {
             let run: &mut dyn FnMut() = if which == 0 { &mut a } else { &mut b };
             samples[which].push(sample(operations, run));

@@ -69,6 +69,13 @@ pub(super) fn compare() {
     println!("| at once: `open_bulk`, `cubic` / TLS over TCP, reno | {} |", both.join(" | "));
 }
 
+pub(super) fn beside_tcp() {
+    println!("MB/s, `open_bulk` / TLS over TCP, reno:");
+    for _ in 0..10 {
+        println!("{}", measured(PATHS[2].1, "reno", &[CONTENDERS[0].1, over_tls]));
+    }
+}
+
 /// Runs the same end of several transfers.
 fn together(ends: Vec<Box<dyn FnOnce() -> Going + Send>>) -> Box<dyn FnOnce() -> Going + Send> {
     Box::new(|| Box::pin(async { drop(futures_util::future::join_all(ends.into_iter().map(|end| end())).await) }))

@@ -37,7 +37,7 @@ fn measure() {
         meet(&a, &b).await;
         overload(&a, &b).await;
         let (channel, _server) = grpc::between(NODES[0], NODES[1], far.handle()).await;
-        many_callers([ask_by_name(&a, b.node()), grpc::by(channel).0]).await;
+        many_callers([ask_by_name(&a, b.node()), grpc::by(channel, grpc::ECHO).0]).await;
     });
 }
 
