@@ -45,11 +45,6 @@ impl<K: Ord + Clone> KeyOrder<K> {
         Position { order: self.clone(), id }
     }
 
-    /// Whether anybody is in the key's queue.
-    pub(crate) fn has(&self, key: &K) -> bool {
-        self.queues().first_of(key).is_some()
-    }
-
     /// Makes the first in the key's queue check what it [waits for](Position::until).
     pub(crate) fn wake_first(&self, key: &K) {
         let waker = self.queues().first_of(key).and_then(Option::take);

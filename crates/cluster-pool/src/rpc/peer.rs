@@ -24,6 +24,7 @@ mod explain;
 mod flows;
 mod lane;
 mod lifecycle;
+mod line;
 mod metrics;
 mod owned;
 mod queue;
@@ -144,6 +145,7 @@ impl Peer {
             addr,
             queue: SendQueue::new(bounds),
             flows: Flows::default(),
+            lines: Default::default(),
             course: Lifecycle::new(&config),
             metrics: PeerMetrics::default(),
             callers: 0,
@@ -158,7 +160,6 @@ impl Peer {
             origin: Moment::now(),
             state: Mutex::new(state),
             wake: Notify::new(),
-            lane_lines: KeyOrder::default(),
             flow_lines: KeyOrder::default(),
             queued: Notify::new(),
             ended: Notify::new(),

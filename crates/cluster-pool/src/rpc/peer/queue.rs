@@ -67,7 +67,7 @@ impl Waiting {
 /// Counted for each message on top of its body and headers, so that an empty one is not free.
 pub(super) const ENTRY: usize = 64;
 
-fn weight_of(message: &Message) -> usize {
+pub(super) fn weight_of(message: &Message) -> usize {
     message.body.len() + message.headers.size() + ENTRY
 }
 
@@ -79,6 +79,26 @@ pub(super) struct Bounds {
     pub(super) age_max: Duration,
     /// Whether the limits apply to each lane, and not to all together.
     pub(super) is_per_lane: bool,
+}
+
+/// The limits for one lane, and the messages and bytes that count against them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Room {
+    bounds: Bounds,
+    pub(super) len: usize,
+    pub(super) bytes: usize,
+}
+
+impl Room {
+    /// What is left if more is taken.
+    pub(super) const fn without(self, len: usize, bytes: usize) -> Self {
+        Self { len: self.len + len, bytes: self.bytes + bytes, ..self }
+    }
+
+    /// A message that exceeds the byte limit by itself fits only alone.
+    pub(super) const fn fits(self, weight: usize) -> bool {
+        self.len == 0 || (self.len < self.bounds.len_max && self.bytes + weight <= self.bounds.bytes_max)
+    }
 }
 
 #[derive(Debug)]
@@ -122,15 +142,17 @@ impl SendQueue {
         self.bytes.iter().sum()
     }
 
-    /// The messages and bytes that count against the limits for a message of this lane.
-    pub(super) fn used(&self, lane: usize) -> (usize, usize) {
-        if self.bounds.is_per_lane { (self.lanes[lane].len(), self.bytes[lane]) } else { (self.len(), self.bytes()) }
+    pub(super) fn room(&self, lane: usize) -> Room {
+        let bounds = self.bounds;
+        if bounds.is_per_lane {
+            Room { bounds, len: self.lanes[lane].len(), bytes: self.bytes[lane] }
+        } else {
+            Room { bounds, len: self.len(), bytes: self.bytes() }
+        }
     }
 
-    /// Whether a message fits. One that exceeds the byte limit by itself fits only alone.
-    pub(super) fn has_room_for(&self, message: &Message) -> bool {
-        let (len, bytes) = self.used(message.lane());
-        len == 0 || (len < self.bounds.len_max && bytes + weight_of(message) <= self.bounds.bytes_max)
+    fn has_room_for(&self, message: &Message) -> bool {
+        self.room(message.lane()).fits(weight_of(message))
     }
 
     /// Whether a message fits if all lanes together may have so many bytes beyond their limits.

@@ -1,21 +1,22 @@
 //! Puts messages into the queue of a peer.
 //!
-//! A sender that has to wait stands in the line of its flow, which keeps the order, and then in that of its lane, which
-//! hands out room in the order of asking. Only the first of a line is woken, so a burst costs linear time.
+//! A sender that has to wait stands in the line of its flow, which keeps the order, and then in [that of its
+//! lane](super::line), which hands out room.
 
 use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Peer;
 use super::error::{RejectReason, Rejected};
 use super::flows::{Flow, Jam};
 use super::lifecycle::PeerState;
-use super::queue::Overflow;
-use super::shared::State;
+use super::queue::{Overflow, weight_of};
+use super::shared::Shared;
 use crate::links::read_budget::STALL_TIMEOUT;
 use crate::messaging::packing;
 use crate::messaging::{Message, NotSent, Outcome, Priority, Ticket};
@@ -94,25 +95,35 @@ impl Peer {
             tokio::select! {
                 biased;
                 found = &mut jammed => jam = Some(found),
-                first = self.room_for(&message, &position) => turn = Some(first),
+                granted = self.room_for(&message, &position) => turn = granted,
             }
         }
     }
 
     /// Waits for room in the message's key, and only then in its lane: a full key must not hold up the lane's line.
-    async fn room_for(&self, message: &Message, in_flow: &Position<Flow>) -> Position<usize> {
+    /// Returns `None` if the peer is closed.
+    async fn room_for(&self, message: &Message, in_flow: &Position<Flow>) -> Option<Turn<'_>> {
         let shared = self.shared();
-        let is_closed_or = |has_room: fn(&State, &Message) -> bool| {
+        let fits_key = || {
             let state = shared.state();
-            state.course.state() == PeerState::Closed || has_room(&state, message)
+            state.course.state() == PeerState::Closed || state.flows.full(message).is_none()
         };
-        let fits_key = || is_closed_or(|state, message| state.flows.full(message).is_none());
         if !fits_key() {
             in_flow.until(fits_key).await;
         }
-        let in_lane = shared.lane_lines.enter(message.lane());
-        in_lane.until(|| is_closed_or(|state, message| state.queue.has_room_for(message))).await;
-        in_lane
+        let lane = message.lane();
+        let (wakeup, woken) = oneshot::channel();
+        let turn = {
+            let mut state = shared.state();
+            if state.course.state() == PeerState::Closed {
+                return None;
+            }
+            Turn { shared, lane, number: state.lines[lane].enter(weight_of(message), wakeup) }
+        };
+        shared.queued.notify_one();
+        shared.offer_room();
+        let _dropped = woken.await;
+        Some(turn)
     }
 
     /// Returns when the caller must stop waiting for a flow that does not move, because that may be waiting for it.
@@ -142,7 +153,8 @@ impl Peer {
         }
     }
 
-    /// Like [`send`](Self::send), but never waits: with [`Overflow::Wait`] a full queue hands the message back.
+    /// Like [`send`](Self::send), but never waits: with [`Overflow::Wait`] a full queue hands the message back. It
+    /// also counts as full while other senders wait for the same room.
     ///
     /// # Errors
     /// As for [`send`](Self::send).
@@ -172,13 +184,8 @@ impl Peer {
         rejected
     }
 
-    /// `turn` is the first position in the lane's line, if the sender has waited. In a jam, the message may use the reserve.
-    fn enqueue(
-        &self,
-        mut message: Message,
-        turn: Option<Position<usize>>,
-        jam: Option<Jam>,
-    ) -> Result<Ticket, Rejected> {
+    /// A sender that has waited has a `turn`. In a jam, the message may use the reserve.
+    fn enqueue(&self, mut message: Message, turn: Option<Turn<'_>>, jam: Option<Jam>) -> Result<Ticket, Rejected> {
         let shared = self.shared();
         context::trace_here(&mut message.headers);
         let reject = |reason, message| Err(Rejected { node: shared.node.clone(), reason, message });
@@ -186,17 +193,20 @@ impl Peer {
         if len > max {
             return reject(RejectReason::TooLong { len, max }, message);
         }
-        let overtakes = turn.is_none() && jam.is_none() && shared.lane_lines.has(&message.lane());
         let now = shared.now();
         let mut state = shared.state();
         let full_key = state.flows.full(&message);
-        let (len, bytes) = full_key.unwrap_or_else(|| state.queue.used(message.lane()));
+        let room = state.queue.room(message.lane());
+        let line = &mut state.lines[message.lane()];
+        let has_room =
+            turn.as_ref().is_some_and(|turn| line.leave(turn.number)) || line.admits(weight_of(&message), room);
+        let (len, bytes) = full_key.unwrap_or((room.len, room.bytes));
         let full = RejectReason::Full { len, bytes };
         if state.course.state() == PeerState::Closed {
             return reject(RejectReason::Closed, message);
         }
         let mut dropped = Vec::new();
-        if overtakes || full_key.is_some() || !state.queue.has_room_for(&message) {
+        if full_key.is_some() || !has_room {
             let made = match (shared.config.overflow, jam) {
                 (_, Some(jam)) => {
                     state.flows.set_jam(Flow::of(&message), jam);
@@ -233,5 +243,19 @@ impl Peer {
             shared.wake.notify_one();
         }
         Ok(ticket)
+    }
+}
+
+/// A sender's place in the line of its lane, which is left by dropping this.
+struct Turn<'a> {
+    shared: &'a Shared,
+    lane: usize,
+    number: u64,
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.shared.state().lines[self.lane].leave(self.number);
+        self.shared.offer_room();
     }
 }

@@ -14,6 +14,7 @@ use super::admission::Admission;
 use super::config::PeerConfig;
 use super::flows::{Flow, Flows};
 use super::lifecycle::{Lifecycle, PeerEvent, PeerState};
+use super::line::Line;
 use super::metrics::PeerMetrics;
 use super::queue::{SendQueue, Waiting};
 use crate::latest::Latest;
@@ -38,9 +39,7 @@ pub(super) struct Shared {
     pub(super) wake: Notify,
     /// Senders that are not queued yet, by flow. The first of each may wait for room in its key.
     pub(super) flow_lines: KeyOrder<Flow>,
-    /// The firsts of flows that wait for room in the queue, by lane.
-    pub(super) lane_lines: KeyOrder<usize>,
-    /// Notified when a message is queued and none was outstanding.
+    /// Notified when a message is queued and none was outstanding, or a sender begins to wait.
     pub(super) queued: Notify,
     /// Notified when a message has an outcome.
     pub(super) ended: Notify,
@@ -58,6 +57,8 @@ pub(super) struct State {
     pub(super) addr: SocketAddr,
     pub(super) queue: SendQueue,
     pub(super) flows: Flows,
+    /// The firsts of flows that wait for room in the queue, by lane.
+    pub(super) lines: [Line; LANES],
     pub(super) course: Lifecycle,
     pub(super) metrics: PeerMetrics,
     /// Requests that wait for a link.
@@ -73,6 +74,11 @@ pub(super) struct State {
 impl State {
     pub(super) fn wants_a_link(&self) -> bool {
         self.callers > 0 || !self.queue.is_empty()
+    }
+
+    /// Whether any message has no outcome yet, or waits to be queued.
+    pub(super) fn has_messages(&self) -> bool {
+        !self.flows.is_empty() || !self.lines.iter().all(Line::is_empty)
     }
 
     /// The number for a message that is sent for the first time.
@@ -147,11 +153,18 @@ impl Shared {
         self.ended.notify_waiters();
     }
 
-    /// Wakes the first sender of each lane, after messages have left the queue.
+    /// Wakes the senders for which there is room now.
     pub(super) fn offer_room(&self) {
-        for lane in 0..LANES {
-            self.lane_lines.wake_first(&lane);
+        let mut wakeups = Vec::new();
+        let mut state = self.state();
+        let State { lines, queue, .. } = &mut *state;
+        for (lane, line) in lines.iter_mut().enumerate().filter(|(_, line)| !line.is_empty()) {
+            let now = self.now();
+            line.revoke_unused(now);
+            wakeups.extend(std::iter::from_fn(|| line.grant(queue.room(lane), now)));
         }
+        drop(state);
+        drop(wakeups);
     }
 
     /// Ends the messages that have expired.
@@ -180,6 +193,6 @@ impl Shared {
         }
         self.wake.notify_one();
         self.flow_lines.wake_all();
-        self.offer_room();
+        let _wakeups = std::mem::take(&mut self.state().lines);
     }
 }
