@@ -23,7 +23,6 @@ mod renewal;
 mod rpc;
 #[doc(hidden)]
 pub mod sites;
-mod starts;
 
 // A module within a group is named by its short path, inside this crate and outside.
 pub use links::{frame, hello, link, pool, resolver};

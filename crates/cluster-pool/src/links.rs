@@ -9,3 +9,4 @@ pub mod pool;
 pub(crate) mod read_budget;
 pub mod resolver;
 pub(crate) mod spares;
+pub(crate) mod starts;

@@ -19,6 +19,7 @@ use crate::context::{self, Context};
 use crate::deadline::after;
 use crate::link::LinkStream;
 use crate::links::read_budget::ITEM_OVERHEAD;
+use crate::links::starts::Starts;
 use crate::messaging::{
     Channel, Headers, KEYED_LANE, LANES, Message, NotSent, OrderKey, Outcome, Received, Request, Sender, Ticket,
 };
@@ -29,7 +30,6 @@ use crate::router::{Answer, Router};
 use crate::rpc::key_order::{KEY_BYTES_MAX, KeyOrder, Position};
 use crate::rpc::limiter::{Limiter, Permit};
 use crate::rpc::stalls::REPORT_AFTER;
-use crate::starts::Starts;
 use crate::transport::{CloseCode, pipe};
 
 /// Bytes that may wait in each lane; after that their senders do. Handlers have a reserve of as much, and do not wait.

@@ -53,6 +53,7 @@ use crate::context::{Context, Origin, Owner, Work};
 use crate::deadline::after;
 use crate::limited_log::RateLimitedLog;
 use crate::link::{Link, LinkStream};
+use crate::links::starts::Starts;
 use crate::messaging::{Channel, Detail, Headers, Inbox, Received, wire};
 use crate::read_budget::ReadBudget;
 use crate::rpc::limiter::Limiter;
@@ -60,7 +61,6 @@ use crate::rpc::stalls::REPORT_AFTER;
 pub use crate::rpc::stalls::{Stall, StallKind};
 use crate::spans;
 use crate::spawn::Spawner;
-use crate::starts::Starts;
 use crate::transport::CloseCode;
 pub use stats::RouterStats;
 use stats::{Counters, add};
@@ -305,7 +305,7 @@ impl Router {
         let Some(starts) = starts.filter(|_| messages.placement.takes_task()) else {
             return self.take_here(&messages, context, received).await;
         };
-        let start = starts.acquire().await;
+        let start = starts.acquire(context.channel()).await;
         let router = self.clone();
         let context = context.clone();
         let taking = Box::pin(async move { router.take_here(&messages, &context, received).await });

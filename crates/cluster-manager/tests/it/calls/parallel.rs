@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cluster_manager::{Cluster, HandlerError, Message, OrderKey, Outcome, Request, message_fn, request_fn};
 use futures_util::future::join_all;
 
-use super::rig::{ECHO, S, WORK};
+use super::rig::{Count, ECHO, MS, S, WORK};
 
 const HANDLERS: usize = 4;
 
@@ -28,11 +28,16 @@ impl Meeting {
     }
 }
 
-async fn meet(call: impl AsyncFn(&Cluster, &Cluster, OrderKey)) {
+async fn pair() -> [Cluster; 2] {
     let authority = Cluster::local_authority("test").unwrap();
     let a = Cluster::local("a", &authority).start().await.unwrap();
     let b = Cluster::local("b", &authority).start().await.unwrap();
     a.join([b.local_addr()]).await.unwrap();
+    [a, b]
+}
+
+async fn meet(call: impl AsyncFn(&Cluster, &Cluster, OrderKey)) {
+    let [a, b] = pair().await;
     for to in [&b, &a] {
         let of_requests = Arc::new(Meeting::default());
         let of_messages = Arc::clone(&of_requests);
@@ -64,4 +69,24 @@ async fn one_senders_keys_are_handled_on_several_threads() {
         assert_eq!(tokio::time::timeout(30 * S, ticket).await, Ok(Outcome::Delivered { life: to.life() }));
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_overtakes_a_burst_that_computes_on_another_channel() {
+    let [a, b] = pair().await;
+    let begun = Count::default();
+    let counted = begun.clone();
+    let compute = request_fn(move |_, body| {
+        counted.add();
+        let began = tokio::time::Instant::now();
+        while began.elapsed() < 10 * MS {}
+        async { Ok(body) }
+    });
+    b.router().on_request(WORK, compute).unwrap();
+    b.router().on_request(ECHO, request_fn(|_, body| async { Ok(body) })).unwrap();
+    a.request(b.node(), ECHO, "", 60 * S).await.unwrap();
+    let mut burst = Vec::from_iter((0..1_000).map(|_| Box::pin(a.request(b.node(), WORK, "", 60 * S))));
+    assert!(burst.iter_mut().all(|request| futures_util::FutureExt::now_or_never(request).is_none()));
+    a.request(b.node(), ECHO, "", 60 * S).await.unwrap();
+    assert!(begun.get() < 900, "it waited for {} handlers", begun.get());
 }

@@ -13,10 +13,10 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use super::Link;
 use super::replies::ReplyBacklog;
 use crate::gauge::{Gauge, Raised};
+use crate::links::starts::Starts;
 pub(crate) use crate::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
 use crate::read_budget::SHORT;
 use crate::spares::{Spares, SparesSlot};
-use crate::starts::Starts;
 use crate::transport::LinkClass;
 
 /// Requests that are opening a stream of their own. Towards a node that grants no further streams for them, also those

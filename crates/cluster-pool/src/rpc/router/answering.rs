@@ -15,11 +15,11 @@ use super::{Requests, Router, StallKind, add, after_ms};
 use crate::context::{Context, Work};
 use crate::frame::note_end;
 use crate::link::{Link, LinkStream};
+use crate::links::starts::Starts;
 use crate::messaging::{Channel, Compression, packing, wire};
 use crate::read_budget::Reservation;
 use crate::rpc::deadline::is_stale;
 use crate::rpc::limiter::Denied;
-use crate::starts::Starts;
 use crate::transport::{CloseCode, RecvHalf, SendHalf};
 
 /// The result of a request.
@@ -107,7 +107,7 @@ impl Router {
     ) -> Answer {
         let start = loop {
             let Some(starts) = starts else { break None };
-            let start = starts.acquire().await;
+            let start = starts.acquire(context.channel()).await;
             // The handlers before this one have made their replies meanwhile.
             if !replies_are_full(&context) {
                 break Some(start);
