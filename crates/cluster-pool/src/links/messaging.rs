@@ -25,5 +25,5 @@ pub(crate) use message::{Detail, KEYED_LANE, LANES, Sender};
 pub(crate) use order::PriorityRotation;
 pub use packing::Compression;
 pub use request::Request;
-pub(crate) use settling::{DETAILS_MAX, Handling, Settling};
+pub(crate) use settling::{Handling, Settling, is_long_detail};
 pub use trace::{TraceParent, TraceParentError};

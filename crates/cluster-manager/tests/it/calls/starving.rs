@@ -86,8 +86,36 @@ fn a_sender_is_woken_a_few_times_however_many_keys_wait() {
         }
         assert!(senders.join_all().await.iter().all(|outcome| matches!(outcome, Outcome::Delivered { .. })));
     });
-    // To begin, as the first in line, when there is room, and for the outcome.
-    assert!(polls.get() <= 4 * SENDERS, "{} polls", polls.get());
+    // To begin, when there is room, and for the outcome.
+    assert!(polls.get() <= 3 * SENDERS, "{} polls", polls.get());
+}
+
+#[test]
+fn a_sender_that_is_not_polled_loses_its_room() {
+    let (mut world, [a, b, _]) = world_with(|config| config.peers.queue_len_max = 1);
+    let send = |key| Box::pin(a.send(b.node(), Message::new(ECHO, "").with_order_key(OrderKey::of(key))));
+    within(&mut world, 3 * S, async {
+        drop(send(1).await.unwrap());
+        let mut neglected = send(2);
+        assert!(futures_util::FutureExt::now_or_never(&mut neglected).is_none());
+        send(3).await.unwrap().await;
+        neglected.await.unwrap().await;
+    });
+}
+
+#[test]
+fn at_twice_the_rate_of_their_path_keyed_replies_keep_arriving_in_time() {
+    let (mut world, [a, b, _]) = world();
+    let bandwidth = Bandwidth { bytes_per_s: 2_000_000, queue_bytes: 50_000 };
+    world.set_link(LinkModel { bandwidth: Some(bandwidth), ..LinkModel::lan() });
+    b.router().on_request(WORK, request_fn(|_, _| async { Ok(vec![0; 200_000].into()) })).unwrap();
+    let call = async |number: u32| {
+        sleep(number * 50 * MS).await;
+        a.call(b.node(), Request::new(WORK, "", 5 * S).with_order_key(OrderKey::of(number))).await.is_ok()
+    };
+    let results = within(&mut world, 16 * S, join_all((0..200).map(call)));
+    let answered = results[100..].iter().filter(|is_ok| **is_ok).count();
+    assert!(answered >= 40, "{answered} of the 50 that fit into the last 5 s");
 }
 
 /// Has the first node ask the second, with a key for each request.

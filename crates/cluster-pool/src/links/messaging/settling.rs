@@ -17,7 +17,14 @@ use crate::transport::CloseCode;
 const ODD_MAX: usize = 1_024;
 
 /// Bytes of unreported reasons and replies, beyond which only the outcomes are kept.
-pub(crate) const DETAILS_MAX: usize = 32 << 20;
+const DETAILS_MAX: usize = 32 << 20;
+
+/// Bytes of short replies that fill a report. It takes one long one besides.
+const REPORT_LEN: usize = 64 << 10;
+
+pub(crate) const fn is_long_detail(detail: &[u8]) -> bool {
+    detail.len() > REPORT_LEN
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -33,6 +40,8 @@ struct State {
     settled: VecDeque<(u64, CloseCode)>,
     /// The frames with their reasons and replies.
     details: BytesMut,
+    /// The bytes of short and of long replies among them.
+    staged: [usize; 2],
     /// The number of lanes so far. The latest one reports the outcomes.
     lanes: u64,
     /// The sender seems gone, so no replies are kept for its next lane.
@@ -40,6 +49,11 @@ struct State {
 }
 
 impl State {
+    fn take_details(&mut self) -> BytesMut {
+        self.staged = [0; 2];
+        std::mem::take(&mut self.details)
+    }
+
     fn settle(&mut self, number: u64, code: CloseCode) {
         self.taken = self.taken.max(number);
         self.waiting.remove(&number);
@@ -109,7 +123,7 @@ impl Settling {
     pub(crate) fn end_lanes(&self) {
         let mut state = self.state();
         if state.is_abandoned {
-            state.details = BytesMut::new();
+            drop(state.take_details());
         }
     }
 
@@ -161,13 +175,14 @@ impl Settling {
         }
     }
 
-    /// Like [`explain`](Self::explain), but drops nothing: it waits until fewer than `ahead_max` bytes are unreported.
-    pub(crate) async fn explain_behind(&self, ahead_max: usize, number: u64, code: CloseCode, detail: &[u8]) {
-        self.when(
-            |state| state.details.len() < ahead_max,
-            |state| wire::keyed::detail(&mut state.details, number, code, detail),
-        )
-        .await;
+    /// Like [`explain`](Self::explain), but drops nothing: it waits until the next report has room for it.
+    pub(crate) async fn explain_when_next(&self, number: u64, code: CloseCode, detail: &[u8]) {
+        let class = usize::from(is_long_detail(detail));
+        let stage = |state: &mut State| {
+            state.staged[class] += detail.len();
+            wire::keyed::detail(&mut state.details, number, code, detail);
+        };
+        self.when(|state| state.staged[class] < REPORT_LEN, stage).await;
     }
 
     /// Waits until fewer than `max` outcomes are unreported.
@@ -192,7 +207,7 @@ impl Settling {
     pub(crate) fn report(&self, max: usize) -> (usize, Bytes) {
         // The outcomes first, so that none is taken without its detail.
         let settled = self.take(max);
-        let mut frames = std::mem::take(&mut self.state().details);
+        let mut frames = self.state().take_details();
         frames.extend_from_slice(&wire::settled(&settled));
         self.reported.notify_waiters();
         (settled.len(), frames.freeze())
@@ -240,6 +255,10 @@ pub(crate) struct Handling<'a> {
 }
 
 impl Handling<'_> {
+    pub(crate) const fn number(&self) -> u64 {
+        self.number
+    }
+
     /// Leaves the outcome to whoever has the message now.
     pub(crate) const fn pass_on(self) {
         std::mem::forget(self);

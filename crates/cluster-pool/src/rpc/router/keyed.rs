@@ -7,20 +7,22 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use cluster_types::NodeId;
 use cluster_types::envelope::EnvelopeError;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;
 
 use super::answering::Answer;
-use super::memory::{HeldReply, NO_MEMORY};
+use super::memory::NO_MEMORY;
 use super::reporting::Reporter;
-use super::{Router, add, refusal, unpacking};
+use super::{Router, add, after_ms, refusal, unpacking};
 use crate::links::frame::{FrameBuffer, FrameError};
 use crate::links::link::{Link, LinkStream};
 use crate::links::messaging::wire::keyed::{Item, read_item};
-use crate::links::messaging::{Arrived, Detail, KEYED_LANE, Received, Settling, wire};
+use crate::links::messaging::{Arrived, Detail, Handling, KEYED_LANE, OrderKey, Received, Settling, wire};
 use crate::links::read_budget::{Reservation, Share};
+use crate::rpc::key_order::Position;
 use crate::transport::{CloseCode, RecvHalf};
 
 /// Unreported outcomes at which nothing more is read: twice the window of a sender that reads them.
@@ -123,7 +125,7 @@ impl Lane<'_> {
     }
 
     fn accept(&mut self, item: Item, held: Option<Reservation>) -> Result<(), FrameError> {
-        let receiver @ Receiver { router, link, settling, reporter } = self.receiver;
+        let receiver @ Receiver { router, link, settling, .. } = self.receiver;
         let len = if item.is_packed { unpacking::len_of(&item.body)? } else { item.body.len() };
         if len > router.0.room.limits.message_len_max {
             self.refuse(CloseCode::TOO_LARGE, TOO_LONG);
@@ -142,15 +144,7 @@ impl Lane<'_> {
             let _memory = memory;
             position.first().await;
             // Boxed, so that the items which wait stay small.
-            Box::pin(async move {
-                let handled = receiver.handle(item, number, due, held).await;
-                drop(position);
-                match handled {
-                    Some((detail, _unsent)) => reporter.settle(handling, number, detail).await,
-                    None => handling.pass_on(),
-                }
-            })
-            .await;
+            Box::pin(receiver.handle(item, handling, position, due, held)).await;
         }));
         Ok(())
     }
@@ -166,38 +160,46 @@ struct Receiver<'a> {
     reporter: &'a Reporter<'a>,
 }
 
-impl<'a> Receiver<'a> {
-    /// Returns `None` if the item is in the inbox, which settles it.
+impl Receiver<'_> {
     async fn handle(
         self,
         item: Item,
-        number: u64,
+        handling: Handling<'_>,
+        position: Position<(NodeId, OrderKey)>,
         due: Instant,
         mut held: Option<Reservation>,
-    ) -> Option<(Detail, HeldReply<'a>)> {
-        let Self { router, link, settling, .. } = self;
+    ) {
+        let Self { router, link, settling, reporter } = self;
         let Item { channel, priority, deadline_ms, headers, mut body, .. } = item;
         if item.is_packed {
             (body, held) = match unpacking::unpack(router.0.unpacked.of(link, Share::Keyed), body, held).await {
                 Ok(unpacked) => unpacked,
-                Err(error) => return Some((refusal(CloseCode::MISMATCH, &error.to_string()), None)),
+                Err(error) => return handling.ended(refusal(CloseCode::MISMATCH, &error.to_string())),
             };
         }
         if deadline_ms > 0 {
-            let asked = wire::Asked { channel, deadline_ms, headers, body };
-            let mut answer = router.answer_on(link, asked, due, due).await;
-            let unsent = router.hold_reply(link, channel, &mut answer);
-            return Some((detail_of(answer, item.reply_len_max as usize), unsent));
+            let mut answer =
+                router.answer_on(link, wire::Asked { channel, deadline_ms, headers, body }, due, due).await;
+            let _unsent = router.hold_reply(link, channel, &mut answer);
+            drop((position, held));
+            let detail = detail_of(answer, item.reply_len_max as usize);
+            return reporter.reply(handling, channel, after_ms(due, deadline_ms), detail).await;
         }
         let context = router.context(link, channel, headers.clone(), None);
         let received = Received { channel, headers, body, priority, life: link.life() };
         let Some(inbox) = router.inbox(link).filter(|_| !router.0.messages.takes(channel, &received.headers)) else {
-            return Some((router.take(&context, received, Some(&link.credit().starts)).await, None));
+            return handling.ended(router.take(&context, received, Some(&link.credit().starts)).await);
         };
-        let put = inbox.put(Arrived { received, number, settling: Arc::clone(settling), _held: held }).await;
-        put.inspect(|()| add(&router.0.counters.messages))
-            .err()
-            .map(|_back| (router.unserved(link.node(), channel), None))
+        match inbox
+            .put(Arrived { received, number: handling.number(), settling: Arc::clone(settling), _held: held })
+            .await
+        {
+            Ok(()) => {
+                add(&router.0.counters.messages);
+                handling.pass_on();
+            }
+            Err(_back) => handling.ended(router.unserved(link.node(), channel)),
+        }
     }
 }
 

@@ -1,29 +1,28 @@
 //! The way back of the keyed lane. It is written beside the handlers, which never wait for the path.
 //!
-//! Long replies take turns, so a short one or an outcome waits for two of them at most.
+//! The channels take turns with their replies. Short ones have lines of their own, and so pass the long ones that wait.
 
 use std::io;
 
 use tokio::io::AsyncWriteExt;
-use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::lanes::ACK_BATCH_MAX;
+use super::refusal;
 use crate::gauge::Gauge;
 use crate::links::link::Link;
-use crate::links::messaging::{DETAILS_MAX, Detail, Handling, Settling, wire};
-use crate::links::read_budget::SHORT;
-use crate::transport::SendHalf;
-
-/// Unreported bytes behind which a long reply may still queue.
-const AHEAD_MAX: usize = 64 << 10;
+use crate::links::messaging::{Channel, Detail, Handling, Settling, is_long_detail, wire};
+use crate::rpc::key_order::KeyOrder;
+use crate::transport::{CloseCode, SendHalf};
 
 /// Reports the outcomes and replies of one lane.
 #[derive(Debug)]
 pub(super) struct Reporter<'a> {
     settling: &'a Settling,
     generation: u64,
-    long_turn: Semaphore,
+    /// By channel, and whether the replies are long.
+    lines: KeyOrder<(Channel, bool)>,
     writing: Gauge,
     ended: CancellationToken,
 }
@@ -33,7 +32,7 @@ impl<'a> Reporter<'a> {
         Self {
             settling,
             generation: settling.begin_lane(),
-            long_turn: Semaphore::new(1),
+            lines: KeyOrder::default(),
             writing: Gauge::default(),
             ended: CancellationToken::new(),
         }
@@ -65,16 +64,20 @@ impl<'a> Reporter<'a> {
         self.writing.get() > 0
     }
 
-    /// Settles an item once its reply is among the next to be written, or the lane has ended.
-    pub(super) async fn settle(&self, handling: Handling<'_>, number: u64, detail: Detail) {
-        let Some((code, carried)) = detail.as_deref() else { return handling.ended(None) };
+    /// Settles a request once its reply is among the next to be written, or the lane has ended.
+    ///
+    /// A reply that waits for four fifths of its time is dropped: behind a line that long, all would come too late.
+    pub(super) async fn reply(&self, handling: Handling<'_>, channel: Channel, deadline: Instant, detail: Detail) {
+        let Some((code, reply)) = detail.as_deref() else { return handling.ended(None) };
+        let position = self.lines.enter((channel, is_long_detail(reply)));
         let explain = async {
-            let is_long = carried.len() > SHORT;
-            let _turn = if is_long { self.long_turn.acquire().await.ok() } else { None };
-            self.settling.explain_behind(if is_long { AHEAD_MAX } else { DETAILS_MAX }, number, *code, carried).await;
+            position.first().await;
+            self.settling.explain_when_next(handling.number(), *code, reply).await;
         };
-        match self.ended.run_until_cancelled(explain).await {
-            Some(()) => handling.explained(*code),
+        let stale_at = deadline - deadline.saturating_duration_since(Instant::now()) / 5;
+        match self.ended.run_until_cancelled(timeout_at(stale_at, explain)).await {
+            Some(Ok(())) => handling.explained(*code),
+            Some(Err(_elapsed)) => handling.ended(refusal(CloseCode::DEADLINE, "")),
             None => handling.ended(detail),
         }
     }
