@@ -32,6 +32,9 @@ use crate::error::MessageError;
 /// How long the queued messages of a dropped node get, of the half second that it takes to end.
 const DROP_TIMEOUT: Duration = Duration::from_millis(300);
 
+/// For how long a member that has failed may still repeat a message: it may only be paused, and have other settings.
+const REPEATS_FOR: Duration = Duration::from_secs(3_600);
+
 #[derive(Debug)]
 struct Shared {
     own: NodeId,
@@ -279,11 +282,11 @@ impl Shared {
         match kind {
             EventKind::Failed(member, _) | EventKind::Left(member) | EventKind::Reaped(member) => {
                 self.remove(member.node());
-                self.free(member.node());
+                self.free(member);
             }
             EventKind::Alive(member) | EventKind::Updated(member) | EventKind::Joined(member) => {
                 self.refresh(member);
-                self.free(member.node());
+                self.free(member);
             }
             EventKind::LinkUp { node, .. } => {
                 if let Some(peer) = self.peer(node) {
@@ -295,13 +298,19 @@ impl Shared {
     }
 
     /// Frees what the ended processes of a member have left here, and the rest once it is reaped.
-    fn free(&self, node: &NodeId) {
+    fn free(&self, of_event: &Member) {
+        let node = of_event.node();
         if let Some(member) = self.registry.snapshot().member(node.as_str()) {
             self.router.drop_replies(|sender, life| sender == node && has_ended(member, life));
         } else {
-            self.router.forget(node, self.config.queue_age_max);
-            self.pool.forget(node);
+            self.forget(|reaped| reaped == node, of_event.state() == State::Left);
         }
+    }
+
+    fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool, has_left: bool) {
+        let at_least = if has_left { Duration::ZERO } else { REPEATS_FOR };
+        self.router.forget(&is_reaped, self.config.queue_age_max.max(at_least));
+        self.pool.forget(is_reaped);
     }
 
     fn peer(&self, node: &NodeId) -> Option<Peer> {
@@ -351,6 +360,7 @@ impl Shared {
         known.iter().for_each(|node| self.remove(node));
         let members = self.registry.snapshot();
         self.router.drop_replies(|sender, life| members.member(sender.as_str()).is_none_or(|it| has_ended(it, life)));
+        self.forget(|node| members.member(node.as_str()).is_none(), false);
     }
 }
 

@@ -271,11 +271,11 @@ impl ConnectionPool {
         self.links_of(node, life).iter().for_each(|link| link.close(CloseCode::SILENT));
     }
 
-    /// Frees what is kept about a member that has been reaped. Its counts stay in the totals.
+    /// Frees what is kept about members that have been reaped. Their counts stay in the totals.
     #[doc(hidden)]
-    pub fn forget(&self, node: &NodeId) {
-        self.0.counters.forget(node);
-        self.0.addresses.forget(node);
+    pub fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool) {
+        self.0.counters.forget(&is_reaped);
+        self.0.addresses.forget(&is_reaped);
     }
 
     fn links_of(&self, node: &NodeId, life: Life) -> Vec<Link> {

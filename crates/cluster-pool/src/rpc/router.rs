@@ -222,11 +222,11 @@ impl Router {
         self.0.turns.drop_replies(has_ended);
     }
 
-    /// Frees what is kept about a member that has been reaped. A sender repeats a message for `repeats_for` at most.
+    /// Frees what is kept about members that have been reaped. A sender repeats a message for `repeats_for` at most.
     #[doc(hidden)]
-    pub fn forget(&self, member: &NodeId, repeats_for: Duration) {
-        self.drop_replies(|node, _| node == member);
-        self.0.turns.forget(member, repeats_for);
+    pub fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool, repeats_for: Duration) {
+        self.drop_replies(|node, _| is_reaped(node));
+        self.0.turns.forget(is_reaped, repeats_for);
         self.0.room.prune();
         self.0.unpacked.prune();
     }

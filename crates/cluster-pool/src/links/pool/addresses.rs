@@ -68,8 +68,8 @@ impl Addresses {
         before.saturating_sub(self.0.len()) as u64
     }
 
-    pub(super) fn forget(&self, node: &NodeId) {
-        self.0.retain(|_, entry| entry.dial.is_some() || entry.node.as_ref() != Some(node));
+    pub(super) fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool) {
+        self.0.retain(|_, entry| entry.dial.is_some() || !entry.node.as_ref().is_some_and(&is_reaped));
     }
 
     /// Ends a dial; `found` is the node that answered, if any.

@@ -99,8 +99,8 @@ impl Counters {
         }
     }
 
-    pub(super) fn forget(&self, peer: &NodeId) {
-        self.lock().peers.remove(peer);
+    pub(super) fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool) {
+        self.lock().peers.retain(|peer, _| !is_reaped(peer));
     }
 
     /// Counts a failed dial by address, when it is not known which node the address belongs to.

@@ -55,13 +55,14 @@ struct Entry {
     used_at: Instant,
     /// The sender's name, unless it is a client.
     member: Option<NodeId>,
-    is_reaped: bool,
+    /// Once the member is reaped: for how long after its last use the entry stays.
+    kept_for: Option<Duration>,
 }
 
 impl Default for Entry {
     fn default() -> Self {
         let (turns, taken) = (Arc::default(), Arc::default());
-        Self { turns, held: None, taken, settling: Vec::new(), used_at: Instant::now(), member: None, is_reaped: false }
+        Self { turns, held: None, taken, settling: Vec::new(), used_at: Instant::now(), member: None, kept_for: None }
     }
 }
 
@@ -130,7 +131,7 @@ impl OrderingQueues {
         };
         let mut entry = self.0.entry(sender.clone()).or_default();
         entry.member = (!link.remote().client).then(|| link.node().clone());
-        entry.is_reaped = false;
+        entry.kept_for = None;
         Turn { settling: entry.settling(series), _guard: guard, turns: self, sender }
     }
 
@@ -148,11 +149,13 @@ impl OrderingQueues {
         }
     }
 
-    /// Removes a member's entries. Those whose messages it might still repeat go with a later member's.
-    pub(super) fn forget(&self, member: &NodeId, repeats_for: Duration) {
+    /// Removes the entries of reaped members. Those whose messages might still be repeated go with a later call.
+    pub(super) fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool, repeats_for: Duration) {
         self.0.retain(|_, entry| {
-            entry.is_reaped |= entry.member.as_ref() == Some(member);
-            !entry.is_reaped || entry.is_busy() || entry.used_at.elapsed() < repeats_for
+            if entry.member.as_ref().is_some_and(&is_reaped) {
+                entry.kept_for.get_or_insert(repeats_for);
+            }
+            entry.is_busy() || entry.kept_for.is_none_or(|kept_for| entry.used_at.elapsed() < kept_for)
         });
     }
 
@@ -205,10 +208,10 @@ mod tests {
         let entry =
             |name: &str| (sender(name, 1, Priority::Low), Entry { member: name.parse().ok(), ..Entry::default() });
         let queues = OrderingQueues(["a", "b", "c"].into_iter().map(entry).collect());
-        queues.forget(&"a".parse().unwrap(), minute);
+        queues.forget(|node| node.as_str() == "a", minute);
         assert_eq!(queues.0.len(), 3);
         tokio::time::advance(minute).await;
-        queues.forget(&"b".parse().unwrap(), minute);
+        queues.forget(|node| node.as_str() == "b", minute);
         assert_eq!(Vec::from_iter(queues.0.iter().map(|entry| entry.key().0.clone())), ["c"]);
     }
 
