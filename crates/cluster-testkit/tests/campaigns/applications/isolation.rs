@@ -53,11 +53,11 @@ pub(super) fn start(node: &SimNode, crowd: &Crowd) {
 fn serve(node: &SimNode) {
     let router = node.cluster().router();
     let ledger = node.shared::<Ledger>();
-    let tell_the_time = request_fn(move |_, _| {
+    let tell_the_time = request_fn(move |_, body| {
         let ledger = Arc::clone(&ledger);
         async move {
             sleep(SECOND / 100).await;
-            Ok(Bytes::copy_from_slice(&ledger.now().as_secs_f64().to_be_bytes()))
+            Ok([&ledger.now().as_secs_f64().to_be_bytes(), &body[..]].concat().into())
         }
     });
     let take = message_fn(|_, _| async {
@@ -99,9 +99,12 @@ async fn press(node: SimNode, target: usize, heavy: Heavy) {
                 reply.unwrap();
             }
         }
-        Heavy::KeyedReply { len } => {
+        Heavy::KeyedReplies { len } => {
             let request = Request::new(FETCH, len.to_be_bytes().to_vec(), 60 * SECOND);
-            cluster.call(to, request.with_order_key(OrderKey::of("fetch"))).await.unwrap();
+            let fetch = |key| cluster.call(to, request.clone().with_order_key(OrderKey::of(("fetch", key))));
+            for reply in join_all((0..5_000_000 / len).map(fetch)).await {
+                reply.unwrap();
+            }
         }
     }
 }

@@ -107,20 +107,13 @@ pub(super) struct Crowd {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Heavy {
     /// Small messages that keep their queue full.
-    Backlog {
-        is_urgent: bool,
-    },
+    Backlog { is_urgent: bool },
     /// A burst over so many keys.
-    Keys {
-        count: u32,
-    },
+    Keys { count: u32 },
     /// Long requests that wait for their handlers.
-    Uploads {
-        len: usize,
-    },
-    KeyedReply {
-        len: u32,
-    },
+    Uploads { len: usize },
+    /// 5 MB in all.
+    KeyedReplies { len: u32 },
 }
 
 pub(super) const SMALL_LEN: usize = 1_000;
@@ -133,7 +126,7 @@ impl Crowd {
             Heavy::Backlog { is_urgent: draws.below(2) == 0 },
             Heavy::Keys { count: pick(draws, &[1, 10, 300]) },
             Heavy::Uploads { len: pick(draws, &[5_000, 300_000]) },
-            Heavy::KeyedReply { len: pick(draws, &[100_000, 5_000_000, 5_000_000]) },
+            Heavy::KeyedReplies { len: pick(draws, &[100_000, 5_000_000, 5_000_000]) },
         ];
         draws.shuffle(&mut kinds);
         kinds.truncate(pick(draws, &[1, 2, 3]));
@@ -155,9 +148,9 @@ impl Crowd {
         (burst + uploads.min(UPLOADS * burst)) as u32
     }
 
-    /// The length of the keyed reply that shares the light flow's stream, or 0.
+    /// The length of each keyed reply that shares the light flow's stream, or 0.
     pub(super) fn keyed_reply_len(&self) -> u32 {
-        self.heavy.iter().map(|flow| if let (0, Heavy::KeyedReply { len }) = flow { *len } else { 0 }).sum()
+        self.heavy.iter().map(|flow| if let (0, Heavy::KeyedReplies { len }) = flow { *len } else { 0 }).sum()
     }
 }
 
