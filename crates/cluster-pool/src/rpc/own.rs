@@ -187,13 +187,14 @@ impl Own {
         self.open.reopen();
     }
 
-    /// Like [`Peer::call`](crate::Peer::call). Without a key, the handler runs on the caller's runtime.
+    /// Like [`Peer::call`](crate::Peer::call). Without a key, the handler runs on the caller's runtime, maybe in
+    /// another task.
     ///
     /// # Errors
     /// As for [`Peer::call`](crate::Peer::call), except the errors of a link.
     ///
     /// # Cancel safety
-    /// Safe: the handler is dropped, unless the request has a key and has been queued.
+    /// Safe: the handler ends at its next await, unless the request has a key and has been queued.
     pub async fn call(&self, mut request: Request) -> Result<Reply, PeerError> {
         let (len, max) = (request.body.len(), self.router.room().limits.message_len_max);
         if len > max {
