@@ -1,69 +1,96 @@
-//! The circuit breaker of a peer, from opening to closing, in complete nodes: a member is alive but accepts no
-//! connection until it has a free place.
+//! The circuit breaker of a peer, from opening to closing, in complete nodes: a member is alive, but data links to it
+//! cannot be dialled.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use cluster_manager::failure::BreakerConfig;
 use cluster_manager::{
     Channel, Cluster, Delivery, Event, EventKind, Host, MemberTable, Message, Outcome, Profile, Router, State,
     Subscription, message_fn,
 };
-use cluster_pool::link::LinkStream;
-use cluster_pool::{Authority, Link, StreamServer, Ticket, stream_fn};
+use cluster_pool::identity::{ReloadError, Revocations};
+use cluster_pool::transport::{ConnectError, Connection, Incoming};
+use cluster_pool::{Authority, CloseCode, Credentials, LinkClass, Ticket, Transport};
 use cluster_testkit::{MemoryNet, SimNode, Simulation};
-use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 
 const S: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(3_600);
 const WORDS: Channel = Channel(1);
-const HOLD: Channel = Channel(2);
 
 /// The tolerance for the time between two events: a refusal takes some milliseconds of timers, and the network adds no
 /// delay.
 const AT_ONCE: Duration = Duration::from_millis(20);
 
-/// Handles a stream for as long as its opener keeps it.
+/// Fails to dial data links while it is blocked.
 #[derive(Debug)]
-struct Holds;
+struct Blockable {
+    inner: Box<dyn Transport>,
+    is_blocked: Arc<AtomicBool>,
+}
 
 #[async_trait]
-impl StreamServer for Holds {
-    async fn serve(&self, _: &Link, stream: LinkStream) {
-        hold_open(stream).await;
+impl Transport for Blockable {
+    fn local_addr(&self) -> SocketAddr {
+        self.inner.local_addr()
+    }
+
+    async fn connect(&self, addr: SocketAddr, class: LinkClass) -> Result<Arc<dyn Connection>, ConnectError> {
+        if class == LinkClass::Data && self.is_blocked.load(Ordering::SeqCst) {
+            return Err(ConnectError::NoAnswer { addr });
+        }
+        self.inner.connect(addr, class).await
+    }
+
+    async fn accept(&self) -> Option<Incoming> {
+        self.inner.accept().await
+    }
+
+    fn close(&self, code: CloseCode) {
+        self.inner.close(code);
+    }
+
+    async fn wait_idle(&self) {
+        self.inner.wait_idle().await;
+    }
+
+    fn reload(&self, credentials: &Credentials) -> Result<(), ReloadError> {
+        self.inner.reload(credentials)
+    }
+
+    fn revoke(&self, revoked: Arc<Revocations>) {
+        self.inner.revoke(revoked);
+    }
+
+    fn release(&self) {
+        self.inner.release();
     }
 }
 
-async fn hold_open(mut stream: LinkStream) {
-    // The stream is reset when its opener drops it.
-    let _ = stream.recv.read_to_end(&mut Vec::new()).await;
-}
-
-/// A sender, a member with one place for user connections, and a third node that occupies the place.
+/// A sender, the member that it cannot dial, and a third node.
 struct Scene {
     a: Cluster,
     b: Cluster,
     c: Cluster,
-    held: Option<LinkStream>,
+    is_blocked: Arc<AtomicBool>,
     events: Subscription<MemberTable, Event>,
-    /// The ticket of a message that waits until the member has a free place.
+    /// The ticket of a message that waits until there is a link.
     ticket: Ticket,
 }
 
-fn start(net: &MemoryNet, authority: &Authority, name: &str, places: usize) -> Cluster {
+fn start(net: &MemoryNet, authority: &Authority, name: &str, is_blocked: &Arc<AtomicBool>) -> Cluster {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let validity = cluster_pool::identity::Validity::days(now, 1);
     let credentials = authority.issue(&name.parse().unwrap(), validity).unwrap();
-    let host = Host::system(Arc::new(net.transport(&credentials))).unwrap();
+    let transport = Blockable { inner: Box::new(net.transport(&credentials)), is_blocked: Arc::clone(is_blocked) };
+    let host = Host::system(Arc::new(transport)).unwrap();
     let take = message_fn(|_, _| async { Ok(()) });
-    let router = Router::builder()
-        .on_message(WORDS, take)
-        .on_stream(HOLD, stream_fn(|_, stream| hold_open(stream)))
-        .build()
-        .unwrap();
+    let router = Router::builder().on_message(WORDS, take).build().unwrap();
     let builder = Cluster::builder(credentials, Profile::Lan).router(router).configure(|config| {
-        config.pool.max_total = places;
         // Otherwise the message would expire before the test is over.
         config.peers.queue_age_max = TIMEOUT;
     });
@@ -77,7 +104,8 @@ async fn within<T>(what: &str, work: impl Future<Output = T>) -> T {
 impl Scene {
     async fn set() -> Self {
         let (net, authority) = (MemoryNet::new(), Cluster::local_authority("test").unwrap());
-        let [a, b, c] = [("a", 10), ("b", 1), ("c", 10)].map(|(name, n)| start(&net, &authority, name, n));
+        let is_blocked = Arc::new(AtomicBool::new(true));
+        let [a, b, c] = ["a", "b", "c"].map(|name| start(&net, &authority, name, &is_blocked));
         for node in [&b, &c] {
             node.join([a.local_addr()]).await.unwrap();
         }
@@ -87,11 +115,10 @@ impl Scene {
             }
         };
         within("all know all", know_all).await;
-        let held = Some(c.open_stream(b.node(), HOLD, S).await.unwrap());
         let events = a.subscribe();
         let message = Message::new(WORDS, "at last").with_time_to_live(TIMEOUT);
         let ticket = a.send(b.node(), message).await.unwrap();
-        Self { a, b, c, held, events, ticket }
+        Self { a, b, c, is_blocked, events, ticket }
     }
 
     /// The next event of the breaker and its time. Until then, no node may suspect the member.
@@ -146,7 +173,7 @@ impl Scene {
 }
 
 /// Five failures open the breaker. A trial after 30 s fails, and so does the next one after another 60 s. The one 120 s
-/// later finds a free place.
+/// later succeeds.
 #[tokio::test(start_paused = true)]
 async fn a_breaker_opens_tries_ever_more_rarely_and_closes_with_the_link_that_comes_up() {
     let mut scene = Scene::set().await;
@@ -160,7 +187,7 @@ async fn a_breaker_opens_tries_ever_more_rarely_and_closes_with_the_link_that_co
         assert_eq!(scene.numbers().await, [1, 1 + tried, tried, 0]);
         assert_eq!(scene.of_peer(), [5 + tried, 1 + tried, 0]);
     }
-    scene.held = None;
+    scene.is_blocked.store(false, Ordering::SeqCst);
     let trying = scene.expect("breaker_half_open", opened, 120 * S).await;
     scene.expect("breaker_closed", trying, Duration::ZERO).await;
     assert_eq!(scene.numbers().await, [0, 3, 3, 1]);
@@ -173,7 +200,7 @@ async fn a_breaker_opens_tries_ever_more_rarely_and_closes_with_the_link_that_co
 async fn a_link_from_the_member_closes_the_breaker_at_once() {
     let mut scene = Scene::set().await;
     assert_eq!(scene.next().await.0, "breaker_open");
-    scene.held = None;
+    scene.is_blocked.store(false, Ordering::SeqCst);
     tokio::time::sleep(5 * S).await;
     let called = Instant::now();
     let link = scene.b.link(scene.a.node()).await.unwrap();
@@ -184,12 +211,23 @@ async fn a_link_from_the_member_closes_the_breaker_at_once() {
     scene.end().await;
 }
 
-/// On node 0: sends to node 1, whose only place node 2 occupies, and waits for its breaker to open and close.
+#[tokio::test(start_paused = true)]
+async fn the_applications_word_closes_the_breaker_at_once() {
+    let mut scene = Scene::set().await;
+    let (what, opened) = scene.next().await;
+    assert_eq!(what, "breaker_open");
+    scene.is_blocked.store(false, Ordering::SeqCst);
+    scene.a.peer(scene.b.node()).unwrap().note_alive();
+    scene.expect("breaker_closed", opened, Duration::ZERO).await;
+    scene.end().await;
+}
+
+/// On node 0: sends to node 1, which only node 2 reaches, and waits for its breaker to open and close.
 async fn speak_and_watch(node: SimNode) -> Result<(), String> {
     let began = Instant::now();
     let mut events = node.cluster().subscribe();
     let to = "n001".parse().map_err(|e| format!("a name: {e}"))?;
-    // By then node 2 occupies the place.
+    // By then the path is cut.
     node.sleep(5 * S).await;
     let message = Message::new(WORDS, "at last").with_time_to_live(TIMEOUT);
     let _ticket = node.cluster().send(&to, message).await.map_err(|e| e.to_string())?;
@@ -204,26 +242,13 @@ async fn speak_and_watch(node: SimNode) -> Result<(), String> {
         }
     }
     match story[..] {
-        [("breaker_open", opened), ("breaker_closed", closed)] if opened < 15 * S && closed < 30 * S => Ok(()),
+        [("breaker_open", opened), ("breaker_closed", closed)]
+            if opened < 15 * S && (21 * S..30 * S).contains(&closed) =>
+        {
+            Ok(())
+        }
         _ => Err(format!("{story:?}")),
     }
-}
-
-/// On node 2: occupies the place of node 1 until the stream ends.
-async fn hold(node: SimNode) -> Result<(), String> {
-    let to = "n001".parse().map_err(|e| format!("a name: {e}"))?;
-    // Node 2 may not know node 1 yet.
-    let lease = loop {
-        match node.cluster().link(&to).await {
-            Ok(lease) => break lease,
-            Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
-        }
-    };
-    let mut stream = lease.open_bi().await.map_err(|e| e.to_string())?;
-    tokio::io::AsyncWriteExt::write_all(&mut stream.send, b"mine").await.map_err(|e| e.to_string())?;
-    // Node 1 sends nothing, so this returns when the stream ends.
-    let _ = stream.recv.read_to_end(&mut Vec::new()).await;
-    Ok(())
 }
 
 /// The member restarts with a new life before any node has missed it. Its breaker closes as soon as that is known, long
@@ -231,15 +256,15 @@ async fn hold(node: SimNode) -> Result<(), String> {
 #[test]
 fn a_new_life_closes_the_breaker_at_once() {
     let simulation = Simulation::new(3)
-        .configure(|config| config.pool.max_total = 1)
+        .configure(|config| config.peers.breaker = BreakerConfig::new(1, 1.0, 30 * S, 30 * S, 1).unwrap())
         .system(|node| async move {
-            node.start(node.builder().streams(Arc::new(Holds))).await.map_err(|e| e.to_string())?;
+            node.start(node.builder()).await.map_err(|e| e.to_string())?;
             match node.index() {
                 0 => speak_and_watch(node).await,
-                2 => hold(node).await,
                 _ => Ok(()),
             }
         })
+        .split(4 * S..20 * S, [0], [1])
         .restart(20 * S..21 * S, 1)
         .then_quiet(20 * S);
     simulation.run();

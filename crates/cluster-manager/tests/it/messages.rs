@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::peer::NotSent;
 use cluster_manager::pool::transport::stream_code;
-use cluster_manager::pool::{CloseCode, Context, StreamHandler};
+use cluster_manager::pool::{CloseCode, Context, PeerEvent, StreamHandler};
 use cluster_manager::{
     Authority, Channel, Cluster, Fate, HandlerError, Message, MessageError, NodeId, Outcome, Received, Request, Router,
     message_fn, request_fn, stream_fn,
@@ -295,20 +295,20 @@ async fn a_member_that_leaves_takes_its_peer_with_it() {
     a.shutdown(TIMEOUT).await;
 }
 
-/// A member that is alive but accepts no messages: its breaker is published as an event, and membership does not hold
-/// this against it.
+/// Membership does not hold a full pool against a member.
 #[tokio::test]
-async fn the_breaker_of_a_member_is_an_event_and_no_verdict() {
+async fn a_request_to_a_member_without_room_says_so() {
     let (a, b) = with_one_who_has_no_room().await;
-    let mut events = a.subscribe();
-    let error = a.request(b.node(), ECHO, "x", TIMEOUT).await.expect_err("it has no place for anybody");
+    let mut events = a.peer(b.node()).expect("a member").events();
+    drop(a.send(b.node(), Message::new(WORDS, "x")).await.expect("queued"));
+    let refused =
+        async { while !matches!(events.next().await.expect("it is open"), PeerEvent::ConnectFailed { .. }) {} };
+    tokio::time::timeout(TIMEOUT, refused).await.expect("a dial fails");
+    let error =
+        a.request(b.node(), ECHO, "x", Duration::from_millis(10)).await.expect_err("it has no place for anybody");
     assert!(error.to_string().contains("the peer has reached its connection limit"), "{error}");
     assert_eq!(error.fate(), Fate::NotSent);
-    until(&mut events, "the breaker", about("breaker_open", "b")).await;
     assert!(a.member("b").expect("known").state.is_live());
-    // A new link from it justifies another attempt.
-    a.peer(b.node()).expect("a member").note_alive();
-    until(&mut events, "the breaker again", about("breaker_closed", "b")).await;
     a.shutdown(TIMEOUT).await;
     b.shutdown(TIMEOUT).await;
 }
