@@ -107,19 +107,30 @@ impl<'a> Dossier<'a> {
     }
 
     /// The first observers whose votes on the end of a process are enough for a verdict: two, on different machines if
-    /// the observers have more than one; or one, if there is only one observer.
+    /// the observers have more than one; or one, if there is only one observer. A process that has ended without a vote
+    /// is no observer.
     pub(crate) fn witnesses(&self) -> Option<Vec<&'a NodeId>> {
         let reports = self.suspicion.ended.iter().filter(|(node, _)| self.observers().contains(node));
         let mut reports: Vec<(Instant, &NodeId)> = reports.map(|(node, since)| (*since, node)).collect();
         reports.sort_unstable();
         let (_, first) = *reports.first()?;
-        if self.observers().len() == 1 || self.judge.config.has(Bug::OneKernelConvicts) {
+        let may_vote = |node: &&NodeId| self.suspicion.ended.contains_key(*node) || !self.has_seen_end_of(node);
+        let observers = Vec::from_iter(self.observers().iter().filter(may_vote));
+        if observers.len() == 1 || self.judge.config.has(Bug::OneKernelConvicts) {
             return Some(vec![first]);
         }
-        let hosts: BTreeSet<IpAddr> = self.observers().iter().filter_map(|node| self.host_of(node)).collect();
+        let hosts: BTreeSet<IpAddr> = observers.iter().filter_map(|node| self.host_of(node)).collect();
         let is_another = |node: &NodeId| hosts.len() < WITNESSES || self.host_of(node) != self.host_of(first);
         let (_, second) = reports.into_iter().skip(1).find(|(_, node)| is_another(node))?;
         Some(vec![first, second])
+    }
+
+    /// Whether a member's kernel has told this node itself that the process has ended. Hearsay does not count, or one
+    /// liar could make itself the only observer.
+    fn has_seen_end_of(&self, node: &NodeId) -> bool {
+        let Judge { own, view, .. } = self.judge;
+        let ended_at = view.suspicion(node).and_then(|suspicion| suspicion.ended.get(&own.node));
+        ended_at.zip(view.get(node)).is_some_and(|(at, known)| known.last_sign() <= *at)
     }
 
     /// Whether this node sends its vote on the end of the process to all linked members. All observers learn of the end
