@@ -385,7 +385,9 @@ impl Cluster {
     }
 
     /// Waits until this node's name turns out to belong to another live process that had it first, and returns that
-    /// process's address. This node should then shut down. Otherwise, waits for ever. Any number of callers may wait.
+    /// process's address. Otherwise, waits for ever. Any number of callers may wait.
+    ///
+    /// This node then stays out of the cluster, even when the name becomes free: shut it down, and start a new one.
     ///
     /// # Cancel safety
     /// Safe.

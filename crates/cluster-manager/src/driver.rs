@@ -283,6 +283,8 @@ impl Driver {
 
     fn handle_command(&mut self, now: Instant, command: Command) {
         match command {
+            // Its caller learns from the dropped sender that there will be no join.
+            Command::Join { .. } if self.has_lost_name() => {}
             Command::Join { seeds, retry, done } => {
                 self.joining.retain(|(_, waits)| !waits.is_closed());
                 self.joining.push((retry, done));

@@ -199,13 +199,13 @@ pub(crate) fn assemble(
     let base = Assembly::begin(name, host, config, credentials, options.found_ip).inspect_err(release)?;
     let mut peer_cache = base.peer_cache(options.state.take()).inspect_err(release)?;
     let seal = base.seal(credentials, &options.revoked).inspect_err(release)?;
-    let (pool, pool_events) = base.pool(credentials, &options);
+    let (name_lost_sender, name_lost) = watch::channel(None);
+    let (pool, pool_events) = base.pool(credentials, &options, name_lost.clone());
     let mut engine = base.engine(&seal);
     let (whereabouts, watched) = base.begin_joining(&mut engine, options.seeds, &peer_cache);
     let keys_of = |space| base.keys(space, &pool, &seal, &options.first_join);
     let (leading, leases) = base.lease(&mut engine, &mut peer_cache, keys_of(KeySpace::FABRIC));
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
-    let (name_lost_sender, name_lost) = watch::channel(None);
     let (standing, keys) = (Arc::new(OwnStanding::new(base.clock.clone())), keys_of(KeySpace::APPLICATION));
     let users = Users {
         pool: pool.downgrade(),

@@ -15,6 +15,11 @@ impl Driver {
         self.has(Bug::NeverReconnect) && held.is_some_and(|member| !member.state().is_live())
     }
 
+    /// Such a node has no control links. It no longer refutes or leaves, and any link would make it a member again.
+    pub(super) fn has_lost_name(&self) -> bool {
+        self.name_lost.borrow().is_some()
+    }
+
     /// Whether a dial is one of a failed member.
     pub(super) fn is_of_failed(&self, target: &DialTarget) -> bool {
         let member = target.node.as_ref().and_then(|node| self.engine.swim().member(node));
@@ -50,6 +55,7 @@ impl Driver {
                     }
                 }
                 Output::Resolve { name } => self.spawn_lookup(name),
+                Output::Dial(_) if self.has_lost_name() => {}
                 Output::Dial(target) if self.is_forgotten(&target) => {}
                 Output::Dial(target) => {
                     // The member may not be published yet, because its metadata is still missing.
@@ -99,6 +105,9 @@ impl Driver {
                     // There may be no receiver; the core no longer refutes anything either way. The first address
                     // stays.
                     self.name_lost.send_if_modified(|lost| lost.replace(addr).is_none());
+                    for link in self.links.values() {
+                        link.close(CloseCode::DONE);
+                    }
                 }
             }
         }

@@ -12,7 +12,7 @@ impl Driver {
         let (withheld, withheld_total) = (self.withheld.lately(), self.withheld.total());
         let held_up = Health { gaps, gaps_total, withheld, withheld_total, ..self.engine.health() };
         let held_up = self.leases.complete_health(self.clock.now(), &self.engine, held_up);
-        let name_lost = self.name_lost.borrow().is_some();
+        let name_lost = self.has_lost_name();
         let ways = self.links.values().map(|link| (link.node().clone(), link.way()));
         let detours = ways.filter(|(_, way)| *way != Way::Usual).collect();
         Health {

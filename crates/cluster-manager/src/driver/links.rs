@@ -96,7 +96,7 @@ impl Driver {
     }
 
     fn handle_link_up(&mut self, now: Instant, link: Link) {
-        if self.apart(&link).is_some() {
+        if self.apart(&link).is_some() || self.has_lost_name() {
             return link.close(CloseCode::REFUSED);
         }
         let peer = peer_info(&link);

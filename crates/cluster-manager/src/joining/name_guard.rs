@@ -15,6 +15,7 @@ use cluster_gossip::wire::Request;
 use cluster_pool::{Admission, CloseCode, Hello, LinkClass, Refusal, WeakPool};
 use cluster_types::{Claim, Life, NodeId};
 use futures_util::future::join_all;
+use tokio::sync::watch;
 
 use crate::clock::Clock;
 use crate::clock_skew;
@@ -29,6 +30,7 @@ pub(crate) struct NameGuard {
     pub(crate) own_addr: SocketAddr,
     pub(crate) registry: SharedNodeRegistry,
     pub(crate) clock: Clock,
+    pub(crate) name_lost: watch::Receiver<Option<SocketAddr>>,
     /// Set once the pool exists: the pool holds this guard, so the guard is created first.
     pub(crate) pool: OnceLock<WeakPool>,
 }
@@ -72,6 +74,9 @@ impl Admission for NameGuard {
         // Names of clients and names of members are separate.
         if hello.client {
             return Ok(());
+        }
+        if let Some(holder) = *self.name_lost.borrow() {
+            return Err(Refusal::Other(format!("this process has lost its name to the one at {holder}: restart it")));
         }
         if hello.node == self.own {
             return if hello.life == self.own_life {

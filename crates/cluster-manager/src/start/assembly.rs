@@ -10,7 +10,7 @@ use cluster_gossip::{SharedNodeRegistry, Swim};
 use cluster_pool::identity::{CredentialsSource, Renewal, Signatures};
 use cluster_pool::{ConnectionPool, Credentials, Hello, PoolEvent, Router, Serving, SpannedSpawner, Spawner};
 use cluster_types::{Claim, ClusterName, Incarnation, Life, NodeId, Seed};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::Options;
 use crate::address::OwnAddrs;
@@ -97,6 +97,7 @@ impl Assembly {
         &self,
         credentials: &Credentials,
         options: &Options,
+        name_lost: watch::Receiver<Option<SocketAddr>>,
     ) -> (ConnectionPool, mpsc::Receiver<PoolEvent>) {
         let Self { host, own, .. } = self;
         let guard = Arc::new(NameGuard {
@@ -105,6 +106,7 @@ impl Assembly {
             own_addr: own.addr,
             registry: self.registry.clone(),
             clock: self.clock.clone(),
+            name_lost,
             pool: OnceLock::new(),
         });
         let hello = Hello {
