@@ -97,7 +97,7 @@ fn an_agent_that_is_stopped_for_ever_is_reported_after_its_time() {
     }
     // The seed certainly had a link to it.
     agents[0].until("why its link was closed", |line| {
-        line["node"] == "n4" && line["reason"] == "closed by this node: silent for too long"
+        line["node"] == "n4" && line["reason"] == "closed by this node: the member was declared failed"
     });
 }
 

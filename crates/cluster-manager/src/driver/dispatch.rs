@@ -1,7 +1,7 @@
 //! Carries out the engine's outputs.
 
 use cluster_pool::{CloseCode, DialTarget};
-use cluster_types::{Claim, State};
+use cluster_types::{Claim, NodeId, State};
 
 use super::Driver;
 use super::log::log;
@@ -22,8 +22,11 @@ impl Driver {
 
     /// Whether a dial is one of a failed member.
     pub(super) fn is_of_failed(&self, target: &DialTarget) -> bool {
-        let member = target.node.as_ref().and_then(|node| self.engine.swim().member(node));
-        member.is_some_and(|member| member.state() == State::Failed)
+        target.node.as_ref().is_some_and(|node| self.is_failed(node))
+    }
+
+    fn is_failed(&self, node: &NodeId) -> bool {
+        self.engine.swim().member(node).is_some_and(|member| member.state() == State::Failed)
     }
 
     /// Called before the application learns of a restart, so that what it then sends goes to the new process.
@@ -51,7 +54,7 @@ impl Driver {
                 Output::Request { to, token, kind, body } => self.spawn_request(&to, token, kind, body),
                 Output::Disconnect { node } => {
                     if let Some(link) = self.links.get(&node) {
-                        link.close(CloseCode::SILENT);
+                        link.close(if self.is_failed(&node) { CloseCode::DECLARED_FAILED } else { CloseCode::SILENT });
                     }
                 }
                 Output::Resolve { name } => self.spawn_lookup(name),

@@ -63,6 +63,8 @@ impl CloseCode {
     pub const EXPIRED: Self = Self(17);
     /// The handler expects another type, or another version of it. Nothing was done, and sending it again does not help.
     pub const MISMATCH: Self = Self(18);
+    /// This side has declared the other one failed.
+    pub const DECLARED_FAILED: Self = Self(19);
 }
 
 impl fmt::Debug for CloseCode {
@@ -87,6 +89,7 @@ impl fmt::Debug for CloseCode {
             Self::REPLY_TOO_LARGE => "REPLY_TOO_LARGE",
             Self::EXPIRED => "EXPIRED",
             Self::MISMATCH => "MISMATCH",
+            Self::DECLARED_FAILED => "DECLARED_FAILED",
             Self(code @ 0x1_0000..=0x1_ffff) => return write!(f, "CloseCode::application({})", code & 0xffff),
             Self(code) => return write!(f, "CloseCode({code})"),
         };
@@ -116,6 +119,7 @@ impl fmt::Display for CloseCode {
             Self::REPLY_TOO_LARGE => "reply too large",
             Self::EXPIRED => "certificate no longer valid",
             Self::MISMATCH => "type mismatch",
+            Self::DECLARED_FAILED => "the member was declared failed",
             Self(code) => return write!(f, "code {code}"),
         })
     }
