@@ -15,6 +15,7 @@
 //!
 //! [`Swim`]: crate::Swim
 
+mod detours;
 mod digest;
 mod inbox;
 mod member;

@@ -39,6 +39,15 @@ pub(super) struct Neighbour {
     /// The number of its latest message. One that was given up may arrive after its successor.
     pub(super) heard: u64,
     sending: Sending,
+    /// The version of this node's own keys that it held before the latest message.
+    confirmed_before: u64,
+}
+
+impl Neighbour {
+    /// The version of this node's own keys that it is known to hold.
+    pub(super) fn confirmed(&self, own: &NodeId) -> u64 {
+        if self.sending == Sending::Ready { self.outbox.fed(own) } else { self.confirmed_before }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +87,10 @@ impl Neighbours {
 
     pub(super) fn insert(&mut self, peer: &NodeId, life: Life, store: &Store) {
         let (inbox, outbox) = (Inbox::default(), Outbox::new(store, true));
-        self.all.insert(peer.clone(), Neighbour { life, inbox, outbox, heard: 0, sending: Sending::Ready });
+        self.all.insert(
+            peer.clone(),
+            Neighbour { life, inbox, outbox, heard: 0, sending: Sending::Ready, confirmed_before: 0 },
+        );
     }
 
     pub(super) fn remove(&mut self, peer: &NodeId) {
@@ -121,6 +133,7 @@ impl Neighbours {
     pub(super) fn poll_message(&mut self, store: &Store) -> Option<Outgoing> {
         let mut ready = self.all.iter_mut().filter(|(_, neighbour)| neighbour.sending == Sending::Ready);
         ready.find_map(|(peer, neighbour)| {
+            neighbour.confirmed_before = neighbour.confirmed(store.own());
             let items = Some(neighbour.outbox.fill(store)).filter(|items| !items.is_empty())?;
             self.last_number += 1;
             let number = self.last_number;

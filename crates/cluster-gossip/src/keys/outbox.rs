@@ -23,6 +23,8 @@ pub(super) struct Outbox {
     complete_due: bool,
     /// The latest `Want`, `Stop` or `Alert` for each member.
     requests: BTreeMap<NodeId, Item>,
+    /// Members to which the neighbour is to offer this node's keys.
+    relays: BTreeSet<NodeId>,
     /// Members whose versions are offered in the next message.
     offers: BTreeSet<NodeId>,
     /// Members whose versions are offered when it is this neighbour's turn.
@@ -66,6 +68,18 @@ impl Outbox {
         // A `Stop` that is still here has to arrive.
         if !matches!(item, Item::Alert(_)) || !self.requests.contains_key(node) {
             self.requests.insert(node.clone(), item);
+        }
+    }
+
+    pub(super) fn request_relays(&mut self, to: &[NodeId]) {
+        self.relays = to.iter().cloned().collect();
+    }
+
+    /// The version of a member's keys that the neighbour holds once all messages so far have arrived; 0 if unknown.
+    pub(super) fn fed(&self, node: &NodeId) -> u64 {
+        match &self.long {
+            Some(long) if long.node == *node => long.wanted_from,
+            _ => self.feeds.get(node).map_or(0, |feed| feed.version),
         }
     }
 
@@ -125,6 +139,7 @@ impl Outbox {
         // Each of these takes half a page at most.
         let most = PAGE_LEN / 2 / ITEM_LEN_MAX;
         items.extend(std::iter::from_fn(|| self.requests.pop_first()).take(most).map(|(_, item)| item));
+        items.extend(std::mem::take(&mut self.relays).into_iter().map(Item::Relay));
         let offered = std::iter::from_fn(|| self.offers.pop_first()).take(most);
         items.extend(offered.filter_map(|node| store.offer(&node).map(|offer| Item::Have(node, offer))));
         if self.offers.is_empty() && std::mem::take(&mut self.complete_due) {

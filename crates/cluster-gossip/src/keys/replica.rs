@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cluster_types::{Instant, Life, NodeId};
 
 use super::MEMBER_SIZE_MAX;
+use super::detours::Detours;
 use super::digest::HashFn;
 use super::inbox::Inbox;
 use super::member::MemberKeys;
@@ -37,6 +38,7 @@ pub struct Replica {
     store: Store,
     sources: Sources,
     neighbours: Neighbours,
+    detours: Detours,
     lacking: BTreeMap<NodeId, Lack>,
     refused: u64,
     bug: Option<Bug>,
@@ -48,7 +50,7 @@ impl Replica {
     pub fn new(own: NodeId, seal: Arc<dyn Seal>, hash: HashFn) -> Self {
         let (store, sources, neighbours) = (Store::new(own.clone()), Sources::default(), Neighbours::default());
         let (notary, lacking) = (Notary { seal, hash }, BTreeMap::new());
-        Self { own, notary, store, sources, neighbours, lacking, refused: 0, bug: None }
+        Self { own, notary, store, sources, neighbours, detours: Detours::default(), lacking, refused: 0, bug: None }
     }
 
     /// The same replica with a planted bug: a test of the tests.
@@ -72,6 +74,7 @@ impl Replica {
         let Some(signed) = self.notary.sign(&self.own, draft) else { return false };
         self.store.insert(&self.own, signed);
         self.neighbours.spread(now, &self.own, &self.own, true);
+        self.detours.note_published(now, keys.version());
         true
     }
 
@@ -137,12 +140,14 @@ impl Replica {
     /// When [`handle_timeout`](Self::handle_timeout) has something to do.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.sources.next_deadline().map(|(at, _)| *at).into_iter().chain(self.neighbours.next_deadline()).min()
+        let overdue = self.sources.next_deadline().map(|(at, _)| *at);
+        [overdue, self.neighbours.next_deadline(), self.detours.next_deadline()].into_iter().flatten().min()
     }
 
     /// Handles the deadlines that have passed.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.neighbours.handle_timeout(now);
+        self.detours.handle_timeout(now, &self.store, &self.sources, &mut self.neighbours);
         while let Some((_, node)) = self.sources.next_deadline().filter(|(at, _)| *at <= now).cloned() {
             self.update(now, &node, |this, source| this.handle_overdue(now, &node, source));
         }
@@ -205,6 +210,11 @@ impl Replica {
             Item::Want(node, life, version) => self.neighbours.handle_want(peer, &self.store, &node, life, version),
             Item::Stop(node) => neighbour.outbox.handle_stop(&self.store, &node),
             Item::Alert(node) => neighbour.outbox.handle_alert(&self.store, &node),
+            Item::Relay(node) => {
+                if let Some(reader) = self.neighbours.get_mut(&node) {
+                    reader.outbox.handle_alert(&self.store, peer);
+                }
+            }
             Item::Have(node, _) | Item::Part(node, _) if node == self.own => {}
             Item::Have(node, offer) => {
                 // Every neighbour offers every version, and all but one of them come too late.

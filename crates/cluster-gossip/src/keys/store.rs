@@ -31,6 +31,10 @@ impl Store {
         Self { own, held, size: 0, size_max: TOTAL_SIZE_MAX, floors, updated }
     }
 
+    pub(super) const fn own(&self) -> &NodeId {
+        &self.own
+    }
+
     pub(super) fn signed(&self, node: &NodeId) -> Option<&Signed> {
         self.held.get(node)
     }

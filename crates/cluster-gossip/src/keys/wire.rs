@@ -45,6 +45,8 @@ pub enum Item {
     Alert(NodeId),
     /// Edits for a subscriber.
     Part(NodeId, Part),
+    /// This member has not confirmed the sender's own keys. The receiver offers them to it without delay.
+    Relay(NodeId),
 }
 
 /// A version of a member's keys. It is not signed, so it may be false.
@@ -131,6 +133,7 @@ impl Item {
             Self::Want(node, life, version) => put(bytes, &(3_u8, node, life, version)),
             Self::Stop(node) => put(bytes, &(4_u8, node)),
             Self::Alert(node) => put(bytes, &(5_u8, node)),
+            Self::Relay(node) => put(bytes, &(7_u8, node)),
             Self::Part(node, Part { offer, base, index, edits, proof, certificate }) => {
                 let edits: Vec<(&str, &Option<Bytes>)> = edits.iter().map(|(key, value)| (&**key, value)).collect();
                 let proof = proof.as_ref().map_or(&[][..], Proof::as_bytes);
@@ -149,6 +152,7 @@ impl Item {
             4 => Self::Stop(body(fields)?),
             5 => Self::Alert(body(fields)?),
             6 => body_and_rest(fields).and_then(|(node, part)| Ok(Self::Part(node, Part::decode(part)?)))?,
+            7 => Self::Relay(body(fields)?),
             _ => return Ok(None),
         }))
     }

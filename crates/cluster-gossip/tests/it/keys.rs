@@ -173,13 +173,14 @@ fn the_bytes_of_a_message_are_fixed_and_later_additions_are_skipped() {
     let offer = Offer { life, version: 3, size: 300, hops: 4 };
     let edits = vec![("k".into(), Some("v".into())), ("l".into(), None)];
     let part = Part { offer, base: 2, index: 0, edits, proof: None, certificate: "c".into() };
-    let rows: [(Item, &[u8]); 7] = [
+    let rows: [(Item, &[u8]); 8] = [
         (Item::Restart, &[0]),
         (Item::Have(node(), offer), &[1, 1, b'a', 7, 3, 0xac, 2, 4]),
         (Item::Complete, &[2]),
         (Item::Want(node(), life, 2), &[3, 1, b'a', 7, 2]),
         (Item::Stop(node()), &[4, 1, b'a']),
         (Item::Alert(node()), &[5, 1, b'a']),
+        (Item::Relay(node()), &[7, 1, b'a']),
         (
             Item::Part(node(), part),
             &[6, 1, b'a', 7, 3, 0xac, 2, 4, 2, 0, 2, 1, b'k', 1, 1, b'v', 1, b'l', 0, 0, 1, b'c'],
