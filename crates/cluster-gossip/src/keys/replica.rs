@@ -184,6 +184,17 @@ impl Replica {
         self.neighbours().next().is_none() || self.neighbours.iter().any(|(_, of)| of.inbox.is_caught_up(is_awaited))
     }
 
+    /// The version of this node's own keys that all members are known to hold. Only neighbours confirm one.
+    #[must_use]
+    pub fn confirmed(&self) -> u64 {
+        let mut version = u64::MAX;
+        for node in self.members() {
+            let Some(neighbour) = self.neighbours.get(node) else { return 0 };
+            version = version.min(neighbour.confirmed(&self.own));
+        }
+        version.min(self.store.version(&self.own))
+    }
+
     /// The members whose latest keys it cannot hold.
     #[must_use]
     pub const fn lacking(&self) -> &BTreeMap<NodeId, Lack> {

@@ -5,7 +5,7 @@ mod swarm;
 
 use std::time::Duration;
 
-use cluster_gossip::keys::{Cursor, Item, KeyBatch, KeyError, Lack, Message, Offer, Part, Replica, Writer};
+use cluster_gossip::keys::{Cursor, Item, KeyBatch, KeyError, KeyTable, Lack, Message, Offer, Part, Replica, Writer};
 use cluster_types::{Instant, Life};
 use proptest::prelude::*;
 
@@ -164,6 +164,26 @@ fn keys_that_only_a_forger_offers_are_named() {
     net.tamper = Box::new(|_, bytes| bytes);
     net.run_for(60 * S);
     assert!(net.all_know(0) && net.nodes[2].replica.lacking().is_empty());
+}
+
+#[test]
+fn a_slow_watcher_gets_the_last_keys_of_each_life_as_far_as_they_are_kept() {
+    // At most 64 departures are kept, and 8 MiB.
+    for (batch, lives, kept) in [(many(1, 1), 3, 3), (many(1, 1), 70, 64), (many(60, 60_000), 3, 2)] {
+        let node = "a".parse().unwrap();
+        let mut table = KeyTable::default();
+        let mut cursor = Cursor::new("").with_last_keys(&table);
+        for life in 0..lives {
+            let mut writer = Writer::new(Life::from_raw(life));
+            writer.apply(Instant::START, batch.clone()).unwrap();
+            table.put(&node, Some(writer.keys().clone()));
+        }
+        table.put(&node, None);
+        cursor.look(&table);
+        let seen = std::iter::from_fn(|| cursor.poll_change()).map(|change| (change.life, change.departed));
+        let expected = (lives - kept..lives).map(Life::from_raw).flat_map(|life| [(life, false), (life, true)]);
+        assert_eq!(Vec::from_iter(seen), Vec::from_iter(expected));
+    }
 }
 
 /// Written out from docs/wire.md.

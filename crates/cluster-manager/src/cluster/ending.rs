@@ -34,7 +34,7 @@ impl Cluster {
     ///
     /// First, this node's shards get up to half of `timeout` to move, a few at a time. In half of the rest, all
     /// remaining shards move at once, and the jobs that it [leads](Self::lead) end and hand their names over. So do not
-    /// call this within such a job.
+    /// call this within such a job. Then the [keys](Self::keys) that it has just written get up to a second to spread.
     ///
     /// # Cancel safety
     /// Not safe: if the future is dropped half way, the rest is done when the handle is dropped.
@@ -79,6 +79,8 @@ impl Cluster {
         let half = deadline.saturating_duration_since(Moment::now()) / 2;
         let _ = tokio::time::timeout(half, self.0.leading.resigned()).await;
         let _ = tokio::time::timeout(RELEASE_TIMEOUT.min(half / 2), self.0.leading.released()).await;
+        // Members take no more keys from a node that has left.
+        let _ = tokio::time::timeout(deadline.saturating_duration_since(Moment::now()) / 2, self.0.keys.flush()).await;
         // Before the others learn that this node leaves: the state file must keep the members that are there now.
         self.0.peer_cache.finish();
         let shards_dropped = servers.total(|stats| stats.states_dropped + stats.states_held) - dropped_before;

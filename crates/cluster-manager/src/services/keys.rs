@@ -24,6 +24,9 @@ pub use space::ANNOUNCEMENTS;
 pub(crate) use space::KeySpace;
 pub use watch::{KeyEvent, KeyWatch};
 
+/// How long a change is given to reach the members that do not confirm it: enough to get round a broken path.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The keys of all members, and the way to write this node's own. Cheap to clone; it does not keep the node alive.
 ///
 /// A member's keys last as long as its process takes part: they go when it fails, leaves or restarts. Readers see each
@@ -187,6 +190,20 @@ impl Keys {
             Ok(())
         });
         renewed.into_iter().for_each(|()| self.0.wake.notify_one());
+    }
+
+    /// Waits until the members have what was written so far, or it has had the time to reach them.
+    pub(crate) async fn flush(&self) {
+        let (version, written_at) = {
+            let state = self.0.state();
+            (state.writer.keys().version(), state.written_at)
+        };
+        let confirmed = async {
+            while self.0.state().confirmed < version {
+                self.0.confirmation.notified().await;
+            }
+        };
+        let _in_time = tokio::time::timeout_at(self.0.context.clock.at(written_at + SPREAD_TIMEOUT), confirmed).await;
     }
 
     /// Drops all keys, and ends the task and the watches.

@@ -58,11 +58,16 @@ pub(super) struct Shared {
     pub(super) wake: Notify,
     /// Wakes the watches.
     pub(super) changed: Notify,
+    /// Wakes a shutdown that waits for [`State::confirmed`].
+    pub(super) confirmation: Notify,
 }
 
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) writer: Writer,
+    /// When the own keys last changed, and the version of them that all members are known to hold.
+    pub(super) written_at: Instant,
+    pub(super) confirmed: u64,
     pub(super) table: KeyTable,
     pub(super) size_max: usize,
     pub(super) status: KeyStatus,
@@ -76,6 +81,8 @@ impl Shared {
     pub(super) fn new(context: KeyContext) -> Self {
         let state = State {
             writer: Writer::new(context.life),
+            written_at: Instant::ORIGIN,
+            confirmed: 0,
             table: KeyTable::default(),
             size_max: TOTAL_SIZE_MAX,
             status: KeyStatus::default(),
@@ -93,6 +100,7 @@ impl Shared {
             is_running,
             wake: Notify::new(),
             changed: Notify::new(),
+            confirmation: Notify::new(),
         }
     }
 
@@ -114,8 +122,10 @@ impl Shared {
             return Err(KeyError::Stopped);
         }
         let before = state.writer.keys().version();
-        let outcome = change(&mut state.writer, self.context.clock.now());
+        let now = self.context.clock.now();
+        let outcome = change(&mut state.writer, now);
         if state.writer.keys().version() != before {
+            state.written_at = now;
             let keys = state.writer.keys().clone();
             state.table.put(&self.context.own, Some(keys));
             drop(state);

@@ -21,4 +21,8 @@ impl KeySpace {
     pub(crate) const APPLICATION: Self = Self { kind: KIND, feature: KEYS, hash: sha256 };
     pub(crate) const FABRIC: Self =
         Self { kind: 54, feature: ANNOUNCEMENTS, hash: |bytes| sha256(&[&[0xff], bytes].concat()) };
+
+    pub(super) const fn is_application(self) -> bool {
+        self.kind == KIND
+    }
 }

@@ -181,6 +181,7 @@ impl Task {
         let updates = Vec::from_iter(std::iter::from_fn(|| replica.poll_update()));
         let lacking = replica.lacking().iter().map(|(node, lack)| (node.clone(), *lack)).collect();
         let catches_up = self.shared.state().caught_up < watches && replica.is_caught_up();
+        let confirmed = replica.confirmed();
         let mut state = self.shared.state();
         if state.is_stopped {
             return;
@@ -191,7 +192,11 @@ impl Task {
         }
         let is_news = catches_up || !updates.is_empty();
         updates.into_iter().for_each(|(node, keys)| state.table.put(&node, keys));
+        let is_confirmation = std::mem::replace(&mut state.confirmed, confirmed) < confirmed;
         drop(state);
+        if is_confirmation {
+            self.shared.confirmation.notify_one();
+        }
         if is_news {
             self.shared.changed.notify_waiters();
         }

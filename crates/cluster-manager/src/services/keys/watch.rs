@@ -46,8 +46,13 @@ impl KeyWatch {
         let mut state = shared.state();
         state.watches += 1;
         let progress = Progress::Waiting(state.watches);
+        let mut cursor = Cursor::new(prefix);
+        // What a departed member has announced to the fabric is of no use.
+        if shared.context.space.is_application() {
+            cursor = cursor.with_last_keys(&state.table);
+        }
         drop(state);
-        Self { shared, cursor: Cursor::new(prefix), progress }
+        Self { shared, cursor, progress }
     }
 
     /// The next event; `None` once the node has stopped.
