@@ -40,6 +40,9 @@ pub enum StartError {
     /// The metadata is invalid.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
+    /// The first keys exceed a limit.
+    #[error(transparent)]
+    Keys(#[from] cluster_gossip::keys::KeyError),
     /// The credentials are not a member's.
     #[error("{identity} is not a member's identity: a client cannot be a node")]
     NotANode {
@@ -79,6 +82,7 @@ impl Blamed for StartError {
             Self::Config(e) => e.blame(),
             Self::Pki(e) => e.blame(),
             Self::Metadata(e) => e.blame(),
+            Self::Keys(e) => e.blame(),
             Self::Bind(_) | Self::Thread(_) | Self::State { .. } => Blame::EnvironmentFailed,
             Self::NotANode { .. } | Self::NotDialable { .. } | Self::Address(_) | Self::Seed(_) => Blame::CallerMisused,
         }

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cluster_gossip::keys::KeyBatch;
 use cluster_gossip::{MemberTable, SharedNodeRegistry};
 use cluster_pool::identity::{CredentialsSource, Renewal};
 use cluster_pool::{ConnectionPool, Credentials, QuicTransport, Role, Router, Spawner, StreamServer, Transport as _};
@@ -75,6 +76,7 @@ pub(crate) struct Handles {
 pub(crate) struct Options {
     pub(crate) streams: Arc<dyn StreamServer>,
     pub(crate) router: Router,
+    pub(crate) keys: KeyBatch,
     pub(crate) discoveries: Vec<Arc<dyn Discovery>>,
     pub(crate) revoked: Revoked,
     pub(crate) source: Option<Arc<dyn CredentialsSource>>,
@@ -238,6 +240,10 @@ pub(crate) fn assemble(
     });
     // Publish this node first, so that its handle finds it among the members.
     driver.dispatch();
+    // A node that uses no keys runs no task for them.
+    if options.keys != KeyBatch::new() {
+        keys.apply(options.keys)?;
+    }
     let events = base.registry.subscribe();
     let peers = base.peers(&pool, options.router);
     peers.relink_after(Arc::clone(&users.lapse_ended));

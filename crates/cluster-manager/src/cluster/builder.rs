@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 
+use cluster_gossip::keys::{KeyBatch, Writer};
 use cluster_pool::anywhere::anywhere;
 use cluster_pool::identity::CredentialsSource;
 use cluster_pool::{Credentials, Identity, PkiError, Revocations, Router, RuntimeSpawner, Spawner, StreamServer};
-use cluster_types::{Facts, Feature, Features, Metadata, MetadataError};
+use cluster_types::{Facts, Feature, Features, Instant, Life, Metadata, MetadataError};
 use tokio::sync::oneshot;
 
 use super::observer;
@@ -52,6 +53,7 @@ pub struct ClusterBuilder {
     config: ClusterConfig,
     streams: Option<Arc<dyn StreamServer>>,
     router: Router,
+    keys: KeyBatch,
     discoveries: Vec<Arc<dyn Discovery>>,
     revoked: Revoked,
     source: Option<Arc<dyn CredentialsSource>>,
@@ -71,6 +73,7 @@ impl ClusterBuilder {
             config: ClusterConfig::new(profile),
             streams: None,
             router: Router::new(),
+            keys: KeyBatch::new(),
             discoveries: Vec::new(),
             revoked: Revoked::default(),
             source: None,
@@ -119,6 +122,14 @@ impl ClusterBuilder {
             // The start returns this error.
             Err(error) => self.metadata_error = Some(error),
         }
+        self
+    }
+
+    /// The node's first [keys](Cluster::keys), in place of those given before. No member sees a version from before them.
+    /// They arrive a moment after the member itself, so wait for them with [`Keys::watch`](crate::Keys::watch).
+    #[must_use]
+    pub fn keys(mut self, keys: KeyBatch) -> Self {
+        self.keys = keys;
         self
     }
 
@@ -239,6 +250,7 @@ impl ClusterBuilder {
             config,
             streams,
             router,
+            keys,
             discoveries,
             revoked,
             source,
@@ -253,6 +265,8 @@ impl ClusterBuilder {
         let first_join = Arc::default();
         metadata_error.map_or(Ok(()), Err)?;
         config.check()?;
+        // A trial, so that the start fails before anything runs.
+        Writer::new(Life::from_raw(0)).apply(Instant::ORIGIN, keys.clone())?;
         let handle = Arc::new(OwnHandle::new());
         observer::serve(&router);
         let router = router.owned_by(Arc::clone(&handle) as _);
@@ -262,7 +276,19 @@ impl ClusterBuilder {
         Ok((
             credentials?,
             config,
-            Options { streams, router, discoveries, revoked, source, state, seeds, first_join, found_ip, tcp_port },
+            Options {
+                streams,
+                router,
+                keys,
+                discoveries,
+                revoked,
+                source,
+                state,
+                seeds,
+                first_join,
+                found_ip,
+                tcp_port,
+            },
             handle,
         ))
     }

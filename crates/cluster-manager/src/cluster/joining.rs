@@ -61,7 +61,9 @@ impl Cluster {
     }
 
     /// As [`join`](Self::join), but retries for ever, with pauses from 100 ms to 2 s. Each failed round emits one event
-    /// per seed. If all seeds are this node itself, it returns when another node has joined this one.
+    /// per seed. If all seeds are this node itself, it returns when another node has joined this one, and without
+    /// seeds it keeps waiting. For a node that may be the first, use [`seeds`](crate::ClusterBuilder::seeds) and
+    /// [`ready`](Self::ready).
     ///
     /// # Errors
     /// Only that the node is shutting down.

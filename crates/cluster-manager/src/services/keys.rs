@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_gossip::keys::{KeyBatch, KeyError, MemberKeys};
 use cluster_pool::InboundRequest;
-use cluster_types::NodeId;
+use cluster_types::{Life, NodeId};
 
 pub use cluster_gossip::keys::{KEY_LEN_MAX, KEY_OVERHEAD, Lack, MEMBER_SIZE_MAX, TOTAL_SIZE_MAX, VALUE_LEN_MAX};
 pub use observer::KeyObserver;
@@ -73,6 +73,8 @@ pub struct Keys(Arc<Shared>);
 pub struct KeyEntry {
     /// The member that wrote it.
     pub node: NodeId,
+    /// The life of that member which wrote it.
+    pub life: Life,
     /// The key.
     pub key: String,
     /// Its value.
@@ -213,5 +215,10 @@ impl Keys {
 }
 
 fn entries<'a>(node: &'a NodeId, keys: &'a MemberKeys, prefix: &'a str) -> impl Iterator<Item = KeyEntry> {
-    keys.scan(prefix).map(|(key, value)| KeyEntry { node: node.clone(), key: key.to_owned(), value: value.clone() })
+    keys.scan(prefix).map(|(key, value)| KeyEntry {
+        node: node.clone(),
+        life: keys.life(),
+        key: key.to_owned(),
+        value: value.clone(),
+    })
 }
