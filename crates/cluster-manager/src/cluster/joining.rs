@@ -47,6 +47,16 @@ impl Cluster {
         }
     }
 
+    /// How often this node has returned from [isolation](crate::Health::isolated). It is `None` while the node is out of
+    /// touch: isolated, or still checking the verdicts that it reached alone. With `go_on_alone` it is always 0.
+    ///
+    /// A node that is out of touch may lack members and keys that are well, so publish no list from it. In a new epoch,
+    /// the keys are back once a new [watch](crate::Keys::watch) has caught up.
+    #[must_use]
+    pub fn contact_epoch(&self) -> Option<u64> {
+        self.0.first_join.contact_epoch()
+    }
+
     /// Joins through the seeds, trying all at once; returns when the first has accepted this node. Names are resolved
     /// again in each round. After a success, the node looks at these seeds again for as long as it runs, and joins any
     /// node there that it does not know.

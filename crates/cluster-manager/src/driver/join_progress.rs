@@ -28,6 +28,9 @@ impl JoinProgress {
 
     /// Call it when the engine's members are published.
     pub(super) fn follow(&mut self, engine: &Engine, keys: [&Keys; 2]) {
+        if self.first_join.set_out_of_touch(engine.is_out_of_touch()) {
+            keys.into_iter().for_each(Keys::wake);
+        }
         if self.is_done {
             return;
         }

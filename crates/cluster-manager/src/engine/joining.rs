@@ -48,6 +48,11 @@ impl Engine {
         !self.has_joined && self.awaits_seeds()
     }
 
+    /// Whether this node cannot speak for the other members, because it is or was cut off.
+    pub(crate) fn is_out_of_touch(&self) -> bool {
+        !self.swim.config().go_on_alone && self.swim.is_out_of_touch(self.last_turn)
+    }
+
     /// Whether a round has failed, or there is none to wait for.
     pub(crate) const fn has_failed_round(&self) -> bool {
         self.join.is_none() || !self.seeds_failed.is_empty()

@@ -1,9 +1,9 @@
 //! What a node holds back until it knows its cluster.
 //!
 //! Members dial a restarted node at once, and its application asks at once. Until the node has another member's list,
-//! "no keys" and "not a member" would be guesses.
+//! "no keys" and "not a member" would be guesses. So they are again while it is isolated.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
@@ -16,6 +16,8 @@ const HOLD_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(crate) struct FirstJoin {
     is_pending: AtomicBool,
+    /// How often the node has lost or regained touch with its cluster: odd while it is out of touch.
+    contact_changes: AtomicU64,
     calls_released: CancellationToken,
 }
 
@@ -28,6 +30,20 @@ impl FirstJoin {
     /// Returns whether that is a change.
     pub(crate) fn set_pending(&self, is_pending: bool) -> bool {
         self.is_pending.swap(is_pending, Ordering::AcqRel) != is_pending
+    }
+
+    pub(crate) fn contact_epoch(&self) -> Option<u64> {
+        let changes = self.contact_changes.load(Ordering::Acquire);
+        changes.is_multiple_of(2).then_some(changes / 2)
+    }
+
+    /// Returns whether that is a change.
+    pub(crate) fn set_out_of_touch(&self, is_out_of_touch: bool) -> bool {
+        let is_change = self.contact_epoch().is_none() != is_out_of_touch;
+        if is_change {
+            self.contact_changes.fetch_add(1, Ordering::AcqRel);
+        }
+        is_change
     }
 
     pub(crate) fn release_calls(&self) {

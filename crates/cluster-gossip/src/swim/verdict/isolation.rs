@@ -23,6 +23,14 @@ impl Swim {
         }
     }
 
+    /// Whether the view may lack members only because this node is or was cut off: it is isolated, or has yet to check a
+    /// verdict that it reached alone.
+    #[must_use]
+    pub fn is_out_of_touch(&self, now: Instant) -> bool {
+        let is_failed = |node| self.view.claim(node).is_some_and(|claim| claim.state == State::Failed);
+        self.is_isolated(now) || (self.view.live() > 0 && self.solitude.unshared().any(is_failed))
+    }
+
     /// Done once a period. With few members left, their turns are seconds apart, and those of suspects are lost: the
     /// node must not take that for its own isolation.
     pub(crate) fn keep_in_touch(&mut self, now: Instant) {

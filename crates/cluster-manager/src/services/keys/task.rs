@@ -84,6 +84,8 @@ impl Task {
         let mut replica = shared.replica();
         // Before the events: a watch that begins after a join must wait for the members that the join has brought.
         let is_joining = shared.context.first_join.is_pending();
+        // Locks and shards rest on their voters, not on a complete list.
+        let is_isolated = shared.context.space.is_application() && shared.context.first_join.contact_epoch().is_none();
         let (watches, size_max) = {
             let state = shared.state();
             (state.watches, state.size_max)
@@ -103,7 +105,7 @@ impl Task {
                 message,
             )));
         }
-        let may_catch_up = !is_joining && !self.awaits_link(&replica, &pool);
+        let may_catch_up = !is_joining && !is_isolated && !self.awaits_link(&replica, &pool);
         self.show(&mut replica, if may_catch_up { watches } else { 0 });
         Some(replica.next_deadline().map_or(write_deadline, |deadline| deadline.min(write_deadline)))
     }

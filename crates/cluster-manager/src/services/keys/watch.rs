@@ -18,7 +18,8 @@ pub enum KeyEvent {
     /// one of its neighbours held. It comes once.
     ///
     /// It does not come while a node with seeds, a discovery or [expected](crate::ClusterConfig::expect) members has yet
-    /// to join. A node that was told of no others is the first of its cluster, and has caught up at once.
+    /// to join, nor while it is [out of touch](crate::Cluster::contact_epoch). A node that was told of no others is the
+    /// first of its cluster, and has caught up at once.
     CaughtUp,
 }
 
