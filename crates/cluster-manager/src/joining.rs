@@ -4,6 +4,7 @@ pub mod address;
 pub(crate) mod address_search;
 pub(crate) mod clock_skew;
 pub(crate) mod first_join;
+mod interfaces;
 pub(crate) mod join;
 pub(crate) mod link_plan;
 pub(crate) mod lookups;

@@ -5,7 +5,7 @@ pub(crate) mod certificate;
 pub(crate) mod node_thread;
 pub(crate) mod tcp_port;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -27,6 +27,7 @@ use crate::driver::{COMMANDS_MAX, Command, Driver, DriverContext, Ended, JoinPro
 use crate::error::StartError;
 use crate::host::Host;
 use crate::join::Seed as JoinSeed;
+use crate::joining::address_search::Found;
 use crate::joining::first_join::FirstJoin;
 use crate::keys::{KeySpace, Keys};
 use crate::leading::Leading;
@@ -85,7 +86,7 @@ pub(crate) struct Options {
     pub(crate) seeds: Option<Vec<JoinSeed>>,
     pub(crate) first_join: Arc<FirstJoin>,
     /// The address to advertise, with the bound port, unless the settings name one.
-    pub(crate) found_ip: Option<IpAddr>,
+    pub(crate) found_ip: Option<Found>,
     /// If the host is this machine.
     pub(crate) tcp_port: Weak<TcpPort>,
 }

@@ -1,6 +1,6 @@
 //! Builds and starts a node from credentials and settings.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
@@ -21,7 +21,7 @@ use crate::discovery::Discovery;
 use crate::error::StartError;
 use crate::host::Host;
 use crate::join::{Seed, SeedError};
-use crate::joining::address_search::AddressSearch;
+use crate::joining::address_search::{AddressSearch, Found};
 use crate::node_thread::NodeThread;
 use crate::start::{Options, assemble, io_thread};
 
@@ -61,7 +61,7 @@ pub struct ClusterBuilder {
     seeds: Option<Result<Vec<Seed>, SeedError>>,
     /// If the node is to find its address: what to route to, besides the seeds.
     towards: Option<Vec<Seed>>,
-    found_ip: Option<IpAddr>,
+    found_ip: Option<Found>,
     /// Why the metadata is invalid; reported by the start.
     metadata_error: Option<MetadataError>,
 }
@@ -192,7 +192,8 @@ impl ClusterBuilder {
 
     /// If the node is bound to every interface and has no address to advertise, the start finds one: the source of the
     /// route to a [seed](Self::seeds) or to one of these, or else the machine's only address, not counting
-    /// bridges for containers. No packet is sent to them.
+    /// bridges for containers. No packet is sent to them. It avoids floating and temporary addresses, and advertises
+    /// one of each family if the seeds have both.
     #[must_use]
     pub fn find_address(mut self, towards: impl IntoIterator<Item = Seed>) -> Self {
         self.towards.get_or_insert_default().extend(towards);

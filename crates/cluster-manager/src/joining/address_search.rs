@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::address::AddressError;
+use super::interfaces::{self, Address};
 use super::join::Seed;
 use super::lookups::Lookups;
 
@@ -37,6 +38,20 @@ pub(crate) struct AddressSearch {
     lookups: Lookups,
 }
 
+/// What to advertise.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Found {
+    pub(crate) ip: IpAddr,
+    /// An address of the other family, if the seeds have both: some members may have only one.
+    pub(crate) also: Option<IpAddr>,
+}
+
+impl From<IpAddr> for Found {
+    fn from(ip: IpAddr) -> Self {
+        Self { ip, also: None }
+    }
+}
+
 /// What a seed tells about this machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Route {
@@ -49,7 +64,7 @@ enum Route {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Choice {
-    Routed(IpAddr),
+    Routed(Found),
     Only(IpAddr),
     /// The network may still be coming up. It has the only address so far, if there is one.
     NotYet(Option<IpAddr>),
@@ -63,20 +78,21 @@ impl AddressSearch {
     }
 
     /// The best address now.
-    pub(crate) async fn find(&self) -> Result<IpAddr, AddressError> {
+    pub(crate) async fn find(&self) -> Result<Found, AddressError> {
         match self.look(true).await {
-            (Choice::Routed(ip) | Choice::Only(ip) | Choice::NotYet(Some(ip)), _) => Ok(ip),
+            (Choice::Routed(found), _) => Ok(found),
+            (Choice::Only(ip) | Choice::NotYet(Some(ip)), _) => Ok(ip.into()),
             (Choice::NotYet(None) | Choice::Ambiguous, error) => Err(error),
         }
     }
 
     /// The address once the network is up.
-    pub(crate) async fn wait(&self) -> Result<IpAddr, AddressError> {
+    pub(crate) async fn wait(&self) -> Result<Found, AddressError> {
         let mut logged = None;
         let mut settled_at = Instant::now();
         loop {
             match self.look(logged.is_none()).await {
-                (Choice::Routed(ip), _) => return Ok(ip),
+                (Choice::Routed(found), _) => return Ok(found),
                 (Choice::NotYet(_), error) => {
                     if logged.as_ref() != Some(&error) {
                         tracing::warn!("waiting for the network: {error}");
@@ -85,7 +101,7 @@ impl AddressSearch {
                     settled_at = Instant::now() + SETTLE;
                 }
                 _ if Instant::now() < settled_at => {}
-                (Choice::Only(ip), _) => return Ok(ip),
+                (Choice::Only(ip), _) => return Ok(ip.into()),
                 (Choice::Ambiguous, error) => return Err(error),
             }
             tokio::time::sleep(PAUSE).await;
@@ -94,13 +110,14 @@ impl AddressSearch {
 
     /// The choice, and what to say if it is none.
     async fn look(&self, is_first: bool) -> (Choice, AddressError) {
-        let interfaces = if_addrs::get_if_addrs();
-        let unlisted = interfaces.as_ref().err().map(ToString::to_string);
-        let usable = interfaces.iter().flatten().filter(|at| !at.is_loopback() && !at.is_link_local());
-        let candidates = Vec::from_iter(usable.map(|at| (at.name.clone(), at.ip())).filter(|(_, ip)| self.serves(*ip)));
+        let addresses = interfaces::list();
+        let unlisted = addresses.as_ref().err().map(ToString::to_string);
+        let addresses = addresses.unwrap_or_default();
+        let usable = addresses.iter().filter(|own| !own.is_expiring && self.serves(own.ip));
+        let candidates = Vec::from_iter(usable.map(|own| (own.interface.clone(), own.ip)));
         // The usual machine starts without waiting for a name server.
         let resolves = !(is_first && matches!(&candidates[..], [(name, _)] if !is_host_local(name)));
-        let routes = join_all(self.seeds.iter().map(|seed| self.routes(seed, resolves, &candidates))).await.concat();
+        let routes = join_all(self.seeds.iter().map(|seed| self.routes(seed, resolves, &addresses))).await.concat();
         (choose(&routes, unlisted.is_none().then_some(&candidates)), AddressError { candidates, unlisted })
     }
 
@@ -111,17 +128,17 @@ impl AddressSearch {
         }
     }
 
-    async fn routes(&self, seed: &Seed, resolves: bool, interfaces: &[(String, IpAddr)]) -> Vec<Route> {
+    async fn routes(&self, seed: &Seed, resolves: bool, addresses: &[Address]) -> Vec<Route> {
         let places = match seed {
             Seed::Addr(addr) => Some(vec![*addr]),
             Seed::Name(name) if resolves => self.lookups.resolve(name, LOOKUP_TIMEOUT).await.ok(),
             Seed::Name(_) => None,
         };
         let is_shared_name = matches!(seed, Seed::Name(name) if !name.starts_with("localhost:"));
-        let is_bridge = |ip| interfaces.iter().any(|(name, own)| *own == ip && is_host_local(name));
+        let is_bridge = |ip| addresses.iter().any(|own| own.ip == ip && is_host_local(&own.interface));
         let route = |place: SocketAddr| match source_towards(place) {
             Some(ip) if is_shared_name && (ip.is_loopback() || is_bridge(place.ip())) => Some(Route::OwnName),
-            Some(ip) => self.serves(ip).then_some(Route::From(ip)),
+            Some(ip) => self.serves(ip).then(|| Route::From(interfaces::lasting(addresses, ip, place.ip()))),
             None => Some(Route::Unreachable),
         };
         places.map_or_else(|| vec![Route::Unresolved], |places| places.into_iter().filter_map(route).collect())
@@ -150,8 +167,9 @@ fn choose(routes: &[Route], interfaces: Option<&[(String, IpAddr)]>) -> Choice {
         .partition(IpAddr::is_loopback);
     let outer =
         Vec::from_iter(interfaces.into_iter().flatten().filter(|(name, _)| !is_host_local(name)).map(|at| at.1));
-    if let Some(ip) = routed.iter().find(|ip| outer.contains(ip)).or(routed.first()) {
-        return Choice::Routed(*ip);
+    if let Some(&ip) = routed.iter().min_by_key(|ip| (!outer.contains(ip), ip.is_ipv6())) {
+        let also = routed.iter().copied().find(|other| other.is_ipv4() != ip.is_ipv4() && outer.contains(other));
+        return Choice::Routed(Found { ip, also });
     }
     let reaches_none = !routes.is_empty() && routes.iter().all(|route| *route == Route::Unreachable);
     let may_learn = routes.iter().any(|route| matches!(route, Route::Unresolved | Route::Unreachable));
@@ -175,10 +193,12 @@ mod tests {
     fn the_route_decides_then_the_only_address_and_loopback_last() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let from = |text| Route::From(ip(text));
+        let both = Found { ip: ip("10.0.0.1"), also: Some(ip("fd00::1")) };
         for (routes, has, meant) in [
-            (&[from("127.0.0.1"), from("10.0.0.2")][..], "eth0=10.0.0.1 eth1=10.0.0.2", Routed(ip("10.0.0.2"))),
-            (&[from("fd00::1")], "eth0=10.0.0.1 eth0=fd00::1", Routed(ip("fd00::1"))),
-            (&[from("172.17.0.1")], "eth0=10.0.0.1 docker0=172.17.0.1", Routed(ip("172.17.0.1"))),
+            (&[from("127.0.0.1"), from("10.0.0.2")][..], "eth0=10.0.0.1 eth1=10.0.0.2", Routed(ip("10.0.0.2").into())),
+            (&[from("fd00::1")], "eth0=10.0.0.1 eth0=fd00::1", Routed(ip("fd00::1").into())),
+            (&[from("fd00::1"), from("10.0.0.1")], "eth0=10.0.0.1 eth0=fd00::1", Routed(both)),
+            (&[from("172.17.0.1")], "eth0=10.0.0.1 docker0=172.17.0.1", Routed(ip("172.17.0.1").into())),
             (&[from("127.0.0.1")], "eth0=203.0.113.5 eth0=fd00::1 eth0=fd00::2", Only(ip("203.0.113.5"))),
             (&[], "eth0=fd00::1", Only(ip("fd00::1"))),
             (&[from("127.0.0.1")], "", Only(ip("127.0.0.1"))),

@@ -1,6 +1,6 @@
 //! What all parts of a node are made from, and how each is made.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
@@ -23,6 +23,7 @@ use crate::engine::{Engine, LEASES, LeaseSetup};
 use crate::error::StartError;
 use crate::host::Host;
 use crate::join::Seed as JoinSeed;
+use crate::joining::address_search::Found;
 use crate::joining::first_join::FirstJoin;
 use crate::joining::lookups::Lookups;
 use crate::keys::{ANNOUNCEMENTS, KeyContext, KeySpace, Keys};
@@ -52,16 +53,19 @@ impl Assembly {
     pub(super) fn begin(
         node: &NodeId,
         host: Host,
-        config: ClusterConfig,
+        mut config: ClusterConfig,
         credentials: &Credentials,
-        found_ip: Option<IpAddr>,
+        found_ip: Option<Found>,
     ) -> Result<Self, StartError> {
         let cluster = credentials.cluster().clone();
         let span = tracing::info_span!("node", %node, %cluster);
         let spanned = |spawner| Arc::new(SpannedSpawner::new(spawner, span.clone())) as Arc<dyn Spawner>;
         let host = Host { spawner: spanned(host.spawner), links: host.links.map(spanned), ..host };
         let bound = host.transport.local_addr();
-        let addr = config.advertise.or_else(|| Some(SocketAddr::new(found_ip?, bound.port()))).unwrap_or(bound);
+        let addr = config.advertise.or_else(|| Some(SocketAddr::new(found_ip?.ip, bound.port()))).unwrap_or(bound);
+        if config.advertise.is_none() && config.advertise_also.is_none() {
+            config.advertise_also = found_ip.and_then(|found| found.also).map(|ip| SocketAddr::new(ip, bound.port()));
+        }
         let advertised: Vec<SocketAddr> = [Some(addr), config.advertise_also].into_iter().flatten().collect();
         if let Some(&addr) = advertised.iter().find(|addr| addr.ip().is_unspecified() || addr.port() == 0) {
             return Err(StartError::NotDialable { addr });

@@ -126,6 +126,64 @@ fn a_node_joins_whenever_the_system_can_resolve_its_seed() {
     );
 }
 
+/// The first machine holds the seed's floating address. The second has a temporary IPv6 address, the third no IPv6, and
+/// the fourth a temporary address and no IPv4.
+#[test]
+#[ignore = "needs networks of its own: cargo xtask integration network"]
+fn a_node_advertises_addresses_that_last_and_that_all_can_reach() {
+    let Some(machines) = Machines::new(4) else { return };
+    let lan = &machines.lan;
+    shell(1, "ip addr add 10.77.9.9/32 dev eth0; ip addr add fd99::1/64 dev eth0 nodad");
+    shell(3, "ip -6 addr flush dev eth0");
+    shell(4, "ip -4 addr flush dev eth0");
+    for i in [2, 4] {
+        shell(i, "cd /proc/sys/net/ipv6/conf/eth0; echo 2 > use_tempaddr; echo 0 > accept_dad");
+        shell(i, &format!("ip addr add fd99::{i}/64 dev eth0 nodad mngtmpaddr"));
+        within(TIMEOUT, || has(shell(i, "ip addr show dev eth0 -tentative"), "temporary"));
+    }
+    let mut agents = [1, 2, 3, 4].map(|i| {
+        machines.write(i, "hosts", "fd99::1 db.internal\n10.77.9.9 db.internal");
+        machines.start(i, &["--join", "db.internal"]).ready()
+    });
+    lan.agree(4);
+    let members: Vec<Value> = serde_json::from_slice(&lan.ask(1, &["members", "--json"]).stdout).expect("an array");
+    let advertised = Vec::from_iter(members.iter().map(|member| &member["addr"]));
+    assert_eq!(advertised, ["10.77.0.1:7946", "10.77.0.2:7946", "10.77.0.3:7946", "[fd99::4]:7946"]);
+
+    shell(1, "ip addr del 10.77.9.9/32 dev eth0");
+    for (from, to) in [(3, "host1"), (3, "host2"), (4, "host1"), (4, "host2")] {
+        assert_eq!(text(&lan.ask(from, &["request", to, "well?"]).stdout), "well?\n", "{from} to {to}");
+    }
+    assert!(!agents.iter_mut().any(|agent| agent.has_said("failed")));
+    checked(4, "a seed with a floating address and both families: lasting addresses, reached from either family");
+}
+
+#[test]
+#[ignore = "needs networks of its own: cargo xtask integration network"]
+fn a_seed_that_restarts_with_the_command_of_the_readme_hands_out_no_empty_list() {
+    let Some(machines) = Machines::new(3) else { return };
+    let lan = &machines.lan;
+    let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../README.md")).expect("it is there");
+    let flags = readme.lines().find_map(|line| line.strip_prefix("cluster agent ")).expect("a command");
+    let flags = Vec::from_iter(flags.split_whitespace().take_while(|word| *word != "#"));
+    let start = |i| {
+        machines.write(i, "hosts", "10.77.0.1 db.internal");
+        machines.start(i, &flags).ready()
+    };
+    let [seed, others @ ..] = [1, 2, 3].map(start);
+    lan.agree(3);
+    assert!(lan.ask(2, &["kv", "set", "web/2=up"]).status.success());
+    seed.signal(Signal::TERM);
+    seed.wait();
+    // They would otherwise find the seed sooner or later than the question.
+    others.iter().for_each(|agent| agent.signal(Signal::STOP));
+    let _seed = start(1);
+    has(text(&lan.ask(1, &["kv", "get"]).stderr), "has not joined").expect("a refusal");
+    others.iter().for_each(|agent| agent.signal(Signal::CONT));
+    within(TIMEOUT, || has(text(&lan.ask(1, &["kv", "get"]).stdout), "web/2"));
+    checked(3, "the README's seed restarts, and lists no keys until it has those of the others");
+}
+
 /// The watch of the seeds sends short questions, which pass.
 #[test]
 #[ignore = "needs networks of its own: cargo xtask integration network"]
