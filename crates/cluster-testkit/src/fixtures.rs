@@ -6,3 +6,4 @@ pub mod links;
 pub mod memory;
 #[cfg(feature = "mocks")]
 pub mod mocks;
+pub(crate) mod test_net;

@@ -5,6 +5,7 @@
 //! - A [`Simulation`] runs your program on each [`SimNode`] and your workload on a [`SimClient`], while a [`Nemesis`]
 //!   injects faults.
 //! - [`StackWorld`] and [`EngineWorld`] are clusters that a test drives step by step.
+//! - [`TestNet`] starts whole nodes inside an ordinary `#[tokio::test]` with paused time.
 //! - [`TestCluster`] and [`TestServer`] give you links without membership.
 //!
 #![doc = include_str!("../README.md")]
@@ -63,6 +64,7 @@ pub use cluster_sites as __sites;
 pub use inventory as __inventory;
 
 use compat::formerly_in_scenario;
+pub use fixtures::test_net::TestNet;
 pub use host::disk::{BlockingFile, Disk, DiskFile};
 pub use judge::Finding;
 pub use killable::KillableNode;

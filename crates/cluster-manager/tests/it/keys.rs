@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use cluster_manager::pool::identity::Validity;
-use cluster_manager::{Authority, Cluster, KeyBatch, KeyError, KeyEvent, KeyObserver, KeyWatch};
+use cluster_manager::{Authority, Cluster, KeyBatch, KeyError, KeyEvent, KeyObserver, KeyWatch, StartError};
+use cluster_testkit::TestNet;
 
 use crate::handle::TIMEOUT;
 use crate::observers::client;
@@ -110,4 +111,34 @@ async fn a_client_follows_keys_though_its_node_ends() {
     b.keys().apply(KeyBatch::new().remove("s/b").set("s/c", "2")).expect("set");
     assert_eq!(next().await, "b s/c=2 -s/b");
     assert_eq!(Vec::from_iter(observer.entries().into_iter().map(|entry| entry.key)), ["s/c"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_keys_are_in_the_first_version_that_a_member_sees() {
+    let net = TestNet::new();
+    let start = |name| net.start(name, |node| node.seeds(["a"]).keys(KeyBatch::new().set("1", name).set("2", name)));
+    let a = start("a").expect("it starts");
+    tokio::time::timeout(TIMEOUT, a.ready()).await.expect("a first node waits for nobody").expect("it is ready");
+    let mut watch = a.keys().watch("");
+    assert_eq!([next(&mut watch).await, next(&mut watch).await], ["a 1=a 2=a", "caught up"]);
+    let b = start("b").expect("it starts");
+    assert_eq!(next(&mut watch).await, "b 1=b 2=b");
+    assert_eq!(Vec::from_iter(a.keys().scan("1").iter().map(|entry| entry.life)), [a.life(), b.life()]);
+
+    let refused = net.start("c", |node| node.keys(KeyBatch::new().set("", "")));
+    assert!(matches!(refused, Err(StartError::Keys(KeyError::EmptyKey))), "{refused:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_for_keys_only_until_they_are_confirmed() {
+    let net = TestNet::new();
+    let [a, b] = ["a", "b"].map(|name| net.start(name, |node| node.seeds(["a"])).expect("it starts"));
+    let mut watch = b.keys().watch("");
+    assert_eq!(next(&mut watch).await, "caught up");
+    a.keys().set("pos", "eof").expect("set");
+    let began = tokio::time::Instant::now();
+    let seen = async { ([next(&mut watch).await, next(&mut watch).await], began.elapsed()) };
+    let (_, (seen, took)) = tokio::join!(a.shutdown(TIMEOUT), seen);
+    assert_eq!(seen, ["a pos=eof", "a -pos departed"]);
+    assert!(took < Duration::from_millis(100), "{took:?}");
 }

@@ -4,6 +4,7 @@ mod mocks;
 mod recovery;
 mod simulation;
 mod systems;
+mod test_net;
 
 /// Simulated worlds run faster with it.
 #[global_allocator]
