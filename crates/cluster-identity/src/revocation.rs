@@ -89,8 +89,11 @@ impl fmt::Debug for Fingerprint {
 /// The prefix of a fingerprint in a list.
 const SHA256: &str = "sha256:";
 
+/// That of a key's fingerprint.
+const KEY_SHA256: &str = "key-sha256:";
+
 /// What may come before the digits of a fingerprint.
-const PREFIXES: [&str; 4] = [SHA256, "key-sha256:", "sha256 fingerprint=", "sha256 "];
+const PREFIXES: [&str; 4] = [SHA256, KEY_SHA256, "sha256 fingerprint=", "sha256 "];
 
 /// A name of so many hexadecimal digits may have been meant as a fingerprint or a serial number.
 const NUMBER_LEN_MIN: usize = 8;
@@ -118,6 +121,8 @@ pub struct Revocations {
     clients: BTreeSet<NodeId>,
     /// Fingerprints of certificates and of keys.
     certificates: BTreeSet<Fingerprint>,
+    /// Those of them that were given as a key's, and are shown so.
+    keys: BTreeSet<Fingerprint>,
     /// Revocation lists signed by authorities.
     lists: Vec<List>,
     /// Whether the names came from a text that looks like a key: the lines of one may pass for names.
@@ -191,6 +196,7 @@ impl Revocations {
         self.nodes.extend(other.nodes);
         self.clients.extend(other.clients);
         self.certificates.extend(other.certificates);
+        self.keys.extend(other.keys);
         self.lists.extend(other.lists);
         self.may_be_key |= other.may_be_key;
         self
@@ -229,7 +235,8 @@ impl Revocations {
         });
         let clients = self.clients.difference(&except.clients).map(move |client| named("client", client));
         let certificates = self.certificates.difference(&except.certificates).filter(move |one| !bare.contains(&one.0));
-        nodes.chain(clients).chain(certificates.map(|one| format!("{one:?}")))
+        let prefix = |one| if self.keys.contains(one) { KEY_SHA256 } else { SHA256 };
+        nodes.chain(clients).chain(certificates.map(move |one| format!("{}{one}", prefix(one))))
     }
 
     /// Names the authorities whose next revocation list was due before `unix_s`, each in a sentence. Entries of the old
@@ -281,6 +288,9 @@ impl Revocations {
         if let Some(fingerprint) = fingerprint_in(entry) {
             // Without a prefix, the digits are a valid name as well.
             self.nodes.extend(NodeId::new(entry));
+            if entry.to_ascii_lowercase().starts_with(KEY_SHA256) {
+                self.keys.insert(fingerprint);
+            }
             return Some(self.with_certificate(fingerprint));
         }
         // Entries do not contain the cluster's name, because a file belongs to one cluster.
@@ -346,6 +356,12 @@ mod tests {
         let bare: Revocations = digits.parse().unwrap();
         assert!(bare.holds(&Role::Node(digits.parse().unwrap())), "a node may have such a name");
         assert_eq!(bare.in_words(), ["fingerprint or node ababab…"]);
+    }
+
+    #[test]
+    fn a_fingerprint_is_shown_as_the_kind_that_it_was_given_as() {
+        let entries = [format!("sha256:{}", "ab".repeat(32)), format!("key-sha256:{}", "cd".repeat(32))];
+        assert_eq!(Revocations::none().and(entries.join("\n").parse().unwrap()).in_words(), entries);
     }
 
     #[test]
