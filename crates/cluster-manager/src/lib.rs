@@ -6,7 +6,8 @@
 //!   starts one, and [`ClusterConfig`] has its settings.
 //! - [`Cluster::join`] or a [`Discovery`] finds the other members.
 //! - [`Cluster::ask`] sends a [`TypedRequest`], which the [`Router`] of the receiver answers.
-//! - [`Cluster::lead`] elects a leader, [`Keys`] gossips small values, and [`Placement`] assigns keys to members.
+//! - [`Cluster::hold`] elects a leader, [`Keys`] gossips small values, and [`Placement`] assigns keys to members.
+//! - The crate `cluster-shards` builds on this one, and gives each shard of your state exactly one owner.
 //! - [`prelude`] has the imports that most programs need.
 //!
 #![doc = include_str!("../README.md")]
