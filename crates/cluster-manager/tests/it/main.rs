@@ -31,6 +31,7 @@ mod refused;
 mod released;
 mod restarts;
 mod simulated_keys;
+mod small_clusters;
 mod stack;
 mod standings;
 mod token;

@@ -9,6 +9,7 @@ mod planted;
 mod planted_stack;
 mod regressions;
 mod seeds;
+mod small_clusters;
 mod standings;
 
 /// Simulated worlds run faster with it.
