@@ -123,6 +123,14 @@ fn two_verdicts_do_not_outweigh_a_later_sign_in_a_vote() {
     assert_eq!(hand.record(3_000, &OTHERS).became("x", State::Failed), Some(6_300 - 4_000));
 }
 
+/// Others may have heard x until now, and it may be too deaf to refute.
+#[test]
+fn two_verdicts_without_any_vote_count_the_silence_from_their_arrival() {
+    let mut hand = long_silent();
+    ["a", "b"].iter().for_each(|teller| hand.hear(teller, &[state(alive("x"), State::Failed)]));
+    assert_eq!(fails_in(&hand), 6_300);
+}
+
 #[test]
 fn a_verdict_that_came_a_little_early_is_believed_when_the_latest_sign_is_old_enough() {
     let mut hand = long_silent();

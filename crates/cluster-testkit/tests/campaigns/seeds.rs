@@ -41,6 +41,11 @@ fn the_swarms_that_broke_a_promise_keep_them() {
 }
 
 #[test]
+fn the_verdicts_of_a_returning_minority_wait_for_the_votes_of_those_that_heard_the_suspect() {
+    holds("swarm-25", Level::L0, &[9_520_050]);
+}
+
+#[test]
 fn a_member_that_reaches_both_sides_is_asked_before_a_verdict() {
     holds("swarm", Level::L0, &[1_097, 1_289, 1_334, 1_603, 1_000_747, 1_001_659, 9_400_436]);
 }
