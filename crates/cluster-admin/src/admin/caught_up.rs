@@ -1,7 +1,7 @@
-//! Whether the agent can speak for the other members. Before it has joined and heard them, and after it has stopped,
-//! "there is nothing" would be a guess, and a caller would act on it.
+//! Whether the agent can speak for the other members. Before it has joined and heard them, while it is isolated, and
+//! after it has stopped, "there is nothing" would be a guess, and a caller would act on it.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -15,13 +15,14 @@ use super::answers::{Answer, Refused};
 /// How long a request waits for a join: enough for one that works, and less than the commands wait for an answer.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Set once, so that later requests wait for nothing.
+/// The first [contact epoch](Cluster::contact_epoch) in which the agent has yet to catch up.
 #[derive(Debug, Default)]
-pub(super) struct CaughtUp(AtomicBool);
+pub(super) struct CaughtUp(AtomicU64);
 
 impl CaughtUp {
     pub(super) async fn wait(&self, cluster: &Cluster) -> Answer<()> {
-        if self.0.load(Ordering::Acquire) {
+        let epoch = cluster.contact_epoch().ok_or_else(isolated)?;
+        if epoch < self.0.load(Ordering::Acquire) {
             return Ok(());
         }
         let deadline = Instant::now() + PATIENCE;
@@ -33,7 +34,7 @@ impl CaughtUp {
         // Filters and zones need metadata, but one member that withholds it must not silence this agent.
         let _ =
             timeout_at(deadline, cluster.wait_until(|live| live.iter().all(|member| member.metadata_arrived))).await;
-        self.0.store(true, Ordering::Release);
+        self.0.fetch_max(epoch + 1, Ordering::AcqRel);
         Ok(())
     }
 }
@@ -41,6 +42,11 @@ impl CaughtUp {
 /// A node drops all keys when it stops, so call this after reading them.
 pub(super) fn check_running(cluster: &Cluster) -> Answer<()> {
     if watch_nothing(cluster).next().now_or_never() == Some(None) { Err(stopped()) } else { Ok(()) }
+}
+
+fn isolated() -> Refused {
+    let words = "the agent is isolated, so its lists may lack members that are well: try again, or remove those that are gone with `cluster forget`";
+    Refused::new(StatusCode::SERVICE_UNAVAILABLE, words)
 }
 
 pub(super) fn stopped() -> Refused {

@@ -83,7 +83,7 @@ pub(super) struct ListQuery {
     /// Only the members with this metadata: `KEY=VALUE`.
     #[schemars(pattern(PAIR))]
     meta: Option<String>,
-    /// Answer with 503 until the agent has joined its cluster.
+    /// Answer with 503 until the agent has joined its cluster, and while it is isolated.
     #[serde(default, deserialize_with = "super::answers::flag")]
     complete: bool,
 }

@@ -15,7 +15,8 @@ use crate::doctor::Examination;
 use crate::events::Line;
 use crate::reload::Reloaded;
 
-const NOT_HEARD: &str = "The agent has not joined its cluster and heard the other members yet, has stopped, or hangs.";
+const NOT_HEARD: &str =
+    "The agent has not joined its cluster and heard the other members yet, is isolated, has stopped, or hangs.";
 const TOO_MANY: &str = "This address or socket has too many readers already.";
 
 /// All routes. The caller adds who is asking, as an [`axum::Extension`].
@@ -74,7 +75,10 @@ fn keys() -> Vec<Route> {
             .query::<kv::ReadQuery>()
             .json::<Vec<kv::MemberEntry<'static>>>(200, "The keys that match all parameters: by member, then by key.")
             .error(400, "A parameter is invalid, or more than 32 MiB of keys match.")
-            .error(503, "The agent has not heard the other members yet, has stopped, or has too many readers."),
+            .error(
+                503,
+                "The agent has not heard the other members yet, is isolated, has stopped, or has too many readers.",
+            ),
         Route::get("/kv/watch", Read, kv::watch)
             .summary("Follow the members' keys")
             .query::<kv::WatchQuery>()

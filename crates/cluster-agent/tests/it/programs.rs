@@ -1,6 +1,7 @@
 //! What programs in other languages rely on: true answers from the start, the description, owners, targets and `watch`.
 
 mod haproxy;
+mod isolation;
 mod roles;
 
 use std::io::{BufRead, BufReader, Write};
