@@ -60,6 +60,7 @@ pub(super) fn of(examinees: &[Examinee], states: &States) -> Vec<Finding> {
         examinees.iter().filter_map(|examinee| Some((&*examinee.node, examinee.answer.as_ref().ok()?))).collect();
     let mut found = Vec::new();
     found.extend(silent(examinees));
+    found.extend(similar_names(examinees));
     found.extend(own_problems(&answers));
     found.extend(clocks(&answers));
     found.extend(settings(&answers));
@@ -123,6 +124,22 @@ fn silent(examinees: &[Examinee]) -> Vec<Finding> {
         remedy: "upgrade it if it is an agent; an application can report through the crate cluster-admin".into(),
     });
     unreachable.chain(gone).chain(non_agents).collect()
+}
+
+/// Host names ignore letter case and members' names do not, so one machine can appear twice.
+fn similar_names(examinees: &[Examinee]) -> Vec<Finding> {
+    let mut spellings: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for Examinee { node, .. } in examinees {
+        spellings.entry(node.to_ascii_lowercase()).or_default().push(node.clone());
+    }
+    let finding = |nodes| Finding {
+        kind: "names_alike".into(),
+        level: Level::Note,
+        nodes,
+        what: "these names differ only in letter case, and count as different members".into(),
+        remedy: "if one node is meant, use one spelling in its certificate, `--name` and the roster".into(),
+    };
+    spellings.into_values().filter(|nodes| nodes.len() > 1).map(finding).collect()
 }
 
 /// Problems that agents report about themselves, grouped, because several may have the same one.

@@ -94,3 +94,17 @@ fn after_a_lost_majority_the_advice_is_to_recover_and_not_to_forget() {
         Ok(())
     });
 }
+
+/// Their certificates would share a file where file names ignore case.
+#[cfg(target_os = "linux")]
+#[test]
+fn names_that_differ_only_in_case_are_pointed_out() {
+    let site = Site::new("prod");
+    let mut first = site.agent("db1", &["--admin", "127.0.0.1:0"]);
+    let _others = ["DB1", "db2"].map(|name| site.agent(name, &["--join", &first.bind]));
+    first.until_event("joined", "DB1");
+    first.until_event("joined", "db2");
+    let told = text(&cluster(&["doctor", "--admin", first.admin.as_deref().expect("an address")]).stdout);
+    assert!(told.contains("DB1, db1: these names differ only in letter case"), "{told}");
+    assert_eq!(told.matches("letter case").count(), 1, "{told}");
+}
