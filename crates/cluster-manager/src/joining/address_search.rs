@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::address::AddressError;
-use super::interfaces::{self, Address};
+use super::interfaces::{self, Address, is_private};
 use super::join::Seed;
 use super::lookups::Lookups;
 
@@ -56,6 +56,8 @@ impl From<IpAddr> for Found {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Route {
     From(IpAddr),
+    /// From a private address to a public one, so probably through a NAT.
+    Translated(IpAddr),
     /// A name, not `localhost`, for loopback or an own bridge: machines resolve their own name so, and others do not.
     OwnName,
     Unresolved,
@@ -138,6 +140,7 @@ impl AddressSearch {
         let is_bridge = |ip| addresses.iter().any(|own| own.ip == ip && is_host_local(&own.interface));
         let route = |place: SocketAddr| match source_towards(place) {
             Some(ip) if is_shared_name && (ip.is_loopback() || is_bridge(place.ip())) => Some(Route::OwnName),
+            Some(ip) if is_private(ip) && !is_private(place.ip()) => Some(Route::Translated(ip)),
             Some(ip) => self.serves(ip).then(|| Route::From(interfaces::lasting(addresses, ip, place.ip()))),
             None => Some(Route::Unreachable),
         };
@@ -161,9 +164,14 @@ fn is_host_local(interface: &str) -> bool {
 
 /// `interfaces` is `None` if the system does not list them.
 fn choose(routes: &[Route], interfaces: Option<&[(String, IpAddr)]>) -> Choice {
+    let has_ipv6 = routes.iter().any(|route| matches!(route, Route::From(IpAddr::V6(ip)) if !ip.is_loopback()));
     let (looped, routed): (Vec<IpAddr>, Vec<IpAddr>) = routes
         .iter()
-        .filter_map(|route| if let Route::From(ip) = route { Some(*ip) } else { None })
+        .filter_map(|route| match route {
+            Route::From(ip) => Some(*ip),
+            Route::Translated(ip) if !has_ipv6 => Some(*ip),
+            _ => None,
+        })
         .partition(IpAddr::is_loopback);
     let outer =
         Vec::from_iter(interfaces.into_iter().flatten().filter(|(name, _)| !is_host_local(name)).map(|at| at.1));
@@ -186,7 +194,7 @@ fn choose(routes: &[Route], interfaces: Option<&[(String, IpAddr)]>) -> Choice {
 #[cfg(test)]
 mod tests {
     use super::Choice::{Ambiguous, NotYet, Only, Routed};
-    use super::Route::{OwnName, Unreachable, Unresolved};
+    use super::Route::{OwnName, Translated, Unreachable, Unresolved};
     use super::*;
 
     #[test]
@@ -198,6 +206,8 @@ mod tests {
             (&[from("127.0.0.1"), from("10.0.0.2")][..], "eth0=10.0.0.1 eth1=10.0.0.2", Routed(ip("10.0.0.2").into())),
             (&[from("fd00::1")], "eth0=10.0.0.1 eth0=fd00::1", Routed(ip("fd00::1").into())),
             (&[from("fd00::1"), from("10.0.0.1")], "eth0=10.0.0.1 eth0=fd00::1", Routed(both)),
+            (&[Translated(both.ip), from("fd00::1")], "eth0=10.0.0.1 eth0=fd00::1", Routed(ip("fd00::1").into())),
+            (&[Translated(both.ip)], "eth0=10.0.0.1 eth1=10.1.0.1", Routed(both.ip.into())),
             (&[from("172.17.0.1")], "eth0=10.0.0.1 docker0=172.17.0.1", Routed(ip("172.17.0.1").into())),
             (&[from("127.0.0.1")], "eth0=203.0.113.5 eth0=fd00::1 eth0=fd00::2", Only(ip("203.0.113.5"))),
             (&[], "eth0=fd00::1", Only(ip("fd00::1"))),

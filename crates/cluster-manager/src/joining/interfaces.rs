@@ -46,12 +46,22 @@ fn expiring_in(line: &str) -> Option<IpAddr> {
 /// The address to advertise in place of `source`, from which the system would reach `seed`. A seed's address may be
 /// floating, so the machine that has it prefers its primary address on that network.
 pub(super) fn lasting(addresses: &[Address], source: IpAddr, seed: IpAddr) -> IpAddr {
-    let doubtful = addresses.iter().find(|own| own.ip == source && (own.is_expiring || source == seed));
+    // IPv6 has no primary address, so only the lack of a network marks a floating one.
+    let may_float = |own: &Address| source == seed && (source.is_ipv4() || own.is_single());
+    let doubtful = addresses.iter().find(|own| own.ip == source && (own.is_expiring || may_float(own)));
     let Some(doubtful) = doubtful else { return source };
     let mut stable = addresses.iter().filter(|own| !own.is_expiring && own.ip.is_ipv4() == source.is_ipv4());
     let is_beside = |own: &&Address| own.device() == doubtful.device();
     let on_network = stable.clone().find(|own| own.has_on_network(source) && (is_beside(own) || doubtful.is_single()));
-    on_network.or_else(|| stable.find(is_beside)).map_or(source, |own| own.ip)
+    // Some clouds give even the primary address no network. On loopback, the first may be anycast.
+    let is_alike =
+        |own: &&Address| source.is_ipv4() && own.device() != "lo" && is_private(own.ip) == is_private(source);
+    let beside = stable.find(|own| is_beside(own) && (doubtful.is_expiring || is_alike(own)));
+    on_network.or(beside).map_or(source, |own| own.ip)
+}
+
+pub(super) const fn is_private(ip: IpAddr) -> bool {
+    matches!(ip, IpAddr::V4(ip) if ip.is_private())
 }
 
 impl Address {
@@ -101,6 +111,9 @@ mod tests {
             ("eth0=192.0.2.1/24 eth0=10.0.0.9/24", "10.0.0.9", "10.0.0.9", "10.0.0.9"),
             ("eth0=192.0.2.1/24 wg0=10.0.0.9/32", "10.0.0.9", "10.0.0.9", "10.0.0.9"),
             ("eth0=10.0.0.1/24 eth0=10.0.0.9/32", "10.0.0.9", "10.0.0.2", "10.0.0.9"),
+            ("lo=10.255.0.1/32 lo=10.0.0.9/32", "10.0.0.9", "10.0.0.9", "10.0.0.9"),
+            ("eth0=192.0.2.1/24 eth0=10.0.0.9/32", "10.0.0.9", "10.0.0.9", "10.0.0.9"),
+            ("eth0=fd00::9/64 eth0=fd00::1/64", "fd00::1", "fd00::1", "fd00::1"),
             ("eth0=fd00::9/128 eth0=fd00::1/64", "fd00::9", "fd00::9", "fd00::1"),
             ("eth0=fd00::9/64~ eth0=fd01::1/64 eth0=fd00::1/64", "fd00::9", "fd00::2", "fd00::1"),
             ("eth0=10.0.0.1/24 eth0=fd00::9/64~", "fd00::9", "fd00::2", "fd00::9"),
