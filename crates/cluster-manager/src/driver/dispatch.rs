@@ -42,6 +42,7 @@ impl Driver {
 
     /// Carries out all outputs of the engine.
     pub(crate) fn dispatch(&mut self) {
+        self.join_progress.note_isolation(&self.engine);
         while let Some(output) = self.engine.poll_output() {
             let now = self.clock.now();
             match output {

@@ -26,6 +26,13 @@ impl JoinProgress {
         self.unanswered -= usize::from(is_answered);
     }
 
+    /// Call it before the engine's members are published: whoever sees a lone verdict must also see the isolation.
+    pub(super) fn note_isolation(&self, engine: &Engine) {
+        if engine.is_out_of_touch() {
+            self.first_join.set_out_of_touch(true);
+        }
+    }
+
     /// Call it when the engine's members are published.
     pub(super) fn follow(&mut self, engine: &Engine, keys: [&Keys; 2]) {
         if self.first_join.set_out_of_touch(engine.is_out_of_touch()) {

@@ -142,3 +142,22 @@ async fn a_shutdown_waits_for_keys_only_until_they_are_confirmed() {
     assert_eq!(seen, ["a pos=eof", "a -pos departed"]);
     assert!(took < Duration::from_millis(100), "{took:?}");
 }
+
+#[tokio::test]
+async fn a_client_keeps_its_keys_while_its_node_is_isolated() {
+    let authority = Cluster::local_authority("test").expect("an authority");
+    let a = member("a", &authority, None).await;
+    a.keys().set("k", "1").expect("set");
+    let b = member("b", &authority, Some(&a)).await;
+    let mut observer = KeyObserver::new(client(&authority, &[&b]).await, "");
+    let mut observe = async |timeout| tokio::time::timeout(timeout, observer.next()).await.map(words).ok();
+    let mut watch = b.keys().watch("");
+    for _key_then_caught_up in 0..2 {
+        assert_eq!(observe(TIMEOUT).await, Some(next(&mut watch).await));
+    }
+    b.revoke("a".parse().expect("a name"));
+    assert_eq!(next(&mut watch).await, "a -k departed");
+    assert_eq!(observe(Duration::from_millis(300)).await, None);
+    b.forget(a.node()).await.expect("it has failed");
+    assert_eq!(observe(TIMEOUT).await.as_deref(), Some("a -k departed"));
+}

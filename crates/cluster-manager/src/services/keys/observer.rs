@@ -53,7 +53,8 @@ pub(crate) async fn send_changes(
     mut watch: KeyWatch,
     mut updates: ItemSender<Update>,
 ) -> Result<(), HandlerError> {
-    loop {
+    // An isolated node would take all keys away. The observer keeps them, and tries another node.
+    while !watch.is_out_of_touch() {
         let event = tokio::select! {
             biased;
             // The observer switches to another node.
@@ -61,7 +62,8 @@ pub(crate) async fn send_changes(
             event = watch.next() => event,
         };
         let last = match event {
-            None => return Ok(()),
+            None => break,
+            Some(_) if watch.is_out_of_touch() => break,
             Some(KeyEvent::CaughtUp) => Update::CaughtUp,
             Some(KeyEvent::Changed(KeyChange { node, life, departed: true, .. })) => Update::Departed(node, life),
             Some(KeyEvent::Changed(KeyChange { node, life, version, set, removed, .. })) => {
@@ -75,11 +77,12 @@ pub(crate) async fn send_changes(
         };
         updates.send(&last).await?;
     }
+    Ok(())
 }
 
 /// Follows the members' keys under a prefix without being a member, with a client's certificate.
 ///
-/// When its node ends, it continues with another one and reports the differences. If that node has an earlier version
+/// When its node ends or is isolated, it continues with another one and reports the differences. If that node has an earlier version
 /// of a member's keys, the observer keeps the later one.
 ///
 /// ```no_run

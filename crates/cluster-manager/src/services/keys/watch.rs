@@ -82,6 +82,10 @@ impl KeyWatch {
         Box::pin(stream::unfold(self, async |mut watch| Some((watch.next().await?, watch))))
     }
 
+    pub(super) fn is_out_of_touch(&self) -> bool {
+        self.shared.context.first_join.contact_epoch().is_none()
+    }
+
     fn poll_event(&mut self) -> Option<KeyEvent> {
         let change = self.cursor.poll_change().map(KeyEvent::Changed);
         if change.is_none() && self.progress == Progress::Looked {
