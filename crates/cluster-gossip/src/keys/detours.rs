@@ -19,17 +19,30 @@ const HELPERS: usize = 3;
 /// A node with up to this many other members has links to all of them, so a missing link is a broken path too.
 const MESH_MAX: usize = 10;
 
-/// The own version that waits for confirmations, and until when.
+/// If more readers are behind, the cause is load or distance, and detours would add to it.
+const BEHIND_MAX: usize = 3;
+
+/// How often the confirmations of one version are counted, while there are too few to tell a broken path.
+const LOOKS_MAX: u8 = 5;
+
 #[derive(Debug, Default)]
-pub(super) struct Detours(Option<(Instant, u64)>);
+pub(super) struct Detours(Option<Wait>);
+
+/// An own version that waits for confirmations.
+#[derive(Debug, Clone, Copy)]
+struct Wait {
+    until: Instant,
+    version: u64,
+    looks: u8,
+}
 
 impl Detours {
     pub(super) fn note_published(&mut self, now: Instant, version: u64) {
-        self.0.get_or_insert((now + CONFIRM_TIMEOUT, version));
+        self.0.get_or_insert(Wait { until: now + CONFIRM_TIMEOUT, version, looks: 1 });
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.0.map(|(at, _)| at)
+        self.0.map(|wait| wait.until)
     }
 
     pub(super) fn handle_timeout(
@@ -39,11 +52,8 @@ impl Detours {
         members: &Sources,
         neighbours: &mut Neighbours,
     ) {
-        let Some((_, version)) = self.0.take_if(|(at, _)| *at <= now) else { return };
+        let Some(Wait { version, looks, .. }) = self.0.take_if(|wait| wait.until <= now) else { return };
         let own = store.own();
-        if store.version(own) > version {
-            self.note_published(now, store.version(own));
-        }
         let is_mesh = members.iter().nth(MESH_MAX).is_none();
         let mut behind = Vec::new();
         for (node, _) in members.iter() {
@@ -51,11 +61,16 @@ impl Detours {
                 behind.push(node.clone());
             }
         }
-        // If more are behind, the cause is load and not a path.
-        behind.truncate(MESH_MAX);
-        let helpers = neighbours.iter_mut().filter(|(_, neighbour)| neighbour.confirmed(own) >= version);
-        for (_, helper) in helpers.take(HELPERS) {
-            helper.outbox.request_relays(&behind);
+        let mut helpers = neighbours.iter_mut().filter(|(_, neighbour)| neighbour.confirmed(own) >= version).peekable();
+        if behind.len() <= BEHIND_MAX && helpers.peek().is_some() {
+            for (_, helper) in helpers.take(HELPERS) {
+                helper.outbox.request_relays(&behind);
+            }
+        } else if looks < LOOKS_MAX {
+            self.0 = Some(Wait { until: now + CONFIRM_TIMEOUT, version, looks: looks + 1 });
+        }
+        if store.version(own) > version {
+            self.note_published(now, store.version(own));
         }
     }
 }

@@ -35,6 +35,7 @@ impl Cluster {
     /// First, this node's shards get up to half of `timeout` to move, a few at a time. In half of the rest, all
     /// remaining shards move at once, and the jobs that it [leads](Self::lead) end and hand their names over. So do not
     /// call this within such a job. Then the [keys](Self::keys) that it has just written get up to a second to spread.
+    /// Only linked members confirm them, so in a large cluster it waits until the last change is a second old.
     ///
     /// # Cancel safety
     /// Not safe: if the future is dropped half way, the rest is done when the handle is dropped.
