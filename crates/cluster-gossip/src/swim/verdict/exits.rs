@@ -4,8 +4,8 @@
 //! When the lifeline to a member ends, this node checks at once: it pings the process, and asks the kernel with a new
 //! connection. If the kernel says that no process is there any more, and the process sends nothing, this node accuses
 //! the member and cites the kernel. Two such accusers on different machines make a verdict, if there is no sign of life
-//! during a grace period after the second. A single one, whatever it says, only makes an ordinary suspicion. Everything
-//! else waits for the pause budget, in `dossier`.
+//! during a grace period after the second. A single one only makes an ordinary suspicion, unless no other observer is
+//! left. Everything else waits for the pause budget, in `dossier`.
 
 use std::time::Duration;
 
