@@ -268,7 +268,7 @@ impl ConnectionPool {
 
     /// Closes the same links to a process that was declared failed, so that its callers need not wait for a timeout.
     pub fn close_failed(&self, node: &NodeId, life: Life) {
-        self.links_of(node, life).iter().for_each(|link| link.close(CloseCode::SILENT));
+        self.links_of(node, life).iter().for_each(|link| link.close(CloseCode::DECLARED_FAILED));
     }
 
     /// Frees what is kept about members that have been reaped. Their counts stay in the totals.
