@@ -125,13 +125,10 @@ fn two_verdicts_do_not_outweigh_a_later_sign_in_a_vote() {
 
 /// Others may have heard x until now, and it may be too deaf to refute.
 #[test]
-fn two_verdicts_without_a_third_vote_count_the_silence_from_their_arrival() {
-    for voters in 0..=2 {
-        let mut hand = long_silent();
-        OTHERS[..voters].iter().for_each(|voter| hand.handle_vote(voter, alive("x"), voter, ms(7_000)));
-        ["a", "b"].iter().for_each(|teller| hand.hear(teller, &[state(alive("x"), State::Failed)]));
-        assert_eq!(fails_in(&hand), 6_300, "{voters} of them have voted");
-    }
+fn two_verdicts_without_any_vote_count_the_silence_from_their_arrival() {
+    let mut hand = long_silent();
+    ["a", "b"].iter().for_each(|teller| hand.hear(teller, &[state(alive("x"), State::Failed)]));
+    assert_eq!(fails_in(&hand), 6_300);
 }
 
 #[test]

@@ -148,16 +148,15 @@ impl<'a> Dossier<'a> {
     }
 
     /// When the verdict of others is believed: not within P of any reported sign of life. A forwarded vote looks younger
-    /// with each hop, so it may be a period short. Without a third node's vote the last sign is unknown: the reporters
-    /// may have been cut off while others heard the suspect, up to the moment of their report.
+    /// with each hop, so it may be a period short. Without any vote the last sign is unknown: the reporters may have been
+    /// cut off while others heard the suspect, up to the moment of their report.
     fn reported_at(&self) -> Option<Instant> {
         let at = self.suspicion.believed_at?;
         let periods = |vote: &VoteRecord| if vote.source == Source::Accuser { 0 } else { 1 };
         let sign_of =
             |vote: &VoteRecord| vote.likely_silent_since() - self.judge.config.budget.period() * periods(vote);
         let others = self.suspicion.votes.iter().filter(|(accuser, _)| **accuser != self.judge.own.node);
-        let is_backed = others.clone().any(|(accuser, _)| !self.suspicion.verdict_by.contains(accuser));
-        let unknown = if is_backed { None } else { self.suspicion.began };
+        let unknown = self.suspicion.began.filter(|_| self.suspicion.votes.is_empty());
         let last_sign = others.map(|(_, vote)| sign_of(vote)).chain(unknown).fold(self.known.last_sign(), Instant::max);
         Some(at.max(last_sign + self.pause_budget()).max(self.judge.solitude.told_at()))
     }
