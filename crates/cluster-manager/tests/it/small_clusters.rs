@@ -10,8 +10,7 @@ use futures_util::FutureExt as _;
 const S: Duration = Duration::from_secs(1);
 
 fn joined(nodes: usize) -> StackWorld {
-    let mut config = StackConfig::default();
-    config.lifelines = true;
+    let config = StackConfig { lifelines: true, ..StackConfig::default() };
     let mut world = StackWorld::new(config, 1);
     world.start_cluster(nodes);
     assert!(world.run_until(30 * S, StackWorld::is_converged).is_some());

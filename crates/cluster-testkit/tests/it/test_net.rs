@@ -8,6 +8,7 @@ use tokio::time::sleep;
 const S: Duration = Duration::from_secs(1);
 
 #[tokio::test(start_paused = true)]
+#[expect(clippy::disallowed_methods, reason = "the programs under test use it")]
 async fn spawned_tasks_use_nodes_through_a_partition_a_kill_and_a_restart() {
     let net = TestNet::new();
     let [a, _b, c] = ["a", "b", "c"].map(|name| net.start(name, |node| node.seeds(["a"]).state("state")).unwrap());
