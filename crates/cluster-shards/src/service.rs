@@ -56,6 +56,16 @@ pub trait Service: Send + Sync + 'static {
         request: Self::Request,
     ) -> impl Future<Output = Result<<Self::Request as TypedRequest>::Reply, HandlerError>> + Send;
 
+    /// Lets a request run beside others, if it returns a state of its own for [`handle`](Self::handle), such as a clone
+    /// of an `Arc`. It is asked under a lock, and only while no request has the shard's turn.
+    ///
+    /// Such a request is not queued or limited. It is dropped when its caller gives up or the lease ends, and
+    /// [`save`](Self::save) waits for it.
+    fn share(&self, state: &Self::State, request: &Self::Request) -> Option<Self::State> {
+        let _ = (state, request);
+        None
+    }
+
     /// Runs after the last request, when the shard moves, the node shuts down or the roster changes. It does not run
     /// when the lease is lost. It may return up to 256 MiB for the next owner's [`load`](Self::load).
     /// [`Term::stopping`] has completed by then, and the shard's [tasks](Shard::spawn) have ended.
@@ -100,6 +110,11 @@ impl Shard {
     /// A task reaches the state with [`Shards::ask_shard`](crate::Shards::ask_shard). It must not block its thread.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(Box::pin(task));
+    }
+
+    /// Drops the state and loads the shard anew, as a failed request does. Health shows the problem meanwhile.
+    pub fn reload(&self, problem: impl Into<String>) {
+        self.tasks.fail(problem.into());
     }
 
     /// The fencing token: higher than that of every earlier owner. Pass it to your store with each write.

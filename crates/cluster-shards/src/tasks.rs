@@ -21,6 +21,7 @@ pub(crate) struct Tasks(Mutex<Inbox>);
 struct Inbox {
     spawned: Vec<Task>,
     runner: Option<Waker>,
+    failure: Option<String>,
     is_closed: bool,
 }
 
@@ -32,11 +33,19 @@ pub(crate) struct Runner<'a> {
 
 impl Tasks {
     pub(crate) fn spawn(&self, task: Task) {
+        self.update(|inbox| inbox.spawned.push(task));
+    }
+
+    pub(crate) fn fail(&self, problem: String) {
+        self.update(|inbox| inbox.failure = Some(problem));
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Inbox)) {
         let mut inbox = lock(&self.0);
         if inbox.is_closed {
             return;
         }
-        inbox.spawned.push(task);
+        change(&mut inbox);
         let runner = inbox.runner.take();
         drop(inbox);
         if let Some(runner) = runner {
@@ -50,18 +59,22 @@ impl Tasks {
 }
 
 impl Runner<'_> {
-    /// Runs the tasks beside `work`, and fails if one of them panics.
+    /// Runs the tasks beside `work`, and fails if one of them panics or a reload is asked for.
     pub(crate) async fn beside<T>(&mut self, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+        let inbox = self.tasks;
         let tasks = AssertUnwindSafe(std::future::poll_fn(|cx| self.poll(cx))).catch_unwind();
         tokio::select! {
             biased;
-            outcome = work => outcome,
-            _panic = tasks => Err("one of its tasks panicked".into()),
+            outcome = work => lock(&inbox.0).failure.take().map_or(outcome, Err),
+            failure = tasks => Err(failure.unwrap_or_else(|_panic| "one of its tasks panicked".into())),
         }
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         let mut inbox = lock(&self.tasks.0);
+        if let Some(failure) = inbox.failure.take() {
+            return Poll::Ready(failure);
+        }
         inbox.runner = Some(cx.waker().clone());
         self.running.extend(inbox.spawned.drain(..));
         drop(inbox);

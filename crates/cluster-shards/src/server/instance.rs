@@ -14,6 +14,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::task_tracker::{TaskTracker, TaskTrackerToken};
 
 use super::admission::{Admission, Admitted, Budget, Queue};
 use crate::cycles::{HANDLER, Handler, Waits};
@@ -22,6 +23,8 @@ use crate::planted::Bug;
 use crate::service::{Service, Shard};
 use crate::wire::RequestId;
 
+const LEASE_ENDED: &str = "the shard's lease ended during the request";
+
 pub(super) type Reply<S> = <<S as Service>::Request as TypedRequest>::Reply;
 type Handling<S> = BoxFuture<'static, (<S as Service>::State, Result<Reply<S>, HandlerError>)>;
 
@@ -29,6 +32,8 @@ pub(super) struct Instance<S: Service> {
     /// Apart from the rest, which holds the futures that hold this.
     context: Arc<(Arc<S>, Shard)>,
     turn: Queue,
+    /// The requests that run beside the turn.
+    concurrent: TaskTracker,
     /// Cancelled when the state will not return.
     closed: CancellationToken,
     waits: Arc<Waits>,
@@ -76,6 +81,7 @@ impl<S: Service> Instance<S> {
         Self {
             context: Arc::new((service, shard)),
             turn: Queue::new(1),
+            concurrent: TaskTracker::new(),
             closed: CancellationToken::new(),
             waits: Arc::default(),
             has_answered: AtomicBool::new(false),
@@ -99,10 +105,13 @@ impl<S: Service> Instance<S> {
         self.has_answered.load(Ordering::Relaxed)
     }
 
-    /// Takes the state for good. It waits for the running request and the first in the queue.
+    /// Takes the state for good. It waits for the running requests and the first in the queue.
     pub(super) async fn take_state(&self) -> Result<S::State, String> {
         let _turn = self.turn.limiter.semaphore().acquire_owned().await;
-        self.take().ok_or_else(|| "the state is gone".into())
+        let state = self.take().ok_or("the state is gone")?;
+        self.concurrent.close();
+        self.concurrent.wait().await;
+        lock(&self.failure).take().map_or(Ok(state), Err)
     }
 
     fn take(&self) -> Option<S::State> {
@@ -133,6 +142,9 @@ impl<S: Service> Instance<S> {
         id: Option<RequestId>,
         request: &mut Option<S::Request>,
     ) -> Result<Option<Reply<S>>, HandlerError> {
+        if let Some((state, _running)) = self.share(request.as_ref().expect("a request is handled once")) {
+            return Box::pin(self.handle_concurrently(state, request)).await;
+        }
         let mut now = Instant::now();
         let budget = Budget { arrived: now, deadline: from.deadline().unwrap_or(now) };
         let _incoming = id.map(|id| self.waits.add_incoming(id));
@@ -172,11 +184,29 @@ impl<S: Service> Instance<S> {
         let is_owned = self.is_owned();
         self.finish(state, &outcome);
         running.work = None;
-        if is_owned {
-            outcome.map(Some)
-        } else {
-            Err(HandlerError::failed("the shard's lease ended during the request"))
+        if is_owned { outcome.map(Some) } else { Err(HandlerError::failed(LEASE_ENDED)) }
+    }
+
+    fn share(&self, request: &S::Request) -> Option<(S::State, TaskTrackerToken)> {
+        let Location::Here(state) = &*lock(&self.state) else { return None };
+        Some((self.context.0.share(state, request)?, self.concurrent.token()))
+    }
+
+    async fn handle_concurrently(
+        &self,
+        mut state: S::State,
+        request: &mut Option<S::Request>,
+    ) -> Result<Option<Reply<S>>, HandlerError> {
+        let Some(request) = request.take_if(|_| self.is_owned()) else { return Ok(None) };
+        let (service, shard) = &*self.context;
+        let work = pin!(async { service.handle(shard, &mut state, request).await });
+        let Some(outcome) = self.closed.run_until_cancelled(caught(work)).await else {
+            return Err(HandlerError::failed(LEASE_ENDED));
+        };
+        if !self.note(&outcome) {
+            drop(self.take());
         }
+        if self.is_owned() { outcome.map(Some) } else { Err(HandlerError::failed(LEASE_ENDED)) }
     }
 
     /// `None` if the shard is about to close, which must not wait for the handlers of others.
@@ -223,13 +253,20 @@ impl<S: Service> Instance<S> {
     }
 
     fn finish(&self, state: S::State, outcome: &Result<Reply<S>, HandlerError>) {
+        if self.note(outcome) {
+            *lock(&self.state) = Location::Here(state);
+        }
+    }
+
+    /// Returns whether the state can still be trusted.
+    fn note(&self, outcome: &Result<Reply<S>, HandlerError>) -> bool {
         if let Err(HandlerError::Failed(words)) = outcome {
             *lock(&self.failure) = Some(format!("a request failed: {words}"));
             self.trouble.notify_one();
-        } else {
-            *lock(&self.state) = Location::Here(state);
-            self.has_answered.store(true, Ordering::Relaxed);
+            return false;
         }
+        self.has_answered.store(true, Ordering::Relaxed);
+        true
     }
 
     /// Finishes abandoned requests beside `work`, and fails when the state can no longer be trusted.

@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod bank;
+mod concurrent;
 mod fleet;
 mod loading;
 mod moves;
