@@ -46,6 +46,27 @@ groups:
             `cluster members` on several nodes shows who does not see whom. Once UDP and TCP pass between them on the
             cluster's port, they merge without help. Nodes that have never met need `--discover` or `--join`.
 
+      - alert: ClusterStoreWentBack
+        # Fires when an owner of durable state has found acknowledged commits missing from its store in the last hour.
+        expr: sum by (job, group) (increase(cluster_durable_store_regressions_total[1h])) > 0
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.job }}: the store of {{ $labels.group }} has lost commits"
+          description: Requests that were answered are undone, and repeats of them are applied again.
+          action: Find the restore or the fail-over of the database, and check its data against your callers' records.
+
+      - alert: ClusterStoredMessagesStuck
+        # Fires when messages or timers of durable state keep failing, or are over a minute late.
+        expr: |
+          sum by (job, group) (increase(cluster_durable_messages_failed_total[5m])) > 0
+          or max by (job, group) (max_over_time(cluster_durable_message_lag_seconds[5m])) > 60
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.job }}: messages of {{ $labels.group }} are not applied"
+          description: They are kept, and tried again.
+          action: "`cluster doctor` names the key and the error. Correct its handler, or delete the message."
+
       - alert: ClusterShardsUnowned
         # Fires when no node sees an owner for every shard of a group that existed in the last hour.
         # A group whose members have all gone is not exported, so the last hour tells that there was one.

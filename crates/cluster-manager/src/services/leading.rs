@@ -27,7 +27,7 @@ pub use error::LeadError;
 pub(crate) use notice::VoterNotice;
 pub use precedence::Precedence;
 pub(crate) use servers::Followed;
-pub use servers::ShardStats;
+pub use servers::{DurableStats, ShardStats};
 pub use term::{StopReason, Term};
 
 use crate::clock::Clock;

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::keys::{KeyEvent, KeyWatch};
 #[doc(hidden)]
 pub use super::leading::Precedence;
-pub use super::leading::ShardStats;
 use super::leading::{Candidacy, Followed, LeadError, Leading, Mode, StopReason, Term};
+pub use super::leading::{DurableStats, ShardStats};
 pub(crate) use group::groups;
 pub use group::{ShardGroup, ShardMember};
 #[doc(hidden)]

@@ -6,7 +6,7 @@ use cluster_types::{EventKind, State};
 
 use super::value::{Number, Value, by};
 use crate::health::{DiscoveryStatus, Health};
-use crate::services::shards::ShardMember;
+use crate::services::shards::{DurableStats, ShardMember};
 
 /// The number of members with series of their own: each series costs the metrics database something.
 const PEERS_MAX: usize = 64;
@@ -55,6 +55,10 @@ impl Sources {
         let mut connected: Vec<_> = self.pool.peers.iter().filter(|(_, peer)| peer.connected > 0).collect();
         connected.sort_by_key(|(_, peer)| std::cmp::Reverse(peer.bytes_sent + peer.bytes_received));
         by(connected.into_iter().take(PEERS_MAX).map(|(node, peer)| (node, read(peer))))
+    }
+
+    pub(super) fn by_durable<N: Number>(&self, read: impl Fn(&DurableStats) -> N) -> Value {
+        by(self.health.shard_stats.iter().filter_map(|own| Some((&own.group, read(own.durable.as_ref()?)))))
     }
 
     pub(super) fn by_stall(&self) -> Value {

@@ -83,6 +83,16 @@ metrics! { |m|
     shard_load_seconds_total Counter "group" "time that the loads of shards took" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.load_time)));
     shard_moves_failed_total Counter "group" "moves whose successor did not take the shard after all" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.moves_failed)));
     shard_states_dropped_total Counter "group" "states of shards that were dropped unsaved, or did not reach the next owner" => by(m.health.shard_stats.iter().map(|own| (&own.group, own.states_dropped)));
+    durable_commits_total Counter "group" "commits of durable state; many keys share one" => m.by_durable(|own| own.commits);
+    durable_commit_seconds_total Counter "group" "time that those commits took" => m.by_durable(|own| own.commit_time);
+    durable_lookups_total Counter "group" "states and ids that were looked up in the store" => m.by_durable(|own| own.lookups);
+    durable_cache_bytes Gauge "group" "memory of the cached states" => m.by_durable(|own| own.cache_bytes);
+    durable_store_errors_total Counter "group" "calls to the store that failed or timed out" => m.by_durable(|own| own.store_errors);
+    durable_store_regressions_total Counter "group" "times that a shard found acknowledged commits missing from the store" => m.by_durable(|own| own.store_regressions);
+    durable_requests_failed_total Counter "group" "requests whose handler failed, or whose state could not be read" => m.by_durable(|own| own.requests_failed);
+    durable_messages_total Counter "group" "stored messages and timers that were applied" => m.by_durable(|own| own.messages);
+    durable_messages_failed_total Counter "group" "attempts at stored messages that failed; each is tried again" => m.by_durable(|own| own.messages_failed);
+    durable_message_lag_seconds Gauge "group" "how long ago the oldest message of the last read was due" => m.by_durable(|own| own.message_lag);
     lifelines Gauge "" "members to which this node holds a lifeline, the idle TCP connection that reveals a crash at once" => m.health.lifelines;
     lifelines_proxied Gauge "" "members whose lifeline goes through a proxy, so that a crash takes seconds to detect" => m.health.lifelines_proxied;
     lifelines_kept Gauge "" "lifelines that other members hold to this node" => m.health.lifelines_kept;

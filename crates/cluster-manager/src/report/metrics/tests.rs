@@ -9,7 +9,7 @@ use cluster_types::{NodeId, State};
 
 use super::*;
 use crate::health::{Health, Quorum};
-use crate::services::shards::{ShardGroup, ShardMember, ShardStats};
+use crate::services::shards::{DurableStats, ShardGroup, ShardMember, ShardStats};
 
 fn sources() -> Sources {
     let discovery = crate::discovery::DiscoveryStatus { what: "dns db:1".into(), ..Default::default() };
@@ -30,9 +30,10 @@ fn sources() -> Sources {
         problems: Vec::new(),
         diagnosis: Vec::new(),
     }];
-    let shard_stats = vec![ShardStats { group: "orders".into(), ..ShardStats::default() }];
     let quorum =
         Some(Quorum { in_force: "n1".parse().ok(), answering: vec!["n1".parse().unwrap()], ..Quorum::default() });
+    let shard_stats =
+        vec![ShardStats { group: "orders".into(), durable: Some(DurableStats::default()), ..ShardStats::default() }];
     Sources {
         good_standing: Some(true),
         node: "n1".into(),

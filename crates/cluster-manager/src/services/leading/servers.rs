@@ -33,6 +33,34 @@ pub struct ShardStats {
     pub states_held: u64,
     /// The states that were dropped without a `save`, or whose saved form did not reach the next owner.
     pub states_dropped: u64,
+    /// Set if the group is served by `cluster-durable`.
+    pub durable: Option<DurableStats>,
+}
+
+/// How this node serves one group of durable state. Counts are since its start.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct DurableStats {
+    /// The commits that the store has answered. Many keys share one.
+    pub commits: u64,
+    /// The time that all of them took.
+    pub commit_time: Duration,
+    /// The states and ids that were looked up in the store.
+    pub lookups: u64,
+    /// The memory of the cached states.
+    pub cache_bytes: usize,
+    /// The calls to the store that failed or timed out.
+    pub store_errors: u64,
+    /// How often a shard found that the store had lost acknowledged commits.
+    pub store_regressions: u64,
+    /// The requests whose handler failed, or whose state could not be read.
+    pub requests_failed: u64,
+    /// The messages that were applied.
+    pub messages: u64,
+    /// The attempts at messages that failed.
+    pub messages_failed: u64,
+    /// How long ago the oldest message of the last read was due.
+    pub message_lag: Duration,
 }
 
 /// A group that this node calls or serves.
