@@ -127,6 +127,7 @@ fn type_check(root: &Path, dir: &str) -> Outcome {
 
 fn benchmarks(root: &Path) -> Outcome {
     type_check(root, "bench/peers")?;
+    type_check(root, "bench/restate")?;
     shell::run(root, "cargo", &["clippy", "--locked", "--package=counter", "--features=bench", "--", "-Dwarnings"])
 }
 

@@ -9,7 +9,7 @@ use crate::shell::{output, run};
 
 /// The crates and arguments to build with. Crates that support another cryptography library are built with all features
 /// except that one: the validated library needs CMake and Go, and `cargo xtask crypto` tests it.
-const ALONE: [(&str, &[&str]); 23] = [
+const ALONE: [(&str, &[&str]); 26] = [
     ("cluster-sites", &["--all-features"]),
     ("cluster-types", &[]),
     ("cluster-failure", &[]),
@@ -29,6 +29,9 @@ const ALONE: [(&str, &[&str]); 23] = [
     ("cluster-agent", &["--features", "full"]),
     ("cluster-grpc", &[]),
     ("cluster-shards", &[]),
+    ("cluster-durable", &[]),
+    ("cluster-durable", &["--no-default-features", "--features", "ring"]),
+    ("cluster-durable", &["--no-default-features", "--features", "ring,postgres,sim"]),
     ("cluster-raft", &[]),
     ("cluster-raft", &["--features", "openraft-0-10"]),
     ("cluster-testkit", &[]),

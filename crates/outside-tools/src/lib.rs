@@ -2,6 +2,8 @@
 //! is set, as it is in the gate.
 
 pub mod openssl;
+#[cfg(feature = "postgres")]
+pub mod postgres;
 
 use std::fs::File;
 use std::io::Write;
@@ -37,6 +39,10 @@ pub static CURL: Tool = Tool::new("curl", "curl --version");
 pub static JQ: Tool = Tool::new("jq", "jq --version");
 /// Finds the workers of HAProxy.
 pub static PGREP: Tool = Tool::new("pgrep", "command -v pgrep");
+/// A server for `postgres::Postgres`.
+pub static POSTGRES: Tool = Tool::new("PostgreSQL", "ls /usr/lib/postgresql/*/bin/initdb || command -v initdb");
+/// Pools connections to PostgreSQL.
+pub static PGBOUNCER: Tool = Tool::new("pgbouncer", "PATH=$PATH:/usr/sbin pgbouncer --version");
 /// Gives a command a terminal.
 pub static SCRIPT: Tool = Tool::new("`script` of util-linux", "script --version");
 

@@ -1,4 +1,5 @@
 //! The SQL of the guide, and a PostgreSQL to run it on. The page's test and the benchmark share them.
 
 pub mod guide;
-pub mod postgres;
+
+pub use outside_tools::postgres;

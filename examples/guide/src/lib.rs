@@ -37,6 +37,10 @@ struct OneLeader;
 struct Shards;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/durable-state.md")]
+struct DurableState;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/streams.md")]
 struct Streams;
 

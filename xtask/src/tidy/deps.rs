@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Which crates of the workspace each crate may use.
-const EDGES: [(&str, &[&str]); 25] = [
+const EDGES: [(&str, &[&str]); 27] = [
     ("cluster-sites", &[]),
     ("cluster-types", &[]),
     ("cluster-failure", &["cluster-types"]),
@@ -22,10 +22,12 @@ const EDGES: [(&str, &[&str]); 25] = [
     ("cluster-agent", &["cluster-manager", "cluster-admin"]),
     ("cluster-grpc", &["cluster-manager"]),
     ("cluster-shards", &["cluster-manager"]),
+    ("cluster-durable", &["cluster-manager", "cluster-shards", "cluster-testkit"]),
     ("cluster-raft", &["cluster-manager"]),
     ("services", &["cluster-manager", "cluster-grpc"]),
     ("raft_kv", &["cluster-manager", "cluster-raft"]),
-    ("counter", &["cluster-manager", "cluster-admin", "cluster-shards"]),
+    ("counter", &["cluster-manager", "cluster-admin", "cluster-shards", "outside-tools"]),
+    ("wallet", &["cluster-manager", "cluster-admin", "cluster-durable", "outside-tools"]),
     ("raft_rs", &["cluster-manager"]),
     ("systems", &["cluster-manager"]),
     ("traces", &["cluster-manager"]),

@@ -25,6 +25,10 @@ const SUPERVISOR: &str = r#""$@" & read -r _; kill -QUIT $!; wait"#;
 /// A running or crashed server. Dropping it removes its files.
 #[derive(Debug)]
 pub struct Postgres {
+    /// Further arguments for its next start.
+    pub options: Vec<String>,
+    /// For its next start. Unless an option makes it listen on TCP, this only names its socket.
+    pub port: u16,
     programs: PathBuf,
     dir: TempDir,
     is_root: bool,
@@ -55,7 +59,8 @@ impl Postgres {
         if is_root {
             chown(&dir, Some(NOBODY), Some(NOBODY))?;
         }
-        let mut server = Self { programs: Self::find()?, dir, is_root, supervisor: None };
+        let mut server =
+            Self { options: Vec::new(), port: 5432, programs: Self::find()?, dir, is_root, supervisor: None };
         let output = server.run("initdb", &["--no-sync", "--auth=trust", "--username", USER]).await?;
         if !output.status.success() {
             return Err(io::Error::other(format!("initdb failed: {}", String::from_utf8_lossy(&output.stderr))));
@@ -74,7 +79,7 @@ impl Postgres {
         let mut command = self.command(Path::new("/bin/sh"));
         command.args(["-c", SUPERVISOR, "sh"]).arg(self.programs.join("postgres"));
         // Commits outlast a crash of the server without fsync, as long as the machine stays up.
-        command.args(["--listen_addresses=", "--fsync=off", "-k"]).arg(self.host());
+        command.args(["--listen_addresses=", "--fsync=off", "-k"]).arg(self.host()).args(&self.options);
         self.supervisor = Some(command.stdin(Stdio::piped()).stderr(File::create(&log)?).spawn()?);
         let began = Instant::now();
         while !self.run("pg_isready", &[]).await?.status.success() {
@@ -101,6 +106,24 @@ impl Postgres {
         self.dir.path()
     }
 
+    /// The URL of its database.
+    #[must_use]
+    pub fn url(&self) -> String {
+        format!("postgres://{USER}@/{USER}?host={}", self.host().display())
+    }
+
+    /// Runs statements with `psql`, and returns the bare rows.
+    ///
+    /// # Errors
+    /// A statement fails.
+    pub async fn sql(&self, statements: &str) -> io::Result<String> {
+        let output = self.run("psql", &["-XAtq", "-c", statements]).await?;
+        if !output.status.success() {
+            return Err(io::Error::other(format!("{statements}: {}", String::from_utf8_lossy(&output.stderr))));
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    }
+
     /// One of PostgreSQL's programs, set up for this server.
     #[must_use]
     pub fn program(&self, name: &str) -> tokio::process::Command {
@@ -117,7 +140,7 @@ impl Postgres {
         let mut command = Command::new(program);
         // The user's variables could name another server.
         command.env_clear().envs([("LC_ALL", "C"), ("PGUSER", USER), ("PGDATA", "data")]);
-        command.env("PGHOST", self.host()).current_dir(self.host());
+        command.env("PGHOST", self.host()).env("PGPORT", self.port.to_string()).current_dir(self.host());
         if self.is_root {
             command.uid(NOBODY).gid(NOBODY);
         }

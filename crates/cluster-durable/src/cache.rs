@@ -1,0 +1,72 @@
+//! The states that were used last, within a bound on memory. Any of them can be evicted at any time, because the
+//! journal keeps what the store does not have yet.
+
+use bytes::Bytes;
+use hashlink::LruCache;
+
+/// The table's node and slot, and the allocator's share.
+const ENTRY_OVERHEAD: usize = 160;
+
+pub(crate) struct Cache {
+    entries: LruCache<Box<str>, Entry>,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+struct Entry {
+    /// An entry counts only in the term that made it, so a move need not search for its shard's entries.
+    token: u64,
+    record: Option<Bytes>,
+}
+
+impl Entry {
+    fn weight(&self, key: &str) -> usize {
+        ENTRY_OVERHEAD + key.len() + self.record.as_ref().map_or(0, Bytes::len)
+    }
+}
+
+impl Cache {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { entries: LruCache::new_unbounded(), bytes: 0, bytes_max }
+    }
+
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The inner `None` says that the key is known to have no state.
+    pub(crate) fn get(&mut self, token: u64, key: &str) -> Option<Option<Bytes>> {
+        let entry = self.entries.get(key)?;
+        (entry.token == token).then(|| entry.record.clone())
+    }
+
+    pub(crate) fn put(&mut self, token: u64, key: &str, record: Option<Bytes>) {
+        let entry = Entry { token, record };
+        self.bytes += entry.weight(key);
+        if let Some(former) = self.entries.insert(key.into(), entry) {
+            self.bytes -= former.weight(key);
+        }
+        while self.bytes > self.bytes_max {
+            let (key, evicted) = self.entries.remove_lru().expect("only entries count");
+            self.bytes -= evicted.weight(&key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_least_recently_used_goes_first_and_other_terms_do_not_count() {
+        let mut cache = Cache::new(2 * (ENTRY_OVERHEAD + 2));
+        cache.put(1, "a", Some("0".into()));
+        cache.put(1, "a", Some("1".into()));
+        cache.put(1, "b", Some("2".into()));
+        assert_eq!(cache.get(1, "a"), Some(Some("1".into())));
+        cache.put(1, "c", None);
+        assert_eq!([cache.get(1, "b"), cache.get(1, "c"), cache.get(2, "a")], [None, Some(None), None]);
+        cache.put(1, "a", Some(vec![0; 1000].into()));
+        assert_eq!((cache.get(1, "a"), cache.bytes()), (None, 0));
+    }
+}

@@ -1,0 +1,206 @@
+//! Repeats a request under one id until it is answered, or its time is up.
+
+use std::marker::PhantomData;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_manager::pool::context::deadline_after;
+use cluster_manager::pool::in_words;
+use cluster_manager::{Cluster, Fate};
+use cluster_shards::{ShardError, Shards};
+use tokio::time::{Instant, sleep};
+
+use crate::entity::Entity;
+use crate::error::DurableError;
+use crate::format::{self, Record, millis};
+use crate::lock;
+use crate::wire::{Attempt, Call, Operation, Refusal};
+
+/// Beside its handler's time, an attempt gets this much for its turn, and again for its commit.
+const SLACK: Duration = Duration::from_secs(2);
+
+/// An id outlasts its deadline by this, since the caller's idea of the shard's clock lags by the way of an answer.
+const EXPIRY_MARGIN: Duration = Duration::from_secs(5);
+
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// For the whole process, so that two handles of one group never make the same id.
+static REQUESTS: AtomicU64 = AtomicU64::new(0);
+
+pub(crate) enum Question<'a> {
+    Ask { id: Option<&'a str>, request: Bytes },
+    Read { unless: Option<u64> },
+}
+
+pub(crate) struct Caller<E> {
+    shards: Shards<Call<E>>,
+    /// Stands for this run of this node.
+    origin: [u8; 12],
+    /// By shard.
+    heard: Box<[Mutex<Option<Heard>>]>,
+}
+
+/// What a shard's last answer said of it.
+#[derive(Clone, Copy)]
+struct Heard {
+    token: u64,
+    clock: u64,
+    at: Instant,
+}
+
+/// Why an attempt has brought no answer.
+enum Miss {
+    Final(DurableError),
+    NotApplied(String),
+    MaybeApplied(String),
+}
+
+impl<E: Entity> Caller<E> {
+    pub(crate) fn new(cluster: &Cluster, name: &str, count: u32) -> Result<Self, ShardError> {
+        let hash = blake3::hash(format!("{} {}", cluster.life().get(), cluster.node()).as_bytes());
+        Ok(Self {
+            shards: Shards::new(cluster, name, count)?,
+            origin: *hash.as_bytes().first_chunk().expect("a hash has 32 bytes"),
+            heard: (0..count).map(|_| Mutex::new(None)).collect(),
+        })
+    }
+
+    pub(crate) const fn shards(&self) -> &Shards<Call<E>> {
+        &self.shards
+    }
+
+    pub(crate) async fn call(
+        &self,
+        key: &str,
+        question: Question<'_>,
+        timeout: Duration,
+    ) -> Result<Bytes, DurableError> {
+        let mut operation = self.operation(key, question).map_err(DurableError::Invalid)?;
+        let shard = self.shards.shard_of(key);
+        let began = Instant::now();
+        let deadline = deadline_after(began, timeout);
+        // A last attempt without time for its answer would turn "not applied" into "unknown".
+        let last_attempt = deadline - SLACK.min((deadline - began) / 4);
+        let mut may_be_applied = false;
+        let mut pause = Duration::ZERO;
+        let error = loop {
+            if let Operation::Ask { attempt: Some(attempt), .. } = &mut operation {
+                *attempt =
+                    if may_be_applied { Attempt { is_repeat: true, ..*attempt } } else { self.first(shard, deadline) };
+            }
+            let reason = match self.attempt(shard, key, &operation, last_attempt, deadline).await {
+                Ok(record) if is_unchanged(&operation, &record) && Instant::now() < last_attempt => continue,
+                Ok(answer) => return Ok(answer),
+                // Under an automatic id these have a receipt, which stops every other attempt.
+                Err(Miss::Final(error @ (DurableError::Rejected(_) | DurableError::Failed(_))))
+                    if matches!(operation, Operation::Ask { attempt: Some(_), .. }) =>
+                {
+                    return Err(error);
+                }
+                Err(Miss::Final(DurableError::Overloaded(reason))) if may_be_applied => reason,
+                Err(Miss::Final(error)) => break error,
+                Err(Miss::NotApplied(reason)) => reason,
+                Err(Miss::MaybeApplied(reason)) => {
+                    may_be_applied |= can_apply(&operation);
+                    reason
+                }
+            };
+            if Instant::now() + pause >= last_attempt {
+                break DurableError::Unavailable(reason);
+            }
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+            pause = (2 * pause).clamp(PAUSE_MIN, PAUSE_MAX);
+        };
+        Err(if may_be_applied { DurableError::Unknown(in_words(&error)) } else { error })
+    }
+
+    fn operation(&self, key: &str, question: Question<'_>) -> Result<Operation, String> {
+        format::check_len("the key", key)?;
+        Ok(match question {
+            Question::Read { unless } => Operation::Read { unless },
+            Question::Ask { id: Some(id), request } => {
+                format::check_len("the id", id)?;
+                Operation::Ask { id: format::given_id(key, id), attempt: None, version: E::VERSION, request }
+            }
+            Question::Ask { id: None, request } => {
+                let id = format::automatic_id(self.origin, REQUESTS.fetch_add(1, Ordering::Relaxed));
+                Operation::Ask { id, attempt: Some(Attempt::default()), version: E::VERSION, request }
+            }
+        })
+    }
+
+    /// To a shard that has never answered, the attempt has expired already. The refusal tells its clock.
+    fn first(&self, shard: u32, deadline: Instant) -> Attempt {
+        let Some(heard) = *lock(&self.heard[shard as usize]) else { return Attempt::default() };
+        let expires = heard.clock.saturating_add(millis(deadline - heard.at + EXPIRY_MARGIN));
+        Attempt { token: heard.token, expires, is_repeat: false }
+    }
+
+    async fn attempt(
+        &self,
+        shard: u32,
+        key: &str,
+        operation: &Operation,
+        last_attempt: Instant,
+        deadline: Instant,
+    ) -> Result<Bytes, Miss> {
+        let now = Instant::now();
+        let timeout_max = E::TIMEOUT.saturating_add(2 * SLACK);
+        let timeout = timeout_max.min(deadline - now);
+        let patience = if matches!(operation, Operation::Read { .. }) { last_attempt - now } else { SLACK };
+        let call = Call {
+            key: key.to_owned(),
+            patience_ms: millis(patience.min(timeout / 2)),
+            operation: operation.clone(),
+            entity: PhantomData,
+        };
+        let answer = self.shards.ask_shard(shard, call, timeout).await.map_err(Miss::from)?;
+        let at = Instant::now();
+        *lock(&self.heard[shard as usize]) = Some(Heard { token: answer.token, clock: answer.clock, at });
+        answer.outcome.map_err(|refusal| Miss::of(refusal, deadline - at >= timeout_max))
+    }
+}
+
+fn is_unchanged(operation: &Operation, record: &[u8]) -> bool {
+    matches!(operation, Operation::Read { unless: Some(revision) } if *revision == Record::revision_of(record))
+}
+
+fn can_apply(operation: &Operation) -> bool {
+    matches!(operation, Operation::Ask { attempt, .. } if attempt.is_none_or(|attempt| attempt.expires > 0))
+}
+
+impl Miss {
+    /// A busy key is asked again only with the time for a whole attempt, or it would begin work that it cannot finish.
+    fn of(refusal: Refusal, has_time: bool) -> Self {
+        let busy = || "the key has more requests than it can answer in time".to_owned();
+        match refusal {
+            Refusal::Rejected(words) => Self::Final(DurableError::Rejected(words)),
+            Refusal::Failed(words) => Self::Final(DurableError::Failed(words)),
+            Refusal::IdReused => Self::Final(DurableError::IdReused),
+            Refusal::Full(words) => Self::Final(DurableError::Overloaded(words)),
+            Refusal::Busy if has_time => Self::NotApplied(busy()),
+            Refusal::Busy => Self::Final(DurableError::Overloaded(busy())),
+            Refusal::Expired => Self::NotApplied("the request reached its owner too late".into()),
+            Refusal::Again(words) => Self::NotApplied(words),
+            Refusal::Unknown(words) => Self::MaybeApplied(words),
+        }
+    }
+}
+
+impl From<ShardError> for Miss {
+    fn from(error: ShardError) -> Self {
+        match error {
+            ShardError::Unavailable { shard, reason, .. } => {
+                Self::NotApplied(format!("shard {shard} is not served: {reason}"))
+            }
+            _ if error.is_overloaded() => Self::Final(DurableError::Overloaded(in_words(&error))),
+            _ if error.fate() == Fate::NotSent => Self::Final(error.into()),
+            _ => Self::MaybeApplied(in_words(&error)),
+        }
+    }
+}

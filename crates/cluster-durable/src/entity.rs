@@ -1,0 +1,110 @@
+//! What the user writes: a state, and a handler for it.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use cluster_manager::{Channel, HandlerError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// One kind of state by key, and its rules. All three types are written as MessagePack, with the names of their fields
+/// and variants, and may take up to 1 MiB.
+pub trait Entity: Send + Sync + Sized + 'static {
+    /// The group takes this channel, for requests and streams.
+    const CHANNEL: Channel;
+
+    /// The version of [`State`](Self::State) and of the requests that are left as messages. Raise it when you add a
+    /// field. A handler never gets what a higher version has stored, since it would drop the unknown fields.
+    const VERSION: u32 = 1;
+
+    /// How long a handler may take. An owner that has not answered four seconds after that is asked again.
+    const TIMEOUT: Duration = Duration::from_secs(5);
+
+    /// The state of one key. A key that has never been changed has the default.
+    type State: Default + Serialize + DeserializeOwned + Send;
+
+    /// What callers ask, and what handlers leave as messages; usually an enum.
+    type Request: Serialize + DeserializeOwned + Send;
+
+    /// The answer to a request. Put refusals that belong to your rules in here, so that a repeat gets the same one.
+    type Reply: Serialize + DeserializeOwned + Send;
+
+    /// Handles a request or a message. Each key handles one at a time, and different keys run concurrently.
+    ///
+    /// It may run more than once for a request, and may be dropped at any `await`. Only one run is committed, with the
+    /// state, the reply and the messages that it leaves. Do not ask other keys from here: use [`Turn::send`].
+    ///
+    /// # Errors
+    /// After any error or a panic, all its changes are discarded. A caller gets the error, and a message is tried again
+    /// later. Health shows it, unless a caller's request was [rejected](HandlerError::rejected).
+    fn handle(
+        &self,
+        turn: &mut Turn<Self>,
+        state: &mut Self::State,
+        request: Self::Request,
+    ) -> impl Future<Output = Result<Self::Reply, HandlerError>> + Send;
+}
+
+/// One run of a handler. What it is told to do is committed together with the state.
+pub struct Turn<E: Entity> {
+    pub(crate) key: String,
+    pub(crate) group: Arc<str>,
+    pub(crate) id: Bytes,
+    pub(crate) now: SystemTime,
+    pub(crate) outbox: Vec<Outgoing<E::Request>>,
+    pub(crate) is_deleted: bool,
+}
+
+pub(crate) struct Outgoing<R> {
+    pub(crate) key: String,
+    pub(crate) request: R,
+    pub(crate) at: SystemTime,
+}
+
+impl<E: Entity> Turn<E> {
+    /// The key whose state is handled.
+    #[must_use]
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Identifies the request or message, and is the same in every run for it. Pass it as the
+    /// idempotency key when you call another system. It recurs if a caller uses its own id again after that has expired.
+    #[must_use]
+    pub fn id(&self) -> String {
+        hex::encode(&blake3::hash(&[self.group.as_bytes(), b"\0", &self.id].concat()).as_bytes()[..16])
+    }
+
+    /// The node's wall clock at the start of the run. In a simulated world it is the simulated one.
+    #[must_use]
+    pub const fn now(&self) -> SystemTime {
+        self.now
+    }
+
+    /// Leaves a message for any key of the group. It is applied once, and its reply is dropped. Messages have no order.
+    ///
+    /// A message may take 64 KiB, and those of one run 4 MiB, each counted as its size plus 1 KiB. Past that, the run fails.
+    pub fn send(&mut self, key: impl Into<String>, request: E::Request) {
+        self.send_at(key, request, self.now);
+    }
+
+    /// Like [`send`](Self::send), but not before this time on the receiver's wall clock. It cannot be taken back, so
+    /// let its handler check in the state whether it still matters.
+    pub fn send_at(&mut self, key: impl Into<String>, request: E::Request, at: SystemTime) {
+        self.outbox.push(Outgoing { key: key.into(), request, at: at.max(self.now) });
+    }
+
+    /// Removes the state from the store, so that the next request finds the default. The key's ids and the messages for
+    /// it remain.
+    pub const fn delete(&mut self) {
+        self.is_deleted = true;
+    }
+}
+
+impl<E: Entity> fmt::Debug for Turn<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Turn").field("key", &self.key).field("id", &self.id()).finish_non_exhaustive()
+    }
+}

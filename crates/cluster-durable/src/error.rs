@@ -1,0 +1,47 @@
+//! Why a group cannot be served, or a request was not answered.
+
+use std::io;
+
+use cluster_manager::Fate;
+use cluster_shards::ShardError;
+
+/// An error of [`Durable`](crate::Durable). [`fate`](Self::fate) says whether a request may have been applied.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DurableError {
+    /// The key, the id, the request or a setting is past a limit, or cannot be encoded.
+    #[error("{0}")]
+    Invalid(String),
+    /// The handler returned [`HandlerError::rejected`](cluster_manager::HandlerError::rejected) with these words.
+    #[error("rejected: {0}")]
+    Rejected(String),
+    /// The handler failed or panicked, or the state cannot be read or written. Nothing has changed.
+    #[error("{0}")]
+    Failed(String),
+    /// A request with this id and other bytes has been applied to this key.
+    #[error("a request with this id and other contents has already been applied to this key")]
+    IdReused,
+    /// The key or its owner has more requests than it can answer in time. Nothing has changed.
+    #[error("overloaded: {0}")]
+    Overloaded(String),
+    /// No owner took the request before the timeout. Nothing has changed.
+    #[error("unavailable: {0}")]
+    Unavailable(String),
+    /// The request may have been applied, or may still be. Only a reply to a repeat with the same id settles that.
+    #[error("the request may have been applied: {0}")]
+    Unknown(String),
+    /// The store cannot be reached, or does not fit this program.
+    #[error("the store cannot be used")]
+    Store(#[source] io::Error),
+    /// The group cannot be used, or this node has stopped.
+    #[error(transparent)]
+    Shards(#[from] ShardError),
+}
+
+impl DurableError {
+    /// Whether this call may have changed the state.
+    #[must_use]
+    pub const fn fate(&self) -> Fate {
+        if matches!(self, Self::Unknown(_)) { Fate::MaybeDelivered } else { Fate::NotSent }
+    }
+}

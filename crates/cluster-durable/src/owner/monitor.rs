@@ -1,0 +1,106 @@
+//! Shows trouble in health, the metrics and the log. Each kind keeps only its latest case, so a flood costs no memory.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cluster_manager::shards::{DurableStats, ShardHost};
+use cluster_manager::{Cluster, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
+use tokio::time::{Instant, sleep};
+
+use crate::lock;
+
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Trouble {
+    StoreFails,
+    StoreWentBack,
+    KeyFails,
+    KeyOverloaded,
+    MessageFails,
+    MessagesLate,
+}
+
+impl Trouble {
+    /// Its kind in health, and for how many seconds it stays there. That is longer than it takes to recur.
+    const fn shown(self) -> (&'static str, u64) {
+        match self {
+            Self::StoreFails => ("durable_store_fails", 15),
+            Self::StoreWentBack => ("durable_store_went_back", 3600),
+            Self::KeyFails => ("durable_key_fails", 60),
+            Self::KeyOverloaded => ("durable_key_overloaded", 15),
+            Self::MessageFails => ("durable_message_fails", 90),
+            Self::MessagesLate => ("durable_messages_late", 15),
+        }
+    }
+}
+
+pub(super) struct Monitor {
+    cluster: WeakCluster,
+    node: NodeId,
+    pub(super) group: String,
+    host: ShardHost,
+    shown: Mutex<BTreeMap<Trouble, Shown>>,
+}
+
+struct Shown {
+    slot: ProblemSlot,
+    until: Instant,
+    log_from: Instant,
+}
+
+impl Monitor {
+    pub(super) fn new(cluster: &Cluster, group: &str) -> Self {
+        Self {
+            cluster: cluster.downgrade(),
+            node: cluster.node().clone(),
+            group: group.to_owned(),
+            host: cluster.shard_host(group).expect("the shards have checked the name"),
+            shown: Mutex::default(),
+        }
+    }
+
+    pub(super) fn wall_clock_ms(&self) -> u64 {
+        self.host.wall_clock_ms()
+    }
+
+    pub(super) fn count(&self, change: impl FnOnce(&mut DurableStats)) {
+        self.host.update_stats(|stats| change(stats.durable.get_or_insert_default()));
+    }
+
+    pub(super) fn report(&self, trouble: Trouble, problem: &str) {
+        self.host.update_stats(|stats| {
+            let durable = stats.durable.get_or_insert_default();
+            match trouble {
+                Trouble::StoreFails => durable.store_errors += 1,
+                Trouble::StoreWentBack => durable.store_regressions += 1,
+                Trouble::KeyFails => durable.requests_failed += 1,
+                Trouble::KeyOverloaded => stats.requests_refused += 1,
+                Trouble::MessageFails => durable.messages_failed += 1,
+                Trouble::MessagesLate => {}
+            }
+        });
+        let Some(cluster) = self.cluster.upgrade() else { return };
+        let (kind, seconds) = trouble.shown();
+        let now = Instant::now();
+        let mut all = lock(&self.shown);
+        let new = || Shown { slot: cluster.problem_slot(ProblemKind::new(kind)), until: now, log_from: now };
+        let shown = all.entry(trouble).or_insert_with(new);
+        shown.until = now + Duration::from_secs(seconds);
+        shown.slot.set(Severity::Warning, format!("in the group {:?}, {problem}", self.group));
+        if now >= shown.log_from {
+            shown.log_from = now + LOG_INTERVAL;
+            tracing::warn!(node = %self.node, group = self.group, kind, problem, "durable state has a problem");
+        }
+    }
+
+    pub(super) async fn run(self: Arc<Self>, cache_bytes: impl Fn() -> usize) {
+        loop {
+            let bytes = cache_bytes();
+            self.count(|stats| stats.cache_bytes = bytes);
+            lock(&self.shown).retain(|_, shown| Instant::now() < shown.until);
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+}

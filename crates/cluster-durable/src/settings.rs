@@ -1,0 +1,42 @@
+//! What each node chooses for itself.
+
+use std::time::Duration;
+
+use crate::planted::Bug;
+
+/// How a node serves a group.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Settings {
+    /// This node's share of the shards, relative to the others. Default: 1.
+    pub weight: u32,
+    /// The memory for the states that were used last. Default: 64 MiB.
+    pub cache_bytes: usize,
+    /// For how long a caller's own id is remembered. Time in which its shard is not served does not count. Default: 24 hours.
+    pub id_retention: Duration,
+    /// The most messages that this node reads from the store in a second, so that a backlog leaves room for requests.
+    /// Default: 10,000.
+    pub messages_per_second: u32,
+    pub(crate) bug: Option<Bug>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            weight: 1,
+            cache_bytes: 64 * 1024 * 1024,
+            id_retention: Duration::from_secs(24 * 3600),
+            messages_per_second: 10_000,
+            bug: None,
+        }
+    }
+}
+
+#[cfg(feature = "planted")]
+impl Settings {
+    /// Plants a bug.
+    #[doc(hidden)]
+    pub const fn plant(&mut self, bug: Option<Bug>) {
+        self.bug = bug;
+    }
+}

@@ -1,0 +1,178 @@
+//! What every store must do.
+
+use std::io;
+use std::sync::Arc;
+
+use futures_util::future::{try_join, try_join_all};
+
+use super::{Bytes, Commit, Group, Head, Lookup, Message, Position, Receipt, Store};
+use crate::format::{KEY_LEN_MAX, VALUE_LEN_MAX};
+
+/// More than a float holds exactly.
+const TOKEN: u64 = (1 << 62) + 1;
+
+/// Tests a store against the rules of [`Store`]. Give it an empty database: it leaves groups there whose names begin
+/// with `conformance`. It cannot see whether commits outlast a crash, or whether a stopped process keeps a lock.
+///
+/// # Errors
+/// The store has returned one.
+///
+/// # Panics
+/// The store breaks a rule, which the message names.
+pub async fn check_conformance(store: &dyn Store) -> io::Result<()> {
+    let opened = try_join_all((1..=4).map(|shards| store.open("conformance '\"é", shards))).await?;
+    assert!(opened.iter().all(|group| *group == opened[0]), "a group is created once, and keeps its number of shards");
+    // They use the same keys and ids, so groups that are not kept apart fail too.
+    Case::new(store, "fences").await?.fences().await?;
+    Case::new(store, "states").await?.states().await?;
+    Case::new(store, "receipts").await?.receipts().await?;
+    Case::new(store, "messages").await?.messages().await?;
+    Case::new(store, "races").await?.races().await
+}
+
+/// A new group of three shards, which are fenced with [`TOKEN`].
+struct Case<'a> {
+    store: &'a dyn Store,
+    group: Group,
+}
+
+fn commit(shard: u32, expected: u64) -> Commit {
+    Commit { shard, expected, head: Head { token: TOKEN, sequence: expected + 1, clock: 10 }, ..Commit::default() }
+}
+
+fn message(shard: u32, due: u64, id: u8) -> Message {
+    let position = Position { shard, due, id: vec![id].into() };
+    Message { position, key: "k\0'é".into(), failures: id.into(), body: vec![0, id].into() }
+}
+
+fn start_of(shard: u32) -> Position {
+    Position { shard, ..Position::default() }
+}
+
+impl<'a> Case<'a> {
+    async fn new(store: &'a dyn Store, name: &str) -> io::Result<Self> {
+        let group = store.open(&format!("conformance: {name}"), 3).await?;
+        for shard in 0..3 {
+            assert_eq!(store.fence(group, shard, TOKEN).await?, Head::default(), "a new shard has the default head");
+        }
+        let case = Self { store, group };
+        assert_eq!(case.state_and_receipt("2").await?, [None, None], "groups are kept apart");
+        Ok(case)
+    }
+
+    async fn commit(&self, commits: &[&Commit]) -> io::Result<Vec<Head>> {
+        let commits = Vec::from_iter(commits.iter().map(|commit| Arc::new(Commit::clone(commit))));
+        self.store.commit(self.group, &commits).await
+    }
+
+    async fn state_and_receipt(&self, name: &'static str) -> io::Result<Vec<Option<Bytes>>> {
+        self.store.read(self.group, &[Lookup::State(name.into()), Lookup::Receipt(name.into())]).await
+    }
+
+    async fn due(&self, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
+        let mut messages = self.store.due(self.group, after, now, limit).await?;
+        messages.sort_by(|a, b| a.position.cmp(&b.position));
+        Ok(messages)
+    }
+
+    async fn fences(&self) -> io::Result<()> {
+        let fresh = Head { token: TOKEN, ..Head::default() };
+        assert_eq!(self.store.fence(self.group, 0, 5).await?, fresh, "a fence returns the head from before");
+        assert_eq!(self.store.fence(self.group, 0, TOKEN + 1).await?, fresh, "a token never falls");
+        let [fenced, out_of_step, good] = [commit(0, 0), commit(1, 1), commit(2, 0)].map(|mut commit| {
+            let name = commit.shard.to_string();
+            commit.states.insert(name.clone(), Some("state".into()));
+            commit.receipts.insert(name.into(), Receipt { expires: 1, body: "receipt".into() });
+            commit.sent.push(message(0, 1, commit.shard as u8));
+            commit
+        });
+        let heads = [Head { token: TOKEN + 1, ..fresh }, fresh, good.head];
+        assert_eq!(self.commit(&[&fenced, &out_of_step, &good]).await?, heads, "each commit is judged by itself");
+        assert_eq!(self.commit(&[&good]).await?, [good.head], "a repeated commit is skipped");
+        let mut deletion = commit(0, 0);
+        deletion.states.insert("2".into(), None);
+        deletion.consumed.push(message(0, 1, 2).position);
+        self.commit(&[&deletion]).await?;
+        let rule = "a commit is applied or skipped as a whole";
+        assert_eq!(self.state_and_receipt("0").await?, [None, None], "{rule}");
+        assert_eq!(self.state_and_receipt("1").await?, [None, None], "{rule}");
+        assert_eq!(self.state_and_receipt("2").await?, [Some("state".into()), Some("receipt".into())], "{rule}");
+        assert_eq!(self.due(&[start_of(0)], 1, 9).await?, [message(0, 1, 2)], "{rule}");
+        Ok(())
+    }
+
+    async fn states(&self) -> io::Result<()> {
+        let longest = "x".repeat(KEY_LEN_MAX);
+        let keys = ["a", "A", "a ", "a\0", "a\0b", "é", "e\u{301}", "1", "01", "NULL", "'); --\\%{,}", &longest];
+        let lookups = keys.map(|key| Lookup::State(key.into()));
+        let mut expected = keys.map(|key| Some(Bytes::from(key.to_owned())));
+        let mut first = commit(0, 0);
+        first.states.extend(keys.map(String::from).into_iter().zip(expected.clone()));
+        self.commit(&[&first]).await?;
+        assert_eq!(self.store.read(self.group, &lookups).await?, expected, "keys are compared byte by byte");
+        expected[0] = None;
+        expected[1] = Some((0..=255).cycle().take(VALUE_LEN_MAX + 64).collect());
+        let mut second = commit(0, 1);
+        second.states.extend([("a".into(), None), ("A".into(), expected[1].clone()), ("absent".into(), None)]);
+        self.commit(&[&second]).await?;
+        assert!(self.store.read(self.group, &lookups).await? == expected, "states are replaced and deleted");
+        Ok(())
+    }
+
+    async fn receipts(&self) -> io::Result<()> {
+        let mut commits = [commit(0, 0), commit(1, 0), commit(2, 0)];
+        let rows = [(0, "a", 8), (0, "b", 9), (0, "c", 10), (1, "d", 9), (2, "e", 9)];
+        for (shard, id, expires) in rows {
+            commits[shard].receipts.insert(id.into(), Receipt { expires, body: id.into() });
+        }
+        self.commit(&commits.each_ref()).await?;
+        for count in [2, 1, 0] {
+            assert_eq!(self.store.expire(self.group, &[0, 1], 2).await?, count, "expiry keeps to its limit");
+        }
+        let left = self.store.read(self.group, &rows.map(|(_, id, _)| Lookup::Receipt(id.into()))).await?;
+        let rule = "only receipts of the given shards go, once the clock has passed them";
+        assert_eq!(left, [None, None, Some("c".into()), None, Some("e".into())], "{rule}");
+        Ok(())
+    }
+
+    async fn messages(&self) -> io::Result<()> {
+        let all = [message(1, 5, 9), message(1, 6, 1), message(1, 6, 200), message(1, 7, 2), message(2, 6, 3)];
+        let some = |indexes: &[usize]| Vec::from_iter(indexes.iter().map(|index| all[*index].clone()));
+        self.commit(&[&Commit { sent: some(&[4, 3, 2, 1, 0]), ..commit(0, 0) }]).await?;
+        let starts = [0, 1, 2].map(start_of);
+        assert_eq!(self.due(&starts, 6, 9).await?, some(&[0, 1, 2, 4]), "only what is due is returned");
+        assert_eq!(self.due(&starts, 9, 2).await?, some(&[0, 1, 4]), "the limit is for each shard");
+        let after = [all[1].position.clone()];
+        assert_eq!(self.due(&after, 9, 9).await?, some(&[2, 3]), "reading goes on after a position");
+        let consumed = vec![all[0].position.clone(), all[1].position.clone()];
+        self.commit(&[&Commit { consumed, sent: vec![message(1, 8, 9)], ..commit(1, 0) }]).await?;
+        let left = [all[2].clone(), all[3].clone(), message(1, 8, 9)];
+        assert_eq!(self.due(&[start_of(1)], 9, 9).await?, left, "messages are consumed and postponed");
+        Ok(())
+    }
+
+    async fn races(&self) -> io::Result<()> {
+        let mut head = Head { token: TOKEN, ..Head::default() };
+        let mut state = None;
+        for _ in 0..30 {
+            let rivals = [1, 2].map(|step| {
+                let mut commit = Commit::after(0, head);
+                commit.head.sequence += step;
+                commit.states.insert("k".into(), Some(commit.head.sequence.to_string().into()));
+                [Arc::new(commit)]
+            });
+            let commits = try_join_all(rivals.iter().map(|commit| self.store.commit(self.group, commit)));
+            let (heads, found) = try_join(commits, self.store.fence(self.group, 0, head.token + 1)).await?;
+            assert!(
+                heads.concat().iter().all(|after| after.sequence == found.sequence),
+                "at most one rival is applied"
+            );
+            if found.sequence > head.sequence {
+                state = Some(found.sequence.to_string().into());
+            }
+            assert_eq!(self.state_and_receipt("k").await?[0], state, "no commit lands behind a fence");
+            head = Head { token: head.token + 1, ..found };
+        }
+        Ok(())
+    }
+}

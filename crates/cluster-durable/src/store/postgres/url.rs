@@ -1,0 +1,141 @@
+//! Reads a URL of PostgreSQL. No error repeats a part of it that could belong to the password.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use deadpool_postgres::tokio_postgres::Config;
+use deadpool_postgres::tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
+use percent_encoding::percent_decode_str;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::{ClientConfig, RootCertStore};
+
+pub(super) struct Url {
+    pub(super) config: Config,
+    /// A file with the authorities to trust instead of the system's.
+    authorities: Option<String>,
+}
+
+impl Url {
+    pub(super) fn parse(url: &str) -> Result<Self, String> {
+        let (address, query) = url.split_once('?').unwrap_or((url, ""));
+        if !address.contains("://")
+            || address.contains("password=")
+            || address.matches('@').count() > 1
+            || query.contains('@')
+        {
+            return Err(
+                "write it as postgres://USER:PASSWORD@HOST/DATABASE, with any other @ as %40 and ? as %3F".into()
+            );
+        }
+        let mut mode = None;
+        let mut authorities = None;
+        let mut others = Vec::new();
+        for option in query.split('&') {
+            match option.split_once('=') {
+                Some(("sslmode", "disable")) => mode = Some(SslMode::Disable),
+                Some(("sslmode", "require" | "verify-ca" | "verify-full")) => mode = Some(SslMode::Require),
+                Some(("sslmode", _)) => return Err("its sslmode must be verify-full or disable".into()),
+                Some(("sslrootcert", path)) => {
+                    authorities = Some(percent_decode_str(path).decode_utf8_lossy().into_owned())
+                }
+                _ => others.push(option),
+            }
+        }
+        let mut config: Config = format!("{address}?{}", others.join("&")).parse().map_err(|error| {
+            if query.contains("password=") {
+                "an option is unknown or invalid; write an & in the password as %26".into()
+            } else {
+                cluster_manager::pool::in_words(&error)
+            }
+        })?;
+        let is_local =
+            config.get_hosts().iter().all(is_local) && config.get_hostaddrs().iter().all(IpAddr::is_loopback);
+        let usual = if is_local && authorities.is_none() { SslMode::Disable } else { SslMode::Require };
+        config.ssl_mode(mode.unwrap_or(usual));
+        // A standby's answers may be stale.
+        config.target_session_attrs(TargetSessionAttrs::ReadWrite);
+        if config.get_connect_timeout().is_none() {
+            config.connect_timeout(Duration::from_secs(2));
+        }
+        if config.get_application_name().is_none() {
+            config.application_name("cluster-durable");
+        }
+        Ok(Self { config, authorities: authorities.filter(|path| path != "system") })
+    }
+
+    /// The first host, for errors.
+    pub(super) fn server(&self) -> String {
+        let port = self.config.get_ports().first().unwrap_or(&5432);
+        match self.config.get_hosts().first() {
+            Some(Host::Tcp(name)) => format!("{name}:{port}"),
+            #[cfg(unix)]
+            Some(Host::Unix(dir)) => dir.display().to_string(),
+            None => "no named host".into(),
+        }
+    }
+
+    pub(super) fn tls(&self) -> Result<ClientConfig, String> {
+        let mut roots = RootCertStore::empty();
+        if let Some(path) = &self.authorities {
+            let unreadable = |error| format!("cannot read the sslrootcert {path:?}: {error}");
+            let text = std::fs::read(path).map_err(unreadable)?;
+            let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
+            roots.add_parsable_certificates(CertificateDer::pem_slice_iter(text).flatten());
+            if roots.is_empty() {
+                return Err(format!("the sslrootcert {path:?} holds no certificate in PEM"));
+            }
+        } else if self.config.get_ssl_mode() != SslMode::Disable {
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        }
+        let builder = ClientConfig::builder_with_provider(cluster_manager::pool::identity::default_provider());
+        let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+        Ok(builder.with_root_certificates(roots).with_no_client_auth())
+    }
+}
+
+fn is_local(host: &Host) -> bool {
+    match host {
+        Host::Tcp(name) => name == "localhost" || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()),
+        #[cfg(unix)]
+        Host::Unix(_) => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_this_machine_is_reached_without_tls_unless_the_url_says_so() {
+        for (rest, mode) in [
+            ("localhost/d", SslMode::Disable),
+            ("[::1]:5433/d", SslMode::Disable),
+            ("%2Frun%2Fpostgresql/d", SslMode::Disable),
+            ("db.example/d?sslmode=disable", SslMode::Disable),
+            ("db.example/d", SslMode::Require),
+            ("localhost,db.example/d", SslMode::Require),
+            ("localhost/d?hostaddr=192.0.2.1", SslMode::Require),
+            ("localhost/d?sslrootcert=ca.pem", SslMode::Require),
+            ("localhost/d?sslmode=verify-full&connect_timeout=3", SslMode::Require),
+        ] {
+            assert_eq!(Url::parse(&format!("postgres://u:p@{rest}")).unwrap().config.get_ssl_mode(), mode, "{rest}");
+        }
+    }
+
+    #[test]
+    fn no_error_shows_a_part_of_the_password() {
+        for url in [
+            "postgres://u:a@secret@db/d",
+            "postgres://u:a?secret=1@db/d",
+            "postgres://u:secret/d",
+            "postgres://u@db/d&password=secret",
+            "postgres:u:secret@db/d?x=1",
+            "postgres://u:secret@db/d?sslmode=prefer",
+            "postgres://db/d?password=a&secret=1",
+        ] {
+            let error = Url::parse(url).err().unwrap_or_else(|| panic!("{url} was accepted"));
+            assert!(!error.contains("secret"), "{error}");
+        }
+    }
+}

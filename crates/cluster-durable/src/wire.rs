@@ -1,0 +1,106 @@
+//! What a caller and an owner say to each other. `docs/wire.md` has the bytes.
+
+use std::marker::PhantomData;
+
+use bytes::Bytes;
+use cluster_manager::{Channel, TypedRequest};
+use serde::{Deserialize, Serialize};
+
+use crate::entity::Entity;
+
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(crate) struct Call<E> {
+    pub(crate) key: String,
+    /// How long the owner may keep it waiting for its turn, or for a change.
+    pub(crate) patience_ms: u64,
+    pub(crate) operation: Operation,
+    pub(crate) entity: PhantomData<fn(E)>,
+}
+
+impl<E: Entity> TypedRequest for Call<E> {
+    const CHANNEL: Channel = E::CHANNEL;
+    type Reply = Answer;
+
+    fn name() -> &'static str {
+        "cluster-durable"
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Operation {
+    /// Only an automatic id has an `attempt`.
+    Ask { id: Bytes, attempt: Option<Attempt>, version: u32, request: Bytes },
+    /// Waits while the key has the revision `unless`.
+    Read { unless: Option<u64> },
+}
+
+/// What lets an owner forget an automatic id early, and mostly spares it the look-up.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Attempt {
+    /// The shard's token, as the caller knew it before any attempt could be applied.
+    pub(crate) token: u64,
+    /// On the shard's clock. From then on, every attempt is refused.
+    pub(crate) expires: u64,
+    /// Whether an earlier attempt may have been applied, or may still be.
+    pub(crate) is_repeat: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Answer {
+    pub(crate) token: u64,
+    pub(crate) clock: u64,
+    /// The reply, or the key's record. That is empty if the key has none.
+    pub(crate) outcome: Result<Bytes, Refusal>,
+}
+
+/// Only after `Unknown` may the attempt have been applied.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Refusal {
+    Rejected(String),
+    Failed(String),
+    IdReused,
+    Expired,
+    /// The patience ran out.
+    Busy,
+    /// Past a limit.
+    Full(String),
+    /// Another attempt may succeed.
+    Again(String),
+    Unknown(String),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The values follow from `docs/wire.md`: 300 is the varint `ac 02`.
+    #[test]
+    fn calls_and_answers_keep_their_bytes() {
+        let attempt = Some(Attempt { token: 5, expires: 6, is_repeat: true });
+        for (operation, bytes) in [
+            (
+                Operation::Ask { id: "i".into(), attempt, version: 2, request: "r".into() },
+                &b"\x00\x01i\x01\x05\x06\x01\x02\x01r"[..],
+            ),
+            (Operation::Read { unless: Some(7) }, b"\x01\x01\x07"),
+        ] {
+            let call = Call::<()> { key: "k".into(), patience_ms: 300, operation, entity: PhantomData };
+            assert_eq!(postcard::to_stdvec(&call).unwrap(), [b"\x01k\xac\x02", bytes].concat());
+        }
+        for (outcome, bytes) in [
+            (Ok("r".into()), &b"\x00\x01r"[..]),
+            (Err(Refusal::Rejected("w".into())), b"\x01\x00\x01w"),
+            (Err(Refusal::Failed("w".into())), b"\x01\x01\x01w"),
+            (Err(Refusal::IdReused), b"\x01\x02"),
+            (Err(Refusal::Expired), b"\x01\x03"),
+            (Err(Refusal::Busy), b"\x01\x04"),
+            (Err(Refusal::Full("w".into())), b"\x01\x05\x01w"),
+            (Err(Refusal::Again("w".into())), b"\x01\x06\x01w"),
+            (Err(Refusal::Unknown("w".into())), b"\x01\x07\x01w"),
+        ] {
+            let answer = Answer { token: 5, clock: 6, outcome };
+            assert_eq!(postcard::to_stdvec(&answer).unwrap(), [b"\x05\x06", bytes].concat());
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! What goes wrong with one key stays with that key, and what does not fit the store is refused with its cause.
+
+use std::time::Duration;
+
+use cluster_durable::store::{Store as _, Tables};
+use cluster_durable::{Durable, DurableError, Entity, Turn};
+use cluster_manager::pool::in_words;
+use cluster_manager::{Channel, Fate, HandlerError};
+use cluster_testkit::StoreFault;
+
+use crate::fleet::{Fleet, S, SHARDS, Step, Texts, append};
+
+#[test]
+fn a_failed_run_changes_nothing_and_keeps_the_uncommitted_request_before_it() {
+    let message = |key: &str, len| Step::Send(key.into(), vec![append(&"x".repeat(len))], Duration::ZERO);
+    let mut fleet = Fleet::new();
+    let loads = fleet.health(1).shard_stats[0].loads;
+    for (steps, words) in [
+        (vec![Step::Reject], "rejected: not today"),
+        (vec![Step::Require("luck".into())], "the handler failed: no luck"),
+        (vec![Step::Panic], "the handler panicked: as ordered"),
+        (vec![Step::Wait(3_600 * S)], "did not end within 5s"),
+        (vec![Step::Grow(1 << 20)], "at most 1048576"),
+        (vec![message("", 1)], "a message's key has 0 bytes"),
+        (vec![message("other", 1 << 16)], "at most 65536"),
+        (vec![message("other", 1); 4_096], "more than 4 MiB"),
+    ] {
+        fleet.text(words);
+        let good = fleet.begin(words, &[append("good")]);
+        let bad = fleet.begin(words, &[vec![append("bad"), message("other", 1)], steps].concat());
+        let error = fleet.world.block_on(bad).unwrap().unwrap_err();
+        assert!(error.to_string().contains(words) && error.fate() == Fate::NotSent, "{error}");
+        let is_shown = fleet.problem(1, "durable_key_fails").is_some_and(|text| text.ends_with(&error.to_string()));
+        assert_eq!(is_shown, !matches!(error, DurableError::Rejected(_)), "{error}");
+        assert_eq!((fleet.world.block_on(good).unwrap().unwrap(), &*fleet.text(words)), (4, "good"));
+    }
+    fleet.world.run_for(S);
+    assert_eq!((&*fleet.text("other"), fleet.health(1).shard_stats[0].loads), ("", loads));
+}
+
+#[test]
+fn keys_ids_and_requests_past_their_limits_are_refused() {
+    let mut fleet = Fleet::new();
+    let long = "é".repeat(513);
+    for (key, id, len) in
+        [("", None, 0), (&long, None, 0), ("k", Some(""), 0), ("k", Some(&long), 0), ("k", None, 1 << 20)]
+    {
+        assert!(matches!(fleet.ask_with_id(key, id, &[append(&"x".repeat(len))]), Err(DurableError::Invalid(_))));
+    }
+    assert_eq!(fleet.ask_with_id(&long[2..], Some(&long[2..]), &[append(&"x".repeat(1_000_000))]).unwrap(), 1_000_000);
+    assert_eq!(fleet.world.block_on(fleet.caller.ask("k", vec![append("x")], Duration::MAX)).unwrap(), 1);
+}
+
+/// A release whose state has another type.
+struct Numbers;
+
+impl Entity for Numbers {
+    const CHANNEL: Channel = Channel(100);
+    type State = usize;
+    type Request = Vec<Step>;
+    type Reply = usize;
+
+    async fn handle(&self, _: &mut Turn<Self>, count: &mut usize, _: Vec<Step>) -> Result<usize, HandlerError> {
+        *count += 1;
+        Ok(*count)
+    }
+}
+
+#[test]
+fn a_state_that_cannot_be_decoded_is_an_error_and_is_kept() {
+    let mut fleet = Fleet::new();
+    fleet.ask("old", &[append("text")]).unwrap();
+    fleet.world.leave(1);
+    fleet.start_with(2, Numbers, SHARDS).unwrap();
+    fleet.world.run_for(10 * S);
+    assert!(matches!(fleet.ask("old", &[]), Err(DurableError::Failed(words)) if words.contains("cannot be decoded")));
+    assert!(fleet.problem(2, "durable_key_fails").unwrap().contains("\"old\""));
+    assert!((0..20).all(|n| fleet.ask(&n.to_string(), &[]).unwrap() == 1));
+    fleet.world.crash(2);
+    fleet.start(3);
+    assert_eq!(fleet.text("old"), "text");
+}
+
+#[test]
+fn what_a_later_version_has_written_waits_for_that_version() {
+    let mut fleet = Fleet::new();
+    fleet.ask("read", &[append("1")]).unwrap();
+    fleet.world.crash(1);
+    fleet.start_with(2, Texts::<2>, SHARDS).unwrap();
+    fleet.ask("read", &[]).unwrap();
+    fleet.ask("written", &[append("2"), Step::Send("read".into(), vec![append("m")], 5 * S)]).unwrap();
+    fleet.world.crash(2);
+    fleet.start(3);
+    assert_eq!(fleet.ask("read", &[append("1")]).unwrap(), 2);
+    let refused = fleet.ask("written", &[append("1")]);
+    assert!(matches!(&refused, Err(DurableError::Unavailable(words)) if words.contains("version 2")), "{refused:?}");
+    assert!(fleet.problem(3, "durable_message_fails").unwrap().contains("version 2"));
+    fleet.world.crash(3);
+    fleet.start_with(4, Texts::<2>, SHARDS).unwrap();
+    fleet.world.run_for(70 * S);
+    assert_eq!([fleet.text("read"), fleet.text("written")], ["11m", "2"]);
+}
+
+#[test]
+fn another_number_of_shards_is_refused() {
+    let error = in_words(&Fleet::new().start_with(2, Texts::<1>, 5).unwrap_err());
+    assert!(error.contains("\"texts\" with 4 shards, not 5"), "{error}");
+}
+
+#[test]
+fn after_a_restore_the_owner_drops_its_memory_and_reports_it() {
+    for outage in [Duration::ZERO, 20 * S] {
+        let mut fleet = Fleet::new();
+        fleet.ask("k", &[append("kept")]).unwrap();
+        let backup = fleet.store.inspect(Tables::clone);
+        fleet.ask("k", &[append("lost")]).unwrap();
+        fleet.world.block_on(fleet.store.query(|tables| *tables = backup)).unwrap();
+        fleet.store.set_fault(Some(StoreFault::Down));
+        fleet.world.run_for(outage);
+        fleet.store.set_fault(None);
+        assert_eq!(fleet.text("k"), "kept");
+        assert!(fleet.problem(1, "durable_store_went_back").is_some() && fleet.stats(1).store_regressions > 0);
+    }
+}
+
+/// A later release, whose requests have another variant.
+struct Newer;
+
+impl Entity for Newer {
+    const CHANNEL: Channel = Channel(100);
+    const VERSION: u32 = 2;
+    type State = String;
+    type Request = Vec<String>;
+    type Reply = usize;
+
+    async fn handle(&self, _: &mut Turn<Self>, _: &mut String, _: Vec<String>) -> Result<usize, HandlerError> {
+        Ok(99)
+    }
+}
+
+#[test]
+fn the_request_of_a_later_version_waits_only_if_its_owner_cannot_read_it() {
+    let mut fleet = Fleet::new();
+    let cluster = fleet.world.cluster(0).clone();
+    let newer = fleet.world.block_on(async { Durable::<Newer>::new(&cluster, "texts", SHARDS) }).unwrap();
+    assert_eq!(fleet.world.block_on(newer.ask("k", vec!["Delete".into()], 5 * S)).unwrap(), 0);
+    let reply = fleet.spawn(|_| async move { newer.ask("k", vec!["Novel".into()], 30 * S).await });
+    fleet.world.run_for(3 * S);
+    fleet.start_with(2, Newer, SHARDS).unwrap();
+    fleet.world.leave(1);
+    assert_eq!(fleet.world.block_on(reply).unwrap().unwrap(), 99);
+}
+
+#[test]
+fn a_store_that_is_ahead_of_the_voters_names_the_floor_that_mends_it() {
+    const FLOOR: u64 = 1 << 52;
+    let mut fleet = Fleet::new();
+    fleet.ask("k", &[append("kept")]).unwrap();
+    let group = fleet.world.block_on(fleet.store.open("texts", SHARDS)).unwrap();
+    for shard in 0..SHARDS {
+        fleet.world.block_on(fleet.store.fence(group, shard, FLOOR)).unwrap();
+    }
+    fleet.world.run_for(10 * S);
+    let health = fleet.health(0).to_string();
+    assert!(health.contains(&format!("--token-floor {FLOOR}")), "{health}");
+    let voter = fleet.world.cluster(0).clone();
+    fleet.world.block_on(voter.recover_roster(voter.roster().unwrap(), &[], Some(FLOOR))).unwrap();
+    assert_eq!(fleet.text("k"), "kept");
+}

@@ -1,0 +1,148 @@
+//! One voter that only calls, and servers that keep a text for each key.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_durable::store::Tables;
+use cluster_durable::{Durable, DurableError, Entity, Settings, Turn};
+use cluster_manager::shards::DurableStats;
+use cluster_manager::{Channel, ClusterConfig, HandlerError, Health, Roster};
+use cluster_testkit::world::name_of;
+use cluster_testkit::{SimStore, StackConfig, StackWorld};
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+pub(crate) const MS: Duration = Duration::from_millis(1);
+pub(crate) const S: Duration = Duration::from_secs(1);
+pub(crate) const LATENCY: Duration = Duration::from_millis(10);
+pub(crate) const SHARDS: u32 = 4;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Step {
+    Append(String),
+    Grow(usize),
+    Wait(Duration),
+    Send(String, Vec<Self>, Duration),
+    /// Fails unless the text contains this.
+    Require(String),
+    Reject,
+    Panic,
+    Delete,
+}
+
+pub(crate) fn append(text: &str) -> Step {
+    Step::Append(text.into())
+}
+
+pub(crate) struct Texts<const VERSION: u32 = 1>;
+
+impl<const VERSION: u32> Entity for Texts<VERSION> {
+    const CHANNEL: Channel = Channel(100);
+    const VERSION: u32 = VERSION;
+    type State = String;
+    type Request = Vec<Step>;
+    /// The length of the text.
+    type Reply = usize;
+
+    async fn handle(&self, turn: &mut Turn<Self>, text: &mut String, steps: Vec<Step>) -> Result<usize, HandlerError> {
+        for step in steps {
+            match step {
+                Step::Append(more) => text.push_str(&more),
+                Step::Grow(len) => text.push_str(&"x".repeat(len)),
+                Step::Wait(span) => tokio::time::sleep(span).await,
+                Step::Send(key, steps, delay) => turn.send_at(key, steps, turn.now() + delay),
+                Step::Require(part) if text.contains(&part) => {}
+                Step::Require(part) => return Err(HandlerError::failed(format!("no {part}"))),
+                Step::Reject => return Err(HandlerError::rejected("not today")),
+                Step::Panic => std::panic::resume_unwind(Box::new("as ordered")),
+                Step::Delete => turn.delete(),
+            }
+        }
+        Ok(text.len())
+    }
+}
+
+pub(crate) struct Fleet {
+    pub(crate) world: StackWorld,
+    pub(crate) store: SimStore<Tables>,
+    pub(crate) caller: Durable<Texts>,
+    settings: Settings,
+}
+
+impl Fleet {
+    /// Node 1 serves every key.
+    pub(crate) fn new() -> Self {
+        Self::with(|_| {})
+    }
+
+    pub(crate) fn with(change: impl FnOnce(&mut Settings)) -> Self {
+        let configure =
+            |i: usize, config: &mut ClusterConfig| config.roster = (i == 0).then(|| Roster::new([name_of(0)]).unwrap());
+        let config = StackConfig { configure_one: Some(Arc::new(configure)), lifelines: true, ..Default::default() };
+        let mut world = StackWorld::new(config, 1);
+        world.start_cluster(1);
+        let cluster = world.cluster(0).clone();
+        let caller = world.block_on(async { Durable::new(&cluster, "texts", SHARDS) }).unwrap();
+        let store = SimStore::new(Tables::default(), LATENCY, 16);
+        let mut fleet = Self { world, store, caller, settings: Settings::default() };
+        change(&mut fleet.settings);
+        fleet.start(1);
+        fleet.world.run_for(9 * S);
+        fleet
+    }
+
+    pub(crate) fn start(&mut self, i: usize) {
+        self.start_with(i, Texts::<1>, SHARDS).unwrap();
+    }
+
+    pub(crate) fn start_with(&mut self, i: usize, entity: impl Entity, shards: u32) -> Result<(), DurableError> {
+        self.world.start(i, &[0]);
+        let cluster = self.world.cluster(i).clone();
+        let store = Arc::new(self.store.pool(4));
+        self.world.block_on(async {
+            Durable::new(&cluster, "texts", shards)?.serve(entity, store, self.settings.clone()).await
+        })
+    }
+
+    pub(crate) fn ask(&mut self, key: &str, steps: &[Step]) -> Result<usize, DurableError> {
+        self.ask_with_id(key, None, steps)
+    }
+
+    pub(crate) fn ask_with_id(&mut self, key: &str, id: Option<&str>, steps: &[Step]) -> Result<usize, DurableError> {
+        self.world.block_on(self.caller.ask_with_id(key, id, steps.to_vec(), 30 * S))
+    }
+
+    /// The request goes on while the world runs.
+    pub(crate) fn begin(&mut self, key: &str, steps: &[Step]) -> oneshot::Receiver<Result<usize, DurableError>> {
+        let key = key.to_owned();
+        let steps = steps.to_vec();
+        self.spawn(|caller| async move { caller.ask(&key, steps, 30 * S).await })
+    }
+
+    pub(crate) fn spawn<F>(&mut self, work: impl FnOnce(Durable<Texts>) -> F) -> oneshot::Receiver<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let (sender, receiver) = oneshot::channel();
+        let work = work(self.caller.clone());
+        self.world.spawn_on(0, async { drop(sender.send(work.await)) });
+        receiver
+    }
+
+    pub(crate) fn text(&mut self, key: &str) -> String {
+        self.world.block_on(self.caller.read(key, None, 30 * S)).unwrap().state
+    }
+
+    pub(crate) fn health(&mut self, i: usize) -> Health {
+        let cluster = self.world.cluster(i).clone();
+        self.world.block_on(cluster.health())
+    }
+
+    pub(crate) fn problem(&mut self, i: usize, kind: &str) -> Option<String> {
+        self.health(i).diagnose().into_iter().find(|problem| problem.kind.as_str() == kind).map(|problem| problem.text)
+    }
+
+    pub(crate) fn stats(&mut self, i: usize) -> DurableStats {
+        self.health(i).shard_stats[0].durable.clone().unwrap()
+    }
+}

@@ -1,0 +1,186 @@
+//! A real PostgreSQL: directly, over TLS, behind PgBouncer, and with a client that stops in mid-call.
+
+use std::collections::BTreeSet;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::sync::Arc;
+
+use cluster_durable::store::{self, Commit, Head, Message, Position, check_conformance};
+use futures_util::future::try_join_all;
+use outside_tools::openssl::Openssl;
+use outside_tools::postgres::Postgres;
+use outside_tools::skip_without;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::{sleep, timeout};
+
+use crate::fleet::{MS, S};
+use crate::stores::refusal;
+
+const SOCKET: &str = ".s.PGSQL.5432";
+
+async fn until(holds: impl AsyncFn() -> bool) {
+    let wait = async {
+        while !holds().await {
+            sleep(20 * MS).await;
+        }
+    };
+    timeout(60 * S, wait).await.unwrap();
+}
+
+#[tokio::test]
+async fn postgres_is_created_once_conforms_outlasts_a_crash_and_refuses_a_newer_format() {
+    skip_without!(POSTGRES);
+    let mut server = Postgres::new().await.unwrap();
+    server.sql("ALTER DATABASE postgres SET synchronous_commit = off").await.unwrap();
+    let url = server.url();
+    let store = try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap().remove(0);
+    check_conformance(&*store).await.unwrap();
+    let group = store.open("crash", 1).await.unwrap();
+    store.fence(group, 0, 7).await.unwrap();
+    server.restart().await.unwrap();
+    assert_eq!(store.fence(group, 0, 8).await.unwrap().token, 7);
+    server.sql("UPDATE durable_format SET version = 2").await.unwrap();
+    assert!(refusal(&url).await.contains("format 2"));
+}
+
+#[tokio::test]
+async fn it_conforms_behind_pgbouncer_in_transaction_mode() {
+    skip_without!(POSTGRES, PGBOUNCER);
+    let server = Postgres::new().await.unwrap();
+    let dir = server.host().display();
+    let settings = format!(
+        "[databases]\npostgres = host={dir} user=postgres\n[pgbouncer]\nunix_socket_dir = {dir}\nlisten_port = 6432\n\
+         auth_type = any\npool_mode = transaction\ndefault_pool_size = 2\nserver_reset_query_always = 1\n"
+    );
+    fs::write(server.host().join("pooler.ini"), settings).unwrap();
+    let mut pooler = server.program("/usr/bin/env");
+    pooler.env("PATH", format!("{}:/usr/sbin", std::env::var("PATH").unwrap()));
+    let _pooler = pooler.args(["pgbouncer", "-q", "pooler.ini"]).kill_on_drop(true).spawn().unwrap();
+    until(async || UnixStream::connect(server.host().join(".s.PGSQL.6432")).await.is_ok()).await;
+    check_conformance(&*store::connect(&format!("{}&port=6432", server.url())).await.unwrap()).await.unwrap();
+}
+
+#[tokio::test]
+async fn tls_checks_the_authority_and_the_name_and_never_falls_back() {
+    skip_without!(POSTGRES, OPENSSL);
+    let pki = Openssl::new();
+    pki.root("ca", "ec:P-256");
+    pki.root("other", "ec:P-256");
+    pki.member("server", "ca", "ec:P-256", "DNS:localhost");
+    let mut server = Postgres::new().await.unwrap();
+    server.sql("ALTER USER postgres PASSWORD 'se@cret'").await.unwrap();
+    let rules = b"local all all trust\nhost all all 127.0.0.1/32 scram-sha-256\n".to_vec();
+    for (name, bytes) in
+        [("server.crt", pki.read("server.crt")), ("server.key", pki.read("server.key")), ("pg_hba.conf", rules)]
+    {
+        let path = server.host().join("data").join(name);
+        fs::write(&path, bytes).unwrap();
+        fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
+        chown(&path, Some(server.host().metadata().unwrap().uid()), None).unwrap();
+    }
+    server.port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = server.port;
+    let url = |password: &str, host: &str, authority: &str| {
+        format!("postgres://postgres:{password}@{host}:{port}/postgres?sslrootcert={}", pki.path(authority).display())
+    };
+    server.options.push("--listen_addresses=127.0.0.1".into());
+    server.restart().await.unwrap();
+    assert!(refusal(&url("se%40cret", "localhost", "ca.crt")).await.contains("does not support TLS"));
+    server.options.push("--ssl=on".into());
+    server.restart().await.unwrap();
+    store::connect(&url("se%40cret", "localhost", "ca.crt")).await.unwrap().open("g", 1).await.unwrap();
+    for (url, cause) in [
+        (url("se%40cret", "localhost", "other.crt"), "UnknownIssuer"),
+        (url("se%40cret", "127.0.0.1", "ca.crt"), "not valid for name"),
+        (url("cret", "localhost", "ca.crt"), "password authentication failed"),
+    ] {
+        let words = refusal(&url).await;
+        assert!(words.contains(cause) && !words.contains("cret"), "{words}");
+    }
+}
+
+#[tokio::test]
+async fn the_statements_of_the_manual_list_and_delete_failing_messages() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let store = store::connect(&server.url()).await.unwrap();
+    let group = store.open("accounts", 1).await.unwrap();
+    let mut commit = Commit::default();
+    commit.head.sequence = 1;
+    for (due, key, failures) in [(1, "savings", 0), (2, "other", 4), (3, "savings", 3)] {
+        let position = Position { due, ..Position::default() };
+        commit.sent.push(Message { position, key: key.into(), failures, body: "b".into() });
+    }
+    store.commit(group, &[Arc::new(commit.clone())]).await.unwrap();
+    let page = include_str!("../../../../docs/durable.md");
+    let mut statements = page.split_once("```sql\n").unwrap().1.lines();
+    let listed = server.sql(statements.next().unwrap()).await.unwrap();
+    assert_eq!(BTreeSet::from_iter(listed.lines()), ["accounts|other|4", "accounts|savings|3"].into());
+    server.sql(statements.next().unwrap()).await.unwrap();
+    assert_eq!(store.due(group, &[Position::default()], 9, 9).await.unwrap(), commit.sent[..2]);
+}
+
+#[tokio::test]
+async fn calls_that_are_given_up_while_the_standby_is_down_leave_no_backends() {
+    skip_without!(POSTGRES);
+    let mut server = Postgres::new().await.unwrap();
+    let group = store::connect(&server.url()).await.unwrap().open("g", 8).await.unwrap();
+    server.options.push("--synchronous_standby_names=absent".into());
+    server.restart().await.unwrap();
+    let store = store::connect(&server.url()).await.unwrap();
+    let waiting = async || server.sql("SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'").await.unwrap();
+    for shard in 0..8 {
+        let before = waiting().await;
+        let is_only_a_new_one =
+            async || Some(waiting().await).is_some_and(|now| now != before && now.lines().count() == 1);
+        tokio::select! {
+            ended = store.fence(group, shard, 1) => panic!("it has not waited for the standby: {ended:?}"),
+            () = until(is_only_a_new_one) => {}
+        }
+    }
+}
+
+/// Passes on one connection, except for the `Sync` message that ends a commit.
+async fn withhold_sync(listener: UnixListener, server: &Postgres) {
+    let (mut from_client, mut to_client) = listener.accept().await.unwrap().0.into_split();
+    let (mut from_server, mut to_server) = UnixStream::connect(server.host().join(SOCKET)).await.unwrap().into_split();
+    let forward = async {
+        loop {
+            let mut bytes = Vec::with_capacity(1 << 16);
+            assert!(from_client.read_buf(&mut bytes).await.unwrap() > 0);
+            let is_commit = String::from_utf8_lossy(&bytes).contains("CALL durable_commit");
+            let passed = if is_commit { bytes.strip_suffix(b"S\0\0\0\x04").unwrap() } else { &bytes };
+            to_server.write_all(passed).await.unwrap();
+        }
+    };
+    let _ = tokio::join!(forward, tokio::io::copy(&mut from_server, &mut to_client));
+}
+
+#[tokio::test]
+async fn a_process_that_stops_in_mid_commit_holds_no_lock() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let successor = store::connect(&server.url()).await.unwrap();
+    let group = successor.open("g", 1).await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let listener = UnixListener::bind(dir.path().join(SOCKET)).unwrap();
+    let head = Head { token: 0, sequence: 1, clock: 0 };
+    let stopped = async {
+        let store =
+            store::connect(&format!("postgres://postgres@/postgres?host={}", dir.path().display())).await.unwrap();
+        let mut commit = Commit::default();
+        commit.head = head;
+        store.commit(group, &[Arc::new(commit)]).await
+    };
+    let fenced = async {
+        let waiting = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'CALL durable_commit%' AND wait_event = 'ClientRead'";
+        until(async || server.sql(waiting).await.unwrap() == "1").await;
+        successor.fence(group, 0, 1).await
+    };
+    tokio::select! {
+        () = withhold_sync(listener, &server) => unreachable!(),
+        ended = stopped => panic!("the commit has ended: {ended:?}"),
+        found = fenced => assert_eq!(found.unwrap(), head),
+    }
+}

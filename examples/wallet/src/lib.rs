@@ -1,0 +1,99 @@
+//! The rules of a wallet: deposits, transfers, and holds that expire. `docs/guide/durable-state.md` explains them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster_durable::{Entity, Turn};
+use cluster_manager::{Channel, HandlerError};
+use serde::{Deserialize, Serialize};
+
+/// The name of the group.
+pub const GROUP: &str = "accounts";
+
+/// Its number of shards, which can never change.
+pub const SHARDS: u32 = 32;
+
+/// The state of one key.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Account {
+    /// What can be spent, in cents.
+    pub balance: u64,
+    /// What is set aside, by the hold's number.
+    pub holds: BTreeMap<u64, u32>,
+    /// Numbers are never reused, so an old timer cannot release a new hold.
+    #[serde(default)]
+    last_hold: u64,
+}
+
+/// A request, or a message.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[expect(missing_docs, reason = "the names say it")]
+pub enum Command {
+    Deposit { amount: u32 },
+    Transfer { to: String, amount: u32 },
+    Hold { amount: u32, seconds: u32 },
+    Capture { hold: u64, to: String },
+    Release { hold: u64 },
+}
+
+/// The reply. Refusals are replies too, so a repeat gets the same one.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "outcome")]
+#[expect(missing_docs, reason = "the names say it")]
+pub enum Outcome {
+    Done { balance: u64 },
+    Held { hold: u64 },
+    InsufficientFunds,
+    NoSuchHold,
+}
+
+/// The handler.
+#[derive(Debug)]
+pub struct Wallet;
+
+impl Entity for Wallet {
+    const CHANNEL: Channel = Channel(10);
+    type State = Account;
+    type Request = Command;
+    type Reply = Outcome;
+
+    async fn handle(
+        &self,
+        turn: &mut Turn<Self>,
+        account: &mut Account,
+        command: Command,
+    ) -> Result<Outcome, HandlerError> {
+        match command {
+            Command::Deposit { amount } => account.balance += u64::from(amount),
+            Command::Transfer { to, .. } | Command::Capture { to, .. } if !(1..=1024).contains(&to.len()) => {
+                return Err(HandlerError::rejected("`to` must have 1 to 1024 bytes"));
+            }
+            Command::Transfer { amount, .. } | Command::Hold { amount, .. } if u64::from(amount) > account.balance => {
+                return Ok(Outcome::InsufficientFunds);
+            }
+            Command::Transfer { to, amount } => {
+                account.balance -= u64::from(amount);
+                turn.send(to, Command::Deposit { amount });
+            }
+            Command::Hold { amount, seconds } => {
+                account.balance -= u64::from(amount);
+                account.last_hold += 1;
+                let hold = account.last_hold;
+                account.holds.insert(hold, amount);
+                let expiry = turn.now() + Duration::from_secs(seconds.into());
+                turn.send_at(turn.key().to_owned(), Command::Release { hold }, expiry);
+                return Ok(Outcome::Held { hold });
+            }
+            Command::Capture { hold, to } => {
+                let Some(amount) = account.holds.remove(&hold) else { return Ok(Outcome::NoSuchHold) };
+                turn.send(to, Command::Deposit { amount });
+            }
+            Command::Release { hold } => {
+                let Some(amount) = account.holds.remove(&hold) else { return Ok(Outcome::NoSuchHold) };
+                account.balance += u64::from(amount);
+            }
+        }
+        Ok(Outcome::Done { balance: account.balance })
+    }
+}

@@ -1,0 +1,176 @@
+//! The figures of `docs/performance.md`. This process votes and calls, three others serve, and PostgreSQL syncs its commits.
+
+use std::cell::RefCell;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use cluster_durable::Durable;
+use cluster_manager::types::Seed;
+use outside_tools::postgres::Postgres;
+use rustix::process::Signal;
+use wallet::{Command, GROUP, SHARDS, Wallet};
+
+use super::fleet::{Fleet, SEED};
+use super::http::Http;
+use super::load::{Figures, drive, measure, seconds};
+use super::restate::Restate;
+use super::usage::resident_mib;
+use crate::Failure;
+
+const KEYS: u64 = 100_000;
+const DEPOSIT: Command = Command::Deposit { amount: 1 };
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// By then, ids expire as fast as they are made.
+const WARM_UP: Duration = Duration::from_secs(15);
+const SHORT_WARM_UP: Duration = Duration::from_secs(2);
+
+#[derive(Args)]
+pub(crate) struct Options {
+    /// What to measure
+    #[arg(default_values = ["writes", "kill", "http", "size"])]
+    parts: Vec<Part>,
+    /// The programs `restate-server` and that of bench/restate, to compare with
+    #[arg(long, num_args = 2, value_names = ["SERVER", "SERVICE"])]
+    restate: Vec<PathBuf>,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Part {
+    /// Many keys and one key, beside pgbench
+    Writes,
+    /// The kill of an owner under load
+    Kill,
+    /// Writes over HTTP with idempotency keys, beside Restate
+    Http,
+    /// Memory and moves, with up to a million keys and timers
+    Size,
+}
+
+struct Rig {
+    accounts: Durable<Wallet>,
+    fleet: Fleet,
+    database: Postgres,
+}
+
+pub(super) async fn run(options: Options) -> Result<(), Failure> {
+    for part in options.parts {
+        match part {
+            Part::Writes => writes().await?,
+            Part::Kill => println!("kill -9: no error; {}", Rig::new(&[]).await?.replace_owner(Signal::KILL).await?),
+            Part::Http => over_http(&options.restate).await?,
+            Part::Size => size().await?,
+        }
+    }
+    Ok(())
+}
+
+fn key(number: u64, keys: u64) -> String {
+    Seed::new(1).below(number, keys).to_string()
+}
+
+async fn deposit(accounts: &Durable<Wallet>, key: String) -> Result<(), Failure> {
+    accounts.ask(&key, DEPOSIT, TIMEOUT).await?;
+    Ok(())
+}
+
+async fn writes() -> Result<(), Failure> {
+    let rig = Rig::new(&[]).await?;
+    let table = format!(
+        "CREATE TABLE plain (key int PRIMARY KEY, balance bigint) WITH (fillfactor = 80);
+         INSERT INTO plain SELECT generate_series(1, {KEYS}), 0; ANALYZE plain"
+    );
+    rig.database.sql(&table).await?;
+    let rivals = [(KEYS, rig.pgbench(KEYS).await?), (1, rig.pgbench(1).await?)];
+    rig.fill(0..KEYS, DEPOSIT).await?;
+    for (keys, theirs) in rivals {
+        let ours = measure(WARM_UP, seconds(10), async |n| deposit(&rig.accounts, key(n, keys)).await).await?;
+        println!("{keys} keys: {ours}; {:.2} times pgbench's best of {theirs:.0}", ours.per_second / theirs);
+    }
+    Ok(())
+}
+
+async fn over_http(restate: &[PathBuf]) -> Result<(), Failure> {
+    let ours = {
+        let rig = Rig::new(&[]).await?;
+        let backends = Vec::from_iter(rig.fleet.backends.borrow().values().cloned());
+        let http = Http::new();
+        let post = async |n| {
+            let url = format!("{}/accounts/{}", backends[n as usize % backends.len()], key(n, KEYS));
+            http.post(&url, &n.to_string(), &DEPOSIT).await.map(drop)
+        };
+        measure(SHORT_WARM_UP, seconds(10), post).await?
+    };
+    println!("HTTP: {ours}");
+    if let [server, service] = restate {
+        let restate = Restate::start(server, service).await?;
+        let theirs =
+            measure(WARM_UP, seconds(10), async |n| restate.deposit(&key(n, KEYS), &n.to_string()).await).await?;
+        println!("Restate: {theirs}; we take {:.2} of its CPU", ours.cpu.div_duration_f64(theirs.cpu));
+    }
+    Ok(())
+}
+
+async fn size() -> Result<(), Failure> {
+    // The smaller size fills this cache too.
+    let mut rig = Rig::new(&["--cache-bytes=4000000"]).await?;
+    for keys in [0..KEYS, KEYS..10 * KEYS] {
+        let count = keys.end;
+        rig.fill(keys, Command::Hold { amount: 0, seconds: 86_400 }).await?;
+        let pending = rig.database.sql("SELECT count(*) FROM durable_messages").await?;
+        let memory = resident_mib(rig.fleet.pids()[0])?;
+        let slowest = rig.replace_owner(Signal::TERM).await?.slowest;
+        println!("{count} keys, {pending} timers: a node has {memory:.1} MiB; slowest request in a move {slowest:.0?}");
+    }
+    Ok(())
+}
+
+impl Rig {
+    async fn new(arguments: &[&str]) -> Result<Self, Failure> {
+        let mut database = Postgres::new().await?;
+        database.options.push("--fsync=on".into());
+        database.restart().await?;
+        let mut fleet = Fleet::new(Some(database.url()), &[SEED]).await?;
+        fleet.arguments.extend(arguments.iter().map(ToString::to_string));
+        for name in ["a", "b", "c"] {
+            fleet.start(name).await?;
+        }
+        fleet.settle().await?;
+        Ok(Self { accounts: Durable::new(&fleet.cluster, GROUP, SHARDS)?, fleet, database })
+    }
+
+    async fn fill(&self, keys: Range<u64>, command: Command) -> Result<(), Failure> {
+        let keys = RefCell::new(keys);
+        let ask = async |key: u64| Ok(self.accounts.ask(&key.to_string(), command.clone(), TIMEOUT).await.map(drop)?);
+        drive(|| keys.borrow_mut().next(), ask).await
+    }
+
+    async fn replace_owner(&mut self, signal: Signal) -> Result<Figures, Failure> {
+        let event = async {
+            self.fleet.stop("c", signal).await?;
+            self.fleet.settle().await.map(drop)
+        };
+        let figures = measure(SHORT_WARM_UP, event, async |n| deposit(&self.accounts, key(n, KEYS)).await).await?;
+        self.fleet.start("c").await?;
+        self.fleet.settle().await?;
+        Ok(figures)
+    }
+
+    /// The most single updates a second, over several numbers of clients.
+    async fn pgbench(&self, keys: u64) -> Result<f64, Failure> {
+        let script = format!("\\set key random(1, {keys})\nUPDATE plain SET balance = balance + 1 WHERE key = :key;\n");
+        std::fs::write(self.database.host().join("update.sql"), script)?;
+        let mut best = 0.0;
+        for clients in ["1", "4", "16", "64"] {
+            let mut pgbench = self.database.program("pgbench");
+            pgbench.args(["-n", "-Mprepared", "-fupdate.sql", "-T3", "-j2", "-c", clients]);
+            let output = pgbench.kill_on_drop(true).output().await?;
+            let text = String::from_utf8_lossy(&output.stdout);
+            let rate = text.lines().find_map(|line| line.strip_prefix("tps = ")?.split(' ').next()?.parse().ok());
+            best = f64::max(best, rate.ok_or_else(|| format!("pgbench: {}", String::from_utf8_lossy(&output.stderr)))?);
+        }
+        Ok(best)
+    }
+}
