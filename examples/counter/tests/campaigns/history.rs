@@ -59,14 +59,14 @@ impl History {
         (self.calls.len() - 1, add)
     }
 
-    pub(crate) fn end(&mut self, number: usize, outcome: Result<u64, cluster_shards::ShardError>) {
+    pub(crate) fn end(&mut self, number: usize, outcome: Result<u64, (Fate, String)>) {
         self.clock += 1;
         let call = &mut self.calls[number];
         match &outcome {
             Ok(_) => call.during.end = self.clock,
-            Err(error) => call.error = error.to_string(),
+            Err((_, error)) => call.error.clone_from(error),
         }
-        call.outcome = outcome.map_err(|error| error.fate());
+        call.outcome = outcome.map_err(|(fate, _)| fate);
     }
 
     /// Describes the first of these calls that has no reply.

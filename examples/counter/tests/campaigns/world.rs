@@ -5,8 +5,8 @@ use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use cluster_manager::Roster;
 use cluster_manager::types::seed::Draws;
+use cluster_manager::{Cluster, Roster};
 use cluster_shards::{Bug, Shards};
 use cluster_testkit::SimNode;
 use cluster_testkit::world::name_of;
@@ -71,7 +71,7 @@ impl World {
     }
 }
 
-fn with<T>(node: &SimNode, access: impl FnOnce(&mut World) -> T) -> T {
+pub(crate) fn with<T>(node: &SimNode, access: impl FnOnce(&mut World) -> T) -> T {
     access(&mut node.shared::<Mutex<World>>().lock().unwrap())
 }
 
@@ -118,14 +118,19 @@ impl Store for Connection {
     }
 }
 
-/// Every node serves, and calls at a fixed rate.
-pub(crate) async fn member(node: SimNode, bug: Option<Bug>) -> Result<(), Failure> {
-    let builder = with(&node, |world| {
+/// Starts a node with the settings and the state file that the operator has given it.
+pub(crate) async fn start(node: &SimNode) -> Result<Cluster, Failure> {
+    let builder = with(node, |world| {
         let roster = world.with_roster.contains(&node.index()).then(|| world.roster());
         let state = format!("state-{}.json", world.state_files[node.index()]);
         node.builder().state(state).configure(|config| config.roster = roster)
     });
-    let cluster = node.start(builder).await?;
+    Ok(node.start(builder).await?)
+}
+
+/// Every node serves, and calls at a fixed rate.
+pub(crate) async fn member(node: SimNode, bug: Option<Bug>) -> Result<(), Failure> {
+    let cluster = start(&node).await?;
     let counters = Shards::new(&cluster, "counters", SHARDS)?;
     bug.into_iter().for_each(|bug| counters.plant(bug));
     counters.serve(Counters(Connection { node: node.clone(), draws: node.rng("database").into() }), 1)?;
@@ -139,7 +144,7 @@ pub(crate) async fn member(node: SimNode, bug: Option<Bug>) -> Result<(), Failur
             let counters = counters.clone();
             let caller = node.clone();
             node.spawn(async move {
-                let outcome = counters.ask(key, add, TIMEOUT).await;
+                let outcome = counters.ask(key, add, TIMEOUT).await.map_err(|error| (error.fate(), error.to_string()));
                 with(&caller, |world| world.history.end(number, outcome));
             });
         }
