@@ -156,6 +156,10 @@ impl<S: Service> Keeper<'_, S> {
         let failures = saved.as_ref().map_or(0, |saved| saved.failures);
         if let Some(successor) = successor {
             handover.complete(successor, &mut saved).await;
+            if saved.is_some() && group.table().takes_shards(&group.own) {
+                // Every member has been tried. Another round would only keep the shard out of service.
+                self.keep(saved.take(), shard.token());
+            }
         } else if outcome.is_err() && (was_trial || (from.is_some() && (1..=FAILURES_TO_PASS_MAX).contains(&failures)))
         {
             handover.give_away(from.as_ref(), None, &mut saved).await;

@@ -35,6 +35,8 @@ fn a_successor_that_hangs_in_a_move_is_given_up() {
     fleet.world.run_for(P / 2 + S);
     assert!(fleet.health_at(3).shard_stats[0].moves_failed > 0, "it is given up before the service's timeout");
     assert_eq!(fleet.health().shards[0].members[0].moves, 0, "a move that has failed does not count");
+    let has_ended = fleet.script.lock().unwrap().owners.iter().any(|(_, shard)| !shard.term().is_valid());
+    assert!(has_ended, "the leases are free before the service's timeout");
 }
 
 #[test]
