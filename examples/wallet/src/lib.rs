@@ -1,7 +1,7 @@
 //! The rules of a wallet: deposits, transfers, and holds that expire. `docs/guide/durable-state.md` explains them.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use cluster_durable::{Entity, Turn};
 use cluster_manager::{Channel, HandlerError};
@@ -19,10 +19,17 @@ pub struct Account {
     /// What can be spent, in cents.
     pub balance: u64,
     /// What is set aside, by the hold's number.
-    pub holds: BTreeMap<u64, u32>,
+    pub holds: BTreeMap<u64, Hold>,
     /// Numbers are never reused, so an old timer cannot release a new hold.
     #[serde(default)]
     last_hold: u64,
+}
+
+/// Money that is set aside until a time.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Hold {
+    amount: u32,
+    expiry: SystemTime,
 }
 
 /// A request, or a message.
@@ -80,17 +87,21 @@ impl Entity for Wallet {
                 account.balance -= u64::from(amount);
                 account.last_hold += 1;
                 let hold = account.last_hold;
-                account.holds.insert(hold, amount);
                 let expiry = turn.now() + Duration::from_secs(seconds.into());
+                account.holds.insert(hold, Hold { amount, expiry });
                 turn.send_at(turn.key().to_owned(), Command::Release { hold }, expiry);
                 return Ok(Outcome::Held { hold });
             }
+            // After an outage, a request can come before the timer.
+            Command::Capture { hold, .. } if account.holds.get(&hold).is_some_and(|hold| hold.expiry <= turn.now()) => {
+                return Ok(Outcome::NoSuchHold);
+            }
             Command::Capture { hold, to } => {
-                let Some(amount) = account.holds.remove(&hold) else { return Ok(Outcome::NoSuchHold) };
+                let Some(Hold { amount, .. }) = account.holds.remove(&hold) else { return Ok(Outcome::NoSuchHold) };
                 turn.send(to, Command::Deposit { amount });
             }
             Command::Release { hold } => {
-                let Some(amount) = account.holds.remove(&hold) else { return Ok(Outcome::NoSuchHold) };
+                let Some(Hold { amount, .. }) = account.holds.remove(&hold) else { return Ok(Outcome::NoSuchHold) };
                 account.balance += u64::from(amount);
             }
         }

@@ -36,6 +36,8 @@ async fn machine(node: SimNode) -> Result<(), Failure> {
 async fn customer(accounts: &Durable<Wallet>, store: &SimStore<Tables>) -> Result<(), Failure> {
     let ask = |command| accounts.ask("payer", command, TIMEOUT);
     ask(Command::Deposit { amount: 100 }).await?;
+    let Outcome::Held { hold } = ask(Command::Hold { amount: 0, seconds: 0 }).await? else { panic!("no hold") };
+    assert_eq!(ask(Command::Capture { hold, to: "payee".into() }).await?, Outcome::NoSuchHold, "even before its timer");
     let Outcome::Held { hold } = ask(Command::Hold { amount: 40, seconds: 15 }).await? else { panic!("no hold") };
     assert_eq!(ask(Command::Hold { amount: 61, seconds: 15 }).await?, Outcome::InsufficientFunds);
     for round in 0..60 {
