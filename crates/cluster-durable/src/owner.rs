@@ -12,6 +12,7 @@ mod keys;
 mod loaded;
 mod locks;
 mod monitor;
+mod origin;
 mod reader;
 mod sweeper;
 

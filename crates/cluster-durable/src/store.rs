@@ -62,7 +62,7 @@ fn check_format(found: i32) -> io::Result<()> {
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
     /// Creates a group, with the default [`Head`] for each shard, unless it exists. Returns it as it is stored.
-    async fn open(&self, name: &str, shards: u32) -> io::Result<Group>;
+    async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group>;
 
     /// Raises a shard's token to at least `token`, and returns its head from just before.
     async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head>;
@@ -88,6 +88,8 @@ pub struct Group {
     pub id: u32,
     /// The number of its shards.
     pub shards: u32,
+    /// Identifies the process that created it, so that members can tell different databases apart.
+    pub origin: u64,
 }
 
 /// The row that decides whose work on a shard counts.

@@ -12,6 +12,7 @@ use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::monitor::{Monitor, Trouble};
+use super::origin::Origin;
 use crate::error::DurableError;
 use crate::store::{Commit, Group, Head, Lookup, Message, Position, Store};
 
@@ -20,6 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Database {
     store: Arc<dyn Store>,
     group: Group,
+    origin: Origin,
     pub(super) monitor: Arc<Monitor>,
 }
 
@@ -44,7 +46,7 @@ impl Database {
     ) -> Result<Self, DurableError> {
         let give_up = Instant::now() + TIMEOUT;
         let group = loop {
-            match bounded(store.open(name, shards)).await {
+            match bounded(store.open(name, shards, cluster.life().get())).await {
                 Ok(group) => break group,
                 Err(error) if Instant::now() >= give_up => return Err(DurableError::Store(error)),
                 Err(_) => sleep(TIMEOUT / 50).await,
@@ -56,7 +58,9 @@ impl Database {
                 group.shards
             ))));
         }
-        Ok(Self { store, group, monitor: Arc::new(Monitor::new(cluster, name)) })
+        let origin =
+            Origin::announce(cluster.shard_host(name).expect("the shards have checked the name"), group.origin);
+        Ok(Self { store, group, origin, monitor: Arc::new(Monitor::new(cluster, name)) })
     }
 
     async fn call<T>(&self, what: &str, call: impl Future<Output = io::Result<T>>) -> Result<T, String> {
@@ -78,7 +82,7 @@ impl Database {
         if i64::try_from(token).is_err() {
             return Err(format!("the token {token} is too large for a store: the voters were given too high a floor"));
         }
-        let found = self.call("fence", self.store.fence(self.group, shard, token)).await?;
+        let found = self.call("record the new owner", self.store.fence(self.group, shard, token)).await?;
         if found.token >= token {
             return Err(format!(
                 "the store is ahead of the voters; unless another cluster uses it, run `cluster recover` with \
@@ -86,6 +90,7 @@ impl Database {
                 found.token
             ));
         }
+        self.origin.claim()?;
         Ok(Head { token, ..found })
     }
 

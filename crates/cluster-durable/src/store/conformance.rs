@@ -20,8 +20,8 @@ const TOKEN: u64 = (1 << 62) + 1;
 /// # Panics
 /// The store breaks a rule, which the message names.
 pub async fn check_conformance(store: &dyn Store) -> io::Result<()> {
-    let opened = try_join_all((1..=4).map(|shards| store.open("conformance '\"é", shards))).await?;
-    assert!(opened.iter().all(|group| *group == opened[0]), "a group is created once, and keeps its number of shards");
+    let opened = try_join_all((1..=4).map(|shards| store.open("conformance '\"é", shards, shards.into()))).await?;
+    assert!(opened.iter().all(|group| *group == opened[0]), "a group is created once, and stays as it is");
     // They use the same keys and ids, so groups that are not kept apart fail too.
     Case::new(store, "fences").await?.fences().await?;
     Case::new(store, "states").await?.states().await?;
@@ -51,7 +51,8 @@ fn start_of(shard: u32) -> Position {
 
 impl<'a> Case<'a> {
     async fn new(store: &'a dyn Store, name: &str) -> io::Result<Self> {
-        let group = store.open(&format!("conformance: {name}"), 3).await?;
+        let group = store.open(&format!("conformance: {name}"), 3, TOKEN).await?;
+        assert_eq!((group.shards, group.origin), (3, TOKEN), "a new group is as it was asked for");
         for shard in 0..3 {
             assert_eq!(store.fence(group, shard, TOKEN).await?, Head::default(), "a new shard has the default head");
         }

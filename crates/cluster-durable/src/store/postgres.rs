@@ -200,10 +200,14 @@ impl Postgres {
 
 #[async_trait]
 impl Store for Postgres {
-    async fn open(&self, name: &str, shards: u32) -> io::Result<Group> {
-        let arguments = Arguments::default().with(name, Type::TEXT).int(shards);
-        let row = self.query_one("CALL durable_open($1, $2, NULL)", arguments).await?;
-        Ok(Group { id: column::<i32>(&row, "_group")? as u32, shards: column::<i32>(&row, "_shards")? as u32 })
+    async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group> {
+        let arguments = Arguments::default().with(name, Type::TEXT).int(shards).bigint(origin);
+        let row = self.query_one("CALL durable_open($1, $2, $3, NULL)", arguments).await?;
+        Ok(Group {
+            id: column::<i32>(&row, "_group")? as u32,
+            shards: column::<i32>(&row, "_shards")? as u32,
+            origin: column::<i64>(&row, "_origin")? as u64,
+        })
     }
 
     async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head> {

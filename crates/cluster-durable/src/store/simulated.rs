@@ -18,6 +18,7 @@ pub struct Tables {
 #[derive(Debug, Clone, Default)]
 struct Rows {
     name: String,
+    origin: u64,
     heads: Vec<Head>,
     states: BTreeMap<String, Bytes>,
     /// With their shards.
@@ -38,12 +39,12 @@ impl Tables {
         self.groups.iter().map(|rows| rows.receipts.len()).sum()
     }
 
-    fn open(&mut self, name: String, shards: u32) -> Group {
+    fn open(&mut self, name: String, shards: u32, origin: u64) -> Group {
         let index = self.groups.iter().position(|rows| rows.name == name).unwrap_or(self.groups.len());
         if index == self.groups.len() {
-            self.groups.push(Rows { name, heads: vec![Head::default(); shards as usize], ..Rows::default() });
+            self.groups.push(Rows { name, origin, heads: vec![Head::default(); shards as usize], ..Rows::default() });
         }
-        Group { id: index as u32, shards: self.groups[index].heads.len() as u32 }
+        Group { id: index as u32, shards: self.groups[index].heads.len() as u32, origin: self.groups[index].origin }
     }
 }
 
@@ -106,9 +107,9 @@ async fn query<T: Send + 'static>(
 
 #[async_trait]
 impl Store for SimStore<Tables> {
-    async fn open(&self, name: &str, shards: u32) -> io::Result<Group> {
+    async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group> {
         let name = name.to_owned();
-        self.query(move |tables| tables.open(name, shards)).await
+        self.query(move |tables| tables.open(name, shards, origin)).await
     }
 
     async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head> {

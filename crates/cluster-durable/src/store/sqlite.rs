@@ -89,10 +89,10 @@ fn create_tables(db: &Connection) -> Result<i32> {
     db.query_row("SELECT version FROM durable_format", [], |row| row.get(0))
 }
 
-fn open_group(db: &Connection, name: &str, shards: u32) -> Result<Group> {
-    let is_new = db.execute("INSERT OR IGNORE INTO durable_groups (name, shards) VALUES (?, ?)", (name, shards))? > 0;
-    let group = db.query_row("SELECT id, shards FROM durable_groups WHERE name = ?", [name], |row| {
-        Ok(Group { id: row.get(0)?, shards: row.get(1)? })
+fn open_group(db: &Connection, name: &str, shards: u32, origin: u64) -> Result<Group> {
+    let is_new = db.execute("INSERT OR IGNORE INTO durable_groups VALUES (NULL, ?, ?, ?)", (name, shards, origin))? > 0;
+    let group = db.query_row("SELECT id, shards, origin FROM durable_groups WHERE name = ?", [name], |row| {
+        Ok(Group { id: row.get(0)?, shards: row.get(1)?, origin: row.get(2)? })
     })?;
     if is_new {
         let mut insert = db.prepare("INSERT INTO durable_shards VALUES (?, ?, 0, 0, 0)")?;
@@ -190,9 +190,9 @@ fn expire(db: &Connection, group: Group, shards: &[u32], limit: u32) -> Result<u
 
 #[async_trait]
 impl Store for Sqlite {
-    async fn open(&self, name: &str, shards: u32) -> io::Result<Group> {
+    async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group> {
         let name = name.to_owned();
-        self.writer.transact(move |db| open_group(db, &name, shards)).await
+        self.writer.transact(move |db| open_group(db, &name, shards, origin)).await
     }
 
     async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head> {

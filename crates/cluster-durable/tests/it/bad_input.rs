@@ -6,9 +6,9 @@ use cluster_durable::store::{Store as _, Tables};
 use cluster_durable::{Durable, DurableError, Entity, Turn};
 use cluster_manager::pool::in_words;
 use cluster_manager::{Channel, Fate, HandlerError};
-use cluster_testkit::StoreFault;
+use cluster_testkit::{SimStore, StoreFault};
 
-use crate::fleet::{Fleet, S, SHARDS, Step, Texts, append};
+use crate::fleet::{Fleet, LATENCY, S, SHARDS, Step, Texts, append};
 
 #[test]
 fn a_failed_run_changes_nothing_and_keeps_the_uncommitted_request_before_it() {
@@ -156,7 +156,7 @@ fn a_store_that_is_ahead_of_the_voters_names_the_floor_that_mends_it() {
     const FLOOR: u64 = 1 << 52;
     let mut fleet = Fleet::new();
     fleet.ask("k", &[append("kept")]).unwrap();
-    let group = fleet.world.block_on(fleet.store.open("texts", SHARDS)).unwrap();
+    let group = fleet.world.block_on(fleet.store.open("texts", SHARDS, 0)).unwrap();
     for shard in 0..SHARDS {
         fleet.world.block_on(fleet.store.fence(group, shard, FLOOR)).unwrap();
     }
@@ -166,4 +166,27 @@ fn a_store_that_is_ahead_of_the_voters_names_the_floor_that_mends_it() {
     let voter = fleet.world.cluster(0).clone();
     fleet.world.block_on(voter.recover_roster(voter.roster().unwrap(), &[], Some(FLOOR))).unwrap();
     assert_eq!(fleet.text("k"), "kept");
+}
+
+#[test]
+fn a_node_with_another_database_serves_nothing_even_if_that_is_older() {
+    for is_older in [false, true] {
+        let mut fleet = Fleet::new();
+        let keys = Vec::from_iter((0..20).map(|n| n.to_string()));
+        assert!(keys.iter().all(|key| fleet.ask(key, &[append("kept")]).is_ok()));
+        fleet.start(2);
+        fleet.world.run_for(10 * S);
+        fleet.store = SimStore::new(Tables::default(), LATENCY, 4);
+        if is_older {
+            fleet.world.block_on(fleet.store.open("texts", SHARDS, 0)).unwrap();
+        }
+        fleet.start(3);
+        fleet.world.crash(1);
+        for _ in 0..30 {
+            fleet.world.run_for(S);
+            assert!(keys.iter().all(|key| fleet.text(key) == "kept"));
+        }
+        let health = fleet.health(3);
+        assert!(!health.is_ready() && health.to_string().contains("another database"), "{health}");
+    }
 }

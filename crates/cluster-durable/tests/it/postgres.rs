@@ -36,7 +36,7 @@ async fn postgres_is_created_once_conforms_outlasts_a_crash_and_refuses_a_newer_
     let url = server.url();
     let store = try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap().remove(0);
     check_conformance(&*store).await.unwrap();
-    let group = store.open("crash", 1).await.unwrap();
+    let group = store.open("crash", 1, 0).await.unwrap();
     store.fence(group, 0, 7).await.unwrap();
     server.restart().await.unwrap();
     assert_eq!(store.fence(group, 0, 8).await.unwrap().token, 7);
@@ -89,7 +89,7 @@ async fn tls_checks_the_authority_and_the_name_and_never_falls_back() {
     assert!(refusal(&url("se%40cret", "localhost", "ca.crt")).await.contains("does not support TLS"));
     server.options.push("--ssl=on".into());
     server.restart().await.unwrap();
-    store::connect(&url("se%40cret", "localhost", "ca.crt")).await.unwrap().open("g", 1).await.unwrap();
+    store::connect(&url("se%40cret", "localhost", "ca.crt")).await.unwrap().open("g", 1, 0).await.unwrap();
     for (url, cause) in [
         (url("se%40cret", "localhost", "other.crt"), "UnknownIssuer"),
         (url("se%40cret", "127.0.0.1", "ca.crt"), "not valid for name"),
@@ -105,7 +105,7 @@ async fn the_statements_of_the_manual_list_and_delete_failing_messages() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
     let store = store::connect(&server.url()).await.unwrap();
-    let group = store.open("accounts", 1).await.unwrap();
+    let group = store.open("accounts", 1, 0).await.unwrap();
     let mut commit = Commit::default();
     commit.head.sequence = 1;
     for (due, key, failures) in [(1, "savings", 0), (2, "other", 4), (3, "savings", 3)] {
@@ -125,7 +125,7 @@ async fn the_statements_of_the_manual_list_and_delete_failing_messages() {
 async fn calls_that_are_given_up_while_the_standby_is_down_leave_no_backends() {
     skip_without!(POSTGRES);
     let mut server = Postgres::new().await.unwrap();
-    let group = store::connect(&server.url()).await.unwrap().open("g", 8).await.unwrap();
+    let group = store::connect(&server.url()).await.unwrap().open("g", 8, 0).await.unwrap();
     server.options.push("--synchronous_standby_names=absent".into());
     server.restart().await.unwrap();
     let store = store::connect(&server.url()).await.unwrap();
@@ -162,7 +162,7 @@ async fn a_process_that_stops_in_mid_commit_holds_no_lock() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
     let successor = store::connect(&server.url()).await.unwrap();
-    let group = successor.open("g", 1).await.unwrap();
+    let group = successor.open("g", 1, 0).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     let listener = UnixListener::bind(dir.path().join(SOCKET)).unwrap();
     let head = Head { token: 0, sequence: 1, clock: 0 };

@@ -10,7 +10,7 @@ use cluster_failure::lease::Part;
 use cluster_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::keys::{KeyEvent, KeyWatch};
+use super::keys::{KeyEntry, KeyEvent, KeyWatch};
 #[doc(hidden)]
 pub use super::leading::Precedence;
 use super::leading::{Candidacy, Followed, LeadError, Leading, Mode, StopReason, Term};
@@ -113,6 +113,24 @@ impl ShardHost {
             Some(value) => drop(keys.set(&self.key, value)),
             None => keys.remove(&self.key),
         }
+    }
+
+    /// Says which store this node serves the group from. Members see that no later than its next announcement.
+    #[doc(hidden)]
+    pub fn announce_store(&self, value: Vec<u8>) {
+        // It fails only once the node has stopped.
+        let _ = self.leading.directory.keys().set(&self.store_key(), value);
+    }
+
+    /// What all members have said of their stores.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stores(&self) -> Vec<KeyEntry> {
+        self.leading.directory.keys().scan(&self.store_key())
+    }
+
+    fn store_key(&self) -> String {
+        format!("store/{}\0", self.group)
     }
 
     /// Follows the announcements of all members, this node included.

@@ -1,7 +1,9 @@
 CREATE TABLE durable_format (version INTEGER NOT NULL) STRICT;
 INSERT INTO durable_format VALUES (1);
 
-CREATE TABLE durable_groups (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, shards INTEGER NOT NULL) STRICT;
+CREATE TABLE durable_groups (
+    id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, shards INTEGER NOT NULL, origin INTEGER NOT NULL
+) STRICT;
 
 CREATE TABLE durable_shards (
     group_id INTEGER, shard INTEGER,
