@@ -76,6 +76,7 @@ async fn answer<S: Service>(
     from: Context,
     routed: Routed<S::Request>,
 ) -> Result<Answer<Reply<S>>, HandlerError> {
+    require_member(&from)?;
     accept(&slots.group, &routed)?;
     let id = wire::read_header(from.headers());
     let mut request = Some(routed.request);
@@ -87,6 +88,14 @@ async fn answer<S: Service>(
         closed = Some(instance);
     }
     Ok(elsewhere(&slots.group, routed.shard))
+}
+
+/// A service cannot see who asks, and a client's certificate may be meant only for watching the cluster.
+fn require_member(from: &Context) -> Result<(), HandlerError> {
+    if from.link().is_some_and(|link| link.remote().client) {
+        return Err(HandlerError::rejected("only members can use shards: send the request to a handler of one"));
+    }
+    Ok(())
 }
 
 fn accept<R>(group: &Group, routed: &Routed<R>) -> Result<(), HandlerError> {
@@ -109,6 +118,7 @@ fn elsewhere<T>(group: &Group, shard: u32) -> Answer<T> {
 }
 
 async fn serve_stream<S: Service>(slots: &Slots<S>, from: &Context, stream: LinkStream) -> io::Result<()> {
+    require_member(from).map_err(io::Error::other)?;
     let group = &slots.group;
     // Version 0.4 sends only offers, and does not say when its shutdown runs short of time.
     let of_old_owner = || Purpose::Offer { is_urgent: !group.table().takes_shards(from.node()), failures: 0 };

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::fleet::{Ask, COUNT, Fleet, S};
 
-struct Shared;
+pub(crate) struct Shared;
 
 impl Service for Shared {
     type Request = Ask;

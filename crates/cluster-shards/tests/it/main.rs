@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod bank;
+mod clients;
 mod concurrent;
 mod fleet;
 mod loading;
