@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::rc::Rc;
 use std::time::Duration;
@@ -30,6 +31,8 @@ pub(super) struct Fleet {
     pub(super) backends: Backends,
     /// For each `wallet serve`.
     pub(super) arguments: Vec<String>,
+    /// Read once, because it changes if a build replaces the file.
+    program: PathBuf,
     store: String,
     token: String,
     voters: &'static [&'static str],
@@ -54,6 +57,7 @@ impl Fleet {
             backends: Backends::default(),
             arguments: Vec::new(),
             store: store.unwrap_or_else(|| format!("sqlite:{}/wallet.db", dir.path().display())),
+            program: std::env::current_exe()?,
             token: revealed,
             voters,
             processes: BTreeMap::new(),
@@ -63,7 +67,7 @@ impl Fleet {
 
     pub(super) async fn start(&mut self, name: &str) -> Result<(), Failure> {
         let log = self.dir.path().join(format!("{name}.log"));
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(&self.program);
         command.args(["serve", "--http=127.0.0.1:0"]).args(&self.arguments);
         // The user's variables could name another cluster.
         command.env_clear().envs([
