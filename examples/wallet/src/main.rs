@@ -59,6 +59,9 @@ async fn main() -> ExitCode {
         Cli::Trial(trial) => trial.run().await,
     };
     let Err(error) = ended else { return ExitCode::SUCCESS };
-    eprintln!("error: {}", cluster_manager::pool::in_words(&*error));
+    eprintln!("error: {error}");
+    for cause in std::iter::successors(error.source(), |cause| cause.source()) {
+        eprintln!("  {cause}");
+    }
     ExitCode::FAILURE
 }

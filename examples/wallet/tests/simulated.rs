@@ -7,7 +7,6 @@ use std::time::Duration;
 use cluster_durable::store::Tables;
 use cluster_durable::{Durable, Settings};
 use cluster_manager::Roster;
-use cluster_testkit::world::name_of;
 use cluster_testkit::{SimNode, SimStore, Simulation, StoreFault};
 use tokio::time::sleep;
 use wallet::{Command, GROUP, Outcome, SHARDS, Wallet};
@@ -20,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 struct Audited;
 
 async fn machine(node: SimNode) -> Result<(), Failure> {
-    let voters = Roster::new((0..3).map(name_of))?;
+    let voters = Roster::new(["n000", "n001", "n002"])?; // the names of the simulated machines
     let builder = node.builder().state("state.json").configure(|config| config.roster = Some(voters));
     let cluster = node.start(builder).await?;
     let store = node.shared::<SimStore<Tables>>().pool(4);

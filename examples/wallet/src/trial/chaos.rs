@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_manager::types::Seed;
-use cluster_manager::types::seed::Draws;
+use cluster_manager::types::{Draws, Seed};
 use outside_tools::postgres::Postgres;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};

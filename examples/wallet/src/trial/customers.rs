@@ -3,8 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use cluster_manager::types::Seed;
-use cluster_manager::types::seed::Draws;
+use cluster_manager::types::{Draws, Seed};
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 use wallet::{Account, Command, Outcome};
