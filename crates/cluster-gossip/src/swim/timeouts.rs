@@ -94,7 +94,7 @@ impl Swim {
             // fill a gap that this peer has left in its view.
             let interval = self.config.sync_interval / if self.view.live() == 1 { 2 } else { 1 };
             self.timers.next_sync = now + interval.mul_f64(0.75 + self.draws.fraction() / 2.0);
-            if self.surge.is_on(now) { self.sync_in_surge(now) } else { self.sync_with_any(now) }
+            self.sync(now);
         } else if buggify!(sites::SYNC_EARLY) {
             self.sync_with_any(now);
         }

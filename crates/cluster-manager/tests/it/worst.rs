@@ -287,3 +287,19 @@ fn returning_nodes_convict_nobody_even_if_one_of_them_lies() {
         assert_eq!(cluster_testkit::returns::run_world(seed), [""; 0], "seed {seed}");
     }
 }
+
+/// The first sixteen link to each other, and their seed gossips none of the later joins.
+#[test]
+fn the_first_newcomers_of_a_surge_learn_of_the_rest_before_those_dial_anybody() {
+    for seed in 1..=5 {
+        let mut world = EngineWorld::new(WorldConfig { swim: SwimConfig::lan(), links: LinkModel::lan() }, seed);
+        world.start(0, &[]);
+        for i in 1..64 {
+            world.start(i, &[0]);
+            world.run_for(ms(3));
+        }
+        // A newcomer dials no earlier than a second after its join.
+        world.run_for(ms(800));
+        assert_eq!(world.count("joined"), 64 * 63, "seed {seed}");
+    }
+}

@@ -12,6 +12,9 @@ use cluster_types::{Claim, Incarnation, Instant, NodeId};
 const BURST: usize = 16;
 const BURST_WITHIN: Duration = Duration::from_secs(3);
 
+/// A seed gossips no join of a surge but the first few. A newcomer that has heard of this many may be missing the rest.
+const NEAR_BURST: usize = BURST * 3 / 4;
+
 /// After this long without a join, the next one is gossiped again.
 const LULL: Duration = Duration::from_secs(2);
 
@@ -59,6 +62,11 @@ impl Surge {
         now < self.until
     }
 
+    /// Whether the seed may be in a surge, whether or not this node is.
+    fn may_be_on(&self, now: Instant) -> bool {
+        self.is_on(now) || self.gossiped.iter().filter(|(at, ..)| now < *at + BURST_WITHIN).count() >= NEAR_BURST
+    }
+
     /// Whether many more members are probably still to come.
     pub(crate) fn is_growing(&self, now: Instant) -> bool {
         self.is_on(now) && self.steady < STEADY_COMPARISONS
@@ -101,7 +109,7 @@ impl Surge {
     /// The seed, while it may be asked for its list again.
     pub(crate) fn listing_seed(&self, now: Instant, members: usize) -> Option<&NodeId> {
         let (seed, joined_at) = self.seed.as_ref()?;
-        (self.is_on(now) && now < *joined_at + RELIST_WITHIN && members <= RELIST_MEMBERS_MAX).then_some(seed)
+        (self.may_be_on(now) && now < *joined_at + RELIST_WITHIN && members <= RELIST_MEMBERS_MAX).then_some(seed)
     }
 
     /// True every other time: the seed is not always the member that knows most.

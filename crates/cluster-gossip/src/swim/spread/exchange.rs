@@ -21,13 +21,22 @@ impl Swim {
         self.ask_for_list(via, Purpose::Join);
     }
 
-    /// The next comparison in a surge. A seed's list is the cheapest one, because its members are shown without proof.
-    pub(crate) fn sync_in_surge(&mut self, now: Instant) {
+    /// The comparison that is due. While many join, a seed's list is the cheapest, because its members are shown without
+    /// proof.
+    pub(crate) fn sync(&mut self, now: Instant) {
+        let seed = self.surge.listing_seed(now, self.view.live()).filter(|seed| self.links.has(seed)).cloned();
+        match seed {
+            _ if self.surge.is_on(now) => self.sync_in_surge(now, seed),
+            Some(seed) => self.sync_with(now, &seed),
+            None => self.sync_with_any(now),
+        }
+    }
+
+    fn sync_in_surge(&mut self, now: Instant, seed: Option<NodeId>) {
         self.timers.sync_soon(now, &mut self.draws);
         if self.listeners().is_empty() || !self.surge.begin_comparison(now) {
             return;
         }
-        let seed = self.surge.listing_seed(now, self.view.live()).filter(|seed| self.links.has(seed)).cloned();
         let hides_any = self.strangers.hides_any();
         match seed.filter(|_| (hides_any || self.surge.is_growing(now)) && self.surge.take_seeds_turn()) {
             Some(seed) if hides_any => self.ask_for_list(&seed, Purpose::Relist),
