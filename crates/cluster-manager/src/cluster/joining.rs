@@ -21,7 +21,8 @@ const LOOK_MAX: Duration = Duration::from_millis(100);
 impl Cluster {
     /// Waits until this node [is ready](crate::Health::is_ready) and knows the members of its cluster, or that it is the
     /// first. There is no timeout; meanwhile, [`health`](Self::health) says what is missing. Problems in
-    /// [slots](Self::problem_slot) do not count, because their owner may need the cluster to solve them.
+    /// [slots](Self::problem_slot) do not count, because their owner may need the cluster to solve them. Nor do shards
+    /// that have yet to be loaded.
     ///
     /// # Errors
     /// The node's name is taken, or it is shutting down.
@@ -33,6 +34,7 @@ impl Cluster {
         loop {
             let mut health = self.health().await;
             health.reported_severity = Severity::Warning;
+            health.shard_stats.clear();
             if let Some(holder) = *self.0.name_lost.borrow() {
                 return Err(JoinError::NameTaken { holder });
             }
@@ -76,7 +78,7 @@ impl Cluster {
     /// [`ready`](Self::ready).
     ///
     /// # Errors
-    /// Only that the node is shutting down.
+    /// Only that the node is shutting down. A node that has lost its name says the same.
     ///
     /// # Cancel safety
     /// Safe; the join continues.

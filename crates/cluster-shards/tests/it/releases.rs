@@ -125,3 +125,15 @@ fn a_member_that_cannot_load_leaves_its_share_to_those_that_start_later() {
         bank.ask(shard, Order::Read, S).unwrap();
     }
 }
+
+/// A program may open its store only once it has joined.
+#[test]
+fn the_wait_for_the_join_does_not_wait_for_a_load() {
+    let mut bank = Bank::new(64, 10 * MS, 8).open(3);
+    bank.books().broken = [6].into();
+    bank.start(6);
+    bank.world.run_for(S);
+    let cluster = bank.world.cluster(6).clone();
+    bank.world.block_on(async { tokio::time::timeout(S, cluster.ready()).await }).expect("it returns").unwrap();
+    assert!(!bank.health(6).is_ready());
+}
