@@ -64,8 +64,6 @@ impl Committer {
 
     pub(super) async fn run(self: Arc<Self>) {
         loop {
-            // Requests that have arrived already join the batch.
-            tokio::task::yield_now().await;
             let (shards, commits) = self.next_batch();
             if commits.is_empty() {
                 self.wake.notified().await;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster_manager::pool::in_words;
 use deadpool_postgres::tokio_postgres::types::{FromSql, ToSql, Type};
 use deadpool_postgres::tokio_postgres::{self, CancelToken, Row};
-use deadpool_postgres::{Manager, Object, Pool, PoolError};
+use deadpool_postgres::{Manager, Object, Pool, PoolError, QueueMode};
 use tokio::time::timeout;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -27,6 +27,8 @@ const CANCEL_TIMEOUT: Duration = Duration::from_millis(500);
 
 struct Postgres {
     pool: Pool,
+    /// Begins each error.
+    name: String,
     tls: MakeRustlsConnect,
     /// The statements of dropped calls. The server does not notice a closed connection while one waits for a standby.
     abandoned: Mutex<Vec<CancelToken>>,
@@ -84,15 +86,18 @@ impl<'a> Arguments<'a> {
 pub(super) async fn connect(url: &str) -> io::Result<Arc<dyn Store>> {
     let url = Url::parse(url).map_err(|why| io::Error::other(format!("the URL of PostgreSQL is wrong: {why}")))?;
     let tls = MakeRustlsConnect::new(url.tls().map_err(io::Error::other)?);
-    let pool = Pool::builder(Manager::new(url.config.clone(), tls.clone())).max_size(CONNECTIONS).build();
-    let store = Postgres { pool: pool.map_err(io::Error::other)?, tls, abandoned: Mutex::default() };
+    let manager = Manager::new(url.config.clone(), tls.clone());
+    // The server process that was used last is still in the processor's caches.
+    let pool = Pool::builder(manager).max_size(CONNECTIONS).queue_mode(QueueMode::Lifo).build();
+    let name = format!("PostgreSQL at {}", url.server());
+    let store = Postgres { pool: pool.map_err(io::Error::other)?, name, tls, abandoned: Mutex::default() };
     let problem = match timeout(CONNECT_TIMEOUT, store.create_tables()).await {
         Ok(Ok(())) => return Ok(Arc::new(store)),
         Ok(Err(error)) => error.to_string(),
         Err(_elapsed) => format!("no answer within {CONNECT_TIMEOUT:?}"),
     };
     let advice = if problem.contains("TLS") { "; see sslrootcert and sslmode in the URL" } else { "" };
-    Err(io::Error::other(format!("PostgreSQL at {}: {problem}{advice}", url.server())))
+    Err(io::Error::other(format!("{}: {problem}{advice}", store.name)))
 }
 
 /// Without the server's details, which can hold the values of a row.
@@ -174,20 +179,18 @@ impl Postgres {
     }
 
     async fn create_tables(&self) -> io::Result<()> {
-        self.connection().await?.batch_execute(include_str!("postgres/schema.sql")).await.map_err(describe)?;
-        let row = self.query_one("SELECT version FROM durable_format", Arguments::default()).await?;
+        let connection = self.connection().await?;
+        connection.batch_execute(include_str!("postgres/schema.sql")).await.map_err(describe)?;
+        let row = connection.query_typed_one("SELECT version FROM durable_format", &[]).await.map_err(describe)?;
         check_format(column(&row, "version")?)
     }
 
     async fn query(&self, statement: &str, arguments: Arguments<'_>) -> io::Result<Vec<Row>> {
         let typed = Vec::from_iter(arguments.0.iter().map(|(value, kind)| (&**value as _, kind.clone())));
         let mut in_use = InUse { store: self, connection: None };
-        let rows = in_use
-            .connection
-            .insert(self.connection().await?)
-            .query_typed(statement, &typed)
-            .await
-            .map_err(describe)?;
+        let named = |error| io::Error::other(format!("{}: {error}", self.name));
+        let connection = in_use.connection.insert(self.connection().await.map_err(named)?);
+        let rows = connection.query_typed(statement, &typed).await.map_err(describe).map_err(named)?;
         drop(in_use.connection.take());
         Ok(rows)
     }

@@ -42,6 +42,11 @@ async fn postgres_is_created_once_conforms_outlasts_a_crash_and_refuses_a_newer_
     assert_eq!(store.fence(group, 0, 8).await.unwrap().token, 7);
     server.sql("UPDATE durable_format SET version = 2").await.unwrap();
     assert!(refusal(&url).await.contains("format 2"));
+    let named = format!("PostgreSQL at {}: ", server.host().display());
+    drop(server);
+    until(async || store.fence(group, 0, 9).await.is_err()).await;
+    let outage = store.fence(group, 0, 9).await.unwrap_err().to_string();
+    assert!(outage.starts_with(&named), "{outage}");
 }
 
 #[tokio::test]
