@@ -195,9 +195,7 @@ impl Miss {
 impl From<ShardError> for Miss {
     fn from(error: ShardError) -> Self {
         match error {
-            ShardError::Unavailable { shard, reason, .. } => {
-                Self::NotApplied(format!("shard {shard} is not served: {reason}"))
-            }
+            ShardError::Unavailable { reason, .. } => Self::NotApplied(format!("the key has no owner: {reason}")),
             _ if error.is_overloaded() => Self::Final(DurableError::Overloaded(in_words(&error))),
             _ if error.fate() == Fate::NotSent => Self::Final(error.into()),
             _ => Self::MaybeApplied(in_words(&error)),

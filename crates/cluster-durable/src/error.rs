@@ -1,12 +1,14 @@
 //! Why a group cannot be served, or a request was not answered.
 
-use std::io;
+use std::{fmt, io};
 
 use cluster_manager::Fate;
+use cluster_manager::pool::in_words;
 use cluster_shards::ShardError;
 
 /// An error of [`Durable`](crate::Durable). [`fate`](Self::fate) says whether a request may have been applied.
-#[derive(Debug, thiserror::Error)]
+/// `Debug` prints it in words with its causes, so `main` can return it.
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum DurableError {
     /// The key, the id, the request or a setting is past a limit, or cannot be encoded.
@@ -36,6 +38,12 @@ pub enum DurableError {
     /// The group cannot be used, or this node has stopped.
     #[error(transparent)]
     Shards(#[from] ShardError),
+}
+
+impl fmt::Debug for DurableError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&in_words(self))
+    }
 }
 
 impl DurableError {

@@ -46,3 +46,9 @@ async fn a_wrong_url_is_refused_with_its_cause_and_without_its_password() {
         assert!(words.contains(cause) && !words.contains("secret"), "{url}: {words}");
     }
 }
+
+#[tokio::test]
+async fn an_error_that_main_returns_is_printed_in_words() {
+    let error = store::connect("mysql://localhost/d").await.err().unwrap();
+    assert!(format!("{error:?}").starts_with("the store cannot be used: its URL must be"), "{error:?}");
+}

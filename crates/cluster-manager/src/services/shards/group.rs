@@ -119,8 +119,12 @@ fn group(name: String, all: &[(NodeId, Announcement)], drained: &[NodeId]) -> Op
                 .with(format!("no member takes shards of the group {name:?}: let one serve it with a weight above 0")),
         )
     } else {
+        // A member that knows the cause is quoted below.
+        let is_explained = all.iter().any(|(_, said)| said.problem.is_some());
+        let advice = if is_explained { "" } else { ": if that lasts, see the health of its members and of the voters" };
         (unowned > 0).then(|| {
-            Kind::SHARDS_UNOWNED.with(format!("{unowned} of {count} shards of the group {name:?} have no owner: if that lasts, see the health of its members and of the voters"))
+            Kind::SHARDS_UNOWNED
+                .with(format!("{unowned} of {count} shards of the group {name:?} have no owner{advice}"))
         })
     };
     // The member that serves least is more likely the cause than those that stand in for it.
