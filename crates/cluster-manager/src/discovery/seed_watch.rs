@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_pool::{ConnectError, DialError, Hello};
-use cluster_types::Instant;
+use cluster_types::{Instant, NodeId};
 use futures_util::future::join_all;
 
 use super::context::SearchContext;
 use crate::driver::{Command, Whereabouts};
 use crate::join::Seed;
 
-/// The first pause after a new seed, and the one that it doubles to. With the jitter, a lookup and a handshake, a
+/// The first pause after a change, and the one that it doubles to. With the jitter, a lookup and a handshake, a
 /// change is found within 30 s.
 const PAUSE_FIRST: Duration = Duration::from_millis(250);
 const PAUSE: Duration = Duration::from_secs(12);
@@ -59,7 +59,7 @@ impl SeedWatch {
             let has_seeds = !self.seeds().is_empty();
             tokio::select! {
                 biased;
-                () = self.told.seeds.grown() => pause = PAUSE_FIRST,
+                () = self.told.seeds.changed() => pause = PAUSE_FIRST,
                 () = tokio::time::sleep(pause.mul_f64(0.75 + draws.fraction() / 2.0)), if has_seeds => {
                     self.look(pause < PAUSE).await;
                     pause = (pause * 2).min(PAUSE);
@@ -81,7 +81,9 @@ impl SeedWatch {
     }
 
     async fn look(&mut self, is_early: bool) {
-        let unknown = self.context.unknown(&self.context.places(self.seeds()).await.places);
+        let addresses = self.context.places(self.seeds()).await.places;
+        self.told.seeds.set_only_member(self.only_member_at(&addresses));
+        let unknown = self.context.unknown(&addresses);
         let due = self.pick(&unknown, if is_early && unknown.len() > MANY { 1 } else { AT_ONCE });
         let Some(pool) = self.context.pool.upgrade() else { return };
         let answers = join_all(due.iter().map(|addr| pool.who_answers(*addr))).await;
@@ -96,6 +98,18 @@ impl SeedWatch {
             tracing::info!(?found, "a seed leads to a node that is not a member: joining through it");
             self.context.send(Command::Discovered { seeds: found.into_iter().collect() }).await;
         }
+    }
+
+    /// `None` in a larger cluster too: one of so many members looks soon anyway, and all at once would swamp the seed.
+    fn only_member_at(&self, addresses: &BTreeSet<SocketAddr>) -> Option<NodeId> {
+        let members = self.context.registry.snapshot();
+        let live = || members.iter().filter(|member| member.state().is_live());
+        if live().nth(ASKERS as usize).is_some() {
+            return None;
+        }
+        let mut seeds = live().filter(|member| addresses.contains(&member.claim.addr));
+        let first = seeds.next()?.node();
+        (seeds.next().is_none() && *first != self.context.own.node).then(|| first.clone())
     }
 
     fn pick(&mut self, unknown: &BTreeSet<SocketAddr>, at_once: usize) -> Vec<SocketAddr> {

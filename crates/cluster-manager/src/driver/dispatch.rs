@@ -78,6 +78,9 @@ impl Driver {
                     let claim = statement.claim();
                     self.pool.set_second_address(&claim.node, claim.facts.also_at());
                     self.close_links_of_former_life(claim);
+                    if claim.state == State::Left {
+                        self.whereabouts.seeds.note_leave(&claim.node);
+                    }
                     self.registry.apply(now, statement).iter().for_each(log);
                 }
                 Output::Event(kind) => self.note(now, kind),
@@ -106,8 +109,7 @@ impl Driver {
                 Output::NameLost { addr } => {
                     // Callers that wait for a join learn that there will be none.
                     self.joining.clear();
-                    // There may be no receiver; the core no longer refutes anything either way. The first address
-                    // stays.
+                    // There may be no receiver; the core no longer refutes anything either way.
                     self.name_lost.send_if_modified(|lost| lost.replace(addr).is_none());
                     for link in self.links.values() {
                         link.close(CloseCode::DONE);

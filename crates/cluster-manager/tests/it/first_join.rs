@@ -169,3 +169,20 @@ fn a_name_is_used_however_late_the_answer_comes() {
         assert!(world.run_until(limit, |world| world.state(1, 0).is_some()).is_some(), "{late_ms} ms");
     }
 }
+
+/// It knows nobody, and nobody dials a member that has left.
+#[test]
+fn the_only_seed_is_found_soon_after_a_clean_restart() {
+    for seed in 1..=5 {
+        let mut world = StackWorld::new(StackConfig::default(), seed);
+        world.start_cluster(3);
+        world.run_for(60 * S);
+        world.leave(0);
+        world.run_for(S);
+        world.crash(0);
+        world.wipe(0);
+        world.start(0, &[]);
+        let found = world.run_until(30 * S, |world| world.cluster(0).live_members().len() == 3);
+        assert!(found.is_some_and(|after| after <= 2 * S), "seed {seed}: {found:?}");
+    }
+}

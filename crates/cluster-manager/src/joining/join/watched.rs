@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use cluster_types::Instant;
+use cluster_types::{Instant, NodeId};
 use tokio::sync::Notify;
 
 use super::{SEEDS_MAX, Seed};
@@ -20,7 +20,9 @@ pub(crate) struct Watched {
     seeds: Mutex<BTreeSet<Seed>>,
     /// The addresses that a join is trying, and until when at most. Locked likewise.
     tried: Mutex<BTreeMap<SocketAddr, Instant>>,
-    grown: Notify,
+    /// The one member that the seeds lead to. If it leaves and starts again, it may know nobody.
+    only_member: Mutex<Option<NodeId>>,
+    changed: Notify,
 }
 
 impl Watched {
@@ -57,7 +59,7 @@ impl Watched {
         let has_grown = seeds.len() > before;
         drop(seeds);
         if has_grown {
-            self.grown.notify_one();
+            self.changed.notify_one();
         }
     }
 
@@ -69,8 +71,18 @@ impl Watched {
         self.seeds().iter().cloned().collect()
     }
 
-    /// Waits until there is a new seed.
-    pub(crate) async fn grown(&self) {
-        self.grown.notified().await;
+    pub(crate) fn set_only_member(&self, node: Option<NodeId>) {
+        *self.only_member.lock().unwrap_or_else(PoisonError::into_inner) = node;
+    }
+
+    pub(crate) fn note_leave(&self, node: &NodeId) {
+        if self.only_member.lock().unwrap_or_else(PoisonError::into_inner).take_if(|only| only == node).is_some() {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Waits until there is a new seed, or the only member behind the seeds has left.
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
     }
 }
