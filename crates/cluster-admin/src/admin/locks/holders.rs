@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use cluster_manager::Term;
+use subtle::ConstantTimeEq as _;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -184,7 +185,8 @@ impl State {
     fn find(&self, client: Credentials<'_>) -> Option<&Holder> {
         let holder = self.by_name.get(client.name)?;
         let is_same_term = client.token.is_none_or(|token| token == holder.term.token());
-        (holder.secret == client.secret && is_same_term && holder.term.is_valid()).then_some(holder)
+        let is_same_secret = bool::from(holder.secret.as_bytes().ct_eq(client.secret.as_bytes()));
+        (is_same_secret && is_same_term && holder.term.is_valid()).then_some(holder)
     }
 }
 
