@@ -55,6 +55,16 @@ groups:
           description: Requests that were answered are undone, and repeats of them are applied again.
           action: Find the restore or the fail-over of the database, and check its data against your callers' records.
 
+      - alert: ClusterDurableRequestsFailing
+        # Fires when requests to durable state keep failing in their handler, or on a state that cannot be read.
+        expr: sum by (job, group) (increase(cluster_durable_requests_failed_total[5m])) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.job }}: requests to {{ $labels.group }} fail"
+          description: Their callers get errors, and the stored state is untouched.
+          action: "`cluster doctor` names the key and the error. Correct the program."
+
       - alert: ClusterStoredMessagesStuck
         # Fires when messages or timers of durable state keep failing, or are over a minute late.
         expr: |

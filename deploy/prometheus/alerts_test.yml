@@ -210,18 +210,21 @@ tests:
           - { labels: 'ALERTS{alertname="ClusterVotersWithoutMajority",alertstate="firing",job="db",severity="page"}', value: 1 }
       - { expr: ALERTS, eval_time: 40m, exp_samples: *without_majority }
 
-  - name: a store goes back, and messages fail once, fail for ever or are late
+  - name: a store goes back, and requests or messages fail once, fail for ever or are late
     interval: 1m
     input_series:
       - { series: 'cluster_live{job="db",node="a"}', values: 1x20 }
       - { series: 'cluster_durable_store_regressions_total{job="db",node="a",group="restored"}', values: 0x4 3x15 }
       - { series: 'cluster_durable_messages_failed_total{job="db",node="a",group="once"}', values: 0x17 1x2 }
       - { series: 'cluster_durable_messages_failed_total{job="db",node="a",group="always"}', values: 0+1x20 }
+      - { series: 'cluster_durable_requests_failed_total{job="db",node="a",group="once"}', values: 0x17 1x2 }
+      - { series: 'cluster_durable_requests_failed_total{job="db",node="a",group="always"}', values: 0+1x20 }
       - { series: 'cluster_durable_message_lag_seconds{job="db",node="a",group="late"}', values: 0+30x20 }
     promql_expr_test:
       - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
+          - { labels: '{alertname="ClusterDurableRequestsFailing",group="always"}', value: 1 }
           - { labels: '{alertname="ClusterStoreWentBack",group="restored"}', value: 1 }
           - { labels: '{alertname="ClusterStoredMessagesStuck",group="always"}', value: 1 }
           - { labels: '{alertname="ClusterStoredMessagesStuck",group="late"}', value: 1 }

@@ -79,10 +79,18 @@ pub(crate) async fn lifelines(admin: SocketAddr) -> Result<u64, Failure> {
 /// Succeeds if the node is ready or, with `--live`, if it is live.
 pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failure> {
     #[derive(Deserialize)]
+    struct Problem {
+        kind: String,
+        text: String,
+    }
+    #[derive(Deserialize)]
     struct Answered {
         live: bool,
         ready: bool,
         problems: Vec<String>,
+        /// Empty before 0.5.0, and at an address that hides the problems.
+        #[serde(default)]
+        diagnosis: Vec<Problem>,
         others: usize,
         lost: usize,
         #[serde(default)]
@@ -103,7 +111,11 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
         };
         let members = if response.others == 1 { "member" } else { "members" };
         let mut text = format!("{state}: {} other live {members}, {} failed\n", response.others, response.lost);
-        response.problems.iter().for_each(|problem| text += &format!("  {}\n", plain(problem)));
+        for problem in &response.problems {
+            let diagnosed = response.diagnosis.iter().find(|diagnosed| diagnosed.text == *problem);
+            let kind = diagnosed.map(|diagnosed| format!(" [{}]", plain(&diagnosed.kind))).unwrap_or_default();
+            text += &format!("  {}{kind}\n", plain(problem));
+        }
         if response.drained {
             text += "it is drained of its shards, until `cluster undrain`\n";
         }

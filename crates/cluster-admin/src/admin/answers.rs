@@ -177,7 +177,9 @@ pub(super) async fn readyz(State(cluster): State<Cluster>, visitor: Option<Exten
 fn health_response(cluster: &Cluster, healthy: bool, health: &Health, is_known: bool) -> Response {
     let mut problems = health.problems();
     if !is_known {
-        problems.fill("not shown at this address: run `cluster health`".to_owned());
+        for (number, problem) in (1..).zip(&mut problems) {
+            *problem = format!("problem {number} is not shown at this address: run `cluster health`");
+        }
     }
     let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let answer = HealthReport {

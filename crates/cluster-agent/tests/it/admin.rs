@@ -143,6 +143,7 @@ fn an_isolated_agent_is_not_ready_and_says_why() {
     let health = cluster(&["health", "--admin", &admin]);
     assert_eq!(health.status.code(), Some(1));
     assert!(text(&health.stdout).contains("this node is isolated"), "{}", text(&health.stdout));
+    assert!(text(&health.stdout).contains(" [isolated]\n"), "{}", text(&health.stdout));
     assert!(cluster(&["health", "--live", "--admin", &admin]).status.success());
 }
 
