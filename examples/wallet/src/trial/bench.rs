@@ -32,7 +32,7 @@ pub(crate) struct Options {
     /// What to measure
     #[arg(default_values = ["writes", "kill", "http", "size"])]
     parts: Vec<Part>,
-    /// The programs `restate-server` and that of bench/restate, to compare with
+    /// The programs `restate-server` and that of bench/restate, to compare with. This needs a network namespace
     #[arg(long, num_args = 2, value_names = ["SERVER", "SERVICE"])]
     restate: Vec<PathBuf>,
 }
@@ -56,6 +56,9 @@ struct Rig {
 }
 
 pub(super) async fn run(options: Options) -> Result<(), Failure> {
+    if !options.restate.is_empty() {
+        Restate::check_isolation()?;
+    }
     for part in options.parts {
         match part {
             Part::Writes => writes().await?,
