@@ -1,6 +1,7 @@
 //! PostgreSQL. Each call is one unnamed statement in one round trip, so it also passes a pooler in transaction mode.
 //! The statements' bodies are in `postgres/schema.sql`.
 
+mod connector;
 mod url;
 
 use std::io;
@@ -10,12 +11,13 @@ use std::time::Duration;
 use cluster_manager::pool::in_words;
 use deadpool_postgres::tokio_postgres::types::{FromSql, ToSql, Type};
 use deadpool_postgres::tokio_postgres::{self, CancelToken, Row};
-use deadpool_postgres::{Manager, Object, Pool, PoolError, QueueMode};
+use deadpool_postgres::{Manager, ManagerConfig, Object, Pool, PoolError, QueueMode};
 use tokio::time::timeout;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{Bytes, Commit, Group, Head, Lookup, Message, Position, Store, async_trait, check_format};
 use crate::lock;
+use connector::Connector;
 use url::Url;
 
 /// One each for commits, reads, messages and expiry.
@@ -86,10 +88,10 @@ impl<'a> Arguments<'a> {
 pub(super) async fn connect(url: &str) -> io::Result<Arc<dyn Store>> {
     let url = Url::parse(url).map_err(|why| io::Error::other(format!("the URL of PostgreSQL is wrong: {why}")))?;
     let tls = MakeRustlsConnect::new(url.tls().map_err(io::Error::other)?);
-    let manager = Manager::new(url.config.clone(), tls.clone());
+    let manager = Manager::from_connect(url.config.clone(), Connector(tls.clone()), ManagerConfig::default());
     // The server process that was used last is still in the processor's caches.
     let pool = Pool::builder(manager).max_size(CONNECTIONS).queue_mode(QueueMode::Lifo).build();
-    let name = format!("PostgreSQL at {}", url.server());
+    let name = format!("PostgreSQL at {}", url.servers());
     let store = Postgres { pool: pool.map_err(io::Error::other)?, name, tls, abandoned: Mutex::default() };
     let problem = match timeout(CONNECT_TIMEOUT, store.create_tables()).await {
         Ok(Ok(())) => return Ok(Arc::new(store)),

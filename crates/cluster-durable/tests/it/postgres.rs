@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::sync::Arc;
 
 use cluster_durable::store::{self, Commit, Head, Message, Position, check_conformance};
-use futures_util::future::try_join_all;
+use futures_util::future::{select_ok, try_join_all};
 use outside_tools::openssl::Openssl;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
@@ -95,6 +95,7 @@ async fn tls_checks_the_authority_and_the_name_and_never_falls_back() {
     server.options.push("--ssl=on".into());
     server.restart().await.unwrap();
     store::connect(&url("se%40cret", "localhost", "ca.crt")).await.unwrap().open("g", 1, 0).await.unwrap();
+    store::connect(&(url("se%40cret", "localhost", "ca.crt") + "&hostaddr=127.0.0.1")).await.unwrap();
     for (url, cause) in [
         (url("se%40cret", "localhost", "other.crt"), "UnknownIssuer"),
         (url("se%40cret", "127.0.0.1", "ca.crt"), "not valid for name"),
@@ -188,4 +189,38 @@ async fn a_process_that_stops_in_mid_commit_holds_no_lock() {
         ended = stopped => panic!("the commit has ended: {ended:?}"),
         found = fenced => assert_eq!(found.unwrap(), head),
     }
+}
+
+/// PostgreSQL then only warns, and reports success.
+#[tokio::test]
+async fn a_commit_fails_if_its_wait_for_the_standby_is_cut_short() {
+    skip_without!(POSTGRES);
+    let mut server = Postgres::new().await.unwrap();
+    let group = store::connect(&server.url()).await.unwrap().open("g", 1, 0).await.unwrap();
+    server.options.extend(["--synchronous_standby_names=absent".into(), "--client_min_messages=error".into()]);
+    server.restart().await.unwrap();
+    let mut commit = Commit::default();
+    commit.head.sequence = 1;
+    let commits = [Arc::new(commit)];
+
+    let store = store::connect(&server.url()).await.unwrap();
+    let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    let (cancelled, ()) =
+        tokio::join!(store.commit(group, &commits), until(async || server.sql(cancel).await.unwrap() == "t"));
+    assert!(cancelled.is_err(), "{cancelled:?}");
+
+    let impatient = store::connect(&format!("{}&options=--statement_timeout%3D2000", server.url())).await.unwrap();
+    let repeated = impatient.commit(group, &commits).await;
+    assert!(repeated.is_err(), "{repeated:?}");
+}
+
+#[tokio::test]
+async fn a_first_host_that_hangs_does_not_hide_the_second() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let _hung = UnixListener::bind(dir.path().join(SOCKET)).unwrap();
+    let url = format!("postgres://postgres@/postgres?host={}&host={}", dir.path().display(), server.host().display());
+    // Each attempt has an even chance.
+    select_ok((0..32).map(|_| Box::pin(store::connect(&url)))).await.unwrap();
 }

@@ -39,10 +39,11 @@ CREATE TABLE durable_messages (
 ) WITH (autovacuum_vacuum_scale_factor = 0.02, vacuum_truncate = false);
 
 -- Settings last for one transaction, since a pooler may share the session. Plans are kept, and those that were made
--- while the tables were empty must still use the indexes.
+-- while the tables were empty must still use the indexes. The client needs the warning that a standby may lack a commit.
 CREATE FUNCTION durable_begin() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
     PERFORM set_config('lock_timeout', '2s', true), set_config('plan_cache_mode', 'force_generic_plan', true),
-        set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true);
+        set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true),
+        set_config('client_min_messages', 'warning', true);
     IF current_setting('synchronous_commit') = 'off' THEN SET LOCAL synchronous_commit = on; END IF;
 END $$;
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use deadpool_postgres::tokio_postgres::Config;
-use deadpool_postgres::tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
+use deadpool_postgres::tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, TargetSessionAttrs};
 use percent_encoding::percent_decode_str;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -58,21 +58,30 @@ impl Url {
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(Duration::from_secs(2));
         }
+        // That timeout covers only TCP, so a first host that hangs afterwards would hide the others for ever.
+        if !query.contains("load_balance_hosts=") {
+            config.load_balance_hosts(LoadBalanceHosts::Random);
+        }
+        // A NAT would forget the connections that only a burst needs.
+        if !query.contains("keepalives_idle=") {
+            config.keepalives_idle(Duration::from_secs(30));
+        }
         if config.get_application_name().is_none() {
             config.application_name("cluster-durable");
         }
         Ok(Self { config, authorities: authorities.filter(|path| path != "system") })
     }
 
-    /// The first host, for errors.
-    pub(super) fn server(&self) -> String {
-        let port = self.config.get_ports().first().unwrap_or(&5432);
-        match self.config.get_hosts().first() {
-            Some(Host::Tcp(name)) => format!("{name}:{port}"),
+    /// The hosts, for errors.
+    pub(super) fn servers(&self) -> String {
+        let ports = self.config.get_ports();
+        let name = |(index, host): (usize, &Host)| match host {
+            Host::Tcp(name) => format!("{name}:{}", ports.get(index).or(ports.first()).unwrap_or(&5432)),
             #[cfg(unix)]
-            Some(Host::Unix(dir)) => dir.display().to_string(),
-            None => "no named host".into(),
-        }
+            Host::Unix(dir) => dir.display().to_string(),
+        };
+        let names = Vec::from_iter(self.config.get_hosts().iter().enumerate().map(name));
+        if names.is_empty() { "no named host".into() } else { names.join(", ") }
     }
 
     pub(super) fn tls(&self) -> Result<ClientConfig, String> {
@@ -90,7 +99,10 @@ impl Url {
         }
         let builder = ClientConfig::builder_with_provider(cluster_manager::pool::identity::default_provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-        Ok(builder.with_root_certificates(roots).with_no_client_auth())
+        let mut tls = builder.with_root_certificates(roots).with_no_client_auth();
+        // `sslnegotiation=direct` requires it.
+        tls.alpn_protocols = vec![b"postgresql".to_vec()];
+        Ok(tls)
     }
 }
 
@@ -121,6 +133,11 @@ mod tests {
         ] {
             assert_eq!(Url::parse(&format!("postgres://u:p@{rest}")).unwrap().config.get_ssl_mode(), mode, "{rest}");
         }
+    }
+
+    #[test]
+    fn errors_name_every_host() {
+        assert_eq!(Url::parse("postgres://u:p@a,b:6432/d").unwrap().servers(), "a:5432, b:6432");
     }
 
     #[test]

@@ -1,0 +1,44 @@
+//! Opens connections that never report a commit as done before the synchronous standbys have it.
+//!
+//! If `statement_timeout` or an operator cancels the wait for a standby, PostgreSQL only warns, and then reports success.
+//! The connection ends at that warning, so the call fails and is repeated.
+
+use std::future::poll_fn;
+
+use cluster_manager::pool::in_words;
+use deadpool_postgres::Connect;
+use deadpool_postgres::tokio_postgres::{AsyncMessage, Client, Config, Connection, Error, Socket};
+use futures_util::future::BoxFuture;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::JoinHandle;
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+/// The warning has no code of its own, and its text is translated.
+const STANDBY_WAIT: &str = "SyncRepWaitForLSN";
+
+pub(super) struct Connector(pub(super) MakeRustlsConnect);
+
+impl Connect for Connector {
+    #[expect(clippy::disallowed_methods, reason = "the pool aborts the task when it drops the connection")]
+    fn connect(&self, config: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), Error>> {
+        let config = config.clone();
+        Box::pin(async move {
+            let (client, connection) = config.connect(self.0.clone()).await?;
+            Ok((client, tokio::spawn(drive(connection))))
+        })
+    }
+}
+
+async fn drive(mut connection: Connection<Socket, impl AsyncRead + AsyncWrite + Unpin>) {
+    while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
+        let problem = match message {
+            Ok(AsyncMessage::Notice(notice)) if notice.routine() == Some(STANDBY_WAIT) => {
+                "a commit's wait for the synchronous standby was cancelled: see the standby".to_owned()
+            }
+            Ok(_) => continue,
+            Err(error) => in_words(&error),
+        };
+        tracing::warn!(problem, "a connection to PostgreSQL has ended");
+        return;
+    }
+}
