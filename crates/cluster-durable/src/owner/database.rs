@@ -82,6 +82,8 @@ impl Database {
         if i64::try_from(token).is_err() {
             return Err(format!("the token {token} is too large for a store: the voters were given too high a floor"));
         }
+        // The wrong database may be that of another cluster, whose owners the fence would stop.
+        self.origin.check()?;
         let found = self.call("record the new owner", self.store.fence(self.group, shard, token)).await?;
         if found.token >= token {
             return Err(format!(

@@ -112,6 +112,10 @@ impl<E: Entity> Handler<E> {
         if outcome.is_err() && !Bug::KeepsFailedChanges.is(self.bug) {
             return outcome;
         }
+        if let Ok(reply) = &outcome {
+            // Otherwise no repeat could ever tell its caller that it was applied.
+            format::decode::<E::Reply>("the reply", reply).map_err(failed)?;
+        }
         let sent = self.letters(turn.outbox).map_err(failed)?;
         if turn.is_deleted {
             effects.state = input.record.is_some().then_some((turn.key, None));

@@ -22,8 +22,8 @@ impl Origin {
         self.host.announce_store([&[has_served.into()][..], &self.origin.to_be_bytes()].concat());
     }
 
-    /// Call it before a shard is served. A store that is in use wins over one that is not, and then the older one.
-    pub(super) fn claim(&self) -> Result<(), String> {
+    /// A store that is in use wins over one that is not, and then the older one.
+    pub(super) fn check(&self) -> Result<(), String> {
         let has_served = self.has_served.load(Ordering::Relaxed);
         for entry in self.host.stores() {
             let Some([flag, origin @ ..]) = entry.value.first_chunk::<9>() else { continue };
@@ -35,6 +35,12 @@ impl Origin {
                 ));
             }
         }
+        Ok(())
+    }
+
+    /// Call it before a shard is served.
+    pub(super) fn claim(&self) -> Result<(), String> {
+        self.check()?;
         if !self.has_served.swap(true, Ordering::Relaxed) {
             self.publish(true);
         }

@@ -7,6 +7,7 @@ use cluster_durable::{Durable, DurableError, Entity, Turn};
 use cluster_manager::pool::in_words;
 use cluster_manager::{Channel, Fate, HandlerError};
 use cluster_testkit::{SimStore, StoreFault};
+use serde::{Deserialize, Serialize};
 
 use crate::fleet::{Fleet, LATENCY, S, SHARDS, Step, Texts, append};
 
@@ -188,5 +189,41 @@ fn a_node_with_another_database_serves_nothing_even_if_that_is_older() {
         }
         let health = fleet.health(3);
         assert!(!health.is_ready() && health.to_string().contains("another database"), "{health}");
+        let group = fleet.world.block_on(fleet.store.open("texts", SHARDS, 0)).unwrap();
+        for shard in 0..SHARDS {
+            let head = fleet.world.block_on(fleet.store.fence(group, shard, 0)).unwrap();
+            assert_eq!(head.token, 0, "the owners of that database, in another cluster, are not fenced out");
+        }
+        let announced = fleet.world.cluster(0).shard_host("texts").unwrap().stores();
+        assert!(announced.iter().any(|entry| entry.value == [&[0][..], &group.origin.to_be_bytes()].concat()));
     }
+}
+
+/// A reply that leaves out a field which it needs to be read.
+#[derive(Debug, Serialize, Deserialize)]
+struct Lossy {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    items: Vec<u8>,
+}
+
+impl Entity for Lossy {
+    const CHANNEL: Channel = Channel(100);
+    type State = String;
+    type Request = Vec<Step>;
+    type Reply = Self;
+
+    async fn handle(&self, _: &mut Turn<Self>, text: &mut String, _: Vec<Step>) -> Result<Self, HandlerError> {
+        text.push('x');
+        Ok(Self { items: Vec::new() })
+    }
+}
+
+#[test]
+fn a_reply_that_could_never_be_read_is_not_committed() {
+    let mut fleet = Fleet::new();
+    fleet.world.crash(1);
+    fleet.start_with(2, Lossy { items: Vec::new() }, SHARDS).unwrap();
+    let error = fleet.ask("k", &[]).unwrap_err();
+    assert!(matches!(&error, DurableError::Failed(words) if words.contains("missing field `items`")), "{error}");
+    assert_eq!(fleet.text("k"), "");
 }
