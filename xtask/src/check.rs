@@ -10,7 +10,7 @@ use crate::{Outcome, ci, tests, tidy};
 /// Files that tests read from outside their package, and those packages.
 const READ_BY: [(&str, &[&str]); 11] = [
     ("README.md", &["guide"]),
-    ("compat/", &["cluster-agent", "cluster-manager", "guide", "raft_kv"]),
+    ("compat/", &["cluster-agent", "cluster-manager", "guide", "raft_kv", "wallet"]),
     ("docs/guide/", &["guide"]),
     ("docs/guide/from-tonic.md", &["cluster-grpc"]),
     ("examples/services/", &["cluster-grpc"]),

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// One kind of state by key, and its rules. All three types are written as MessagePack, with the names of their fields
-/// and variants, and may take up to 1 MiB.
+/// and variants, and may take up to 1 MiB. `Some(())` and `Some(None)` come back as `None`, so use an enum for those.
 pub trait Entity: Send + Sync + Sized + 'static {
     /// The group takes this channel, for requests and streams.
     const CHANNEL: Channel;
@@ -106,5 +106,38 @@ impl<E: Entity> Turn<E> {
 impl<E: Entity> fmt::Debug for Turn<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Turn").field("key", &self.key).field("id", &self.id()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_manager::TypedRequest as _;
+
+    use super::*;
+
+    impl Entity for () {
+        const CHANNEL: Channel = Channel(10);
+        type State = ();
+        type Request = ();
+        type Reply = ();
+
+        async fn handle(&self, _: &mut Turn<Self>, (): &mut (), (): ()) -> Result<(), HandlerError> {
+            Ok(())
+        }
+    }
+
+    /// Other systems and other versions remember these.
+    #[test]
+    fn the_id_of_a_turn_and_the_name_of_the_request_type_never_change() {
+        let turn = Turn::<()> {
+            key: "k".into(),
+            group: "g".into(),
+            id: "i".into(),
+            now: SystemTime::UNIX_EPOCH,
+            outbox: Vec::new(),
+            is_deleted: false,
+        };
+        assert_eq!(turn.id(), blake3::hash(b"g\0i").to_hex()[..32]);
+        assert_eq!(crate::wire::Call::<()>::name(), "cluster-durable");
     }
 }

@@ -143,5 +143,10 @@ mod tests {
         }
         assert_eq!(given_id("ab", "c"), [&[1], &blake3::hash(b"\0\0\0\x02abc").as_bytes()[..20]].concat());
         assert_ne!(given_id("ab", "c"), given_id("a", "bc"));
+        assert_eq!(automatic_id(*b"twelve bytes", 7), "\0twelve bytes\0\0\0\0\0\0\0\x07");
+        assert_eq!(
+            hex::encode(message_id(3, 4, 5, 6)),
+            ["02", "00000003", "0000000000000004", "0000000000000005", "0006"].concat()
+        );
     }
 }

@@ -1,0 +1,51 @@
+//! What the wallet of 0.5.0 has stored still opens.
+//!
+//! It deposited 500 under the id `first`, held 200 and then 100, and was killed. In the files, the tokens and the time of
+//! the first timer were then set to 1, and that of the second to the year 5138, so that the tests do not depend on the date.
+
+use std::time::Duration;
+
+use cluster_durable::{Durable, Settings, store};
+use cluster_manager::{Cluster, Roster};
+use outside_tools::postgres::Postgres;
+use outside_tools::skip_without;
+use wallet::{Command, GROUP, Outcome, SHARDS, Wallet};
+
+type Checked = Result<(), Box<dyn std::error::Error>>;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+async fn has_its_state_its_id_and_its_timer(url: &str) -> Checked {
+    let store = store::connect(url).await?;
+    store::check_conformance(&*store).await?;
+    let cluster = Cluster::local("a", &Cluster::local_authority("test")?).start().await?;
+    cluster.set_roster(Roster::new(["a"])?);
+    let accounts = Durable::new(&cluster, GROUP, SHARDS)?;
+    accounts.serve(Wallet, store, Settings::default()).await?;
+
+    let repeated = accounts.ask_with_id("savings", Some("first"), Command::Deposit { amount: 500 }, TIMEOUT).await?;
+    assert_eq!(repeated, Outcome::Done { balance: 500 });
+    let mut account = accounts.read("savings", None, TIMEOUT).await?;
+    if account.state.holds.contains_key(&1) {
+        account = accounts.read("savings", Some(account.revision), TIMEOUT).await?;
+    }
+    assert_eq!(account.state.balance, 400);
+    assert_eq!(Vec::from_iter(account.state.holds.into_keys()), [2]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_sqlite_file_of_0_5_0_opens() -> Checked {
+    let dir = tempfile::tempdir()?;
+    let path = dir.path().join("wallet.db");
+    std::fs::write(&path, include_bytes!("../../../compat/0.5.0/stored/wallet.db"))?;
+    has_its_state_its_id_and_its_timer(&format!("sqlite:{}", path.display())).await
+}
+
+#[tokio::test]
+async fn a_postgres_database_of_0_5_0_opens() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    server.sql(include_str!("../../../compat/0.5.0/stored/wallet.sql")).await.unwrap();
+    has_its_state_its_id_and_its_timer(&server.url()).await.unwrap();
+}
