@@ -17,7 +17,7 @@ pub(crate) struct Users {
     pub(crate) pool: WeakPool,
     pub(crate) signatures: Arc<Signatures>,
     pub(crate) commands: mpsc::WeakSender<Command>,
-    /// Notified when valid credentials replace ones that were not.
+    /// Notified when valid credentials replace ones that were not, or that a peer has refused.
     pub(crate) lapse_ended: Arc<Notify>,
 }
 
@@ -158,7 +158,9 @@ impl CredentialsUser for Certificate {
             // If the loop is behind or has ended, its earlier signatures stay valid.
             let _ = commands.try_send(Command::Resign);
         }
-        if has_lapsed && !self.left().is_zero() {
+        // It lapses earlier for a peer whose clock is ahead.
+        let was_refused = self.users.pool.upgrade().is_some_and(|pool| pool.take_certificate_refused());
+        if (has_lapsed || was_refused) && !self.left().is_zero() {
             self.users.lapse_ended.notify_one();
         }
         Ok(())

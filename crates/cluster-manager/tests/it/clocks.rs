@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cluster_manager::{Channel, Message};
 use cluster_testkit::{StackConfig, StackWorld};
 use cluster_types::{EventKind, JoinFailure, State};
 
@@ -145,5 +146,25 @@ fn a_clock_that_is_minutes_off_is_reported_by_its_node_until_it_is_set() {
         world.step_wall_clock(3, -off_s * 1_000);
         world.run_for(secs(1));
         assert_eq!(health(&mut world, 3).problems(), [""; 0]);
+    }
+}
+
+/// By its own clock, the certificate of node 0 never expires.
+#[test]
+fn a_renewal_closes_the_breakers_that_a_peers_fast_clock_has_opened() {
+    for (from, to) in [(0, 1), (1, 0)] {
+        let mut world = StackWorld::new(StackConfig::default(), 1);
+        world.start_cluster(2);
+        world.run_for(secs(5));
+        world.rotate(0, 60);
+        world.step_wall_clock(1, 120_000);
+        let sender = world.cluster(from).clone();
+        let receiver = world.name(to).clone();
+        let _ticket = world.block_on(sender.send(&receiver, Message::new(Channel(1), "x"))).unwrap();
+        world.run_until(secs(20), |world| world.count("breaker_open") == 1).expect("its dials are refused");
+
+        world.rotate(0, 86_400);
+        world.run_for(secs(1));
+        assert_eq!(world.count("breaker_closed"), 1, "from {from}");
     }
 }

@@ -155,6 +155,7 @@ impl ConnectionPool {
             next_link: AtomicU64::new(1),
             dropped_datagrams: AtomicU64::new(0),
             refused_handshakes: AtomicU64::new(0),
+            was_certificate_refused: AtomicBool::new(false),
             reached: Reached::default(),
             draining: AtomicBool::new(false),
             receives_with_links: AtomicBool::new(false),
@@ -353,6 +354,13 @@ impl ConnectionPool {
     #[must_use]
     pub fn refused_handshakes(&self) -> u64 {
         self.0.refused_handshakes.load(Ordering::Relaxed)
+    }
+
+    /// Whether a peer has refused this node's certificate since the last call.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_certificate_refused(&self) -> bool {
+        self.0.was_certificate_refused.swap(false, Ordering::Relaxed)
     }
 
     /// Accepts no new work: hellos tell it to peers, dials fail, and users of a link learn it from

@@ -46,6 +46,11 @@ fn the_verdicts_of_a_returning_minority_wait_for_the_votes_of_those_that_heard_t
 }
 
 #[test]
+fn a_certificate_that_has_expired_only_for_a_peer_leaves_no_open_breaker() {
+    holds("swarm", Level::L1, &[566_509_787]);
+}
+
+#[test]
 fn a_member_that_reaches_both_sides_is_asked_before_a_verdict() {
     holds("swarm", Level::L0, &[1_097, 1_289, 1_334, 1_603, 1_000_747, 1_001_659, 9_400_436]);
 }

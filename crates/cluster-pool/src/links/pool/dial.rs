@@ -71,7 +71,7 @@ pub(super) async fn attempt(shared: &Shared, class: LinkClass, target: &DialTarg
     tokio::select! {
         biased;
         () = shared.stop.cancelled() => Err(DialError::Closing),
-        dialled = in_turn(shared, class, target) => dialled,
+        dialled = in_turn(shared, class, target) => dialled.inspect_err(|error| shared.note_failure(error)),
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster_types::{Blame, Blamed, NodeId};
 
 use crate::hello::HelloError;
-use crate::transport::{ConnectError, Silence};
+use crate::transport::{ConnectError, ConnectionError, Side, Silence};
 
 /// Why a dial produced no link.
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +59,14 @@ impl Blamed for DialError {
 }
 
 impl DialError {
+    pub(super) const fn refuses_own_certificate(&self) -> bool {
+        matches!(
+            self,
+            Self::Connect(ConnectError::Handshake { source, .. }) | Self::Hello(HelloError::Connection(source))
+                if matches!(source, ConnectionError::Certificate { side: Side::Peer, .. })
+        )
+    }
+
     /// This error and all its causes, in one line.
     #[must_use]
     pub fn chain(&self) -> String {

@@ -125,7 +125,8 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
     let timeout = shared.config.dial_timeout;
     let stop = shared.stop.clone();
     let greeted = async {
-        let connection = incoming.handshake.await.map_err(|e| super::DialError::from(e).chain())?;
+        let connected = incoming.handshake.await.map_err(super::DialError::from);
+        let connection = connected.inspect_err(|error| shared.note_failure(error)).map_err(|error| error.chain())?;
         let certificate = connection.remote_fingerprint();
         let gate = Gate { shared: Arc::clone(&shared), certificate, place: Mutex::default() };
         let (remote, class) = match greet_as_server(&*connection, &shared.hello(), &gate).await {

@@ -12,6 +12,7 @@ use tokio_util::task::TaskTracker;
 use super::Serving;
 use super::addresses::Addresses;
 use super::config::PoolConfig;
+use super::error::DialError;
 use super::event::PoolEvent;
 use super::handshake_limits::HandshakeLimits;
 use super::limits::{Full, Limits};
@@ -70,6 +71,7 @@ pub(super) struct Shared {
     pub(super) next_link: AtomicU64,
     pub(super) dropped_datagrams: AtomicU64,
     pub(super) refused_handshakes: AtomicU64,
+    pub(super) was_certificate_refused: AtomicBool,
     pub(super) reached: Reached,
     pub(super) draining: AtomicBool,
     /// Whether packets are received where the data links run.
@@ -90,6 +92,11 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    /// A handshake has failed, whoever dialled.
+    pub(super) fn note_failure(&self, error: &DialError) {
+        self.was_certificate_refused.fetch_or(error.refuses_own_certificate(), Ordering::Relaxed);
+    }
+
     pub(super) fn hello(&self) -> Hello {
         let hello = self.hello.read().unwrap_or_else(PoisonError::into_inner).clone();
         Hello {
