@@ -14,7 +14,7 @@ CREATE FUNCTION public.durable_begin() RETURNS void
     PERFORM set_config('lock_timeout', '2s', true), set_config('plan_cache_mode', 'force_generic_plan', true),
         set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true),
         set_config('client_min_messages', 'warning', true);
-    IF current_setting('synchronous_commit') = 'off' THEN SET LOCAL synchronous_commit = on; END IF;
+    IF current_setting('synchronous_commit') IN ('off', 'local') THEN SET LOCAL synchronous_commit = on; END IF;
 END $$;
 CREATE PROCEDURE public.durable_commit(IN _group integer, IN _shards integer[], IN _tokens bigint[], IN _expected bigint[], IN _sequences bigint[], IN _clocks bigint[], IN _state_of integer[], IN _state_keys bytea[], IN _state_bodies bytea[], IN _receipt_of integer[], IN _receipt_expires bigint[], IN _receipt_ids bytea[], IN _receipt_bodies bytea[], IN _consumed_of integer[], IN _consumed_dues bigint[], IN _consumed_ids bytea[], IN _sent_of integer[], IN _sent_shards integer[], IN _sent_dues bigint[], IN _sent_ids bytea[], IN _sent_keys bytea[], IN _sent_failures integer[], IN _sent_bodies bytea[], INOUT _heads bigint[])
     LANGUAGE plpgsql

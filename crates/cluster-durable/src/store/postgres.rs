@@ -88,10 +88,11 @@ impl<'a> Arguments<'a> {
 pub(super) async fn connect(url: &str) -> io::Result<Arc<dyn Store>> {
     let url = Url::parse(url).map_err(|why| io::Error::other(format!("the URL of PostgreSQL is wrong: {why}")))?;
     let tls = MakeRustlsConnect::new(url.tls().map_err(io::Error::other)?);
-    let manager = Manager::from_connect(url.config.clone(), Connector(tls.clone()), ManagerConfig::default());
+    let connector = Connector { servers: url.servers.clone(), tls: tls.clone() };
+    let manager = Manager::from_connect(tokio_postgres::Config::new(), connector, ManagerConfig::default());
     // The server process that was used last is still in the processor's caches.
     let pool = Pool::builder(manager).max_size(CONNECTIONS).queue_mode(QueueMode::Lifo).build();
-    let name = format!("PostgreSQL at {}", url.servers());
+    let name = format!("PostgreSQL at {}", url.hosts());
     let store = Postgres { pool: pool.map_err(io::Error::other)?, name, tls, abandoned: Mutex::default() };
     let problem = match timeout(CONNECT_TIMEOUT, store.create_tables()).await {
         Ok(Ok(())) => return Ok(Arc::new(store)),

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::sync::Arc;
 
 use cluster_durable::store::{self, Commit, Head, Message, Position, check_conformance};
-use futures_util::future::{select_ok, try_join_all};
+use futures_util::future::try_join_all;
 use outside_tools::openssl::Openssl;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
@@ -197,7 +197,8 @@ async fn a_commit_fails_if_its_wait_for_the_standby_is_cut_short() {
     skip_without!(POSTGRES);
     let mut server = Postgres::new().await.unwrap();
     let group = store::connect(&server.url()).await.unwrap().open("g", 1, 0).await.unwrap();
-    server.options.extend(["--synchronous_standby_names=absent".into(), "--client_min_messages=error".into()]);
+    let options = ["--synchronous_standby_names=absent", "--synchronous_commit=local", "--client_min_messages=error"];
+    server.options.extend(options.map(String::from));
     server.restart().await.unwrap();
     let mut commit = Commit::default();
     commit.head.sequence = 1;
@@ -215,12 +216,13 @@ async fn a_commit_fails_if_its_wait_for_the_standby_is_cut_short() {
 }
 
 #[tokio::test]
-async fn a_first_host_that_hangs_does_not_hide_the_second() {
+async fn a_host_that_hangs_does_not_hide_the_other() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     let _hung = UnixListener::bind(dir.path().join(SOCKET)).unwrap();
-    let url = format!("postgres://postgres@/postgres?host={}&host={}", dir.path().display(), server.host().display());
-    // Each attempt has an even chance.
-    select_ok((0..32).map(|_| Box::pin(store::connect(&url)))).await.unwrap();
+    for [first, second] in [[dir.path(), server.host()], [server.host(), dir.path()]] {
+        let url = format!("postgres://postgres@/postgres?host={}&host={}", first.display(), second.display());
+        try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap();
+    }
 }

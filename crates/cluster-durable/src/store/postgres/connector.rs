@@ -8,7 +8,7 @@ use std::future::poll_fn;
 use cluster_manager::pool::in_words;
 use deadpool_postgres::Connect;
 use deadpool_postgres::tokio_postgres::{AsyncMessage, Client, Config, Connection, Error, Socket};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, select_ok};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -16,14 +16,18 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 /// The warning has no code of its own, and its text is translated.
 const STANDBY_WAIT: &str = "SyncRepWaitForLSN";
 
-pub(super) struct Connector(pub(super) MakeRustlsConnect);
+pub(super) struct Connector {
+    pub(super) servers: Vec<Config>,
+    pub(super) tls: MakeRustlsConnect,
+}
 
 impl Connect for Connector {
     #[expect(clippy::disallowed_methods, reason = "the pool aborts the task when it drops the connection")]
-    fn connect(&self, config: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), Error>> {
-        let config = config.clone();
+    fn connect(&self, _: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), Error>> {
         Box::pin(async move {
-            let (client, connection) = config.connect(self.0.clone()).await?;
+            // All at once: the driver would wait for ever for one that hangs after accepting the connection.
+            let attempts = self.servers.iter().map(|server| Box::pin(server.connect(self.tls.clone())));
+            let ((client, connection), _others) = select_ok(attempts).await?;
             Ok((client, tokio::spawn(drive(connection))))
         })
     }

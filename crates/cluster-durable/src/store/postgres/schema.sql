@@ -44,7 +44,7 @@ CREATE FUNCTION durable_begin() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
     PERFORM set_config('lock_timeout', '2s', true), set_config('plan_cache_mode', 'force_generic_plan', true),
         set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true),
         set_config('client_min_messages', 'warning', true);
-    IF current_setting('synchronous_commit') = 'off' THEN SET LOCAL synchronous_commit = on; END IF;
+    IF current_setting('synchronous_commit') IN ('off', 'local') THEN SET LOCAL synchronous_commit = on; END IF;
 END $$;
 
 -- Each procedure commits by itself. Otherwise its locks would last until the client's next message, and the client may

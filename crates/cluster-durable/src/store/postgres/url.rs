@@ -4,14 +4,15 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use deadpool_postgres::tokio_postgres::Config;
-use deadpool_postgres::tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, TargetSessionAttrs};
+use deadpool_postgres::tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use percent_encoding::percent_decode_str;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, RootCertStore};
 
 pub(super) struct Url {
-    pub(super) config: Config,
+    /// One for each host, and at least one.
+    pub(super) servers: Vec<Config>,
     /// A file with the authorities to trust instead of the system's.
     authorities: Option<String>,
 }
@@ -42,25 +43,25 @@ impl Url {
                 _ => others.push(option),
             }
         }
-        let mut config: Config = format!("{address}?{}", others.join("&")).parse().map_err(|error| {
-            if query.contains("password=") {
-                "an option is unknown or invalid; write an & in the password as %26".into()
-            } else {
-                cluster_manager::pool::in_words(&error)
-            }
-        })?;
-        let is_local =
-            config.get_hosts().iter().all(is_local) && config.get_hostaddrs().iter().all(IpAddr::is_loopback);
+        let parse = |address: &str, options: &[&str]| {
+            format!("{address}?{}", options.join("&")).parse::<Config>().map_err(|error| {
+                if query.contains("password=") {
+                    "an option is unknown or invalid; write an & in the password as %26".into()
+                } else {
+                    cluster_manager::pool::in_words(&error)
+                }
+            })
+        };
+        let whole = parse(address, &others)?;
+        others.retain(|option| !matches!(option.split_once('='), Some(("host" | "hostaddr" | "port", _))));
+        let mut config = parse(&without_hosts(address), &others)?;
+        let is_local = whole.get_hosts().iter().all(is_local) && whole.get_hostaddrs().iter().all(IpAddr::is_loopback);
         let usual = if is_local && authorities.is_none() { SslMode::Disable } else { SslMode::Require };
         config.ssl_mode(mode.unwrap_or(usual));
         // A standby's answers may be stale.
         config.target_session_attrs(TargetSessionAttrs::ReadWrite);
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(Duration::from_secs(2));
-        }
-        // That timeout covers only TCP, so a first host that hangs afterwards would hide the others for ever.
-        if !query.contains("load_balance_hosts=") {
-            config.load_balance_hosts(LoadBalanceHosts::Random);
         }
         // A NAT would forget the connections that only a burst needs.
         if !query.contains("keepalives_idle=") {
@@ -69,19 +70,17 @@ impl Url {
         if config.get_application_name().is_none() {
             config.application_name("cluster-durable");
         }
-        Ok(Self { config, authorities: authorities.filter(|path| path != "system") })
+        Ok(Self { servers: by_host(&whole, &config)?, authorities: authorities.filter(|path| path != "system") })
     }
 
     /// The hosts, for errors.
-    pub(super) fn servers(&self) -> String {
-        let ports = self.config.get_ports();
-        let name = |(index, host): (usize, &Host)| match host {
-            Host::Tcp(name) => format!("{name}:{}", ports.get(index).or(ports.first()).unwrap_or(&5432)),
+    pub(super) fn hosts(&self) -> String {
+        let name = |server: &Config| match &server.get_hosts()[0] {
+            Host::Tcp(name) => format!("{name}:{}", server.get_ports()[0]),
             #[cfg(unix)]
             Host::Unix(dir) => dir.display().to_string(),
         };
-        let names = Vec::from_iter(self.config.get_hosts().iter().enumerate().map(name));
-        if names.is_empty() { "no named host".into() } else { names.join(", ") }
+        Vec::from_iter(self.servers.iter().map(name)).join(", ")
     }
 
     pub(super) fn tls(&self) -> Result<ClientConfig, String> {
@@ -94,7 +93,7 @@ impl Url {
             if roots.is_empty() {
                 return Err(format!("the sslrootcert {path:?} holds no certificate in PEM"));
             }
-        } else if self.config.get_ssl_mode() != SslMode::Disable {
+        } else if self.servers[0].get_ssl_mode() != SslMode::Disable {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
         let builder = ClientConfig::builder_with_provider(cluster_manager::pool::identity::default_provider());
@@ -104,6 +103,39 @@ impl Url {
         tls.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok(tls)
     }
+}
+
+/// The driver's settings cannot forget a host.
+fn without_hosts(address: &str) -> String {
+    let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let (user, rest) = rest.split_at(rest.find('@').map_or(0, |at| at + 1));
+    format!("postgres://{user}/{}", rest.split_once('/').map_or("", |(_, database)| database))
+}
+
+/// Adds each host of `whole` to a copy of the common settings.
+fn by_host(whole: &Config, common: &Config) -> Result<Vec<Config>, String> {
+    let hosts = whole.get_hosts();
+    let ports = whole.get_ports();
+    let addresses = whole.get_hostaddrs();
+    if hosts.is_empty() {
+        return Err("it names no host; for a socket, add ?host=DIRECTORY".into());
+    }
+    if ![0, 1, hosts.len()].contains(&ports.len()) || ![0, hosts.len()].contains(&addresses.len()) {
+        return Err("write each host as HOST:PORT, and give a hostaddr for each or for none".into());
+    }
+    let mut servers = vec![common.clone(); hosts.len()];
+    for (index, server) in servers.iter_mut().enumerate() {
+        match &hosts[index] {
+            Host::Tcp(name) => server.host(name),
+            #[cfg(unix)]
+            Host::Unix(dir) => server.host_path(dir),
+        };
+        server.port(*ports.get(index).or(ports.first()).unwrap_or(&5432));
+        if let Some(address) = addresses.get(index) {
+            server.hostaddr(*address);
+        }
+    }
+    Ok(servers)
 }
 
 fn is_local(host: &Host) -> bool {
@@ -131,13 +163,19 @@ mod tests {
             ("localhost/d?sslrootcert=ca.pem", SslMode::Require),
             ("localhost/d?sslmode=verify-full&connect_timeout=3", SslMode::Require),
         ] {
-            assert_eq!(Url::parse(&format!("postgres://u:p@{rest}")).unwrap().config.get_ssl_mode(), mode, "{rest}");
+            assert_eq!(
+                Url::parse(&format!("postgres://u:p@{rest}")).unwrap().servers[0].get_ssl_mode(),
+                mode,
+                "{rest}"
+            );
         }
     }
 
     #[test]
     fn errors_name_every_host() {
-        assert_eq!(Url::parse("postgres://u:p@a,b:6432/d").unwrap().servers(), "a:5432, b:6432");
+        assert_eq!(Url::parse("postgres://u:p@a,b:6432/d").unwrap().hosts(), "a:5432, b:6432");
+        assert_eq!(Url::parse("postgres:///d?host=a&host=b&port=7").unwrap().hosts(), "a:7, b:7");
+        assert!(Url::parse("postgres://u@/d").is_err_and(|error| error.contains("names no host")));
     }
 
     #[test]
