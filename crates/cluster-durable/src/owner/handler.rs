@@ -35,6 +35,7 @@ pub(super) struct Input<'a> {
     pub(super) record: Option<Bytes>,
     pub(super) request: &'a [u8],
     pub(super) unix_ms: u64,
+    pub(super) is_message: bool,
 }
 
 fn brief(words: &str) -> String {
@@ -102,7 +103,8 @@ impl<E: Entity> Handler<E> {
             is_deleted: false,
         };
         let outcome = match timeout(E::TIMEOUT, self.entity.handle(&mut turn, &mut state, request)).await {
-            Ok(Ok(reply)) => format::encode("the reply", &reply, VALUE_LEN_MAX).map_err(failed),
+            Ok(Ok(_dropped)) if input.is_message => Ok(Bytes::new()),
+            Ok(Ok(reply)) => Self::encode_reply(&reply).map_err(failed),
             Ok(Err(HandlerError::Rejected(words))) => Err(Refusal::Rejected(brief(&words))),
             Ok(Err(HandlerError::Overloaded(words))) => Err(Refusal::Full(brief(&words))),
             Ok(Err(HandlerError::Failed(words))) => Err(failed(format!("the handler failed: {words}"))),
@@ -111,10 +113,6 @@ impl<E: Entity> Handler<E> {
         };
         if outcome.is_err() && !Bug::KeepsFailedChanges.is(self.bug) {
             return outcome;
-        }
-        if let Ok(reply) = &outcome {
-            // Otherwise no repeat could ever tell its caller that it was applied.
-            format::decode::<E::Reply>("the reply", reply).map_err(failed)?;
         }
         let sent = self.letters(turn.outbox).map_err(failed)?;
         if turn.is_deleted {
@@ -129,6 +127,13 @@ impl<E: Entity> Handler<E> {
         }
         effects.sent = sent;
         outcome
+    }
+
+    fn encode_reply(reply: &E::Reply) -> Result<Bytes, String> {
+        let bytes = format::encode("the reply", reply, VALUE_LEN_MAX)?;
+        // Otherwise no repeat could ever tell its caller that it was applied.
+        format::decode::<E::Reply>("the reply", &bytes)?;
+        Ok(bytes)
     }
 
     fn letters(&self, outbox: Vec<Outgoing<E::Request>>) -> Result<Vec<Letter>, String> {

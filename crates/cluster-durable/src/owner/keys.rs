@@ -141,8 +141,9 @@ impl<E: Entity> Keys<E> {
         let key_lock = loaded.keys.get(key.as_bytes())?;
         let _turn = key_lock.acquire(until).await?;
         let (record, _room) = self.admit(target).await?;
+        let unix_ms = self.monitor.wall_clock_ms();
         let (mut effects, outcome) =
-            self.handler.run(Input { key, id, record, request, unix_ms: self.monitor.wall_clock_ms() }).await;
+            self.handler.run(Input { key, id, record, request, unix_ms, is_message: false }).await;
         let is_remembered = match attempt {
             // A first attempt that changes nothing either gives the only answer, or is as if it had never run.
             Some(attempt) => attempt.is_repeat || !effects.changes_nothing(),
@@ -241,7 +242,7 @@ impl<E: Entity> Keys<E> {
         let unix_ms = self.monitor.wall_clock_ms().max(message.position.due);
         let body = Record::read(&message.body).and_then(|body| body.check_version(E::VERSION).map(|()| body.value));
         let (mut effects, outcome) = match body {
-            Ok(request) => self.handler.run(Input { key, id, record, request, unix_ms }).await,
+            Ok(request) => self.handler.run(Input { key, id, record, request, unix_ms, is_message: true }).await,
             Err(words) => (Effects::default(), Err(Refusal::Failed(words))),
         };
         effects.consumed = Some(message.position.clone());

@@ -219,11 +219,13 @@ impl Entity for Lossy {
 }
 
 #[test]
-fn a_reply_that_could_never_be_read_is_not_committed() {
+fn a_reply_that_could_never_be_read_fails_a_request_but_not_a_message() {
     let mut fleet = Fleet::new();
+    fleet.ask("a", &[Step::Send("m".into(), Vec::new(), 5 * S)]).unwrap();
     fleet.world.crash(1);
     fleet.start_with(2, Lossy { items: Vec::new() }, SHARDS).unwrap();
     let error = fleet.ask("k", &[]).unwrap_err();
     assert!(matches!(&error, DurableError::Failed(words) if words.contains("missing field `items`")), "{error}");
-    assert_eq!(fleet.text("k"), "");
+    fleet.world.run_for(10 * S);
+    assert_eq!([fleet.text("k"), fleet.text("m")], ["", "x"]);
 }
