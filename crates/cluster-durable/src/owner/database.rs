@@ -26,7 +26,12 @@ pub(crate) struct Database {
 }
 
 async fn bounded<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let silence = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {TIMEOUT:?}"));
+    let silence = |_elapsed| {
+        io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("no answer within {TIMEOUT:?}: see its load, its locks and any standby"),
+        )
+    };
     // A panic in a user's store must not end the loop that calls it.
     let ended = timeout(TIMEOUT, AssertUnwindSafe(call).catch_unwind()).await.map_err(silence)?;
     ended.unwrap_or_else(|_panic| Err(io::Error::other("it panicked")))

@@ -99,7 +99,14 @@ impl Monitor {
         loop {
             let bytes = cache_bytes();
             self.count(|stats| stats.cache_bytes = bytes);
-            lock(&self.shown).retain(|_, shown| Instant::now() < shown.until);
+            lock(&self.shown).retain(|trouble, shown| {
+                let lasts = Instant::now() < shown.until;
+                if !lasts {
+                    let (kind, seconds) = trouble.shown();
+                    tracing::info!(node = %self.node, group = self.group, kind, seconds, "a problem has not recurred");
+                }
+                lasts
+            });
             sleep(Duration::from_secs(1)).await;
         }
     }

@@ -89,8 +89,10 @@ impl<S: Service> Keeper<'_, S> {
                 Err(LeadError::Stopped) => return,
                 Err(error) => error.to_string(),
             };
-            tracing::warn!(node = %group.own, group = group.name, shard, problem, "a shard is not served");
-            self.slot.state().problem = Some(self.in_brief(&problem));
+            let brief = self.in_brief(&problem);
+            if self.slot.state().problem.replace(brief.clone()) != Some(brief) {
+                tracing::warn!(node = %group.own, group = group.name, shard, problem, "a shard is not served");
+            }
             group.changed.notify_one();
             if self.slot.state().passed.is_none() {
                 self.back_off().await;
