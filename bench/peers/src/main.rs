@@ -33,7 +33,7 @@ enum What {
         #[arg(long)]
         agent: std::path::PathBuf,
         /// How many agents. Of more than 100, only the start is measured.
-        #[arg(default_values_t = [64, 128, 250], value_parser = clap::value_parser!(u8).range(5..))]
+        #[arg(default_values_t = [16, 64, 128, 250], value_parser = clap::value_parser!(u8).range(5..))]
         sizes: Vec<u8>,
     },
     /// Blocks some of 128 nodes on and off, and counts healthy nodes declared failed.
