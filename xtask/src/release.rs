@@ -64,13 +64,15 @@ fn systems(root: &Path) -> Outcome {
     let variables = [&rustc, &wrapper, "CARGO_FEATURE_PURE=1", "RUSTFLAGS=--deny warnings"];
     // Some dependencies of the tests have C code, which is never linked here.
     let no_c = ["CC_aarch64_apple_darwin=true", "CXX_aarch64_apple_darwin=true", "AR_aarch64_apple_darwin=true"];
+    // SQLite then counts as installed, and is not compiled.
+    let no_sqlite = ["LIBSQLITE3_SYS_USE_PKG_CONFIG=1", "SQLITE3_LIB_DIR=."];
     let products = vec!["--package", "cluster-*"];
     let tests = [build::selection(), vec!["--all-targets"]].concat();
     for (target, selection) in [(MACOS, &tests), (MACOS, &products), (WINDOWS, &products)] {
         // Stands in for the build script of ring, by the name of the library that it links.
         let ring = format!("--config=target.{target}.ring_core_0_17_14_.rustc-link-lib=[]");
         let check = ["cargo", "check", "--quiet", &ring, "--target", target, "--target-dir", text_of(&dir)?];
-        run(root, "env", &[&variables[..], &no_c, &check, selection].concat()).map_err(|why| {
+        run(root, "env", &[&variables[..], &no_c, &no_sqlite, &check, selection].concat()).map_err(|why| {
             format!("{why}\nit needs `rustup target add {target}`, or such a compiler in SYSTEMS_RUSTC")
         })?;
     }
