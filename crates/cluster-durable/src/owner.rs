@@ -14,6 +14,7 @@ mod locks;
 mod monitor;
 mod origin;
 mod reader;
+mod scans;
 mod sweeper;
 
 use std::sync::Arc;

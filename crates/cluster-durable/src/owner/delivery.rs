@@ -3,7 +3,7 @@
 //! A message is stored under its receiver's shard. Only that shard's owner reads it, after its fence, and deletes it in
 //! the commit that applies it. So no sender ever repeats one, and a message needs no receipt.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use super::database::Database;
 use super::keys::Keys;
 use super::loaded::{Loaded, Registry};
 use super::monitor::Trouble;
+use super::scans::Scans;
 use crate::entity::Entity;
-use crate::format::millis;
 use crate::planted::Bug;
 use crate::settings::Settings;
 use crate::store::{Message, Position};
@@ -33,9 +33,6 @@ const RUNNING_MAX: usize = 4_096;
 /// slow keys cannot fill the room.
 const QUEUED_MAX: usize = 1_024;
 
-/// Most looks go back only this far, because the deleted rows before that may still be in the store's index.
-const RECENT: Duration = Duration::from_secs(1);
-
 /// Health shows messages that are later than this.
 const LATE: Duration = Duration::from_secs(30);
 
@@ -44,18 +41,11 @@ pub(super) struct Delivery<E> {
     database: Arc<Database>,
     registry: Arc<Registry>,
     settings: Settings,
-    /// The shards that may have more due messages.
-    scans: VecDeque<Scan>,
+    scans: Scans,
     running: FuturesUnordered<BoxFuture<'static, Message>>,
     /// By key, the messages that run, and those that have ended since the last read began. That read may still return them.
     taken: BTreeMap<String, BTreeSet<Position>>,
     ended: Vec<Message>,
-    looks_back_at: Instant,
-}
-
-struct Scan {
-    loaded: Arc<Loaded>,
-    after: Position,
 }
 
 impl<E: Entity> Delivery<E> {
@@ -70,11 +60,10 @@ impl<E: Entity> Delivery<E> {
             database,
             registry,
             settings: settings.clone(),
-            scans: VecDeque::new(),
+            scans: Scans::new(),
             running: FuturesUnordered::new(),
             taken: BTreeMap::new(),
             ended: Vec::new(),
-            looks_back_at: Instant::now(),
         }
     }
 
@@ -92,7 +81,7 @@ impl<E: Entity> Delivery<E> {
             if began >= looked + interval {
                 looked = began;
                 interval = INTERVAL_MAX.min(2 * interval);
-                self.begin_scans();
+                self.scans.begin(&self.registry.all(), self.database.monitor.wall_clock_ms());
             }
             let (messages, shards) = self.read().await;
             let paid_off = began + Duration::from_secs(messages.len() as u64) / self.settings.messages_per_second;
@@ -119,55 +108,28 @@ impl<E: Entity> Delivery<E> {
         }
     }
 
-    fn begin_scans(&mut self) {
-        let recent = self.database.monitor.wall_clock_ms().saturating_sub(millis(RECENT));
-        let mut due = recent;
-        if Instant::now() >= self.looks_back_at {
-            self.looks_back_at = Instant::now() + RECENT;
-            due = 0;
-        }
-        self.scans.retain(|scan| !scan.loaded.stopping.is_cancelled());
-        // A scan that has caught up starts again, or steady traffic would hide what it has skipped.
-        self.scans.retain(|scan| due > 0 || scan.after.due < recent);
-        let scanned = BTreeSet::from_iter(self.scans.iter().map(|scan| scan.after.shard));
-        for loaded in self.registry.all() {
-            if !scanned.contains(&loaded.index()) {
-                self.scans
-                    .push_back(Scan { after: Position { shard: loaded.index(), due, ..Position::default() }, loaded });
-            }
-        }
-    }
-
     /// Returns the messages in order, and the terms in which they were read.
     async fn read(&mut self) -> (Vec<Message>, BTreeMap<u32, Arc<Loaded>>) {
         self.forget_ended();
         let batch = BATCH_MAX.min(self.settings.messages_per_second) as usize;
-        let scans = Vec::from_iter(self.scans.drain(..batch.min(self.scans.len())));
-        let shards = BTreeMap::from_iter(scans.iter().map(|scan| (scan.after.shard, Arc::clone(&scan.loaded))));
         let database = Arc::clone(&self.database);
         let now = database.monitor.wall_clock_ms();
+        let page = self.scans.next_page(batch, now);
         let mut messages = Vec::new();
-        if let Some(limit) = batch.checked_div(scans.len()) {
-            let after = Vec::from_iter(scans.into_iter().map(|scan| scan.after));
-            messages = self.beside(database.due(&after, now, limit as u32)).await.unwrap_or_default();
+        if !page.after.is_empty() {
+            messages = self.beside(database.due(&page.after, page.until, page.limit as u32)).await.unwrap_or_default();
             messages.sort_by(|a, b| a.position.cmp(&b.position));
-            for of_shard in messages.chunk_by(|a, b| a.position.shard == b.position.shard) {
-                if let Some(last) = of_shard.get(limit - 1)
-                    && let Some(loaded) = shards.get(&last.position.shard)
-                {
-                    self.scans.push_back(Scan { loaded: Arc::clone(loaded), after: last.position.clone() });
-                }
-            }
         }
+        self.scans.end_page(&page, &messages);
         if Bug::RedeliversMessages.is(self.settings.bug) {
             self.forget_ended();
         }
-        self.report_lag(&messages, now);
-        (messages, shards)
+        self.report_lag(now);
+        (messages, page.shards)
     }
 
-    fn report_lag(&self, messages: &[Message], now: u64) {
-        let oldest = messages.iter().min_by_key(|message| message.position.due);
+    fn report_lag(&self, now: u64) {
+        let oldest = self.scans.oldest();
         let lag = Duration::from_millis(oldest.map_or(0, |oldest| now.saturating_sub(oldest.position.due)));
         self.database.monitor.count(|stats| stats.message_lag = lag);
         if let Some(Message { key, .. }) = oldest

@@ -59,6 +59,24 @@ fn the_backlogs_of_slow_keys_do_not_hold_up_other_messages() {
     assert!((0..20).all(|n| fleet.text(&n.to_string()) == "x"));
 }
 
+/// It takes ten seconds only to read this backlog.
+#[test]
+fn the_backlog_of_one_key_does_not_delay_the_timers_of_its_shard() {
+    let mut fleet = Fleet::new();
+    for _ in 0..40 {
+        fleet.ask("a", &vec![send("slow", &[Step::Wait(100 * MS)], Duration::ZERO); 2_500]).unwrap();
+    }
+    for round in 1..=10 {
+        fleet.ask("a", &Vec::from_iter((0..20).map(|n| send(n, &[append("x")], 3 * S)))).unwrap();
+        fleet.world.run_for(3_500 * MS);
+        for n in 0..20 {
+            assert_eq!(fleet.text(&n.to_string()).len(), round, "key {n}");
+        }
+        assert!(fleet.stats(1).messages > round as u64 * (20 + 30), "the slow key goes on too");
+    }
+    assert!(fleet.problem(1, "durable_messages_late").unwrap().contains("\"slow\""));
+}
+
 #[test]
 fn a_message_that_fails_backs_off_is_shown_and_is_applied_once_it_can_be() {
     let mut fleet = Fleet::new();
