@@ -225,4 +225,7 @@ async fn a_host_that_hangs_does_not_hide_the_other() {
         let url = format!("postgres://postgres@/postgres?host={}&host={}", first.display(), second.display());
         try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap();
     }
+    let url = format!("postgres://nobody@/postgres?host={}&host={}", dir.path().display(), server.host().display());
+    let error = format!("{:?}", store::connect(&url).await.err().unwrap());
+    assert!(error.contains("role \"nobody\" does not exist"), "{error}");
 }

@@ -4,17 +4,22 @@
 //! The connection ends at that warning, so the call fails and is repeated.
 
 use std::future::poll_fn;
+use std::time::Duration;
 
 use cluster_manager::pool::in_words;
 use deadpool_postgres::Connect;
 use deadpool_postgres::tokio_postgres::{AsyncMessage, Client, Config, Connection, Error, Socket};
-use futures_util::future::{BoxFuture, select_ok};
+use futures_util::future::{BoxFuture, select_all, select_ok};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// The warning has no code of its own, and its text is translated.
 const STANDBY_WAIT: &str = "SyncRepWaitForLSN";
+
+/// How long the other hosts may still take after one has refused.
+const AFTER_REFUSAL: Duration = Duration::from_secs(4);
 
 pub(super) struct Connector {
     pub(super) servers: Vec<Config>,
@@ -27,9 +32,26 @@ impl Connect for Connector {
         Box::pin(async move {
             // All at once: the driver would wait for ever for one that hangs after accepting the connection.
             let attempts = self.servers.iter().map(|server| Box::pin(server.connect(self.tls.clone())));
-            let ((client, connection), _others) = select_ok(attempts).await?;
+            let (client, connection) = first_success(attempts.collect()).await?;
             Ok((client, tokio::spawn(drive(connection))))
         })
+    }
+}
+
+/// If all fail, a server's refusal, as of a password, says more than another's silence.
+async fn first_success<T>(mut attempts: Vec<impl Future<Output = Result<T, Error>> + Unpin>) -> Result<T, Error> {
+    loop {
+        let (outcome, _, others) = select_all(attempts).await;
+        if outcome.is_ok() || others.is_empty() {
+            return outcome;
+        }
+        if outcome.as_ref().is_err_and(|error| error.as_db_error().is_some()) {
+            return match timeout(AFTER_REFUSAL, select_ok(others)).await {
+                Ok(Ok((connected, _))) => Ok(connected),
+                _ => outcome,
+            };
+        }
+        attempts = others;
     }
 }
 
