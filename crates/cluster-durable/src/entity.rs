@@ -93,7 +93,7 @@ impl<E: Entity> Turn<E> {
     /// Like [`send`](Self::send), but not before this time on the receiver's wall clock. It cannot be taken back, so
     /// let its handler check in the state whether it still matters.
     pub fn send_at(&mut self, key: impl Into<String>, request: E::Request, at: SystemTime) {
-        self.outbox.push(Outgoing { key: key.into(), request, at: at.max(self.now) });
+        self.outbox.push(Outgoing { key: key.into(), request, at });
     }
 
     /// Removes the state from the store, so that the next request finds the default. The key's ids and the messages for

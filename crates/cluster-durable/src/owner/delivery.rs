@@ -16,7 +16,7 @@ use super::database::Database;
 use super::keys::Keys;
 use super::loaded::{Loaded, Registry};
 use super::monitor::Trouble;
-use super::scans::Scans;
+use super::scans::{Age, Page, Scans};
 use crate::entity::Entity;
 use crate::planted::Bug;
 use crate::settings::Settings;
@@ -25,6 +25,9 @@ use crate::store::{Message, Position};
 /// The pause between two looks at all shards doubles between these while nothing is due.
 const INTERVAL_MIN: Duration = Duration::from_millis(20);
 const INTERVAL_MAX: Duration = Duration::from_millis(250);
+
+/// This much unused time counts towards later reads, so that those which find nothing do not lower the rate.
+const CREDIT_MAX: Duration = Duration::from_millis(100);
 
 const BATCH_MAX: u32 = 512;
 const RUNNING_MAX: usize = 4_096;
@@ -42,6 +45,9 @@ pub(super) struct Delivery<E> {
     registry: Arc<Registry>,
     settings: Settings,
     scans: Scans,
+    interval: Duration,
+    /// When the rate allows the next read.
+    paid_off: Instant,
     running: FuturesUnordered<BoxFuture<'static, Message>>,
     /// By key, the messages that run, and those that have ended since the last read began. That read may still return them.
     taken: BTreeMap<String, BTreeSet<Position>>,
@@ -61,6 +67,8 @@ impl<E: Entity> Delivery<E> {
             registry,
             settings: settings.clone(),
             scans: Scans::new(),
+            interval: INTERVAL_MIN,
+            paid_off: Instant::now(),
             running: FuturesUnordered::new(),
             taken: BTreeMap::new(),
             ended: Vec::new(),
@@ -68,32 +76,51 @@ impl<E: Entity> Delivery<E> {
     }
 
     pub(super) async fn run(mut self) {
-        let mut interval = INTERVAL_MIN;
         let mut looked = Instant::now();
         loop {
             if self.scans.is_empty() {
-                self.beside(sleep_until(looked + interval)).await;
+                self.beside(sleep_until(looked + self.interval)).await;
             }
+            if Instant::now() >= looked + self.interval {
+                looked = Instant::now();
+                self.interval = INTERVAL_MAX.min(2 * self.interval);
+                self.scans.begin(&self.registry.all(), self.database.monitor.wall_clock_ms());
+            }
+            let recent = self.take_batch(Age::Recent).await;
+            let overdue = self.take_batch(Age::Overdue).await;
+            self.database.monitor.count(|stats| stats.message_lag = recent.max(overdue));
+        }
+    }
+
+    /// Starts about one batch of messages, and returns how late the oldest was.
+    async fn take_batch(&mut self, age: Age) -> Duration {
+        let rate = self.settings.messages_per_second;
+        // The other lane must have its turn several times a second.
+        let batch = (rate / 8).clamp(1, BATCH_MAX) as usize;
+        let mut count = 0;
+        let mut lag = Duration::ZERO;
+        while count < batch {
             while self.running.len() + BATCH_MAX as usize > RUNNING_MAX {
                 self.ended.extend(self.running.next().await);
             }
             let began = Instant::now();
-            if began >= looked + interval {
-                looked = began;
-                interval = INTERVAL_MAX.min(2 * interval);
-                self.scans.begin(&self.registry.all(), self.database.monitor.wall_clock_ms());
-            }
-            let (messages, shards) = self.read().await;
-            let paid_off = began + Duration::from_secs(messages.len() as u64) / self.settings.messages_per_second;
+            let now = self.database.monitor.wall_clock_ms();
+            let Some(page) = self.scans.next_page(age, BATCH_MAX.min(rate) as usize, now) else { break };
+            let messages = self.read(&page, batch).await;
+            count += messages.len();
+            lag = lag.max(self.check_lag(&messages, now));
+            let unused = began.saturating_duration_since(self.paid_off + CREDIT_MAX);
+            self.paid_off += unused + Duration::from_secs(messages.len() as u64) / rate;
             for message in messages {
-                if let Some(loaded) = shards.get(&message.position.shard)
+                if let Some(loaded) = page.loaded(message.position.shard)
                     && self.start(loaded, message)
                 {
-                    interval = INTERVAL_MIN;
+                    self.interval = INTERVAL_MIN;
                 }
             }
-            self.beside(sleep_until(paid_off)).await;
+            self.beside(sleep_until(self.paid_off)).await;
         }
+        lag
     }
 
     /// Lets the messages run while `work` does.
@@ -108,30 +135,24 @@ impl<E: Entity> Delivery<E> {
         }
     }
 
-    /// Returns the messages in order, and the terms in which they were read.
-    async fn read(&mut self) -> (Vec<Message>, BTreeMap<u32, Arc<Loaded>>) {
+    /// Returns the messages in order.
+    async fn read(&mut self, page: &Page, batch: usize) -> Vec<Message> {
         self.forget_ended();
-        let batch = BATCH_MAX.min(self.settings.messages_per_second) as usize;
         let database = Arc::clone(&self.database);
-        let now = database.monitor.wall_clock_ms();
-        let page = self.scans.next_page(batch, now);
-        let mut messages = Vec::new();
-        if !page.after.is_empty() {
-            messages = self.beside(database.due(&page.after, page.until, page.limit as u32)).await.unwrap_or_default();
-            messages.sort_by(|a, b| a.position.cmp(&b.position));
-        }
-        self.scans.end_page(&page, &messages);
+        let after = page.after();
+        let limit = (batch / after.len()).max(1);
+        let mut messages = self.beside(database.due(&after, page.until, limit as u32)).await.unwrap_or_default();
+        messages.sort_by(|a, b| a.position.cmp(&b.position));
+        self.scans.end_page(page, limit, &messages);
         if Bug::RedeliversMessages.is(self.settings.bug) {
             self.forget_ended();
         }
-        self.report_lag(now);
-        (messages, page.shards)
+        messages
     }
 
-    fn report_lag(&self, now: u64) {
-        let oldest = self.scans.oldest();
+    fn check_lag(&self, messages: &[Message], now: u64) -> Duration {
+        let oldest = messages.iter().min_by_key(|message| message.position.due);
         let lag = Duration::from_millis(oldest.map_or(0, |oldest| now.saturating_sub(oldest.position.due)));
-        self.database.monitor.count(|stats| stats.message_lag = lag);
         if let Some(Message { key, .. }) = oldest
             && lag > LATE
         {
@@ -141,6 +162,7 @@ impl<E: Entity> Delivery<E> {
             );
             self.database.monitor.report(Trouble::MessagesLate, &problem);
         }
+        lag
     }
 
     fn forget_ended(&mut self) {

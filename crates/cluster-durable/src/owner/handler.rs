@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cluster_manager::HandlerError;
 use cluster_shards::Shards;
 use futures_util::FutureExt as _;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::entity::{Entity, Outgoing, Turn};
 use crate::format::{self, MESSAGE_LEN_MAX, ROW_OVERHEAD, Record, VALUE_LEN_MAX, millis};
@@ -102,6 +102,7 @@ impl<E: Entity> Handler<E> {
             outbox: Vec::new(),
             is_deleted: false,
         };
+        let began = Instant::now();
         let outcome = match timeout(E::TIMEOUT, self.entity.handle(&mut turn, &mut state, request)).await {
             Ok(Ok(_dropped)) if input.is_message => Ok(Bytes::new()),
             Ok(Ok(reply)) => Self::encode_reply(&reply).map_err(failed),
@@ -114,7 +115,7 @@ impl<E: Entity> Handler<E> {
         if outcome.is_err() && !Bug::KeepsFailedChanges.is(self.bug) {
             return outcome;
         }
-        let sent = self.letters(turn.outbox).map_err(failed)?;
+        let sent = self.letters(turn.outbox, input.unix_ms + millis(began.elapsed())).map_err(failed)?;
         if turn.is_deleted {
             effects.state = input.record.is_some().then_some((turn.key, None));
         } else {
@@ -136,7 +137,8 @@ impl<E: Entity> Handler<E> {
         Ok(bytes)
     }
 
-    fn letters(&self, outbox: Vec<Outgoing<E::Request>>) -> Result<Vec<Letter>, String> {
+    /// None is due before `now`, or it would count as overdue from the start.
+    fn letters(&self, outbox: Vec<Outgoing<E::Request>>, now: u64) -> Result<Vec<Letter>, String> {
         let mut letters = Vec::new();
         let mut weight = 0;
         for Outgoing { key, request, at } in outbox {
@@ -151,7 +153,7 @@ impl<E: Entity> Handler<E> {
                         .into(),
                 );
             }
-            let due = millis(at.duration_since(UNIX_EPOCH).unwrap_or_default());
+            let due = millis(at.duration_since(UNIX_EPOCH).unwrap_or_default()).max(now);
             letters.push(Letter { shard: self.shards.shard_of(&key), key, due, value });
         }
         Ok(letters)

@@ -16,10 +16,15 @@ use crate::store::{Message, Position};
 /// store's index.
 const RECENT: Duration = Duration::from_secs(1);
 
+#[derive(Clone, Copy)]
+pub(super) enum Age {
+    Recent,
+    Overdue,
+}
+
 pub(super) struct Scans {
     recent: Lane,
     overdue: Lane,
-    reads_overdue: bool,
     looks_back_at: Instant,
 }
 
@@ -27,32 +32,41 @@ pub(super) struct Scans {
 struct Lane {
     /// The shards that may have more messages, each once.
     scans: VecDeque<Scan>,
-    /// Of its last page.
-    oldest: Option<Message>,
 }
 
 struct Scan {
     loaded: Arc<Loaded>,
     after: Position,
+    /// It ends at the first message that is due after this.
+    end: u64,
 }
 
 /// One read of the store.
 pub(super) struct Page {
-    pub(super) shards: BTreeMap<u32, Arc<Loaded>>,
-    pub(super) after: Vec<Position>,
+    age: Age,
+    scans: BTreeMap<u32, Scan>,
     pub(super) until: u64,
-    /// For each shard.
-    pub(super) limit: usize,
+}
+
+impl Page {
+    pub(super) fn after(&self) -> Vec<Position> {
+        self.scans.values().map(|scan| scan.after.clone()).collect()
+    }
+
+    /// The term in which a shard is read.
+    pub(super) fn loaded(&self, shard: u32) -> Option<&Arc<Loaded>> {
+        self.scans.get(&shard).map(|scan| &scan.loaded)
+    }
 }
 
 impl Lane {
-    fn begin(&mut self, shards: &[Arc<Loaded>], due: u64) {
+    fn begin(&mut self, shards: &[Arc<Loaded>], due: u64, end: u64) {
         self.scans.retain(|scan| !scan.loaded.stopping.is_cancelled());
         let scanned = BTreeSet::from_iter(self.scans.iter().map(|scan| scan.after.shard));
         for loaded in shards {
             if !scanned.contains(&loaded.index()) {
                 let after = Position { shard: loaded.index(), due, ..Position::default() };
-                self.scans.push_back(Scan { loaded: Arc::clone(loaded), after });
+                self.scans.push_back(Scan { loaded: Arc::clone(loaded), after, end });
             }
         }
     }
@@ -60,7 +74,7 @@ impl Lane {
 
 impl Scans {
     pub(super) fn new() -> Self {
-        Self { recent: Lane::default(), overdue: Lane::default(), reads_overdue: false, looks_back_at: Instant::now() }
+        Self { recent: Lane::default(), overdue: Lane::default(), looks_back_at: Instant::now() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -69,51 +83,51 @@ impl Scans {
 
     /// Starts a scan of each shard that has none.
     pub(super) fn begin(&mut self, shards: &[Arc<Loaded>], now: u64) {
-        let due = now.saturating_sub(millis(RECENT));
-        let mut looks_back = Instant::now() >= self.looks_back_at;
+        let boundary = now.saturating_sub(millis(RECENT));
+        let mut behind = Vec::new();
         for scan in &mut self.recent.scans {
-            if scan.after.due < due {
-                // If it has fallen behind among messages, the other lane takes over the rest.
-                looks_back |= !scan.after.id.is_empty();
-                scan.after = Position { shard: scan.after.shard, due, ..Position::default() };
+            if scan.after.due < boundary {
+                behind.push(Arc::clone(&scan.loaded));
+                scan.after = Position { shard: scan.after.shard, due: boundary, ..Position::default() };
             }
         }
-        self.recent.begin(shards, due);
-        if looks_back {
+        self.recent.begin(shards, boundary, u64::MAX);
+        if Instant::now() >= self.looks_back_at {
             self.looks_back_at = Instant::now() + RECENT;
-            self.overdue.begin(shards, 0);
+            behind = shards.to_vec();
         }
+        // It has an end, or steady traffic would hide what it has skipped.
+        self.overdue.begin(&behind, 0, now);
     }
 
-    /// A read of at most `batch` messages. It has no shards if the lane whose turn it is has none.
-    pub(super) fn next_page(&mut self, batch: usize, now: u64) -> Page {
-        self.reads_overdue = !self.reads_overdue;
-        let until = if self.reads_overdue { now.saturating_sub(millis(RECENT)) } else { now };
-        let scans = &mut self.lane().scans;
-        let count = batch.min(scans.len());
-        let (shards, after) = scans.drain(..count).map(|scan| ((scan.after.shard, scan.loaded), scan.after)).unzip();
-        Page { shards, after, until, limit: batch / count.max(1) }
+    pub(super) fn next_page(&mut self, age: Age, shards_max: usize, now: u64) -> Option<Page> {
+        let until = match age {
+            Age::Recent => now,
+            Age::Overdue => now.saturating_sub(millis(RECENT)),
+        };
+        let waiting = &mut self.lane(age).scans;
+        let count = shards_max.min(waiting.len());
+        let scans = waiting.drain(..count).map(|scan| (scan.after.shard, scan)).collect();
+        (count > 0).then_some(Page { age, scans, until })
     }
 
     /// Takes the page's messages, in order. The scan of a shard goes on if it has reached the limit.
-    pub(super) fn end_page(&mut self, page: &Page, messages: &[Message]) {
-        let lane = self.lane();
-        lane.oldest = messages.iter().min_by_key(|message| message.position.due).cloned();
+    pub(super) fn end_page(&mut self, page: &Page, limit: usize, messages: &[Message]) {
         for of_shard in messages.chunk_by(|a, b| a.position.shard == b.position.shard) {
-            if let Some(last) = of_shard.get(page.limit - 1)
-                && let Some(loaded) = page.shards.get(&last.position.shard)
+            if let Some(Message { position, .. }) = of_shard.get(limit - 1)
+                && let Some(scan) = page.scans.get(&position.shard)
+                && position.due <= scan.end
             {
-                lane.scans.push_back(Scan { loaded: Arc::clone(loaded), after: last.position.clone() });
+                let next = Scan { loaded: Arc::clone(&scan.loaded), after: position.clone(), end: scan.end };
+                self.lane(page.age).scans.push_back(next);
             }
         }
     }
 
-    /// The message that was longest due in the last pages.
-    pub(super) fn oldest(&self) -> Option<&Message> {
-        self.overdue.oldest.as_ref().or(self.recent.oldest.as_ref())
-    }
-
-    const fn lane(&mut self) -> &mut Lane {
-        if self.reads_overdue { &mut self.overdue } else { &mut self.recent }
+    const fn lane(&mut self, age: Age) -> &mut Lane {
+        match age {
+            Age::Recent => &mut self.recent,
+            Age::Overdue => &mut self.overdue,
+        }
     }
 }

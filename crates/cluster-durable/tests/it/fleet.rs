@@ -66,6 +66,7 @@ pub(crate) struct Fleet {
     pub(crate) world: StackWorld,
     pub(crate) store: SimStore<Tables>,
     pub(crate) caller: Durable<Texts>,
+    shards: u32,
     settings: Settings,
 }
 
@@ -76,15 +77,19 @@ impl Fleet {
     }
 
     pub(crate) fn with(change: impl FnOnce(&mut Settings)) -> Self {
+        Self::with_shards(SHARDS, change)
+    }
+
+    pub(crate) fn with_shards(shards: u32, change: impl FnOnce(&mut Settings)) -> Self {
         let configure =
             |i: usize, config: &mut ClusterConfig| config.roster = (i == 0).then(|| Roster::new([name_of(0)]).unwrap());
         let config = StackConfig { configure_one: Some(Arc::new(configure)), lifelines: true, ..Default::default() };
         let mut world = StackWorld::new(config, 1);
         world.start_cluster(1);
         let cluster = world.cluster(0).clone();
-        let caller = world.block_on(async { Durable::new(&cluster, "texts", SHARDS) }).unwrap();
+        let caller = world.block_on(async { Durable::new(&cluster, "texts", shards) }).unwrap();
         let store = SimStore::new(Tables::default(), LATENCY, 16);
-        let mut fleet = Self { world, store, caller, settings: Settings::default() };
+        let mut fleet = Self { world, store, caller, shards, settings: Settings::default() };
         change(&mut fleet.settings);
         fleet.start(1);
         fleet.world.run_for(9 * S);
@@ -92,7 +97,7 @@ impl Fleet {
     }
 
     pub(crate) fn start(&mut self, i: usize) {
-        self.start_with(i, Texts::<1>, SHARDS).unwrap();
+        self.start_with(i, Texts::<1>, self.shards).unwrap();
     }
 
     pub(crate) fn start_with(&mut self, i: usize, entity: impl Entity, shards: u32) -> Result<(), DurableError> {

@@ -59,13 +59,49 @@ fn the_backlogs_of_slow_keys_do_not_hold_up_other_messages() {
     assert!((0..20).all(|n| fleet.text(&n.to_string()) == "x"));
 }
 
-/// It takes ten seconds only to read this backlog.
+/// One key applies ten messages a second, and has so many that it takes ten seconds only to read them.
+fn with_backlog(shards: u32, rate: u32) -> Fleet {
+    let mut fleet = Fleet::with_shards(shards, |settings| settings.messages_per_second = rate);
+    for _ in 0..40 {
+        fleet.ask("a", &vec![send("slow", &[Step::Wait(100 * MS)], Duration::ZERO); rate as usize / 4]).unwrap();
+    }
+    fleet
+}
+
+#[test]
+fn a_burst_of_timers_gets_half_of_the_rate_beside_a_backlog() {
+    let mut fleet = with_backlog(64, 10_000);
+    fleet.ask("a", &vec![send("sum", &[append("x")], 3 * S); 1_000]).unwrap();
+    fleet.world.run_for(3_700 * MS);
+    assert_eq!(fleet.text("sum").len(), 1_000);
+}
+
+#[test]
+fn the_message_of_a_slow_handler_passes_a_backlog_also_at_a_low_rate() {
+    for rate in [10_000, 100] {
+        let mut fleet = with_backlog(1, rate);
+        for round in 1..=10 {
+            fleet.ask("a", &[Step::Wait(2 * S), send("b", &[append("x")], Duration::ZERO)]).unwrap();
+            fleet.world.run_for(400 * MS);
+            assert_eq!(fleet.text("b").len(), round, "at {rate} a second");
+        }
+    }
+}
+
+/// It grows just faster than late messages are read, so a scan without an end would only ever see young ones.
+#[test]
+fn a_backlog_that_keeps_growing_shows_in_health() {
+    let mut fleet = Fleet::with(|settings| settings.messages_per_second = 1_000);
+    for _ in 0..900 {
+        fleet.begin("a", &vec![send("slow", &[Step::Wait(100 * MS)], Duration::ZERO); 56]);
+        fleet.world.run_for(100 * MS);
+    }
+    assert!(fleet.problem(1, "durable_messages_late").is_some());
+}
+
 #[test]
 fn the_backlog_of_one_key_does_not_delay_the_timers_of_its_shard() {
-    let mut fleet = Fleet::new();
-    for _ in 0..40 {
-        fleet.ask("a", &vec![send("slow", &[Step::Wait(100 * MS)], Duration::ZERO); 2_500]).unwrap();
-    }
+    let mut fleet = with_backlog(4, 10_000);
     for round in 1..=10 {
         fleet.ask("a", &Vec::from_iter((0..20).map(|n| send(n, &[append("x")], 3 * S)))).unwrap();
         fleet.world.run_for(3_500 * MS);
