@@ -1,6 +1,7 @@
 //! Follows the manual as a newcomer would today: its `cargo add` lines in a new project, and then its programs. Without
 //! our lock file, this shows when a new release of a dependency no longer fits.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -66,13 +67,18 @@ fn additions(page: &str) -> Vec<String> {
 /// Some pages add our crates with `--git` and others with `--path`, and one project needs them from one source.
 fn use_working_tree(root: &Path, project: &Path) -> Outcome {
     let packages = tidy::packages(project)?;
+    let mut patches = BTreeSet::new();
     for dependency in packages.iter().filter_map(|package| package["dependencies"].as_array()).flatten() {
-        if dependency["source"].as_str().is_some_and(|source| source.starts_with("git+file:")) {
-            let path = root.join("crates").join(dependency["name"].as_str().unwrap_or_default());
-            shell::run(project, "cargo", &["add", "--quiet", "--path", text_of(&path)?])?;
+        if let Some(url) = dependency["source"].as_str().and_then(|source| source.strip_prefix("git+")) {
+            let name = dependency["name"].as_str().unwrap_or_default();
+            let path = root.join("crates").join(name);
+            patches.insert(format!("\n[patch.{url:?}.{name}]\npath = {:?}\n", text_of(&path)?));
         }
     }
-    Ok(())
+    let manifest = project.join("Cargo.toml");
+    let mut text = fs::read_to_string(&manifest).map_err(|e| format!("Cargo.toml: {e}"))?;
+    text.extend(patches);
+    fs::write(manifest, text).map_err(|e| format!("Cargo.toml: {e}"))
 }
 
 /// Makes each program a doctest, and the manual's build script that of the project.
