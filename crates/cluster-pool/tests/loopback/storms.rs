@@ -15,7 +15,7 @@ use cluster_pool::{
 use cluster_testkit::{TestCluster, Wire};
 use tokio::task::JoinSet;
 
-use crate::stage::{TIMEOUT, checked};
+use crate::stage::{TIMEOUT, checked, until};
 
 const WORDS: Channel = Channel(1);
 const ECHO: Channel = Channel(2);
@@ -125,6 +125,8 @@ async fn flapping(wire: Wire) {
     // Each sender waits for one outcome before it sends the next message, so its messages arrive in order, and none
     // twice.
     assert!(taken.values().all(|counts| counts.is_sorted_by(|a, b| a < b)));
+    // The peer's task sets this gauge after it has settled the tickets.
+    until("nothing is in flight", || peer.metrics().in_flight == 0).await;
     let metrics = peer.metrics();
     assert_eq!((metrics.queued, metrics.queue_len, metrics.in_flight), (metrics.ended(), 0, 0), "{metrics:?}");
     for node in [&a, &b] {
