@@ -326,7 +326,8 @@ fn a_key_never_leaves_its_machine() {
     assert!(text(&refused.stderr).contains("--cluster"), "{}", text(&refused.stderr));
     let told = says(&["pki", "csr", &path(&node), "--name", "n1", "--cluster", "prod"]);
     assert!(told.contains("n1.csr: have it signed for servers and clients"), "{told}");
-    let told = says(&["pki", "sign", &path(&authority), &path(&node.join("n1.csr")), "--for", "30days"]);
+    // With the hour, whole days are left also after the next second has begun.
+    let told = says(&["pki", "sign", &path(&authority), &path(&node.join("n1.csr")), "--for", "30days 1h"]);
     assert!(told.starts_with("signed cluster://prod/n1: "), "{told}");
     for file in ["n1.crt", "ca.crt"] {
         std::fs::copy(authority.join(file), node.join(file)).expect("copied");
