@@ -4,11 +4,17 @@
 pub mod openssl;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+#[cfg(feature = "processes")]
+pub mod processes;
+mod size;
+pub mod usage;
 
 use std::fs::File;
 use std::io::Write;
 use std::process::Command;
 use std::sync::OnceLock;
+
+pub use size::{first_of, sized};
 
 /// Returns from a test unless all these tools are installed.
 #[macro_export]
@@ -89,4 +95,12 @@ pub fn report_missing(tool: &str) {
         None => std::io::stderr().write_all(line.as_bytes()),
     };
     written.expect("the skipped test can be reported");
+}
+
+/// A port of loopback that is free now, for a program that cannot bind port 0.
+///
+/// # Errors
+/// None is free.
+pub fn free_port() -> std::io::Result<u16> {
+    Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }

@@ -36,11 +36,14 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// The directory with the server's programs: Debian's, or else one in `PATH`.
+    /// The directory with the server's programs: that in `CLUSTER_POSTGRES_BIN`, or else Debian's, or else one in `PATH`.
     ///
     /// # Errors
     /// PostgreSQL is not installed.
     pub fn find() -> io::Result<PathBuf> {
+        if let Some(chosen) = env::var_os("CLUSTER_POSTGRES_BIN") {
+            return Ok(chosen.into());
+        }
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         let path = env::var_os("PATH").unwrap_or_default();
         let mut dirs = versions.map(|version| version.path().join("bin")).chain(env::split_paths(&path));
@@ -54,19 +57,95 @@ impl Postgres {
     /// # Errors
     /// PostgreSQL is not installed, or does not start.
     pub async fn new() -> io::Result<Self> {
+        let mut server = Self::without_data()?;
+        server.check("initdb", &["--no-sync", "--auth=trust", "--username", USER]).await?;
+        server.restart().await?;
+        Ok(server)
+    }
+
+    /// Starts a standby of this server, which from then on acknowledges no commit without it. The standby acknowledges
+    /// its own commits alone once it is [promoted](Self::promote).
+    ///
+    /// # Errors
+    /// It does not start.
+    pub async fn add_standby(&self) -> io::Result<Self> {
+        let mut standby = Self::without_data()?;
+        let source = format!("--dbname=host={} port={} application_name=standby", self.host().display(), self.port);
+        standby
+            .check(
+                "pg_basebackup",
+                &[&source, "--pgdata=data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync"],
+            )
+            .await?;
+        standby.restart().await?;
+        self.set("synchronous_standby_names", "*").await?;
+        self.until("SELECT sync_state FROM pg_stat_replication", "sync").await?;
+        Ok(standby)
+    }
+
+    /// Makes a standby a primary.
+    ///
+    /// # Errors
+    /// It is no standby.
+    pub async fn promote(&self) -> io::Result<()> {
+        self.sql("SELECT pg_promote()").await.map(drop)
+    }
+
+    /// Changes a setting for good, and waits until new sessions have it.
+    ///
+    /// # Errors
+    /// The setting needs a restart, or is shown in another way.
+    pub async fn set(&self, name: &str, value: &str) -> io::Result<()> {
+        self.sql(&format!("ALTER SYSTEM SET {name} = '{value}'")).await?;
+        self.sql("SELECT pg_reload_conf()").await?;
+        self.until(&format!("SHOW {name}"), value).await
+    }
+
+    /// Waits until a query has this result.
+    ///
+    /// # Errors
+    /// It takes too long, or the query fails.
+    pub async fn until(&self, query: &str, result: &str) -> io::Result<()> {
+        let began = Instant::now();
+        while self.sql(query).await? != result {
+            if began.elapsed() > PATIENCE {
+                return Err(io::Error::other(format!("`{query}` did not give {result:?} within {PATIENCE:?}")));
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    }
+
+    /// Writes a file below [`host`](Self::host) that only the server's user can read.
+    ///
+    /// # Errors
+    /// Its directory is missing.
+    pub fn write(&self, name: &str, bytes: impl AsRef<[u8]>) -> io::Result<()> {
+        let path = self.host().join(name);
+        fs::write(&path, bytes)?;
+        fs::set_permissions(&path, Permissions::from_mode(0o600))?;
+        chown(&path, Some(self.host().metadata()?.uid()), None)
+    }
+
+    /// Only its directory, in which [`program`](Self::program) runs others as the server's user.
+    ///
+    /// # Errors
+    /// PostgreSQL is not installed.
+    pub fn without_data() -> io::Result<Self> {
         let dir = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir()?;
         let is_root = dir.path().metadata()?.uid() == 0;
         if is_root {
             chown(&dir, Some(NOBODY), Some(NOBODY))?;
         }
-        let mut server =
-            Self { options: Vec::new(), port: 5432, programs: Self::find()?, dir, is_root, supervisor: None };
-        let output = server.run("initdb", &["--no-sync", "--auth=trust", "--username", USER]).await?;
-        if !output.status.success() {
-            return Err(io::Error::other(format!("initdb failed: {}", String::from_utf8_lossy(&output.stderr))));
+        Ok(Self { options: Vec::new(), port: 5432, programs: Self::find()?, dir, is_root, supervisor: None })
+    }
+
+    async fn check(&self, name: &str, args: &[&str]) -> io::Result<()> {
+        let output = self.run(name, args).await?;
+        if output.status.success() {
+            return Ok(());
         }
-        server.restart().await?;
-        Ok(server)
+        Err(io::Error::other(format!("{name} failed: {}", String::from_utf8_lossy(&output.stderr))))
     }
 
     /// Starts the server anew, and waits until it accepts connections.
@@ -128,6 +207,14 @@ impl Postgres {
     #[must_use]
     pub fn program(&self, name: &str) -> tokio::process::Command {
         self.command(&self.programs.join(name)).into()
+    }
+
+    /// A program from `PATH` or `/usr/sbin`, set up in the same way.
+    #[must_use]
+    pub fn other_program(&self, name: &str) -> tokio::process::Command {
+        let mut command = self.command(Path::new("/usr/bin/env"));
+        command.env("PATH", format!("{}:/usr/sbin", env::var("PATH").unwrap_or_default())).arg(name);
+        command.into()
     }
 
     async fn run(&self, name: &str, args: &[&str]) -> io::Result<Output> {

@@ -8,14 +8,13 @@ use cluster_manager::shards::ShardGroup;
 use cluster_manager::{Cluster, Pki};
 use cluster_shards::Shards;
 use counter::Add;
-use tempfile::TempDir;
-use tokio::process::{Child, Command};
-use tokio::time::{Instant, sleep, timeout};
+use outside_tools::processes::{Processes, Signal};
+use tokio::time::{Instant, sleep};
 
 use super::member::{Failure, GROUP, Settings, VOTERS};
 use super::remote;
 
-/// The bound of every wait.
+/// The bound of every wait for the cluster.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Longer than the pause budget, so that callers wait out a crash.
@@ -26,8 +25,7 @@ pub(super) struct Fleet {
     pub(super) counters: Shards<Add>,
     settings: Settings,
     member_args: Vec<String>,
-    processes: BTreeMap<String, Child>,
-    dir: TempDir,
+    processes: Processes,
 }
 
 impl Fleet {
@@ -42,49 +40,42 @@ impl Fleet {
         servers: &[String],
         member_args: Vec<String>,
     ) -> Result<Self, Failure> {
-        let dir = tempfile::tempdir()?;
-        Pki::new(dir.path().join("pki")).init("demo".parse()?, UNIX_EPOCH.elapsed()?.as_secs())?;
-        let cluster = settings.builder(&remote::HOST.parse()?, dir.path())?.start().await?;
+        let processes = Processes::new()?;
+        Pki::new(processes.dir().join("pki")).init("demo".parse()?, UNIX_EPOCH.elapsed()?.as_secs())?;
+        let cluster = settings.builder(&remote::HOST.parse()?, processes.dir())?.start().await?;
         remote::host(&cluster)?;
         let counters = Shards::new(&cluster, GROUP, settings.shards)?;
-        let mut fleet = Self { cluster, counters, settings, member_args, processes: BTreeMap::new(), dir };
+        let mut fleet = Self { cluster, counters, settings, member_args, processes };
         VOTERS.into_iter().chain(servers.iter().map(String::as_str)).try_for_each(|name| fleet.start(name))?;
         fleet.settle().await?;
         Ok(fleet)
     }
 
     pub(super) fn start(&mut self, name: &str) -> Result<(), Failure> {
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = self.processes.member(&std::env::current_exe()?, name, self.cluster.local_addr(), &VOTERS);
         command.args(["member", &format!("--shards={}", self.settings.shards)]).args(&self.member_args);
-        // The user's own variables may describe a real cluster.
-        command.env_clear().envs(std::env::vars_os().filter(|(key, _)| !key.to_string_lossy().starts_with("CLUSTER_")));
-        command.env("CLUSTER_NAME", name).env("CLUSTER_PKI", self.dir.path().join("pki"));
-        command.env("CLUSTER_BIND", "127.0.0.1:0").env("CLUSTER_JOIN", self.cluster.local_addr().to_string());
+        command.env("CLUSTER_PKI", self.processes.dir().join("pki"));
         command.env("CLUSTER_TRUST_KERNEL", self.settings.trust_kernel.to_string());
-        if VOTERS.contains(&name) {
-            command.env("CLUSTER_ROSTER", VOTERS.join(","));
-            command.env("CLUSTER_STATE", self.dir.path().join(format!("{name}.json")));
-        }
-        self.processes.insert(name.to_owned(), command.stdin(Stdio::piped()).kill_on_drop(true).spawn()?);
-        Ok(())
+        Ok(self.processes.spawn(name, command.stdin(Stdio::piped()))?)
     }
 
+    /// A member stops when its standard input ends.
     pub(super) async fn stop(&mut self, name: &str) -> Result<(), Failure> {
-        // Waiting closes its standard input.
-        let status = timeout(PATIENCE, self.take(name)?.wait()).await??;
-        if status.success() { Ok(()) } else { Err(format!("{name} ended with {status}").into()) }
+        let status = self.processes.wait(name).await?;
+        if status.success() {
+            Ok(())
+        } else {
+            Err(self.processes.failure(name, &format!("ended with {status}")).into())
+        }
     }
 
     pub(super) async fn kill(&mut self, name: &str) -> Result<(), Failure> {
-        Ok(self.take(name)?.kill().await?)
-    }
-
-    fn take(&mut self, name: &str) -> Result<Child, String> {
-        self.processes.remove(name).ok_or_else(|| format!("{name} does not run"))
+        self.processes.signal(name, Signal::KILL)?;
+        Ok(self.processes.wait(name).await.map(drop)?)
     }
 
     pub(super) fn pid(&self, name: &str) -> Option<u32> {
-        self.processes.get(name)?.id()
+        self.processes.pid(name)
     }
 
     /// A key of each shard.
@@ -114,7 +105,7 @@ impl Fleet {
     /// Waits until all servers take part, every shard has an owner, and none has moved for half a second.
     pub(super) async fn settle(&self) -> Result<(), Failure> {
         let began = Instant::now();
-        let servers = self.processes.len() - VOTERS.len();
+        let servers = self.processes.names().count() - VOTERS.len();
         let is_whole = |group: &ShardGroup| group.problems.is_empty() && group.members.len() == servers;
         let mut before = Vec::new();
         loop {

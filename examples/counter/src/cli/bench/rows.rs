@@ -1,13 +1,14 @@
 //! What each row of the benchmark does to the system, and its target.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
-use std::{fmt, fs};
 
 use clap::ValueEnum;
 use cluster_manager::NodeId;
 use futures_util::future::try_join_all;
+use outside_tools::usage::peak_mib;
 use tokio::time::{Instant, sleep};
 
 use super::callers::SECOND;
@@ -190,12 +191,9 @@ async fn shares(fleet: &Fleet) -> Vec<usize> {
 fn memory_peak_mib(fleet: &Fleet) -> Result<f64, Failure> {
     let mut highest = 0.0_f64;
     for pid in SERVERS.iter().filter_map(|name| fleet.pid(name)) {
-        let path = format!("/proc/{pid}/status");
-        let status = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
-        let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
-        highest = highest.max(kib.ok_or_else(|| format!("the server with process id {pid} has ended"))?.parse()?);
+        highest = highest.max(peak_mib(pid)?);
     }
-    Ok(highest / 1024.0)
+    Ok(highest)
 }
 
 /// Lets the load run for a while, and returns when that was.
