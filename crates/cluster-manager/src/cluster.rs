@@ -25,7 +25,7 @@ use cluster_gossip::{BroadcastError, ForgetError, MemberTable};
 use cluster_pool::identity::{CredentialsSource, TokenSource, Validity};
 use cluster_pool::{Authority, CloseCode, Credentials, Lease, Link, LinkClass, PkiError, PoolError, Spawner};
 use cluster_types::{ClusterName, Event, Life, Metadata, MetadataError, NodeId, Subscription};
-use tokio::sync::{Mutex as AsyncMutex, oneshot, watch};
+use tokio::sync::{Mutex as AsyncMutex, SetOnce, oneshot};
 
 use crate::clock::unix_ms;
 use crate::config::Profile;
@@ -55,7 +55,7 @@ struct Inner {
     held: Handles,
     problems: Slots,
     /// The address of the process that has this node's name, once the name is lost.
-    name_lost: watch::Receiver<Option<SocketAddr>>,
+    name_lost: Arc<SetOnce<SocketAddr>>,
     /// Locked for the whole shutdown: a second call waits and gets the same report.
     shutdown: AsyncMutex<Option<ShutdownReport>>,
     /// Releases the loop and waits for its end; taken by the shutdown. After `held`, whose drop makes the loop leave.
@@ -307,7 +307,7 @@ impl Cluster {
     /// # Cancel safety
     /// Safe.
     pub async fn set_healthy(&self, healthy: bool) {
-        self.0.leading.servers.is_unhealthy.send_replace(!healthy);
+        self.0.leading.servers.is_unhealthy.set(!healthy);
         // An error means that the node has stopped.
         let _ = self.command(Command::SetHealth(healthy)).await;
     }
@@ -392,11 +392,6 @@ impl Cluster {
     /// # Cancel safety
     /// Safe.
     pub async fn name_lost(&self) -> SocketAddr {
-        let mut lost = self.0.name_lost.clone();
-        match lost.wait_for(Option::is_some).await.map(|addr| *addr) {
-            Ok(Some(addr)) => addr,
-            // The node has ended, and its name with it.
-            _ => std::future::pending().await,
-        }
+        *self.0.name_lost.wait().await
     }
 }

@@ -26,7 +26,7 @@ use cluster_gossip::swim::LeaveProgress;
 use cluster_gossip::{ForgetError, RequestToken, SharedNodeRegistry};
 use cluster_pool::{ConnectionPool, Link, PoolEvent, Spawner};
 use cluster_types::{EventKind, Incarnation, Instant, Life, NodeId};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
@@ -130,7 +130,7 @@ pub(crate) struct Driver {
     /// The callers that wait for a join; `true` if the join retries until it succeeds.
     joining: Vec<(bool, oneshot::Sender<JoinReport>)>,
     leaving: Option<oneshot::Sender<LeaveProgress>>,
-    name_lost: watch::Sender<Option<SocketAddr>>,
+    name_lost: Arc<SetOnce<SocketAddr>>,
     /// The latest time to end, once all handles are gone.
     abandoned_until: Option<Instant>,
 }
@@ -153,7 +153,7 @@ pub(crate) struct DriverContext {
     pub(crate) lifelines: OwnLifelines,
     pub(crate) whereabouts: Whereabouts,
     pub(crate) join_progress: JoinProgress,
-    pub(crate) name_lost: watch::Sender<Option<SocketAddr>>,
+    pub(crate) name_lost: Arc<SetOnce<SocketAddr>>,
 }
 
 impl Driver {

@@ -15,7 +15,7 @@ use cluster_gossip::{MemberTable, SharedNodeRegistry};
 use cluster_pool::identity::{CredentialsSource, Renewal};
 use cluster_pool::{ConnectionPool, Credentials, QuicTransport, Role, Router, Spawner, StreamServer, Transport as _};
 use cluster_types::{Claim, ClusterName, Event, Subscription};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
@@ -42,7 +42,7 @@ pub(crate) struct Parts {
     pub(crate) held: Handles,
     /// Subscribed before anything can happen.
     pub(crate) events: Subscription<MemberTable, Event>,
-    pub(crate) name_lost: watch::Receiver<Option<SocketAddr>>,
+    pub(crate) name_lost: Arc<SetOnce<SocketAddr>>,
     /// Lets the loop's task, and its thread, end.
     pub(crate) release: oneshot::Sender<()>,
 }
@@ -202,8 +202,8 @@ pub(crate) fn assemble(
     let base = Assembly::begin(name, host, config, credentials, options.found_ip).inspect_err(release)?;
     let mut peer_cache = base.peer_cache(options.state.take()).inspect_err(release)?;
     let seal = base.seal(credentials, &options.revoked).inspect_err(release)?;
-    let (name_lost_sender, name_lost) = watch::channel(None);
-    let (pool, pool_events) = base.pool(credentials, &options, name_lost.clone());
+    let name_lost = Arc::new(SetOnce::new());
+    let (pool, pool_events) = base.pool(credentials, &options, Arc::clone(&name_lost));
     let mut engine = base.engine(&seal);
     let (whereabouts, watched) = base.begin_joining(&mut engine, options.seeds, &peer_cache);
     let keys_of = |space| base.keys(space, &pool, &seal, &options.first_join);
@@ -237,7 +237,7 @@ pub(crate) fn assemble(
             base.config.expect,
             options.discoveries.len(),
         ),
-        name_lost: name_lost_sender,
+        name_lost: Arc::clone(&name_lost),
     });
     // Publish this node first, so that its handle finds it among the members.
     driver.dispatch();

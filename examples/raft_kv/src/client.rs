@@ -1,14 +1,14 @@
 //! A client of the store. It connects to any node, and its changes are applied once however often they are sent.
 
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::pool::typed::request_body;
 use cluster_manager::pool::{ConnectionManager, ManagedConnection};
 use cluster_manager::{Headers, ItemReceiver, NodeId, TypedRequest};
-use tokio::sync::watch;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::Failure;
@@ -56,7 +56,9 @@ pub struct Client {
     free: Mutex<Vec<Ticket>>,
     timeout: Duration,
     /// The leader, as last reported by a node.
-    leader: watch::Sender<Option<NodeId>>,
+    leader: Mutex<Option<NodeId>>,
+    /// Not a `watch`, which wakes its waiters in a random order: a simulated run would not repeat.
+    leader_changed: Notify,
     /// Held by the task that looks for the new leader, on behalf of all others.
     looks: tokio::sync::Mutex<()>,
 }
@@ -81,7 +83,8 @@ impl Client {
             draw: Box::new(draw),
             free: Mutex::new(Vec::new()),
             timeout,
-            leader: watch::Sender::default(),
+            leader: Mutex::default(),
+            leader_changed: Notify::new(),
             looks: tokio::sync::Mutex::default(),
         }
     }
@@ -193,20 +196,34 @@ impl Client {
         let reply = connection.request(Asked::CHANNEL, body, timeout).await;
         let reply = reply.map_err(|error| {
             // If it led, the next attempt goes to any node, which knows better.
-            self.leader.send_if_modified(|known| known.take_if(|known| known == connection.node()).is_some());
+            self.leader().take_if(|known| known == connection.node());
             (error.to_string(), true)
         })?;
         let Replied { outcome, leader } = reply.read::<Asked>().map_err(|error| (error.to_string(), true))?;
-        if let Some(leader) = leader.and_then(|leader| leader.node()) {
-            self.leader.send_if_modified(|known| known.replace(leader.clone()) != Some(leader));
+        if let Some(leader) = leader.and_then(|leader| leader.node())
+            && self.leader().replace(leader.clone()) != Some(leader)
+        {
+            self.leader_changed.notify_waiters();
         }
         outcome.map_err(|refusal: Refusal| (refusal.to_string(), true))
+    }
+
+    fn leader(&self) -> MutexGuard<'_, Option<NodeId>> {
+        self.leader.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Completes when another node leads. A dead leader cannot announce that, so after a while this asks the other
     /// nodes.
     async fn replaced(&self, leader: &NodeId) {
-        let mut told = self.leader.subscribe();
+        let told = async {
+            loop {
+                let changed = self.leader_changed.notified();
+                if self.leader().as_ref().is_some_and(|now| now != leader) {
+                    return;
+                }
+                changed.await;
+            }
+        };
         let look = async {
             tokio::time::sleep(SUSPICIOUS).await;
             // One task asks for all that wait.
@@ -222,7 +239,7 @@ impl Client {
         };
         tokio::select! {
             biased;
-            _ = told.wait_for(|now| now.as_ref().is_some_and(|now| now != leader)) => {}
+            () = told => {}
             () = look => {}
         }
     }
@@ -245,7 +262,7 @@ impl Client {
             let left = ends.saturating_duration_since(Instant::now()).min(ATTEMPT);
             let attempt = async {
                 // Operations that any node can answer need not go to the leader.
-                let leader = self.leader.borrow().clone().filter(|_| asked.operation.is_for_the_leader());
+                let leader = self.leader().clone().filter(|_| asked.operation.is_for_the_leader());
                 let connection = match &leader {
                     Some(leader) => self.connections.get_connection_preferring(leader).await,
                     None => self.connections.get_connection().await,

@@ -35,7 +35,7 @@ impl Cluster {
             let mut health = self.health().await;
             health.reported_severity = Severity::Warning;
             health.shard_stats.clear();
-            if let Some(holder) = *self.0.name_lost.borrow() {
+            if let Some(&holder) = self.0.name_lost.get() {
                 return Err(JoinError::NameTaken { holder });
             }
             if health.leaving {

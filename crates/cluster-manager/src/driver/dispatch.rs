@@ -17,7 +17,7 @@ impl Driver {
 
     /// Such a node has no control links. It no longer refutes or leaves, and any link would make it a member again.
     pub(super) fn has_lost_name(&self) -> bool {
-        self.name_lost.borrow().is_some()
+        self.name_lost.initialized()
     }
 
     /// Whether a dial is one of a failed member.
@@ -109,8 +109,8 @@ impl Driver {
                 Output::NameLost { addr } => {
                     // Callers that wait for a join learn that there will be none.
                     self.joining.clear();
-                    // There may be no receiver; the core no longer refutes anything either way.
-                    self.name_lost.send_if_modified(|lost| lost.replace(addr).is_none());
+                    // The first holder is the one to name.
+                    let _ = self.name_lost.set(addr);
                     for link in self.links.values() {
                         link.close(CloseCode::DONE);
                     }

@@ -6,7 +6,7 @@
 //! same node after a restart.
 
 use std::net::SocketAddr;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -15,7 +15,7 @@ use cluster_gossip::wire::Request;
 use cluster_pool::{Admission, CloseCode, Hello, LinkClass, Refusal, WeakPool};
 use cluster_types::{Claim, Life, NodeId};
 use futures_util::future::join_all;
-use tokio::sync::watch;
+use tokio::sync::SetOnce;
 
 use crate::clock::Clock;
 use crate::clock_skew;
@@ -30,7 +30,7 @@ pub(crate) struct NameGuard {
     pub(crate) own_addr: SocketAddr,
     pub(crate) registry: SharedNodeRegistry,
     pub(crate) clock: Clock,
-    pub(crate) name_lost: watch::Receiver<Option<SocketAddr>>,
+    pub(crate) name_lost: Arc<SetOnce<SocketAddr>>,
     /// Set once the pool exists: the pool holds this guard, so the guard is created first.
     pub(crate) pool: OnceLock<WeakPool>,
 }
@@ -75,7 +75,7 @@ impl Admission for NameGuard {
         if hello.client {
             return Ok(());
         }
-        if let Some(holder) = *self.name_lost.borrow() {
+        if let Some(&holder) = self.name_lost.get() {
             return Err(Refusal::Other(format!("this process has lost its name to the one at {holder}: restart it")));
         }
         if hello.node == self.own {

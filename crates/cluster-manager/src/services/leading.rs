@@ -5,6 +5,7 @@
 mod candidacy;
 mod directory;
 mod error;
+mod flag;
 mod notice;
 mod precedence;
 mod seats;

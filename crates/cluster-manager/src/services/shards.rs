@@ -208,7 +208,7 @@ impl ShardHost {
     #[doc(hidden)]
     #[must_use]
     pub fn is_relieved(&self, own: &Announcement) -> bool {
-        if !*self.leading.servers.is_drained.borrow() {
+        if !self.leading.servers.is_drained.is_set() {
             return false;
         }
         let drained = drained(&self.leading);
@@ -257,9 +257,8 @@ impl ShardHost {
 }
 
 pub(crate) fn set_drained(leading: &Leading, is_drained: bool) {
-    // Under the channel's lock, so that concurrent calls leave the key and the flag alike.
-    leading.servers.is_drained.send_modify(|flag| {
-        *flag = is_drained;
+    // Concurrent calls must leave the key and the flag alike.
+    leading.servers.is_drained.set_with(is_drained, || {
         if is_drained {
             // It fails only once the node has stopped.
             let _ = leading.directory.keys().set(DRAINED, "");

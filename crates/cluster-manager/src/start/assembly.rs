@@ -10,7 +10,7 @@ use cluster_gossip::{SharedNodeRegistry, Swim};
 use cluster_pool::identity::{CredentialsSource, Renewal, Signatures};
 use cluster_pool::{ConnectionPool, Credentials, Hello, PoolEvent, Router, Serving, SpannedSpawner, Spawner};
 use cluster_types::{Claim, ClusterName, Incarnation, Life, NodeId, Seed};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{SetOnce, mpsc};
 
 use super::Options;
 use crate::address::OwnAddrs;
@@ -101,7 +101,7 @@ impl Assembly {
         &self,
         credentials: &Credentials,
         options: &Options,
-        name_lost: watch::Receiver<Option<SocketAddr>>,
+        name_lost: Arc<SetOnce<SocketAddr>>,
     ) -> (ConnectionPool, mpsc::Receiver<PoolEvent>) {
         let Self { host, own, .. } = self;
         let guard = Arc::new(NameGuard {

@@ -1,16 +1,17 @@
 //! Looks for the owner of a shard that is not served. One small probe stands for all requests that wait on this node, so
 //! an outage does not multiply the load.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_manager::pool::CloseCode;
 use cluster_manager::{Channel, MessageError, NodeId, PeerError};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::sleep;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::group::Group;
+use crate::group::{Group, lock};
 use crate::wire::{self, Answer, ProbeError, Purpose, Routed};
 
 /// The pause between two attempts doubles up to this.
@@ -25,26 +26,31 @@ pub(super) fn next_pause(pause: Duration) -> Duration {
 
 /// The time for which requests to a shard are held back.
 #[derive(Clone)]
-pub(super) struct Outage(watch::Receiver<String>);
+pub(super) struct Outage {
+    reason: Arc<Mutex<String>>,
+    /// Wakes the requests in the order in which they began to wait.
+    end: CancellationToken,
+}
 
 impl Outage {
     pub(super) fn has_ended(&self) -> bool {
-        self.0.has_changed().is_err()
+        self.end.is_cancelled()
     }
 
     pub(super) async fn ended(&self) {
-        let _ = self.0.clone().wait_for(|_| false).await;
+        self.end.cancelled().await;
     }
 
     pub(super) fn reason(&self) -> String {
-        self.0.borrow().clone()
+        lock(&self.reason).clone()
     }
 }
 
 /// Dropping it ends the outage.
 pub(super) struct Search {
     shard: u32,
-    reason: watch::Sender<String>,
+    reason: Arc<Mutex<String>>,
+    _end: DropGuard,
 }
 
 pub(super) async fn run_all(group: Arc<Group>, channel: Channel, mut requested: mpsc::Receiver<Search>) {
@@ -62,8 +68,8 @@ pub(super) async fn run_all(group: Arc<Group>, channel: Channel, mut requested: 
 
 impl Search {
     pub(super) fn new(shard: u32, reason: String) -> (Self, Outage) {
-        let (reason, outage) = watch::channel(reason);
-        (Self { shard, reason }, Outage(outage))
+        let outage = Outage { reason: Arc::new(Mutex::new(reason)), end: CancellationToken::new() };
+        (Self { shard, reason: Arc::clone(&outage.reason), _end: outage.end.clone().drop_guard() }, outage)
     }
 
     async fn run(self, group: &Group, channel: Channel) {
@@ -75,18 +81,18 @@ impl Search {
                 () = self.rerouted(group) => continue,
             };
             let Some(missed) = missed else { return };
-            // Without waking the requests.
-            self.reason.send_if_modified(|reason| {
-                *reason = missed;
-                false
-            });
+            *lock(&self.reason) = missed;
             pause = next_pause(pause);
             sleep(pause).await;
-            // One receiver is the shard's queue, and the others are requests.
-            if self.reason.receiver_count() <= 1 {
+            if !self.has_waiting_requests() {
                 return;
             }
         }
+    }
+
+    /// Besides the requests, this search and the shard's queue hold the reason.
+    fn has_waiting_requests(&self) -> bool {
+        Arc::strong_count(&self.reason) > 2
     }
 
     async fn rerouted(&self, group: &Group) {

@@ -12,5 +12,6 @@ mod operators;
 mod overlapping;
 mod overload;
 mod releases;
+mod repeatable;
 mod stuck;
 mod tasks;

@@ -37,6 +37,11 @@ fn the_same_holds_when_kernels_are_trusted() {
 }
 
 #[test]
+fn a_seed_of_shards_gives_the_same_run_twice() {
+    simulation(None).seeds(6..8).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
 fn each_planted_mistake_breaks_linearizability() {
     for bug in [Bug::RepeatsUnknown, Bug::ServesAfterTerm, Bug::UsesStaleState] {
         let mut failures = (0..20).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use super::flag::Flag;
 
 /// How this node serves one group of shards. Counts are since its start.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -74,8 +74,8 @@ pub(crate) struct Followed {
 pub(crate) struct Servers {
     stats: Mutex<Vec<ShardStats>>,
     /// What the application has last said of itself.
-    pub(crate) is_unhealthy: watch::Sender<bool>,
-    pub(crate) is_drained: watch::Sender<bool>,
+    pub(crate) is_unhealthy: Flag,
+    pub(crate) is_drained: Flag,
     followed: Mutex<Vec<Weak<Followed>>>,
 }
 
