@@ -33,6 +33,11 @@ fn drawn_services_keep_every_invariant() {
     simulation(None).seeds(0..10).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+#[test]
+fn a_seed_of_a_drawn_service_gives_the_same_run_twice() {
+    simulation(None).seeds([10]).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 /// In these, a retry or a stand-in can get ahead of the request that waits for a cycle's shard to be loaded again.
 #[test]
 fn the_reload_after_a_cycle_costs_no_other_request() {
@@ -40,17 +45,29 @@ fn the_reload_after_a_cycle_costs_no_other_request() {
     simulation(None).seeds(seeds).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+fn assert_found(bug: Bug, invariant: &str) {
+    let mut failures = (0..40).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
+    let found = failures.find(|failure| failure.to_string().contains(invariant));
+    let seed = found.unwrap_or_else(|| panic!("{bug:?} was not found")).seed;
+    assert!(simulation(None).seeds([seed]).try_run().is_ok(), "seed {seed} fails without {bug:?} too");
+}
+
 #[test]
-fn each_planted_collapse_is_found() {
-    for (bug, invariant) in [
-        (Bug::NeverSheds, ledger::HOT_KEY),
-        (Bug::LoadsAllAtOnce, ledger::GOODPUT),
-        (Bug::IgnoresCycles, ledger::CYCLES),
-        (Bug::ForgetsArrivals, ledger::STATE),
-    ] {
-        let mut failures = (0..40).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
-        let found = failures.find(|failure| failure.to_string().contains(invariant));
-        let seed = found.unwrap_or_else(|| panic!("{bug:?} was not found")).seed;
-        assert!(simulation(None).seeds([seed]).try_run().is_ok(), "seed {seed} fails without {bug:?} too");
-    }
+fn the_planted_collapse_of_never_shedding_is_found() {
+    assert_found(Bug::NeverSheds, ledger::HOT_KEY);
+}
+
+#[test]
+fn the_planted_collapse_of_loading_all_at_once_is_found() {
+    assert_found(Bug::LoadsAllAtOnce, ledger::GOODPUT);
+}
+
+#[test]
+fn the_planted_collapse_of_ignoring_cycles_is_found() {
+    assert_found(Bug::IgnoresCycles, ledger::CYCLES);
+}
+
+#[test]
+fn the_planted_collapse_of_forgetting_arrivals_is_found() {
+    assert_found(Bug::ForgetsArrivals, ledger::STATE);
 }
