@@ -1,6 +1,7 @@
 //! Reports the agent's state to its supervisor, as systemd expects with `Type=notify` and `WatchdogSec=`. Without
 //! `NOTIFY_SOCKET`, nothing is sent.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_manager::Cluster;
@@ -11,9 +12,25 @@ static IS_RUNNING: AtomicBool = AtomicBool::new(false);
 
 /// Reports a change of the agent's state.
 fn send(states: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(states) {
+    if let Err(error) = send_to_abstract(states).unwrap_or_else(|| sd_notify::notify(states)) {
         tracing::warn!(target: "cluster::notify", %error, "cannot send the agent's status to NOTIFY_SOCKET");
     }
+}
+
+/// `None` unless the socket is an abstract one, whose name begins with `@`. `sd_notify` would take that for a path.
+#[cfg(target_os = "linux")]
+fn send_to_abstract(states: &[NotifyState<'_>]) -> Option<io::Result<()>> {
+    use std::os::linux::net::SocketAddrExt as _;
+    use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+    let addr = SocketAddr::from_abstract_name(std::env::var("NOTIFY_SOCKET").ok()?.strip_prefix('@')?);
+    let message = String::from_iter(states.iter().map(|state| format!("{state}\n")));
+    Some(addr.and_then(|addr| UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &addr).map(drop)))
+}
+
+#[cfg(not(target_os = "linux"))]
+const fn send_to_abstract(_: &[NotifyState<'_>]) -> Option<io::Result<()>> {
+    None
 }
 
 pub(crate) fn ready() {

@@ -4,7 +4,7 @@ mod check;
 mod file;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cluster_manager::config::file::{LinkSettings, MembershipSettings, PeerSettings, PoolSettings, Tuning};
 use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Readiness, Roster, address};
@@ -142,7 +142,7 @@ impl Settings {
         metadata.extend(args.meta.into_iter().flat_map(|pairs| pairs.0));
         metadata.extend(args.zone.or(file.zone).map(|zone| ("zone".to_owned(), zone)));
         let state = args.state.or(file.state);
-        state.iter().try_for_each(|path| refuse_key("state", path))?;
+        state.iter().try_for_each(|path| refuse_key("state", path).and_then(|()| refuse_database(path)))?;
         // With a persistent secret, peers recognise a restart at once. It is stored next to the state file, because a
         // directory with another authority's keys may be read-only.
         let secret = state.as_ref().map(|state| state.with_extension("secret"));
@@ -193,6 +193,19 @@ impl Settings {
             program: args.program,
         })
     }
+}
+
+/// The state file is easily taken for the place of durable state, and its path is logged.
+fn refuse_database(state: &Path) -> Result<(), Failure> {
+    let text = state.to_string_lossy().to_lowercase();
+    let has_scheme = ["postgres:", "postgresql:", "sqlite:"].iter().any(|scheme| text.trim_start().starts_with(scheme));
+    if !has_scheme && !text.contains("://") && !text.contains("password=") {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "{} is a URL, which is not shown: give the path of a small file for members and votes, such as state.json",
+        origin("state")
+    )))
 }
 
 /// Metadata is merged from several places, and its size is that of all.

@@ -4,7 +4,7 @@ pub(crate) mod embedded;
 
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -40,6 +40,48 @@ fn until_ready(admin: &str) {
 fn until_unready(admin: &str, kind: &str) {
     within(TIMEOUT, || has(get(admin, "/readyz").1, &format!(r#""kind":"{kind}""#)));
     assert_eq!(get(admin, "/readyz").0, 503);
+}
+
+#[test]
+fn a_database_or_its_url_in_the_place_of_the_state_file_is_refused_and_neither_moved_nor_shown() {
+    let site = Site::new("prod");
+    let files =
+        [("wallet.db", &b"SQLite format 3\0\x10\0"[..]), ("wallet.db-wal", b""), ("wallet.db-shm", b"\x18\xe2")];
+    for (name, bytes) in files {
+        fs::write(site.dir.path().join(name), bytes).unwrap();
+    }
+    let urls = ["postgres://app:secret@db/app", "host=db password=secret", "mysql://app:secret@db", "sqlite:wallet.db"];
+    for (state, words) in
+        files.map(|(name, _)| (name, "SQLite database")).into_iter().chain(urls.map(|url| (url, "is a URL")))
+    {
+        let mut command = application(&site);
+        command.env("CLUSTER_STATE", state).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let (code, _, log) = Agent::new("app", command).wait();
+        let log = format!("{log:?}");
+        assert!(
+            code != Some(0) && log.contains(words) && !log.contains(":secret") && !log.contains("=secret"),
+            "{state}: {log}"
+        );
+    }
+    for (name, bytes) in files {
+        assert_eq!(fs::read(site.dir.path().join(name)).unwrap(), bytes);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_supervisor_with_an_abstract_socket_is_told_of_the_start() {
+    use std::os::linux::net::SocketAddrExt as _;
+    use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+    let site = Site::new("prod");
+    let name = site.dir.path().to_str().unwrap();
+    let supervisor = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name).unwrap()).unwrap();
+    supervisor.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let _app = start(&site, &[("NOTIFY_SOCKET", &format!("@{name}"))]);
+    let mut message = [0; 64];
+    let len = supervisor.recv(&mut message).unwrap();
+    assert_eq!(text(&message[..len]), "READY=1\n");
 }
 
 #[test]

@@ -167,12 +167,30 @@ impl StateFile {
 
     /// Reads the file, if there is one, and changes nothing. The inner error says why it cannot be used.
     pub(crate) fn read_from(&self, storage: &dyn Storage) -> io::Result<Result<Option<State>, String>> {
-        match storage.read(&self.path).map(|bytes| self.parse(&bytes)) {
+        let read = storage.read(&self.path);
+        if read.as_ref().is_ok_and(|bytes| self.belongs_to_database(storage, bytes)) {
+            let why =
+                "it belongs to a SQLite database, and is left as it is: the state file holds only members and votes";
+            return Err(io::Error::other(why));
+        }
+        match read.map(|bytes| self.parse(&bytes)) {
             Ok(Err(_)) if self.overwrites_damaged => Ok(Ok(None)),
             Ok(parsed) => Ok(parsed.map(Some)),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Ok(None)),
             Err(e) => Err(e),
         }
+    }
+
+    /// The state file is easily taken for the place of durable state, which must never be set aside.
+    fn belongs_to_database(&self, storage: &dyn Storage, bytes: &[u8]) -> bool {
+        const HEADER: &[u8] = b"SQLite format 3\0";
+        let path = self.path.to_string_lossy();
+        let mut databases = ["-wal", "-shm", "-journal"].into_iter().filter_map(|suffix| path.strip_suffix(suffix));
+        let is_database = |path| match storage.read(Path::new(path)) {
+            Ok(bytes) => bytes.starts_with(HEADER),
+            Err(error) => error.kind() == io::ErrorKind::FileTooLarge,
+        };
+        bytes.starts_with(HEADER) || databases.any(is_database)
     }
 
     fn parse(&self, bytes: &[u8]) -> Result<State, String> {
