@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, io};
 
+use cluster_types::Seed;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -60,6 +61,41 @@ pub enum StoreFault {
     },
 }
 
+/// A second server of a [`SimStore`], which has the data as it was when that server [began](SimStore::set_stale).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StaleServer {
+    /// It answers some [reads](SimStore::read), as a replica does behind a pooler.
+    Replica {
+        /// About one of this many reaches it.
+        one_in: u64,
+    },
+    /// It gets some reads and some other queries, as a primary does that runs again after a fail-over. Those queries take
+    /// effect there alone, and fail, because it has no standby.
+    FormerPrimary {
+        /// About one of this many reaches it.
+        one_in: u64,
+    },
+}
+
+/// The server that has answered a [read](SimStore::read).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StoreServer {
+    /// The one that has every acknowledged write.
+    Primary,
+    /// A [`StaleServer::Replica`].
+    Replica,
+    /// A [`StaleServer::FormerPrimary`].
+    FormerPrimary,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Read,
+    Write,
+}
+
 type Effect<T> = Box<dyn FnOnce(&mut T) + Send>;
 
 struct Server<T> {
@@ -72,6 +108,7 @@ struct Server<T> {
     pending: BTreeMap<(Instant, u64), Effect<T>>,
     queries: u64,
     fault: Option<StoreFault>,
+    stale: Option<(StaleServer, T)>,
 }
 
 impl<T> SimStore<T> {
@@ -90,6 +127,7 @@ impl<T> SimStore<T> {
             pending: BTreeMap::new(),
             queries: 0,
             fault: None,
+            stale: None,
         };
         Self { server: Arc::new(Mutex::new(server)), connections: Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)) }
     }
@@ -110,6 +148,15 @@ impl<T> SimStore<T> {
         self.server().fault = fault;
     }
 
+    /// Begins a stale server with a copy of the data or, with `None`, ends it. It adds to any [fault](Self::set_fault).
+    pub fn set_stale(&self, stale: Option<StaleServer>)
+    where
+        T: Clone,
+    {
+        let server = &mut *self.server();
+        server.stale = stale.map(|stale| (stale, server.data.clone()));
+    }
+
     /// Runs one transaction.
     ///
     /// # Errors
@@ -118,13 +165,35 @@ impl<T> SimStore<T> {
     /// # Cancel safety
     /// Once it has had a connection, the transaction takes effect even if the future is dropped.
     pub async fn query<R: Send + 'static>(&self, run: impl FnOnce(&mut T) -> R + Send + 'static) -> io::Result<R> {
+        Ok(self.send(Access::Write, run).await?.0)
+    }
+
+    /// Runs a transaction that only reads, and so may be answered by a [stale server](Self::set_stale).
+    ///
+    /// # Errors
+    /// A [fault](StoreFault) is set.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn read<R: Send + 'static>(
+        &self,
+        run: impl FnOnce(&T) -> R + Send + 'static,
+    ) -> io::Result<(R, StoreServer)> {
+        self.send(Access::Read, |data| run(data)).await
+    }
+
+    async fn send<R: Send + 'static>(
+        &self,
+        access: Access,
+        run: impl FnOnce(&mut T) -> R + Send + 'static,
+    ) -> io::Result<(R, StoreServer)> {
         let _connection = self.connections.acquire().await;
         let (reply, replied) = oneshot::channel();
-        let (ends, outcome) = self.server().accept(Box::new(|data| drop(reply.send(run(data)))));
+        let (ends, outcome) = self.server().accept(access, Box::new(|data| drop(reply.send(run(data)))));
         tokio::time::sleep_until(ends).await;
         self.server().apply_due();
-        outcome?;
-        replied.await.map_err(io::Error::other)
+        let server = outcome?;
+        Ok((replied.await.map_err(io::Error::other)?, server))
     }
 
     /// Reads the data at no cost, for a check. It is as the last query to end has left it.
@@ -139,7 +208,7 @@ impl<T> SimStore<T> {
 
 impl<T> Server<T> {
     /// Returns when the sender hears of the query, and what.
-    fn accept(&mut self, effect: Effect<T>) -> (Instant, io::Result<()>) {
+    fn accept(&mut self, access: Access, effect: Effect<T>) -> (Instant, io::Result<StoreServer>) {
         let mut begins = Instant::now();
         let latency = match self.fault {
             Some(StoreFault::Down) => {
@@ -158,15 +227,30 @@ impl<T> Server<T> {
         self.busy_until.push(Reverse(ends));
         self.queries += 1;
         let silence = || Err(io::Error::new(io::ErrorKind::TimedOut, "the store did not answer"));
+        if let Some((server, data)) = self.stale_server(access) {
+            effect(data);
+            return (ends, if access == Access::Read { Ok(server) } else { silence() });
+        }
         let (applies, outcome) = match self.fault {
             Some(StoreFault::LostReplies { one_in }) if self.queries.is_multiple_of(one_in) => (ends, silence()),
             Some(StoreFault::LateWrites { one_in, by }) if self.queries.is_multiple_of(one_in) => {
                 (ends + by, silence())
             }
-            _ => (ends, Ok(())),
+            _ => (ends, Ok(StoreServer::Primary)),
         };
         self.pending.insert((applies, self.queries), effect);
         (ends, outcome)
+    }
+
+    /// The one that the last query reaches. It is drawn, because a fixed rhythm would never hit two queries in a row.
+    fn stale_server(&mut self, access: Access) -> Option<(StoreServer, &mut T)> {
+        let (stale, data) = self.stale.as_mut()?;
+        let (server, one_in) = match *stale {
+            StaleServer::Replica { .. } if access == Access::Write => return None,
+            StaleServer::Replica { one_in } => (StoreServer::Replica, one_in),
+            StaleServer::FormerPrimary { one_in } => (StoreServer::FormerPrimary, one_in),
+        };
+        (Seed::new(self.queries).below(0, one_in.max(1)) == 0).then_some((server, data))
     }
 
     fn apply_due(&mut self) {
@@ -225,6 +309,22 @@ mod tests {
             store.set_fault(None);
             assert!(push(&store, 'b').await && push(&store, 'c').await);
             assert_eq!(store.inspect(String::clone), expected, "{fault:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stale_server_answers_reads_and_acknowledges_no_write() {
+        for (stale, is_acknowledged, answer, on_primary) in [
+            (StaleServer::Replica { one_in: 1 }, true, ("a", StoreServer::Replica), "ab"),
+            (StaleServer::FormerPrimary { one_in: 1 }, false, ("ab", StoreServer::FormerPrimary), "a"),
+        ] {
+            let store = SimStore::new(String::new(), S, 1);
+            push(&store, 'a').await;
+            store.set_stale(Some(stale));
+            assert_eq!(push(&store, 'b').await, is_acknowledged);
+            assert_eq!(store.read(String::clone).await.unwrap(), (answer.0.to_owned(), answer.1));
+            store.set_stale(None);
+            assert_eq!(store.read(String::clone).await.unwrap(), (on_primary.to_owned(), StoreServer::Primary));
         }
     }
 
