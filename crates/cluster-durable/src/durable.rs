@@ -11,6 +11,7 @@ use crate::caller::{Caller, Question};
 use crate::entity::Entity;
 use crate::error::DurableError;
 use crate::format::{self, Record, VALUE_LEN_MAX};
+use crate::owner::Opening;
 use crate::settings::Settings;
 use crate::store::Store;
 
@@ -52,7 +53,7 @@ impl<E: Entity> Durable<E> {
     ///
     /// # Errors
     /// The store fails for five seconds or has another number of shards, a setting is invalid, the channel has a handler
-    /// already, or the node has stopped.
+    /// already, or the node has stopped. With [`Settings::waits_for_store`], a store that is down is no error.
     ///
     /// # Cancel safety
     /// Safe.
@@ -61,8 +62,8 @@ impl<E: Entity> Durable<E> {
             return Err(DurableError::Invalid("messages_per_second must be at least 1".into()));
         }
         let cluster = self.cluster.upgrade().ok_or(ShardError::Request(MessageError::ShuttingDown))?;
-        let database = crate::owner::Database::open(&cluster, store, &self.name, self.count).await?;
-        Ok(crate::owner::start(&cluster, self.caller.shards(), entity, database, settings)?)
+        let (shards, name) = (self.caller.shards().clone(), Arc::clone(&self.name));
+        Opening { shards, name, count: self.count, entity, store, settings }.serve(&cluster).await
     }
 
     /// Applies a request once, and returns its reply when that is committed. It repeats the request through crashes,

@@ -11,6 +11,9 @@ use crate::format::{self, ROW_OVERHEAD, Record};
 use crate::store::{Commit, Head, Message, Position, Receipt};
 use crate::wire::Attempt;
 
+/// Leaves room below 2<sup>53</sup>, up to which JavaScript reads a revision exactly.
+const TURNS_AFTER_MAX: u64 = 1 << 52;
+
 /// What one turn leaves behind.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
@@ -61,11 +64,15 @@ pub(crate) struct Journal {
     in_flight: Option<Arc<Commit>>,
     /// The latest expiry of a repeat that names this term.
     repeats_expire: u64,
+    /// Its turns have higher numbers.
+    turns_after: u64,
 }
 
 impl Journal {
-    pub(crate) fn new(shard: u32, head: Head) -> Self {
-        Self { staged: Commit::after(shard, head), in_flight: None, repeats_expire: 0 }
+    /// Turns go on from the wall clock in microseconds, so no revision recurs after the store was restored from a backup.
+    pub(crate) fn new(shard: u32, head: Head, unix_ms: u64) -> Self {
+        let turns_after = unix_ms.saturating_mul(1_000).min(TURNS_AFTER_MAX);
+        Self { staged: Commit::after(shard, head), in_flight: None, repeats_expire: 0, turns_after }
     }
 
     /// A key's record, if it is newer than the store's may be.
@@ -97,7 +104,7 @@ impl Journal {
     /// Returns the number of the turn.
     pub(crate) fn stage(&mut self, effects: Effects) -> u64 {
         let staged = &mut self.staged;
-        staged.head.sequence += 1;
+        staged.head.sequence = staged.head.sequence.max(self.turns_after) + 1;
         let turn = staged.head.sequence;
         let record = |value: Bytes| Record { version: effects.version, revision: turn, value: &value }.to_bytes();
         if let Some((key, value)) = effects.state {
@@ -154,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_hot_key_has_one_row_in_a_commit_and_is_known_until_the_store_has_it() {
-        let mut journal = Journal::new(0, HEAD);
+        let mut journal = Journal::new(0, HEAD, 0);
         assert_eq!([journal.stage(set("a")), journal.stage(set("b"))], [11, 12]);
         let first = journal.begin_commit(101);
         assert_eq!((first.expected, first.states.len()), (10, 1));
@@ -171,7 +178,7 @@ mod tests {
         for (token, sequence, conflict) in
             [(8, 11, Conflict::Fenced), (7, 9, Conflict::WentBack), (6, 11, Conflict::WentBack)]
         {
-            let mut journal = Journal::new(0, HEAD);
+            let mut journal = Journal::new(0, HEAD, 0);
             journal.stage(Effects::default());
             journal.begin_commit(100);
             assert_eq!(journal.end_commit(Head { token, sequence, ..HEAD }), Err(conflict));
@@ -180,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_first_attempt_is_looked_up_if_its_repeat_may_have_overtaken_it() {
-        let mut journal = Journal::new(0, HEAD);
+        let mut journal = Journal::new(0, HEAD, 0);
         let first = Attempt { token: 7, expires: 500, is_repeat: false };
         assert!(!journal.is_first(Attempt { token: 6, ..first }), "in an earlier term");
         assert!(journal.is_first(first));

@@ -12,7 +12,9 @@ mod keys;
 mod loaded;
 mod locks;
 mod monitor;
+mod opening;
 mod origin;
+mod proof;
 mod reader;
 mod scans;
 mod sweeper;
@@ -28,11 +30,12 @@ use crate::entity::Entity;
 use crate::settings::Settings;
 use crate::wire::{Answer, Call};
 use committer::Committer;
-pub(crate) use database::Database;
+use database::Database;
 use delivery::Delivery;
 use handler::Handler;
 use keys::Keys;
 use loaded::{Loaded, Registry};
+pub(crate) use opening::Opening;
 use reader::Reader;
 
 struct Owner<E> {
@@ -42,7 +45,7 @@ struct Owner<E> {
     _loops: DropGuard,
 }
 
-pub(crate) fn start<E: Entity>(
+fn start<E: Entity>(
     cluster: &Cluster,
     shards: &Shards<Call<E>>,
     entity: E,
@@ -88,7 +91,7 @@ impl<E: Entity> Service for Owner<E> {
         if self.registry.take_acknowledged(shard.index()) > head.sequence {
             self.database.report_lost_commits();
         }
-        Ok(self.registry.open(shard, head))
+        Ok(self.registry.open(shard, head, self.database.monitor.wall_clock_ms()))
     }
 
     fn share(&self, loaded: &Arc<Loaded>, _: &Call<E>) -> Option<Arc<Loaded>> {

@@ -17,6 +17,10 @@ pub enum Bug {
     ForgetsIdsEarly,
     /// A message is applied again if it was read from the store before its deletion was committed.
     RedeliversMessages,
+    /// A state or an id is taken from any server that answers.
+    TrustsStaleStates,
+    /// A message is taken from any server that answers.
+    TrustsStaleMessages,
 }
 
 impl Bug {

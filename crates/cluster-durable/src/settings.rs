@@ -17,6 +17,9 @@ pub struct Settings {
     /// The most messages that this node reads from the store in a second, so that a backlog leaves room for requests.
     /// Default: 10,000.
     pub messages_per_second: u32,
+    /// Whether `serve` returns although the store is down or starting. The node is then unready, says why, and begins to
+    /// serve when the store answers. Open the store [lazily](crate::store::Options::lazy) for that. Default: false.
+    pub waits_for_store: bool,
     pub(crate) bug: Option<Bug>,
 }
 
@@ -27,6 +30,7 @@ impl Default for Settings {
             cache_bytes: 64 * 1024 * 1024,
             id_retention: Duration::from_secs(24 * 3600),
             messages_per_second: 10_000,
+            waits_for_store: false,
             bug: None,
         }
     }

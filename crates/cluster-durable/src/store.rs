@@ -1,6 +1,10 @@
 //! Where the state is kept. Most programs need only [`connect`]; the rest is for those who bring another database.
 
 mod conformance;
+mod error;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod migrations;
+mod options;
 #[cfg(feature = "postgres")]
 mod postgres;
 #[cfg(feature = "sim")]
@@ -16,42 +20,59 @@ pub use async_trait::async_trait;
 pub use bytes::Bytes;
 
 use crate::error::DurableError;
-pub use conformance::check_conformance;
+pub use conformance::{check_conformance, check_proofs};
+pub use error::{StoreError, StoreErrorKind};
+pub use options::Options;
 #[cfg(feature = "sim")]
 pub use simulated::Tables;
 
-/// Opens a database, and creates its tables if they are missing. Several groups can share the result.
+/// Opens a database, and creates or migrates its tables. Several groups can share the result.
 ///
-/// - `sqlite:PATH` is a file, which the processes of one machine can share.
-/// - `postgres://USER:PASSWORD@HOST/DATABASE` uses up to four connections. Unless the host is this machine or the URL
-///   ends in `?sslmode=disable`, it needs TLS 1.3 and a certificate for the host's name. That must come from one of the
-///   system's authorities, or from one in the file that `?sslrootcert=PATH` names.
+/// - `sqlite:PATH` is a file, which the processes of one machine can share. With `?mode=rw`, it must exist.
+/// - `postgres://USER:PASSWORD@HOST/DATABASE`, or any other form that `psql` takes, uses up to four connections. Unless the
+///   host is this machine or the URL ends in `?sslmode=disable`, it needs TLS and a certificate for the host's name. That
+///   must come from one of the system's authorities, or from one in the file that `?sslrootcert=PATH` names. With
+///   `uselibpqcompat=true`, `sslmode` and variables such as `PGHOST` mean what they mean to `psql`.
 ///
 /// # Errors
-/// The URL is wrong, its store's feature is off, the database cannot be reached, or its tables have a newer format. No
-/// error shows the password.
-#[cfg_attr(not(any(feature = "postgres", feature = "sqlite")), expect(clippy::unused_async))]
+/// The URL is wrong, its store's feature is off, the database cannot be reached, or its tables are incomplete or have a
+/// newer format. [`StoreError::find`] tells which. No error shows the password.
 pub async fn connect(url: &str) -> Result<Arc<dyn Store>, DurableError> {
-    let url = url.trim();
-    let lacks = |feature| io::Error::other(format!("build cluster-durable with its feature `{feature}`"));
-    let connected = match url.split_once(':') {
-        #[cfg(feature = "postgres")]
-        Some(("postgres" | "postgresql", _)) => postgres::connect(url).await,
-        #[cfg(feature = "sqlite")]
-        Some(("sqlite", path)) => sqlite::connect(path.strip_prefix("//").unwrap_or(path)).await,
-        _ if url.starts_with("postgres:") || url.starts_with("postgresql:") => Err(lacks("postgres")),
-        _ if url.starts_with("sqlite:") => Err(lacks("sqlite")),
-        _ => Err(io::Error::other("its URL must be `postgres://USER:PASSWORD@HOST/DATABASE` or `sqlite:PATH`")),
-    };
-    connected.map_err(DurableError::Store)
+    connect_with(url, Options::default()).await
 }
 
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
-fn check_format(found: i32) -> io::Result<()> {
-    if found == 1 {
-        return Ok(());
-    }
-    Err(io::Error::other(format!("its tables have format {found}, and this program knows only 1: upgrade the program")))
+/// Like [`connect`], with what a URL cannot say.
+///
+/// # Errors
+/// As for [`connect`].
+#[cfg_attr(not(any(feature = "postgres", feature = "sqlite")), expect(clippy::unused_async))]
+#[cfg_attr(not(feature = "postgres"), expect(unused_variables, reason = "a file needs no options"))]
+pub async fn connect_with(url: &str, options: Options) -> Result<Arc<dyn Store>, DurableError> {
+    let url = unquoted(url.trim());
+    let invalid = |text: &str| Err(StoreErrorKind::Invalid.with(text));
+    let is_postgres = url.starts_with("postgres:") || url.starts_with("postgresql:") || has_keywords(url);
+    let connected = match url.strip_prefix("sqlite:") {
+        #[cfg(feature = "sqlite")]
+        Some(path) => sqlite::connect(path.strip_prefix("//").unwrap_or(path)).await,
+        #[cfg(not(feature = "sqlite"))]
+        Some(_) => invalid("build cluster-durable with its feature `sqlite`"),
+        #[cfg(feature = "postgres")]
+        None if is_postgres => postgres::connect(url, options).await,
+        #[cfg(not(feature = "postgres"))]
+        None if is_postgres => invalid("build cluster-durable with its feature `postgres`"),
+        None => invalid("its URL must be `postgres://USER:PASSWORD@HOST/DATABASE` or `sqlite:PATH`"),
+    };
+    connected.map_err(|error| DurableError::Store(error.into()))
+}
+
+/// Docker's `--env-file` leaves the quotes in a value.
+fn unquoted(url: &str) -> &str {
+    ['"', '\''].into_iter().find_map(|quote| url.strip_prefix(quote)?.strip_suffix(quote)).map_or(url, str::trim)
+}
+
+/// Whether it begins like libpq's `host=db user=app`.
+fn has_keywords(url: &str) -> bool {
+    url.split_once('=').is_some_and(|(word, _)| word.trim_end().chars().all(|c| c.is_ascii_lowercase() || c == '_'))
 }
 
 /// A database with transactions. Test yours with [`check_conformance`].
@@ -59,6 +80,9 @@ fn check_format(found: i32) -> io::Result<()> {
 /// A method that has returned is durable, and every later call sees its effect. One that fails or is dropped may take
 /// effect all the same, also later. No lock should outlast a process that is stopped in the middle of a call. All
 /// numbers are below 2<sup>63</sup>.
+///
+/// If a read may reach a replica or a former primary, implement the three provided methods too, and test them with
+/// [`check_proofs`]. A store that wraps another should pass them on. Without them, each answer is taken to be current.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
     /// Creates a group, with the default [`Head`] for each shard, unless it exists. Returns it as it is stored.
@@ -79,6 +103,44 @@ pub trait Store: Send + Sync + 'static {
 
     /// Deletes up to `limit` receipts of these shards that expire before their shard's clock, and returns how many.
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32>;
+
+    /// Like [`read`](Self::read), with the heads of these shards.
+    async fn read_proven(
+        &self,
+        group: Group,
+        _shards: &[u32],
+        lookups: &[Lookup],
+    ) -> io::Result<Proven<Option<Bytes>>> {
+        Ok(Proven { rows: self.read(group, lookups).await?, heads: None })
+    }
+
+    /// Like [`due`](Self::due), with the heads of the positions' shards. No head shows whether a message of another
+    /// shard counts, so return one only if no fail-over can lose it any more.
+    async fn due_proven(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Proven<Message>> {
+        Ok(Proven { rows: self.due(group, after, now, limit).await?, heads: None })
+    }
+
+    /// Says that an answer was out of date, so that later calls should use new connections.
+    fn reconnect(&self) {}
+}
+
+/// The rows of a read, and the proof of how current they are. An owner discards those of a shard whose head lacks one of
+/// its commits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Proven<T> {
+    /// What was read.
+    pub rows: Vec<T>,
+    /// The heads of the shards that were named, in their order. `None` if the store gives no proof.
+    pub heads: Option<Vec<Head>>,
+}
+
+impl<T> Proven<T> {
+    /// Read the heads on the same server as the rows: in the same snapshot, or before them.
+    #[must_use]
+    pub const fn new(rows: Vec<T>, heads: Vec<Head>) -> Self {
+        Self { rows, heads: Some(heads) }
+    }
 }
 
 /// A group in a store.

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::database::Database;
 use super::loaded::{Loaded, Staged};
+use super::monitor::Trouble;
 use crate::journal::{Conflict, Effects, Journal};
 use crate::lock;
 use crate::planted::Bug;
@@ -122,6 +123,12 @@ impl Committer {
     fn settle(&self, loaded: &Loaded, stored: Head) {
         let problem = match loaded.end_commit(stored) {
             Ok(()) => return,
+            Err(Conflict::Fenced) if loaded.has_lease() => {
+                let problem = "another cluster uses this group in the same database, and the two take its shards from each \
+                               other: stop one, and give it a database or a `schema` of its own";
+                self.database.monitor.report(Trouble::GroupShared, problem);
+                "the store knows an owner in another cluster"
+            }
             Err(Conflict::Fenced) => "the store knows a later owner",
             Err(Conflict::WentBack) => {
                 self.database.report_lost_commits();

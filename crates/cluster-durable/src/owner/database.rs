@@ -1,5 +1,6 @@
 //! One group's use of a store. Every call ends, and every failure is reported.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -9,23 +10,25 @@ use bytes::Bytes;
 use cluster_manager::Cluster;
 use cluster_manager::pool::in_words;
 use futures_util::FutureExt as _;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use super::monitor::{Monitor, Trouble};
 use super::origin::Origin;
-use crate::error::DurableError;
-use crate::store::{Commit, Group, Head, Lookup, Message, Position, Store};
+use super::proof::{Freshness, Known};
+use crate::planted::Bug;
+use crate::store::{Commit, Group, Head, Lookup, Message, Position, Proven, Store};
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) struct Database {
+pub(super) struct Database {
     store: Arc<dyn Store>,
     group: Group,
     origin: Origin,
+    bug: Option<Bug>,
     pub(super) monitor: Arc<Monitor>,
 }
 
-async fn bounded<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub(super) async fn bounded<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let silence = |_elapsed| {
         io::Error::new(
             io::ErrorKind::TimedOut,
@@ -37,35 +40,22 @@ async fn bounded<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> 
     ended.unwrap_or_else(|_panic| Err(io::Error::other("it panicked")))
 }
 
-async fn exactly<T>(count: usize, call: impl Future<Output = io::Result<Vec<T>>>) -> io::Result<Vec<T>> {
-    let rows = call.await?;
-    if rows.len() == count { Ok(rows) } else { Err(io::Error::other(format!("{} answers for {count}", rows.len()))) }
+fn check_count<T>(rows: &[T], count: usize) -> io::Result<()> {
+    if rows.len() == count { Ok(()) } else { Err(io::Error::other(format!("{} answers for {count}", rows.len()))) }
+}
+
+/// The heads by their shards. There are none if the store gives no proof.
+fn heads_of<T>(answer: &Proven<T>, shards: &[u32]) -> io::Result<BTreeMap<u32, Head>> {
+    let Some(heads) = &answer.heads else { return Ok(BTreeMap::new()) };
+    check_count(heads, shards.len())?;
+    Ok(shards.iter().copied().zip(heads.iter().copied()).collect())
 }
 
 impl Database {
-    pub(crate) async fn open(
-        cluster: &Cluster,
-        store: Arc<dyn Store>,
-        name: &str,
-        shards: u32,
-    ) -> Result<Self, DurableError> {
-        let give_up = Instant::now() + TIMEOUT;
-        let group = loop {
-            match bounded(store.open(name, shards, cluster.life().get())).await {
-                Ok(group) => break group,
-                Err(error) if Instant::now() >= give_up => return Err(DurableError::Store(error)),
-                Err(_) => sleep(TIMEOUT / 50).await,
-            }
-        };
-        if group.shards != shards {
-            return Err(DurableError::Store(io::Error::other(format!(
-                "it has the group {name:?} with {0} shards, not {shards}, and that cannot change: give {0}",
-                group.shards
-            ))));
-        }
+    pub(super) fn new(cluster: &Cluster, store: Arc<dyn Store>, name: &str, group: Group, bug: Option<Bug>) -> Self {
         let origin =
             Origin::announce(cluster.shard_host(name).expect("the shards have checked the name"), group.origin);
-        Ok(Self { store, group, origin, monitor: Arc::new(Monitor::new(cluster, name)) })
+        Self { store, group, origin, bug, monitor: Arc::new(Monitor::new(cluster, name)) }
     }
 
     async fn call<T>(&self, what: &str, call: impl Future<Output = io::Result<T>>) -> Result<T, String> {
@@ -92,7 +82,7 @@ impl Database {
         let found = self.call("record the new owner", self.store.fence(self.group, shard, token)).await?;
         if found.token >= token {
             return Err(format!(
-                "the store is ahead of the voters; unless another cluster uses it, run `cluster recover` with \
+                "the store is ahead of the voters; once no other cluster uses it, run `cluster recover` with \
                  `--token-floor {}`",
                 found.token
             ));
@@ -101,16 +91,58 @@ impl Database {
         Ok(Head { token, ..found })
     }
 
-    pub(super) async fn read(&self, lookups: &[Lookup]) -> Result<Vec<Option<Bytes>>, String> {
-        self.call("read", exactly(lookups.len(), self.store.read(self.group, lookups))).await
+    /// Whether each is answered by a server that has all that its owner knows.
+    fn are_current(&self, known: &[Known], heads: &BTreeMap<u32, Head>, unless: Bug) -> Vec<bool> {
+        let head = |known: &Known| heads.get(&known.shard).copied().filter(|_| !unless.is(self.bug));
+        let all =
+            Vec::from_iter(known.iter().map(|known| head(known).map_or(Freshness::Current, |head| known.judge(head))));
+        if all.contains(&Freshness::Stale) {
+            let problem = "a read was answered by a server that lacks acknowledged commits, and is repeated: look for a former \
+                           primary that still runs, unless you have restored a backup";
+            self.monitor.report(Trouble::StoreStale, problem);
+            self.store.reconnect();
+        }
+        all.into_iter().map(|freshness| freshness == Freshness::Current).collect()
+    }
+
+    /// Takes what is known of each look-up's shard. An answer that is out of date is `None`.
+    pub(super) async fn read(&self, known: &[Known], lookups: &[Lookup]) -> Result<Vec<Option<Option<Bytes>>>, String> {
+        let shards = Vec::from_iter(BTreeSet::from_iter(known.iter().map(|known| known.shard)));
+        let read = async {
+            let answer = self.store.read_proven(self.group, &shards, lookups).await?;
+            check_count(&answer.rows, lookups.len())?;
+            Ok((heads_of(&answer, &shards)?, answer.rows))
+        };
+        let (heads, rows) = self.call("read", read).await?;
+        let are_current = self.are_current(known, &heads, Bug::TrustsStaleStates);
+        Ok(rows.into_iter().zip(are_current).map(|(row, is_current)| is_current.then_some(row)).collect())
     }
 
     pub(super) async fn commit(&self, commits: &[Arc<Commit>]) -> Result<Vec<Head>, String> {
-        self.call("commit", exactly(commits.len(), self.store.commit(self.group, commits))).await
+        let commit = async {
+            let heads = self.store.commit(self.group, commits).await?;
+            check_count(&heads, commits.len()).map(|()| heads)
+        };
+        self.call("commit", commit).await
     }
 
-    pub(super) async fn due(&self, after: &[Position], now: u64, limit: u32) -> Result<Vec<Message>, String> {
-        self.call("read messages", self.store.due(self.group, after, now, limit)).await
+    /// Takes what is known of each position's shard, and leaves out the shards whose answer is out of date.
+    pub(super) async fn due(
+        &self,
+        known: &[Known],
+        after: &[Position],
+        now: u64,
+        limit: u32,
+    ) -> Result<Vec<Message>, String> {
+        let read = async {
+            let answer = self.store.due_proven(self.group, after, now, limit).await?;
+            Ok((heads_of(&answer, &Vec::from_iter(after.iter().map(|at| at.shard)))?, answer.rows))
+        };
+        let (heads, mut messages) = self.call("read messages", read).await?;
+        let judged = known.iter().zip(self.are_current(known, &heads, Bug::TrustsStaleMessages));
+        let current = BTreeSet::from_iter(judged.filter_map(|(known, is_current)| is_current.then_some(known.shard)));
+        messages.retain(|message| current.contains(&message.position.shard));
+        Ok(messages)
     }
 
     pub(super) async fn expire(&self, shards: &[u32], limit: u32) -> Result<u32, String> {

@@ -139,9 +139,10 @@ impl<E: Entity> Delivery<E> {
     async fn read(&mut self, page: &Page, batch: usize) -> Vec<Message> {
         self.forget_ended();
         let database = Arc::clone(&self.database);
-        let after = page.after();
+        let (known, after) = (page.known(), page.after());
         let limit = (batch / after.len()).max(1);
-        let mut messages = self.beside(database.due(&after, page.until, limit as u32)).await.unwrap_or_default();
+        let mut messages =
+            self.beside(database.due(&known, &after, page.until, limit as u32)).await.unwrap_or_default();
         messages.sort_by(|a, b| a.position.cmp(&b.position));
         self.scans.end_page(page, limit, &messages);
         if Bug::RedeliversMessages.is(self.settings.bug) {

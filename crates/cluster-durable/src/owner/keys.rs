@@ -1,7 +1,7 @@
 //! The way of a request, a read or a message through its key's turn.
 //!
 //! A state is looked up under its key's lock, and a receipt under its id's, first in the journal and then in the store.
-//! Only the holder of that lock can stage another, so a slow answer of the store is never out of date.
+//! Only the holder of that lock can stage another, so a slow answer of the store is as good as a quick one.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -178,7 +178,7 @@ impl<E: Entity> Keys<E> {
         if let Some(receipt) = loaded.journal(|journal| journal.receipt(id))? {
             return Ok(Some(receipt));
         }
-        let stored = Box::pin(self.reader.read(Lookup::Receipt(id.clone()), until)).await?;
+        let stored = Box::pin(self.reader.read(loaded, Lookup::Receipt(id.clone()), until)).await?;
         // It may have been deleted while the look-up waited.
         if has_expired() { Err(Refusal::Expired) } else { Ok(stored) }
     }
@@ -268,7 +268,8 @@ impl<E: Entity> Keys<E> {
         if let Some(record) = self.in_memory(target)? {
             return Ok(record);
         }
-        let record = Box::pin(self.reader.read(Lookup::State(target.key.to_owned()), target.until)).await?;
+        let record =
+            Box::pin(self.reader.read(target.loaded, Lookup::State(target.key.to_owned()), target.until)).await?;
         // One that is damaged is read again each time, so an operator can mend its row.
         if Handler::<E>::check(record.as_deref()).is_ok() {
             lock(&self.cache).put(target.loaded.token(), target.key, record.clone());

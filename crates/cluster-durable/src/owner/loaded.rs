@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::locks::Locks;
+use super::proof::Known;
 use crate::format::millis;
 use crate::journal::{Conflict, Effects, Journal};
 use crate::lock;
@@ -38,13 +39,16 @@ struct Registered {
 }
 
 impl Registry {
-    pub(super) fn open(self: &Arc<Self>, shard: &Shard, head: Head) -> Arc<Loaded> {
+    pub(super) fn open(self: &Arc<Self>, shard: &Shard, head: Head, unix_ms: u64) -> Arc<Loaded> {
         let loaded = Arc::new(Loaded {
             shard: shard.clone(),
             first: head,
             committed: head.sequence.into(),
             since: Instant::now(),
-            state: Mutex::new(Some(State { journal: Journal::new(shard.index(), head), waiting: VecDeque::new() })),
+            state: Mutex::new(Some(State {
+                journal: Journal::new(shard.index(), head, unix_ms),
+                waiting: VecDeque::new(),
+            })),
             stopping: CancellationToken::new(),
             keys: Locks::default(),
             ids: Locks::default(),
@@ -126,6 +130,15 @@ impl Loaded {
 
     pub(super) const fn token(&self) -> u64 {
         self.first.token
+    }
+
+    pub(super) fn known(&self) -> Known {
+        Known { shard: self.index(), token: self.token(), sequence: self.committed.load(Ordering::Relaxed) }
+    }
+
+    /// Whether the voters can have granted the shard to no other member.
+    pub(super) fn has_lease(&self) -> bool {
+        self.shard.term().is_valid()
     }
 
     pub(super) fn clock(&self) -> u64 {

@@ -15,7 +15,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Trouble {
     StoreFails,
+    StoreStale,
     StoreWentBack,
+    GroupShared,
     KeyFails,
     KeyOverloaded,
     MessageFails,
@@ -27,6 +29,8 @@ impl Trouble {
     const fn shown(self) -> (&'static str, u64) {
         match self {
             Self::StoreFails => ("durable_store_fails", 15),
+            Self::StoreStale => ("durable_store_stale", 90),
+            Self::GroupShared => ("durable_group_shared", 90),
             Self::StoreWentBack => ("durable_store_went_back", 3600),
             Self::KeyFails => ("durable_key_fails", 60),
             Self::KeyOverloaded => ("durable_key_overloaded", 15),
@@ -73,7 +77,7 @@ impl Monitor {
         self.host.update_stats(|stats| {
             let durable = stats.durable.get_or_insert_default();
             match trouble {
-                Trouble::StoreFails => durable.store_errors += 1,
+                Trouble::StoreFails | Trouble::StoreStale | Trouble::GroupShared => durable.store_errors += 1,
                 Trouble::StoreWentBack => durable.store_regressions += 1,
                 Trouble::KeyFails => durable.requests_failed += 1,
                 Trouble::KeyOverloaded => stats.requests_refused += 1,

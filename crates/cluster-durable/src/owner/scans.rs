@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::loaded::Loaded;
+use super::proof::Known;
 use crate::format::millis;
 use crate::store::{Message, Position};
 
@@ -51,6 +52,10 @@ pub(super) struct Page {
 impl Page {
     pub(super) fn after(&self) -> Vec<Position> {
         self.scans.values().map(|scan| scan.after.clone()).collect()
+    }
+
+    pub(super) fn known(&self) -> Vec<Known> {
+        self.scans.values().map(|scan| scan.loaded.known()).collect()
     }
 
     /// The term in which a shard is read.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::{try_join, try_join_all};
 
-use super::{Bytes, Commit, Group, Head, Lookup, Message, Position, Receipt, Store};
+use super::{Bytes, Commit, Group, Head, Lookup, Message, Position, Proven, Receipt, Store};
 use crate::format::{KEY_LEN_MAX, VALUE_LEN_MAX};
 
 /// More than a float holds exactly.
@@ -28,6 +28,19 @@ pub async fn check_conformance(store: &dyn Store) -> io::Result<()> {
     Case::new(store, "receipts").await?.receipts().await?;
     Case::new(store, "messages").await?.messages().await?;
     Case::new(store, "races").await?.races().await
+}
+
+/// Tests the [provided methods](Store::read_proven) of a store that implements them, as [`check_conformance`] tests the
+/// others. It sees only one server, and so not whether a message that is returned can still be lost.
+///
+/// # Errors
+/// The store has returned one.
+///
+/// # Panics
+/// The store breaks a rule, which the message names.
+pub async fn check_proofs(store: &dyn Store) -> io::Result<()> {
+    Case::new(store, "proofs").await?.proofs().await?;
+    Case::new(store, "proofs in races").await?.proofs_in_races().await
 }
 
 /// A new group of three shards, which are fenced with [`TOKEN`].
@@ -149,6 +162,54 @@ impl<'a> Case<'a> {
         self.commit(&[&Commit { consumed, sent: vec![message(1, 8, 9)], ..commit(1, 0) }]).await?;
         let left = [all[2].clone(), all[3].clone(), message(1, 8, 9)];
         assert_eq!(self.due(&[start_of(1)], 9, 9).await?, left, "messages are consumed and postponed");
+        Ok(())
+    }
+
+    async fn proofs(&self) -> io::Result<()> {
+        let Self { store, group } = *self;
+        let mut first = Commit { sent: vec![message(0, 5, 1), message(2, 6, 2), message(2, 7, 3)], ..commit(0, 0) };
+        first.states.insert("k".into(), Some("state".into()));
+        first.receipts.insert("k".into(), Receipt { expires: 99, body: "receipt".into() });
+        self.commit(&[&first]).await?;
+        store.fence(group, 2, TOKEN + 1).await?;
+        let heads = vec![Head { token: TOKEN + 1, ..Head::default() }, first.head];
+        let rule = "a read returns the heads that it names, in their order";
+
+        let lookups = [Lookup::Receipt("k".into()), Lookup::State("absent".into()), Lookup::State("k".into())];
+        let rows = vec![Some("receipt".into()), None, Some("state".into())];
+        assert_eq!(store.read_proven(group, &[2, 0], &lookups).await?, Proven::new(rows, heads.clone()), "{rule}");
+
+        store.reconnect();
+        let starts = [2, 0].map(start_of);
+        let mut due = store.due_proven(group, &starts, 9, 1).await?;
+        due.rows.sort_by(|a, b| a.position.cmp(&b.position));
+        assert_eq!(due, Proven::new(first.sent[..2].to_vec(), heads.clone()), "{rule}");
+        assert_eq!(
+            store.due_proven(group, &starts, 4, 9).await?,
+            Proven::new(vec![], heads),
+            "{rule}, also if it finds nothing"
+        );
+        Ok(())
+    }
+
+    /// Each commit writes its sequence into a state, and replaces a message with one that is due then.
+    async fn proofs_in_races(&self) -> io::Result<()> {
+        let Self { store, group } = *self;
+        let (lookups, starts) = ([Lookup::State("k".into())], [start_of(0)]);
+        for expected in 0..30 {
+            let mut next = Commit { sent: vec![message(0, expected + 1, 1)], ..commit(0, expected) };
+            next.consumed.extend((expected > 0).then(|| message(0, expected, 1).position));
+            next.states.insert("k".into(), Some(vec![expected as u8 + 1].into()));
+            let reads = try_join(store.read_proven(group, &[0], &lookups), store.due_proven(group, &starts, 99, 9));
+            let ((state, due), _) = try_join(reads, self.commit(&[&next])).await?;
+            let written = state.rows[0].as_ref().map_or(0, |state| state[0].into());
+            for (row, heads) in [(written, state.heads), (due.rows.first().map_or(0, |it| it.position.due), due.heads)]
+            {
+                let head = heads.expect("a read returns heads")[0];
+                assert!(head.sequence >= expected, "a head has each commit that was acknowledged before the read");
+                assert!(row >= head.sequence, "rows are no older than their heads");
+            }
+        }
         Ok(())
     }
 

@@ -5,9 +5,9 @@ use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use cluster_testkit::SimStore;
+use cluster_testkit::{SimStore, StoreServer};
 
-use super::{Bytes, Commit, Group, Head, Lookup, Message, Position, Receipt, Store, async_trait};
+use super::{Bytes, Commit, Group, Head, Lookup, Message, Position, Proven, Receipt, Store, async_trait};
 
 /// The data of a simulated store: a [`SimStore<Tables>`] is a [`Store`]. A clone is a backup.
 #[derive(Debug, Clone, Default)]
@@ -56,6 +56,10 @@ impl Rows {
         }
     }
 
+    fn heads(&self, shards: impl Iterator<Item = u32>) -> Vec<Head> {
+        shards.map(|shard| self.heads[shard as usize]).collect()
+    }
+
     fn commit(&mut self, commit: &Commit) -> Head {
         let head = &mut self.heads[commit.shard as usize];
         if head.token != commit.head.token || head.sequence != commit.expected {
@@ -102,7 +106,21 @@ async fn query<T: Send + 'static>(
     run: impl FnOnce(&mut Rows) -> T + Send + 'static,
 ) -> io::Result<T> {
     let found = store.query(move |tables| tables.groups.get_mut(group.id as usize).map(run)).await?;
-    found.ok_or_else(|| io::Error::other("the group is no longer in the store"))
+    found.ok_or_else(group_is_gone)
+}
+
+/// It may reach a stale server.
+async fn read<T: Send + 'static>(
+    store: &SimStore<Tables>,
+    group: Group,
+    run: impl FnOnce(&Rows) -> T + Send + 'static,
+) -> io::Result<(T, StoreServer)> {
+    let (found, server) = store.read(move |tables| tables.groups.get(group.id as usize).map(run)).await?;
+    Ok((found.ok_or_else(group_is_gone)?, server))
+}
+
+fn group_is_gone() -> io::Error {
+    io::Error::other("the group is no longer in the store")
 }
 
 #[async_trait]
@@ -122,8 +140,15 @@ impl Store for SimStore<Tables> {
     }
 
     async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
-        let lookups = lookups.to_vec();
-        query(self, group, move |rows| lookups.iter().map(|lookup| rows.read(lookup)).collect()).await
+        Ok(self.read_proven(group, &[], lookups).await?.rows)
+    }
+
+    async fn read_proven(&self, group: Group, shards: &[u32], lookups: &[Lookup]) -> io::Result<Proven<Option<Bytes>>> {
+        let (shards, lookups) = (shards.to_vec(), lookups.to_vec());
+        let find = move |rows: &Rows| {
+            Proven::new(lookups.iter().map(|lookup| rows.read(lookup)).collect(), rows.heads(shards.into_iter()))
+        };
+        Ok(read(self, group, find).await?.0)
     }
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
@@ -132,9 +157,20 @@ impl Store for SimStore<Tables> {
     }
 
     async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
+        Ok(self.due_proven(group, after, now, limit).await?.rows)
+    }
+
+    async fn due_proven(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Proven<Message>> {
         let after = after.to_vec();
-        query(self, group, move |rows| after.iter().flat_map(|at| rows.due(at, now).take(limit as usize)).collect())
-            .await
+        let find = move |rows: &Rows| {
+            let messages = after.iter().flat_map(|at| rows.due(at, now).take(limit as usize)).collect();
+            Proven::new(messages, rows.heads(after.iter().map(|at| at.shard)))
+        };
+        match read(self, group, find).await? {
+            // As on PostgreSQL, where an answer with messages waits for the standby.
+            (found, StoreServer::FormerPrimary) if !found.rows.is_empty() => Err(io::ErrorKind::TimedOut.into()),
+            (found, _) => Ok(found),
+        }
     }
 
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {

@@ -1,17 +1,28 @@
 //! A file that the processes of one machine share. Its one write lock cannot be taken from a stopped process.
 
+mod file;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Result, Row, TransactionBehavior, params};
+use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, Result, Row, TransactionBehavior, params};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::{Bytes, Commit, Group, Head, Lookup, Message, Position, Store, async_trait, check_format};
+use super::migrations::{Found, Migration};
+use super::{
+    Bytes, Commit, Group, Head, Lookup, Message, Position, Proven, Store, StoreError, StoreErrorKind, async_trait,
+};
+use file::{Files, Url};
 
 /// How many milliseconds a call waits for another process's lock.
 const BUSY_WAITS_MAX: i32 = 4_000;
+
+static MIGRATIONS: [Migration; 2] = [
+    Migration { file: "0001_format_1.sql", sql: include_str!("../../migrations/sqlite/0001_format_1.sql") },
+    Migration { file: "0002_migrations.sql", sql: include_str!("../../migrations/sqlite/0002_migrations.sql") },
+];
 
 struct Sqlite {
     writer: Session,
@@ -21,18 +32,47 @@ struct Sqlite {
 struct Session {
     connection: Arc<Mutex<Connection>>,
     behavior: TransactionBehavior,
+    files: Arc<Files>,
 }
 
-pub(super) async fn connect(path: &str) -> io::Result<Arc<dyn Store>> {
-    let opened = async {
-        if matches!(path, "" | ":memory:") || path.contains('?') {
-            return Err(io::Error::other("name a file, without options"));
-        }
-        let writer = Session::open(path, TransactionBehavior::Immediate).await?;
-        check_format(writer.transact(create_tables).await?)?;
-        Ok(Sqlite { writer, reader: Session::open(path, TransactionBehavior::Deferred).await? })
+pub(super) async fn connect(text: &str) -> Result<Arc<dyn Store>, StoreError> {
+    let url = Url::parse(text)?;
+    let name = url.name();
+    let log = tracing::dispatcher::get_default(Clone::clone);
+    let opened = spawn_blocking(move || tracing::dispatcher::with_default(&log, || open(&url))).await;
+    let opened = opened.unwrap_or_else(|error| Err(StoreErrorKind::Other.with(error.to_string())));
+    Ok(Arc::new(opened.map_err(|error| error.at(&name))?))
+}
+
+fn open(url: &Url) -> Result<Sqlite, StoreError> {
+    let mut writer = open_file(url).map_err(|error| url.explain(describe(error)))?;
+    let path = writer.path().filter(|path| !path.is_empty()).ok_or_else(file::is_no_file)?.to_owned();
+    migrate(&mut writer, &path)?;
+    let files = Arc::new(Files::as_they_are(&path));
+    let session = |connection, behavior| Session {
+        connection: Arc::new(Mutex::new(connection)),
+        behavior,
+        files: Arc::clone(&files),
     };
-    Ok(Arc::new(opened.await.map_err(|error| io::Error::other(format!("SQLite at {path:?}: {error}")))?))
+    let reader = open_file(url).map_err(describe)?;
+    tracing::info!(file = path, "the store is SQLite");
+    Ok(Sqlite {
+        writer: session(writer, TransactionBehavior::Immediate),
+        reader: session(reader, TransactionBehavior::Deferred),
+    })
+}
+
+fn describe(error: rusqlite::Error) -> StoreError {
+    let kind = match error.sqlite_error_code() {
+        Some(ErrorCode::CannotOpen | ErrorCode::NotADatabase) => StoreErrorKind::Invalid,
+        Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => StoreErrorKind::Unavailable,
+        Some(ErrorCode::ReadOnly | ErrorCode::PermissionDenied) => StoreErrorKind::Denied,
+        Some(ErrorCode::DatabaseCorrupt) => StoreErrorKind::Schema,
+        _ => StoreErrorKind::Other,
+    };
+    let mut described = kind.with(error.to_string());
+    described.code = error.sqlite_error().map(|cause| cause.extended_code.to_string());
+    described
 }
 
 /// SQLite's own handler backs off to 100 ms, so a busy writer would starve the other processes.
@@ -42,8 +82,10 @@ fn wait_for_lock(waits: i32) -> bool {
     waits < BUSY_WAITS_MAX
 }
 
-fn open_file(path: &str) -> Result<Connection> {
-    let mut connection = Connection::open(path)?;
+fn open_file(url: &Url) -> Result<Connection> {
+    let mut flags = OpenFlags::default();
+    flags.set(OpenFlags::SQLITE_OPEN_CREATE, url.may_create);
+    let mut connection = Connection::open_with_flags(&url.path, flags)?;
     // A change of the journal's mode does not always call the handler.
     connection.busy_timeout(Duration::ZERO)?;
     let mut waits = 0;
@@ -60,39 +102,50 @@ fn open_file(path: &str) -> Result<Connection> {
 }
 
 impl Session {
-    async fn open(path: &str, behavior: TransactionBehavior) -> io::Result<Self> {
-        let path = path.to_owned();
-        let connection = spawn_blocking(move || open_file(&path)).await?.map_err(io::Error::other)?;
-        Ok(Self { connection: Arc::new(Mutex::new(connection)), behavior })
-    }
-
     async fn transact<T: Send + 'static>(
         &self,
         run: impl FnOnce(&Connection) -> Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let mut connection = Arc::clone(&self.connection).lock_owned().await;
-        let behavior = self.behavior;
+        let (behavior, files) = (self.behavior, Arc::clone(&self.files));
         let ended = spawn_blocking(move || {
-            let transaction = connection.transaction_with_behavior(behavior)?;
-            let result = run(&transaction)?;
-            transaction.commit().map(|()| result)
+            let transaction = connection.transaction_with_behavior(behavior).map_err(describe)?;
+            let result = run(&transaction).map_err(describe)?;
+            transaction.commit().map_err(describe)?;
+            files.check().map(|()| result)
         });
-        ended.await?.map_err(|error| io::Error::other(error.to_string()))
+        Ok(ended.await??)
     }
 }
 
-fn create_tables(db: &Connection) -> Result<i32> {
+fn migrate(db: &mut Connection, path: &str) -> Result<(), StoreError> {
+    let transaction = db.transaction_with_behavior(TransactionBehavior::Immediate).map_err(describe)?;
+    let texts =
+        |query: &str| transaction.prepare(query)?.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>>>();
     // A query, because the connection's copy of the schema may be older than another process's tables.
-    if !db.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'durable_format'")?.exists([])? {
-        db.execute_batch(include_str!("sqlite/schema.sql"))?;
+    let mut found = Found(
+        texts("SELECT name FROM sqlite_schema WHERE name LIKE 'durable%'").map_err(describe)?.into_iter().collect(),
+    );
+    found.0.extend(texts(&found.query()).map_err(describe)?);
+    let pending = found.pending(&MIGRATIONS)?;
+    pending.iter().try_for_each(|migration| transaction.execute_batch(migration.sql)).map_err(describe)?;
+    transaction.commit().map_err(describe)?;
+    for migration in pending {
+        tracing::warn!(file = path, migration = migration.file, "created tables in the store");
     }
-    db.query_row("SELECT version FROM durable_format", [], |row| row.get(0))
+    Ok(())
+}
+
+/// Not every version of the driver converts a `u64`.
+fn number(row: &Row<'_>, column: usize) -> Result<u64> {
+    row.get::<_, i64>(column).map(|number| number as u64)
 }
 
 fn open_group(db: &Connection, name: &str, shards: u32, origin: u64) -> Result<Group> {
-    let is_new = db.execute("INSERT OR IGNORE INTO durable_groups VALUES (NULL, ?, ?, ?)", (name, shards, origin))? > 0;
+    let row = (name, shards, origin as i64);
+    let is_new = db.execute("INSERT OR IGNORE INTO durable_groups VALUES (NULL, ?, ?, ?)", row)? > 0;
     let group = db.query_row("SELECT id, shards, origin FROM durable_groups WHERE name = ?", [name], |row| {
-        Ok(Group { id: row.get(0)?, shards: row.get(1)?, origin: row.get(2)? })
+        Ok(Group { id: row.get(0)?, shards: row.get(1)?, origin: number(row, 2)? })
     })?;
     if is_new {
         let mut insert = db.prepare("INSERT INTO durable_shards VALUES (?, ?, 0, 0, 0)")?;
@@ -105,12 +158,18 @@ fn open_group(db: &Connection, name: &str, shards: u32, origin: u64) -> Result<G
 
 fn head(db: &Connection, group: Group, shard: u32) -> Result<Head> {
     db.prepare_cached("SELECT token, sequence, clock FROM durable_shards WHERE group_id = ? AND shard = ?")?
-        .query_row((group.id, shard), |row| Ok(Head { token: row.get(0)?, sequence: row.get(1)?, clock: row.get(2)? }))
+        .query_row((group.id, shard), |row| {
+            Ok(Head { token: number(row, 0)?, sequence: number(row, 1)?, clock: number(row, 2)? })
+        })
+}
+
+fn heads(db: &Connection, group: Group, shards: impl Iterator<Item = u32>) -> Result<Vec<Head>> {
+    shards.map(|shard| head(db, group, shard)).collect()
 }
 
 fn set_head(db: &Connection, group: Group, shard: u32, head: Head) -> Result<usize> {
     db.prepare_cached("UPDATE durable_shards SET token = ?, sequence = ?, clock = ? WHERE group_id = ? AND shard = ?")?
-        .execute((head.token, head.sequence, head.clock, group.id, shard))
+        .execute((head.token as i64, head.sequence as i64, head.clock as i64, group.id, shard))
 }
 
 fn blob(row: &Row<'_>, column: usize) -> Result<Bytes> {
@@ -146,15 +205,15 @@ fn apply(db: &Connection, group: Group, commit: &Commit) -> Result<Head> {
         };
     }
     for (id, receipt) in &commit.receipts {
-        let row = params![group.id, &id[..], commit.shard, receipt.expires, &receipt.body[..]];
+        let row = params![group.id, &id[..], commit.shard, receipt.expires as i64, &receipt.body[..]];
         db.prepare_cached("INSERT INTO durable_receipts VALUES (?, ?, ?, ?, ?)")?.execute(row)?;
     }
     for at in &commit.consumed {
         db.prepare_cached("DELETE FROM durable_messages WHERE group_id = ? AND shard = ? AND due = ? AND id = ?")?
-            .execute((group.id, at.shard, at.due, &at.id[..]))?;
+            .execute((group.id, at.shard, at.due as i64, &at.id[..]))?;
     }
     for Message { position: at, key, failures, body } in &commit.sent {
-        let row = params![group.id, at.shard, at.due, &at.id[..], key, failures, &body[..]];
+        let row = params![group.id, at.shard, at.due as i64, &at.id[..], key, failures, &body[..]];
         db.prepare_cached("INSERT INTO durable_messages VALUES (?, ?, ?, ?, ?, ?, ?)")?.execute(row)?;
     }
     Ok(commit.head)
@@ -167,9 +226,9 @@ fn due(db: &Connection, group: Group, after: &[Position], now: u64, limit: u32) 
     )?;
     let mut messages = Vec::new();
     for at in after {
-        let mut rows = select.query((group.id, at.shard, at.due, &at.id[..], now, limit))?;
+        let mut rows = select.query((group.id, at.shard, at.due as i64, &at.id[..], now as i64, limit))?;
         while let Some(row) = rows.next()? {
-            let position = Position { shard: at.shard, due: row.get(0)?, id: blob(row, 1)? };
+            let position = Position { shard: at.shard, due: number(row, 0)?, id: blob(row, 1)? };
             messages.push(Message { position, key: row.get(2)?, failures: row.get(3)?, body: blob(row, 4)? });
         }
     }
@@ -183,7 +242,7 @@ fn expire(db: &Connection, group: Group, shards: &[u32], limit: u32) -> Result<u
     )?;
     let mut count = 0;
     for &shard in shards {
-        count += delete.execute((group.id, shard, head(db, group, shard)?.clock, limit - count))? as u32;
+        count += delete.execute((group.id, shard, head(db, group, shard)?.clock as i64, limit - count))? as u32;
     }
     Ok(count)
 }
@@ -205,8 +264,16 @@ impl Store for Sqlite {
     }
 
     async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
-        let lookups = lookups.to_vec();
-        self.reader.transact(move |db| lookups.iter().map(|lookup| read(db, group, lookup)).collect()).await
+        Ok(self.read_proven(group, &[], lookups).await?.rows)
+    }
+
+    async fn read_proven(&self, group: Group, shards: &[u32], lookups: &[Lookup]) -> io::Result<Proven<Option<Bytes>>> {
+        let (shards, lookups) = (shards.to_vec(), lookups.to_vec());
+        let find = move |db: &Connection| {
+            let rows = lookups.iter().map(|lookup| read(db, group, lookup)).collect::<Result<_>>()?;
+            Ok(Proven::new(rows, heads(db, group, shards.into_iter())?))
+        };
+        self.reader.transact(find).await
     }
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
@@ -215,8 +282,15 @@ impl Store for Sqlite {
     }
 
     async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
+        Ok(self.due_proven(group, after, now, limit).await?.rows)
+    }
+
+    async fn due_proven(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Proven<Message>> {
         let after = after.to_vec();
-        self.reader.transact(move |db| due(db, group, &after, now, limit)).await
+        let find = move |db: &Connection| {
+            Ok(Proven::new(due(db, group, &after, now, limit)?, heads(db, group, after.iter().map(|at| at.shard))?))
+        };
+        self.reader.transact(find).await
     }
 
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cluster_durable::DurableError;
 use cluster_durable::store::Tables;
+use outside_tools::sized;
 
 use crate::fleet::{Fleet, MS, S, Step, append};
 
@@ -80,7 +81,7 @@ fn a_burst_of_timers_gets_half_of_the_rate_beside_a_backlog() {
 fn the_message_of_a_slow_handler_passes_a_backlog_also_at_a_low_rate() {
     for rate in [10_000, 100] {
         let mut fleet = with_backlog(1, rate);
-        for round in 1..=10 {
+        for round in 1..=sized(2, 10) {
             fleet.ask("a", &[Step::Wait(2 * S), send("b", &[append("x")], Duration::ZERO)]).unwrap();
             fleet.world.run_for(400 * MS);
             assert_eq!(fleet.text("b").len(), round, "at {rate} a second");

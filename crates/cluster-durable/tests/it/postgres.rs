@@ -5,7 +5,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::sync::Arc;
 
-use cluster_durable::store::{self, Commit, Head, Message, Position, check_conformance};
+use cluster_durable::store::{self, Commit, Head, Message, Position, check_conformance, check_proofs};
 use futures_util::future::try_join_all;
 use outside_tools::openssl::Openssl;
 use outside_tools::postgres::Postgres;
@@ -17,9 +17,9 @@ use tokio::time::{sleep, timeout};
 use crate::fleet::{MS, S};
 use crate::stores::refusal;
 
-const SOCKET: &str = ".s.PGSQL.5432";
+pub(crate) const SOCKET: &str = ".s.PGSQL.5432";
 
-async fn until(holds: impl AsyncFn() -> bool) {
+pub(crate) async fn until(holds: impl AsyncFn() -> bool) {
     let wait = async {
         while !holds().await {
             sleep(20 * MS).await;
@@ -36,6 +36,7 @@ async fn postgres_is_created_once_conforms_outlasts_a_crash_and_refuses_a_newer_
     let url = server.url();
     let store = try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap().remove(0);
     check_conformance(&*store).await.unwrap();
+    check_proofs(&*store).await.unwrap();
     let group = store.open("crash", 1, 0).await.unwrap();
     store.fence(group, 0, 7).await.unwrap();
     server.restart().await.unwrap();
@@ -59,11 +60,14 @@ async fn it_conforms_behind_pgbouncer_in_transaction_mode() {
          auth_type = any\npool_mode = transaction\ndefault_pool_size = 2\nserver_reset_query_always = 1\n"
     );
     fs::write(server.host().join("pooler.ini"), settings).unwrap();
-    let mut pooler = server.program("/usr/bin/env");
-    pooler.env("PATH", format!("{}:/usr/sbin", std::env::var("PATH").unwrap()));
-    let _pooler = pooler.args(["pgbouncer", "-q", "pooler.ini"]).kill_on_drop(true).spawn().unwrap();
+    let _pooler = server.other_program("pgbouncer").args(["-q", "pooler.ini"]).kill_on_drop(true).spawn().unwrap();
     until(async || UnixStream::connect(server.host().join(".s.PGSQL.6432")).await.is_ok()).await;
-    check_conformance(&*store::connect(&format!("{}&port=6432", server.url())).await.unwrap()).await.unwrap();
+    // Both use the same two sessions, and the same names.
+    for schema in ["", "&schema=staging"] {
+        let store = store::connect(&format!("{}&port=6432{schema}", server.url())).await.unwrap();
+        check_conformance(&*store).await.unwrap();
+        check_proofs(&*store).await.unwrap();
+    }
 }
 
 #[tokio::test]

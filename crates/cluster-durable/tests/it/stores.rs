@@ -1,11 +1,16 @@
 //! The stores that need no server.
 
-use cluster_durable::store::{self, Tables, check_conformance};
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use cluster_durable::store::{self, Commit, Store as _, Tables, check_conformance, check_proofs};
 use cluster_manager::pool::in_words;
-use cluster_testkit::SimStore;
+use cluster_testkit::{SimStore, StaleServer};
 use futures_util::future::try_join_all;
 
 use crate::fleet::LATENCY;
+use crate::node::Log;
 
 pub(crate) async fn refusal(url: &str) -> String {
     in_words(&store::connect(url).await.err().unwrap_or_else(|| panic!("{url} was accepted")))
@@ -14,6 +19,55 @@ pub(crate) async fn refusal(url: &str) -> String {
 #[tokio::test(start_paused = true)]
 async fn the_simulated_store_conforms() {
     check_conformance(&SimStore::new(Tables::default(), LATENCY, 4)).await.unwrap();
+    check_proofs(&SimStore::new(Tables::default(), LATENCY, 4)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic = "a read returns the heads that it names"]
+async fn a_store_that_reads_from_a_replica_fails_the_check_of_proofs() {
+    let store = SimStore::new(Tables::default(), LATENCY, 4);
+    store.open("conformance: proofs", 3, (1 << 62) + 1).await.unwrap();
+    store.set_stale(Some(StaleServer::Replica { one_in: 1 }));
+    check_proofs(&store).await.unwrap();
+}
+
+#[tokio::test]
+async fn sqlite_logs_its_file_and_a_creation_and_makes_none_with_mode_rw() {
+    let (log, _guard) = Log::capture();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().canonicalize().unwrap().join("a%20b.db");
+    let url = |query: &str| format!("sqlite://{}{query}", path.display());
+    assert!(refusal(&url("?mode=rw")).await.contains(&format!("{path:?} does not exist")) && !path.exists());
+    assert!(refusal(&url("/inner.db")).await.contains(&format!("{path:?} does not exist")));
+    store::connect(&url("?mode=rwc")).await.unwrap();
+    assert!(path.exists());
+    for words in ["created tables", "the store is SQLite", path.to_str().unwrap(), "sqlx would decode"] {
+        assert!(log.text().contains(words), "{words}: {}", log.text());
+    }
+    let creations = log.text().matches("created tables").count();
+    store::connect(&format!("\"{}\"", url("?mode=rw"))).await.unwrap();
+    assert_eq!(log.text().matches("created tables").count(), creations);
+}
+
+#[tokio::test]
+async fn a_sqlite_file_that_has_vanished_acknowledges_nothing() {
+    type Act = fn(&Path) -> std::io::Result<()>;
+    let acts: [Act; 4] = [
+        |dir| fs::remove_dir_all(dir),
+        |dir| fs::remove_file(dir.join("a.db-wal")),
+        |dir| fs::rename(dir.join("a.db"), dir.join("b.db")),
+        |dir| fs::copy(dir.join("a.db"), dir.join("b.db")).and_then(|_| fs::rename(dir.join("b.db"), dir.join("a.db"))),
+    ];
+    for (number, act) in acts.into_iter().enumerate() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = store::connect(&format!("sqlite:{}/a.db", dir.path().display())).await.unwrap();
+        let group = store.open("g", 1, 0).await.unwrap();
+        act(dir.path()).unwrap();
+        let mut commit = Commit::default();
+        commit.head.sequence = 1;
+        let error = store.commit(group, &[Arc::new(commit)]).await.unwrap_err().to_string();
+        assert!(error.contains("deleted, moved or replaced"), "{number}: {error}");
+    }
 }
 
 #[tokio::test]
@@ -21,8 +75,10 @@ async fn sqlite_is_created_once_conforms_and_refuses_a_newer_format() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("my störe.db");
     let url = format!("sqlite:{}\r\n", path.display());
+    rusqlite::Connection::open(&path).unwrap().execute("CREATE TABLE groups (name)", []).unwrap();
     let stores = try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap();
     check_conformance(&*stores[0]).await.unwrap();
+    check_proofs(&*stores[0]).await.unwrap();
     rusqlite::Connection::open(&path).unwrap().execute("UPDATE durable_format SET version = 2", []).unwrap();
     assert!(refusal(&url).await.contains("format 2"));
 }
@@ -30,12 +86,16 @@ async fn sqlite_is_created_once_conforms_and_refuses_a_newer_format() {
 #[tokio::test]
 async fn a_wrong_url_is_refused_with_its_cause_and_without_its_password() {
     let dir = tempfile::tempdir().unwrap();
-    std::fs::write(dir.path().join("notes"), "no database ".repeat(100)).unwrap();
+    fs::write(dir.path().join("notes"), "no database ".repeat(100)).unwrap();
     let dir = dir.path().display();
     for (url, cause) in [
         (String::new(), "must be `postgres://"),
         ("mysql://u:secret@localhost/d".into(), "must be `postgres://"),
         ("sqlite::memory:".into(), "name a file"),
+        ("sqlite:file::memory:".into(), "name a file"),
+        ("sqlite:".into(), "name a file"),
+        (format!("sqlite:{dir}/a.db?mode=memory"), "name a file"),
+        (format!("sqlite:{}", "secret".repeat(20_000)), "longer than 4096 bytes"),
         (format!("sqlite:{dir}/missing/a.db"), "unable to open"),
         (format!("sqlite:{dir}/notes"), "not a database"),
         (format!("postgres://u:secret@/d?host={dir}"), "No such file"),

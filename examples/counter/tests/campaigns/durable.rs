@@ -9,7 +9,7 @@ use std::time::Duration;
 use cluster_durable::store::Tables;
 use cluster_durable::{Bug, Durable};
 use cluster_manager::Fate;
-use cluster_testkit::{Nemesis, SimStore, Simulation, StoreFault};
+use cluster_testkit::{Nemesis, SimStore, Simulation, StaleServer, StoreFault};
 
 use crate::history::NOT_LINEARIZABLE;
 use crate::nemesis;
@@ -36,6 +36,23 @@ async fn disturb_store(nemesis: &Nemesis) {
         nemesis.sleep(Duration::from_millis(64 << draws.below(7))).await;
     }
     store.set_fault(None);
+}
+
+async fn add_stale_servers(nemesis: &Nemesis) {
+    let store = nemesis.shared::<SimStore<Tables>>();
+    let mut draws = nemesis.rng("stale servers");
+    while nemesis.now() < 55 * S {
+        let one_in = 1 + draws.below(4);
+        let stale = match draws.below(4) {
+            0 => Some(StaleServer::Replica { one_in }),
+            1 => Some(StaleServer::FormerPrimary { one_in }),
+            _ => None,
+        };
+        nemesis.note(&format!("the store's stale server is {stale:?}"));
+        store.set_stale(stale);
+        nemesis.sleep(Duration::from_millis(256 << draws.below(5))).await;
+    }
+    store.set_stale(None);
 }
 
 async fn audit(nemesis: &Nemesis) -> Result<(), Failure> {
@@ -70,7 +87,8 @@ fn simulation(bug: Option<Bug>) -> Simulation {
         .sharing(|| SimStore::new(Tables::default(), Duration::from_millis(20), 32))
         .system(move |node| member(node, bug))
         .nemesis(10 * S..160 * S, |nemesis| async move {
-            tokio::join!(biased; nemesis::run(nemesis.clone()), disturb_store(&nemesis)).0?;
+            tokio::join!(biased; nemesis::run(nemesis.clone()), disturb_store(&nemesis), add_stale_servers(&nemesis))
+                .0?;
             audit(&nemesis).await
         })
         .then_quiet(S)
@@ -86,15 +104,12 @@ fn durable_state_is_linearizable_and_conserves_money() {
 }
 
 #[test]
-fn each_planted_mistake_in_durable_state_is_found() {
-    for bug in [
-        Bug::AssumesCommitFailed,
-        Bug::RevealsUncommitted,
-        Bug::KeepsFailedChanges,
-        Bug::EvictsUncommitted,
-        Bug::ForgetsIdsEarly,
-        Bug::RedeliversMessages,
-    ] {
+fn a_seed_of_durable_state_gives_the_same_run_twice() {
+    simulation(None).seeds(6..8).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+fn assert_found(bugs: &[Bug]) {
+    for &bug in bugs {
         let failures = (0..20).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
         let mut words = failures.map(|failure| failure.to_string());
         assert!(
@@ -102,4 +117,21 @@ fn each_planted_mistake_in_durable_state_is_found() {
             "{bug:?} was not found"
         );
     }
+}
+
+#[test]
+fn each_planted_mistake_in_durable_state_is_found() {
+    assert_found(&[
+        Bug::AssumesCommitFailed,
+        Bug::RevealsUncommitted,
+        Bug::KeepsFailedChanges,
+        Bug::EvictsUncommitted,
+        Bug::ForgetsIdsEarly,
+        Bug::RedeliversMessages,
+    ]);
+}
+
+#[test]
+fn planted_trust_in_a_stale_server_is_found() {
+    assert_found(&[Bug::TrustsStaleStates, Bug::TrustsStaleMessages]);
 }

@@ -1,19 +1,35 @@
-//! Opens connections that never report a commit as done before the synchronous standbys have it.
+//! Opens connections to the primary, which never report a commit as done before the synchronous standbys have it.
 //!
 //! If `statement_timeout` or an operator cancels the wait for a standby, PostgreSQL only warns, and then reports success.
 //! The connection ends at that warning, so the call fails and is repeated.
 
 use std::future::poll_fn;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_manager::pool::in_words;
-use deadpool_postgres::Connect;
-use deadpool_postgres::tokio_postgres::{AsyncMessage, Client, Config, Connection, Error, Socket};
-use futures_util::future::{BoxFuture, select_all, select_ok};
+use deadpool::managed::{Manager, Metrics, RecycleError, RecycleResult};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use rustls::RootCertStore;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::net::lookup_host;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_postgres::config::SslMode;
+use tokio_postgres::{AsyncMessage, CancelToken, Client, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::errors::{describe, is_refused_by_rule};
+use super::schema::texts;
+use super::server::Server;
+use super::target::Target;
+use crate::lock;
+use crate::store::{StoreError, StoreErrorKind};
+
+/// The first with `vacuum_truncate` and `plan_cache_mode`.
+const VERSION_MIN: u32 = 12;
 
 /// The warning has no code of its own, and its text is translated.
 const STANDBY_WAIT: &str = "SyncRepWaitForLSN";
@@ -21,41 +37,271 @@ const STANDBY_WAIT: &str = "SyncRepWaitForLSN";
 /// How long the other hosts may still take after one has refused.
 const AFTER_REFUSAL: Duration = Duration::from_secs(4);
 
+/// How much longer than the first that accepts writes they may take. That one may be a former primary.
+const AFTER_SUCCESS: Duration = Duration::from_millis(250);
+
+const CANCEL_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The pause before a refused password is tried again doubles between these.
+const LOGIN_PAUSE_MIN: Duration = Duration::from_millis(500);
+const LOGIN_PAUSE_MAX: Duration = Duration::from_secs(8);
+
 pub(super) struct Connector {
-    pub(super) servers: Vec<Config>,
-    pub(super) tls: MakeRustlsConnect,
+    target: Target,
+    system_roots: Arc<RootCertStore>,
+    /// Connections of an earlier one are not used again.
+    generation: AtomicU64,
+    refused: Mutex<Option<Refused>>,
 }
 
-impl Connect for Connector {
-    #[expect(clippy::disallowed_methods, reason = "the pool aborts the task when it drops the connection")]
-    fn connect(&self, _: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), Error>> {
-        Box::pin(async move {
-            // All at once: the driver would wait for ever for one that hangs after accepting the connection.
-            let attempts = self.servers.iter().map(|server| Box::pin(server.connect(self.tls.clone())));
-            let (client, connection) = first_success(attempts.collect()).await?;
-            Ok((client, tokio::spawn(drive(connection))))
-        })
+/// The last login, if it has failed. Servers lock out users who try too often.
+struct Refused {
+    passwords: Vec<Option<Vec<u8>>>,
+    error: StoreError,
+    at: Instant,
+    pause: Duration,
+}
+
+pub(super) struct Connection {
+    pub(super) client: Client,
+    tls: MakeRustlsConnect,
+    generation: u64,
+    _driver: AbortOnDropHandle<()>,
+}
+
+/// Cancels the statement of a connection that has been closed.
+pub(super) struct Canceller(CancelToken, MakeRustlsConnect);
+
+impl Connection {
+    pub(super) fn canceller(self) -> Canceller {
+        Canceller(self.client.cancel_token(), self.tls)
     }
 }
 
-/// If all fail, a server's refusal, as of a password, says more than another's silence.
-async fn first_success<T>(mut attempts: Vec<impl Future<Output = Result<T, Error>> + Unpin>) -> Result<T, Error> {
-    loop {
-        let (outcome, _, others) = select_all(attempts).await;
-        if outcome.is_ok() || others.is_empty() {
-            return outcome;
+impl Canceller {
+    pub(super) async fn cancel(self) {
+        let _ = timeout(CANCEL_TIMEOUT, self.0.cancel_query(self.1)).await;
+    }
+}
+
+impl Manager for Connector {
+    type Type = Connection;
+    type Error = StoreError;
+
+    async fn create(&self) -> Result<Connection, StoreError> {
+        let passwords = self.target.password.current(&self.target.servers, &self.target.common).await?;
+        let repeated = lock(&self.refused).as_ref().filter(|last| last.passwords == passwords).map(|last| {
+            if last.at.elapsed() < last.pause {
+                Err(last.error.clone())
+            } else {
+                Ok(LOGIN_PAUSE_MAX.min(2 * last.pause))
+            }
+        });
+        let pause = repeated.unwrap_or(Ok(LOGIN_PAUSE_MIN))?;
+        let outcome = self.find_primary(&passwords).await;
+        let refusal = outcome.as_ref().err().filter(|error| error.kind() == StoreErrorKind::Login);
+        *lock(&self.refused) =
+            refusal.map(|error| Refused { passwords, error: error.clone(), at: Instant::now(), pause });
+        outcome
+    }
+
+    async fn recycle(&self, connection: &mut Connection, _: &Metrics) -> RecycleResult<StoreError> {
+        let is_retired = connection.generation != self.generation.load(Ordering::Relaxed);
+        if is_retired || connection.client.is_closed() { Err(RecycleError::message("it has ended")) } else { Ok(()) }
+    }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StoreError> {
+    spawn_blocking(work).await.map_err(|error| StoreErrorKind::Other.with(error.to_string()))
+}
+
+impl Connector {
+    /// Fails if a file for TLS cannot be used.
+    pub(super) async fn new(target: Target) -> Result<Self, StoreError> {
+        let tls = target.tls.clone();
+        let system_roots = blocking(move || tls.system_roots()).await?;
+        let connector = Self { target, system_roots, generation: AtomicU64::new(0), refused: Mutex::default() };
+        connector.tls().await.map(|_| connector)
+    }
+
+    pub(super) fn retire_connections(&self) {
+        self.generation.fetch_add(1, Ordering::Relaxed);
+    }
+
+    async fn tls(&self) -> Result<MakeRustlsConnect, StoreError> {
+        let (tls, roots) = (self.target.tls.clone(), Arc::clone(&self.system_roots));
+        let config = blocking(move || tls.config(roots)).await?;
+        config.map(MakeRustlsConnect::new).map_err(|why| StoreErrorKind::Invalid.with(why))
+    }
+
+    /// Dials all hosts at once: the driver would wait for ever for one that hangs after accepting the connection.
+    async fn find_primary(&self, passwords: &[Option<Vec<u8>>]) -> Result<Connection, StoreError> {
+        let tls = self.tls().await?;
+        let began = Instant::now();
+        let mut attempts = FuturesUnordered::new();
+        for (index, password) in passwords.iter().enumerate() {
+            attempts.push(self.candidate(index, password.as_deref(), &tls));
         }
-        if outcome.as_ref().is_err_and(|error| error.as_db_error().is_some()) {
-            return match timeout(AFTER_REFUSAL, select_ok(others)).await {
-                Ok(Ok((connected, _))) => Ok(connected),
-                _ => outcome,
+        let mut candidates = Vec::new();
+        let mut errors = Vec::new();
+        let mut deadline = None;
+        loop {
+            let next = match deadline {
+                Some(deadline) => timeout_at(deadline, attempts.next()).await.unwrap_or(None),
+                None => attempts.next().await,
             };
+            match next {
+                Some(Ok(candidate)) => {
+                    if candidates.is_empty() {
+                        deadline = Some(Instant::now() + began.elapsed() + AFTER_SUCCESS);
+                    }
+                    candidates.push(candidate);
+                }
+                Some(Err(error)) => {
+                    deadline =
+                        deadline.or_else(|| Some(Instant::now() + AFTER_REFUSAL).filter(|_| error.code().is_some()));
+                    errors.push(error);
+                }
+                None => break,
+            }
         }
-        attempts = others;
+        let newest = candidates.into_iter().max_by_key(|(rank, _)| *rank).map(|(_, connection)| connection);
+        newest.ok_or_else(|| most_telling(errors))
+    }
+
+    /// A connection to a server that accepts writes, and its rank: the timeline, which each promotion raises, and then its
+    /// place in the URL.
+    async fn candidate(
+        &self,
+        index: usize,
+        password: Option<&[u8]>,
+        tls: &MakeRustlsConnect,
+    ) -> Result<((u32, usize), Connection), StoreError> {
+        let Target { servers, prefers_last, .. } = &self.target;
+        let connection = self.first_writable(&servers[index], password, tls).await?;
+        let mut timeline = None;
+        if servers.len() > 1 {
+            // Not every provider allows the question.
+            let file = texts(&connection.client, None, "SELECT pg_walfile_name(pg_current_wal_lsn())").await;
+            timeline = file.ok().and_then(|file| u32::from_str_radix(file.first()?.get(..8)?, 16).ok());
+        }
+        let place = if *prefers_last { index } else { servers.len() - index };
+        Ok(((timeline.unwrap_or(0), place), connection))
+    }
+
+    /// A name may stand for the primary and its standbys.
+    async fn first_writable(
+        &self,
+        server: &Server,
+        password: Option<&[u8]>,
+        tls: &MakeRustlsConnect,
+    ) -> Result<Connection, StoreError> {
+        let mut errors = Vec::new();
+        for server in resolve(server).await? {
+            let checked = async {
+                let connection = self.log_in(&server, password, tls).await?;
+                check_server(&connection.client).await.map(|()| connection)
+            };
+            match checked.await {
+                Ok(connection) => return Ok(connection),
+                Err(error) if is_wrong_password(&error) => return Err(error),
+                Err(error) => errors.push(error),
+            }
+        }
+        Err(most_telling(errors))
+    }
+
+    async fn log_in(
+        &self,
+        server: &Server,
+        password: Option<&[u8]>,
+        tls: &MakeRustlsConnect,
+    ) -> Result<Connection, StoreError> {
+        let (first, fallback) = self.target.tls.attempts(server).split_first().expect("there is at least one");
+        let mut error = match self.dial(server, password, *first, tls).await {
+            Ok(connection) => return Ok(connection),
+            Err(error) => error,
+        };
+        let may_be_about_tls = error.kind() == StoreErrorKind::Tls || is_refused_by_rule(&error);
+        if let ([mode], true) = (fallback, may_be_about_tls) {
+            match self.dial(server, password, *mode, tls).await {
+                Ok(connection) => return Ok(connection),
+                Err(second) if second.kind() == StoreErrorKind::Tls || is_refused_by_rule(&second) => {}
+                Err(second) => error = second,
+            }
+        }
+        if password.is_none() && error.kind() == StoreErrorKind::Login && error.code().is_none() {
+            return Err(error.advising(&self.target.password.advice_if_missing()));
+        }
+        match self.target.password.advice_if_wrong().filter(|_| is_wrong_password(&error)) {
+            Some(advice) => Err(error.advising(&advice)),
+            None => Err(self.target.tls.explain(error)),
+        }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "the connection aborts the task when it is dropped")]
+    async fn dial(
+        &self,
+        server: &Server,
+        password: Option<&[u8]>,
+        mode: SslMode,
+        tls: &MakeRustlsConnect,
+    ) -> Result<Connection, StoreError> {
+        let mut config = self.target.common.clone();
+        config.host(&server.host).port(server.port).ssl_mode(mode);
+        if let Some(address) = server.address {
+            config.hostaddr(address);
+        }
+        if let Some(password) = password {
+            config.password(password);
+        }
+        let generation = self.generation.load(Ordering::Relaxed);
+        let (client, connection) = config.connect(tls.clone()).await.map_err(describe)?;
+        let _driver = AbortOnDropHandle::new(tokio::spawn(drive(connection)));
+        Ok(Connection { client, tls: tls.clone(), generation, _driver })
     }
 }
 
-async fn drive(mut connection: Connection<Socket, impl AsyncRead + AsyncWrite + Unpin>) {
+fn is_wrong_password(error: &StoreError) -> bool {
+    error.code() == Some("28P01")
+}
+
+/// A refusal, as of a password, says more than another host's silence.
+fn most_telling(errors: Vec<StoreError>) -> StoreError {
+    let weight = |error: &StoreError| (!error.kind().is_transient(), error.kind() != StoreErrorKind::Unreachable);
+    errors.into_iter().max_by_key(weight).unwrap_or_else(|| StoreErrorKind::Unreachable.with("its name has no address"))
+}
+
+/// The server with each of its addresses.
+async fn resolve(server: &Server) -> Result<Vec<Server>, StoreError> {
+    if server.is_socket() || server.address.is_some() {
+        return Ok(vec![server.clone()]);
+    }
+    let found = lookup_host((&*server.host, server.port)).await;
+    let found =
+        found.map_err(|error| StoreErrorKind::Unreachable.with(format!("error connecting to server: {error}")))?;
+    Ok(found.map(|addr| Server { address: Some(addr.ip()), ..server.clone() }).collect())
+}
+
+async fn check_server(client: &Client) -> Result<(), StoreError> {
+    let query = "SELECT current_setting('server_version_num') || ' ' || current_setting('transaction_read_only')";
+    let answer = texts(client, None, query).await?.concat();
+    let (version, is_read_only) = answer.split_once(' ').unwrap_or_default();
+    let major = version.parse().unwrap_or(0) / 10_000;
+    if major < VERSION_MIN {
+        return Err(
+            StoreErrorKind::Invalid.with(format!("it has version {major}: use PostgreSQL {VERSION_MIN} or later"))
+        );
+    }
+    if is_read_only == "on" {
+        return Err(
+            StoreErrorKind::ReadOnly.with("the database does not allow writes: name the primary, or all its servers")
+        );
+    }
+    Ok(())
+}
+
+async fn drive(mut connection: tokio_postgres::Connection<Socket, impl AsyncRead + AsyncWrite + Unpin>) {
     while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
         let problem = match message {
             Ok(AsyncMessage::Notice(notice)) if notice.routine() == Some(STANDBY_WAIT) => {

@@ -1,0 +1,113 @@
+//! Decides which migrations a database needs, from what is in it. Each migration only adds, and can be run again.
+
+use std::collections::BTreeSet;
+
+use super::{StoreError, StoreErrorKind};
+
+/// It holds nothing of the users, so it can be made again.
+const RECORD: &str = "durable_migrations";
+
+const TO_RESTORE: &str =
+    "restore a whole backup; to begin empty instead, drop all tables and routines whose names begin with `durable_`";
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Migration {
+    /// Begins with its number.
+    pub(super) file: &'static str,
+    pub(super) sql: &'static str,
+}
+
+impl Migration {
+    pub(super) fn number(&self) -> u32 {
+        self.file[..4].parse().expect("its name begins with four digits")
+    }
+
+    fn created(&self, prefix: &'static str) -> impl Iterator<Item = &'static str> {
+        self.sql.lines().filter_map(move |line| line.strip_prefix(prefix)?.split([' ', '(']).next())
+    }
+
+    fn tables(&self) -> impl Iterator<Item = &'static str> {
+        self.created("CREATE TABLE IF NOT EXISTS ")
+    }
+
+    /// Its tables, and then its routines.
+    pub(super) fn objects(&self) -> impl Iterator<Item = &'static str> {
+        self.tables()
+            .chain(self.created("CREATE OR REPLACE FUNCTION "))
+            .chain(self.created("CREATE OR REPLACE PROCEDURE "))
+    }
+}
+
+/// The names of a database's tables and routines, and the rows of their [`query`](Self::query).
+#[derive(Debug, Default)]
+pub(super) struct Found(pub(super) BTreeSet<String>);
+
+impl Found {
+    fn has(&self, fact: &str) -> bool {
+        self.0.contains(fact)
+    }
+
+    /// Asks what is in the tables that exist. Each row has one text.
+    pub(super) fn query(&self) -> String {
+        let mut parts = vec!["SELECT 'database'"];
+        if self.has("durable_format") {
+            parts.push("SELECT 'format ' || version FROM durable_format");
+        }
+        if self.has(RECORD) {
+            parts.push("SELECT 'migration ' || number FROM durable_migrations");
+        }
+        if ["durable_groups", "durable_shards", "durable_states"].iter().all(|table| self.has(table)) {
+            parts.extend([
+                "SELECT 'groups' WHERE EXISTS (SELECT 1 FROM durable_groups)",
+                "SELECT 'states without groups' WHERE NOT EXISTS (SELECT 1 FROM durable_groups)
+                    AND EXISTS (SELECT 1 FROM durable_states)",
+                "SELECT 'groups without shards' FROM durable_groups g
+                    WHERE NOT EXISTS (SELECT 1 FROM durable_shards WHERE group_id = g.id)",
+            ]);
+        }
+        parts.join(" UNION ALL ")
+    }
+
+    /// Those that are new to the database, or whose routines it has lost.
+    pub(super) fn pending<'a>(&self, all: &'a [Migration]) -> Result<Vec<&'a Migration>, StoreError> {
+        self.check(all).map_err(|why| StoreErrorKind::Schema.with(why))?;
+        let is_whole =
+            |migration: &Migration| self.records(migration) && migration.objects().all(|name| self.has(name));
+        Ok(all.iter().filter(|migration| !is_whole(migration)).collect())
+    }
+
+    /// 0.5.0 has made the first, and recorded only its format.
+    fn records(&self, migration: &Migration) -> bool {
+        match migration.number() {
+            1 => self.has("format 1"),
+            number => self.has(&format!("migration {number}")),
+        }
+    }
+
+    fn check(&self, all: &[Migration]) -> Result<(), String> {
+        if let Some(format) =
+            self.0.iter().filter_map(|fact| fact.strip_prefix("format ")).find(|format| *format != "1")
+        {
+            return Err(format!("its tables have format {format}, and this program knows only 1: upgrade the program"));
+        }
+        // Each migration rests on those before it.
+        let has_left_a_trace =
+            |migration: &Migration| self.records(migration) || migration.objects().any(|name| self.has(name));
+        let applied = all.iter().rposition(has_left_a_trace).map_or(0, |last| last + 1);
+        let lost =
+            all[..applied].iter().flat_map(Migration::tables).filter(|table| *table != RECORD && !self.has(table));
+        let lost = Vec::from_iter(lost);
+        if !lost.is_empty() {
+            return Err(format!("it has only some of its tables, and lacks {}: {TO_RESTORE}", lost.join(", ")));
+        }
+        let emptied = [
+            ("durable_format", self.has("groups") && !self.has("format 1")),
+            ("durable_groups", self.has("states without groups")),
+            ("durable_shards", self.has("groups without shards")),
+        ];
+        match emptied.iter().find(|(_, is_emptied)| *is_emptied) {
+            Some((table, _)) => Err(format!("it has data, but the rows of {table} are missing: {TO_RESTORE}")),
+            None => Ok(()),
+        }
+    }
+}

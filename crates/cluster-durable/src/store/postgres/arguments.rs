@@ -1,0 +1,77 @@
+//! What the procedures are called with.
+
+use std::sync::Arc;
+
+use tokio_postgres::types::{ToSql, Type};
+
+use crate::store::{Commit, Group};
+
+/// The arguments of a statement, with their types.
+#[derive(Default)]
+pub(super) struct Arguments<'a>(pub(super) Vec<(Box<dyn ToSql + Send + Sync + 'a>, Type)>);
+
+impl<'a> Arguments<'a> {
+    pub(super) fn with(mut self, value: impl ToSql + Send + Sync + 'a, kind: Type) -> Self {
+        self.0.push((Box::new(value), kind));
+        self
+    }
+
+    pub(super) fn of(group: Group) -> Self {
+        Self::default().int(group.id)
+    }
+
+    pub(super) fn int(self, value: u32) -> Self {
+        self.with(value as i32, Type::INT4)
+    }
+
+    pub(super) fn bigint(self, value: u64) -> Self {
+        self.with(value as i64, Type::INT8)
+    }
+
+    pub(super) fn ints(self, values: impl Iterator<Item = u32>) -> Self {
+        self.with(Vec::from_iter(values.map(|value| value as i32)), Type::INT4_ARRAY)
+    }
+
+    pub(super) fn bigints(self, values: impl Iterator<Item = u64>) -> Self {
+        self.with(Vec::from_iter(values.map(|value| value as i64)), Type::INT8_ARRAY)
+    }
+
+    pub(super) fn byteas(self, values: impl Iterator<Item = impl Into<Option<&'a [u8]>>>) -> Self {
+        self.with(Vec::from_iter(values.map(Into::into)), Type::BYTEA_ARRAY)
+    }
+}
+
+/// The rows of one kind in all commits, each with the index of its commit, counted from 1.
+fn rows<'a, I: IntoIterator>(commits: &'a [Arc<Commit>], of: impl Fn(&'a Commit) -> I) -> (Vec<u32>, Vec<I::Item>) {
+    (1..).zip(commits).flat_map(|(index, commit)| of(commit).into_iter().map(move |row| (index, row))).unzip()
+}
+
+pub(super) fn of_commits(group: Group, commits: &[Arc<Commit>]) -> Arguments<'_> {
+    let (state_of, states) = rows(commits, |commit| &commit.states);
+    let (receipt_of, receipts) = rows(commits, |commit| &commit.receipts);
+    let (consumed_of, consumed) = rows(commits, |commit| &commit.consumed);
+    let (sent_of, sent) = rows(commits, |commit| &commit.sent);
+    Arguments::of(group)
+        .ints(commits.iter().map(|commit| commit.shard))
+        .bigints(commits.iter().map(|commit| commit.head.token))
+        .bigints(commits.iter().map(|commit| commit.expected))
+        .bigints(commits.iter().map(|commit| commit.head.sequence))
+        .bigints(commits.iter().map(|commit| commit.head.clock))
+        .ints(state_of.into_iter())
+        .byteas(states.iter().map(|(key, _)| key.as_bytes()))
+        .byteas(states.iter().map(|(_, state)| state.as_deref()))
+        .ints(receipt_of.into_iter())
+        .bigints(receipts.iter().map(|(_, receipt)| receipt.expires))
+        .byteas(receipts.iter().map(|(id, _)| &id[..]))
+        .byteas(receipts.iter().map(|(_, receipt)| &receipt.body[..]))
+        .ints(consumed_of.into_iter())
+        .bigints(consumed.iter().map(|position| position.due))
+        .byteas(consumed.iter().map(|position| &position.id[..]))
+        .ints(sent_of.into_iter())
+        .ints(sent.iter().map(|message| message.position.shard))
+        .bigints(sent.iter().map(|message| message.position.due))
+        .byteas(sent.iter().map(|message| &message.position.id[..]))
+        .byteas(sent.iter().map(|message| message.key.as_bytes()))
+        .ints(sent.iter().map(|message| message.failures))
+        .byteas(sent.iter().map(|message| &message.body[..]))
+}

@@ -1,0 +1,154 @@
+//! Finds the schema with the tables, and runs the migrations that it needs.
+//!
+//! Each step is one message of the simple protocol, so no lock waits for a client.
+
+use std::fmt;
+
+use tokio_postgres::{Client, SimpleQueryMessage};
+
+use super::errors::describe;
+use crate::store::migrations::{Found, Migration};
+use crate::store::{StoreError, StoreErrorKind};
+
+static MIGRATIONS: [Migration; 2] = [
+    Migration { file: "0001_format_1.sql", sql: include_str!("../../../migrations/postgres/0001_format_1.sql") },
+    Migration {
+        file: "0002_proven_reads.sql",
+        sql: include_str!("../../../migrations/postgres/0002_proven_reads.sql"),
+    },
+];
+
+/// PostgreSQL would cut a longer name.
+const NAME_LEN_MAX: usize = 63;
+
+/// The tables and routines in the first schema of the path.
+const OBJECTS: &str =
+    "SELECT relname AS name FROM pg_class, pg_namespace n WHERE relnamespace = n.oid AND nspname = current_schema()
+        AND relname LIKE 'durable%'
+    UNION SELECT proname FROM pg_proc, pg_namespace n WHERE pronamespace = n.oid AND nspname = current_schema()
+        AND proname LIKE 'durable%'";
+
+/// It is printed as a quoted identifier.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Schema(String);
+
+impl Schema {
+    pub(super) fn new(name: String) -> Result<Self, String> {
+        if name.len() > NAME_LEN_MAX {
+            return Err(format!("its schema must have at most {NAME_LEN_MAX} bytes"));
+        }
+        Ok(Self(name))
+    }
+}
+
+impl fmt::Display for Schema {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\"{}\"", self.0.replace('"', "\"\""))
+    }
+}
+
+/// The first column of a query's rows, without NULLs, from the primary also behind a pooler that balances reads.
+pub(super) async fn texts(client: &Client, path: Option<&Schema>, query: &str) -> Result<Vec<String>, StoreError> {
+    let set = path.map(|schema| format!("SET LOCAL search_path = {schema};")).unwrap_or_default();
+    let messages = client.simple_query(&format!("DO $$ BEGIN END $$; {set} {query}")).await.map_err(describe)?;
+    let text = |message: &SimpleQueryMessage| match message {
+        SimpleQueryMessage::Row(row) => row.try_get(0).ok()?.map(str::to_owned),
+        _ => None,
+    };
+    Ok(messages.iter().filter_map(text).collect())
+}
+
+pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &str) -> Result<(), StoreError> {
+    let schema = match chosen {
+        Some(schema) => schema.clone(),
+        None => find_in_path(client, store).await?,
+    };
+    let path = Some(&schema);
+    let mut found = Found(texts(client, path, OBJECTS).await?.into_iter().collect());
+    let rows = texts(client, path, &found.query()).await.map_err(|error| match error.kind() {
+        StoreErrorKind::Denied => error.advising("\"Tables and rights\" in docs/durable.md has the grants"),
+        _ => error,
+    })?;
+    found.0.extend(rows);
+    let database = texts(client, None, "SELECT current_database()").await?.concat();
+    let pending = found.pending(&MIGRATIONS).map_err(|error| error.at(&format!("the schema {schema}")))?;
+    for (done, migration) in pending.iter().enumerate() {
+        let is_missing = done == 0 && texts(client, path, "SELECT current_schema()").await?.is_empty();
+        let outcome = client.batch_execute(&script(migration, &schema, is_missing)).await;
+        outcome.map_err(|error| explain(describe(error), &schema, is_missing, &pending[done..]))?;
+        tracing::warn!(
+            store,
+            database,
+            schema = schema.0,
+            migration = migration.file,
+            "created tables and procedures in the store"
+        );
+    }
+    tracing::info!(store, database, schema = schema.0, "the store is PostgreSQL");
+    Ok(())
+}
+
+/// The first schema of the user's path that has the tables, or else the one in which PostgreSQL would create them.
+async fn find_in_path(client: &Client, store: &str) -> Result<Schema, StoreError> {
+    let tables = Vec::from_iter(MIGRATIONS[0].objects()).join(",");
+    let query = format!(
+        "SELECT nspname FROM unnest('{{{tables}}}'::text[]) WITH ORDINALITY AS t (name, rank), pg_class c, pg_namespace n
+         WHERE c.oid = to_regclass(name) AND relnamespace = n.oid ORDER BY rank LIMIT 1"
+    );
+    let first = texts(client, None, "SELECT current_schema()").await?.pop();
+    let used = texts(client, None, &query).await?.pop();
+    if let (Some(first), Some(used)) = (&first, &used)
+        && first != used
+    {
+        let problem = format!(
+            "the search_path begins with {first:?}, but the tables in {used:?} are used: add `schema={first}` to the URL for tables \
+             of your own, or `schema={used}` to keep these"
+        );
+        tracing::warn!(store, problem, "the store may be that of another program");
+    }
+    let nowhere = || StoreErrorKind::Invalid.with("no schema of its search_path exists: add `schema=NAME` to the URL");
+    used.or(first).map(Schema).ok_or_else(nowhere)
+}
+
+/// Nodes that start together take turns, and all but the first find the work done.
+fn script(migration: &Migration, schema: &Schema, is_missing: bool) -> String {
+    let objects = Vec::from_iter(migration.objects());
+    let record = match migration.number() {
+        1 => "durable_format".to_owned(),
+        number => format!("durable_migrations WHERE number = {number}"),
+    };
+    // Even with IF NOT EXISTS, it needs a right that few users have.
+    let create = if is_missing { format!("CREATE SCHEMA IF NOT EXISTS {schema};") } else { String::new() };
+    // The lock's number is "durable" in ASCII.
+    format!(
+        "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+        SELECT pg_advisory_xact_lock(x'64757261626c65'::bigint);
+        SET LOCAL lock_timeout = '2s';
+        {create}
+        SET LOCAL search_path = {schema};
+        DO $migration$ BEGIN
+            IF (SELECT count(*) FROM ({OBJECTS}) AS found WHERE name = ANY ('{{{}}}')) = {} THEN
+                IF EXISTS (SELECT FROM {record}) THEN RETURN; END IF;
+            END IF;
+            {}
+        END $migration$",
+        objects.join(","),
+        objects.len(),
+        migration.sql
+    )
+}
+
+fn explain(error: StoreError, schema: &Schema, is_missing: bool, pending: &[&Migration]) -> StoreError {
+    if error.kind() != StoreErrorKind::Denied {
+        return error;
+    }
+    if is_missing {
+        return error.advising(&format!(
+            "the schema is missing, or closed to this user: have the database's owner run `CREATE SCHEMA {schema} AUTHORIZATION` with the user's name"
+        ));
+    }
+    let files = Vec::from_iter(pending.iter().map(|migration| migration.file)).join(" and ");
+    error.advising(&format!(
+        "let this user create in the schema {schema}, or have its owner run {files} from cluster-durable's migrations/postgres there"
+    ))
+}

@@ -1,0 +1,23 @@
+//! One of the servers that a connection string names.
+
+use std::net::IpAddr;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Server {
+    /// A name, an address, or the directory of a socket.
+    pub(super) host: String,
+    pub(super) port: u16,
+    /// It is dialled instead of the host.
+    pub(super) address: Option<IpAddr>,
+}
+
+impl Server {
+    pub(super) fn is_socket(&self) -> bool {
+        self.host.starts_with('/') && self.address.is_none()
+    }
+
+    pub(super) fn is_local(&self) -> bool {
+        let is_loopback = self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        (is_loopback || self.host.starts_with('/')) && self.address.is_none_or(|address| address.is_loopback())
+    }
+}

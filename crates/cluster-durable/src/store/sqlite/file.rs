@@ -1,0 +1,87 @@
+//! Which file a URL names, and whether it is still there.
+
+use std::path::{Path, PathBuf};
+
+use crate::store::{StoreError, StoreErrorKind};
+
+/// Linux's limit. A longer text is no path, and is not repeated in an error.
+const PATH_LEN_MAX: usize = 4_096;
+
+pub(super) struct Url {
+    pub(super) path: String,
+    pub(super) may_create: bool,
+}
+
+pub(super) fn is_no_file() -> StoreError {
+    StoreErrorKind::Invalid.with("name a file: a database in memory would lose all state")
+}
+
+impl Url {
+    /// Takes what follows `sqlite:`.
+    pub(super) fn parse(text: &str) -> Result<Self, StoreError> {
+        if text.len() > PATH_LEN_MAX {
+            return Err(StoreErrorKind::Invalid.with(format!("the path of SQLite is longer than {PATH_LEN_MAX} bytes")));
+        }
+        let (path, query) = text.split_once('?').unwrap_or((text, "mode=rwc"));
+        let url = Self { path: path.to_owned(), may_create: query == "mode=rwc" };
+        if !url.may_create && query != "mode=rw" {
+            let advice = "name a file, with no option but `?mode=rw` if it must exist, or `?mode=rwc`";
+            return Err(StoreErrorKind::Invalid.with(advice).at(&url.name()));
+        }
+        if path.contains('%') {
+            tracing::warn!(path, "a % in the path of SQLite is taken as it stands, whereas sqlx would decode it");
+        }
+        Ok(url)
+    }
+
+    /// SQLite's words are the same whatever keeps it from opening a file.
+    pub(super) fn explain(&self, error: StoreError) -> StoreError {
+        let Ok(path) = std::path::absolute(&self.path) else { return error };
+        let needed = if self.may_create { path.parent().unwrap_or(&path) } else { &path };
+        let is_missing = !self.path.starts_with("file:") && matches!(needed.try_exists(), Ok(false));
+        if is_missing { error.advising(&format!("{needed:?} does not exist")) } else { error }
+    }
+
+    /// Begins each error.
+    pub(super) fn name(&self) -> String {
+        format!("SQLite at {:?}", self.path)
+    }
+}
+
+/// The database and its log. SQLite goes on writing to files that were deleted, and reports success.
+pub(super) struct Files([(PathBuf, Option<Identity>); 2]);
+
+/// The device and the inode.
+type Identity = (u64, u64);
+
+#[cfg(unix)]
+fn identity(path: &Path) -> Option<Identity> {
+    use std::os::unix::fs::MetadataExt as _;
+    std::fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
+}
+
+/// There, an open file cannot be deleted.
+#[cfg(not(unix))]
+const fn identity(_: &Path) -> Option<Identity> {
+    None
+}
+
+impl Files {
+    /// The database must be open.
+    pub(super) fn as_they_are(path: &str) -> Self {
+        Self([path.to_owned(), format!("{path}-wal")].map(PathBuf::from).map(|path| {
+            let opened = identity(&path);
+            (path, opened)
+        }))
+    }
+
+    pub(super) fn check(&self) -> Result<(), StoreError> {
+        match self.0.iter().find(|(path, opened)| opened.is_some() && identity(path) != *opened) {
+            Some((path, _)) => Err(StoreErrorKind::Schema.with(format!(
+                "the file {path:?} of SQLite was deleted, moved or replaced: stop all nodes, put it or a backup in place, and \
+                 start them again"
+            ))),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Tables that others have made, that lie in another schema, or of which only a part is left.
+
+use cluster_durable::Settings;
+use cluster_durable::store::{self, check_conformance, check_proofs};
+use futures_util::future::try_join_all;
+use outside_tools::postgres::Postgres;
+use outside_tools::skip_without;
+
+use crate::fleet::{S, append};
+use crate::node::{Log, Node};
+use crate::postgres::until;
+use crate::stores::refusal;
+
+const OF_0_5_0: &str = include_str!("../../../../compat/0.5.0/stored/wallet.sql");
+
+/// Replaces the database with a dump of itself.
+async fn restore(server: &Postgres, options: &str) {
+    let script = format!(
+        "pg_dump -f dump {options} && psql -Xqc 'DROP SCHEMA public CASCADE; CREATE SCHEMA public' && psql -Xqf dump"
+    );
+    let mut shell = server.program("/bin/sh");
+    let output = shell.env("PATH", Postgres::find().unwrap()).args(["-c", &script]).output().await.unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[tokio::test]
+async fn nodes_that_start_together_migrate_a_database_of_0_5_0_and_leave_its_format() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    server.sql(OF_0_5_0).await.unwrap();
+    let versions =
+        "SELECT xmin FROM pg_proc WHERE proname = 'durable_commit' UNION ALL SELECT xmin FROM durable_format";
+    let before = server.sql(versions).await.unwrap();
+    let url = server.url();
+    let store = try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap().remove(0);
+    check_proofs(&*store).await.unwrap();
+    assert_eq!(server.sql("SELECT number FROM durable_migrations ORDER BY 1").await.unwrap(), "1\n2");
+    assert_eq!(server.sql(versions).await.unwrap(), before, "what 0.5.0 uses was written again");
+    server.sql("INSERT INTO durable_migrations VALUES (99)").await.unwrap();
+    store::connect(&url).await.expect("a later migration only adds");
+}
+
+#[tokio::test]
+async fn a_dump_without_procedures_or_without_rows_is_repaired() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    server.sql(OF_0_5_0).await.unwrap();
+    store::connect(&server.url()).await.unwrap();
+    for (options, origin_is_kept) in
+        [("--table='durable_*'", true), ("-T durable_migrations", true), ("--schema-only", false)]
+    {
+        restore(&server, options).await;
+        let store = store::connect(&server.url()).await.unwrap();
+        let group = store.open("accounts", 32, 7).await.unwrap();
+        assert_eq!(group.origin != 7, origin_is_kept, "{options}");
+        store.due(group, &[store::Position::default()], 9, 9).await.unwrap();
+    }
+}
+
+const DAMAGES: [(&str, &str); 7] = [
+    ("DROP TABLE durable_states", "lacks durable_states"),
+    ("DROP TABLE durable_receipts", "lacks durable_receipts"),
+    ("DROP TABLE durable_format", "lacks durable_format"),
+    ("DROP TABLE durable_groups; DROP TABLE durable_shards", "lacks durable_groups, durable_shards"),
+    ("DELETE FROM durable_groups", "rows of durable_groups are missing"),
+    ("DELETE FROM durable_shards", "rows of durable_shards are missing"),
+    ("DELETE FROM durable_format", "rows of durable_format are missing"),
+];
+
+#[tokio::test]
+async fn lost_tables_and_rows_of_postgres_are_named_and_never_served_as_empty() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    for (damage, words) in DAMAGES {
+        server.sql(&format!("DROP SCHEMA public CASCADE; CREATE SCHEMA public; {OF_0_5_0}")).await.unwrap();
+        server.sql(damage).await.unwrap();
+        let error = refusal(&server.url()).await;
+        assert!(error.contains(words) && error.contains("restore"), "{damage}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn lost_tables_and_rows_of_sqlite_are_named_and_never_served_as_empty() {
+    for (damage, words) in DAMAGES {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("wallet.db");
+        std::fs::write(&path, include_bytes!("../../../../compat/0.5.0/stored/wallet.db")).unwrap();
+        rusqlite::Connection::open(&path).unwrap().execute_batch(damage).unwrap();
+        let error = refusal(&format!("sqlite:{}", path.display())).await;
+        assert!(error.contains(words) && error.contains("restore"), "{damage}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn the_manuals_migrations_and_grants_suffice_for_a_user_who_may_not_create() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    server.sql("CREATE USER app; CREATE SCHEMA durable; GRANT USAGE ON SCHEMA durable TO app").await.unwrap();
+    let url = format!("{}&user=app&schema=durable", server.url());
+    let error = refusal(&url).await;
+    assert!(error.contains("0001_format_1.sql and 0002_proven_reads.sql"), "{error}");
+    server.sql("DROP SCHEMA durable").await.unwrap();
+    let error = refusal(&url).await;
+    assert!(error.contains("CREATE SCHEMA \"durable\" AUTHORIZATION"), "{error}");
+
+    let page = include_str!("../../../../docs/durable.md");
+    let script =
+        page.split_once("## Tables and rights").unwrap().1.split("```").nth(1).unwrap().strip_prefix("sh").unwrap();
+    // The server's user may not enter this checkout.
+    let mut shell = std::process::Command::new("/bin/sh");
+    shell.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")).env_clear().env("PATH", Postgres::find().unwrap());
+    let output = shell.env("ADMIN_URL", server.url()).env("SCHEMA", "durable").args(["-ec", script]).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let store = store::connect(&url).await.unwrap();
+    check_conformance(&*store).await.unwrap();
+    check_proofs(&*store).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_search_path_keeps_its_tables_with_a_warning_and_an_option_selects_a_schema_of_ones_own() {
+    skip_without!(POSTGRES);
+    let (log, _guard) = Log::capture();
+    let server = Postgres::new().await.unwrap();
+    server.sql(OF_0_5_0).await.unwrap();
+    server.sql("CREATE SCHEMA staging").await.unwrap();
+    let url = format!("{}&options=-c%20search_path%3Dstaging,public", server.url());
+    let production = store::connect(&url).await.unwrap().open("accounts", 32, 7).await.unwrap();
+    assert_ne!(production.origin, 7);
+    assert!(log.text().contains("add `schema=staging`"), "{}", log.text());
+
+    let groups = "SELECT count(*) FROM public.durable_groups";
+    for schema in ["staging", "My%20%22odd%22%20'one'%3B--$$"] {
+        let store = store::connect(&format!("{}&schema={schema}", server.url())).await.unwrap();
+        assert_eq!(store.open("accounts", 32, 7).await.unwrap().origin, 7);
+        check_conformance(&*store).await.unwrap();
+        assert_eq!(server.sql(groups).await.unwrap(), "1");
+    }
+}
+
+#[tokio::test]
+async fn two_clusters_on_one_group_are_reported() {
+    let (log, _guard) = Log::capture();
+    let dir = tempfile::tempdir().unwrap();
+    let store = store::connect(&format!("sqlite:{}/a.db", dir.path().display())).await.unwrap();
+    let first = Node::start(store.clone(), Settings::default()).await;
+    first.ask("k", &[append("a")]).await;
+    let _second = Node::start(store, Settings::default()).await;
+    until(async || {
+        let _ = first.texts.ask("k", vec![append("a")], S).await;
+        first.problem("durable_group_shared").await.is_some()
+    })
+    .await;
+    assert_eq!(log.text().matches("created an empty group").count(), 1);
+}

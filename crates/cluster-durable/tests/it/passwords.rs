@@ -1,0 +1,130 @@
+//! A password that changes, and errors that tell their cause.
+
+use std::sync::{Arc, Mutex};
+
+use cluster_durable::store::{self, Options, Store, StoreError, StoreErrorKind};
+use cluster_manager::pool::in_words;
+use outside_tools::postgres::Postgres;
+use outside_tools::skip_without;
+
+use crate::postgres::until;
+
+async fn server() -> Postgres {
+    let mut server = Postgres::new().await.unwrap();
+    server.sql("SET password_encryption = 'scram-sha-256'; CREATE USER app SUPERUSER PASSWORD 'first'").await.unwrap();
+    server.write("data/pg_hba.conf", "local all app scram-sha-256\nlocal all all trust\n").unwrap();
+    server.restart().await.unwrap();
+    server
+}
+
+async fn change_password(server: &Postgres, password: &str) {
+    server
+        .sql(&format!("SET password_encryption = 'scram-sha-256'; ALTER USER app PASSWORD '{password}'"))
+        .await
+        .unwrap();
+    server.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app'").await.unwrap();
+}
+
+async fn is_refused(store: &dyn Store) -> bool {
+    let outcome = store.open("g", 1, 0).await;
+    outcome.is_err_and(|error| StoreError::find(&error).unwrap().kind() == StoreErrorKind::Login)
+}
+
+#[tokio::test]
+async fn a_new_password_is_read_from_a_file_or_a_callback_and_an_old_one_is_seldom_tried() {
+    skip_without!(POSTGRES);
+    let server = server().await;
+    let current = Arc::new(Mutex::new(String::new()));
+    let publish = |password: &str| {
+        server.write("plain", format!("\u{feff}{password}\r\n")).unwrap();
+        let escaped = password.replace(':', "\\:");
+        server.write("table", format!("# All.\r\n*:*:*:other:x\r\n*:5432:postgres:app:{escaped}\r\n")).unwrap();
+        password.clone_into(&mut current.lock().unwrap());
+    };
+    publish("first");
+    let (url, dir) = (format!("{}&user=app", server.url()), server.host().display());
+    let asked = Arc::clone(&current);
+    let callback = Options::default().password(move || std::future::ready(Ok(asked.lock().unwrap().clone())));
+    let stores = [
+        store::connect(&format!("{url}&password_file={dir}/plain")).await.unwrap(),
+        store::connect(&format!("{url}&passfile={dir}/table")).await.unwrap(),
+        store::connect_with(&url, callback).await.unwrap(),
+    ];
+
+    change_password(&server, "sec:ond").await;
+    let began = tokio::time::Instant::now();
+    for store in &stores {
+        until(async || is_refused(&**store).await).await;
+        for _ in 0..200 {
+            assert!(is_refused(&**store).await);
+        }
+    }
+    let logins = std::fs::read_to_string(server.host().join("log")).unwrap().matches("authentication failed").count();
+    let allowed = stores.len() * (2 + began.elapsed().as_secs() as usize);
+    assert!((stores.len()..=allowed).contains(&logins), "{logins} logins in {:?}", began.elapsed());
+
+    publish("sec:ond");
+    for store in &stores {
+        store.open("g", 1, 0).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_password_file_is_read_as_any_editor_saves_it_and_is_named_if_it_is_wrong() {
+    skip_without!(POSTGRES);
+    let server = server().await;
+    let utf16 = |text: &str| Vec::from_iter(format!("\u{feff}{text}\r\n").encode_utf16().flat_map(u16::to_le_bytes));
+    for (option, content, complaint) in [
+        ("password_file", b"first\r".to_vec(), None),
+        ("password_file", utf16("first"), None),
+        ("passfile", b"# All.\r*:*:*:app:first\r".to_vec(), None),
+        ("passfile", utf16("*:*:*:app:first"), None),
+        ("password_file", Vec::new(), Some("saved\" is empty")),
+        ("password_file", b"first \n".to_vec(), Some("saved\", with any spaces")),
+        ("passfile", b"*:*:*:app:first \n".to_vec(), Some("saved\", with any spaces")),
+    ] {
+        server.write("saved", &content).unwrap();
+        let url = format!("{}&user=app&{option}={}/saved", server.url(), server.host().display());
+        match (store::connect(&url).await.map(drop), complaint) {
+            (Ok(()), None) => {}
+            (Err(error), Some(words)) if in_words(&error).contains(words) => {}
+            (outcome, _) => panic!("{option} with {content:?}: {outcome:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_program_can_tell_the_causes_of_a_failed_start_apart() {
+    skip_without!(POSTGRES);
+    let mut server = server().await;
+    server.sql("CREATE USER guest; REVOKE CREATE ON SCHEMA public FROM PUBLIC").await.unwrap();
+    let base = server.url();
+    let cause = async |options: &str| {
+        let error = store::connect(&format!("{base}&{options}")).await.err().unwrap();
+        let cause = StoreError::find(&error).unwrap();
+        (cause.kind(), cause.code().map(str::to_owned))
+    };
+    for (options, kind, code) in [
+        ("user=app&password=wrong", StoreErrorKind::Login, Some("28P01")),
+        ("user=app&passfile=/missing", StoreErrorKind::Login, None),
+        ("dbname=missing", StoreErrorKind::Invalid, Some("3D000")),
+        ("colour=red", StoreErrorKind::Invalid, None),
+        ("user=guest", StoreErrorKind::Denied, Some("42501")),
+        ("options=--default_transaction_read_only%3Don", StoreErrorKind::ReadOnly, None),
+        ("port=1", StoreErrorKind::Unreachable, None),
+    ] {
+        assert_eq!(cause(options).await, (kind, code.map(str::to_owned)), "{options}");
+    }
+    // Without `hot_standby`, a standby never ends its start.
+    server.crash();
+    server.write("data/standby.signal", "").unwrap();
+    let mut starting = server.program("postgres");
+    starting
+        .args(["--hot_standby=off", "--listen_addresses=", "-k"])
+        .arg(server.host())
+        .stderr(std::process::Stdio::null());
+    let mut starting = starting.kill_on_drop(true).spawn().unwrap();
+    until(async || cause("").await == (StoreErrorKind::Unavailable, Some("57P03".into()))).await;
+    server.program("pg_ctl").args(["stop", "--silent", "--mode=immediate"]).status().await.unwrap();
+    starting.wait().await.unwrap();
+}
