@@ -5,7 +5,7 @@ SHELL ["/bin/bash", "-o", "pipefail", "-c"]
 COPY . .
 # The image holds the agent and the libraries it links to, and nothing else.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    CARGO_PROFILE_DIST_STRIP=true cargo build --profile dist --locked --features full \
+    CARGO_PROFILE_DIST_STRIP=true cargo build --profile dist --locked --package cluster-agent --features full \
     && install -D target/dist/cluster /image/usr/bin/cluster \
     && install -D -m 644 -t /image/usr/share/doc/cluster LICENSE-MIT LICENSE-APACHE \
     && mkdir /empty \

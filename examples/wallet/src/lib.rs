@@ -1,5 +1,8 @@
 //! The rules of a wallet: deposits, transfers, and holds that expire. `docs/guide/durable-state.md` explains them.
 
+mod routes;
+pub mod server;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 

@@ -9,7 +9,8 @@ use axum::{Json, Router};
 use cluster_durable::{Durable, DurableError};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use wallet::{Command, Outcome, Wallet};
+
+use crate::{Command, Outcome, Wallet};
 
 /// Long enough to wait out a paused owner.
 const TIMEOUT: Duration = Duration::from_secs(20);

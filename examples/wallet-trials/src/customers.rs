@@ -8,10 +8,9 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 use wallet::{Account, Command, Outcome};
 
-use super::fleet::{Backends, Fleet};
-use super::http::Http;
-use super::until;
-use crate::Failure;
+use crate::fleet::{Backends, Fleet};
+use crate::http::Http;
+use crate::{Failure, until};
 
 const CUSTOMERS: u64 = 32;
 const ACCOUNTS: u64 = 200;
@@ -19,7 +18,7 @@ const ACCOUNTS: u64 = 200;
 /// With this, they leave the processor to the nodes.
 const THINKING: Duration = Duration::from_millis(100);
 
-pub(super) struct Customers {
+pub(crate) struct Customers {
     http: Http,
     backends: Backends,
     /// Keeps the accounts apart from those of an earlier run on the same database.
@@ -39,7 +38,7 @@ struct Tally {
 }
 
 impl Customers {
-    pub(super) fn new(fleet: &Fleet) -> Self {
+    pub(crate) fn new(fleet: &Fleet) -> Self {
         Self {
             http: Http::new(),
             backends: Backends::clone(&fleet.backends),
@@ -52,7 +51,7 @@ impl Customers {
     }
 
     /// Keeps up the load until `events` has ended, and then audits the accounts.
-    pub(super) async fn endure(&self, events: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    pub(crate) async fn endure(&self, events: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
         println!("{:<28} {:>9} {:>8} {:>9}  shards", "", "answered", "retries", "slowest");
         let events = async {
             events.await?;
@@ -71,7 +70,7 @@ impl Customers {
     }
 
     /// Prints what has happened since the last row.
-    pub(super) fn report(&self, event: &str, shards: &str) {
+    pub(crate) fn report(&self, event: &str, shards: &str) {
         let Tally { answered, retries, slowest } = self.tally.take();
         println!("{event:<28} {answered:>9} {retries:>8} {:>6} ms  {shards}", slowest.as_millis());
     }

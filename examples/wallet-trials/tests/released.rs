@@ -1,4 +1,4 @@
-//! What the wallet of 0.5.0 has stored still opens.
+//! What the wallet of 0.5.0 has stored still opens, and its processes work beside this version's.
 //!
 //! It deposited 500 under the id `first`, held 200 and then 100, and was killed. In the files, the tokens and the time of
 //! the first timer were then set to 1, and that of the second to the year 5138, so that the tests do not depend on the date.
@@ -48,4 +48,37 @@ async fn a_postgres_database_of_0_5_0_opens() {
     let server = Postgres::new().await.unwrap();
     server.sql(include_str!("../../../compat/0.5.0/stored/wallet.sql")).await.unwrap();
     has_its_state_its_id_and_its_timer(&server.url()).await.unwrap();
+}
+
+mod old_wallets {
+    use std::path::Path;
+
+    use super::Postgres;
+
+    async fn roll(store: &str, url: Option<String>) {
+        let releases = std::env::var_os("INTEGRATION_RELEASES").expect("run this through `cargo xtask compat`");
+        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_wallet"));
+        command.arg("roll").arg(Path::new(&releases).join("0.5.0/wallet")).args(url);
+        let output = command.output().await.unwrap();
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let audit = text.lines().find(|line| line.starts_with("audit passed"));
+        assert!(output.status.success() && audit.is_some(), "{text}");
+        #[expect(clippy::print_stdout, reason = "for the table of `cargo xtask compat`")]
+        {
+            println!("{text}\nchecked: 4 | on {store}, 6 stops and 2 kills; {}", audit.unwrap());
+        }
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the released wallet: cargo xtask compat"]
+    async fn wallets_of_0_5_0_roll_forward_and_back_on_sqlite() {
+        roll("SQLite", None).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the released wallet: cargo xtask compat"]
+    async fn wallets_of_0_5_0_roll_forward_and_back_on_postgres() {
+        let server = Postgres::new().await.unwrap();
+        roll("PostgreSQL", Some(server.url())).await;
+    }
 }

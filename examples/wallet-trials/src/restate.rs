@@ -7,11 +7,10 @@ use std::process::Stdio;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
-use super::http::Http;
-use super::until;
-use crate::Failure;
+use crate::http::Http;
+use crate::{Failure, until};
 
-pub(super) struct Restate {
+pub(crate) struct Restate {
     ingress: SocketAddr,
     http: Http,
     _processes: [Child; 2],
@@ -20,7 +19,7 @@ pub(super) struct Restate {
 
 impl Restate {
     /// Even without telemetry, the server asks GitHub for a release at its start.
-    pub(super) fn check_isolation() -> Result<(), Failure> {
+    pub(crate) fn check_isolation() -> Result<(), Failure> {
         let ipv4 = std::fs::read_to_string("/proc/net/route")?;
         let ipv6 = std::fs::read_to_string("/proc/net/ipv6_route").unwrap_or_default();
         if ipv4.lines().count() > 1 || ipv6.lines().any(|route| !route.ends_with(" lo")) {
@@ -31,7 +30,7 @@ impl Restate {
         Ok(())
     }
 
-    pub(super) async fn start(server: &Path, service: &Path) -> Result<Self, Failure> {
+    pub(crate) async fn start(server: &Path, service: &Path) -> Result<Self, Failure> {
         let dir = tempfile::tempdir()?;
         let listeners = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0"));
         let [node, admin, ingress, endpoint] = listeners.map(|listener| listener?.local_addr());
@@ -56,7 +55,7 @@ impl Restate {
         Ok(restate)
     }
 
-    pub(super) async fn deposit(&self, account: &str, id: &str) -> Result<(), Failure> {
+    pub(crate) async fn deposit(&self, account: &str, id: &str) -> Result<(), Failure> {
         let reply = self.http.post(&format!("http://{}/Account/{account}/deposit", self.ingress), id, &1).await?;
         let _balance: u64 = serde_json::from_slice(&reply)?;
         Ok(())

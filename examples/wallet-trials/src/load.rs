@@ -5,18 +5,18 @@ use std::fmt;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use outside_tools::usage;
 use tokio::time::{Instant, sleep};
 
-use super::usage;
 use crate::Failure;
 
 const CALLERS: usize = 256;
 
-pub(super) struct Figures {
-    pub(super) per_second: f64,
+pub(crate) struct Figures {
+    pub(crate) per_second: f64,
     /// Of all processes, for each request.
-    pub(super) cpu: Duration,
-    pub(super) slowest: Duration,
+    pub(crate) cpu: Duration,
+    pub(crate) slowest: Duration,
 }
 
 impl fmt::Display for Figures {
@@ -26,7 +26,7 @@ impl fmt::Display for Figures {
 }
 
 /// Calls with each number that `next` gives. Any error ends it.
-pub(super) async fn drive(
+pub(crate) async fn drive(
     next: impl Fn() -> Option<u64>,
     call: impl AsyncFn(u64) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
@@ -40,7 +40,7 @@ pub(super) async fn drive(
 }
 
 /// Measures while `event` runs, which begins after the warm-up.
-pub(super) async fn measure(
+pub(crate) async fn measure(
     warm_up: Duration,
     event: impl Future<Output = Result<(), Failure>>,
     call: impl AsyncFn(u64) -> Result<(), Failure>,
@@ -71,7 +71,7 @@ pub(super) async fn measure(
     Ok(Figures { per_second, cpu, slowest: slowest.get() })
 }
 
-pub(super) async fn seconds(count: u64) -> Result<(), Failure> {
+pub(crate) async fn seconds(count: u64) -> Result<(), Failure> {
     sleep(Duration::from_secs(count)).await;
     Ok(())
 }

@@ -1,4 +1,5 @@
 //! Runs the wallet as real processes on this machine. A service of your own needs none of this.
+#![expect(clippy::print_stdout, reason = "a command-line program")]
 
 mod bench;
 mod chaos;
@@ -7,22 +8,32 @@ mod demo;
 mod fleet;
 mod http;
 mod load;
+mod patroni;
+mod pgpool;
 mod restate;
-mod usage;
+mod roll;
 
+use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Subcommand;
+use clap::{Parser, Subcommand};
+use outside_tools::processes::PATIENCE;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
+use wallet::server::{self, Failure};
 
-use crate::Failure;
-
-/// The bound of every wait.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// Accounts with transfers and holds, which survive the crash of any process.
+#[derive(Parser)]
+enum Cli {
+    /// Runs one node. It takes the agent's variables, such as CLUSTER_TOKEN, CLUSTER_JOIN and CLUSTER_ROSTER
+    Serve(server::Options),
+    #[command(flatten)]
+    Trial(Trial),
+}
 
 #[derive(Subcommand)]
-pub(crate) enum Trial {
+enum Trial {
     /// Takes a cluster under load through a scale-out, a rolling update, a kill and a pause, and audits the accounts
     Demo {
         /// A database that no other cluster uses. The demo leaves its tables there [default: a temporary SQLite file]
@@ -37,17 +48,43 @@ pub(crate) enum Trial {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
+    /// Lets Patroni switch over and fail over three temporary servers, and audits the accounts. Needs patroni and etcd
+    Patroni {
+        /// How often the primary changes
+        #[arg(long, default_value_t = 30)]
+        rounds: u16,
+    },
+    /// Runs the demo behind a Pgpool-II that sends reads to a lagging standby. Needs pgpool
+    Pgpool,
+    /// Replaces the nodes of another build with this one and back, under load, and audits the accounts
+    Roll {
+        /// The program `wallet` of the other build
+        other: PathBuf,
+        /// A database that no other cluster uses [default: a temporary SQLite file]
+        url: Option<String>,
+    },
     /// Measures durable writes beside pgbench and Restate, on a temporary PostgreSQL. Needs Linux
     Bench(bench::Options),
 }
 
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    server::report(match Cli::parse() {
+        Cli::Serve(options) => server::run(options).await,
+        Cli::Trial(trial) => trial.run().await,
+    })
+}
+
 impl Trial {
-    pub(crate) async fn run(self) -> Result<(), Failure> {
+    async fn run(self) -> Result<(), Failure> {
         let mut terminate = signal(SignalKind::terminate())?;
         let trial = async {
             match self {
-                Self::Demo { url } => demo::run(url).await,
+                Self::Demo { url } => demo::run(url, &[]).await,
                 Self::Chaos { minutes, seed } => chaos::run(minutes, seed).await,
+                Self::Patroni { rounds } => patroni::run(rounds).await,
+                Self::Pgpool => pgpool::run().await,
+                Self::Roll { other, url } => roll::run(&other, url).await,
                 Self::Bench(options) => bench::run(options).await,
             }
         };

@@ -2,21 +2,26 @@
 
 use std::time::Duration;
 
-use rustix::process::Signal;
+use outside_tools::processes::Signal;
 use tokio::time::sleep;
 
-use super::customers::Customers;
-use super::fleet::Fleet;
 use crate::Failure;
+use crate::customers::Customers;
+use crate::fleet::Fleet;
 
-pub(super) const VOTERS: [&str; 3] = ["a", "b", "c"];
+pub(crate) const VOTERS: [&str; 3] = ["a", "b", "c"];
 
 /// Longer than the pause budget, so the node loses its shards without knowing it.
 const PAUSE: Duration = Duration::from_secs(8);
 
-pub(super) async fn run(store: Option<String>) -> Result<(), Failure> {
+pub(crate) async fn run(store: Option<String>, arguments: &[&str]) -> Result<(), Failure> {
+    if let Some(url) = &store {
+        // The nodes would wait for it.
+        cluster_durable::store::connect(url).await?;
+    }
     println!("Starting the voters a, b and c. The demo takes about a minute.");
     let mut fleet = Fleet::new(store, &VOTERS).await?;
+    fleet.arguments.extend(arguments.iter().map(ToString::to_string));
     for name in VOTERS {
         fleet.start(name).await?;
     }
@@ -40,9 +45,9 @@ async fn events(fleet: &mut Fleet, customers: &Customers) -> Result<(), Failure>
     fleet.stop("d", Signal::KILL).await?;
     customers.report("kill -9 d", &fleet.settle().await?);
 
-    fleet.signal("c", Signal::STOP)?;
+    fleet.processes.signal("c", Signal::STOP)?;
     sleep(PAUSE).await;
-    fleet.signal("c", Signal::CONT)?;
+    fleet.processes.signal("c", Signal::CONT)?;
     customers.report(&format!("pause c for {} s", PAUSE.as_secs()), &fleet.settle().await?);
     Ok(())
 }

@@ -16,20 +16,20 @@ use crate::Failure;
 /// Above the server's own.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
-pub(super) struct Http(Client<HttpConnector, Full<Bytes>>);
+pub(crate) struct Http(Client<HttpConnector, Full<Bytes>>);
 
 impl Http {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
         Self(Client::builder(TokioExecutor::new()).build(connector))
     }
 
-    pub(super) async fn get(&self, url: &str) -> Result<Bytes, Failure> {
+    pub(crate) async fn get(&self, url: &str) -> Result<Bytes, Failure> {
         self.send(Request::get(url).body(Full::default())?).await
     }
 
-    pub(super) async fn post(&self, url: &str, id: &str, body: &impl Serialize) -> Result<Bytes, Failure> {
+    pub(crate) async fn post(&self, url: &str, id: &str, body: &impl Serialize) -> Result<Bytes, Failure> {
         let request = Request::post(url).header("content-type", "application/json").header("idempotency-key", id);
         self.send(request.body(serde_json::to_vec(body)?.into())?).await
     }

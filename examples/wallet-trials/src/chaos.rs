@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use cluster_manager::types::{Draws, Seed};
 use outside_tools::postgres::Postgres;
-use rustix::process::Signal;
+use outside_tools::processes::Signal;
 use tokio::time::{Instant, sleep};
 
-use super::customers::Customers;
-use super::demo::VOTERS;
-use super::fleet::Fleet;
 use crate::Failure;
+use crate::customers::Customers;
+use crate::demo::VOTERS;
+use crate::fleet::{Fleet, SMALL_CACHE};
 
 const NODES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -28,11 +28,10 @@ struct Chaos {
     paused: Vec<&'static str>,
 }
 
-pub(super) async fn run(minutes: u16, seed: u64) -> Result<(), Failure> {
+pub(crate) async fn run(minutes: u16, seed: u64) -> Result<(), Failure> {
     let database = Postgres::new().await?;
     let mut fleet = Fleet::new(Some(database.url()), &VOTERS).await?;
-    // Too small for the accounts, so they are evicted and loaded all the time.
-    fleet.arguments.push("--cache-bytes=4000".into());
+    fleet.arguments.push(SMALL_CACHE.into());
     let customers = Customers::new(&fleet);
     let mut chaos =
         Chaos { fleet, database, draws: Seed::new(seed).stream(), stopped: NODES.into(), paused: Vec::new() };
@@ -74,7 +73,7 @@ impl Chaos {
                 format!("stop {node}")
             }
             5..8 if !self.stopped.contains(&node) => {
-                self.fleet.signal(node, Signal::STOP)?;
+                self.fleet.processes.signal(node, Signal::STOP)?;
                 self.paused.push(node);
                 format!("pause {node}")
             }
@@ -108,7 +107,7 @@ impl Chaos {
 
     async fn mend(&mut self) -> Result<String, Failure> {
         for node in self.paused.drain(..) {
-            self.fleet.signal(node, Signal::CONT)?;
+            self.fleet.processes.signal(node, Signal::CONT)?;
         }
         for node in self.stopped.drain(..) {
             self.fleet.start(node).await?;

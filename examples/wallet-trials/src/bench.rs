@@ -9,15 +9,15 @@ use clap::{Args, ValueEnum};
 use cluster_durable::Durable;
 use cluster_manager::types::Seed;
 use outside_tools::postgres::Postgres;
-use rustix::process::Signal;
+use outside_tools::processes::Signal;
+use outside_tools::usage::resident_mib;
 use wallet::{Command, GROUP, SHARDS, Wallet};
 
-use super::fleet::{Fleet, SEED};
-use super::http::Http;
-use super::load::{Figures, drive, measure, seconds};
-use super::restate::Restate;
-use super::usage::resident_mib;
 use crate::Failure;
+use crate::fleet::{Fleet, SEED};
+use crate::http::Http;
+use crate::load::{Figures, drive, measure, seconds};
+use crate::restate::Restate;
 
 const KEYS: u64 = 100_000;
 const DEPOSIT: Command = Command::Deposit { amount: 1 };
@@ -55,7 +55,7 @@ struct Rig {
     database: Postgres,
 }
 
-pub(super) async fn run(options: Options) -> Result<(), Failure> {
+pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     if !options.restate.is_empty() {
         Restate::check_isolation()?;
     }
@@ -123,7 +123,7 @@ async fn size() -> Result<(), Failure> {
         let count = keys.end;
         rig.fill(keys, Command::Hold { amount: 0, seconds: 86_400 }).await?;
         let pending = rig.database.sql("SELECT count(*) FROM durable_messages").await?;
-        let memory = resident_mib(rig.fleet.pids()[0])?;
+        let memory = resident_mib(rig.fleet.processes.pid("a").ok_or("a has ended")?)?;
         let slowest = rig.replace_owner(Signal::TERM).await?.slowest;
         println!("{count} keys, {pending} timers: a node has {memory:.1} MiB; slowest request in a move {slowest:.0?}");
     }
