@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+use outside_tools::{first_of, sized};
+
 fn run(args: &[&str], dir: &Path) -> Output {
     Command::new(env!("CARGO_BIN_EXE_cluster-sim")).args(args).current_dir(dir).output().unwrap()
 }
@@ -16,22 +18,25 @@ fn text(output: &Output) -> String {
 #[test]
 fn the_same_seed_gives_the_same_trace_in_two_processes() {
     let dir = tempfile::tempdir().unwrap();
-    for scenario in [
-        "quick-restart",
-        "loss-15",
-        "thin-link",
-        "simultaneous",
-        "starved",
-        "clogged",
-        "rotation",
-        "metadata",
-        "everything",
-        "swarm",
-    ] {
+    for scenario in first_of(
+        1,
+        [
+            "quick-restart",
+            "loss-15",
+            "thin-link",
+            "simultaneous",
+            "starved",
+            "clogged",
+            "rotation",
+            "metadata",
+            "everything",
+            "swarm",
+        ],
+    ) {
         let output = run(&["scenarios", scenario, "--seeds", "1", "--verify", "--level", "L1"], dir.path());
         assert!(output.status.success(), "{scenario}: {}", text(&output));
     }
-    let output = run(&["scenarios", "halves", "--seeds", "4", "--verify", "--level", "L0"], dir.path());
+    let output = run(&["scenarios", "halves", "--seeds", sized("1", "4"), "--verify", "--level", "L0"], dir.path());
     assert!(output.status.success(), "{}", text(&output));
 }
 
@@ -177,11 +182,15 @@ fn planted_mistakes_become_as_small_as_promised_and_play_again_elsewhere() {
     use cluster_testkit::scenario::Saved;
 
     let dir = tempfile::tempdir().unwrap();
-    let some = ["RootsNeverMatch", "WrongAddress", "LoseAnswers", "RejectedUncounted", "RememberNobody"];
+    let some = Vec::from_iter(first_of(
+        1,
+        ["RootsNeverMatch", "WrongAddress", "LoseAnswers", "RejectedUncounted", "RememberNobody"],
+    ));
     let output = run(&[&["planted", "--bundles", "kept"], &some[..]].concat(), dir.path());
     let said = text(&output);
     assert!(output.status.success(), "{said}");
-    assert!(said.contains("5 of 5 bugs found in 3 seeds and shrunk to at most 4 acts on 5 nodes"), "{said}");
+    let summary = format!("{0} of {0} bugs found in 3 seeds and shrunk to at most 4 acts on 5 nodes", some.len());
+    assert!(said.contains(&summary), "{said}");
     let kept: Vec<_> = std::fs::read_dir(dir.path().join("kept")).unwrap().map(|file| file.unwrap().path()).collect();
     assert_eq!(kept.len(), some.len(), "one file each, and nothing else: {kept:?}");
     for mistake in some {
@@ -208,7 +217,7 @@ fn planted_mistakes_become_as_small_as_promised_and_play_again_elsewhere() {
 #[test]
 fn a_planted_mistake_gives_a_schedule_and_a_command_that_show_it_again() {
     let dir = tempfile::tempdir().unwrap();
-    let args = ["scenarios", "simultaneous", "--seeds", "3", "--plant", "KeepLoser", "--no-shrink"];
+    let args = ["scenarios", "simultaneous", "--seeds", sized("1", "3"), "--plant", "KeepLoser", "--no-shrink"];
     let output = run(&args, dir.path());
     assert!(!output.status.success());
     let said = text(&output);

@@ -8,6 +8,7 @@ use cluster_manager::{NodeId, State};
 use cluster_testkit::net::Latency;
 use cluster_testkit::{LinkModel, SimNode, Simulation, StackConfig, StackWorld};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use outside_tools::sized;
 use services::proto::echo::EchoRequest;
 use services::proto::echo::echo_client::EchoClient;
 use services::services;
@@ -71,7 +72,7 @@ fn conversations_are_whole_or_have_a_status_whatever_happens() {
             few @ 0..200 => Err(format!("{few} were")),
             _ => Ok(()),
         })
-        .seeds(0..8)
+        .seeds(0..sized(1, 8))
         .run();
 }
 

@@ -10,6 +10,7 @@ use cluster_testkit::scenario::PathFault;
 use cluster_testkit::world::{Reported, name_of};
 use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{EventKind, Instant, State};
+use outside_tools::{first_of, sized};
 
 const P: Duration = Duration::from_millis(6_300);
 
@@ -93,7 +94,7 @@ fn a_pause_of_five_seconds_is_forgiven_and_the_paused_one_accuses_nobody() {
 #[test]
 fn sends_that_are_refused_now_and_then_accuse_nobody() {
     for n in [2, 3, 16] {
-        for seed in 0..5 {
+        for seed in 0..sized(1, 5) {
             let mut world = met(n, seed, WorldConfig::default());
             let others: Vec<usize> = (1..n).collect();
             let full = LinkModel { refused: 0.3, ..LinkModel::lan() };
@@ -177,7 +178,7 @@ fn fifteen_percent_loss_for_ten_minutes_fails_nobody() {
 
 #[test]
 fn halves_find_each_other_again_after_the_heal() {
-    for (n, apart) in [(2, 60), (4, 60), (10, 600), (24, 60)] {
+    for (n, apart) in first_of(2, [(2, 60), (4, 60), (10, 600), (24, 60)]) {
         let mut world = met(n, 5, WorldConfig::default());
         let (left, right): (Vec<usize>, Vec<usize>) = ((0..n / 2).collect(), (n / 2..n).collect());
         world.partition(&left, &right);

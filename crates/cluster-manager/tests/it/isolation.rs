@@ -10,6 +10,7 @@ use cluster_testkit::scenario::{Act, Level, Scenario};
 use cluster_testkit::world::{Reported, index_of};
 use cluster_testkit::{EngineWorld, StackConfig, StackWorld, WorldConfig};
 use cluster_types::{EventKind, Instant, State};
+use outside_tools::{first_of, sized};
 
 use crate::clocks::health;
 use crate::engine::{first_reports, met, secs};
@@ -111,7 +112,7 @@ fn one_vote_takes_six_pause_budgets_except_in_a_pair_or_by_a_setting() {
 /// A switch restarts.
 #[test]
 fn an_outage_of_the_whole_network_fails_nobody_and_needs_no_refutation() {
-    for (nodes, seed) in [(3, 1), (5, 2), (16, 3), (60, 4)] {
+    for (nodes, seed) in first_of(3, [(3, 1), (5, 2), (16, 3), (60, 4)]) {
         let mut world = met(nodes, seed, WorldConfig::default());
         let all: Vec<usize> = (0..nodes).collect();
         world.cut_one_way(&all, &all);
@@ -127,9 +128,9 @@ fn an_outage_of_the_whole_network_fails_nobody_and_needs_no_refutation() {
 /// Blocked for two minutes, with a millisecond in between, as in the Lifeguard paper.
 #[test]
 fn a_node_whose_network_calls_block_declares_no_healthy_member_failed() {
-    for (span, pause) in [(8_192, 1), (8_192, 256), (32_768, 1), (32_768, 256), (32_768, 16_384)] {
+    for (span, pause) in first_of(2, [(8_192, 1), (8_192, 256), (32_768, 1), (32_768, 256), (32_768, 16_384)]) {
         let world = EngineWorld::new(WorldConfig::default(), span + pause);
-        assert_eq!(wrong_verdicts(world, 32, (span, pause)), 0, "blocked for {span} ms, free for {pause} ms");
+        assert_eq!(wrong_verdicts(world, sized(8, 32), (span, pause)), 0, "blocked for {span} ms, free for {pause} ms");
     }
 }
 
@@ -138,7 +139,7 @@ fn a_node_whose_network_calls_block_declares_no_healthy_member_failed() {
 fn blocked_nodes_that_hear_each_other_convict_no_healthy_one() {
     let links = LinkModel::lan().with_latency(Latency::Uniform(Duration::from_millis(1), Duration::from_millis(2)));
     let world = EngineWorld::new(WorldConfig { links, ..WorldConfig::default() }, 1);
-    assert_eq!(wrong_verdicts(world, 64, (8_192, 1)), 0);
+    assert_eq!(wrong_verdicts(world, sized(16, 64), (8_192, 1)), 0);
 }
 
 /// Verdicts on the others, while four nodes are blocked for `span` and free for `pause` milliseconds in turn.
@@ -207,7 +208,7 @@ fn a_stopped_process_is_declared_failed_if_two_observers_get_the_whole_forgery_a
 /// `cargo xtask sim verdicts` plays three steps on two to five nodes.
 #[test]
 fn no_schedule_of_two_steps_on_three_nodes_makes_a_false_report() {
-    for (seed, schedule) in cluster_testkit::leaders::Schedule::all(3, 2).iter().enumerate() {
+    for (seed, schedule) in cluster_testkit::leaders::Schedule::all(3, 2).iter().enumerate().step_by(sized(23, 1)) {
         for pace in cluster_testkit::verdicts::PACES {
             let outcome = run(&cluster_testkit::verdicts::scenario(schedule, pace), Level::L0, seed as u64);
             assert_eq!(outcome.findings, [], "{schedule}, {pace:?} apart");

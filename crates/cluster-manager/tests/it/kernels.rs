@@ -8,6 +8,7 @@ use cluster_testkit::net::{Latency, LinkModel};
 use cluster_testkit::play::run;
 use cluster_testkit::scenario::{Act, Level, Scenario, entry};
 use cluster_types::{EventKind, Finding};
+use outside_tools::{first_of, sized};
 
 const S: Duration = Duration::from_secs(1);
 
@@ -27,8 +28,10 @@ fn told(reports: &[Reported], died: Duration) -> Vec<Duration> {
 /// The bound for a killed process in docs/guarantees.md, without the time that a real kernel takes.
 #[test]
 fn all_know_of_a_killed_process_within_fifty_milliseconds() {
-    for (level, nodes) in [(Level::L0, 3), (Level::L0, 16), (Level::L0, 64), (Level::L1, 3), (Level::L1, 16)] {
-        for seed in 0..5 {
+    for (level, nodes) in
+        first_of(3, [(Level::L0, 3), (Level::L0, 16), (Level::L1, 3), (Level::L0, 64), (Level::L1, 16)])
+    {
+        for seed in 0..sized(1, 5) {
             let died = 15 * S + Duration::from_millis(137 * seed);
             let scenario = building(nodes).at(died, Act::Crash(1)).then_quiet(10 * S);
             let outcome = run(&scenario, level, seed);
@@ -46,7 +49,7 @@ fn all_know_of_a_killed_process_within_fifty_milliseconds() {
 fn no_forged_report_of_a_kernel_gets_a_living_process_declared_failed() {
     for name in ["forged-ends", "forged-of-stopped"] {
         let entry = entry(name).expect("it is in the catalogue");
-        for seed in 0..200 {
+        for seed in 0..sized(5, 200) {
             let outcome = run(&entry.scenario(seed), Level::L0, seed);
             assert!(outcome.findings.is_empty(), "{name} {seed}: {:?}", outcome.findings);
         }

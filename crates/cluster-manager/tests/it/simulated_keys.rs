@@ -6,6 +6,7 @@ use std::time::Duration;
 use cluster_manager::{Cluster, KeyBatch, KeyEvent};
 use cluster_testkit::net::Bandwidth;
 use cluster_testkit::{LinkModel, SimNode, Simulation};
+use outside_tools::sized;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -64,7 +65,7 @@ fn whole_nodes_converge_on_whole_batches_and_never_go_back() {
         .swarm(5 * S..30 * S)
         .then_quiet(60 * S)
         .finally("it holds the last batch of every live member", holds_the_last_batch_of_the_living_alone)
-        .seeds(0..3)
+        .seeds(0..sized(1, 3))
         .run();
 }
 

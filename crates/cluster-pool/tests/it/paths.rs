@@ -19,6 +19,7 @@ use cluster_pool::{
 };
 use cluster_testkit::net::{Bandwidth, Latency};
 use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
+use outside_tools::{first_of, sized};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 
@@ -137,7 +138,9 @@ async fn slowest(peer: &Peer, requests: usize) -> Duration {
 /// milliseconds, and not for the transfer.
 #[tokio::test(start_paused = true)]
 async fn a_large_transfer_starves_no_small_request() {
-    for (mbit_per_s, way) in [(100, Way::Stream), (100, Way::Bulk), (1_000, Way::Stream), (1_000, Way::Bulk)] {
+    for (mbit_per_s, way) in
+        first_of(2, [(100, Way::Stream), (100, Way::Bulk), (1_000, Way::Stream), (1_000, Way::Bulk)])
+    {
         let pair = pair(1, path(mbit_per_s, ms(1), ms(5)), Congestion::Cubic);
         let alone = slowest(&pair.peer, 20).await;
         let beside = tokio::select! {
@@ -206,13 +209,13 @@ async fn a_large_transfer_fills_a_long_path() {
 /// Paths that lose packets for other reasons than a full queue, and paths that reorder them.
 #[tokio::test(start_paused = true)]
 async fn there_is_a_setting_for_paths_that_lose_and_reorder() {
-    let rate = async |model| rate_after(&pair(4, model, Congestion::Bbr), ms(2_000), ms(1_000)).await;
+    let rate = async |model| rate_after(&pair(4, model, Congestion::Bbr), ms(2_000), ms(sized(200, 1_000))).await;
     let lossy = rate(path(1_000, ms(5), ms(20)).with_loss(0.01)).await;
     assert!(lossy >= 20.0, "{lossy} MB/s with one packet in a hundred lost");
     // How fast it starts depends on the seed: over nine seeds, 0.6 to 0.97 of the rate on the clean path. `cubic`
     // reaches a twentieth.
     let (mut reordered, mut clean) = (0.0, 0.0);
-    for seed in 4..7 {
+    for seed in 4..sized(5, 7) {
         let rate = async |model| rate_after(&pair(seed, model, Congestion::Bbr), ms(1_000), ms(500)).await;
         let usual = path(1_000, ms(10), ms(20));
         reordered += rate(LinkModel { reorder: 0.25, ..usual.clone() }).await;
@@ -226,7 +229,7 @@ async fn there_is_a_setting_for_paths_that_lose_and_reorder() {
 async fn by_default_losses_and_reordering_without_a_queue_do_not_stop_a_transfer() {
     let lossy = path(1_000, ms(5), ms(20)).with_loss(0.01);
     let reordering = LinkModel { reorder: 0.25, ..path(1_000, ms(10), ms(20)) };
-    for (model, least) in [(lossy, 55.0), (reordering, 38.0)] {
+    for (model, least) in first_of(1, [(lossy, 55.0), (reordering, 38.0)]) {
         let rate = rate_after(&pair(4, model.clone(), Congestion::default()), ms(2_000), ms(500)).await;
         assert!(rate >= least, "{rate} MB/s on {model:?}");
     }

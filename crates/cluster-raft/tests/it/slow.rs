@@ -8,6 +8,7 @@ use cluster_manager::Cluster;
 use cluster_raft::RaftNode;
 use cluster_testkit::net::Bandwidth;
 use cluster_testkit::{Act, LinkModel, SimNode, Simulation};
+use outside_tools::sized;
 use raft_kv::Failure;
 use raft_kv::change::Types;
 use raft_kv::consensus::{Consensus, Group};
@@ -62,11 +63,11 @@ async fn serve<R: Version>(node: SimNode) -> Result<(), Failure> {
 
 #[test]
 fn a_large_entry_on_a_slow_link_costs_no_leader() {
-    a_large_entry::<RaftNode<Types>>();
-    a_large_entry::<Group>();
+    a_large_entry::<RaftNode<Types>>(sized(1, 4));
+    a_large_entry::<Group>(sized(1, 4));
 }
 
-fn a_large_entry<R: Version>() {
+fn a_large_entry<R: Version>(seeds: u64) {
     // The entry takes eight seconds, while a heartbeat is due every 100 ms.
     let slow = Bandwidth { bytes_per_s: 500_000, queue_bytes: 50_000 };
     Simulation::new(3)
@@ -78,18 +79,18 @@ fn a_large_entry<R: Version>() {
             true => Ok(()),
             false => Err("nobody has written it".to_owned()),
         })
-        .seeds(0..4)
+        .seeds(0..seeds)
         .run();
 }
 
 /// The leader's heartbeats still arrive, so no follower would miss it, but it can commit nothing.
 #[test]
 fn a_leader_that_hears_nobody_is_replaced() {
-    a_deaf_leader::<RaftNode<Types>>();
-    a_deaf_leader::<Group>();
+    a_deaf_leader::<RaftNode<Types>>(sized(1, 4));
+    a_deaf_leader::<Group>(sized(1, 4));
 }
 
-fn a_deaf_leader<R: Version>() {
+fn a_deaf_leader<R: Version>(seeds: u64) {
     async fn serve<R: Version>(node: SimNode) -> Result<(), Failure> {
         let _running = found::<R>(&node).await?;
         std::future::pending().await
@@ -118,6 +119,6 @@ fn a_deaf_leader<R: Version>() {
         })
         .then_quiet(20 * S)
         .at_the_end("one leads", |_end| Ok(()))
-        .seeds(0..4)
+        .seeds(0..seeds)
         .run();
 }

@@ -2,6 +2,7 @@
 
 use cluster_manager::Fate;
 use cluster_testkit::StoreFault;
+use outside_tools::sized;
 
 use crate::bank::{Bank, Order, tally};
 use crate::fleet::{MS, P, S};
@@ -34,9 +35,10 @@ fn an_overloaded_store_keeps_its_goodput() {
     let mut bank = Bank::new(256, 100 * MS, 8).open(2);
     bank.repeat(160, 10, |bank, n| bank.send(n, Order::Deposit, S));
     bank.calls(MS);
-    bank.repeat(160, 20, |bank, n| bank.send(n, Order::Deposit, S));
+    let seconds = sized(5, 20);
+    bank.repeat(160, seconds, |bank, n| bank.send(n, Order::Deposit, S));
     let calls = tally(&bank.calls(MS));
-    assert!(calls[0] > 80 * 20 * 8 / 10, "{calls:?}");
+    assert!(calls[0] > 80 * seconds as usize * 8 / 10, "{calls:?}");
 
     bank.calls(2 * S);
     bank.repeat(40, 5, |bank, n| bank.send(n, Order::Deposit, S));
@@ -85,7 +87,7 @@ fn an_outage_does_not_multiply_the_load() {
 fn goodput_returns_soon_after_the_store() {
     let mut bank = Bank::new(64, 10 * MS, 8).open(3);
     bank.store.set_fault(Some(StoreFault::Down));
-    bank.repeat(50, 20, |bank, n| bank.send(n, Order::Deposit, S));
+    bank.repeat(50, sized(8, 20), |bank, n| bank.send(n, Order::Deposit, S));
     assert_eq!(bank.ask(0, Order::Read, S).unwrap_err().fate(), Fate::NotSent);
     assert!((3..6).all(|i| bank.health(i).is_ready()), "members that have served stay ready");
     bank.store.set_fault(None);

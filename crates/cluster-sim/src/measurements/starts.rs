@@ -120,13 +120,15 @@ pub(super) fn print(seed: u64, nodes_max: usize) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use outside_tools::{first_of, sized};
+
     use super::*;
 
     /// The least is ten dials a node, and two signatures at each end of each.
     #[test]
     fn a_simultaneous_start_repeats_little_work_at_either_size() {
-        for through in [Through::OneSeed, Through::StateFiles] {
-            let [small, large] = [64, 128].map(|nodes| Start::run(nodes, CORES, through, 1));
+        for through in first_of(1, [Through::OneSeed, Through::StateFiles]) {
+            let [small, large] = sized([32, 64], [64, 128]).map(|nodes| Start::run(nodes, CORES, through, 1));
             for start in [&small, &large] {
                 let shown = format!("{through:?}: {start:?}");
                 assert!(start.formed.is_some_and(|formed| formed < Duration::from_secs(10)), "{shown}");

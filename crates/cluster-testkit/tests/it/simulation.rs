@@ -8,6 +8,7 @@ use std::time::Duration;
 use cluster_manager::Channel;
 use cluster_testkit::simulation::Failure;
 use cluster_testkit::{Act, SimNode, Simulation};
+use outside_tools::sized;
 
 const S: Duration = Duration::from_secs(1);
 
@@ -82,7 +83,7 @@ fn each_seed_is_a_world_of_its_own_and_the_first_that_fails_is_named() {
 /// Each seed has its own selection of faults. The schedule of a failing seed lists them and can be run again.
 #[test]
 fn a_swarm_draws_faults_for_each_seed_and_heals_at_its_end() {
-    let simulation = Simulation::new(4).swarm(10 * S..50 * S).seeds(0..8);
+    let simulation = Simulation::new(4).swarm(10 * S..50 * S).seeds(0..sized(1, 8));
     simulation.run();
     let failing = simulation.finally("nobody is ever content", |_| false);
     let kinds = |seed: u64| -> BTreeSet<String> {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use cluster_manager::NodeId;
 use cluster_testkit::{SimNode, Simulation};
+use outside_tools::sized;
 use systems::Failure;
 use systems::cache::Cache;
 
@@ -81,7 +82,7 @@ fn a_restarted_node_gets_its_values_from_the_nodes_that_kept_them() {
                 few => Err(format!("it was given {few:?} of {KEYS} values")),
             }
         })
-        .seeds(0..4)
+        .seeds(0..sized(1, 4))
         .run();
 }
 
@@ -93,6 +94,6 @@ fn values_are_correct_and_move_to_their_owners() {
         .swarm(5 * S..40 * S)
         .then_quiet(40 * S)
         .finally("each keeps its own", keeps_its_own)
-        .seeds(0..8)
+        .seeds(0..sized(1, 8))
         .run();
 }

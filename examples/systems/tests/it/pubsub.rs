@@ -7,6 +7,7 @@ use std::time::UNIX_EPOCH;
 
 use cluster_manager::NodeId;
 use cluster_testkit::{SimNode, Simulation};
+use outside_tools::sized;
 use systems::Failure;
 use systems::pubsub::PubSub;
 
@@ -91,6 +92,6 @@ fn everybody_hears_everybody_in_order() {
             let killed = end.nodes().iter().find(|node| node.boot() > 1).map(|node| node.name().to_string());
             taken_is_heard(&end.shared::<Records>(), &killed.unwrap_or_default())
         })
-        .seeds(0..8)
+        .seeds(0..sized(1, 8))
         .run();
 }

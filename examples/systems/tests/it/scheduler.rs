@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cluster_testkit::{SimNode, Simulation};
+use outside_tools::sized;
 use systems::Failure;
 use systems::scheduler::Scheduler;
 
@@ -42,6 +43,6 @@ fn one_leads_and_never_two() {
             (1, done) if done.0.load(Ordering::Relaxed) > 20 => Ok(()),
             (leaders, done) => Err(format!("{leaders} lead, and the job was done {:?} times", done.0)),
         })
-        .seeds(0..8)
+        .seeds(0..sized(1, 8))
         .run();
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use cluster_testkit::{Nemesis, SimNode, Simulation};
 use futures_util::future::BoxFuture;
+use outside_tools::sized;
 use systems::Failure;
 use systems::sequences::{Fenced, Sequences, Store};
 
@@ -101,7 +102,7 @@ async fn pause_before_a_write(nemesis: Nemesis) -> Result<(), String> {
 
 #[test]
 fn no_number_is_given_twice() {
-    simulation(false).swarm(15 * S..60 * S).then_quiet(40 * S).seeds(0..12).run();
+    simulation(false).swarm(15 * S..60 * S).then_quiet(40 * S).seeds(0..sized(1, 12)).run();
 }
 
 #[test]
@@ -120,5 +121,7 @@ fn a_store_that_checks_tokens_survives_a_pause_between_check_and_write() {
 #[test]
 #[should_panic(expected = "was given twice")]
 fn a_store_that_ignores_tokens_does_not() {
-    simulation(true).nemesis(15 * S..35 * S, pause_before_a_write).then_quiet(25 * S).seeds(0..1).run();
+    let simulation = simulation(true).nemesis(15 * S..35 * S, pause_before_a_write).then_quiet(25 * S).seeds(0..1);
+    // `run` would spend half a minute on shrinking the failure.
+    simulation.try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }

@@ -11,6 +11,7 @@ use cluster_pool::{
 };
 use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
 use cluster_types::envelope;
+use outside_tools::sized;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -151,8 +152,9 @@ async fn long_requests_wait_for_slow_handlers_and_messages_do_not() {
 #[tokio::test(start_paused = true)]
 async fn a_thousand_short_requests_get_their_long_replies() {
     let pair = pair(path(1_000, ms(1), ms(5)));
-    let took = all_at_once(&pair.peer, 1_000, FETCH, 8).await;
-    assert!(took.mul_f64(0.8) <= on_the_wire(1_000, 1_000), "{took:?}");
+    let count = sized(100, 1_000);
+    let took = all_at_once(&pair.peer, count, FETCH, 8).await;
+    assert!(took.mul_f64(0.8) <= on_the_wire(count, 1_000), "{took:?}");
 }
 
 /// A client's connection has the credit of one stream for all of them.
