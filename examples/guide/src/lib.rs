@@ -69,6 +69,10 @@ struct SimulatedWorld;
 struct Metrics;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/durable.md")]
+struct OperatingDurableState;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../compat/0.1/programs.md")]
 struct Released01;
 
@@ -83,3 +87,7 @@ struct Released030;
 #[cfg(doctest)]
 #[doc = include_str!("../../../compat/0.4.0/programs.md")]
 struct Released040;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../compat/0.5.0/programs.md")]
+struct Released050;

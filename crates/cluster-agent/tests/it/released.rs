@@ -1,5 +1,6 @@
 //! What the released agents offered is still there. `compat/` has it as data: see `docs/dev/compatibility.md`.
 
+mod applications;
 mod help;
 mod programs;
 mod services;
@@ -16,7 +17,7 @@ use serde::Deserialize;
 use crate::shards::Ping;
 use surface::Facts;
 
-pub(crate) const RELEASES: [&str; 4] = ["0.1", "0.2.0", "0.3.0", "0.4.0"];
+pub(crate) const RELEASES: [&str; 5] = ["0.1", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 /// Some fields have a value only after a probe or a second comparison, so a single visit may miss them.
 const VISITS: usize = 3;
@@ -61,6 +62,21 @@ fn the_fields_of_every_event_are_kept() {
         files.filter(|file| file.extension() == Some("snap".as_ref())).flat_map(|f| lines_of(&f)).collect();
     let promised = ["0.2.0", "0.3.0"].iter().flat_map(|release| lines_of(&frozen(release, "events.jsonl"))).collect();
     let gone = &surface::of_events(&promised) - &surface::of_events(&now);
+    assert!(gone.is_empty(), "released, and now gone or changed: {gone:#?}");
+}
+
+/// No cluster shows every metric or kind of problem, so this reads the tables that unit tests generate from the code.
+#[test]
+fn every_metric_and_kind_of_problem_is_kept() {
+    let read = |path: &str| {
+        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)).expect(path)
+    };
+    let tables = read("docs/metrics.md") + &read("docs/health.md");
+    let durable = read("crates/cluster-durable/src/owner/monitor.rs");
+    let has_row = |cells: &str| tables.lines().any(|row| row.replace('`', "").starts_with(&format!("| {cells} |")));
+    let mut gone = lines_of(&frozen("0.5.0", "metrics.txt"));
+    gone.extend(lines_of(&frozen("0.5.0", "problems.txt")));
+    gone.retain(|line| !has_row(line) && !durable.contains(&format!("({line:?}, ")));
     assert!(gone.is_empty(), "released, and now gone or changed: {gone:#?}");
 }
 

@@ -29,9 +29,19 @@ struct Version {
 #[test]
 #[ignore = "needs the released agents: cargo xtask compat"]
 fn shard_servers_of_0_4_0_and_their_voters_roll_forward_and_back_under_load() {
+    roll("0.4.0");
+}
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn shard_servers_of_0_5_0_and_their_voters_roll_forward_and_back_under_load() {
+    roll("0.5.0");
+}
+
+fn roll(release: &str) {
     let _loopback = Lan::new(0);
     let old =
-        Version { name: "old", agent: agent_of("0.4.0"), server: agent_of("0.4.0").with_file_name("shard_server") };
+        Version { name: "old", agent: agent_of(release), server: agent_of(release).with_file_name("shard_server") };
     let new = Version { name: "new", agent: current(), server: current().with_file_name("examples/shard_server") };
     let mut fleet = Fleet::start(&old);
     let mut failed = 0;

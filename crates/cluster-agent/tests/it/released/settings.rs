@@ -20,7 +20,10 @@ fn started_with(site: &Site, settings: &Path) -> Agent {
 
 /// The settings that show from outside; the manager's tests check the values of the others.
 pub(crate) fn assert_in_effect(site: &Site, release: &str) {
-    let agent = started_with(site, &frozen(release, "stored/agent.toml"));
+    // A release that added no key has no file of its own.
+    let mut files =
+        RELEASES.iter().rev().skip_while(|later| **later != release).map(|it| frozen(it, "stored/agent.toml"));
+    let agent = started_with(site, &files.find(|file| file.exists()).expect("a settings file"));
     let (_, members) = get(agent.admin.as_deref().expect("an admin address"), "/members");
     let own = &serde_json::from_str::<Value>(&members).expect("JSON")[0];
     assert_eq!(

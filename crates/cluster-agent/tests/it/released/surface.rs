@@ -9,7 +9,7 @@ use std::path::Path;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{help, programs, services};
+use super::{applications, help, programs, services};
 use crate::admin::{get, http};
 use crate::agent::{Agent, Site, TIMEOUT, command_of, text};
 
@@ -90,6 +90,9 @@ pub(super) fn of(program: &Path) -> Facts {
     }
     if facts.contains("cluster recover") {
         programs::visit(program, &mut facts);
+    }
+    if facts.contains("cluster drain") {
+        applications::visit(program, &mut facts);
     }
     facts
 }
