@@ -100,7 +100,7 @@ fn write(dir: &Path, package: &Value, lines: &BTreeSet<String>) -> Outcome {
 }
 
 /// The files `compat/RELEASE/api/*.txt`, each with its text.
-fn listings(root: &Path) -> Result<Vec<(PathBuf, String)>, String> {
+pub(crate) fn listings(root: &Path) -> Result<Vec<(PathBuf, String)>, String> {
     let within = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let files: BTreeSet<PathBuf> = within(root.join("compat")).flat_map(|dir| within(dir.join("api"))).collect();
     let read = |path: PathBuf| match fs::read_to_string(&path) {

@@ -1,5 +1,6 @@
 //! The build of the workspace that the tests use, and the programs in it.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -13,15 +14,34 @@ pub(crate) const FEATURES: [&str; 2] = [
     "cluster-agent/full,cluster-testkit/mocks,cluster-testkit/planted,cluster-sim/planted,cluster-sim/mimalloc,cluster-pool/lz4,cluster-pool/zstd",
 ];
 
-/// Selects the long campaigns, with the whole stack optimised. Assertions stay on.
-pub(crate) const CAMPAIGNS: [&str; 2] = ["--config=.cargo/optimised.toml", "--test=campaigns"];
+/// For builds of much that is then not edited. Incremental ones take a third longer at first.
+pub(crate) const AT_ONCE: [&str; 2] =
+    ["--config=profile.dev.incremental=false", "--config=profile.dev.codegen-units=1"];
+
+/// Optimises the whole stack. Assertions stay on.
+pub(crate) const OPTIMISED: &str = "--config=.cargo/optimised.toml";
+
+/// The variable with which long tests take their full form.
+pub(crate) const FULL_SIZE: (&str, &str) = ("CLUSTER_FULL_SIZE", "1");
+
+/// Selects the long campaigns.
+pub(crate) const CAMPAIGNS: [&str; 2] = [OPTIMISED, "--test=campaigns"];
 
 /// Always the same packages and features, so that nothing is built twice.
 pub(crate) fn selection() -> Vec<&'static str> {
     // The `protoc` that raft-rs brings does not run on Apple silicon.
     let lacks_protoc = cfg!(all(target_os = "macos", target_arch = "aarch64")) && std::env::var_os("PROTOC").is_none();
     let packages: &[&str] = if lacks_protoc { &["--workspace", "--exclude", "raft_rs"] } else { &["--workspace"] };
-    [packages, &FEATURES].concat()
+    [packages, &FEATURES, &AT_ONCE].concat()
+}
+
+/// Some packages, with the features that they have in the [whole workspace](selection), so that the build of
+/// their dependencies is shared.
+pub(crate) fn selection_of(packages: &BTreeSet<&str>) -> Vec<String> {
+    let is_selected = |feature: &&str| feature.split_once('/').is_some_and(|(package, _)| packages.contains(package));
+    let features = FEATURES[1].split(',').filter(is_selected).map(|feature| format!("--features={feature}"));
+    let packages = packages.iter().chain(&["same-features"]).map(|package| format!("--package={package}"));
+    packages.chain(features).collect()
 }
 
 /// What cargo said of every target that it built.
@@ -31,6 +51,7 @@ pub(crate) struct Built(Vec<Value>);
 /// A program that holds tests.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TestProgram<'a> {
+    /// The name of its package's folder.
     pub(crate) package: &'a str,
     /// The file or folder in `tests`; empty for unit tests.
     pub(crate) target: &'a str,
@@ -67,7 +88,6 @@ impl Built {
 
     pub(crate) fn test_programs(&self) -> impl Iterator<Item = TestProgram<'_>> {
         self.0.iter().filter(|line| line["profile"]["test"] == true).filter_map(|line| {
-            // Each package has the name of its folder.
             let package = Path::new(line["manifest_path"].as_str()?).parent()?.file_name()?.to_str()?;
             let target = if line["target"]["kind"][0] == "test" { line["target"]["name"].as_str()? } else { "" };
             Some(TestProgram { package, target, path: line["executable"].as_str()? })

@@ -1,20 +1,25 @@
-//! `cargo xtask check`: the short loop. Format, tidy and lints of everything, and the tests of what has changed.
+//! `cargo xtask check`: the short loop. Format and tidy of everything, lints of what a change can affect, and the tests
+//! of what has changed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use serde_json::Value;
+
 use crate::cli::{CiArgs, Step};
 use crate::shell::output;
-use crate::{Outcome, ci, tests, tidy};
+use crate::tests::Doctests;
+use crate::{Outcome, build, ci, tests, tidy};
 
 /// Files that tests read from outside their package, and those packages.
-const READ_BY: [(&str, &[&str]); 11] = [
+const READ_BY: [(&str, &[&str]); 12] = [
     ("README.md", &["guide"]),
-    ("compat/", &["cluster-agent", "cluster-manager", "guide", "raft_kv", "wallet"]),
+    ("compat/", &["cluster-agent", "cluster-manager", "guide", "raft_kv", "wallet", "xtask"]),
     ("docs/guide/", &["guide"]),
     ("docs/guide/from-tonic.md", &["cluster-grpc"]),
     ("examples/services/", &["cluster-grpc"]),
     ("deploy/prometheus/alerts.yml", &["cluster-agent"]),
+    ("docs/durable.md", &["cluster-durable", "guide"]),
     ("docs/health.md", &["cluster-agent"]),
     ("docs/identity.md", &["cluster-agent"]),
     ("docs/metrics.md", &["cluster-agent"]),
@@ -22,24 +27,59 @@ const READ_BY: [(&str, &[&str]); 11] = [
     ("fuzz/corpus/", &["cluster-gossip", "cluster-pool"]),
 ];
 
+/// A change to one of these can affect every package.
+const SHARED: [&str; 5] = [".cargo/", "Cargo.lock", "Cargo.toml", "clippy.toml", "rust-toolchain.toml"];
+
 /// Without `since`: what is not committed, or else the last commit.
 pub(crate) fn run(root: &Path, since: Option<&str>) -> Outcome {
     let mut files = changed(root, since.unwrap_or("HEAD"))?;
     if files.is_empty() && since.is_none() {
         files = changed(root, "HEAD~1")?;
     }
-    ci::run(root, &CiArgs { only: vec![Step::Format, Step::Tidy, Step::Lints], from: None })?;
-    let folder = |package: &serde_json::Value| {
-        let dir = Path::new(package["manifest_path"].as_str()?).parent()?.strip_prefix(root).ok()?;
-        Some((format!("{}/", dir.display()), package["name"].as_str()?.to_owned()))
-    };
-    let folders: Vec<(String, String)> = tidy::packages(root)?.iter().filter_map(folder).collect();
-    let packages = packages_of(&files, &folders);
-    if packages.is_empty() {
-        println!("\n=== no package has changed: no test is run");
+    ci::run(root, &CiArgs { only: vec![Step::Format, Step::Tidy], from: None })?;
+    let all = Vec::from_iter(tidy::packages(root)?.iter().filter_map(|package| Package::read(root, package)));
+    let tested = holding_or_reading(&files, &all);
+    let is_shared = |file: &String| SHARED.iter().any(|shared| file.starts_with(shared));
+    let changed = if files.iter().any(is_shared) { all.iter().map(|it| &*it.name).collect() } else { tested.clone() };
+    if changed.is_empty() {
+        println!("\n=== no package has changed: nothing is built");
         return Ok(());
     }
-    tests::of_packages(root, &packages)
+    let linted = with_dependents(changed, &all);
+    let among =
+        |names: &BTreeSet<&str>, has: fn(&Package) -> bool| all.iter().any(|it| names.contains(&*it.name) && has(it));
+    let selection = build::selection_of(&linted);
+    ci::lints(root, &Vec::from_iter(selection.iter().map(String::as_str)), among(&linted, |it| it.has_campaigns))?;
+    if tested.is_empty() {
+        return Ok(());
+    }
+    tests::of_packages(root, &tested, if among(&tested, |it| it.has_library) { Doctests::Run } else { Doctests::Skip })
+}
+
+#[derive(Default)]
+struct Package {
+    name: String,
+    /// Ends with a slash.
+    folder: String,
+    /// Those of its tests too.
+    dependencies: Vec<String>,
+    has_library: bool,
+    has_campaigns: bool,
+}
+
+impl Package {
+    fn read(root: &Path, metadata: &Value) -> Option<Self> {
+        let folder = Path::new(metadata["manifest_path"].as_str()?).parent()?.strip_prefix(root).ok()?;
+        let name = |of: &Value| of["name"].as_str().map(str::to_owned);
+        let targets = metadata["targets"].as_array()?;
+        Some(Self {
+            name: name(metadata)?,
+            folder: format!("{}/", folder.display()),
+            dependencies: metadata["dependencies"].as_array()?.iter().filter_map(name).collect(),
+            has_library: targets.iter().any(|target| target["kind"][0] == "lib"),
+            has_campaigns: targets.iter().any(|target| target["name"] == "campaigns"),
+        })
+    }
 }
 
 fn changed(root: &Path, since: &str) -> Result<Vec<String>, String> {
@@ -48,26 +88,52 @@ fn changed(root: &Path, since: &str) -> Result<Vec<String>, String> {
     Ok(tracked.split_terminator('\0').chain(new.split_terminator('\0')).map(str::to_owned).collect())
 }
 
-/// The packages that hold or read these files. Those that only depend on them are left to the gate.
-fn packages_of<'a>(files: &[String], folders: &'a [(String, String)]) -> BTreeSet<&'a str> {
+/// The packages that hold or read these files. The tests of those that only depend on them are left to the gate.
+fn holding_or_reading<'a>(files: &[String], all: &'a [Package]) -> BTreeSet<&'a str> {
     let has = |prefix: &str| files.iter().any(|file| file.starts_with(prefix));
-    let holding = folders.iter().filter(|(folder, _)| has(folder)).map(|(_, package)| package.as_str());
+    let holding = all.iter().filter(|package| has(&package.folder)).map(|package| package.name.as_str());
     let reading = READ_BY.iter().filter(|(path, _)| has(path)).flat_map(|(_, packages)| packages.iter().copied());
     holding.chain(reading).collect()
+}
+
+fn with_dependents<'a>(mut names: BTreeSet<&'a str>, all: &'a [Package]) -> BTreeSet<&'a str> {
+    loop {
+        let uses_one = |package: &&Package| package.dependencies.iter().any(|name| names.contains(name.as_str()));
+        let Some(next) = all.iter().filter(uses_one).find(|package| !names.contains(&*package.name)) else {
+            return names;
+        };
+        names.insert(&next.name);
+    }
 }
 
 #[cfg(test)]
 mod choice {
     use super::*;
 
+    fn package(name: &str, dependencies: &[&str]) -> Package {
+        let dependencies = dependencies.iter().map(ToString::to_string).collect();
+        Package { name: name.into(), folder: format!("crates/{name}/"), dependencies, ..Package::default() }
+    }
+
     #[test]
     fn a_file_selects_the_package_that_holds_it_and_those_that_read_it() {
-        let folders = [("crates/cluster-sim/", "cluster-sim"), ("crates/cluster-sites/", "cluster-sites")];
-        let folders = folders.map(|(folder, package)| (folder.to_owned(), package.to_owned()));
-        let of = |file: &str| Vec::from_iter(packages_of(&[file.to_owned()], &folders));
+        let all = [package("cluster-sim", &[]), package("cluster-sites", &[])];
+        let of = |file: &str| Vec::from_iter(holding_or_reading(&[file.to_owned()], &all));
         assert_eq!(of("crates/cluster-sim/src/main.rs"), ["cluster-sim"]);
         assert_eq!(of("crates/cluster-sites/README.md"), ["cluster-sites"]);
         assert_eq!(of("docs/guide/streams.md"), ["guide"]);
         assert_eq!(of("CHANGELOG.md"), [""; 0]);
+    }
+
+    #[test]
+    fn a_change_affects_what_uses_it_at_any_distance_and_nothing_below_it() {
+        let all = [
+            package("top", &["middle"]),
+            package("middle", &["low", "top"]),
+            package("low", &[]),
+            package("apart", &["low"]),
+        ];
+        assert_eq!(with_dependents(["middle"].into(), &all), ["middle", "top"].into());
+        assert_eq!(with_dependents(["low"].into(), &all), ["apart", "low", "middle", "top"].into());
     }
 }

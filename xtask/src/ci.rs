@@ -35,7 +35,7 @@ fn work(step: Step) -> Work {
     match step {
         Step::Format => InTurn(|root| shell::run(root, "cargo", &["fmt", "--all", "--check"])),
         Step::Tidy => InTurn(|root| tidy::run(root, true)),
-        Step::Lints => InTurn(lints),
+        Step::Lints => InTurn(|root| lints(root, &build::selection(), true)),
         Step::Docs => InTurn(docs),
         Step::Api => InTurn(|root| api::run(root, None)),
         Step::Licences => InTurn(licences),
@@ -46,7 +46,7 @@ fn work(step: Step) -> Work {
         Step::Deploy => InTurn(|root| shell::run(root, "bash", &["deploy/check.sh", &agent(root)?])),
         Step::Tests => InTurn(|root| tests::test(root, &[])),
         Step::Integration => InTurn(share_of_integration),
-        Step::Campaigns => InTurn(|root| tests::campaigns(root, &[])),
+        Step::Campaigns => InTurn(|root| crate::campaigns::run(root, &[])),
         Step::Examples => InTurn(tests::examples),
         Step::Stable => InTurn(|root| crate::stable::run(root, &[])),
         Step::Defaults => InTurn(|root| type_check(root, "crates/cluster-agent")),
@@ -105,11 +105,12 @@ pub(crate) fn run(root: &Path, args: &CiArgs) -> Outcome {
     outcome
 }
 
-fn lints(root: &Path) -> Outcome {
-    // The first leaves out tests that plain `cargo test` does not run.
-    ["--all-targets", "--test=campaigns"].into_iter().try_for_each(|targets| {
-        shell::run(root, "cargo", &[&["clippy", targets], &build::selection()[..], &["--", "-Dwarnings"]].concat())
-    })
+pub(crate) fn lints(root: &Path, selection: &[&str], has_campaigns: bool) -> Outcome {
+    let clippy =
+        |targets| shell::run(root, "cargo", &[&["clippy", targets], selection, &["--", "-Dwarnings"]].concat());
+    // This leaves out tests that plain `cargo test` does not run.
+    clippy("--all-targets")?;
+    if has_campaigns { clippy("--test=campaigns") } else { Ok(()) }
 }
 
 fn docs(root: &Path) -> Outcome {
@@ -122,7 +123,7 @@ fn docs(root: &Path) -> Outcome {
 fn type_check(root: &Path, dir: &str) -> Outcome {
     let target = crate::target(root);
     let args = ["clippy", "--locked", "--target-dir", shell::text_of(&target)?, "--", "-Dwarnings"];
-    shell::run(&root.join(dir), "cargo", &args)
+    shell::run_with(&root.join(dir), &[("CARGO_INCREMENTAL", "0")], "cargo", &args)
 }
 
 fn benchmarks(root: &Path) -> Outcome {

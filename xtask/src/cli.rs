@@ -20,20 +20,20 @@ pub(crate) enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Run the long campaigns in simulated worlds, in an optimised build; ARGS go to the test runner
+    /// Run the long campaigns and the full form of the long tests, in an optimised build; ARGS select campaigns
     Campaigns {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// The short loop: format, tidy, clippy, and the tests of the packages that have changed
+    /// The short loop: format, tidy, clippy on what a change can affect, and the tests of the packages that have changed
     Check {
         /// Take the changes since this commit [default: those not committed, or else the last commit]
         #[arg(long, value_name = "COMMIT")]
         since: Option<String>,
     },
-    /// Test this agent beside the released ones, built from the history: a rolling upgrade and its rollback
+    /// Roll released agents and wallets forward and back, and run the last release's tests on these crates
     Compat {
-        /// Run only tests whose name contains one of these
+        /// Run only tests whose name contains one of these; `released_tests` selects the last release's
         filter: Vec<String>,
         /// Keep the output of every node, even if the test passes
         #[arg(long)]
@@ -41,6 +41,8 @@ pub(crate) enum Task {
         #[command(flatten)]
         random: RandomArgs,
     },
+    /// Run the wallet under load through Patroni, Pgpool-II, and the oldest and newest PostgreSQL; not part of the gate
+    Databases { parts: Vec<crate::databases::Part> },
     /// Run the simulations and the tests with seeds that no run has tried; the gate uses fixed ones
     Fresh,
     /// Compare the agent's answers with its OpenAPI description; needs schemathesis, and is not part of the gate

@@ -1,4 +1,7 @@
-//! `cargo xtask compat`: builds released agents and shard servers from the history, and tests this version beside them.
+//! `cargo xtask compat`: builds released programs from the history, and tests this version beside them.
+
+mod exceptions;
+mod released_tests;
 
 use std::fs;
 use std::path::Path;
@@ -10,61 +13,94 @@ use crate::{Outcome, integration};
 struct Release {
     name: &'static str,
     commit: &'static str,
-    has_shards: bool,
+    /// The binaries to build, with their packages.
+    programs: &'static [(&'static str, &'static str)],
 }
 
-const RELEASES: [Release; 4] = [
-    Release { name: "0.1", commit: "a5c2d36", has_shards: false },
-    Release { name: "0.2.0", commit: "41b66869", has_shards: false },
-    Release { name: "0.3.0", commit: "221c92f6", has_shards: false },
-    Release { name: "0.4.0", commit: "8b53ca64", has_shards: true },
+const AGENT: (&str, &str) = ("cluster", "cluster-agent");
+/// A program of this tree. That package has the dependencies that it needs, so the release's lock file holds.
+const SHARD_SERVER: (&str, &str) = ("shard_server", "counter");
+const WALLET: (&str, &str) = ("wallet", "wallet");
+
+const SHARD_SERVER_SOURCE: &str = "crates/cluster-agent/tests/programs/shard_server.rs";
+
+const RELEASES: [Release; 5] = [
+    Release { name: "0.1", commit: "a5c2d36", programs: &[AGENT] },
+    Release { name: "0.2.0", commit: "41b66869", programs: &[AGENT] },
+    Release { name: "0.3.0", commit: "221c92f6", programs: &[AGENT] },
+    Release { name: "0.4.0", commit: "8b53ca64", programs: &[AGENT, SHARD_SERVER] },
+    Release { name: "0.5.0", commit: "11c305e6", programs: &[AGENT, SHARD_SERVER, WALLET] },
 ];
 
-/// A program of this tree that is also built with the libraries of a release.
-const SHARD_SERVER: &str = "crates/cluster-agent/tests/programs/shard_server.rs";
+/// Some releases optimise these for their simulations. A few real nodes do not need that.
+const UNOPTIMISED: [&str; 6] = ["failure", "gossip", "identity", "manager", "pool", "transport"];
 
-pub(crate) fn run(root: &Path, filter: Vec<String>, keep: bool, random: RandomArgs) -> Outcome {
+/// The filter that selects the last release's tests.
+const RELEASED_TESTS: &str = "released_tests";
+
+pub(crate) fn run(root: &Path, mut filter: Vec<String>, keep: bool, random: RandomArgs) -> Outcome {
+    let is_everything = filter.is_empty();
+    let built = crate::target(root).join("releases");
+    let [.., last] = &RELEASES;
+    let mut outcome = Ok(());
+    if is_everything || filter.extract_if(.., |word| word == RELEASED_TESTS).count() > 0 {
+        outcome = released_tests::run(root, last, &built.join("tests"));
+    }
+    if !is_everything && filter.is_empty() {
+        return outcome;
+    }
     // A check that is skipped must not pass.
     if let Some(obstacle) = integration::obstacle() {
         return Err(obstacle);
     }
-    let built = crate::target(root).join("releases");
-    let server = fs::read(root.join(SHARD_SERVER)).map_err(|error| format!("{SHARD_SERVER}: {error}"))?;
-    for release in RELEASES {
-        let dir = built.join(release.name);
-        let server = release.has_shards.then_some(server.as_slice());
-        if !dir.join("cluster").exists() || fs::read(dir.join("shard_server.rs")).ok().as_deref() != server {
-            build(root, release.commit, server, &dir)?;
-        }
+    let server = fs::read(root.join(SHARD_SERVER_SOURCE)).map_err(|error| format!("{SHARD_SERVER_SOURCE}: {error}"))?;
+    for release in &RELEASES {
+        release.build(root, &server, &built)?;
     }
-    integration::run(
-        root,
-        &IntegrationArgs { filter, keep, random, debug: true, releases: Some(built), ..Default::default() },
-    )
+    let args = IntegrationArgs { filter, keep, random, debug: true, releases: Some(built), ..Default::default() };
+    integration::run(root, &args).and(outcome)
 }
 
-/// Leaves the agent of a commit in `dir`. Given the source of a shard server, it also leaves that and its binary.
-fn build(root: &Path, commit: &str, server: Option<&[u8]>, dir: &Path) -> Outcome {
-    let failed = |error| format!("{}: {error}", dir.display());
-    fs::create_dir_all(dir).map_err(failed)?;
-    let work = tempfile::tempdir_in(dir).map_err(failed)?;
-    let archive = work.path().join("source.tar");
-    output(root, "git", &["archive", "--output", text_of(&archive)?, commit])
-        .map_err(|why| format!("{why}this needs the whole history: `git fetch --unshallow`"))?;
-    output(work.path(), "tar", &["-xf", "source.tar"])?;
-    let mut build =
-        vec!["cargo", "build", "--quiet", "--locked", "--package", "cluster-agent", "--target-dir", "target"];
-    if let Some(source) = server {
-        // This package has the dependencies that the server needs, so the release's lock file holds.
-        let programs = work.path().join("examples/counter/src/bin");
-        fs::create_dir_all(&programs).map_err(failed)?;
-        fs::write(programs.join("shard_server.rs"), source).map_err(failed)?;
-        build.extend(["--package", "counter", "--bin", "cluster", "--bin", "shard_server"]);
+impl Release {
+    /// Leaves its files in `dir`, which it empties first. They have the present time, so cargo takes them for changed.
+    fn extract(&self, root: &Path, dir: &Path) -> Outcome {
+        let failed = |error| format!("{}: {error}", dir.display());
+        if dir.exists() {
+            fs::remove_dir_all(dir).map_err(failed)?;
+        }
+        fs::create_dir_all(dir).map_err(failed)?;
+        output(root, "git", &["archive", "--output", text_of(&dir.join("source.tar"))?, self.commit])
+            .map_err(|why| format!("{why}this needs the whole history: `git fetch --unshallow`"))?;
+        output(dir, "tar", &["-xmf", "source.tar"]).map(drop)
     }
-    run_visibly(work.path(), "env", &[&["CARGO_INCREMENTAL=0", "CARGO_PROFILE_DEV_DEBUG=0"], &build[..]].concat())?;
-    if let Some(source) = server {
-        fs::rename(work.path().join("target/debug/shard_server"), dir.join("shard_server")).map_err(failed)?;
-        fs::write(dir.join("shard_server.rs"), source).map_err(failed)?;
+
+    /// Leaves its programs in a directory of its name, unless they are there.
+    fn build(&self, root: &Path, server: &[u8], built: &Path) -> Outcome {
+        let dir = built.join(self.name);
+        let failed = |error| format!("{}: {error}", dir.display());
+        let has_server = self.programs.contains(&SHARD_SERVER);
+        let has_other_server = has_server && fs::read(dir.join("shard_server.rs")).ok().as_deref() != Some(server);
+        if !has_other_server && self.programs.iter().all(|(program, _)| dir.join(program).exists()) {
+            return Ok(());
+        }
+        let source = built.join("source");
+        self.extract(root, &source)?;
+        if has_server {
+            let programs = source.join("examples/counter/src/bin");
+            fs::create_dir_all(&programs)
+                .and_then(|()| fs::write(programs.join("shard_server.rs"), server))
+                .map_err(failed)?;
+        }
+        // The releases share most of their dependencies.
+        let mut build = vec!["cargo", "build", "--quiet", "--locked", "--target-dir", "../target"];
+        let levels = UNOPTIMISED.map(|name| format!("--config=profile.dev.package.cluster-{name}.opt-level=0"));
+        build.extend(levels.iter().map(String::as_str).chain(crate::build::AT_ONCE));
+        build.extend(self.programs.iter().flat_map(|(program, package)| ["--bin", program, "--package", package]));
+        run_visibly(&source, "env", &[&["CARGO_PROFILE_DEV_DEBUG=0"], &build[..]].concat())?;
+        fs::create_dir_all(&dir).map_err(failed)?;
+        for (program, _) in self.programs {
+            fs::copy(built.join("target/debug").join(program), dir.join(program)).map_err(failed)?;
+        }
+        if has_server { fs::write(dir.join("shard_server.rs"), server).map_err(failed) } else { Ok(()) }
     }
-    fs::rename(work.path().join("target/debug/cluster"), dir.join("cluster")).map_err(failed)
 }

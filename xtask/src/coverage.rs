@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::Outcome;
 use crate::build::{CAMPAIGNS, FEATURES};
-use crate::shell::{has_cargo_command, run};
+use crate::shell::{has_cargo_command, run, run_with};
 
 /// Files of tests, and all packages but those of [`LINKS`].
 const NOT_LINKS: &str = "tests\\.rs$|crates/cluster-([^ipt]|types|testkit)|examples/|xtask/";
@@ -29,7 +29,7 @@ pub(crate) fn run_all(root: &Path, only_links: bool) -> Outcome {
     // Removes the data of earlier runs.
     run(root, "cargo", &["llvm-cov", "clean", "--profraw-only"])?;
     let tests: &[&str] = if only_links { &OF_LINKS } else { &["--workspace", FEATURES[0], FEATURES[1]] };
-    run(root, "cargo", &[&["llvm-cov", "nextest", "--no-report"], tests].concat())?;
+    run_with(root, &[crate::build::FULL_SIZE], "cargo", &[&["llvm-cov", "nextest", "--no-report"], tests].concat())?;
     if !only_links {
         run(root, "cargo", &[&["llvm-cov", "nextest", "--no-report"], tests, &CAMPAIGNS].concat())?;
     }

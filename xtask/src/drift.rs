@@ -15,6 +15,13 @@ message Name { string name = 1; }
 service Hello { rpc Greet(Name) returns (Name); }
 "#;
 
+/// Libraries that name a version of SQLite even if they are used for PostgreSQL alone. A program can link only one.
+const WITH_SQLITE: [&str; 3] = [
+    "sqlx --features postgres,runtime-tokio",
+    "sqlx@0.8 --features postgres,runtime-tokio",
+    "sea-orm --features sqlx-postgres,runtime-tokio",
+];
+
 struct Page {
     path: PathBuf,
     text: String,
@@ -27,7 +34,9 @@ pub(crate) fn run(root: &Path) -> Outcome {
     shell::run(dir.path(), "ln", &["-s", text_of(root)?, "cluster"])?;
     shell::run(dir.path(), "cargo", &["new", "--lib", "--vcs=none", "hello"])?;
     let project = dir.path().join("hello");
-    follow(root, &project, &pages).map_err(|why| format!("{why}\nthe project is kept in {}", dir.keep().display()))
+    let beside = |(number, library)| follow_beside(root, &dir.path().join(format!("beside-{number}")), library, &pages);
+    let outcome = (1..).zip(WITH_SQLITE).try_for_each(beside).and_then(|()| follow(root, &project, &pages));
+    outcome.map_err(|why| format!("{why}\nthe project is kept in {}", dir.keep().display()))
 }
 
 fn follow(root: &Path, project: &Path, pages: &[Page]) -> Outcome {
@@ -41,6 +50,22 @@ fn follow(root: &Path, project: &Path, pages: &[Page]) -> Outcome {
     let target = crate::target(root).join("drift");
     let test = ["test", "--doc", "--config=profile.dev.debug=false", "--target-dir", text_of(&target)?];
     shell::run(project, "cargo", &test)
+}
+
+/// Adds durable state as the guide does, to a program that has this library already.
+fn follow_beside(root: &Path, project: &Path, library: &str, pages: &[Page]) -> Outcome {
+    let guide = pages.iter().find(|page| page.path.ends_with("guide/durable-state.md")).ok_or("the guide has moved")?;
+    shell::run(root, "cargo", &["new", "--quiet", "--vcs=none", text_of(project)?])?;
+    for line in [format!("cargo add {library}")].iter().chain(&additions(&guide.text)) {
+        shell::run_with(project, &[("CARGO_TERM_QUIET", "true")], "sh", &["-c", line])?;
+    }
+    use_working_tree(root, project)?;
+    let target = crate::target(root).join("drift");
+    shell::run(
+        project,
+        "cargo",
+        &["check", "--quiet", "--config=profile.dev.debug=false", "--target-dir", text_of(&target)?],
+    )
 }
 
 /// The README and the pages for users.

@@ -5,14 +5,19 @@
 mod api;
 mod bench;
 mod build;
+mod campaigns;
 mod check;
 mod ci;
 mod cli;
 mod compat;
 mod coverage;
 mod crates;
+mod databases;
 mod descriptors;
 mod drift;
+#[cfg(test)]
+mod features;
+mod full_size;
 mod idle;
 mod integration;
 mod interrupt;
@@ -39,7 +44,7 @@ fn main() -> ExitCode {
     let root = root();
     let outcome = match Cli::parse().task {
         Task::Test { args } => tests::test(&root, &args),
-        Task::Campaigns { args } => tests::campaigns(&root, &args),
+        Task::Campaigns { args } => campaigns::run(&root, &args),
         Task::Crypto { library } => tests::crypto(&root, &library),
         Task::Integration(args) => integration::run(&root, &args),
         Task::Idle { duration, agent } => idle::run(&root, duration, agent),
@@ -54,7 +59,8 @@ fn main() -> ExitCode {
         Task::Release { checks } => release::run_all(&root, &checks),
         Task::Check { since } => check::run(&root, since.as_deref()),
         Task::Compat { filter, keep, random } => compat::run(&root, filter, keep, random),
-        Task::Fresh => tests::fresh(&root),
+        Task::Databases { parts } => databases::run(&root, &parts),
+        Task::Fresh => campaigns::fresh(&root),
         Task::Clients => tests::clients(&root),
         Task::Openapi => tests::openapi(&root),
         Task::Drift => drift::run(&root),

@@ -11,7 +11,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Outcome {
     let target = crate::target(root);
     let target = format!("--target-dir={}", shell::text_of(&target)?);
     let dir = root.join("stable");
-    let workspace = ["--locked", "--quiet", &target];
+    let workspace = [&["--locked", "--quiet", &target], &build::AT_ONCE[..]].concat();
     if args.is_empty() {
         let clippy = [&["clippy", "--lib", "--bins", "--test=*"], &workspace[..], &["--", "-Dwarnings"]].concat();
         shell::run(&dir, "cargo", &clippy)?;
@@ -21,7 +21,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Outcome {
     let built = Built::by(root, &[&["build", "--bin=raft_kv", "--test=exporters"], &build::selection()[..]].concat())?;
     let args = Vec::from_iter(args.iter().map(String::as_str));
     let test = [&["test"], &workspace[..], &args].concat();
-    shell::run_with(&dir, &[("RAFT_KV_ALPHA", built.program("raft_kv")?)], "cargo", &test)
+    shell::run_with(&dir, &[("RAFT_KV_ALPHA", built.program("raft_kv")?), build::FULL_SIZE], "cargo", &test)
 }
 
 /// From outside, cargo finds a package's workspace in another way, and may take the main one with its alpha.

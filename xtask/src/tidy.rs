@@ -15,6 +15,7 @@ mod snapshots;
 mod test_list;
 #[cfg(test)]
 mod tests;
+mod watches;
 mod workspace;
 
 use std::path::Path;
@@ -58,6 +59,7 @@ fn check(root: &Path) -> Result<Vec<String>, String> {
     findings.extend(circles::check(&sources));
     findings.extend(files::check(&sources));
     findings.extend(selects::check(&sources));
+    findings.extend(watches::check(&sources));
     findings.extend(causes::check(&sources));
     findings.extend(logs::check(&sources));
     findings.extend(snapshots::check(root, &sources)?);

@@ -25,7 +25,7 @@ struct Place {
 /// The stage of `cargo xtask compat`.
 const COMPAT: &str = "compat";
 
-const PLACES: [Place; 8] = [
+const PLACES: [Place; 9] = [
     Place {
         stage: COMPAT,
         package: "cluster-agent",
@@ -34,6 +34,15 @@ const PLACES: [Place; 8] = [
         modules: &["old_agents"],
         at_once: 1,
         networks: true,
+    },
+    Place {
+        stage: COMPAT,
+        package: "wallet-trials",
+        within: "examples",
+        target: "released",
+        modules: &["old_wallets"],
+        at_once: 1,
+        networks: false,
     },
     Place {
         stage: "links",

@@ -53,7 +53,7 @@ impl Test {
             .env("CARGO_MANIFEST_DIR", &self.dir)
             .env("INSTA_WORKSPACE_ROOT", self.dir.join("../.."));
         command.envs([("INSTA_UPDATE", "no"), ("RUST_BACKTRACE", "0"), ("PROPTEST_MAX_SHRINK_ITERS", "0")]);
-        command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1");
+        command.envs([("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1"), crate::build::FULL_SIZE]);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
         let mut child = command.spawn().map_err(|e| format!("{}: {e}", self.program.display()))?;
         let pid = Pid::from_child(&child);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Which crates of the workspace each crate may use.
-const EDGES: [(&str, &[&str]); 27] = [
+const EDGES: [(&str, &[&str]); 29] = [
     ("cluster-sites", &[]),
     ("cluster-types", &[]),
     ("cluster-failure", &["cluster-types"]),
@@ -27,7 +27,8 @@ const EDGES: [(&str, &[&str]); 27] = [
     ("services", &["cluster-manager", "cluster-grpc"]),
     ("raft_kv", &["cluster-manager", "cluster-raft"]),
     ("counter", &["cluster-manager", "cluster-admin", "cluster-shards", "outside-tools"]),
-    ("wallet", &["cluster-manager", "cluster-admin", "cluster-durable", "outside-tools"]),
+    ("wallet-service", &["cluster-manager", "cluster-admin", "cluster-durable"]),
+    ("wallet", &["cluster-manager", "cluster-admin", "cluster-durable", "outside-tools", "wallet-service"]),
     ("raft_rs", &["cluster-manager"]),
     ("systems", &["cluster-manager"]),
     ("traces", &["cluster-manager"]),
@@ -46,6 +47,7 @@ const EDGES: [(&str, &[&str]); 27] = [
     ),
     ("cluster-sim", &["cluster-testkit", "cluster-types", "cluster-failure", "cluster-gossip", "cluster-manager"]),
     ("outside-tools", &[]),
+    ("same-features", &[]),
     ("xtask", &[]),
 ];
 

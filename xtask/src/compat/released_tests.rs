@@ -1,0 +1,128 @@
+//! Runs the last release's integration tests, unchanged, on today's crates.
+//!
+//! They run in a copy of the release, whose documents and data they read. Its packages are replaced by links to today's,
+//! so the build of today's tests is reused. The release's `tests` become `released`, under names of their own.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use super::{Release, exceptions};
+use crate::tests::{self, Doctests};
+use crate::{Outcome, build, shell, tidy};
+
+const LIBRARIES: [&str; 4] = ["cluster-pool", "cluster-manager", "cluster-shards", "cluster-durable"];
+
+/// The integration tests of `cluster-admin` are these modules of the agent's.
+const AGENT: &str = "cluster-agent";
+const OF_ADMIN: [&str; 12] = [
+    "admin::",
+    "applications::",
+    "doctor::",
+    "kv::",
+    "locks::clients::",
+    "locks::requests::",
+    "origins::",
+    "output::",
+    "programs::",
+    "shards::",
+    "verbs::",
+    "ways::",
+];
+
+/// Begins the name of each test program, which today's may have too.
+const PREFIX: &str = "released_";
+
+pub(super) fn run(root: &Path, release: &Release, copy: &Path) -> Outcome {
+    release.extract(root, copy)?;
+    let excepted = exceptions::read(root)?;
+    for exception in &excepted {
+        exception.cut(&copy.join("crates"))?;
+    }
+    link_workspace(root, copy, &member_folders(root)?).map_err(|error| format!("{}: {error}", copy.display()))?;
+
+    let target = crate::target(root);
+    let variables =
+        [("CARGO_TARGET_DIR", shell::text_of(&target)?), ("INSTA_UPDATE", "no"), ("CLUSTER_REQUIRE_TOOLS", "1")];
+    let test = |packages: &[&str], rest: &[&str]| {
+        let mut args = build::selection_of(&BTreeSet::from_iter(packages.iter().copied()));
+        args.push(format!("--test={PREFIX}*"));
+        let args = Vec::from_iter(args.iter().map(String::as_str).chain(build::AT_ONCE).chain(rest.iter().copied()));
+        tests::run(copy, &variables, &args, Doctests::Skip)
+    };
+    // The copy is to find all else built, and a test of admin runs an example.
+    build::Built::workspace(root)?;
+    let outcome = test(&LIBRARIES, &["--no-fail-fast"]).and(test(&[AGENT], &[&["--"], &OF_ADMIN[..]].concat()));
+    outcome
+        .map_err(|why| format!("{why}\ntests of {} no longer build or pass: see {}", release.name, exceptions::FILE))?;
+    println!("\nthe tests of {} pass, except for {} in {}", release.name, excepted.len(), exceptions::FILE);
+    Ok(())
+}
+
+/// Relative to the root.
+fn member_folders(root: &Path) -> Result<Vec<PathBuf>, String> {
+    let folder = |package: &serde_json::Value| {
+        Some(Path::new(package["manifest_path"].as_str()?).parent()?.strip_prefix(root).ok()?.to_owned())
+    };
+    Ok(tidy::packages(root)?.iter().filter_map(folder).collect())
+}
+
+fn link_workspace(root: &Path, copy: &Path, members: &[PathBuf]) -> io::Result<()> {
+    for shared in ["Cargo.toml", "Cargo.lock", "rust-toolchain.toml", ".cargo", ".config"] {
+        replace_by_link(&copy.join(shared), &root.join(shared))?;
+    }
+    for member in members {
+        if LIBRARIES.iter().chain(&[AGENT]).any(|name| member.ends_with(name)) {
+            link_beside_tests(&copy.join(member), &root.join(member))?;
+        } else {
+            replace_by_link(&copy.join(member), &root.join(member))?;
+        }
+    }
+    Ok(())
+}
+
+fn replace_by_link(path: &Path, today: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        fs::remove_dir_all(path)?;
+    } else if path.exists() {
+        fs::remove_file(path)?;
+    }
+    symlink(today, path)
+}
+
+fn link_beside_tests(package: &Path, today: &Path) -> io::Result<()> {
+    let released = package.join("released");
+    fs::rename(package.join("tests"), &released)?;
+    for entry in fs::read_dir(today)? {
+        let name = entry?.file_name();
+        if name != "Cargo.toml" {
+            replace_by_link(&package.join(&name), &today.join(&name))?;
+        }
+    }
+    if !package.ends_with(AGENT) {
+        // The tests of one library include files of another's. The agent's manifest names today's programs there.
+        fs::remove_file(package.join("tests"))?;
+        symlink(&released, package.join("tests"))?;
+    }
+    let mut manifest = fs::read_to_string(today.join("Cargo.toml"))?;
+    for entry in fs::read_dir(&released)? {
+        let entry = entry?.path();
+        let main = if entry.is_dir() { entry.join("main.rs") } else { entry.clone() };
+        if main.extension().is_some_and(|extension| extension == "rs") && main.exists() {
+            let name = entry.file_stem().unwrap_or_default().display();
+            manifest += &format!("\n[[test]]\nname = \"{PREFIX}{name}\"\npath = {main:?}\n");
+            rename_snapshots(&entry.join("snapshots"))?;
+        }
+    }
+    fs::write(package.join("Cargo.toml"), manifest)
+}
+
+/// insta names them after their test program.
+fn rename_snapshots(dir: &Path) -> io::Result<()> {
+    for file in Vec::from_iter(fs::read_dir(dir).into_iter().flatten()) {
+        let file = file?;
+        fs::rename(file.path(), dir.join(format!("{PREFIX}{}", file.file_name().display())))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,45 @@
+//! Checks that commands which are to share a build give each crate the same features. See `crates/same-features`.
+
+use std::collections::BTreeSet;
+
+use crate::{build, shell, tidy};
+
+/// A line for each crate that a command would build, with its features.
+fn crates(edges: &str, selection: &[impl AsRef<str>]) -> BTreeSet<String> {
+    let mut args = vec!["tree", "--locked", "--prefix=none", "--format={p} with {f}", "--edges", edges];
+    args.extend(selection.iter().map(AsRef::as_ref));
+    let tree = shell::output(&crate::root(), "cargo", &args).unwrap();
+    tree.lines().filter(|line| line.contains(" with")).map(|line| line.replace(" (*)", "")).collect()
+}
+
+#[track_caller]
+fn assert_shared(part: &BTreeSet<String>, whole: &BTreeSet<String>, who: &str) {
+    let name = |line: &str| line.split(' ').next().map(str::to_owned);
+    let others = |line: &String| Vec::from_iter(whole.iter().filter(|other| name(other) == name(line)).cloned());
+    let lacking = Vec::from_iter(part.difference(whole).map(|line| (line, others(line))));
+    assert!(
+        !part.is_empty() && lacking.is_empty(),
+        "{who} builds the first, and should build the second: {lacking:#?}"
+    );
+}
+
+#[test]
+fn the_two_demos_share_one_build() {
+    let both = crates("normal,build", &["--package=cluster-agent", "--package=wallet"]);
+    let mut agent = crates("normal,build", &[""; 0]);
+    agent.retain(|line| !line.starts_with("same-features "));
+    assert_shared(&agent, &both, "`cargo run`");
+    assert_shared(&crates("normal,build", &["--package=wallet"]), &both, "the wallet");
+}
+
+#[test]
+fn the_check_of_any_package_shares_the_build_of_all_tests() {
+    // Among all edges, the copy of a crate that build scripts use can hide a difference in the other.
+    for edges in ["normal,build,dev", "normal,dev,no-proc-macro"] {
+        let all = crates(edges, &build::selection());
+        for package in tidy::packages(&crate::root()).unwrap() {
+            let name = package["name"].as_str().unwrap();
+            assert_shared(&crates(edges, &build::selection_of(&[name].into())), &all, name);
+        }
+    }
+}
