@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use cluster_durable::Settings;
 use cluster_durable::store::{self, Commit, Message, Position, Store};
@@ -134,11 +135,16 @@ async fn a_former_primary_that_starts_again_costs_no_acknowledged_write() {
     router.send(&former, &promoted);
     let repeat = node.texts.ask_with_id("k", Some("b"), vec![append("b")], 60 * S);
     let mend = async {
-        until(async || router.strays() >= 2).await;
+        until(async || router.strays() >= 2 && node.problem("durable_store_stale").await.is_some()).await;
         router.send(&promoted, &promoted);
+        std::future::pending().await
     };
     let steps = [append("c")];
-    let (length, repeated, ()) = tokio::join!(node.ask("k", &steps), repeat, mend);
+    let (length, repeated) = tokio::select! {
+        answers = async { tokio::join!(node.ask("k", &steps), repeat) } => answers,
+        never = mend => never,
+    };
+    router.send(&promoted, &promoted);
     assert_eq!((length, repeated.unwrap(), &*node.text("k").await), (3, 2, "abc"));
     assert!(node.problem("durable_store_stale").await.is_some());
 }
@@ -149,18 +155,21 @@ async fn timers_are_applied_once_through_a_switch_over() {
     let (former, promoted) = pair().await;
     let router = Router::new(&former);
     let node = Node::start(router.connect().await, Settings::default()).await;
-    node.ask("k", &vec![Step::Send("timer".into(), vec![append("x")], 3 * S); 20]).await;
+    // A timer's own state would be read from the former primary too, and hide a repeat. So each sends a message.
+    let count = Step::Send("count".into(), vec![append("x")], Duration::ZERO);
+    node.ask("k", &vec![Step::Send("timer".into(), vec![count], 3 * S); 20]).await;
     former.set("default_transaction_read_only", "on").await.unwrap();
     promoted.promote().await.unwrap();
 
     router.send(&former, &promoted);
     until(async || {
-        router.strays() >= 3 || node.problem("durable_store_fails").await.is_some_and(|it| it.contains("read messages"))
+        let has_repeats = promoted.sql("SELECT count(*) > 20 FROM durable_messages").await.unwrap() == "t";
+        has_repeats || node.problem("durable_store_fails").await.is_some_and(|it| it.contains("read messages"))
     })
     .await;
     router.send(&promoted, &promoted);
     promoted.until("SELECT count(*) FROM durable_messages", "0").await.unwrap();
-    assert_eq!(node.text("timer").await.len(), 20);
+    assert_eq!(node.text("count").await.len(), 20);
 }
 
 #[tokio::test]
