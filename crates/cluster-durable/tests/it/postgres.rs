@@ -78,7 +78,7 @@ async fn tls_checks_the_authority_and_the_name_and_never_falls_back() {
     pki.root("other", "ec:P-256");
     pki.member("server", "ca", "ec:P-256", "DNS:localhost");
     let mut server = Postgres::new().await.unwrap();
-    server.sql("ALTER USER postgres PASSWORD 'se@cret'").await.unwrap();
+    server.sql("SET password_encryption = 'scram-sha-256'; ALTER USER postgres PASSWORD 'se@cret'").await.unwrap();
     let rules = b"local all all trust\nhost all all 127.0.0.1/32 scram-sha-256\n".to_vec();
     for (name, bytes) in
         [("server.crt", pki.read("server.crt")), ("server.key", pki.read("server.key")), ("pg_hba.conf", rules)]
