@@ -53,6 +53,11 @@ pub enum StreamPriority {
     High,
 }
 
+/// Resolves to `true` once the peer has all of a finished stream or wants no more, and to `false` if the connection
+/// ends first.
+#[doc(hidden)]
+pub type Acknowledgement = Pin<Box<dyn Future<Output = bool> + Send>>;
+
 /// The sending half of a stream. An error of kind [`NotConnected`](std::io::ErrorKind::NotConnected) means that the
 /// whole connection has ended. Dropping the half without [`finish`](Self::finish) tells the peer that the data is
 /// incomplete.
@@ -64,6 +69,11 @@ pub trait SendHalf: AsyncWrite + Send + Sync + Unpin {
     /// Ready once the peer reads no more: with the peer's code if it stopped early, or `None` if it has received
     /// everything or the connection has ended.
     fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>>;
+    /// Follows a finished stream, also after this half is dropped. `None` if the transport cannot do that.
+    #[doc(hidden)]
+    fn acknowledgement(&self) -> Option<Acknowledgement> {
+        None
+    }
     /// Sets the stream's priority among the others of its connection. Does nothing if the transport has no priorities.
     fn set_priority(&mut self, _priority: StreamPriority) {}
     /// Writes the front of `bytes`, and takes it off. Unlike with `poll_write`, the transport need not copy it.

@@ -10,7 +10,7 @@ use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::quic::tasks::Mover;
-use crate::transport::{CloseCode, RecvHalf, SendHalf, StreamEnded, StreamPriority};
+use crate::transport::{Acknowledgement, CloseCode, RecvHalf, SendHalf, StreamEnded, StreamPriority};
 
 /// More open halves than a link's lanes have.
 const CROWD_MIN: usize = 24;
@@ -84,6 +84,11 @@ impl SendHalf for QuicSend {
         // The future has completed: the next call needs a new one.
         self.stopped = None;
         Poll::Ready(stopped.ok().flatten().map(code_of))
+    }
+
+    fn acknowledgement(&self) -> Option<Acknowledgement> {
+        let stopped = self.stream.stopped();
+        Some(Box::pin(async { stopped.await.is_ok() }))
     }
 
     fn set_priority(&mut self, priority: StreamPriority) {
