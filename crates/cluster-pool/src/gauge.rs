@@ -7,6 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub(crate) struct Gauge(AtomicUsize);
 
 impl Gauge {
+    pub(crate) const fn new() -> Self {
+        Self(AtomicUsize::new(0))
+    }
+
     pub(crate) fn get(&self) -> usize {
         self.0.load(Ordering::Acquire)
     }

@@ -60,6 +60,8 @@ pub enum Loss {
     LanesShareRoom,
     /// The handlers of items with keys stand still while a reply to their sender is written.
     WritesStopHandlers,
+    /// A shutdown neither waits for the data of finished streams nor reports its loss.
+    CutsFinishedStreams,
 }
 
 impl Loss {

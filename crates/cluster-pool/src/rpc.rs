@@ -16,4 +16,5 @@ pub mod router;
 pub mod service;
 pub(crate) mod spans;
 mod stalls;
+mod turns;
 pub mod typed;

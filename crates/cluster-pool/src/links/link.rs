@@ -5,6 +5,7 @@ pub(crate) mod credit;
 pub(crate) mod drain;
 mod ended;
 mod error;
+mod finished;
 pub(crate) mod gathering;
 mod opening;
 pub(crate) mod replies;
@@ -36,6 +37,7 @@ use credit::Credit;
 use drain::Drain;
 use ended::Writers;
 pub use error::RequestError;
+use finished::Finished;
 use gathering::Gathering;
 use requests::Requests;
 pub(crate) use stream::{InUse, Kept, OneWay};
@@ -80,6 +82,7 @@ struct Inner {
     clock: LinkClock,
     unread: Unread,
     writers: Writers,
+    finished: Finished,
     /// Planted bugs.
     bug: Option<Bug>,
     writes_stop_handlers: bool,
@@ -138,6 +141,7 @@ impl Link {
             clock: LinkClock::new(since),
             unread: Unread::default(),
             writers: Writers::default(),
+            finished: Finished::default(),
             bug,
             writes_stop_handlers,
         }))

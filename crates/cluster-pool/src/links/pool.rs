@@ -156,8 +156,10 @@ impl ConnectionPool {
             dropped_datagrams: AtomicU64::new(0),
             refused_handshakes: AtomicU64::new(0),
             was_certificate_refused: AtomicBool::new(false),
+            cut_streams: AtomicU64::new(0),
             reached: Reached::default(),
             draining: AtomicBool::new(false),
+            stopping: CancellationToken::new(),
             receives_with_links: AtomicBool::new(false),
             limited_log: RateLimitedLog::default(),
             closing: CancellationToken::new(),
@@ -363,6 +365,20 @@ impl ConnectionPool {
         self.0.was_certificate_refused.swap(false, Ordering::Relaxed)
     }
 
+    /// How many streams may have lost finished data when their links ended.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cut_streams(&self) -> u64 {
+        self.0.cut_streams.load(Ordering::Relaxed)
+    }
+
+    /// Whoever begins to stop the owner cancels this. Peers that dial then hear that it drains, but are still served.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stopping(&self) -> &CancellationToken {
+        &self.0.stopping
+    }
+
     /// Accepts no new work: hellos tell it to peers, dials fail, and users of a link learn it from
     /// [`Link::winding_down`].
     pub fn drain(&self) {
@@ -386,12 +402,14 @@ impl ConnectionPool {
         tokio::time::timeout(timeout, ask).await.ok().flatten()
     }
 
-    /// Drains, waits up to `timeout` for open streams, then closes every link and the transport. Returns whether
-    /// everything ended by itself in time. A second call does nothing.
+    /// Drains, waits up to `timeout` for open streams and for the data of finished ones, then closes every link and the
+    /// transport. Returns whether everything ended by itself in time, and no finished stream was cut. A second call does
+    /// nothing.
     ///
     /// # Cancel safety
     /// Safe, but what is still open stays open until the next call.
     pub async fn close(&self, timeout: Duration) -> bool {
+        let cut_before = self.cut_streams();
         self.drain();
         let shared = &self.0;
         let deadline = tokio::time::Instant::now() + timeout;
@@ -405,6 +423,6 @@ impl ConnectionPool {
         let left = deadline.saturating_duration_since(tokio::time::Instant::now()) + CLOSE_WAIT_LATE;
         let _ = tokio::time::timeout(timeout.min(leaves).min(left), shared.transport.wait_idle()).await;
         shared.transport.release();
-        drained && ended
+        drained && ended && self.cut_streams() == cut_before
     }
 }

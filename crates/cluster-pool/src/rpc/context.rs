@@ -7,7 +7,7 @@ use std::any::Any;
 use std::fmt;
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use cluster_types::NodeId;
@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::link::Link;
 use crate::messaging::{Channel, Headers, TRACE, TraceParent};
+use crate::rpc::turns::Turn;
 use crate::spans;
 
 tokio::task_local! {
@@ -56,6 +57,8 @@ struct Inner {
     is_detached: AtomicBool,
     /// Whether it holds room in the node's queue to itself.
     is_queued_here: AtomicBool,
+    /// Set if it keeps the other messages without a key in that queue waiting.
+    turn: OnceLock<Weak<Turn>>,
     owner: Owner,
     /// Locked for a single look.
     end: Mutex<End>,
@@ -86,6 +89,7 @@ impl Context {
             deadline,
             is_detached,
             is_queued_here: AtomicBool::new(false),
+            turn: OnceLock::new(),
             owner,
             end,
         }))
@@ -200,6 +204,10 @@ impl Context {
         self.0.is_queued_here.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn note_turn(&self, turn: &Arc<Turn>) {
+        self.0.turn.get_or_init(|| Arc::downgrade(turn));
+    }
+
     /// Marks the handler as begun, and as over when the result is dropped.
     pub(crate) fn begin(&self, work: Work) -> Ending {
         self.0.work.get_or_init(|| work);
@@ -234,6 +242,11 @@ impl Drop for Ending {
 /// What the handler that runs here was given. A task that a handler has spawned cannot be told from any other.
 pub(crate) fn work_here() -> Option<Work> {
     CURRENT.try_with(|context| context.0.work.get().copied()).ok().flatten()
+}
+
+/// The turn of the handler that runs here, if it has a message without a key from its own node.
+pub(crate) fn turn_here() -> Option<Weak<Turn>> {
+    CURRENT.try_with(|context| context.0.turn.get().cloned()).ok().flatten()
 }
 
 /// The deadline of a request made here: no later than that of the request being handled.

@@ -70,6 +70,11 @@ pub(crate) struct Position<K: Ord + Clone> {
 }
 
 impl<K: Ord + Clone> Position<K> {
+    /// Later positions have higher numbers, from 1.
+    pub(crate) const fn number(&self) -> u64 {
+        self.id.1
+    }
+
     /// Waits until all before it have left.
     pub(crate) async fn first(&self) {
         std::future::poll_fn(|cx| {

@@ -34,6 +34,13 @@ struct Waiters {
     numbers: u64,
 }
 
+impl Waiters {
+    fn take_due_before(&mut self, at: Instant) -> BTreeMap<(Instant, u64), oneshot::Sender<()>> {
+        let patient = self.by_deadline.split_off(&(at, 0));
+        std::mem::replace(&mut self.by_deadline, patient)
+    }
+}
+
 /// Why a caller got no permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Denied {
@@ -76,7 +83,8 @@ impl Limiter {
     }
 
     /// Waits for a permit. `weigh` is called once the caller is the next. `is_stuck` is asked whenever no permit has
-    /// [succeeded](Permit::succeed) for a while, with that time; if it says so, the whole queue is shed.
+    /// [succeeded](Permit::succeed) for a while, with that time; if it says so, the queue is shed, except for the callers
+    /// with over twice as much time as this one.
     pub async fn acquire(
         self: &Arc<Self>,
         deadline: Instant,
@@ -113,7 +121,7 @@ impl Limiter {
             () = tokio::time::sleep_until(deadline) => return Err(Denied::Late),
             _shed = shed => return Err(Denied::Shed),
             weight = granted => weight,
-            () = self.shed_when_stuck(is_stuck) => return Err(Denied::Shed),
+            () = self.shed_when_stuck(waiter, is_stuck) => return Err(Denied::Shed),
         };
         Ok(permit)
     }
@@ -131,15 +139,17 @@ impl Limiter {
         (Waiter { since: Instant::now(), deadline, number }, shed)
     }
 
-    async fn shed_when_stuck(&self, is_stuck: impl Fn(Duration) -> bool) {
+    async fn shed_when_stuck(&self, waiter: Waiter, is_stuck: impl Fn(Duration) -> bool) {
+        let timeout = waiter.deadline.saturating_duration_since(waiter.since);
+        let interval = (timeout / 2).clamp(Duration::from_millis(1), STALL_TIMEOUT);
         let mut still_for = Duration::ZERO;
         while still_for.is_zero() || !is_stuck(still_for) {
             let before = self.successes.load(Ordering::Relaxed);
-            tokio::time::sleep(STALL_TIMEOUT).await;
+            tokio::time::sleep(interval).await;
             let has_moved = self.successes.load(Ordering::Relaxed) != before;
-            still_for = if has_moved { Duration::ZERO } else { still_for + STALL_TIMEOUT };
+            still_for = if has_moved { Duration::ZERO } else { still_for + interval };
         }
-        let _shed = std::mem::take(&mut self.waiters().by_deadline);
+        let _shed = self.waiters().take_due_before(waiter.deadline + timeout);
     }
 
     /// If a caller that had to wait has used up its time, sheds those that have not much more.
@@ -150,10 +160,7 @@ impl Limiter {
         let _own = waiters.by_deadline.remove(&(waiter.deadline, waiter.number));
         // A requester's cancellation may arrive a little before the deadline here.
         let has_missed = waiter.deadline.saturating_duration_since(now) < spent / 16;
-        let _shed = has_missed.then(|| {
-            let patient = waiters.by_deadline.split_off(&(now + 2 * spent, 0));
-            std::mem::replace(&mut waiters.by_deadline, patient)
-        });
+        let _shed = has_missed.then(|| waiters.take_due_before(now + 2 * spent));
         drop(waiters);
     }
 }

@@ -30,6 +30,7 @@ use crate::router::{Answer, Router};
 use crate::rpc::key_order::{KEY_BYTES_MAX, KeyOrder, Position};
 use crate::rpc::limiter::{Limiter, Permit};
 use crate::rpc::stalls::REPORT_AFTER;
+use crate::rpc::turns::{Loan, Turns};
 use crate::transport::{CloseCode, pipe};
 
 /// Bytes that may wait in each lane; after that their senders do. Handlers have a reserve of as much, and do not wait.
@@ -52,6 +53,7 @@ pub struct Own {
     reserve: Arc<Limiter>,
     keys: Arc<Mutex<KeyLimits>>,
     order: KeyOrder<Flow>,
+    turns: Arc<Turns>,
     /// All messages that are not handled yet.
     unhandled: KeyOrder<()>,
     streams: mpsc::Sender<Opened>,
@@ -93,6 +95,7 @@ struct Queued {
     context: Context,
     item: Item,
     expires_at: Option<Instant>,
+    lane: usize,
     position: Position<Flow>,
     permits: Vec<Permit>,
     _unhandled: Position<()>,
@@ -105,12 +108,18 @@ enum Item {
 }
 
 impl Queued {
-    async fn handle(self, router: &Router, starts: &Starts) {
-        let first = self.position.first();
+    async fn handle(self, router: &Router, starts: &Starts, turns: &Turns) {
+        let mut turn = None;
+        let is_next = async {
+            self.position.first().await;
+            if self.lane != KEYED_LANE {
+                self.context.note_turn(turn.insert(Box::pin(turns.take(self.lane, self.position.number())).await));
+            }
+        };
         let is_in_time = match self.expires_at {
-            Some(at) => tokio::time::timeout_at(at, first).await.is_ok() && Instant::now() < at,
+            Some(at) => tokio::time::timeout_at(at, is_next).await.is_ok() && Instant::now() < at,
             None => {
-                first.await;
+                is_next.await;
                 true
             }
         };
@@ -129,6 +138,7 @@ impl Queued {
                 drop(caller.send(answer));
             }
         }
+        drop(turn);
         self.permits.into_iter().for_each(Permit::succeed);
     }
 }
@@ -149,13 +159,14 @@ impl Own {
             reserve: Limiter::new(QUEUE_BYTES_MAX),
             keys: Arc::default(),
             order: KeyOrder::default(),
+            turns: Arc::new(Turns::new()),
             unhandled: KeyOrder::default(),
             streams,
             open: TaskTracker::new(),
             winding_down: CancellationToken::new(),
         };
         // They take no senders with them, or they would never end.
-        let handle = serve_messages(router.clone(), queued);
+        let handle = serve_messages(router.clone(), Arc::clone(&own.turns), queued);
         let serve = serve_streams(router.clone(), opened);
         (own, async move { _ = anywhere(pin!(async { tokio::join!(handle, serve) })).await })
     }
@@ -187,8 +198,8 @@ impl Own {
         self.open.reopen();
     }
 
-    /// Like [`Peer::call`](crate::Peer::call). Without a key, the handler runs on the caller's runtime, maybe in
-    /// another task.
+    /// Like [`Peer::call`](crate::Peer::call). Without a key, the handler runs on the caller's runtime. Whether it runs in
+    /// the caller's task depends on the calls before it, so it must not rely on the caller's task-locals.
     ///
     /// # Errors
     /// As for [`Peer::call`](crate::Peer::call), except the errors of a link.
@@ -251,14 +262,18 @@ impl Own {
             context,
             item,
             expires_at,
+            lane: flow.0,
             position: self.order.enter(flow),
             permits,
             _unhandled: self.unhandled.enter(()),
         }
     }
 
-    /// Like [`Peer::send`](crate::Peer::send), with the same order. 32 MiB may wait for each priority and for the items
-    /// with keys, each counting 1 KiB more, and another 32 MiB from their handlers.
+    /// Like [`Peer::send`](crate::Peer::send), with the same order. Messages without a key are handled one after the
+    /// other, whatever their priorities, except while a handler awaits the ticket of one that it has sent.
+    ///
+    /// 32 MiB may wait for each priority and for the items with keys, each counting 1 KiB more, and another 32 MiB from
+    /// their handlers.
     ///
     /// # Errors
     /// The message is too long, the node has ended, or the queue is full and cannot move. It is handed back.
@@ -282,8 +297,14 @@ impl Own {
         let Message { channel, headers, body, priority, .. } = message;
         let context = self.context(channel, headers.clone(), None);
         let received = Received { channel, headers, body, priority, life: self.life };
-        let (outcome, ticket) = Ticket::new();
-        slot.send(self.queued(flow, context, Item::Message(received, outcome), expires_at, permits));
+        let (outcome, mut ticket) = Ticket::new();
+        let queued = self.queued(flow, context, Item::Message(received, outcome), expires_at, permits);
+        if context::turn_here().is_some() {
+            let loan = Loan { turns: Arc::clone(&self.turns), lane: queued.lane, number: queued.position.number() };
+            // Not if a task follows the ticket, because that runs beside the handler.
+            ticket.on_wait(move || context::turn_here().into_iter().for_each(|turn| loan.grant(turn)));
+        }
+        slot.send(queued);
         Ok(ticket)
     }
 
@@ -334,14 +355,14 @@ impl Own {
 }
 
 /// Handles each message in its turn, until no more can be sent.
-async fn serve_messages(router: Router, mut queued: mpsc::Receiver<Queued>) {
+async fn serve_messages(router: Router, turns: Arc<Turns>, mut queued: mpsc::Receiver<Queued>) {
     let starts = Starts::default();
     let mut running = FuturesUnordered::new();
     loop {
         tokio::select! {
             biased;
             Some(()) = running.next() => tokio::task::coop::consume_budget().await,
-            Some(next) = queued.recv() => running.push(next.handle(&router, &starts)),
+            Some(next) = queued.recv() => running.push(next.handle(&router, &starts, &turns)),
             else => return,
         }
     }
@@ -362,7 +383,7 @@ async fn serve_streams(router: Router, mut opened: mpsc::Receiver<Opened>) {
                     drop(open);
                 });
                 served.push(async {
-                    if has_threads() { in_task(None, handling).await.unwrap_or_default() } else { handling.await }
+                    if has_threads() { in_task(None, None, handling).await.unwrap_or_default() } else { handling.await }
                 });
             }
         }

@@ -22,6 +22,7 @@ mod requests;
 mod stats;
 mod streams;
 mod table;
+mod threads;
 mod unpacking;
 
 use std::any::Any;
@@ -308,8 +309,9 @@ impl Router {
         let start = starts.acquire(context.channel()).await;
         let router = self.clone();
         let context = context.clone();
+        let threads = messages.placement.threads();
         let taking = Box::pin(async move { router.take_here(&messages, &context, received).await });
-        in_task(Some(start), taking).await.unwrap_or_else(|| refusal(CloseCode::FAILED, RUNTIME_ENDED))
+        in_task(Some(start), Some(threads), taking).await.unwrap_or_else(|| refusal(CloseCode::FAILED, RUNTIME_ENDED))
     }
 
     async fn take_here(&self, messages: &Messages, context: &Context, received: Received) -> Detail {

@@ -6,7 +6,7 @@
 //! many of the other side's it has seen, and whether any is open. When none is open and the numbers match on both
 //! sides, nothing is in flight in either direction, and the link is closed.
 
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -61,6 +61,8 @@ pub(super) struct Drain {
     /// The other side's last report. Locked only for a copy.
     theirs: Mutex<Option<StreamCounts>>,
     heard: Notify,
+    /// Whether this side's last report had an open stream.
+    was_busy: AtomicBool,
     /// The code that the link is closed with.
     code: AtomicU32,
 }
@@ -94,6 +96,7 @@ impl Drain {
     }
 
     fn say(&self, idle: bool) -> StreamCounts {
+        self.was_busy.store(!idle, Ordering::Release);
         let (opened, seen) = self.streams();
         StreamCounts { opened, seen, idle }
     }
@@ -134,6 +137,11 @@ impl Link {
         self.0.parting.say(self.active_streams() == 0)
     }
 
+    /// Whether the link was winding down with open streams when it was last looked at.
+    pub(crate) fn was_busy_draining(&self) -> bool {
+        self.0.parting.was_busy.load(Ordering::Acquire)
+    }
+
     /// Notes the other side's report.
     pub(crate) fn note_drain(&self, report: StreamCounts) {
         // The other side opens no more streams, so a large transfer that lacks some will never be complete.
@@ -153,6 +161,7 @@ impl Link {
     pub(crate) fn close_if_settled(&self) -> bool {
         let settled = self.0.parting.is_settled(self.part());
         if settled {
+            self.0.finished.clear();
             self.close(self.0.parting.code());
         }
         settled

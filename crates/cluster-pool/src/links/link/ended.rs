@@ -23,7 +23,7 @@ pub(super) struct Writers(Mutex<Slab<Weak<Mutex<Writer>>>>);
 impl Link {
     /// Prepares a stream for the application, which may keep it for as long as it likes.
     pub(crate) fn hand_out(&self, LinkStream { send, recv }: LinkStream, holder: Holder) -> LinkStream {
-        let writer = Arc::new(Mutex::new(Writer { half: Ok(send), waker: Waker::noop().clone() }));
+        let writer = Arc::new(Mutex::new(Writer { half: Ok(self.follow_finish(send)), waker: Waker::noop().clone() }));
         let key = lock(&self.0.writers.0).insert(Arc::downgrade(&writer));
         LinkStream {
             send: Box::new(SharedSend { link: self.clone(), key, writer }),

@@ -25,10 +25,11 @@ impl Link {
     /// # Cancel safety
     /// Safe.
     pub async fn open_bi(&self) -> Result<LinkStream, ConnectionError> {
-        self.open_holding(None).await
+        let LinkStream { send, recv } = self.open_holding(None).await?;
+        Ok(LinkStream { send: self.follow_finish(send), recv })
     }
 
-    /// Like [`open_bi`](Self::open_bi), and keeps `kept` for as long as the stream is open.
+    /// Opens a stream for the pool's own use, and keeps `kept` for as long as it is open.
     pub(crate) async fn open_holding(&self, kept: Option<Kept>) -> Result<LinkStream, ConnectionError> {
         let opening = self.begin_stream()?;
         let guard = OpenStream::count(self, kept);
@@ -46,7 +47,8 @@ impl Link {
     /// Safe.
     pub async fn open_uni(&self) -> Result<LinkSend, ConnectionError> {
         let opening = self.begin_stream()?;
-        self.open_uni_for(opening, OneWay::Users).await
+        let LinkSend { half } = self.open_uni_for(opening, OneWay::Users).await?;
+        Ok(LinkSend { half: self.follow_finish(half) })
     }
 
     /// Opens a stream for a long answer to a request from a lane, even if the link is winding down.
@@ -96,7 +98,7 @@ impl Link {
         timeout: Duration,
     ) -> Result<Frame, RequestError> {
         let exchange = async {
-            let mut stream = self.open_bi().await?;
+            let mut stream = self.open_holding(None).await?;
             write_frame(&mut *stream.send, kind, body).await.map_err(FrameError::from)?;
             stream.send.finish();
             let answer = read_frame(&mut *stream.recv, answer_max).await?;

@@ -257,6 +257,11 @@ impl Link {
         (!requests.answering.swap(true, Ordering::AcqRel)).then(|| Answering(requests))
     }
 
+    /// Whether a lane still answers the other side's requests.
+    pub(crate) fn is_answering(&self) -> bool {
+        self.0.requests.answering.load(Ordering::Acquire)
+    }
+
     /// Notes a long answer, which comes on a stream of its own.
     pub(crate) fn note_long_answer(&self, number: u64, stream: LinkRecv) {
         self.0.requests.note_answer(number, Answer::Alone(stream));

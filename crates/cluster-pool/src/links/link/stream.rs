@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::Link;
 use crate::planted::Bug;
-use crate::transport::{BiStream, CloseCode, RecvHalf, SendHalf, StreamPriority, stream_code};
+use crate::transport::{Acknowledgement, BiStream, CloseCode, RecvHalf, SendHalf, StreamPriority, stream_code};
 
 /// Something that the pool releases with a link or a stream: a place or a lease.
 pub(crate) struct Kept(Box<dyn Send + Sync>);
@@ -246,6 +246,10 @@ impl SendHalf for WatchedSend {
 
     fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>> {
         self.half.poll_stopped(cx)
+    }
+
+    fn acknowledgement(&self) -> Option<Acknowledgement> {
+        self.half.acknowledgement()
     }
 
     fn set_priority(&mut self, priority: StreamPriority) {

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::LinkStream;
-use crate::transport::{CloseCode, RecvHalf, SendHalf, StreamPriority};
+use crate::transport::{Acknowledgement, CloseCode, RecvHalf, SendHalf, StreamPriority};
 
 /// Streams of one transfer.
 pub(crate) const STRIPES: usize = 32;
@@ -99,6 +99,18 @@ impl SendHalf for StripedSend {
             }
         }
         if self.done.iter().all(|done| *done) { Poll::Ready(None) } else { Poll::Pending }
+    }
+
+    fn acknowledgement(&self) -> Option<Acknowledgement> {
+        let each: Vec<_> = self.stripes.iter().map(|stripe| stripe.acknowledgement()).collect::<Option<_>>()?;
+        Some(Box::pin(async {
+            for stripe in each {
+                if !stripe.await {
+                    return false;
+                }
+            }
+            true
+        }))
     }
 
     fn set_priority(&mut self, priority: StreamPriority) {

@@ -272,15 +272,38 @@ pub(crate) type Detail = Option<Box<(CloseCode, Bytes)>>;
 #[derive(Debug)]
 #[must_use = "await it to learn how the message ended, or drop it on purpose"]
 #[doc(alias = "delivery future")]
-pub struct Ticket(oneshot::Receiver<(Outcome, Detail)>);
+pub struct Ticket(Unresolved);
+
+struct Unresolved {
+    outcome: oneshot::Receiver<(Outcome, Detail)>,
+    on_wait: Option<Box<dyn Fn() + Send + Sync>>,
+}
+
+impl Unresolved {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<(Outcome, Detail)> {
+        self.on_wait.iter().for_each(|on_wait| on_wait());
+        Pin::new(&mut self.outcome).poll(cx).map(|resolved| resolved.unwrap_or((UNREPORTED, None)))
+    }
+}
+
+impl fmt::Debug for Unresolved {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.outcome.fmt(f)
+    }
+}
 
 /// The outcome of a message that was dropped without one.
 const UNREPORTED: Outcome = Outcome::MaybeDelivered(Unknown::LinkLost);
 
 impl Ticket {
     pub(crate) fn new() -> (Sender, Self) {
-        let (ticket, receiver) = oneshot::channel();
-        (Sender { ticket, detail: None }, Self(receiver))
+        let (ticket, outcome) = oneshot::channel();
+        (Sender { ticket, detail: None }, Self(Unresolved { outcome, on_wait: None }))
+    }
+
+    /// Calls `on_wait` in each poll of the ticket.
+    pub(crate) fn on_wait(&mut self, on_wait: impl Fn() + Send + Sync + 'static) {
+        self.0.on_wait = Some(Box::new(on_wait));
     }
 
     /// Waits for the outcome, together with the reason for which a handler rejected the message or failed.
@@ -292,8 +315,8 @@ impl Ticket {
         Receipt { outcome, reason: detail.map(|detail| String::from_utf8_lossy(&detail.1).into_owned()) }
     }
 
-    pub(crate) async fn detailed(self) -> (Outcome, Detail) {
-        self.0.await.unwrap_or((UNREPORTED, None))
+    pub(crate) async fn detailed(mut self) -> (Outcome, Detail) {
+        std::future::poll_fn(|cx| self.0.poll(cx)).await
     }
 }
 
@@ -301,7 +324,7 @@ impl Future for Ticket {
     type Output = Outcome;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Outcome> {
-        Pin::new(&mut self.0).poll(cx).map(|resolved| resolved.map_or(UNREPORTED, |(outcome, _)| outcome))
+        self.0.poll(cx).map(|(outcome, _)| outcome)
     }
 }
 

@@ -138,7 +138,8 @@ impl InboundRequest {
 #[cfg_attr(feature = "mock", mockall::automock)]
 #[async_trait]
 pub trait StreamServer: Send + Sync + fmt::Debug {
-    /// Serves one stream to its end.
+    /// Serves one stream to its end. A pool that closes waits only while the stream is open, so after finishing it, wait
+    /// for `poll_stopped`. A [`Router`](crate::Router) spares its handlers that.
     async fn serve(&self, link: &Link, stream: LinkStream);
 
     /// Serves one stream on which only the peer sends. The default refuses it.

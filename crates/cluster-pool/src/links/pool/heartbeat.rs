@@ -4,8 +4,11 @@
 //! QUIC's idle timeout detects a path on which nothing arrives. It does not detect a path that is dead in one direction
 //! only: the peer retransmits what it believes lost, and those packets arrive. Here an answer must arrive within seven
 //! seconds, which tolerates a pause of five, or at least enough bytes to show that the peer is busy and not gone.
+//!
+//! A path may also carry short packets and lose long ones, such as after a change of route. So while most packets are
+//! lost, the questions are long too. The link then ends, and the next dial finds another way or names the cause.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::link::Link;
 use crate::link::drain::StreamCounts;
-use crate::transport::{CloseCode, ConnectionError};
+use crate::transport::{CloseCode, ConnectionError, PathStats};
 
 /// How often a question is sent.
 const EVERY: Duration = Duration::from_secs(1);
@@ -26,6 +29,9 @@ const OWN_GAP: Duration = Duration::from_secs(2);
 /// Received within the timeout, this many bytes prove that the peer is alive: retransmissions of lost packets amount to
 /// less.
 const BUSY: u64 = 64 * 1024;
+
+/// The length of a long question. It fits the shortest packets that QUIC allows a path.
+const PADDED_LEN: usize = 1_100;
 
 const QUESTION: u8 = 1;
 const ANSWER: u8 = 2;
@@ -39,6 +45,23 @@ pub(super) struct Heartbeat {
     answered: AtomicU64,
     /// The number and time of the last question.
     asked: Mutex<Option<(u64, Instant)>>,
+    is_padding: AtomicBool,
+}
+
+/// The packets of a link at the last look.
+#[derive(Debug, Default)]
+struct Losses {
+    sent: u64,
+    lost: u64,
+}
+
+impl Losses {
+    /// Whether over half of those since the last look were lost.
+    fn are_heavy(&mut self, link: &Link) -> bool {
+        let Some(PathStats { sent, lost, .. }) = link.path() else { return false };
+        let before = std::mem::replace(self, Self { sent, lost });
+        2 * lost.saturating_sub(before.lost) > sent.saturating_sub(before.sent)
+    }
 }
 
 fn datagram(link: &Link, kind: u8, number: u64) -> Bytes {
@@ -57,7 +80,11 @@ impl Heartbeat {
     fn ask(&self, link: &Link) -> Result<u64, ConnectionError> {
         let number = self.asked().map_or(1, |(last, _)| last + 1);
         *self.asked() = Some((number, Instant::now()));
-        link.send_datagram(datagram(link, QUESTION, number)).map(|()| number)
+        let mut question = datagram(link, QUESTION, number);
+        if self.is_padding.load(Ordering::Relaxed) && link.counts_bytes() {
+            question = question.into_iter().chain(std::iter::repeat(0)).take(PADDED_LEN).collect();
+        }
+        link.send_datagram(question).map(|()| number)
     }
 
     /// Asks out of turn when the link's clock is in doubt. Returns if the link has ended.
@@ -101,6 +128,7 @@ impl Heartbeat {
         // The first unanswered question: its number, when it was sent, and the bytes received by then.
         let mut unanswered: Option<(u64, Instant, u64)> = None;
         let mut looked_at = Instant::now();
+        let mut losses = Losses::default();
         loop {
             // More often while an answer is missing: questions and answers can be lost.
             let pause = if unanswered.is_some() { EVERY / 2 } else { EVERY };
@@ -126,6 +154,9 @@ impl Heartbeat {
                 }
                 (*asked_at, *received) = (Instant::now(), now);
             }
+            // Until a long question is answered, a short one would prove nothing.
+            let awaits_long = unanswered.is_some() && self.is_padding.load(Ordering::Relaxed);
+            self.is_padding.store(losses.are_heavy(link) || awaits_long, Ordering::Relaxed);
             let number = match self.ask(link) {
                 Ok(number) => number,
                 Err(error) => return error,

@@ -129,7 +129,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
         let connection = connected.inspect_err(|error| shared.note_failure(error)).map_err(|error| error.chain())?;
         let certificate = connection.remote_fingerprint();
         let gate = Gate { shared: Arc::clone(&shared), certificate, place: Mutex::default() };
-        let (remote, class) = match greet_as_server(&*connection, &shared.hello(), &gate).await {
+        let (remote, class) = match greet_as_server(&*connection, &shared.hello_to_dialler(), &gate).await {
             Ok(greeted) => greeted,
             Err(HelloError::Connection(ConnectionError::ClosedByPeer {
                 code: CloseCode::DONE | CloseCode::REFUSED,
@@ -275,7 +275,7 @@ impl Drop for Running {
     fn drop(&mut self) {
         if !self.link.is_dead() {
             self.link.close(CloseCode::SHUTDOWN);
-            self.shared.counters.note_end(&self.link);
+            self.shared.note_end(&self.link);
             self.shared.slots(self.link.class()).remove(&self.link, false);
         }
     }
@@ -293,7 +293,7 @@ pub(super) async fn run_link(running: Running) {
             link.close(CloseCode::SHUTDOWN);
             // The owner ends the link itself and needs no event.
             shared.slots(link.class()).remove(&link, false);
-            return shared.counters.note_end(&link);
+            return shared.note_end(&link);
         }
         error = link.connection().closed() => error,
         never = watch_revocations(&shared, &link) => match never {},
@@ -306,18 +306,29 @@ pub(super) async fn run_link(running: Running) {
         error = accept_streams(&shared, &link) => error,
     };
     let ended = link.note_dead(ended);
+    // A peer that shuts down has had its own time to read, and reports what it cuts.
+    let has_peer_left = ended == ConnectionError::ClosedByPeer { code: CloseCode::SHUTDOWN };
+    // It closes with these codes once both sides have reported that nothing is in flight.
+    let has_peer_settled = matches!(
+        ended,
+        ConnectionError::ClosedByPeer { code: CloseCode::DONE | CloseCode::DUPLICATE | CloseCode::OVERLOADED }
+    );
+    if link.was_busy_draining() && !has_peer_left && !has_peer_settled {
+        // Its open streams may have held replies and outcomes.
+        shared.cut_streams.fetch_add(1, Ordering::Relaxed);
+    }
     // Counted before the link is removed: otherwise its numbers would be missing in between.
-    shared.counters.note_end(&link);
+    shared.note_end(&link);
     let was_current = shared.slots(link.class()).remove(&link, shared.config.has(Bug::EndHitsSuccessor));
     tracing::debug!(target: "cluster_pool::pool::serve", ?link, reason = %ended, "link ended");
     if was_current && link.class() == LinkClass::Control {
-        let leaving = ended == ConnectionError::ClosedByPeer { code: CloseCode::SHUTDOWN };
         if buggify!(sites::END_TOLD_LATE) {
             // As if this thread were preempted here.
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         // The receiver is gone only during shutdown.
-        let _ = shared.events.send(PoolEvent::LinkDown { link, reason: ended.to_string(), leaving }).await;
+        let _ =
+            shared.events.send(PoolEvent::LinkDown { link, reason: ended.to_string(), leaving: has_peer_left }).await;
     }
 }
 

@@ -72,8 +72,13 @@ pub(super) struct Shared {
     pub(super) dropped_datagrams: AtomicU64,
     pub(super) refused_handshakes: AtomicU64,
     pub(super) was_certificate_refused: AtomicBool,
+    /// The finished streams that were not acknowledged when their links ended, and one for each link that broke
+    /// while it was draining open streams.
+    pub(super) cut_streams: AtomicU64,
     pub(super) reached: Reached,
     pub(super) draining: AtomicBool,
+    /// Cancelled when the owner has begun to stop, which may be long before it drains.
+    pub(super) stopping: CancellationToken,
     /// Whether packets are received where the data links run.
     pub(super) receives_with_links: AtomicBool,
     pub(super) limited_log: RateLimitedLog,
@@ -104,6 +109,20 @@ impl Shared {
             unpacks: packing::BUILT_IN | wire::COUNTS_BYTES,
             ..hello
         }
+    }
+
+    /// The hello for a peer that dials. A process that is stopping says so, because its successor may be asking.
+    pub(super) fn hello_to_dialler(&self) -> Hello {
+        let hello = self.hello();
+        Hello { draining: hello.draining || self.stopping.is_cancelled(), ..hello }
+    }
+
+    /// Counts a link that has ended.
+    pub(super) fn note_end(&self, link: &Link) {
+        if !self.config.has_loss(Loss::CutsFinishedStreams) {
+            self.cut_streams.fetch_add(link.cut_streams() as u64, Ordering::Relaxed);
+        }
+        self.counters.note_end(link);
     }
 
     pub(super) const fn slots(&self, class: LinkClass) -> &Slots {
@@ -182,8 +201,20 @@ impl Shared {
     /// Waits until no data link has an open stream, then until the last data has arrived: a close frame would overtake
     /// it.
     pub(super) async fn users_are_done(&self) {
+        // A lane of requests counts as open only once its task has seen the drain, and may hold unsent replies.
+        let is_answering = |link: &Link| !link.is_dead() && link.is_answering();
+        self.flush().await;
+        while self.open.of_users().iter().any(is_answering) {
+            self.flush().await;
+        }
+    }
+
+    async fn flush(&self) {
         self.streams_ended().await;
         let links = self.open.of_users();
+        for link in links.iter().filter(|_| !self.config.has_loss(Loss::CutsFinishedStreams)) {
+            link.acknowledged().await;
+        }
         let Some(rtt) = links.iter().map(Link::rtt).max() else { return };
         // Links close by themselves when both sides are done. A peer that does not answer is not waited for.
         let closed = async {

@@ -22,6 +22,10 @@ use crate::rpc::limiter::{Denied, Permit};
 use crate::rpc::stalls::{REPORT_AFTER, StallKind};
 use crate::transport::CloseCode;
 
+/// A wait that may be circular gets this share of the request's timeout, so that the requests in the circle still have the
+/// time to fail as not sent.
+const PATIENCE_SHARE: u32 = 5;
+
 pub(super) struct Call<'a> {
     peer: &'a Peer,
     channel: Channel,
@@ -66,9 +70,10 @@ impl<'a> Call<'a> {
         let shared = self.peer.shared();
         let counted = self.count(held).await?;
         // This may be a task that one of the running handlers has spawned and waits for. Most likely it is not.
+        let patience = REPORT_AFTER.min(self.timeout / PATIENCE_SHARE);
         let is_stuck = |still_for| {
             self.note_failure();
-            still_for >= REPORT_AFTER && shared.router.activity().answering.get() > 0
+            still_for >= patience && shared.router.activity().answering.get() > 0
         };
         let permit = shared.admission.bytes(self.channel, self.deadline, len, is_stuck).await.map_err(|bytes| {
             self.note_busy();

@@ -13,11 +13,13 @@ use crate::rpc::key_order::KEY_BYTES_MAX;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct PeerConfig {
-    /// How many messages may be queued for one peer. With the default, only their size limits them.
+    /// How many messages may be queued for one peer; with `overflow = "wait"`, that many of each priority, and as many
+    /// with keys. With the default, only their size limits them.
     /// Default: `1048576`. Range: `1` to `1048576`.
     pub queue_len_max: usize,
-    /// How many bytes may be queued for one peer. A message counts as its body and headers plus 64 bytes. One that is
-    /// larger than the whole limit is queued alone. Raise this to absorb longer bursts.
+    /// How many bytes may be queued for one peer; with `overflow = "wait"`, that many of each priority, and as many with
+    /// keys. A message counts as its body and headers plus 64 bytes. One that is larger than the whole limit is queued
+    /// alone. Raise this to absorb longer bursts.
     /// Default: `4 MiB`. Range: `64` or more.
     pub queue_bytes_max: usize,
     /// Extra room for messages from handlers, which would otherwise wait for a full queue that has not moved for a

@@ -90,7 +90,7 @@ async fn ask_alone(
         if is_stale(began, Moment::now(), deadline) {
             return Err(refused(link.node(), CloseCode::OVERLOADED, NO_TURN.to_owned()));
         }
-        let stream = opened.insert(link.open_bi().await.map_err(|e| unopened(link, &e))?);
+        let stream = opened.insert(link.open_holding(None).await.map_err(|e| unopened(link, &e))?);
         let _permit = (!link.counts_bytes()).then_some(permit);
         let sent_at = Moment::now();
         let mut stamp = BytesMut::new();

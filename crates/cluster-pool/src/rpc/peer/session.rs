@@ -174,7 +174,7 @@ impl<'a> Session<'a> {
     fn open(&mut self, index: usize) {
         let link = self.lease.link().clone();
         // No timeout is needed: the messages expire by themselves, and `turn` notices when the link ends.
-        self.opening = Some((index, Box::pin(async move { link.open_bi().await.map_err(|e| e.to_string()) })));
+        self.opening = Some((index, Box::pin(async move { link.open_holding(None).await.map_err(|e| e.to_string()) })));
     }
 
     fn note_opened(&mut self, (index, opened): (usize, Result<LinkStream, String>)) -> Result<(), End> {

@@ -118,8 +118,11 @@ impl Router {
             }
         };
         let router = self.clone();
+        let threads = requests.placement.threads();
         let handling = Box::pin(async move { router.handle_here(&requests, &context, body, queued).await });
-        in_task(start, handling).await.unwrap_or_else(|| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned()))
+        in_task(start, Some(threads), handling)
+            .await
+            .unwrap_or_else(|| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned()))
     }
 
     async fn handle_here(&self, requests: &Requests, context: &Context, body: Bytes, queued: Instant) -> Answer {

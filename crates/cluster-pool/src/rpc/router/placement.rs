@@ -4,8 +4,9 @@
 //! So a channel begins with tasks, and does without them only while its handlers yield promptly.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -13,6 +14,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::unconstrained;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
+
+use super::threads::Threads;
 
 /// A poll that takes this long is worth another thread.
 const SLOW_POLL: Duration = Duration::from_micros(100);
@@ -26,24 +29,36 @@ const TASKS_AT_FIRST: u32 = 256;
 /// The reason given if a handler's task ends without a result.
 pub(crate) const RUNTIME_ENDED: &str = "the runtime of the handler has ended";
 
-/// How many of a channel's next handlers get tasks.
+/// Where the handlers of one channel run.
 #[derive(Debug)]
-pub(super) struct Placement(AtomicU32);
+pub(super) struct Placement {
+    /// How many of the next ones get tasks.
+    tasks: AtomicU32,
+    threads: Arc<Threads>,
+}
 
 impl Placement {
-    pub(super) const fn new() -> Self {
-        Self(AtomicU32::new(TASKS_AT_FIRST))
+    pub(super) fn new() -> Self {
+        Self { tasks: AtomicU32::new(TASKS_AT_FIRST), threads: Arc::default() }
+    }
+
+    pub(super) fn threads(&self) -> Arc<Threads> {
+        Arc::clone(&self.threads)
     }
 
     pub(super) fn note_poll(&self, took: Duration) {
+        self.threads.note_poll(took);
         if took >= SLOW_POLL {
-            self.0.fetch_max(took.div_duration_f32(TASK_COST) as u32, Ordering::Relaxed);
+            self.tasks.fetch_max(took.div_duration_f32(TASK_COST) as u32, Ordering::Relaxed);
         }
     }
 
     /// Decides for the next handler.
     pub(super) fn takes_task(&self) -> bool {
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() && has_threads()
+        let has_task =
+            self.tasks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
+        // A burst can use up the tasks before its first handler has shown how long it takes.
+        (has_task || self.threads.expects_long_poll()) && has_threads()
     }
 }
 
@@ -54,28 +69,48 @@ pub(crate) fn has_threads() -> bool {
 
 /// Runs a future in a task, which is aborted if the result is dropped. Returns `None` if the runtime ends first.
 ///
-/// `start` is held until the future first waits, or else until the caller has its result.
+/// `start` is held until the future first waits, or else until the caller has its result. With `threads`, the
+/// runtime must have [several](has_threads).
 pub(crate) async fn in_task<T: Send + 'static>(
     mut start: Option<OwnedSemaphorePermit>,
+    threads: Option<Arc<Threads>>,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {
     let task = async move {
         let mut work = pin!(work);
-        let mut is_new = true;
-        std::future::poll_fn(|cx| {
-            if std::mem::take(&mut is_new) {
-                // For a single new task, tokio wakes no other worker, so none might read the sockets while it blocks.
-                // For one that wakes itself, it does.
-                cx.waker().wake_by_ref();
-                return Poll::Pending;
-            }
+        // For a single new task, tokio wakes no other worker, so none might read the sockets while it blocks. For one
+        // that wakes itself, it does.
+        with_context(|cx| cx.waker().wake_by_ref()).await;
+        loop {
+            until_woken().await;
+            let thread = match &threads {
+                Some(threads) => threads.take().await,
+                None => None,
+            };
             let start = start.take();
-            work.as_mut().poll(cx).map(|result| (result, start))
-        })
-        .await
+            let polled = with_context(|cx| match thread {
+                Some(thread) => thread.run(|| work.as_mut().poll(cx)),
+                None => work.as_mut().poll(cx),
+            });
+            if let Poll::Ready(result) = polled.await {
+                return (result, start);
+            }
+        }
     };
     let task = AbortOnDropHandle::new(Handle::current().spawn(task.in_current_span()));
     unconstrained(task).await.ok().map(|(result, _start)| result)
+}
+
+async fn with_context<T>(act: impl FnOnce(&mut Context<'_>) -> T) -> T {
+    let mut act = Some(act);
+    std::future::poll_fn(|cx| Poll::Ready(act.take().expect("it is ready at once")(cx))).await
+}
+
+/// Waits for a waker of this task that is already set.
+async fn until_woken() {
+    let mut is_woken = false;
+    std::future::poll_fn(|_| if std::mem::replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending })
+        .await;
 }
 
 #[cfg(test)]
@@ -86,10 +121,15 @@ mod tests {
     async fn a_channel_gets_tasks_at_first_and_after_a_slow_poll() {
         let placement = Placement::new();
         let tasks = || (0..10_000).take_while(|_| placement.takes_task()).count();
+        let yield_promptly = || (0..64).for_each(|_| placement.note_poll(Duration::from_micros(1)));
+        yield_promptly();
         assert_eq!(tasks(), 256);
         placement.note_poll(Duration::from_micros(99));
         assert_eq!(tasks(), 0);
         placement.note_poll(Duration::from_millis(2));
+        yield_promptly();
         assert_eq!(tasks(), 500);
+        placement.note_poll(Duration::from_millis(2));
+        assert_eq!(tasks(), 10_000, "until its polls are short again");
     }
 }

@@ -21,7 +21,7 @@ impl Link {
     /// Opens the lane, and runs it until it ends.
     pub(crate) async fn run_requests(&self) {
         let requests = &self.0.requests;
-        let Ok(stream) = self.open_bi().await else { return requests.end_all(0, None) };
+        let Ok(stream) = self.open_holding(None).await else { return requests.end_all(0, None) };
         let reader = FrameBuffer::default();
         let mut lane = Lane { link: self, stream, reader, writing: Bytes::new(), written: 0, code: None };
         // The lane stays open for later requests, so it does not count as use of the link.
