@@ -56,6 +56,16 @@ pub(crate) struct Judged {
     pub(crate) is_catching_up: bool,
 }
 
+/// A member that failed because of silence.
+#[derive(Debug, Clone, Copy)]
+struct Missing {
+    /// Whether this node has ever seen it present.
+    was_present: bool,
+    since: Instant,
+    /// Whether this node has been in touch with a newcomer since, so that the verdict is not its own isolation.
+    is_outlived: bool,
+}
+
 /// The evidence for a [`Standing`].
 #[derive(Debug, Default)]
 pub(crate) struct Reputation {
@@ -66,9 +76,8 @@ pub(crate) struct Reputation {
     answered: BTreeMap<NodeId, Instant>,
     /// The members that accused this node, and when each accusation was last heard.
     accusers: BTreeMap<NodeId, Instant>,
-    /// Members that failed because of silence, until a majority has answered after that; whether this node has ever
-    /// seen each of them present; and when it failed.
-    missing: BTreeMap<NodeId, (bool, Instant)>,
+    /// Each stays until a majority has answered after its failure.
+    missing: BTreeMap<NodeId, Missing>,
     newcomers: Newcomers,
     /// A majority is one of at least this many members.
     expected: usize,
@@ -214,7 +223,10 @@ impl Reputation {
     /// A member has failed by silence. Only answers to pings sent after `pause` count, in which members that know better
     /// can say so.
     pub(crate) fn note_missing(&mut self, now: Instant, node: &NodeId, was_present: bool, pause: Duration) {
-        self.missing.entry(node.clone()).or_insert((false, now)).0 |= was_present;
+        let missing =
+            self.missing.entry(node.clone()).or_insert(Missing { was_present, since: now, is_outlived: false });
+        missing.was_present |= was_present;
+        missing.is_outlived &= !was_present;
         (self.counts_since, self.good_until) = (now + pause, self.good_until.min(now));
         self.next_look = self.next_look.map(|_| self.counts_since);
     }
@@ -230,9 +242,29 @@ impl Reputation {
         }
     }
 
-    pub(crate) fn missing(&self, view: &View) -> usize {
+    fn still_missing(&self, view: &View) -> impl Iterator<Item = &Missing> {
         let is_failed = |node: &NodeId| view.get(node).is_none_or(|known| known.state() == State::Failed);
-        self.missing.iter().filter(|(node, (was_present, _))| *was_present && is_failed(node)).count()
+        self.missing
+            .iter()
+            .filter(move |(node, missing)| missing.was_present && is_failed(node))
+            .map(|(_, missing)| missing)
+    }
+
+    pub(crate) fn missing(&self, view: &View) -> usize {
+        self.still_missing(view).count()
+    }
+
+    /// Whether a member has fallen silent since this node was last in touch with a newcomer.
+    pub(crate) fn has_lost_company(&self, view: &View) -> bool {
+        self.still_missing(view).any(|missing| !missing.is_outlived)
+    }
+
+    /// This node hears other members, and has no verdict left that it must check with them. Without a newcomer, they may
+    /// just be on its side of a partition.
+    pub(crate) fn note_in_touch(&mut self) {
+        if self.newcomers.len() > 0 {
+            self.missing.values_mut().for_each(|missing| missing.is_outlived = true);
+        }
     }
 
     pub(crate) fn is_outnumbered(&self, view: &View) -> bool {
@@ -257,7 +289,7 @@ impl Reputation {
         self.accusers.retain(|_, at| now.since(*at) < budget.total());
         // A record that is gone long before its time was forgotten by an operator. Time alone makes no majority.
         let was_reaped = |since: Instant| now.since(since) >= config.reap_after / 2;
-        self.missing.retain(|node, (was_present, since)| match view.get(node) {
+        self.missing.retain(|node, Missing { was_present, since, .. }| match view.get(node) {
             Some(known) => known.state() == State::Failed,
             None => *was_present && was_reaped(*since),
         });

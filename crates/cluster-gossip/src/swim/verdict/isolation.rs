@@ -14,11 +14,11 @@ use crate::swim::probe::round::Cause;
 
 impl Swim {
     /// Whether this node has lost contact with all others: it has heard none of them for half the pause budget and a
-    /// period (4.15 s in `lan`), or has declared them all failed, one of them at least by silence.
+    /// period (4.15 s in `lan`), or has none left and has been in touch with no newcomer since it declared one failed by silence.
     #[must_use]
     pub fn is_isolated(&self, now: Instant) -> bool {
         match self.view.live() {
-            0 => self.missing() > 0,
+            0 => self.reputation.has_lost_company(&self.view),
             _ => self.solitude.company(now) == Company::Isolated,
         }
     }
@@ -36,6 +36,9 @@ impl Swim {
     pub(crate) fn keep_in_touch(&mut self, now: Instant) {
         if self.solitude.is_deaf(now) {
             return self.links.live(&self.view).iter().for_each(|node| self.start_round(now, node, Cause::Sweep));
+        }
+        if self.view.live() > 0 && !self.is_out_of_touch(now) {
+            self.reputation.note_in_touch();
         }
         if !self.view.suspects().is_empty() && now.since(self.solitude.last_heard()) >= self.config.budget.period() / 2
         {
