@@ -64,7 +64,7 @@ pub enum StartError {
     #[error(transparent)]
     Seed(#[from] SeedError),
     /// The state file exists but cannot be read.
-    #[error("the state file {} cannot be used (repair it, or give another path)", .path.display())]
+    #[error("the state file {} cannot be used ({})", .path.display(), remedy(.source.kind()))]
     State {
         /// Its path.
         path: std::path::PathBuf,
@@ -74,6 +74,12 @@ pub enum StartError {
     /// The system refused a thread or a runtime.
     #[error("the I/O thread cannot be started")]
     Thread(#[source] std::io::Error),
+}
+
+/// A path that was meant for something else needs no repair.
+fn remedy(kind: std::io::ErrorKind) -> &'static str {
+    let is_misplaced = kind == std::io::ErrorKind::AlreadyExists;
+    if is_misplaced { "give another path" } else { "repair it, or give another path" }
 }
 
 impl Blamed for StartError {

@@ -113,6 +113,8 @@ impl ProblemKind {
     pub const SHARDS_UNSERVED: Self = Self("shards_unserved");
     /// A member cannot serve some of its shards.
     pub const SHARDS_FAILING: Self = Self("shards_failing");
+    /// A server of shards crashes again and again, and is given none for now.
+    pub const SHARDS_CRASH_LOOP: Self = Self("shards_crash_loop");
     /// Members disagree on the number of shards.
     pub const SHARD_COUNT_MISMATCH: Self = Self("shard_count_mismatch");
     /// A CPU quota throttles the process.
@@ -139,12 +141,16 @@ impl ProblemKind {
     pub const TCP_CLOSED: Self = Self("tcp_closed");
     /// Control links are down.
     pub const LINKS_DOWN: Self = Self("links_down");
+    /// A member is alive, but its link for messages and requests cannot be opened.
+    pub const DATA_LINK_DOWN: Self = Self("data_link_down");
     /// A member cannot dial this node's advertised address.
     pub const NOT_DIALABLE: Self = Self("not_dialable");
     /// This node cannot dial a member's advertised address.
     pub const MEMBER_NOT_DIALABLE: Self = Self("member_not_dialable");
     /// A member is reached only over TCP, or from another port.
     pub const DETOUR: Self = Self("detour");
+    /// A watch of keys cannot catch up, because this node is out of touch.
+    pub const KEYS_AWAITED: Self = Self("keys_awaited");
     /// Some members' keys do not fit.
     pub const KEYS_NO_ROOM: Self = Self("keys_no_room");
     /// Some members' keys cannot be verified.

@@ -8,6 +8,7 @@ use cluster_pool::anywhere::anywhere;
 use cluster_pool::identity::Renewal;
 use tokio::sync::oneshot;
 use tokio::time::Instant as Moment;
+use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::Cluster;
@@ -29,7 +30,8 @@ impl Cluster {
     /// always granted. A second call waits for the first and returns its report.
     ///
     /// Running handlers and open streams have all of `timeout` but its last half second, and senders learn the outcomes.
-    /// Queued messages go out first, and running handlers may call other members until they end.
+    /// So has the data of a stream that was finished, also if it has been dropped. If any of that is cut, the report is not
+    /// clean. Queued messages go out first, and running handlers may call other members until they end.
     /// A stream that should not take so long can follow [`Context::winding_down`](cluster_pool::Context::winding_down).
     ///
     /// First, this node's shards get up to half of `timeout` to move, a few at a time. In half of the rest, all
@@ -57,6 +59,14 @@ impl Cluster {
         self.end(timeout, Some(back_within)).await
     }
 
+    /// Cancelled when this node has begun to stop: by a shutdown, or earlier by whoever runs it. From then on it does not
+    /// defend its name, and long waits of its own should end.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stopping(&self) -> CancellationToken {
+        self.0.pool.stopping().clone()
+    }
+
     async fn end(&self, timeout: Duration, back_within: Option<Duration>) -> ShutdownReport {
         let mut slot = self.0.shutdown.lock().await;
         if let Some(report) = &*slot {
@@ -71,6 +81,8 @@ impl Cluster {
     async fn run_phases(&self, timeout: Duration, back_within: Option<Duration>) -> ShutdownReport {
         // More than a year counts as a year, because some clocks would overflow.
         let deadline = Moment::now() + timeout.min(Duration::from_secs(365 * 24 * 60 * 60));
+        self.0.pool.stopping().cancel();
+        let cut_before = self.0.pool.cut_streams();
         let servers = &self.0.leading.servers;
         let dropped_before = servers.total(|stats| stats.states_dropped);
         let _ =
@@ -92,7 +104,13 @@ impl Cluster {
         for phase in Phase::ALL {
             let started = Moment::now();
             let limit = phase.limit().map_or(deadline, |limit| deadline.min(started + limit));
-            let (ok, acks) = self.run_phase(phase, limit, back_within).await;
+            let (mut ok, acks) = self.run_phase(phase, limit, back_within).await;
+            // Their links may have ended in an earlier phase.
+            let streams = self.0.pool.cut_streams() - cut_before;
+            if phase == Phase::Connections && streams > 0 {
+                tracing::warn!(streams, "the data of finished streams may not have arrived before the shutdown ended");
+                ok = false;
+            }
             let took = started.elapsed();
             tracing::info!(phase = phase.as_str(), ?took, ok, "shutdown phase");
             report.phases.push(PhaseReport { phase, took, ok, acks });

@@ -76,7 +76,8 @@ impl Cluster {
     /// As for [`request`](Self::request).
     ///
     /// # Cancel safety
-    /// Safe, as [`request`](Self::request) is.
+    /// Safe, as [`request`](Self::request) is. But a request with an order key that has been queued is handled all the
+    /// same, until its deadline.
     pub async fn call(&self, node: &NodeId, request: Request) -> Result<Reply, MessageError> {
         let span = tracing::debug_span!("request", peer = %node, channel = %request.channel);
         match self.0.peers.own(node) {

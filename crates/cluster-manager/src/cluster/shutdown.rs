@@ -13,7 +13,8 @@ pub enum Phase {
     Gossip,
     /// The health checker stops.
     Health,
-    /// Handlers and open streams finish, in the time that is left. Then every connection and the socket close.
+    /// Handlers and open streams finish, and the data of finished streams arrives, in the time that is left. Then every
+    /// connection and the socket close.
     Connections,
     /// The registry forgets its members.
     Registry,
@@ -130,8 +131,8 @@ impl ShutdownReport {
     /// Returns the report if it is [clean](Self::is_clean).
     ///
     /// # Errors
-    /// A phase was cut short: open streams were aborted, or members did not acknowledge that this node leaves. Or the
-    /// state of a shard was dropped.
+    /// A phase was cut short: open streams were aborted, the data of a finished one was cut, or members did not
+    /// acknowledge that this node leaves. Or the state of a shard was dropped.
     pub fn into_result(self) -> Result<Self, ShutdownError> {
         if self.is_clean() { Ok(self) } else { Err(ShutdownError { report: self }) }
     }

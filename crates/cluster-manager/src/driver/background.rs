@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_gossip::RequestToken;
+use cluster_pool::Hello;
 use cluster_types::NodeId;
 use cluster_types::limits::CONTROL_FRAME_LEN_MAX;
 
@@ -47,7 +48,9 @@ impl Driver {
     pub(super) fn spawn_visit(&self, addr: SocketAddr) {
         let (pool, rivals, own) = (self.pool.clone(), self.rival_sender.clone(), self.engine.swim().own().node.clone());
         self.spawner.spawn(Box::pin(self.tasks.track_future(async move {
-            let found = pool.who_is_at(addr, RIVAL_TIMEOUT).await.filter(|hello| hello.node == own && !hello.client);
+            // A predecessor that is stopping will leave the name, and a join is repeated until it has.
+            let is_rival = |hello: &Hello| hello.node == own && !hello.client && !hello.draining;
+            let found = pool.who_is_at(addr, RIVAL_TIMEOUT).await.filter(is_rival);
             // As below.
             let _ = rivals.send((addr, found.map(|hello| (hello.life, hello.incarnation)))).await;
         })));

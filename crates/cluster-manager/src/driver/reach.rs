@@ -1,8 +1,8 @@
 //! Checks whether members can be dialled at the addresses that they advertise. A member with an address that no one can
 //! dial looks healthy to all, until the first request to it fails.
 //!
-//! A member that dials from its advertised address has proven it: replies to that address arrive. Every other member is
-//! dialled there once. If it does not answer, it is told so, and the check is repeated every minute.
+//! A member whose link leads to its advertised address has proven it. Every other member, such as a seed that was
+//! reached at another of its addresses, is dialled there once. If it does not answer, it is told so, and the check is repeated every minute.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -72,7 +72,7 @@ impl Reach {
         let from = link.remote_addr();
         let given = [Some(link.remote().addr), link.remote().facts.also_at()].into_iter().flatten();
         let is_from = |addr: SocketAddr| (addr.ip().to_canonical(), addr.port()) == (from.ip(), from.port());
-        let is_proven = link.is_outbound() || given.into_iter().any(is_from);
+        let is_proven = given.into_iter().any(is_from);
         let room = self.looked_for.len() < LOOKED_FOR_MAX;
         let wanted = !is_proven && room && self.looked_for.insert(link.node().clone());
         wanted.then(|| look_for(pool.clone(), link.clone(), self.sender.clone()))

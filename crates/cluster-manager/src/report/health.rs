@@ -121,6 +121,8 @@ pub struct Health {
     pub links_up: usize,
     /// Missing control links that could not be dialled, with the reasons.
     pub links_missing: Vec<(NodeId, String)>,
+    /// Live members whose data links could not be dialled, with the reasons.
+    pub(crate) data_links_down: Vec<(NodeId, String)>,
     /// The number of observed members with a lifeline: a crash of their process is known at once.
     pub lifelines: usize,
     /// The number of observed members without one, because TCP does not get through to them.
@@ -160,6 +162,8 @@ pub struct Health {
     pub discoveries: Vec<DiscoveryStatus>,
     /// What it holds of the other members' keys, and whose it lacks.
     pub keys: KeyStatus,
+    /// Whether a watch of keys waits for this node to be in touch again.
+    pub(crate) are_keys_awaited: bool,
     /// Messages and requests that have made no progress for ten seconds, by member and channel.
     pub stalls: Vec<Stall>,
     /// Counters of the membership core.

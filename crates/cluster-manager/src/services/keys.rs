@@ -27,6 +27,10 @@ pub use watch::{KeyEvent, KeyWatch};
 /// How long a change is given to reach the members that do not confirm it: enough to get round a broken path.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// What health and the log say while a watch cannot catch up.
+pub(crate) const KEYS_AWAITED: &str = "a watch of member keys cannot catch up while this node is out of touch with its \
+     cluster: restore the network, remove the members that will not return with `cluster forget`, or set `[membership] go_on_alone`";
+
 /// The keys of all members, and the way to write this node's own. Cheap to clone; it does not keep the node alive.
 ///
 /// A member's keys last as long as its process takes part: they go when it fails, leaves or restarts. Readers see each
@@ -177,6 +181,11 @@ impl Keys {
 
     pub(crate) fn status(&self) -> KeyStatus {
         self.0.state().status.clone()
+    }
+
+    /// Whether a watch waits for this node to be in touch again.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.0.state().waiting > 0 && self.0.context.first_join.contact_epoch().is_none()
     }
 
     /// Passes on a neighbour's message, so that the membership loop spends no time on it.

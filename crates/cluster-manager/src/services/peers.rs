@@ -32,6 +32,9 @@ use crate::error::MessageError;
 /// How long the queued messages of a dropped node get, of the half second that it takes to end.
 const DROP_TIMEOUT: Duration = Duration::from_millis(300);
 
+/// One dial may fail by chance.
+const FAILURES_TO_REPORT: u32 = 2;
+
 /// For how long a member that has failed may still repeat a message: it may only be paused, and have other settings.
 const REPEATS_FOR: Duration = Duration::from_secs(3_600);
 
@@ -180,6 +183,20 @@ impl Peers {
     /// All current peers.
     pub(crate) fn all(&self) -> Vec<Peer> {
         self.shared.peers().values().map(|peer| Peer::clone(peer)).collect()
+    }
+
+    /// The members that are alive and needed, but whose dials keep failing, each with the last reason.
+    pub(crate) fn links_down(&self) -> Vec<(NodeId, String)> {
+        let members = self.shared.registry.snapshot();
+        let is_alive =
+            |peer: &Peer| members.member(peer.node().as_str()).is_some_and(|its| its.state() == State::Alive);
+        let is_dialling = |peer: &Peer| {
+            matches!(peer.state(), PeerState::Connecting | PeerState::BackingOff | PeerState::BreakerOpen)
+        };
+        let reports =
+            self.all().into_iter().filter(|peer| is_dialling(peer) && is_alive(peer)).map(|peer| peer.explain());
+        let failing = reports.filter(|report| report.failures >= FAILURES_TO_REPORT);
+        failing.filter_map(|report| Some((report.node, report.last_error?))).collect()
     }
 
     /// Sums over all peers, including those that are gone.

@@ -171,7 +171,7 @@ impl StateFile {
         if read.as_ref().is_ok_and(|bytes| self.belongs_to_database(storage, bytes)) {
             let why =
                 "it belongs to a SQLite database, and is left as it is: the state file holds only members and votes";
-            return Err(io::Error::other(why));
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
         }
         match read.map(|bytes| self.parse(&bytes)) {
             Ok(Err(_)) if self.overwrites_damaged => Ok(Ok(None)),

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use cluster_manager::{JoinError, KeyEvent, KeyWatch};
-use cluster_testkit::{StackConfig, StackWorld};
+use cluster_manager::{Channel, JoinError, KeyEvent, KeyWatch, request_fn};
+use cluster_testkit::net::PathFault;
+use cluster_testkit::{LinkModel, StackConfig, StackWorld};
 use cluster_types::State;
 use futures_util::FutureExt as _;
 use outside_tools::first_of;
@@ -126,4 +127,118 @@ fn a_watch_on_an_isolated_node_catches_up_only_when_the_keys_are_back() {
     let caught_up = async { while watch.next().await != Some(KeyEvent::CaughtUp) {} };
     world.block_on(async { tokio::time::timeout(20 * S, caught_up).await }).expect("it catches up");
     assert_eq!(world.cluster(2).keys().scan("").len(), 2);
+}
+
+fn problem(world: &mut StackWorld, node: usize, kind: &str) -> Option<String> {
+    let problems = crate::clocks::health(world, node).diagnose();
+    problems.into_iter().find(|problem| problem.kind.as_str() == kind).map(|problem| problem.text)
+}
+
+/// All machines but the first lose power.
+fn survivor_of(nodes: usize) -> StackWorld {
+    let mut world = joined(nodes);
+    world.partition(&[0], &Vec::from_iter(1..nodes));
+    (1..nodes).for_each(|node| world.crash(node));
+    world.run_for(60 * S);
+    assert!(crate::clocks::health(&mut world, 0).isolated);
+    world
+}
+
+#[test]
+fn a_loss_that_was_made_good_isolates_nobody_later_but_a_new_one_does() {
+    for (nodes, ends) in [(2, StackWorld::leave as fn(&mut _, _)), (2, StackWorld::crash), (3, StackWorld::leave)] {
+        let mut world = survivor_of(nodes);
+        world.start(nodes, &[0]);
+        world.run_for(30 * S);
+        ends(&mut world, nodes);
+        world.run_for(30 * S);
+        let mut watch = world.cluster(0).keys().watch("");
+        world.run_for(S);
+        assert_eq!(drain(&mut watch), ["caught up"], "{nodes} nodes");
+        assert!(!crate::clocks::health(&mut world, 0).isolated);
+
+        world.start(nodes + 1, &[0]);
+        world.run_for(30 * S);
+        world.partition(&[0], &[nodes + 1]);
+        world.run_for(60 * S);
+        assert!(crate::clocks::health(&mut world, 0).isolated);
+    }
+}
+
+#[test]
+fn the_last_of_a_minority_is_isolated() {
+    let mut world = joined(5);
+    world.partition(&[0, 1], &[2, 3, 4]);
+    world.run_for(60 * S);
+    world.leave(1);
+    world.run_for(10 * S);
+    assert!(crate::clocks::health(&mut world, 0).isolated);
+}
+
+#[test]
+fn health_says_why_a_watch_of_the_survivor_of_a_pair_waits_and_what_ends_that() {
+    let mut world = survivor_of(2);
+    assert_eq!(problem(&mut world, 0, "keys_awaited"), None);
+    let mut watch = world.cluster(0).keys().watch("");
+    world.run_for(S);
+    assert_eq!(drain(&mut watch), [""; 0]);
+    assert!(problem(&mut world, 0, "keys_awaited").unwrap().contains("`cluster forget`"));
+
+    let (survivor, lost) = (world.cluster(0).clone(), world.name(1).clone());
+    world.block_on(survivor.forget(&lost)).unwrap();
+    world.run_for(S);
+    assert_eq!((drain(&mut watch), problem(&mut world, 0, "keys_awaited")), (vec!["caught up".into()], None));
+}
+
+/// The predecessor has written a key and waits for it to spread, or has left and waits for a stalled member.
+#[test]
+fn a_successor_is_let_in_while_its_predecessor_shuts_down() {
+    for (nodes, has_written, after, seeds) in [
+        (3, true, S / 5, &[0][..]),
+        (3, false, S / 5, &[1, 0]),
+        (3, true, S / 100, &[1, 0]),
+        (3, false, 2 * S, &[1, 0]),
+    ] {
+        let mut world = joined(nodes);
+        let former = world.cluster(1).clone();
+        world.pause(2);
+        if has_written {
+            set(&mut world, 1, "last");
+        }
+        world.spawn_on(1, async move { drop(former.shutdown(20 * S).await) });
+        world.run_for(after);
+        world.start_replacement(nodes, 1, seeds);
+        world.run_for(4 * S);
+        world.resume(2);
+        world.run_for(10 * S);
+        let successor = world.cluster(nodes).clone();
+        world.block_on(async { tokio::time::timeout(S, successor.ready()).await }).expect("it has joined").unwrap();
+        let known = world.cluster(0).member(successor.node().as_str()).unwrap();
+        assert_eq!((known.state, known.addr), (State::Alive, successor.local_addr()));
+    }
+}
+
+/// Probes are short, and a handshake takes packets of 1,200 B.
+#[test]
+fn health_names_a_path_that_carries_probes_and_no_data() {
+    for has_link in [false, true] {
+        let mut world = joined(3);
+        let [a, b] = [0, 1].map(|node| world.cluster(node).clone());
+        b.router().on_request(Channel(100), request_fn(|_, body| async { Ok(body) })).unwrap();
+        let ask = |world: &mut StackWorld| world.block_on(a.request(b.node(), Channel(100), vec![0; 5_000], S)).is_ok();
+        assert!(!has_link || ask(&mut world));
+        world.fault(1, &[0, 1], &[0, 1], &PathFault::Like(LinkModel { mtu: 1_000, ..LinkModel::lan() }));
+        for _ in 0..25 {
+            assert!(!ask(&mut world));
+            world.run_for(S / 10);
+        }
+        assert_eq!(world.state(0, 1), Some(State::Alive));
+        let said = problem(&mut world, 0, "data_link_down");
+        let said = said.unwrap_or_else(|| panic!("{}", world.block_on(a.explain(b.node())).unwrap()));
+        assert!(said.starts_with(b.node().as_str()) && said.contains("`[links] tcp"), "{said}");
+
+        world.heal();
+        world.run_for(60 * S);
+        assert!(ask(&mut world) && problem(&mut world, 0, "data_link_down").is_none());
+    }
 }

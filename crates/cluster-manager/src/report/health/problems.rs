@@ -6,6 +6,7 @@ use cluster_gossip::keys::Lack;
 use cluster_pool::Way;
 
 use super::Health;
+use crate::keys::KEYS_AWAITED;
 use crate::problem::{Problem, ProblemKind as Kind};
 
 /// How soon an expiry is reported: a week ahead, to leave more time than a weekend. Certificates that last a day or an
@@ -198,7 +199,7 @@ impl Health {
     fn paths(&self) -> Vec<Problem> {
         let unreached = self.unreached_by.iter().map(|(node, addr)| {
             Kind::NOT_DIALABLE.with(format!(
-                "{node} does not reach this node at {addr}, its advertised address: advertise one that others can dial"
+                "{node} does not reach this node at {addr}, its advertised address: advertise one that others can dial (`--advertise`)"
             ))
         });
         let not_reached = self.not_reached.iter().map(|(node, addr)| {
@@ -211,7 +212,14 @@ impl Health {
                  mapping, or one dead path of several; check the connection tracking and the routes between them"
             )),
         });
-        unreached.chain(not_reached).chain(detours).collect()
+        let is_unexplained = |node| !self.isolated && self.not_reached.iter().all(|(other, _)| other != node);
+        let down = self.data_links_down.iter().filter(|(node, _)| is_unexplained(node)).take(LINKS_SHOWN).map(|(node, why)| {
+            Kind::DATA_LINK_DOWN.with(format!(
+                "{node} is alive, but messages and requests to it fail: {why}; let new connections and UDP packets of 1,200 B \
+                 through to the address that it advertises, or set `[links] tcp = \"always\"`"
+            ))
+        });
+        unreached.chain(not_reached).chain(down).chain(detours).collect()
     }
 
     /// The members whose keys this node lacks.
@@ -224,6 +232,7 @@ impl Health {
         };
         let held = self.keys.size;
         present([
+            self.are_keys_awaited.then(|| Kind::KEYS_AWAITED.with(KEYS_AWAITED)),
             of(Lack::NoRoom).map(|what| {
                 Kind::KEYS_NO_ROOM.with(format!(
                     "{what}: they do not fit beside the {held} bytes that it holds; remove keys, or raise its limit"

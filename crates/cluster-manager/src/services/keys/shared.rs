@@ -74,6 +74,8 @@ pub(super) struct State {
     /// How many watches were begun, and how many of the first ones have caught up.
     pub(super) watches: u64,
     pub(super) caught_up: u64,
+    /// How many watches exist that have not seen themselves caught up.
+    pub(super) waiting: usize,
     pub(super) is_stopped: bool,
 }
 
@@ -88,6 +90,7 @@ impl Shared {
             status: KeyStatus::default(),
             watches: 0,
             caught_up: 0,
+            waiting: 0,
             is_stopped: false,
         };
         let replica = Mutex::new(Replica::new(context.own.clone(), Arc::clone(&context.seal), context.space.hash));

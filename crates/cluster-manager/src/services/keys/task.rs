@@ -11,6 +11,7 @@ use cluster_types::{Delivery, Event, EventKind, Instant, Life, NodeId, Subscript
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
+use super::KEYS_AWAITED;
 use super::shared::{KeyStatus, Shared};
 use super::space::KeySpace;
 
@@ -24,7 +25,13 @@ const ANSWER_LEN_MAX: usize = 1_024;
 pub(super) fn wake(shared: &Arc<Shared>) {
     if !shared.is_running.swap(true, Ordering::AcqRel) {
         let events = shared.context.registry.subscribe();
-        let task = Task { shared: Arc::clone(shared), events, sending: FuturesUnordered::new(), has_heard: false };
+        let task = Task {
+            shared: Arc::clone(shared),
+            events,
+            sending: FuturesUnordered::new(),
+            has_heard: false,
+            has_warned: false,
+        };
         shared.context.spawner.spawn(Box::pin(task.run()));
     }
     shared.wake.notify_one();
@@ -47,6 +54,8 @@ struct Task {
     sending: FuturesUnordered<BoxFuture<'static, Sent>>,
     /// Whether this node has ever caught up with a neighbour.
     has_heard: bool,
+    /// Whether the log says that watches wait for the end of this isolation.
+    has_warned: bool,
 }
 
 /// If the task's runtime ends before the node, the next use starts it again on the node's own.
@@ -86,10 +95,14 @@ impl Task {
         let is_joining = shared.context.first_join.is_pending();
         // Locks and shards rest on their voters, not on a complete list.
         let is_isolated = shared.context.space.is_application() && shared.context.first_join.contact_epoch().is_none();
-        let (watches, size_max) = {
+        let (watches, waiting, size_max) = {
             let state = shared.state();
-            (state.watches, state.size_max)
+            (state.watches, state.waiting, state.size_max)
         };
+        if is_isolated && waiting > 0 && !std::mem::replace(&mut self.has_warned, true) {
+            tracing::warn!(target: "cluster_manager::keys::task", "{KEYS_AWAITED}");
+        }
+        self.has_warned &= is_isolated;
         replica.set_size_max(now, size_max);
         self.follow(&mut replica, &pool, now, input);
         shared

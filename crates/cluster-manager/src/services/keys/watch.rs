@@ -19,7 +19,7 @@ pub enum KeyEvent {
     ///
     /// It does not come while a node with seeds, a discovery or [expected](crate::ClusterConfig::expect) members has yet
     /// to join, nor while it is [out of touch](crate::Cluster::contact_epoch). A node that was told of no others is the
-    /// first of its cluster, and has caught up at once.
+    /// first of its cluster, and has caught up at once. While a watch waits, the node's health says why.
     CaughtUp,
 }
 
@@ -46,6 +46,7 @@ impl KeyWatch {
     pub(super) fn new(shared: Arc<Shared>, prefix: &str) -> Self {
         let mut state = shared.state();
         state.watches += 1;
+        state.waiting += 1;
         let progress = Progress::Waiting(state.watches);
         let mut cursor = Cursor::new(prefix);
         // What a departed member has announced to the fabric is of no use.
@@ -97,11 +98,20 @@ impl KeyWatch {
 
     /// `None` if the node has stopped.
     fn look(&mut self) -> Option<()> {
-        let state = Some(self.shared.state()).filter(|state| !state.is_stopped)?;
+        let mut state = Some(self.shared.state()).filter(|state| !state.is_stopped)?;
         self.cursor.look(&state.table);
         if matches!(self.progress, Progress::Waiting(number) if number <= state.caught_up) {
             self.progress = Progress::Looked;
+            state.waiting -= 1;
         }
         Some(())
+    }
+}
+
+impl Drop for KeyWatch {
+    fn drop(&mut self) {
+        if matches!(self.progress, Progress::Waiting(_)) {
+            self.shared.state().waiting -= 1;
+        }
     }
 }

@@ -1,8 +1,14 @@
 //! Calls that are under way when a node is killed, shut down or dropped.
 
 use bytes::Bytes;
-use cluster_manager::{Cluster, Context, Fate, Message, Router, State, message_fn, request_fn, stream_fn};
+use cluster_manager::{
+    Cluster, Context, Fate, LinkStream, Message, Phase, Router, ShutdownReport, State, message_fn, request_fn,
+    stream_fn,
+};
+use cluster_testkit::net::Bandwidth;
+use cluster_testkit::{LinkModel, StackWorld};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
 
 use super::rig::{Count, ECHO, Load, MS, OTHER, S, WORK, within, world};
 
@@ -153,4 +159,84 @@ fn a_shutdown_waits_for_the_reader_of_a_stream_with_unread_bytes() {
         shutdown.await;
     });
     assert_eq!(text, "last");
+}
+
+/// One node writes, finishes, drops its stream and shuts down, on a path of 10 Mbit/s. Returns the report, and how much
+/// the other node has read if it found the end.
+fn finish_and_shut_down(
+    (is_bulk, len): (bool, usize),
+    is_download: bool,
+    act: impl FnOnce(&mut StackWorld, &Cluster) -> ShutdownReport,
+) -> (ShutdownReport, Option<usize>) {
+    let (mut world, [a, b, _]) = world();
+    let bandwidth = Bandwidth { bytes_per_s: 1_250_000, queue_bytes: 50_000 };
+    world.set_link(LinkModel { bandwidth: Some(bandwidth), ..LinkModel::lan() });
+    let (read, mut lengths) = mpsc::channel(1);
+    let finished = Count::default();
+    let counted = finished.clone();
+    let take_part = move |mut stream: LinkStream, writes: bool| {
+        let (read, counted) = (read.clone(), counted.clone());
+        async move {
+            if writes {
+                stream.write_all(&vec![7; len]).await.unwrap();
+                stream.send.finish();
+                return counted.add();
+            }
+            read.send(stream.read_to_end(&mut Vec::new()).await.ok()).await.unwrap();
+        }
+    };
+    let of_handler = take_part.clone();
+    b.router().on_stream(WORK, stream_fn(move |_, stream| of_handler(stream, is_download))).unwrap();
+    let open =
+        async { if is_bulk { a.open_bulk(b.node(), WORK, S).await } else { a.open_stream(b.node(), WORK, S).await } };
+    let stream = world.block_on(open).unwrap();
+    world.spawn_on(0, take_part(stream, !is_download));
+    world.run_until(S, |_| finished.get() == 1).expect("it fits into the window");
+    let report = act(&mut world, if is_download { &b } else { &a });
+    (report, within(&mut world, 20 * S, lengths.recv()).unwrap())
+}
+
+#[test]
+fn a_finished_stream_gets_the_time_of_the_shutdown() {
+    for (stream, is_download) in
+        [(true, 5_000_000), (false, 900_000)].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let (report, read) =
+            finish_and_shut_down(stream, is_download, |world, writer| within(world, 6 * S, writer.shutdown(30 * S)));
+        assert!(report.is_clean() && read == Some(stream.1), "{read:?} of {stream:?}: {report}");
+    }
+}
+
+#[test]
+fn a_shutdown_that_cuts_a_finished_stream_is_not_clean() {
+    let cut_short =
+        |report: ShutdownReport| Vec::from_iter(report.phases.iter().filter(|it| !it.ok).map(|it| it.phase));
+    let (report, read) =
+        finish_and_shut_down((true, 5_000_000), false, |world, writer| within(world, 2 * S, writer.shutdown(S)));
+    assert_eq!((cut_short(report), read), (vec![Phase::Connections], None));
+
+    // The path dies once the members have acknowledged the leave.
+    let (report, read) = finish_and_shut_down((true, 5_000_000), false, |world, writer| {
+        let mut shutdown = Box::pin(writer.shutdown(30 * S));
+        world.block_on(async { tokio::time::timeout(S, &mut shutdown).await }).unwrap_err();
+        world.partition(&[0], &[1]);
+        within(world, 11 * S, shutdown)
+    });
+    assert_eq!((cut_short(report), read), (vec![Phase::Connections], None));
+}
+
+#[test]
+fn a_stream_that_is_reset_after_its_finish_holds_up_no_shutdown() {
+    let (mut world, [a, b, _]) = world();
+    let read = stream_fn(|_, mut stream| async move { drop(stream.read_to_end(&mut Vec::new()).await) });
+    b.router().on_stream(WORK, read).unwrap();
+    let report = within(&mut world, S, async {
+        let mut stream = a.open_stream(b.node(), WORK, S).await.unwrap();
+        stream.write_all(&vec![7; 900_000]).await.unwrap();
+        stream.shutdown().await.unwrap();
+        stream.send.reset(cluster_manager::pool::CloseCode::CANCELLED);
+        drop(stream);
+        a.shutdown(30 * S).await
+    });
+    assert!(report.is_clean(), "{report}");
 }

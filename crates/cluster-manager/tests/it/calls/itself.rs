@@ -1,7 +1,12 @@
 //! A call to the node itself behaves like one to another member.
 
+use std::sync::{Arc, Mutex};
+
 use cluster_manager::pool::peer::NotSent;
-use cluster_manager::{Context, Headers, Message, OrderKey, Outcome, Request, message_fn, request_fn, stream_fn};
+use cluster_manager::{
+    Cluster, Context, Headers, Message, OrderKey, Outcome, Priority, Received, Request, message_fn, request_fn,
+    stream_fn,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -66,4 +71,86 @@ fn a_deadline_in_a_week_reaches_the_handler() {
             assert_eq!(a.request(to.node(), WORK, "", week).await.unwrap().body[..], [7]);
         });
     }
+}
+
+/// Adds each message's first byte to a balance, with a wait between the read and the write.
+fn keep_balance(node: &Cluster) -> Arc<Mutex<u8>> {
+    let balance = Arc::new(Mutex::new(0));
+    let shared = Arc::clone(&balance);
+    let add = message_fn(move |_, message: Received| {
+        let balance = Arc::clone(&shared);
+        async move {
+            let before = *balance.lock().unwrap();
+            sleep(MS).await;
+            *balance.lock().unwrap() = before + message.body[0];
+            Ok(())
+        }
+    });
+    node.router().on_message(WORK, add).unwrap();
+    balance
+}
+
+fn deposit(amount: u8, priority: Priority) -> Message {
+    Message::new(WORK, vec![amount]).with_priority(priority)
+}
+
+#[test]
+fn handlers_of_messages_to_the_node_itself_do_not_overlap_whatever_their_priorities() {
+    let (mut world, [a, ..]) = world();
+    let balance = keep_balance(&a);
+    within(&mut world, S, async {
+        let mut tickets = Vec::new();
+        for (amount, priority) in [(10, Priority::Normal), (5, Priority::High), (1, Priority::Low)].repeat(3) {
+            tickets.push(a.send(a.node(), deposit(amount, priority)).await.unwrap());
+        }
+        futures_util::future::join_all(tickets).await;
+    });
+    assert_eq!(*balance.lock().unwrap(), 48);
+}
+
+#[test]
+fn a_handler_lets_a_message_of_another_priority_run_only_by_awaiting_it() {
+    for awaits in [true, false] {
+        let (mut world, [a, ..]) = world();
+        let balance = keep_balance(&a);
+        let seen = Arc::clone(&balance);
+        let send = message_fn(move |context: Context, _| {
+            let seen = Arc::clone(&seen);
+            async move {
+                let node = Cluster::of(&context).unwrap();
+                drop(node.send(node.node(), deposit(1, Priority::High)).await?);
+                let ticket = node.send(node.node(), deposit(2, Priority::High)).await?;
+                drop(node.send(node.node(), deposit(4, Priority::High)).await?);
+                let mut following = tokio::task::JoinSet::new();
+                if awaits {
+                    ticket.await;
+                } else {
+                    following.spawn(ticket);
+                }
+                sleep(10 * MS).await;
+                assert_eq!(*seen.lock().unwrap(), if awaits { 3 } else { 0 });
+                Ok(())
+            }
+        });
+        a.router().on_message(OTHER, send).unwrap();
+        let outcome = within(&mut world, S, async { a.send(a.node(), Message::new(OTHER, "")).await.unwrap().await });
+        assert_eq!(outcome, Outcome::Delivered { life: a.life() });
+        world.run_until(S, |_| *balance.lock().unwrap() == 7).expect("the rest follows");
+    }
+}
+
+#[test]
+fn messages_that_one_handler_awaits_together_do_not_overlap() {
+    let (mut world, [a, ..]) = world();
+    let balance = keep_balance(&a);
+    let send = message_fn(|context: Context, _| async move {
+        let node = Cluster::of(&context).unwrap();
+        let high = node.send(node.node(), deposit(1, Priority::High)).await?;
+        let low = node.send(node.node(), deposit(2, Priority::Low)).await?;
+        tokio::join!(high, low);
+        Ok(())
+    });
+    a.router().on_message(OTHER, send).unwrap();
+    within(&mut world, S, async { a.send(a.node(), Message::new(OTHER, "")).await.unwrap().await });
+    assert_eq!(*balance.lock().unwrap(), 3);
 }

@@ -13,13 +13,19 @@ use super::rig::{Count, ECHO, Load, MS, OTHER, S, WORK, forward_in_a_ring, ring,
 
 #[test]
 fn beyond_the_budget_forwarded_requests_are_refused_promptly() {
-    // A task cannot be told from an outside caller, so it waits until nothing has moved for 10 s.
-    for (from_a_task, prompt) in [(false, 500 * MS), (true, 10_500 * MS)] {
+    // A task cannot be told from an outside caller, so it waits until nothing has moved for a fifth of its timeout, or 10 s.
+    for (from_a_task, timeout, prompt) in [
+        (false, 60 * S, 500 * MS),
+        (true, 60 * S, 10_500 * MS),
+        (true, 20 * S, 4_500 * MS),
+        (true, 5 * S, 1_500 * MS),
+        (true, S, 900 * MS),
+    ] {
         let (mut world, nodes) = world_with(|config| config.peers.request_bytes_max = 50_000);
         forward_in_a_ring(&nodes, from_a_task);
         let mut load = Load::default();
         for (node, next) in ring(&nodes) {
-            world.block_on(async { load.add(node, &next, &vec![8].into(), 200, Duration::ZERO, 60 * S) });
+            world.block_on(async { load.add(node, &next, &vec![8].into(), 200, Duration::ZERO, timeout) });
         }
         let failures = load.failures(&mut world);
         assert!(!failures.is_empty());
@@ -131,4 +137,19 @@ fn the_reason_for_a_refused_message_reaches_its_sender() {
         assert_eq!(unserved.reason.unwrap(), "it has no handler for channel 102");
         assert_eq!(taken.to_string(), "delivered");
     }
+}
+
+#[test]
+fn a_caller_in_a_hurry_costs_patient_uploads_nothing() {
+    let (mut world, [a, b, c]) = world_with(|config| config.peers.request_bytes_max = 320_000);
+    a.router().on_request(WORK, Count::default().answering_after(30 * S)).unwrap();
+    b.router().on_request(WORK, Count::default().answering_after(1_500 * MS)).unwrap();
+    let mut load = Load::default();
+    world.block_on(async {
+        load.add(&c, a.node(), &Bytes::new(), 1, Duration::ZERO, 60 * S);
+        load.add(&a, b.node(), &vec![0; 10_000].into(), 100, Duration::ZERO, 60 * S);
+    });
+    world.run_for(100 * MS);
+    assert!(world.block_on(a.request(b.node(), WORK, "", 3 * S)).unwrap_err().is_overloaded());
+    assert_eq!(load.failures(&mut world).len(), 0);
 }
