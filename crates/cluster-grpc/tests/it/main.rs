@@ -4,6 +4,7 @@ mod calls;
 mod conformance;
 mod ends;
 mod many;
+mod shutdowns;
 mod simulated;
 mod waits;
 
