@@ -1,6 +1,7 @@
 //! The way of a request to its shard's owner.
 
 mod search;
+mod suspects;
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -18,6 +19,7 @@ use crate::group::{Group, lock};
 use crate::planted::Bug;
 use crate::wire::{self, Answer, Edge, Routed};
 use search::{Outage, Search, next_pause};
+use suspects::{Suspects, suspect_of};
 
 /// An eighth of what may be in flight to one member, so that a shard that hangs leaves room for the others.
 const IN_FLIGHT_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -36,6 +38,7 @@ pub(crate) struct Caller {
 struct Queue {
     in_flight: Arc<Limiter>,
     outage: Mutex<Option<Outage>>,
+    suspects: Mutex<Suspects>,
 }
 
 impl Caller {
@@ -49,13 +52,18 @@ impl Caller {
     }
 
     fn queue(&self, shard: u32) -> &Queue {
-        self.queues[shard as usize]
-            .get_or_init(|| Queue { in_flight: Limiter::new(IN_FLIGHT_BYTES_MAX), outage: Mutex::default() })
+        self.queues[shard as usize].get_or_init(|| Queue {
+            in_flight: Limiter::new(IN_FLIGHT_BYTES_MAX),
+            outage: Mutex::default(),
+            suspects: Mutex::default(),
+        })
     }
 
+    /// `key` is the hash of the request's key.
     pub(crate) async fn ask<R: TypedRequest + Sync>(
         &self,
         shard: u32,
+        key: Option<u64>,
         request: R,
         timeout: Duration,
     ) -> Result<R::Reply, ShardError> {
@@ -77,7 +85,7 @@ impl Caller {
                 }
                 now = Instant::now();
             }
-            let missed = match self.attempt(&mut routed, now, deadline).await? {
+            let missed = match self.attempt(&mut routed, key, now, deadline).await? {
                 Ok(reply) => return Ok(reply),
                 Err(missed) => missed,
             };
@@ -109,6 +117,7 @@ impl Caller {
     async fn attempt<R: TypedRequest + Sync>(
         &self,
         routed: &mut Routed<R>,
+        key: Option<u64>,
         now: Instant,
         deadline: Instant,
     ) -> Result<Result<R::Reply, String>, MessageError> {
@@ -118,7 +127,7 @@ impl Caller {
         let Some(route) = group.table().route(shard) else { return Ok(Err("no owner is known".into())) };
         routed.is_rescue = route.is_rescue;
         let mut request = Request::of(routed, deadline - now)?;
-        let in_flight = &self.queue(shard).in_flight;
+        let Queue { in_flight, suspects, .. } = self.queue(shard);
         let weight = request.body.len() + REQUEST_OVERHEAD;
         let handler = HANDLER.try_with(Handler::clone);
         let _edge;
@@ -136,16 +145,35 @@ impl Caller {
             _permit = self.admit(shard, &route.to, weight, deadline - (deadline - now) / 4).await?;
             request = Request::of(routed, deadline - Instant::now())?;
         }
+        let suspect = lock(suspects).find(|| suspect_of(key, &routed.request, &request.body));
+        if let Some(suspect) = suspect {
+            suspect.mark(&mut request.headers);
+        }
         let error = match cluster.call(&route.to, request).await {
             Err(error) => error,
             Ok(reply) => {
                 return match reply.read::<Routed<R>>() {
-                    Ok(Answer::Done(reply)) => Ok(Ok(reply)),
+                    Ok(Answer::Done(reply)) => {
+                        if let Some(suspect) = suspect {
+                            lock(suspects).remove(suspect);
+                        }
+                        Ok(Ok(reply))
+                    }
                     Ok(Answer::Elsewhere(owner)) => Ok(Err(search::redirect(group, shard, &route.to, owner))),
                     Err(source) => Err(MessageError::Unreadable { node: NodeId::clone(&route.to), source }),
                 };
             }
         };
+        let is_rejected = matches!(error, MessageError::Peer(PeerError::Refused { code: CloseCode::REFUSED, .. }));
+        if let Some(suspect) = suspect.filter(|_| is_rejected) {
+            lock(suspects).remove(suspect);
+        }
+        let may_have_broken_shard =
+            matches!(error, MessageError::Peer(PeerError::HandlerFailed { .. } | PeerError::Timeout { .. }));
+        if may_have_broken_shard {
+            let body = if key.is_none() { Request::of(routed, Duration::ZERO)?.body } else { Default::default() };
+            lock(suspects).add(suspect_of(key, &routed.request, &body));
+        }
         let is_absent = search::note_error(group, shard, &route.to, &error);
         if is_absent || (error.fate() == Fate::MaybeDelivered && group.has(Bug::RepeatsUnknown)) {
             return Ok(Err(error.to_string()));

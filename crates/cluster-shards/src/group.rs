@@ -5,12 +5,13 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use cluster_manager::shards::{Announced, ShardHost};
-use cluster_manager::{Cluster, NodeId, WeakCluster};
+use cluster_manager::{Cluster, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
 use futures_util::FutureExt as _;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::assignment::{VERSION, hash};
+use crate::crashes::CrashLoop;
 use crate::planted::Bug;
 use crate::table::Table;
 
@@ -31,6 +32,9 @@ pub(crate) struct Group {
     /// Numbers the requests of handlers, from a start that differs between nodes and groups.
     pub(crate) requests: AtomicU64,
     table: Mutex<Table>,
+    /// When the assignment last got a new server.
+    pub(crate) arrived_at: Mutex<Instant>,
+    crash_loop: ProblemSlot,
     /// Wakes the server.
     pub(crate) changed: Notify,
     pub(crate) bug: OnceLock<Bug>,
@@ -50,6 +54,8 @@ impl Group {
             weight: AtomicU32::new(0),
             requests: AtomicU64::new(hash(format!("{} {name}", cluster.node()).as_bytes())),
             table: Mutex::new(Table::new(name, count, cluster.node().clone())),
+            arrived_at: Mutex::new(Instant::now()),
+            crash_loop: cluster.problem_slot(ProblemKind::SHARDS_CRASH_LOOP),
             changed: Notify::new(),
             bug: OnceLock::new(),
         }
@@ -89,8 +95,9 @@ impl Group {
             let mut table = self.table();
             if table.is_outdated() && reassign_at.is_some_and(|at| at <= now) {
                 // Members that begin together first hear of each other, or each would claim every shard.
-                if !(std::mem::take(&mut is_first) && table.is_unserved()) {
-                    table.reassign();
+                let is_cold_start = std::mem::take(&mut is_first) && table.is_unserved();
+                if !is_cold_start && table.reassign() {
+                    *lock(&self.arrived_at) = now;
                 }
                 reassign_at = Some(now + REASSIGN_PAUSE * self.count);
             }
@@ -98,8 +105,20 @@ impl Group {
                 table.tick();
                 tick_at = now + self.pause_budget;
             }
+            self.show(table.crash_loop());
             self.changed.notify_one();
         }
+    }
+
+    fn show(&self, crash_loop: Option<CrashLoop<'_>>) {
+        let Some(CrashLoop { member, crashes, wait }) = crash_loop else { return self.crash_loop.clear() };
+        let text = format!(
+            "{member} or its predecessors have crashed {crashes} times, so it is offered no shards of the group {:?} until it has \
+             stayed up for about {:.0?}: see its log",
+            self.name,
+            wait * self.pause_budget
+        );
+        self.crash_loop.set(Severity::Warning, text);
     }
 }
 

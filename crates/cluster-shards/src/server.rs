@@ -5,6 +5,7 @@
 //! | work | waits for | without a permit |
 //! |---|---|---|
 //! | a request | its shard's turn, and room among the node's handlers (`admission`) | it is refused while its caller still waits |
+//! | a request that has broken its shard repeatedly | the end of its `quarantine` | it is refused at once |
 //! | a load | room among the node's loads (`loads`) | its timeout has not begun |
 //! | a move | its successor's `probation`, and the permit for its load | the owner goes on serving |
 //!
@@ -15,8 +16,10 @@ mod custody;
 mod handover;
 mod instance;
 mod keeper;
+mod lifecycle;
 mod loads;
 mod probation;
+mod quarantine;
 mod slots;
 mod supervisor;
 
@@ -25,12 +28,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cluster_manager::{ChannelTaken, Cluster, Context, HandlerError, LinkStream, TypedRequest, stream_fn};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::DropGuard;
 
 use crate::group::Group;
 use crate::service::Service;
-use crate::wire::{self, Answer, Purpose, Routed};
+use crate::wire::{self, Answer, Purpose, Routed, Suspect};
 use instance::Reply;
 use slots::Slots;
 use supervisor::Supervisor;
@@ -79,15 +82,30 @@ async fn answer<S: Service>(
     require_member(&from)?;
     accept(&slots.group, &routed)?;
     let id = wire::read_header(from.headers());
+    let suspect = Suspect::of(from.headers());
     let mut request = Some(routed.request);
     let mut closed = None;
     while let Some(instance) = slots.instance(routed.shard, closed.as_ref(), &from, id.is_some()).await {
+        // Only now, because a copy of it may have broken the last instance.
+        suspect.map_or(Ok(()), |suspect| admit_suspect(&slots, routed.shard, suspect))?;
         if let Some(reply) = instance.handle(&slots.admission, &from, id, &mut request).await? {
+            if let Some(suspect) = suspect {
+                slots.quarantine().handle_success((routed.shard, suspect));
+            }
             return Ok(Answer::Done(reply));
         }
         closed = Some(instance);
     }
     Ok(elsewhere(&slots.group, routed.shard))
+}
+
+fn admit_suspect<S: Service>(slots: &Slots<S>, shard: u32, suspect: Suspect) -> Result<(), HandlerError> {
+    let Some(pause) = slots.quarantine().pause(Instant::now(), (shard, suspect)) else { return Ok(()) };
+    slots.group.host.update_stats(|stats| stats.requests_refused += 1);
+    Err(HandlerError::Overloaded(format!(
+        "requests like this one keep failing, and each makes shard {shard} load anew, so they are refused for another \
+         {pause:.1?}: mend what makes the handler fail, or let it reject them"
+    )))
 }
 
 /// A service cannot see who asks, and a client's certificate may be meant only for watching the cluster.
@@ -132,7 +150,7 @@ async fn serve_stream<S: Service>(slots: &Slots<S>, from: &Context, stream: Link
             wire::answer_probe(stream, if is_served { Answer::Done(()) } else { elsewhere(group, routed.shard) }).await
         }
         Purpose::Trace { shard, id } => {
-            let instance = slots.get(shard).and_then(|slot| slot.state().instance.clone());
+            let instance = slots.get(shard).and_then(|slot| slot.state().instance().cloned());
             wire::answer_probe(stream, instance.map(|instance| instance.waits().ahead_of(id)).unwrap_or_default()).await
         }
     }

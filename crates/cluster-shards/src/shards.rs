@@ -10,7 +10,7 @@ use cluster_manager::shards::SHARDS_MAX;
 use cluster_manager::{Cluster, MessageError, NodeId, TypedRequest};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::assignment::shard_of;
+use crate::assignment::{hash, shard_of};
 use crate::caller::Caller;
 use crate::error::ShardError;
 use crate::group::Group;
@@ -87,7 +87,8 @@ impl<R: TypedRequest + Sync> Shards<R> {
 
     /// Asks the owner of a key's shard. While the shard moves or has no owner, this waits. The request is repeated only
     /// if it was certainly not handled. The key itself is not sent, and concurrent requests have no order.
-    /// An owner that could not answer in time refuses it as [overloaded](ShardError::is_overloaded).
+    /// An owner that could not answer in time refuses it as [overloaded](ShardError::is_overloaded). For a while, it does the
+    /// same if requests of this key and variant have just made its handler fail twice in a row.
     ///
     /// # Errors
     /// See [`ShardError::fate`] before you repeat a request.
@@ -95,7 +96,8 @@ impl<R: TypedRequest + Sync> Shards<R> {
     /// # Cancel safety
     /// If the future is dropped, the request may or may not be handled.
     pub async fn ask(&self, key: impl AsRef<[u8]>, request: R, timeout: Duration) -> Result<R::Reply, ShardError> {
-        self.caller.ask(self.shard_of(key), request, timeout).await
+        let (shard, key) = (self.shard_of(&key), hash(key.as_ref()));
+        self.caller.ask(shard, Some(key), request, timeout).await
     }
 
     /// Like [`ask`](Self::ask), for the shard with this [number](crate::Shard::index).
@@ -109,7 +111,7 @@ impl<R: TypedRequest + Sync> Shards<R> {
         if shard >= self.group.count {
             return Err(ShardError::NoSuchShard { shard, count: self.group.count });
         }
-        self.caller.ask(shard, request, timeout).await
+        self.caller.ask(shard, None, request, timeout).await
     }
 
     /// Plants a bug.

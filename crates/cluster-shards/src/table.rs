@@ -9,7 +9,7 @@ use cluster_manager::shards::Announcement;
 use cluster_manager::types::Seed;
 
 use crate::assignment::{VERSION, assign};
-use crate::crashes::Crashes;
+use crate::crashes::{CrashLoop, Crashes};
 
 /// The ticks for which a shard has no owner before a second member asks for it, and for which that one keeps asking.
 const PATIENCE: u8 = 3;
@@ -38,6 +38,9 @@ pub(crate) struct Table {
 #[derive(Debug, Clone, Default)]
 struct Entry {
     assigned: Option<Member>,
+    /// If that member keeps crashing, the one that would have the shard without it. It stays in the queue for the lease,
+    /// ahead of each new start.
+    deputy: Option<Member>,
     /// The member that last said that it serves the shard, or that a former owner named.
     owner: Option<Member>,
     /// Whether the last request there was not answered.
@@ -115,23 +118,36 @@ impl Table {
         self.members.values().all(|said| said.owned.is_empty())
     }
 
-    /// Takes the announcements so far into the assignment.
-    pub(crate) fn reassign(&mut self) {
-        let servers = Vec::from_iter(self.members.iter().filter(|(_, said)| self.agrees(said) && said.weight > 0));
-        let weights = Vec::from_iter(servers.iter().map(|(member, said)| (member.as_str(), said.weight)));
-        let mut assigned = assign(&self.group, self.shards.len() as u32, &weights).into_iter();
-        self.servers = servers.into_iter().map(|(member, _)| Arc::clone(member)).collect();
+    /// Takes the announcements so far into the assignment. Returns whether it has a new server.
+    pub(crate) fn reassign(&mut self) -> bool {
+        let serving = self.members.iter().filter(|(_, said)| self.agrees(said) && said.weight > 0);
+        let servers = Vec::from_iter(serving.map(|(member, _)| Arc::clone(member)));
+        let steady = Vec::from_iter(servers.iter().filter(|member| !self.is_crashing(member)).cloned());
+        let mut assigned = self.assign_to(&servers).into_iter();
+        let has_deputies = steady.len() < servers.len() && self.crash_loop().is_some();
+        let mut deputies = self.assign_to(if has_deputies { &steady } else { &[] }).into_iter();
         for entry in &mut self.shards {
-            entry.assigned = assigned.next().map(|index| Arc::clone(&self.servers[index]));
+            entry.assigned = assigned.next();
+            entry.deputy = deputies.next().filter(|_| entry.assigned.as_ref().is_some_and(|it| !steady.contains(it)));
             entry.owner.take_if(|_| entry.announcers == 0);
         }
+        let has_newcomer = servers.iter().any(|member| self.servers.binary_search(member).is_err());
+        self.servers = servers;
         self.is_outdated = false;
         self.revision += 1;
+        has_newcomer
+    }
+
+    /// One of these members for each shard, or nothing if there are none.
+    fn assign_to(&self, servers: &[Member]) -> Vec<Member> {
+        let weights = Vec::from_iter(servers.iter().map(|member| (member.as_str(), self.members[member].weight)));
+        let indices = assign(&self.group, self.shards.len() as u32, &weights);
+        indices.into_iter().map(|index| Arc::clone(&servers[index])).collect()
     }
 
     /// A pause budget has passed.
     pub(crate) fn tick(&mut self) {
-        self.crashes.tick();
+        self.is_outdated |= self.crashes.tick();
         self.revision += u64::from(!self.standing_in.is_empty());
         self.standing_in.retain(|shard, ticks| {
             // The assigned member may fail again when it gets the shard back.
@@ -188,6 +204,13 @@ impl Table {
         self.crashes.is_backing_off(member)
     }
 
+    /// The worst one. If most servers seem to be in one, it is more likely this node that was cut off again and again.
+    pub(crate) fn crash_loop(&self) -> Option<CrashLoop<'_>> {
+        let worst = self.crashes.loops().max_by_key(|it| it.crashes)?;
+        let steady = self.members.keys().filter(|member| self.takes_shards(member) && !self.is_crashing(member));
+        (self.crashes.loops().count() <= steady.count()).then_some(worst)
+    }
+
     /// Whether another member serves shards and would take more.
     pub(crate) fn is_served_by_others(&self) -> bool {
         self.members.iter().any(|(member, said)| **member != self.own && said.weight > 0 && !said.owned.is_empty())
@@ -213,7 +236,8 @@ impl Table {
     /// The shards that this node should ask for.
     pub(crate) fn wanted(&self) -> BTreeSet<u32> {
         let Some(own) = self.servers.iter().find(|member| ***member == self.own) else { return BTreeSet::new() };
-        let assigned = (0..self.shards.len() as u32).filter(|shard| self.assigned(*shard) == Some(own));
+        let is_own = |entry: &Entry| entry.assigned.as_ref() == Some(own) || entry.deputy.as_ref() == Some(own);
+        let assigned = (0..).zip(&self.shards).filter(|(_, entry)| is_own(entry)).map(|(shard, _)| shard);
         assigned.chain(self.standing_in.keys().copied()).collect()
     }
 
@@ -222,7 +246,8 @@ impl Table {
     }
 
     pub(crate) fn expected(&self, shard: u32) -> Option<&Member> {
-        self.owner(shard).or_else(|| self.assigned(shard))
+        let Entry { owner, deputy, assigned, .. } = &self.shards[shard as usize];
+        owner.as_ref().or(deputy.as_ref()).or(assigned.as_ref())
     }
 
     pub(crate) fn route(&mut self, shard: u32) -> Option<Route> {

@@ -43,6 +43,9 @@ impl<R: TypedRequest> TypedRequest for Routed<R> {
 /// What version 0.4 does not know travels in this header, which it ignores.
 const HEADER: &str = "cluster-shards";
 
+/// Marks a request if one like it has failed.
+const SUSPECT_HEADER: &str = "cluster-shards-suspect";
+
 /// Enough for thousands of edges.
 const PROBE_REPLY_LEN_MAX: u64 = 1024 * 1024;
 
@@ -63,6 +66,20 @@ pub(crate) fn read_header<T: DeserializeOwned>(headers: &Headers) -> Option<T> {
 pub(crate) struct RequestId {
     pub(crate) unix_ms: u64,
     pub(crate) unique: u64,
+}
+
+/// Stands for requests that are alike.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Suspect(pub(crate) u64);
+
+impl Suspect {
+    pub(crate) fn mark(self, headers: &mut Headers) {
+        headers.insert(SUSPECT_HEADER, self.0.to_le_bytes()).expect("it is short");
+    }
+
+    pub(crate) fn of(headers: &Headers) -> Option<Self> {
+        Some(Self(u64::from_le_bytes(*headers.get(SUSPECT_HEADER)?.first_chunk()?)))
+    }
 }
 
 /// A request that a handler waits for, and where it was sent.
@@ -175,6 +192,9 @@ mod tests {
     fn headers_and_probes_keep_their_bytes() {
         let id = RequestId { unix_ms: 300, unique: 5 };
         assert_eq!(header(&id).get("cluster-shards").unwrap(), b"\xac\x02\x05");
+        let mut marked = Headers::new();
+        Suspect(0x0102).mark(&mut marked);
+        assert_eq!(marked.get("cluster-shards-suspect").unwrap(), b"\x02\x01\0\0\0\0\0\0");
         let routed = Routed { fingerprint: *b"12345678", shard: 7, is_rescue: true, request: () };
         for (purpose, bytes) in [
             (Purpose::Offer { is_urgent: true, failures: 3 }, &b"\x00\x01\x03"[..]),

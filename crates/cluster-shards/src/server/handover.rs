@@ -240,7 +240,7 @@ async fn accept<S: Service>(
         return Err("this node has just failed to load it");
     }
     slot.update(|state| {
-        if !state.is_wanted || state.is_held || state.is_receiving {
+        if !state.is_wanted || state.is_held() || state.is_receiving {
             return Err(NOT_WANTED);
         }
         if state.passed.as_ref().is_some_and(|passed| passed.token >= offer.token) {

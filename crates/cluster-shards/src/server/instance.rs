@@ -21,7 +21,7 @@ use crate::cycles::{HANDLER, Handler, Waits};
 use crate::group::lock;
 use crate::planted::Bug;
 use crate::service::{Service, Shard};
-use crate::wire::RequestId;
+use crate::wire::{RequestId, Suspect};
 
 const LEASE_ENDED: &str = "the shard's lease ended during the request";
 
@@ -41,10 +41,19 @@ pub(super) struct Instance<S: Service> {
     state: Mutex<Location<S::State>>,
     abandoned: Mutex<Option<Abandoned<S>>>,
     failure: Mutex<Option<String>>,
+    culprit: Mutex<Option<Culprit>>,
     /// Wakes the keeper for either of the two.
     trouble: Notify,
     /// A planted bug.
     ignores_term: bool,
+}
+
+/// A suspect that has broken the shard.
+#[derive(Clone, Copy)]
+pub(super) struct Culprit {
+    pub(super) suspect: Suspect,
+    /// For how long it kept the shard from others before that.
+    pub(super) held_for: Duration,
 }
 
 /// Where the state is.
@@ -58,11 +67,13 @@ enum Location<T> {
 struct Running<'a, S: Service> {
     instance: &'a Instance<S>,
     from: &'a Context,
+    began: Instant,
     work: Option<(Handling<S>, Permit)>,
 }
 
 struct Abandoned<S: Service> {
     from: Context,
+    began: Instant,
     handling: Handling<S>,
     turn: Permit,
 }
@@ -70,7 +81,8 @@ struct Abandoned<S: Service> {
 impl<S: Service> Drop for Running<'_, S> {
     fn drop(&mut self) {
         if let Some((handling, turn)) = self.work.take() {
-            *lock(&self.instance.abandoned) = Some(Abandoned { from: self.from.clone(), handling, turn });
+            let abandoned = Abandoned { from: self.from.clone(), began: self.began, handling, turn };
+            *lock(&self.instance.abandoned) = Some(abandoned);
             self.instance.trouble.notify_one();
         }
     }
@@ -88,6 +100,7 @@ impl<S: Service> Instance<S> {
             state: Mutex::new(Location::Here(state)),
             abandoned: Mutex::new(None),
             failure: Mutex::new(None),
+            culprit: Mutex::new(None),
             trouble: Notify::new(),
             ignores_term,
         }
@@ -103,6 +116,15 @@ impl<S: Service> Instance<S> {
 
     pub(super) fn has_answered(&self) -> bool {
         self.has_answered.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn culprit(&self) -> Option<Culprit> {
+        *lock(&self.culprit)
+    }
+
+    fn blame(&self, from: &Context, held_since: Option<Instant>) {
+        let held_for = held_since.map_or(Duration::ZERO, |since| since.elapsed());
+        *lock(&self.culprit) = Suspect::of(from.headers()).map(|suspect| Culprit { suspect, held_for });
     }
 
     /// Takes the state for good. It waits for the running requests and the first in the queue.
@@ -143,7 +165,7 @@ impl<S: Service> Instance<S> {
         request: &mut Option<S::Request>,
     ) -> Result<Option<Reply<S>>, HandlerError> {
         if let Some((state, _running)) = self.share(request.as_ref().expect("a request is handled once")) {
-            return Box::pin(self.handle_concurrently(state, request)).await;
+            return Box::pin(self.handle_concurrently(from, state, request)).await;
         }
         let mut now = Instant::now();
         let budget = Budget { arrived: now, deadline: from.deadline().unwrap_or(now) };
@@ -177,12 +199,12 @@ impl<S: Service> Instance<S> {
             };
             (state, outcome)
         });
-        let mut running = Running { instance: self, from, work: None };
+        let mut running = Running { instance: self, from, began: now, work: None };
         let (state, outcome) = running.work.insert((handling, turn)).0.as_mut().await;
         admitted.answered();
         // Before the turn ends, since a move may then end the term at once.
         let is_owned = self.is_owned();
-        self.finish(state, &outcome);
+        self.finish(from, now, state, &outcome);
         running.work = None;
         if is_owned { outcome.map(Some) } else { Err(HandlerError::failed(LEASE_ENDED)) }
     }
@@ -194,6 +216,7 @@ impl<S: Service> Instance<S> {
 
     async fn handle_concurrently(
         &self,
+        from: &Context,
         mut state: S::State,
         request: &mut Option<S::Request>,
     ) -> Result<Option<Reply<S>>, HandlerError> {
@@ -203,7 +226,8 @@ impl<S: Service> Instance<S> {
         let Some(outcome) = self.closed.run_until_cancelled(caught(work)).await else {
             return Err(HandlerError::failed(LEASE_ENDED));
         };
-        if !self.note(&outcome) {
+        // It has kept no other request waiting.
+        if !self.note(from, None, &outcome) {
             drop(self.take());
         }
         if self.is_owned() { outcome.map(Some) } else { Err(HandlerError::failed(LEASE_ENDED)) }
@@ -252,15 +276,16 @@ impl<S: Service> Instance<S> {
         }
     }
 
-    fn finish(&self, state: S::State, outcome: &Result<Reply<S>, HandlerError>) {
-        if self.note(outcome) {
+    fn finish(&self, from: &Context, began: Instant, state: S::State, outcome: &Result<Reply<S>, HandlerError>) {
+        if self.note(from, Some(began), outcome) {
             *lock(&self.state) = Location::Here(state);
         }
     }
 
     /// Returns whether the state can still be trusted.
-    fn note(&self, outcome: &Result<Reply<S>, HandlerError>) -> bool {
+    fn note(&self, from: &Context, held_since: Option<Instant>, outcome: &Result<Reply<S>, HandlerError>) -> bool {
         if let Err(HandlerError::Failed(words)) = outcome {
+            self.blame(from, held_since);
             *lock(&self.failure) = Some(format!("a request failed: {words}"));
             self.trouble.notify_one();
             return false;
@@ -284,10 +309,13 @@ impl<S: Service> Instance<S> {
             if let Some(failure) = lock(&self.failure).take() {
                 return failure;
             }
-            let Some(Abandoned { from, handling, turn: _turn }) = lock(&self.abandoned).take() else { continue };
-            match tokio::time::timeout(S::TIMEOUT, from.run(handling)).await {
-                Ok((state, outcome)) => self.finish(state, &outcome),
-                Err(_elapsed) => return format!("a request did not end within {:?}", S::TIMEOUT),
+            let Some(Abandoned { from, began, handling, turn: _turn }) = lock(&self.abandoned).take() else { continue };
+            match tokio::time::timeout(S::TIMEOUT, from.clone().run(handling)).await {
+                Ok((state, outcome)) => self.finish(&from, began, state, &outcome),
+                Err(_elapsed) => {
+                    self.blame(&from, Some(began));
+                    return format!("a request did not end within {:?}", S::TIMEOUT);
+                }
             }
         }
     }

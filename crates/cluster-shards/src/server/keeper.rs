@@ -10,10 +10,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::custody::{Custody, Saved};
 use super::handover::{Handover, Successor};
-use super::instance::{Instance, caught};
+use super::instance::{Culprit, Instance, caught};
+use super::lifecycle::{End, FAILURES_TO_PASS_MAX, Facts, Source, Step};
 use super::loads::{LoadPermit, Need};
 use super::probation::FailedLoad;
-use super::slots::{Passed, Reservation, Slot, SlotState, Slots};
+use super::slots::{Passed, Phase, Reservation, Slot, SlotState, Slots};
 use crate::planted::Bug;
 use crate::service::{Service, Shard};
 use crate::tasks::Runner;
@@ -22,12 +23,6 @@ use crate::wire::STATE_LEN_MAX;
 /// The first pause after a failure. It doubles until the shard has answered a request.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 
-/// After this many failed loads, which take some seconds, the saved state may be the cause and is dropped.
-const FAILURES_MAX: u8 = 10;
-
-/// Up to this many, the member may be the cause, and passes the shard on.
-const FAILURES_TO_PASS_MAX: u8 = 4;
-
 /// The most characters of an error that are announced.
 const PROBLEM_LEN_MAX: usize = 300;
 
@@ -35,6 +30,14 @@ pub(super) struct Keeper<'a, S: Service> {
     pub(super) slots: &'a Slots<S>,
     pub(super) slot: Arc<Slot<S>>,
     pub(super) service: &'a Arc<S>,
+}
+
+/// What is left of a term when its shard is out of service.
+struct Parting<'a> {
+    saved: Option<Saved>,
+    /// The member that had offered the shard.
+    from: Option<NodeId>,
+    successor: Option<Successor<'a>>,
 }
 
 /// Stops serving, however the term ends.
@@ -46,7 +49,11 @@ impl<S: Service> Drop for Holding<'_, S> {
         if !group.has(Bug::ServesAfterTerm) {
             self.0.close();
         }
-        self.0.slot.update(|state| state.is_held = false);
+        self.0.slot.update(|state| {
+            if state.instance().is_none() {
+                state.phase = Phase::Claiming;
+            }
+        });
         group.changed.notify_one();
     }
 }
@@ -65,7 +72,7 @@ impl<S: Service> Keeper<'_, S> {
 
     fn is_needed(&self, state: &SlotState<S>) -> bool {
         let is_arriving = state.is_receiving || state.passed.is_some();
-        state.is_wanted || state.is_held || (is_arriving && !self.slots.group.has(Bug::ForgetsArrivals))
+        state.is_wanted || state.is_held() || (is_arriving && !self.slots.group.has(Bug::ForgetsArrivals))
     }
 
     async fn expire_passed(&self) {
@@ -128,74 +135,88 @@ impl<S: Service> Keeper<'_, S> {
         let shard = Shard { index: self.slot.shard, count: group.count, term, tasks: Arc::default() };
         let handover = Handover { slots: self.slots, slot: &self.slot, token: shard.token() };
         let _holding = Holding(self);
-        let (mut saved, from, reservation) = self.begin_term(&shard.term);
-        let was_trial = reservation.is_some();
+        let (saved, from, reservation) = self.begin_term(&shard.term);
+        let source = match (&reservation, &from) {
+            (Some(_), _) => Source::Offer,
+            (None, Some(_)) => Source::UrgentOffer,
+            (None, None) => Source::Claim,
+        };
+        let mut parting = Parting { saved, from, successor: None };
         let mut tasks = shard.tasks.runner();
         let loaded = tokio::select! {
             biased;
             () = stopping => Ok(None),
-            loaded = self.load(&shard, &mut tasks, &mut saved, reservation) => loaded,
+            loaded = self.load(&shard, &mut tasks, &mut parting.saved, reservation) => loaded,
         };
-        let mut successor = None;
-        let outcome = match loaded {
+        let (end, outcome) = match loaded {
             Ok(Some(state)) => {
                 let instance = self.open(&shard, state);
-                let served = instance.beside(self.serve(&shard, &instance, &handover, tasks)).await;
-                if served.is_err() && self.slot.state().is_wanted {
-                    // This node loads it again. At a stand-in, it would take a load there and a move back.
-                    self.close();
-                    self.back_off().await;
-                    self.keep(None, shard.token());
+                match instance.beside(self.serve(&shard, &instance, &handover, tasks)).await {
+                    Ok((successor, saved)) => {
+                        let end = if successor.is_some() { End::Moving } else { End::Stopped };
+                        parting = Parting { saved, successor, ..parting };
+                        (end, Ok(()))
+                    }
+                    Err(problem) => {
+                        self.blame(&instance);
+                        (End::Broken, Err(problem))
+                    }
                 }
-                (successor, saved) = served?;
-                Ok(())
             }
             unloaded => {
                 drop(tasks);
-                unloaded.map(drop)
+                (if unloaded.is_ok() { End::Stopped } else { End::LoadFailed(source) }, unloaded.map(drop))
             }
         };
-        let failures = saved.as_ref().map_or(0, |saved| saved.failures);
-        if let Some(successor) = successor {
-            handover.complete(successor, &mut saved).await;
-            if saved.is_some() && group.table().takes_shards(&group.own) {
-                // Every member has been tried. Another round would only keep the shard out of service.
-                self.keep(saved.take(), shard.token());
-            }
-        } else if outcome.is_err() && (was_trial || (from.is_some() && (1..=FAILURES_TO_PASS_MAX).contains(&failures)))
-        {
-            handover.give_away(from.as_ref(), None, &mut saved).await;
-        }
-        if let Some(saved) = saved
-            && failures < FAILURES_MAX
-        {
-            self.preserve(saved, &shard.term, &handover).await;
-        }
+        self.end_term(end, parting, &shard.term, &handover).await;
         outcome
     }
 
-    /// Gets state that has no successor to the next term, wherever that is.
-    async fn preserve(&self, saved: Saved, term: &Term, handover: &Handover<'_, S>) {
-        if saved.failures > 0 {
-            // With the lease, because another member's term would make the state useless.
-            tokio::select! {
-                biased;
-                () = term.stopping() => {}
-                () = self.back_off() => {}
+    async fn end_term(&self, end: End, parting: Parting<'_>, term: &Term, handover: &Handover<'_, S>) {
+        let Parting { mut saved, from, mut successor } = parting;
+        let group = &self.slots.group;
+        let facts = |saved: &Option<Saved>| {
+            let takes_shards = group.table().takes_shards(&group.own);
+            Facts {
+                failures: saved.as_ref().map(|saved| saved.failures),
+                is_wanted: self.slot.state().is_wanted,
+                is_shutting_down: term.stop_reason() == Some(StopReason::Shutdown),
+                takes_shards,
             }
+        };
+        self.close();
+        let mut step = end.first_step(facts(&saved));
+        loop {
+            match step {
+                Step::HandOver => handover.complete(successor.take().expect("a move has one"), &mut saved).await,
+                Step::GiveBack => handover.give_away(from.as_ref(), None, &mut saved).await,
+                Step::GiveAway => handover.give_away(None, None, &mut saved).await,
+                Step::Pause => tokio::select! {
+                    biased;
+                    () = term.stopping() => {}
+                    () = self.back_off() => {}
+                },
+                Step::Reload => {
+                    self.back_off().await;
+                    self.keep(None, term.token());
+                }
+                Step::Keep => self.keep(saved.take(), term.token()),
+                Step::Release => return,
+            }
+            step = step.next(facts(&saved));
         }
-        let mut saved = Some(saved);
-        if term.stop_reason() == Some(StopReason::Shutdown) || !self.slot.state().is_wanted {
-            handover.give_away(None, None, &mut saved).await;
-        }
-        if saved.is_some() {
-            self.keep(saved, term.token());
-        }
+    }
+
+    /// Lets the request that has broken the shard back off, if it has done so before.
+    fn blame(&self, instance: &Instance<S>) {
+        let Some(Culprit { suspect, held_for }) = instance.culprit() else { return };
+        let outage = held_for + self.slot.state().load_time + PAUSE_MIN;
+        self.slots.quarantine().handle_failure(Instant::now(), (self.slot.shard, suspect), outage);
     }
 
     fn begin_term(&self, term: &Term) -> (Option<Saved>, Option<NodeId>, Option<Reservation>) {
         let mut state = self.slot.state();
-        state.is_held = true;
+        state.phase = Phase::Loading;
         state.refused_since = None;
         let Some(passed) = state.passed.take() else { return (None, None, None) };
         let is_current = term.directly_follows(passed.token) || self.slots.group.has(Bug::UsesStaleState);
@@ -230,7 +251,7 @@ impl<S: Service> Keeper<'_, S> {
             None => tokio::select! {
                 biased;
                 () = self.better_elsewhere(), if saved.is_none() => return Ok(None),
-                permit = self.permit(is_retry) => (None, permit),
+                permit = self.permit(is_retry, saved.is_some()) => (None, permit),
             },
         };
         let permit = (!group.has(Bug::LoadsAllAtOnce)).then_some(permit);
@@ -250,6 +271,7 @@ impl<S: Service> Keeper<'_, S> {
             permit.finish(took, S::TIMEOUT, loaded.is_ok());
         }
         self.slot.state().load_failed_at = loaded.is_err().then_some(now);
+        self.slot.state().load_time = took;
         if let Err(problem) = &loaded {
             let failure = FailedLoad {
                 shard: shard.index,
@@ -290,11 +312,17 @@ impl<S: Service> Keeper<'_, S> {
         }
     }
 
-    async fn permit(&self, is_retry: bool) -> LoadPermit {
+    async fn permit(&self, is_retry: bool, has_state: bool) -> LoadPermit {
+        let unasked = async {
+            match has_state {
+                true => self.slots.loads.acquire(Need::Unowned, is_retry).await,
+                false => self.slots.unhurried_permit(is_retry).await,
+            }
+        };
         tokio::select! {
             biased;
             () = self.slot.until(|state| state.is_asked.then_some(())) => {}
-            permit = self.slots.loads.acquire(Need::Unowned, is_retry) => return permit,
+            permit = unasked => return permit,
         }
         self.slots.loads.acquire(Need::Asked, is_retry).await
     }
@@ -303,7 +331,7 @@ impl<S: Service> Keeper<'_, S> {
         let ignores_term = self.slots.group.has(Bug::ServesAfterTerm);
         let instance = Arc::new(Instance::new(Arc::clone(self.service), shard.clone(), state, ignores_term));
         self.slot.update(|state| {
-            state.instance = Some(Arc::clone(&instance));
+            state.phase = Phase::Serving(Arc::clone(&instance));
             state.problem = None;
             state.is_asked = false;
         });
@@ -311,7 +339,7 @@ impl<S: Service> Keeper<'_, S> {
     }
 
     fn close(&self) {
-        let Some(instance) = self.slot.state().instance.take() else { return };
+        let Some(instance) = self.slot.state().stop_serving() else { return };
         instance.close();
         if instance.has_answered() {
             self.slot.state().pause = Duration::ZERO;

@@ -40,6 +40,13 @@ struct Backoff {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Trial(Arc<()>);
 
+impl Trial {
+    /// For the probation's own copy: whether any other exists.
+    fn is_running(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
+
 pub(super) enum Verdict {
     Accept(Trial),
     /// Until a load has ended, or for this long.
@@ -92,7 +99,7 @@ impl Probation {
                 let allowance = (1.0 + (now - since).div_duration_f64(step)).floor().exp2();
                 is_owner_leaving || (self.accepted as f64) < allowance
             }
-            _ => Arc::strong_count(&self.trial.0) == 1,
+            _ => !self.trial.is_running(),
         };
         if !has_room {
             return Verdict::Wait(step / 4);
@@ -122,5 +129,39 @@ impl Probation {
         let outage = if load.was_offered { load.took } else { Duration::ZERO };
         let until = now + pause.max(PAUSE_PER_OUTAGE * outage);
         self.backoff = Some(Backoff { pause, until, is_own_fault: load.do_others_serve, problem: load.problem });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const S: Duration = Duration::from_secs(1);
+
+    /// Offers shards until one is not accepted.
+    fn accepted(probation: &mut Probation, now: Instant) -> Vec<Trial> {
+        let offer = || if let Verdict::Accept(trial) = probation.handle_offer(now, false) { Some(trial) } else { None };
+        std::iter::from_fn(offer).take(1_000).collect()
+    }
+
+    #[test]
+    fn one_trial_runs_at_a_time_and_after_a_success_the_allowance_doubles() {
+        let now = Instant::now();
+        let mut probation = Probation::new(16 * S);
+        let trials = accepted(&mut probation, now);
+        assert_eq!((trials.len(), accepted(&mut probation, now + 60 * S).len()), (1, 0));
+        probation.handle_success(now, 0);
+        // Two in all at first, then four and eight.
+        assert_eq!([0, 1, 2].map(|seconds| accepted(&mut probation, now + seconds * S).len()), [1, 2, 4]);
+    }
+
+    #[test]
+    fn after_a_failed_trial_none_is_accepted_for_four_times_its_outage() {
+        let now = Instant::now();
+        let mut probation = Probation::new(16 * S);
+        let load = FailedLoad { shard: 0, took: 5 * S, was_offered: true, do_others_serve: true, problem: "no".into() };
+        probation.handle_failure(now, load);
+        assert_eq!((probation.withdrawn_until(now), probation.problem()), (Some(now + 20 * S), Some("no")));
+        assert_eq!([19, 20].map(|seconds| accepted(&mut probation, now + seconds * S).len()), [0, 1]);
     }
 }

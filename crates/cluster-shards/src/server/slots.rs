@@ -1,20 +1,21 @@
 //! The shards that this node wants or holds, as their keepers and the handlers of requests share them.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use cluster_manager::shards::{Announcement, Precedence};
 use cluster_manager::{Context, NodeId};
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::admission::Admission;
 use super::custody::Saved;
 use super::instance::Instance;
-use super::loads::{LoadPermit, Loads};
+use super::loads::{LoadPermit, Loads, Need};
 use super::probation::{Probation, Trial};
+use super::quarantine::Quarantine;
 use crate::group::{Group, lock};
 use crate::service::Service;
 use crate::table::Member;
@@ -25,6 +26,9 @@ const MOVES_MAX: usize = 16;
 /// The longest that a request or a probe waits here for a shard that is expected, before its caller looks again.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
+/// After this share of the pause budget without a new server, no further one is expected.
+const CALM_SHARE: u32 = 8;
+
 /// Locks are taken in this order: the slots, the group's table, one slot.
 pub(super) struct Slots<S: Service> {
     pub(super) group: Arc<Group>,
@@ -34,6 +38,9 @@ pub(super) struct Slots<S: Service> {
     pub(super) admission: Admission,
     pub(super) loads: Arc<Loads>,
     probation: Mutex<Probation>,
+    quarantine: Mutex<Quarantine>,
+    /// Set by the first load, which does not wait for other servers: readiness depends on it.
+    has_begun_loading: AtomicBool,
     /// Notified when the slots have followed the table.
     planned: Notify,
     /// Notified when a load has ended.
@@ -48,13 +55,24 @@ pub(super) struct Slot<S: Service> {
     changed: Notify,
 }
 
+/// Where a shard is in a term of this node.
+pub(super) enum Phase<S: Service> {
+    /// This node waits for the lease.
+    Claiming,
+    /// It has the lease, and waits for a permit or for `load`.
+    Loading,
+    Serving(Arc<Instance<S>>),
+    /// It saves the shard, and takes the steps of [`super::lifecycle`].
+    Ending,
+}
+
 pub(super) struct SlotState<S: Service> {
     pub(super) is_wanted: bool,
     /// The member that should serve the shard, which may be this node.
     pub(super) assigned: Option<Member>,
     /// When the first offer of this term to that member failed.
     pub(super) refused_since: Option<Instant>,
-    pub(super) is_held: bool,
+    pub(super) phase: Phase<S>,
     /// Set from the confirmation of an offer until its state has come.
     pub(super) is_receiving: bool,
     /// Whether a request has found it unloaded.
@@ -64,13 +82,29 @@ pub(super) struct SlotState<S: Service> {
     pub(super) load_failed_at: Option<Instant>,
     /// The last pause after a failure.
     pub(super) pause: Duration,
-    /// Set while it takes requests.
-    pub(super) instance: Option<Arc<Instance<S>>>,
+    /// How long the last load took.
+    pub(super) load_time: Duration,
     pub(super) passed: Option<Passed>,
     pub(super) problem: Option<String>,
 }
 
 impl<S: Service> SlotState<S> {
+    pub(super) const fn is_held(&self) -> bool {
+        !matches!(self.phase, Phase::Claiming)
+    }
+
+    pub(super) const fn instance(&self) -> Option<&Arc<Instance<S>>> {
+        if let Phase::Serving(instance) = &self.phase { Some(instance) } else { None }
+    }
+
+    /// Returns the instance, if it was serving.
+    pub(super) fn stop_serving(&mut self) -> Option<Arc<Instance<S>>> {
+        match std::mem::replace(&mut self.phase, Phase::Ending) {
+            Phase::Serving(instance) => Some(instance),
+            _ => None,
+        }
+    }
+
     /// The member that should take the shard, if it has refused to.
     pub(super) fn refusing(&self) -> Option<&Member> {
         self.refused_since.and(self.assigned.as_ref())
@@ -105,6 +139,8 @@ impl<S: Service> Slots<S> {
             admission: Admission::new(Arc::clone(&group)),
             loads: Loads::new(Arc::clone(&group)),
             probation: Mutex::new(Probation::new(group.pause_budget)),
+            quarantine: Mutex::new(Quarantine::new(group.pause_budget)),
+            has_begun_loading: AtomicBool::new(false),
             planned: Notify::new(),
             loaded: Notify::new(),
             recovered: Notify::new(),
@@ -114,6 +150,28 @@ impl<S: Service> Slots<S> {
 
     pub(super) fn probation(&self) -> MutexGuard<'_, Probation> {
         lock(&self.probation)
+    }
+
+    pub(super) fn quarantine(&self) -> MutexGuard<'_, Quarantine> {
+        lock(&self.quarantine)
+    }
+
+    /// The permit for a shard without state that nobody has asked for. It waits while servers keep arriving, for at most
+    /// the pause budget. Otherwise the first server of a cold start would load nearly every shard, only to hand it over.
+    pub(super) async fn unhurried_permit(&self, is_retry: bool) -> LoadPermit {
+        let budget = self.group.pause_budget;
+        let is_first = !self.has_begun_loading.swap(true, Ordering::Relaxed);
+        let latest = Instant::now() + if is_first { Duration::ZERO } else { budget };
+        let calm_at = || latest.min(*lock(&self.group.arrived_at) + budget / CALM_SHARE);
+        loop {
+            while calm_at() > Instant::now() {
+                sleep_until(calm_at()).await;
+            }
+            let permit = self.loads.acquire(Need::Unowned, is_retry).await;
+            if calm_at() <= Instant::now() {
+                return permit;
+            }
+        }
     }
 
     pub(super) fn wanted(&self, shard: u32) -> Option<Arc<Slot<S>>> {
@@ -176,7 +234,7 @@ impl<S: Service> Slots<S> {
         said.owned.clear();
         for (shard, slot) in slots.iter() {
             let state = slot.state();
-            let Some(instance) = &state.instance else { continue };
+            let Some(instance) = state.instance() else { continue };
             if instance.busy_for() >= budget {
                 stuck.get_or_insert_with(|| {
                     format!("shard {shard}: a request has run for over {budget:?}: find what its handler waits for")
@@ -209,7 +267,7 @@ impl<S: Service> Slots<S> {
         is_nested: bool,
     ) -> Option<Arc<Instance<S>>> {
         let open = |state: &SlotState<S>| {
-            state.instance.clone().filter(|instance| closed.is_none_or(|closed| !Arc::ptr_eq(closed, instance)))
+            state.instance().cloned().filter(|instance| closed.is_none_or(|closed| !Arc::ptr_eq(closed, instance)))
         };
         let slot = self.get(shard)?;
         if let Some(instance) = open(&slot.state()) {
@@ -228,7 +286,7 @@ impl<S: Service> Slots<S> {
                     let is_expected =
                         self.group.table().expected(shard).is_some_and(|member| **member == self.group.own);
                     let state = slot.state();
-                    let is_coming = state.is_held || state.passed.is_some() || (is_expected && state.is_wanted);
+                    let is_coming = state.is_held() || state.passed.is_some() || (is_expected && state.is_wanted);
                     match open(&state) {
                         Some(instance) if is_nested || state.nested_waiting == 0 => return Some(instance),
                         None if !is_coming => return None,
@@ -268,13 +326,13 @@ impl<S: Service> Slot<S> {
             is_wanted: true,
             assigned: None,
             refused_since: None,
-            is_held: false,
+            phase: Phase::Claiming,
             is_receiving: false,
             is_asked: false,
             nested_waiting: 0,
             load_failed_at: None,
             pause: Duration::ZERO,
-            instance: None,
+            load_time: Duration::ZERO,
             passed: None,
             problem: None,
         };

@@ -100,7 +100,8 @@ impl<S: Service> Supervisor<S> {
         let group = &self.slots.group;
         let is_withdrawn = self.is_withdrawn(now);
         self.said.weight = if self.is_draining || is_withdrawn { 0 } else { self.weight() };
-        let mut stuck = self.slots.describe(&mut self.said).or(self.slots.admission.problem());
+        let quarantined = self.slots.quarantine().problem(now);
+        let mut stuck = self.slots.describe(&mut self.said).or(self.slots.admission.problem()).or(quarantined);
         // A shard that waits for its first lease has no failure to report.
         if !has_shards || group.host.has_quorum() {
             self.had_quorum = now;

@@ -22,6 +22,8 @@ pub(crate) enum Order {
     Deposit,
     Wait(Duration),
     Carry(String),
+    Fail(u64),
+    FailAfter(Duration),
     /// Waits, and then asks another key with a timeout of 10 s.
     Forward(Duration, String, Box<Self>),
 }
@@ -120,6 +122,11 @@ impl Service for Accounts {
     async fn handle(&self, _: &Shard, balance: &mut u64, order: Order) -> Result<u64, HandlerError> {
         match order {
             Order::Read | Order::Carry(_) => {}
+            Order::Fail(_) => return Err(HandlerError::failed("as ordered")),
+            Order::FailAfter(span) => {
+                sleep(span).await;
+                return Err(HandlerError::failed("as ordered"));
+            }
             Order::Deposit => {
                 self.store.query(|()| ()).await?;
                 self.books().deposits += 1;

@@ -76,3 +76,18 @@ fn fewer_loads_run_after_the_store_has_timed_them_out() {
     bank.world.run_for(2 * 32 * 2 * S);
     assert_eq!(bank.unowned(), 0);
 }
+
+#[test]
+fn the_first_server_of_a_cold_start_leaves_unasked_shards_to_those_that_are_arriving() {
+    let mut bank = Bank::new(256, 100 * MS, 64);
+    for i in 3..11 {
+        bank.start(i);
+        bank.send(i, Order::Read, 2 * S);
+        bank.world.run_for(S / 2);
+    }
+    assert_eq!(tally(&bank.calls(2 * P)), [8, 0, 0], "a shard that is asked for does not wait");
+    assert_eq!(bank.unowned(), 0);
+    let loads = bank.books().loads.clone();
+    let of_first = loads.iter().filter(|member| **member == 3).count();
+    assert!(of_first <= 2 * 256 / 8 && loads.len() <= 256 * 5 / 4, "{of_first} of {}", loads.len());
+}

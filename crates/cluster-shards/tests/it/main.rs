@@ -13,5 +13,6 @@ mod overlapping;
 mod overload;
 mod releases;
 mod repeatable;
+mod repeated;
 mod stuck;
 mod tasks;
