@@ -132,20 +132,22 @@ async fn a_former_primary_that_starts_again_costs_no_acknowledged_write() {
     assert_eq!(node.texts.ask_with_id("k", Some("b"), vec![append("b")], 60 * S).await.unwrap(), 2);
     former.restart().await.unwrap();
 
-    router.send(&former, &promoted);
-    let repeat = node.texts.ask_with_id("k", Some("b"), vec![append("b")], 60 * S);
-    let mend = async {
-        until(async || router.strays() >= 2 && node.problem("durable_store_stale").await.is_some()).await;
+    // One after the other, since the error of a missed id would hide a lost write.
+    for (id, length) in [("c", 3), ("b", 2)] {
+        let strays = router.strays();
+        router.send(&former, &promoted);
+        let mend = async {
+            until(async || router.strays() >= strays + 2 && node.problem("durable_store_stale").await.is_some()).await;
+            router.send(&promoted, &promoted);
+            std::future::pending().await
+        };
+        let answer = tokio::select! {
+            answer = node.texts.ask_with_id("k", Some(id), vec![append(id)], 60 * S) => answer,
+            never = mend => never,
+        };
         router.send(&promoted, &promoted);
-        std::future::pending().await
-    };
-    let steps = [append("c")];
-    let (length, repeated) = tokio::select! {
-        answers = async { tokio::join!(node.ask("k", &steps), repeat) } => answers,
-        never = mend => never,
-    };
-    router.send(&promoted, &promoted);
-    assert_eq!((length, repeated.unwrap(), &*node.text("k").await), (3, 2, "abc"));
+        assert_eq!((answer.unwrap(), &*node.text("k").await), (length, "abc"), "{id}");
+    }
     assert!(node.problem("durable_store_stale").await.is_some());
 }
 
