@@ -11,6 +11,7 @@ use cluster_manager::pool::in_words;
 use cluster_manager::{Cluster, Fate};
 use cluster_shards::{ShardError, Shards};
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use crate::entity::Entity;
 use crate::error::DurableError;
@@ -27,6 +28,9 @@ const EXPIRY_MARGIN: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
+/// How long a read waits for a change on a node that is stopping. Without a wait, a loop of reads would spin.
+const STOPPING_WAIT: Duration = Duration::from_millis(250);
+
 /// For the whole process, so that two handles of one group never make the same id.
 static REQUESTS: AtomicU64 = AtomicU64::new(0);
 
@@ -41,6 +45,7 @@ pub(crate) struct Caller<E> {
     origin: [u8; 12],
     /// By shard.
     heard: Box<[Mutex<Option<Heard>>]>,
+    stopping: CancellationToken,
 }
 
 /// What a shard's last answer said of it.
@@ -65,11 +70,26 @@ impl<E: Entity> Caller<E> {
             shards: Shards::new(cluster, name, count)?,
             origin: *hash.as_bytes().first_chunk().expect("a hash has 32 bytes"),
             heard: (0..count).map(|_| Mutex::new(None)).collect(),
+            stopping: cluster.stopping(),
         })
     }
 
     pub(crate) const fn shards(&self) -> &Shards<Call<E>> {
         &self.shards
+    }
+
+    pub(crate) async fn read(&self, key: &str, unless: Option<u64>, timeout: Duration) -> Result<Bytes, DurableError> {
+        let began = Instant::now();
+        let stopping = async {
+            self.stopping.cancelled().await;
+            sleep(STOPPING_WAIT).await;
+        };
+        tokio::select! {
+            biased;
+            record = self.call(key, Question::Read { unless }, timeout) => return record,
+            () = stopping, if unless.is_some() => {}
+        }
+        Box::pin(self.call(key, Question::Read { unless: None }, timeout.saturating_sub(began.elapsed()))).await
     }
 
     pub(crate) async fn call(

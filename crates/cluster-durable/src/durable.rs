@@ -102,6 +102,7 @@ impl<E: Entity> Durable<E> {
 
     /// Returns the latest state of a key. With `unless`, it waits while the key has that [revision](Snapshot::revision),
     /// also across moves, and returns the unchanged state shortly before the timeout. Changes in between may be skipped.
+    /// Once this node is stopping, it waits for at most a quarter of a second, and so holds up no shutdown.
     ///
     /// # Errors
     /// No owner answered in time, or the state cannot be decoded. A shard lets 1,024 readers wait, and a member 16,384.
@@ -114,7 +115,7 @@ impl<E: Entity> Durable<E> {
         unless: Option<u64>,
         timeout: Duration,
     ) -> Result<Snapshot<E::State>, DurableError> {
-        let bytes = self.caller.call(key, Question::Read { unless }, timeout).await?;
+        let bytes = self.caller.read(key, unless, timeout).await?;
         if bytes.is_empty() {
             return Ok(Snapshot { state: E::State::default(), revision: 0 });
         }

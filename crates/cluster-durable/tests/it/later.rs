@@ -165,3 +165,21 @@ fn too_many_readers_are_refused_at_once_and_leave_room_for_the_writer() {
     fleet.ask("k", &[append("a")]).unwrap();
     assert!(readers.into_iter().all(|reader| fleet.world.block_on(reader).unwrap().unwrap().state == "a"));
 }
+
+#[test]
+fn a_read_that_waits_for_a_change_holds_up_no_node_that_is_stopping() {
+    let mut fleet = Fleet::new();
+    fleet.ask("k", &[append("a")]).unwrap();
+    let revision = fleet.world.block_on(fleet.caller.read("k", None, S)).unwrap().revision;
+    let wait = |fleet: &mut Fleet| fleet.spawn(|caller| async move { caller.read("k", Some(revision), 20 * S).await });
+    let mut earlier = wait(&mut fleet);
+    fleet.world.run_for(3 * S);
+    fleet.world.cluster(0).stopping().cancel();
+    let mut later = wait(&mut fleet);
+    fleet.world.run_for(S / 10);
+    assert!(later.try_recv().is_err(), "a loop of reads must not spin");
+    fleet.world.run_for(S / 2);
+    for read in [&mut earlier, &mut later] {
+        assert_eq!(read.try_recv().unwrap().unwrap().state, "a");
+    }
+}
