@@ -75,7 +75,7 @@ pub struct AgentArgs {
     #[arg(long, env = "CLUSTER_OPERATOR", value_name = "CLIENT")]
     pub operator: Vec<List<NodeId>>,
     /// Answer /metrics, /healthz and /readyz here as well, and nothing else: on any address, for anyone
-    #[arg(long, env = "CLUSTER_METRICS", value_name = "IP:PORT")]
+    #[arg(long, env = "CLUSTER_METRICS", value_name = "IP:PORT", value_parser = listening_at)]
     pub metrics: Option<SocketAddr>,
     /// The kind of network that the cluster runs in: lan, wan or local [default: lan]
     #[arg(long, env = "CLUSTER_PROFILE", value_name = "PROFILE")]
@@ -141,4 +141,8 @@ fn with_plain_values(mut error: clap::Error) -> clap::Error {
         }
     }
     error
+}
+
+fn listening_at(text: &str) -> Result<SocketAddr, &'static str> {
+    text.parse().or(Err("give an IP address with a port, such as 127.0.0.1:8002, or 0.0.0.0:8002 for every interface"))
 }

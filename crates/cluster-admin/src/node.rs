@@ -1,5 +1,7 @@
 //! A node that is started and stopped like the agent, inside an application.
 
+#[cfg(unix)]
+mod early_stop;
 mod environment;
 pub(crate) mod start;
 mod stop;
@@ -34,6 +36,8 @@ pub struct Node {
     starting: ProblemSlot,
     leave: watch::Receiver<Option<Leave>>,
     stopping: DropGuard,
+    #[cfg(unix)]
+    early_stop: Option<early_stop::EarlyStop>,
     drain_timeout: Duration,
     shutdown_timeout: Duration,
 }
@@ -42,6 +46,9 @@ impl Node {
     /// Starts a node from the variables `CLUSTER_TOKEN`, `CLUSTER_JOIN`, `CLUSTER_ADMIN`, `CLUSTER_METRICS`,
     /// `CLUSTER_CONFIG` and all others that `cluster agent --help` lists. If the node has to find its address, this waits
     /// for the machine's network.
+    ///
+    /// On Unix, a SIGTERM or SIGINT that comes before [`run`](Self::run) still ends the process, but the node leaves first.
+    /// If `run` is called within two seconds, it stops in order instead. A handler of your own takes precedence.
     ///
     /// Unlike the agent, it has no default socket, and prints events only if `CLUSTER_EVENTS` says so.
     ///
@@ -67,9 +74,13 @@ impl Node {
     /// Safe.
     pub async fn from_env_with(change: impl FnOnce(ClusterBuilder) -> ClusterBuilder) -> Result<Self, Error> {
         let mut settings = environment::settings().map_err(environment::error)?;
+        #[cfg(unix)]
+        let early_stop = early_stop::EarlyStop::begin();
         let builder = change(start::prepare(&settings).await.map_err(environment::error)?);
         settings.config = builder.settings().clone();
         let node = start::start(builder, settings).await.map_err(environment::error)?;
+        #[cfg(unix)]
+        let node = Self { early_stop: early_stop.inspect(|early_stop| early_stop.watch(&node)), ..node };
         let cluster = node.cluster();
         let admin = node.admin.addresses();
         let metrics = node.admin.metrics_addr().map(tracing::field::display);
@@ -132,6 +143,8 @@ impl Node {
     /// # Cancel safety
     /// As for [`run`](Self::run).
     pub async fn run_with<W: IntoFuture>(self, work: W) -> Result<W::Output, Error> {
+        #[cfg(unix)]
+        self.early_stop.iter().for_each(early_stop::EarlyStop::note_run);
         let stop = Stop::listen().map_err(Error)?;
         let hang_up = HangUp::listen().map_err(Error)?;
         let outcome = self.run_until_stopped(stop, hang_up, work.into_future()).await;

@@ -82,6 +82,8 @@ pub(crate) async fn start(builder: ClusterBuilder, settings: Settings) -> Result
         starting,
         leave,
         stopping,
+        #[cfg(unix)]
+        early_stop: None,
         drain_timeout: DRAIN_TIMEOUT,
         shutdown_timeout: SHUTDOWN_TIMEOUT,
     })

@@ -31,6 +31,8 @@ impl Node {
         tokio::select! {
             biased;
             () = stop.asked() => by_signal = true,
+            // A signal has come before this call.
+            () = self.stopping.token().cancelled() => by_signal = true,
             _ = self.admin.leave_requested() => {}
             _ = cluster.name_lost() => {}
             () = &mut work => {}
@@ -42,6 +44,7 @@ impl Node {
         let leaving = cluster.problem_slot(ProblemKind::LEAVING);
         leaving.set(Severity::Unready, "the process is stopping: it finishes its work and moves its shards");
         self.stopping.token().cancel();
+        cluster.stopping().cancel();
 
         // A second signal cuts the shutdown short. After `cluster leave`, the first signal is expected and changes nothing.
         let cut_short = async {

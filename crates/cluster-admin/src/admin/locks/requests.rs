@@ -11,6 +11,7 @@ use cluster_manager::{Cluster, LeadError, Term};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::clients::Permit;
 use super::holders::{Acquisition, Credentials, Promise};
@@ -27,6 +28,9 @@ const SECRET_LEN_MAX: usize = 128;
 const TTL_MS_MIN: u64 = 100;
 /// Nobody else can release the lock of a client that has died.
 const TTL_MS_MAX: u64 = 3_600_000;
+
+/// A wait below this may be over before the voters have answered, so it begins with a whole attempt.
+const SHORT_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -124,9 +128,25 @@ pub(in crate::admin) async fn acquire(
 
 /// Makes the client a holder. Until then the request itself waits, so a client that hangs up leaves the queue.
 async fn campaign(shared: &Shared, acquisition: &Acquisition, body: &AcquireBody) -> Answer<()> {
+    let wait = body.wait_ms.map_or(Duration::MAX, Duration::from_millis);
+    if wait >= SHORT_WAIT {
+        return campaign_for(wait, shared, acquisition, body).await;
+    }
+    let began = Instant::now();
+    let refused = match campaign_for(Duration::ZERO, shared, acquisition, body).await {
+        Ok(()) => return Ok(()),
+        Err(refused) => refused,
+    };
+    match wait.saturating_sub(began.elapsed()) {
+        Duration::ZERO => Err(refused),
+        left => campaign_for(left, shared, acquisition, body).await,
+    }
+}
+
+/// Without time to wait, it makes one whole attempt.
+async fn campaign_for(wait: Duration, shared: &Shared, acquisition: &Acquisition, body: &AcquireBody) -> Answer<()> {
     let cluster = &shared.cluster;
     let permit = admit(shared, &body.name).await?;
-    let wait = body.wait_ms.map_or(Duration::MAX, Duration::from_millis);
     let _turn = if wait.is_zero() { acquisition.turn.acquire().await.ok() } else { None };
     let (began, mut terms) = mpsc::channel(1);
     let mut holding = Box::pin(hold(cluster.clone(), body.name.clone(), wait.is_zero(), began, permit));
