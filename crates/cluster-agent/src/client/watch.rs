@@ -15,6 +15,7 @@ use serde_json::{Map, Value};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::ask::{AdminRequest, Streaming, with_query};
 use super::{Agent, parsed};
@@ -25,6 +26,9 @@ const SETTLE: Duration = Duration::from_millis(100);
 
 /// The pause after the agent or the command has failed.
 const RETRY: Duration = Duration::from_secs(1);
+
+/// A command that runs for this long is named in a warning, and again after pauses that double.
+const SLOW_RUN: Duration = Duration::from_secs(10);
 
 /// A long answer waits for its turn behind those of other readers.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -144,7 +148,16 @@ impl<'a> Watcher<'a> {
         if let Some(mut stdin) = child.stdin.take() {
             self.writer.spawn(async move { stdin.write_all(&input).await });
         }
-        let status = child.wait().await.map_err(fatal)?;
+        let mut pause = SLOW_RUN;
+        let began = Instant::now();
+        let status = loop {
+            if let Ok(status) = tokio::time::timeout(pause, child.wait()).await {
+                break status.map_err(fatal)?;
+            }
+            let seconds = began.elapsed().as_secs();
+            tracing::warn!(pid = child.id(), "{program} has run for {seconds} s, and changes wait until it ends");
+            pause *= 2;
+        };
         self.running = None;
         if status.success() { Ok(()) } else { Err(Failure::new(format!("{program} has failed ({status})")).into()) }
     }

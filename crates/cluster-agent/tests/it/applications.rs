@@ -196,6 +196,72 @@ fn it_takes_no_socket_and_no_signal_unasked() {
     assert_eq!(app.wait().0, None, "the signal has ended it");
 }
 
+/// Starts the application, and holds it before `run` until the seed knows it.
+fn starting(site: &Site) -> (Agent, Agent, String) {
+    let mut seed = site.agent("n1", &[]);
+    tell(site, "starting", true);
+    let (app, admin) = start(site, &[("CLUSTER_JOIN", &seed.bind)]);
+    seed.until_event("joined", "app");
+    (seed, app, admin)
+}
+
+#[test]
+fn a_signal_before_it_runs_lets_it_leave_first() {
+    for (signal, reaches_run) in [(Signal::TERM, false), (Signal::INT, false), (Signal::TERM, true)] {
+        let site = Site::new("prod");
+        let (mut seed, app, _) = starting(&site);
+        app.signal(signal);
+        if reaches_run {
+            tell(&site, "starting", false);
+        }
+        seed.until_event("left", "app");
+        assert_eq!(app.wait().0, reaches_run.then_some(0));
+    }
+}
+
+#[test]
+fn a_handler_of_its_own_keeps_the_signals_before_it_runs() {
+    let site = Site::new("prod");
+    tell(&site, "handles-signals", true);
+    let (mut seed, app, admin) = starting(&site);
+    for said in ["listening", "caught 1", "caught 2"] {
+        app.until_error(said);
+        if said != "caught 2" {
+            app.signal(Signal::TERM);
+        }
+    }
+    tell(&site, "starting", false);
+    until_ready(&admin);
+    assert!(!seed.has_said("left"));
+}
+
+#[test]
+fn its_successor_is_let_in_while_it_drains() {
+    let site = Site::new("prod");
+    let mut seed = site.agent("n1", &[]);
+    let (app, admin) = start(&site, &[("CLUSTER_JOIN", &seed.bind)]);
+    until_ready(&admin);
+    tell(&site, "draining", true);
+    app.signal(Signal::TERM);
+    until_unready(&admin, "leaving");
+    let mut successor = site.agent("app", &["--join", &seed.bind, "--admin", "127.0.0.1:0"]);
+    successor.until("a refusal", |line| line["event"] == "join_failed");
+    tell(&site, "draining", false);
+    seed.until_event("left", "app");
+    until_ready(successor.admin.as_ref().unwrap());
+}
+
+#[test]
+fn a_seed_that_advertises_a_wrong_address_is_told_so() {
+    let site = Site::new("prod");
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let wrong = silent.local_addr().unwrap().to_string();
+    let (app, admin) = start(&site, &[("CLUSTER_ADVERTISE", &wrong)]);
+    let _member = site.agent("n1", &["--join", &app.bind]);
+    let said = format!("n1 does not reach this node at {wrong}");
+    within(TIMEOUT, || has(get(&admin, "/readyz").1, &said));
+}
+
 #[test]
 fn its_variables_override_its_settings_file_and_a_reader_changes_nothing() {
     let site = Site::new("prod");
@@ -234,6 +300,7 @@ fn an_error_names_the_variable_or_the_port() {
         ("CLUSTER_CONFIG", "absent.toml", "the CLUSTER_CONFIG file absent.toml cannot be read"),
         ("CLUSTER_ADMIN", "absent/admin", "CLUSTER_ADMIN: the admin socket absent/admin"),
         ("CLUSTER_METRICS", &tcp_addr, &format!("CLUSTER_METRICS: the metrics address {tcp_addr}")),
+        ("CLUSTER_METRICS", ":8002", "such as 127.0.0.1:8002"),
         ("CLUSTER_BIND", &udp_addr, &udp_addr),
     ] {
         let error = text(&application(&site).env(variable, value).output().unwrap().stderr);

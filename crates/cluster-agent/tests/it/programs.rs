@@ -180,6 +180,15 @@ fn watch_runs_its_command_for_each_change_and_again_after_a_failure() {
 }
 
 #[test]
+fn watch_names_a_command_that_does_not_end() {
+    let site = Site::new("prod");
+    let a = site.agent("a", &ADMIN);
+    // It ends with its parent.
+    let watch = spawn(&a, &["watch", "--", "sh", "-c", "while kill -0 $PPID 2>&-; do sleep 0.2; done"]);
+    watch.until_error("sh has run for 1");
+}
+
+#[test]
 fn watch_treats_a_list_that_fills_the_pipe_like_a_short_one() {
     let site = Site::new("prod");
     let a = site.agent("a", &ADMIN);

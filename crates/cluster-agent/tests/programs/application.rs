@@ -1,10 +1,12 @@
 //! An application with a node from the environment. Files in its directory tell it what to do.
 
 use std::fs;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
 use cluster_admin::Node;
+use tokio::signal::unix::{SignalKind, signal};
 
 const LOOK: Duration = Duration::from_millis(10);
 
@@ -28,6 +30,17 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
         if is_told("store-down") { Err("it refuses connections") } else { Ok(()) }
     });
+    let mut signals = tokio::task::JoinSet::new();
+    if is_told("handles-signals") {
+        let mut terminate = signal(SignalKind::terminate())?;
+        writeln!(io::stderr(), "listening")?;
+        signals.spawn(async move {
+            for count in 1..=2 {
+                terminate.recv().await;
+                writeln!(io::stderr(), "caught {count}").expect("the test reads it");
+            }
+        });
+    }
     if is_told("starting") {
         node.cluster().ready().await?;
         wait_while("starting").await;

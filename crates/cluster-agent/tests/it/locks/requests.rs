@@ -185,3 +185,19 @@ fn a_change_of_roster_waits_for_the_promised_time_but_not_for_the_time_to_live()
     Client::at(&agents[0]).succeed(&holder.until_stopping(token, "roster_change"));
     has(get(admin(&agents[0]), "/leaders").1, r#""in_force":["n1","n2"]"#).unwrap();
 }
+
+#[test]
+fn the_shortest_wait_includes_a_whole_attempt() {
+    let voter = Voter::start();
+    let holder = Client::at(&voter.agent);
+    assert!(holder.release(holder.acquire()));
+    for n in 0..100 {
+        let body = json!({ "name": format!("free-{n}"), "secret": holder.secret, "wait_ms": 1, "ttl_ms": 100 });
+        let (status, answer) = http(&holder.admin, "POST", "/lock/acquire", &body.to_string());
+        assert_eq!(status, 200, "{answer}");
+    }
+    holder.acquire();
+    let began = Instant::now();
+    assert_eq!(Client::at(&voter.agent).post("acquire", json!({ "wait_ms": 200 })).0, 423);
+    assert!(began.elapsed() >= Duration::from_millis(200));
+}
