@@ -13,7 +13,7 @@ use clap::Parser as _;
 async fn main() -> ExitCode {
     if let Err(error) = cli::Cli::parse().run().await {
         eprintln!("counter: {}", with_causes(&*error));
-        return ExitCode::FAILURE;
+        return ExitCode::from(error.downcast_ref().map_or(1, cluster_admin::Error::exit_code));
     }
     ExitCode::SUCCESS
 }

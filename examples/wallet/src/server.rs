@@ -52,5 +52,6 @@ pub fn report(ended: Result<(), Failure>) -> ExitCode {
     for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
         eprintln!("  {cause}");
     }
-    ExitCode::FAILURE
+    // 2 tells a supervisor that a setting is invalid, and that a restart will not help.
+    ExitCode::from(error.downcast_ref().map_or(1, cluster_admin::Error::exit_code))
 }
