@@ -27,7 +27,7 @@ spec:
       automountServiceAccountToken: false
       # Otherwise every Service named cluster-SOMETHING sets variables that begin with CLUSTER_.
       enableServiceLinks: false
-      # As process 1, the program would miss a SIGTERM that comes before `Node::run`.
+      # As process 1, the program would miss a SIGTERM that comes before `Node::from_env`.
       shareProcessNamespace: true
       # 5 s for the hook, up to 8 s to drain, and up to 20 s to move the shards and leave.
       terminationGracePeriodSeconds: 40
