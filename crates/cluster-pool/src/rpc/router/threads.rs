@@ -1,8 +1,8 @@
 //! Keeps handlers that block or compute from taking every worker of their runtime.
 //!
 //! A runtime whose workers are all in long polls reads no socket and fires no timer. Yet handlers that compute should use
-//! every core. So a channel runs as many long polls at once as there are workers, and one that would take the last worker
-//! first hands that worker's duties to a spare thread.
+//! every core. So a channel runs about as many long polls at once as there are workers, and one that would take the last
+//! worker first hands that worker's duties to a spare thread.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
@@ -21,6 +21,9 @@ const LONG_POLL: Duration = Duration::from_millis(2);
 /// After so many short polls in a row, the next is expected to be short too.
 const SHORT_POLLS: u32 = 64;
 
+/// Without one that is running already, a core would idle from the end of each poll until the next has a thread.
+const SPARE_POLLS: usize = 1;
+
 /// The limit for handlers that call `block_in_place` themselves.
 const POLLS_PER_WORKER_MAX: usize = 8;
 
@@ -31,7 +34,7 @@ static ON_WORKERS: Gauge = Gauge::new();
 #[derive(Debug, Default)]
 pub(crate) struct Threads {
     short_polls: AtomicU32,
-    /// At first, one for each worker.
+    /// At first, one for each worker and a spare.
     permits: OnceLock<Semaphore>,
     permits_added: AtomicUsize,
 }
@@ -59,7 +62,7 @@ impl Threads {
     /// Waits until a handler may be polled. `None` if the poll needs no care.
     pub(super) async fn take(&self) -> Option<Thread<'_>> {
         let runtime = self.expects_long_poll().then(|| Handle::current().metrics())?;
-        let permits = self.permits.get_or_init(|| Semaphore::new(runtime.num_workers()));
+        let permits = self.permits.get_or_init(|| Semaphore::new(runtime.num_workers() + SPARE_POLLS));
         let _permit = unconstrained(permits.acquire()).await.expect("nobody closes it");
         Some(Thread { threads: self, _permit, runtime })
     }
