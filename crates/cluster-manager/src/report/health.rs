@@ -264,7 +264,10 @@ mod tests {
             ("moved", |h| h.address_gone = Some("10.0.0.5".parse().unwrap())),
             ("not all yet", |h| (h.joining, h.expected, h.most_seen) = (true, Some(3), 2)),
             ("wrong address", |h| h.unreached_by = vec![("n2".parse().unwrap(), "10.0.0.9:7000".parse().unwrap())]),
-            ("another's", |h| h.not_reached = vec![("n2".parse().unwrap(), "10.0.0.9:7000".parse().unwrap())]),
+            ("another's", |h| {
+                h.not_reached = vec![("n2".parse().unwrap(), "10.0.0.9:7000".parse().unwrap())];
+                h.lifelines_missing = 1;
+            }),
             ("another port", |h| h.detours = vec![("n2".parse().unwrap(), Way::OtherPort)]),
             ("over tcp", |h| h.detours = vec![("n2".parse().unwrap(), Way::Tcp)]),
             ("throttled", |h| h.withheld = Duration::from_secs(48)),

@@ -174,11 +174,13 @@ impl Health {
     /// Missing lifelines and control links.
     fn links(&self) -> Vec<Problem> {
         let down = self.links_wanted.saturating_sub(self.links_up);
+        // A member whose address is wrong has no lifeline either, and no firewall is to blame.
+        let is_tcp_blocked = self.lifelines_missing > self.not_reached.len();
         present([
-            (self.lifelines == 0 && self.lifelines_missing > 0).then(|| {
+            (self.lifelines == 0 && is_tcp_blocked).then(|| {
                 Kind::LIFELINES_MISSING.with("no other member is reachable over TCP: crashes take seconds to detect, not milliseconds; allow TCP on the same port as UDP")
             }),
-            (self.lifelines > 0 && self.lifelines_missing > 0).then(|| {
+            (self.lifelines > 0 && is_tcp_blocked).then(|| {
                 Kind::LIFELINES_MISSING.with(format!("TCP does not get through to {} of the observed members: their crashes take seconds to detect, not milliseconds; allow TCP on the same port as UDP", self.lifelines_missing))
             }),
             (self.lifelines_proxied > 0).then(|| {
@@ -203,7 +205,7 @@ impl Health {
             ))
         });
         let not_reached = self.not_reached.iter().map(|(node, addr)| {
-            Kind::MEMBER_NOT_DIALABLE.with(format!("{node} does not answer at {addr}, its advertised address: messages to it will fail; check its firewall and the address that it advertises"))
+            Kind::MEMBER_NOT_DIALABLE.with(format!("{node} does not answer at {addr}, its advertised address: messages to it will fail; check its firewall and the address that it advertises (`--advertise`)"))
         });
         let detours = self.detours.iter().map(|(node, way)| match way {
             Way::Tcp => Kind::DETOUR.with(format!("{node} is reached over TCP only, which is slower: allow UDP between the two")),
