@@ -228,6 +228,7 @@ impl<S: Service> Slots<S> {
 
     /// Fills in the announcement, and returns what is stuck without having failed.
     pub(super) fn describe(&self, said: &mut Announcement) -> Option<String> {
+        let held_back = self.group.table().crash_loop().map(|it| it.member.clone());
         let slots = lock(&self.by_shard);
         let budget = self.group.pause_budget;
         let mut stuck = None;
@@ -245,11 +246,13 @@ impl<S: Service> Slots<S> {
             if let Some(member) = &state.assigned
                 && state.refused_since.is_some_and(|since| since.elapsed() >= budget)
             {
-                stuck.get_or_insert_with(|| {
-                    format!(
-                        "shard {shard}: {member} does not take it over: see whether it hangs, crashes or is cut off"
-                    )
-                });
+                // That member reads this too, and has no record of its own crashes.
+                let why = if held_back.as_ref() == Some(member) {
+                    "it has crashed repeatedly, and gets shards once it has stayed up for a while"
+                } else {
+                    "see whether it hangs, crashes or is cut off"
+                };
+                stuck.get_or_insert_with(|| format!("shard {shard}: {member} does not take it over: {why}"));
             }
         }
         said.problem = slots.values().find_map(|slot| slot.state().problem.clone());

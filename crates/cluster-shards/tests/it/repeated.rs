@@ -29,7 +29,10 @@ fn a_server_in_a_crash_loop_fails_no_request_after_its_first_crashes_whatever_it
         assert!(has_problem(&mut bank, 0, "shards_crash_loop"));
 
         bank.start(node);
-        bank.world.run_for(18 * P);
+        bank.world.run_for(3 * P);
+        let own = bank.health(node).diagnose();
+        assert!(own.iter().any(|problem| problem.text.contains("it has crashed repeatedly")), "{own:?}");
+        bank.world.run_for(15 * P);
         assert!(!bank.shards_at(node).is_empty() && !has_problem(&mut bank, 0, "shards_crash_loop"));
     }
 }
