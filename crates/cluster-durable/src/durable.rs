@@ -102,7 +102,7 @@ impl<E: Entity> Durable<E> {
 
     /// Returns the latest state of a key. With `unless`, it waits while the key has that [revision](Snapshot::revision),
     /// also across moves, and returns the unchanged state shortly before the timeout. Changes in between may be skipped.
-    /// Once this node is stopping, it waits for at most a quarter of a second, and so holds up no shutdown.
+    /// Once this node is stopping, it waits for a change for at most a quarter of a second.
     ///
     /// # Errors
     /// No owner answered in time, or the state cannot be decoded. A shard lets 1,024 readers wait, and a member 16,384.
