@@ -16,7 +16,7 @@ fn no_request_builds_on_an_old_state_or_misses_its_id() {
         fleet.store.set_stale(Some(stale));
         let reply = fleet.spawn(|caller| async move {
             let mut lengths = Vec::new();
-            for id in ["b", "c", "b", "d", "c"] {
+            for id in ["b", "c", "b", "d", "c", "d", "b", "c", "d", "b"] {
                 lengths.push(caller.ask_with_id("k", Some(id), vec![append(id)], 60 * S).await.unwrap());
             }
             lengths
@@ -24,7 +24,7 @@ fn no_request_builds_on_an_old_state_or_misses_its_id() {
         fleet.world.run_for(15 * S);
         assert!(fleet.problem(1, "durable_store_stale").is_some(), "{stale:?}");
         fleet.store.set_stale(None);
-        assert_eq!(fleet.world.block_on(reply).unwrap(), [2, 3, 2, 4, 3], "{stale:?}");
+        assert_eq!(fleet.world.block_on(reply).unwrap(), [2, 3, 2, 4, 3, 4, 2, 3, 4, 2], "{stale:?}");
         assert_eq!(fleet.text("k"), "abcd", "{stale:?}");
     }
 }
