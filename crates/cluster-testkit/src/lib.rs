@@ -76,7 +76,7 @@ pub use paths::Paths;
 pub use relay::Relay;
 pub use scenario::{Act, Level, Scenario};
 pub use simulation::{End, Nemesis, SimClient, SimNode, Simulation};
-pub use store::{SimStore, StaleServer, StoreFault, StoreServer};
+pub use store::{SimStore, StaleServer, StoreCosts, StoreFault, StoreServer, StoreUsage, Volume};
 pub use trace::Trace;
 pub use world::engine::{EngineWorld, Traffic, Work, WorldConfig};
 #[doc(hidden)]

@@ -36,7 +36,68 @@ use tokio::time::Instant;
 /// ```
 pub struct SimStore<T> {
     server: Arc<Mutex<Server<T>>>,
-    connections: Arc<Semaphore>,
+    pool: Arc<Pool>,
+}
+
+struct Pool {
+    connections: Semaphore,
+    fault: Mutex<Option<StoreFault>>,
+}
+
+impl Pool {
+    fn new(connections: usize) -> Arc<Self> {
+        Arc::new(Self { connections: Semaphore::new(connections.min(Semaphore::MAX_PERMITS)), fault: Mutex::default() })
+    }
+
+    fn fault(&self) -> MutexGuard<'_, Option<StoreFault>> {
+        self.fault.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What a query of a [`SimStore`] takes beside its latency. By default that is nothing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoreCosts {
+    /// The way to the store, which keeps no worker busy.
+    pub there: Duration,
+    /// The way back. The query has taken effect by then.
+    pub back: Duration,
+    /// A worker's time for each row that is written.
+    pub row_written: Duration,
+    /// A worker's time for each row that is read.
+    pub row_read: Duration,
+    /// A worker's time for each million bytes, in either direction.
+    pub megabyte: Duration,
+}
+
+/// How much a query writes or reads.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Volume {
+    /// The number of rows.
+    pub rows: usize,
+    /// Their bytes.
+    pub bytes: usize,
+}
+
+impl Volume {
+    /// That of rows with these lengths.
+    pub fn of(lengths: impl IntoIterator<Item = usize>) -> Self {
+        lengths.into_iter().fold(Self::default(), |sum, len| Self { rows: sum.rows + 1, bytes: sum.bytes + len })
+    }
+
+    fn cost(self, row: Duration, megabyte: Duration) -> Duration {
+        row.mul_f64(self.rows as f64) + megabyte.mul_f64(self.bytes as f64 / 1e6)
+    }
+}
+
+/// What a [`SimStore`] has done for all its pools.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoreUsage {
+    /// The queries that it has run.
+    pub queries: u64,
+    /// The rows that they have read.
+    pub rows_read: u64,
 }
 
 /// What is wrong with a [`SimStore`]. It affects the queries that are sent while it is set.
@@ -47,6 +108,8 @@ pub enum StoreFault {
     Down,
     /// Every query takes this long instead of the usual latency.
     Slow(Duration),
+    /// Reads work, and every other query fails after the usual latency, without effect.
+    ReadOnly,
     /// Some queries take effect, but their senders get an error.
     LostReplies {
         /// One of this many is affected.
@@ -101,12 +164,14 @@ type Effect<T> = Box<dyn FnOnce(&mut T) + Send>;
 struct Server<T> {
     data: T,
     latency: Duration,
+    costs: StoreCosts,
     workers: usize,
     /// When each worker that has been used is free again.
     busy_until: BinaryHeap<Reverse<Instant>>,
     /// By the time at which they take effect, and their number.
     pending: BTreeMap<(Instant, u64), Effect<T>>,
     queries: u64,
+    rows_read: u64,
     fault: Option<StoreFault>,
     stale: Option<(StaleServer, T)>,
 }
@@ -122,14 +187,16 @@ impl<T> SimStore<T> {
         let server = Server {
             data,
             latency,
+            costs: StoreCosts::default(),
             workers,
             busy_until: BinaryHeap::new(),
             pending: BTreeMap::new(),
             queries: 0,
+            rows_read: 0,
             fault: None,
             stale: None,
         };
-        Self { server: Arc::new(Mutex::new(server)), connections: Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)) }
+        Self { server: Arc::new(Mutex::new(server)), pool: Pool::new(usize::MAX) }
     }
 
     /// The same store behind a new pool of connections. A query waits for one before it is sent.
@@ -139,8 +206,25 @@ impl<T> SimStore<T> {
     #[must_use]
     pub fn pool(&self, connections: usize) -> Self {
         assert!(connections > 0, "a pool needs at least one connection");
-        let connections = Arc::new(Semaphore::new(connections.min(Semaphore::MAX_PERMITS)));
-        Self { server: Arc::clone(&self.server), connections }
+        Self { server: Arc::clone(&self.server), pool: Pool::new(connections) }
+    }
+
+    /// Changes the costs for all pools. Those by row and by byte apply to [`query_sized`](Self::query_sized) and
+    /// [`read_sized`](Self::read_sized).
+    pub fn set_costs(&self, costs: StoreCosts) {
+        self.server().costs = costs;
+    }
+
+    /// Begins a fault for this pool and its clones alone or, with `None`, ends it. It replaces that of all pools meanwhile.
+    pub fn set_pool_fault(&self, fault: Option<StoreFault>) {
+        *self.pool.fault() = fault;
+    }
+
+    /// The counts since it was made.
+    #[must_use]
+    pub fn usage(&self) -> StoreUsage {
+        let server = self.server();
+        StoreUsage { queries: server.queries, rows_read: server.rows_read }
     }
 
     /// Begins a fault for all pools or, with `None`, ends it.
@@ -165,7 +249,22 @@ impl<T> SimStore<T> {
     /// # Cancel safety
     /// Once it has had a connection, the transaction takes effect even if the future is dropped.
     pub async fn query<R: Send + 'static>(&self, run: impl FnOnce(&mut T) -> R + Send + 'static) -> io::Result<R> {
-        Ok(self.send(Access::Write, run).await?.0)
+        self.query_sized(Volume::default(), run).await
+    }
+
+    /// Like [`query`](Self::query), at the [cost](Self::set_costs) of what it writes.
+    ///
+    /// # Errors
+    /// As for [`query`](Self::query).
+    ///
+    /// # Cancel safety
+    /// As for [`query`](Self::query).
+    pub async fn query_sized<R: Send + 'static>(
+        &self,
+        written: Volume,
+        run: impl FnOnce(&mut T) -> R + Send + 'static,
+    ) -> io::Result<R> {
+        Ok(self.send(Access::Write, written, |data| (run(data), Volume::default())).await?.0)
     }
 
     /// Runs a transaction that only reads, and so may be answered by a [stale server](Self::set_stale).
@@ -179,21 +278,43 @@ impl<T> SimStore<T> {
         &self,
         run: impl FnOnce(&T) -> R + Send + 'static,
     ) -> io::Result<(R, StoreServer)> {
-        self.send(Access::Read, |data| run(data)).await
+        self.read_sized(|data| (run(data), Volume::default())).await
+    }
+
+    /// Like [`read`](Self::read), at the [cost](Self::set_costs) of what the transaction says that it has read.
+    ///
+    /// # Errors
+    /// A [fault](StoreFault) is set.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn read_sized<R: Send + 'static>(
+        &self,
+        run: impl FnOnce(&T) -> (R, Volume) + Send + 'static,
+    ) -> io::Result<(R, StoreServer)> {
+        self.send(Access::Read, Volume::default(), |data| run(data)).await
     }
 
     async fn send<R: Send + 'static>(
         &self,
         access: Access,
-        run: impl FnOnce(&mut T) -> R + Send + 'static,
+        written: Volume,
+        run: impl FnOnce(&mut T) -> (R, Volume) + Send + 'static,
     ) -> io::Result<(R, StoreServer)> {
-        let _connection = self.connections.acquire().await;
+        let _connection = self.pool.connections.acquire().await;
         let (reply, replied) = oneshot::channel();
-        let (ends, outcome) = self.server().accept(access, Box::new(|data| drop(reply.send(run(data)))));
+        let fault = *self.pool.fault();
+        let (ends, outcome) =
+            self.server().accept(access, written, fault, Box::new(|data| drop(reply.send(run(data)))));
         tokio::time::sleep_until(ends).await;
         self.server().apply_due();
         let server = outcome?;
-        Ok((replied.await.map_err(io::Error::other)?, server))
+        let (result, read) = replied.await.map_err(io::Error::other)?;
+        let arrives = self.server().answer(read);
+        if arrives > Instant::now() {
+            tokio::time::sleep_until(arrives).await;
+        }
+        Ok((result, server))
     }
 
     /// Reads the data at no cost, for a check. It is as the last query to end has left it.
@@ -207,31 +328,34 @@ impl<T> SimStore<T> {
 }
 
 impl<T> Server<T> {
-    /// Returns when the sender hears of the query, and what.
-    fn accept(&mut self, access: Access, effect: Effect<T>) -> (Instant, io::Result<StoreServer>) {
-        let mut begins = Instant::now();
-        let latency = match self.fault {
-            Some(StoreFault::Down) => {
-                let error = io::Error::new(io::ErrorKind::ConnectionRefused, "the store is down");
-                return (begins + self.latency, Err(error));
+    /// Returns when the query has run or failed, and which.
+    fn accept(
+        &mut self,
+        access: Access,
+        written: Volume,
+        pool_fault: Option<StoreFault>,
+        effect: Effect<T>,
+    ) -> (Instant, io::Result<StoreServer>) {
+        let StoreCosts { there, back, row_written, megabyte, .. } = self.costs;
+        let arrives = Instant::now() + there;
+        let fault = pool_fault.or(self.fault);
+        let refusal = |kind, words| (arrives + self.latency + back, Err(io::Error::new(kind, words)));
+        let latency = match fault {
+            Some(StoreFault::Down) => return refusal(io::ErrorKind::ConnectionRefused, "the store is down"),
+            Some(StoreFault::ReadOnly) if access == Access::Write => {
+                return refusal(io::ErrorKind::PermissionDenied, "the store refuses writes");
             }
             Some(StoreFault::Slow(latency)) => latency,
             _ => self.latency,
         };
-        if self.busy_until.len() == self.workers
-            && let Some(Reverse(free)) = self.busy_until.pop()
-        {
-            begins = begins.max(free);
-        }
-        let ends = begins + latency;
-        self.busy_until.push(Reverse(ends));
+        let ends = self.occupy_worker(arrives, latency + written.cost(row_written, megabyte));
         self.queries += 1;
         let silence = || Err(io::Error::new(io::ErrorKind::TimedOut, "the store did not answer"));
         if let Some((server, data)) = self.stale_server(access) {
             effect(data);
             return (ends, if access == Access::Read { Ok(server) } else { silence() });
         }
-        let (applies, outcome) = match self.fault {
+        let (applies, outcome) = match fault {
             Some(StoreFault::LostReplies { one_in }) if self.queries.is_multiple_of(one_in) => (ends, silence()),
             Some(StoreFault::LateWrites { one_in, by }) if self.queries.is_multiple_of(one_in) => {
                 (ends + by, silence())
@@ -240,6 +364,25 @@ impl<T> Server<T> {
         };
         self.pending.insert((applies, self.queries), effect);
         (ends, outcome)
+    }
+
+    /// Returns when the work ends.
+    fn occupy_worker(&mut self, mut begins: Instant, work: Duration) -> Instant {
+        if self.busy_until.len() == self.workers
+            && let Some(Reverse(free)) = self.busy_until.pop()
+        {
+            begins = begins.max(free);
+        }
+        self.busy_until.push(Reverse(begins + work));
+        begins + work
+    }
+
+    /// Returns when the sender has what a query has read.
+    fn answer(&mut self, read: Volume) -> Instant {
+        self.rows_read += read.rows as u64;
+        let work = read.cost(self.costs.row_read, self.costs.megabyte);
+        let sent = if work.is_zero() { Instant::now() } else { self.occupy_worker(Instant::now(), work) };
+        sent + self.costs.back
     }
 
     /// The one that the last query reaches. It is drawn, because a fixed rhythm would never hit two queries in a row.
@@ -263,7 +406,7 @@ impl<T> Server<T> {
 
 impl<T> Clone for SimStore<T> {
     fn clone(&self) -> Self {
-        Self { server: Arc::clone(&self.server), connections: Arc::clone(&self.connections) }
+        Self { server: Arc::clone(&self.server), pool: Arc::clone(&self.pool) }
     }
 }
 
@@ -297,6 +440,7 @@ mod tests {
     async fn each_fault_has_its_effect_on_the_data() {
         for (fault, is_acknowledged, seconds, expected) in [
             (StoreFault::Down, false, 1, "bc"),
+            (StoreFault::ReadOnly, false, 1, "bc"),
             (StoreFault::Slow(5 * S), true, 5, "abc"),
             (StoreFault::LostReplies { one_in: 1 }, false, 1, "abc"),
             (StoreFault::LostReplies { one_in: 2 }, true, 1, "abc"),
@@ -310,6 +454,39 @@ mod tests {
             assert!(push(&store, 'b').await && push(&store, 'c').await);
             assert_eq!(store.inspect(String::clone), expected, "{fault:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_query_costs_its_ways_its_rows_and_its_bytes_and_takes_effect_between_the_ways() {
+        let store = SimStore::new(String::new(), S, 1);
+        store.set_costs(StoreCosts {
+            there: 2 * S,
+            back: 4 * S,
+            row_written: 8 * S,
+            row_read: 16 * S,
+            megabyte: 64 * S,
+        });
+        let volume = Volume::of([400_000, 100_000]);
+        let began = Instant::now();
+        let watch = async {
+            tokio::time::sleep((2 + 1 + 2 * 8 + 32 + 1) * S).await;
+            store.inspect(String::clone)
+        };
+        let (written, seen) = tokio::join!(store.query_sized(volume, |text| text.push('a')), watch);
+        assert_eq!((written.is_ok(), &*seen, began.elapsed()), (true, "a", (2 + 1 + 2 * 8 + 32 + 4) * S));
+        let began = Instant::now();
+        store.read_sized(move |_| ((), volume)).await.unwrap();
+        assert_eq!(began.elapsed(), (2 + 1 + 2 * 16 + 32 + 4) * S);
+        assert_eq!(store.usage(), StoreUsage { queries: 2, rows_read: 2 });
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fault_can_strike_one_pool_or_only_the_writes() {
+        let store = SimStore::new(String::new(), S, 1);
+        let pool = store.pool(1);
+        pool.set_pool_fault(Some(StoreFault::ReadOnly));
+        assert_eq!([push(&pool.clone(), 'a').await, push(&store, 'b').await], [false, true]);
+        assert_eq!(pool.read(String::clone).await.unwrap().0, "b");
     }
 
     #[tokio::test(start_paused = true)]
