@@ -66,6 +66,13 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
+    /// Runs before a shard moves, while it still takes requests, so that work of its own can end first. It is dropped after
+    /// half of [`TIMEOUT`](Self::TIMEOUT), or when [`Term::stopping`] completes, as it does when a shutdown runs short of time.
+    fn wind_down(&self, shard: &Shard) -> impl Future<Output = ()> + Send {
+        let _ = shard;
+        async {}
+    }
+
     /// Runs after the last request, when the shard moves, the node shuts down or the roster changes. It does not run
     /// when the lease is lost. It may return up to 256 MiB for the next owner's [`load`](Self::load).
     /// [`Term::stopping`] has completed by then, and the shard's [tasks](Shard::spawn) have ended.

@@ -363,7 +363,21 @@ impl<S: Service> Keeper<'_, S> {
             }
         };
         let successor = tasks.beside(leaving).await?;
+        tasks.beside(self.wind_down(shard)).await?;
         Ok((successor, Self::bounded("saving", self.save(shard, instance, tasks, custody)).await?))
+    }
+
+    /// The successor waits for `TIMEOUT`, and the other half is for the `save`.
+    async fn wind_down(&self, shard: &Shard) -> Result<(), String> {
+        let work = caught(async {
+            self.service.wind_down(shard).await;
+            Ok(())
+        });
+        tokio::select! {
+            biased;
+            () = shard.term.stopping() => Ok(()),
+            ended = timeout(S::TIMEOUT / 2, work) => ended.unwrap_or(Ok(())).map_err(|error| format!("winding down {error}")),
+        }
     }
 
     /// Ends the shard's work, and saves. The requests that wait go to the next owner.

@@ -1,6 +1,7 @@
 //! A shard's own tasks, requests by its number, and the choice of fast failover.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use cluster_manager::{Channel, HandlerError, StopReason, TypedRequest};
 use cluster_shards::{Service, Shard, ShardError, Shards};
@@ -104,4 +105,49 @@ fn a_group_chooses_fast_failover_for_itself_alone() {
     fleet.world.run_for(100 * MS);
     assert_eq!(fleet.world.block_on(survivor.ask_shard(0, Tick(0), 200 * MS)).unwrap(), 0);
     assert!(fleet.ask(&key, Ask::Count, P / 2).is_err(), "the other group waits out its lease");
+}
+
+/// Takes this long to wind down.
+struct Busy(Duration);
+
+impl Service for Busy {
+    type Request = Tick;
+    type State = ();
+
+    async fn load(&self, _: &Shard, _: Option<Vec<u8>>) -> Result<(), HandlerError> {
+        Ok(())
+    }
+
+    async fn handle(&self, _: &Shard, (): &mut (), Tick(tick): Tick) -> Result<u8, HandlerError> {
+        Ok(tick)
+    }
+
+    async fn wind_down(&self, _: &Shard) {
+        tokio::time::sleep(self.0).await;
+    }
+}
+
+#[test]
+fn a_shard_takes_requests_while_it_winds_down_for_half_of_its_timeout_at_most() {
+    for (takes, seconds) in [(3 * S, 3), (3_600 * S, 15)] {
+        let mut fleet = Fleet::new(2, false);
+        let [first, second] = [3, 4].map(|i| {
+            let cluster = fleet.world.cluster(i).clone();
+            fleet.world.block_on(async {
+                let shards = Shards::new(&cluster, "busy", 1).unwrap();
+                shards.serve(Busy(takes), u32::from(i == 3)).unwrap();
+                shards
+            })
+        });
+        fleet.world.run_for(3 * S);
+        second.set_weight(1);
+        first.set_weight(0);
+        let began = fleet.world.now();
+        while second.owner("").as_ref() != Some(fleet.world.name(4)) {
+            assert_eq!(fleet.world.block_on(second.ask_shard(0, Tick(7), 200 * MS)).unwrap(), 7);
+            fleet.world.run_for(100 * MS);
+            assert!(fleet.world.now().since(began) < 60 * S);
+        }
+        assert_eq!(fleet.world.now().since(began).as_secs(), seconds);
+    }
 }
