@@ -17,7 +17,7 @@ use crate::entity::Entity;
 use crate::error::DurableError;
 use crate::format::{self, Record, millis};
 use crate::lock;
-use crate::wire::{Attempt, Call, Operation, Refusal};
+use crate::wire::{Attempt, Call, Extension, Operation, Refusal};
 
 /// Beside its handler's time, an attempt gets this much for its turn, and again for its commit.
 const SLACK: Duration = Duration::from_secs(2);
@@ -64,6 +64,9 @@ enum Miss {
 }
 
 impl<E: Entity> Caller<E> {
+    /// That of one attempt.
+    const TIMEOUT_MAX: Duration = E::TIMEOUT.saturating_add(SLACK).saturating_add(SLACK);
+
     pub(crate) fn new(cluster: &Cluster, name: &str, count: u32) -> Result<Self, ShardError> {
         let hash = blake3::hash(format!("{} {}", cluster.life().get(), cluster.node()).as_bytes());
         Ok(Self {
@@ -106,13 +109,25 @@ impl<E: Entity> Caller<E> {
         let last_attempt = deadline - SLACK.min((deadline - began) / 4);
         let mut may_be_applied = false;
         let mut pause = Duration::ZERO;
+        let mut owner_knows_watch = true;
         let error = loop {
             if let Operation::Ask { attempt: Some(attempt), .. } = &mut operation {
                 *attempt =
                     if may_be_applied { Attempt { is_repeat: true, ..*attempt } } else { self.first(shard, deadline) };
             }
-            let reason = match self.attempt(shard, key, &operation, last_attempt, deadline).await {
-                Ok(record) if is_unchanged(&operation, &record) && Instant::now() < last_attempt => continue,
+            // Only the last answer needs an unchanged state.
+            let is_not_last = |now| now + Self::TIMEOUT_MAX.min(deadline - now) / 2 < last_attempt;
+            let is_watch = owner_knows_watch
+                && matches!(operation, Operation::Read { unless: Some(_) })
+                && is_not_last(Instant::now());
+            let reason = match self.attempt(shard, key, (&operation, is_watch), last_attempt, deadline).await {
+                Ok(record) if is_unchanged(&operation, &record) && (is_watch || Instant::now() < last_attempt) => {
+                    continue;
+                }
+                Err(Miss::Final(DurableError::Failed(_))) if is_watch => {
+                    owner_knows_watch = false;
+                    continue;
+                }
                 Ok(answer) => return Ok(answer),
                 // Under an automatic id these have a receipt, which stops every other attempt.
                 Err(Miss::Final(error @ (DurableError::Rejected(_) | DurableError::Failed(_))))
@@ -165,24 +180,24 @@ impl<E: Entity> Caller<E> {
         &self,
         shard: u32,
         key: &str,
-        operation: &Operation,
+        (operation, is_watch): (&Operation, bool),
         last_attempt: Instant,
         deadline: Instant,
     ) -> Result<Bytes, Miss> {
         let now = Instant::now();
-        let timeout_max = E::TIMEOUT.saturating_add(2 * SLACK);
-        let timeout = timeout_max.min(deadline - now);
+        let timeout = Self::TIMEOUT_MAX.min(deadline - now);
         let patience = if matches!(operation, Operation::Read { .. }) { last_attempt - now } else { SLACK };
-        let call = Call {
-            key: key.to_owned(),
-            patience_ms: millis(patience.min(timeout / 2)),
-            operation: operation.clone(),
-            entity: PhantomData,
+        let (key, patience_ms) = (key.to_owned(), millis(patience.min(timeout / 2)));
+        let call = match *operation {
+            Operation::Read { unless: Some(unless) } if is_watch => {
+                Extension::Watch { key, unless }.into_call(patience_ms)
+            }
+            _ => Call { key, patience_ms, operation: operation.clone(), entity: PhantomData },
         };
         let answer = self.shards.ask_shard(shard, call, timeout).await.map_err(Miss::from)?;
         let at = Instant::now();
         *lock(&self.heard[shard as usize]) = Some(Heard { token: answer.token, clock: answer.clock, at });
-        answer.outcome.map_err(|refusal| Miss::of(refusal, deadline - at >= timeout_max))
+        answer.outcome.map_err(|refusal| Miss::of(refusal, deadline - at >= Self::TIMEOUT_MAX))
     }
 }
 
@@ -197,7 +212,7 @@ fn can_apply(operation: &Operation) -> bool {
 impl Miss {
     /// A busy key is asked again only with the time for a whole attempt, or it would begin work that it cannot finish.
     fn of(refusal: Refusal, has_time: bool) -> Self {
-        let busy = || "the key has more requests than it can answer in time".to_owned();
+        let busy = || "the key or the store has more requests than it can answer in time".to_owned();
         match refusal {
             Refusal::Rejected(words) => Self::Final(DurableError::Rejected(words)),
             Refusal::Failed(words) => Self::Final(DurableError::Failed(words)),

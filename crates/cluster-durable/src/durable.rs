@@ -58,8 +58,10 @@ impl<E: Entity> Durable<E> {
     /// # Cancel safety
     /// Safe.
     pub async fn serve(&self, entity: E, store: Arc<dyn Store>, settings: Settings) -> Result<(), DurableError> {
-        if settings.messages_per_second == 0 {
-            return Err(DurableError::Invalid("messages_per_second must be at least 1".into()));
+        let limits =
+            [("messages_per_second", settings.messages_per_second), ("messages_at_once", settings.messages_at_once)];
+        if let Some((name, _)) = limits.iter().find(|(_, limit)| *limit == 0) {
+            return Err(DurableError::Invalid(format!("{name} must be at least 1")));
         }
         let cluster = self.cluster.upgrade().ok_or(ShardError::Request(MessageError::ShuttingDown))?;
         let (shards, name) = (self.caller.shards().clone(), Arc::clone(&self.name));

@@ -22,6 +22,10 @@ pub trait Entity: Send + Sync + Sized + 'static {
     /// How long a handler may take. An owner that has not answered four seconds after that is asked again.
     const TIMEOUT: Duration = Duration::from_secs(5);
 
+    /// How long the handler of a message may take, for one that calls another system. The time for which it has waited does not
+    /// count. Requests for its key wait meanwhile, so give slow calls keys of their own.
+    const MESSAGE_TIMEOUT: Duration = Self::TIMEOUT;
+
     /// The state of one key. A key that has never been changed has the default.
     type State: Default + Serialize + DeserializeOwned + Send;
 
@@ -53,6 +57,7 @@ pub struct Turn<E: Entity> {
     pub(crate) group: Arc<str>,
     pub(crate) id: Bytes,
     pub(crate) now: SystemTime,
+    pub(crate) attempt: u32,
     pub(crate) outbox: Vec<Outgoing<E::Request>>,
     pub(crate) is_deleted: bool,
 }
@@ -60,7 +65,8 @@ pub struct Turn<E: Entity> {
 pub(crate) struct Outgoing<R> {
     pub(crate) key: String,
     pub(crate) request: R,
-    pub(crate) at: SystemTime,
+    /// Set for a timer.
+    pub(crate) at: Option<SystemTime>,
 }
 
 impl<E: Entity> Turn<E> {
@@ -83,17 +89,25 @@ impl<E: Entity> Turn<E> {
         self.now
     }
 
-    /// Leaves a message for any key of the group. It is applied once, and its reply is dropped. Messages have no order.
+    /// Counts the runs for a message from 1, so that its handler can give up. A run that a crash or a move has cut short may
+    /// go uncounted. For a request it is always 1.
+    #[must_use]
+    pub const fn attempt(&self) -> u32 {
+        self.attempt
+    }
+
+    /// Leaves a message for any key of the group. It is applied once, and its reply is dropped. The messages from one key to
+    /// another keep their order, except that later ones pass one that has failed.
     ///
     /// A message may take 64 KiB, and those of one run 4 MiB, each counted as its size plus 1 KiB. Past that, the run fails.
     pub fn send(&mut self, key: impl Into<String>, request: E::Request) {
-        self.send_at(key, request, self.now);
+        self.outbox.push(Outgoing { key: key.into(), request, at: None });
     }
 
     /// Like [`send`](Self::send), but not before this time on the receiver's wall clock. It cannot be taken back, so
     /// let its handler check in the state whether it still matters.
     pub fn send_at(&mut self, key: impl Into<String>, request: E::Request, at: SystemTime) {
-        self.outbox.push(Outgoing { key: key.into(), request, at });
+        self.outbox.push(Outgoing { key: key.into(), request, at: Some(at) });
     }
 
     /// Removes the state from the store, so that the next request finds the default. The key's ids and the messages for
@@ -134,6 +148,7 @@ mod tests {
             group: "g".into(),
             id: "i".into(),
             now: SystemTime::UNIX_EPOCH,
+            attempt: 1,
             outbox: Vec::new(),
             is_deleted: false,
         };

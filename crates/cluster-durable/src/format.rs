@@ -57,7 +57,7 @@ pub(crate) fn decode<T: DeserializeOwned>(what: &str, mut bytes: &[u8]) -> Resul
 pub(crate) struct Record<'a> {
     /// The user's version of the format.
     pub(crate) version: u32,
-    /// The number of the turn that wrote it, within its shard.
+    /// The number of the turn that wrote it, within its shard. In a message, `attempts` may have replaced it.
     pub(crate) revision: u64,
     pub(crate) value: &'a [u8],
 }
@@ -87,7 +87,10 @@ impl<'a> Record<'a> {
     }
 }
 
-/// The first byte of an id keeps its three kinds apart.
+/// The first byte of an id keeps its kinds apart. 0.5.0 gives all its messages that of a timer.
+pub(crate) const TIMER: u8 = 2;
+pub(crate) const PLAIN_MESSAGE: u8 = 3;
+
 pub(crate) fn automatic_id(origin: [u8; 12], number: u64) -> Bytes {
     [&[0][..], &origin, &number.to_be_bytes()].concat().into()
 }
@@ -98,8 +101,8 @@ pub(crate) fn given_id(key: &str, id: &str) -> Bytes {
 }
 
 /// The token keeps ids apart even after a store has gone back.
-pub(crate) fn message_id(shard: u32, token: u64, turn: u64, index: u16) -> Bytes {
-    [&[2][..], &shard.to_be_bytes(), &token.to_be_bytes(), &turn.to_be_bytes(), &index.to_be_bytes()].concat().into()
+pub(crate) fn message_id(kind: u8, shard: u32, token: u64, turn: u64, index: u16) -> Bytes {
+    [&[kind][..], &shard.to_be_bytes(), &token.to_be_bytes(), &turn.to_be_bytes(), &index.to_be_bytes()].concat().into()
 }
 
 /// What is kept under an id: a digest of the request, and its outcome. `None` if that outcome is not final.
@@ -145,7 +148,7 @@ mod tests {
         assert_ne!(given_id("ab", "c"), given_id("a", "bc"));
         assert_eq!(automatic_id(*b"twelve bytes", 7), "\0twelve bytes\0\0\0\0\0\0\0\x07");
         assert_eq!(
-            hex::encode(message_id(3, 4, 5, 6)),
+            hex::encode(message_id(TIMER, 3, 4, 5, 6)),
             ["02", "00000003", "0000000000000004", "0000000000000005", "0006"].concat()
         );
     }

@@ -30,6 +30,8 @@ pub(crate) struct Effects {
 /// A message that has no id yet.
 #[derive(Debug)]
 pub(crate) struct Letter {
+    /// The first byte of its id.
+    pub(crate) kind: u8,
     pub(crate) shard: u32,
     pub(crate) key: String,
     pub(crate) due: u64,
@@ -37,6 +39,10 @@ pub(crate) struct Letter {
 }
 
 impl Effects {
+    pub(crate) fn replacing(position: &Position, message: Message) -> Self {
+        Self { consumed: Some(position.clone()), postponed: Some(message), ..Self::default() }
+    }
+
     pub(crate) const fn changes_nothing(&self) -> bool {
         self.state.is_none() && self.sent.is_empty() && self.consumed.is_none()
     }
@@ -97,7 +103,7 @@ impl Journal {
         attempt.expires > self.repeats_expire
     }
 
-    pub(crate) const fn has_staged(&self) -> bool {
+    const fn has_staged(&self) -> bool {
         self.staged.head.sequence > self.staged.expected
     }
 
@@ -114,12 +120,16 @@ impl Journal {
             let former = staged.receipts.insert(id, receipt);
             assert!(former.is_none(), "a request is applied once");
         }
-        for (index, Letter { shard, key, due, value }) in (0..).zip(effects.sent) {
-            let id = format::message_id(staged.shard, staged.head.token, turn, index);
+        for (index, Letter { kind, shard, key, due, value }) in (0..).zip(effects.sent) {
+            let id = format::message_id(kind, staged.shard, staged.head.token, turn, index);
             staged.sent.push(Message { position: Position { shard, due, id }, key, failures: 0, body: record(value) });
         }
+        if let Some(mut postponed) = effects.postponed {
+            // A store may insert before it deletes.
+            postponed.position.due += u64::from(effects.consumed.as_ref() == Some(&postponed.position));
+            staged.sent.push(postponed);
+        }
         staged.consumed.extend(effects.consumed);
-        staged.sent.extend(effects.postponed);
         turn
     }
 

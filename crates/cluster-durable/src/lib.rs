@@ -8,15 +8,20 @@
 //!
 #![cfg_attr(feature = "sqlite", doc = include_str!("../README.md"))]
 
+mod attempts;
 mod cache;
 mod caller;
+mod clock;
 mod durable;
 mod entity;
 mod error;
 mod format;
 mod journal;
+mod line;
 mod owner;
+mod pace;
 mod planted;
+mod scheduler;
 mod settings;
 pub mod store;
 mod wire;

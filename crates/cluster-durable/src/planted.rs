@@ -21,6 +21,16 @@ pub enum Bug {
     TrustsStaleStates,
     /// A message is taken from any server that answers.
     TrustsStaleMessages,
+    /// All messages of a key wait for its turn, in one queue with its requests.
+    QueuesAllMessages,
+    /// A request's id and its state are looked up one after the other, and each can be refused.
+    AdmitsTwice,
+    /// Commits may have their largest size, however long they take.
+    CommitsGrow,
+    /// A batch of look-ups that has failed is repeated unchanged.
+    RepeatsFailedReads,
+    /// No place is reserved for new messages.
+    BacklogTakesAllPlaces,
 }
 
 impl Bug {

@@ -17,6 +17,9 @@ pub struct Settings {
     /// The most messages that this node reads from the store in a second, so that a backlog leaves room for requests.
     /// Default: 10,000.
     pub messages_per_second: u32,
+    /// The most messages of the group whose handlers run on this node at once. Repeats get only half of these places, so
+    /// that new messages can pass them. Default: 4,096.
+    pub messages_at_once: u32,
     /// Whether `serve` returns although the store is down or starting. The node is then unready, says why, and begins to
     /// serve when the store answers. Open the store [lazily](crate::store::Options::lazy) for that. Default: false.
     pub waits_for_store: bool,
@@ -30,6 +33,7 @@ impl Default for Settings {
             cache_bytes: 64 * 1024 * 1024,
             id_retention: Duration::from_secs(24 * 3600),
             messages_per_second: 10_000,
+            messages_at_once: 4_096,
             waits_for_store: false,
             bug: None,
         }

@@ -7,6 +7,7 @@ mod migrations;
 mod options;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod scans;
 #[cfg(feature = "sim")]
 mod simulated;
 #[cfg(feature = "sqlite")]
@@ -23,6 +24,7 @@ use crate::error::DurableError;
 pub use conformance::{check_conformance, check_proofs};
 pub use error::{StoreError, StoreErrorKind};
 pub use options::Options;
+pub use scans::{Now, Page, Polled, Scan, Scans};
 #[cfg(feature = "sim")]
 pub use simulated::Tables;
 
@@ -81,8 +83,9 @@ fn has_keywords(url: &str) -> bool {
 /// effect all the same, also later. No lock should outlast a process that is stopped in the middle of a call. All
 /// numbers are below 2<sup>63</sup>.
 ///
-/// If a read may reach a replica or a former primary, implement the three provided methods too, and test them with
-/// [`check_proofs`]. A store that wraps another should pass them on. Without them, each answer is taken to be current.
+/// Implement the four provided methods too if you can, and test them with [`check_proofs`]. A store that wraps another
+/// should pass them on. Without them, each answer is taken to be current, although a replica or a former primary may have
+/// given it, and large states and backlogs delay other keys more.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
     /// Creates a group, with the default [`Head`] for each shard, unless it exists. Returns it as it is stored.
@@ -104,20 +107,29 @@ pub trait Store: Send + Sync + 'static {
     /// Deletes up to `limit` receipts of these shards that expire before their shard's clock, and returns how many.
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32>;
 
-    /// Like [`read`](Self::read), with the heads of these shards.
+    /// Like [`read`](Self::read), with the heads of these shards. It may leave out bodies of more than `len_max` bytes.
     async fn read_proven(
         &self,
         group: Group,
         _shards: &[u32],
         lookups: &[Lookup],
-    ) -> io::Result<Proven<Option<Bytes>>> {
-        Ok(Proven { rows: self.read(group, lookups).await?, heads: None })
+        _len_max: usize,
+    ) -> io::Result<Proven<Found>> {
+        let rows = self.read(group, lookups).await?.into_iter().map(|body| body.map_or(Found::Nothing, Found::Body));
+        Ok(Proven { rows: rows.collect(), heads: None })
     }
 
-    /// Like [`due`](Self::due), with the heads of the positions' shards. No head shows whether a message of another
-    /// shard counts, so return one only if no fail-over can lose it any more.
-    async fn due_proven(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Proven<Message>> {
-        Ok(Proven { rows: self.due(group, after, now, limit).await?, heads: None })
+    /// Like [`due`](Self::due), with a page and a head for each scan. The scans are of different shards until a page has
+    /// been [by key](Page::is_by_key). No head shows whether a message of another shard counts, so return one only if no
+    /// fail-over can lose it any more.
+    async fn due_proven(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
+        Ok(Proven { rows: scans::scan_with_due(self, group, scans).await?, heads: None })
+    }
+
+    /// Says which shards have a message that is due, for all groups of a node in one call. No body is read, and no proof
+    /// is needed. The positions of a group follow each other, and are of different shards.
+    async fn poll(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
+        scans::poll_with_due(self, after, now).await
     }
 
     /// Says that an answer was out of date, so that later calls should use new connections.
@@ -174,6 +186,24 @@ pub enum Lookup {
     Receipt(Bytes),
 }
 
+/// The answer to a [`Lookup`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Found {
+    /// It has no row.
+    Nothing,
+    /// The row's body.
+    Body(Bytes),
+    /// The length of a body that was too long to be returned.
+    Length(usize),
+}
+
+#[cfg(any(feature = "postgres", feature = "sqlite", feature = "sim"))]
+impl Found {
+    fn into_body(self) -> Option<Bytes> {
+        if let Self::Body(body) = self { Some(body) } else { None }
+    }
+}
+
 /// The changes of one shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -218,6 +248,19 @@ pub struct Position {
     pub due: u64,
     /// Compared byte by byte.
     pub id: Bytes,
+}
+
+impl Position {
+    /// Whether its message was left with [`Turn::send`](crate::Turn::send), and is no timer. Its id then begins with a 3.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        self.id.first() == Some(&crate::format::PLAIN_MESSAGE)
+    }
+
+    /// What lies before all messages of a shard that are due at this time or later.
+    pub(crate) fn before(shard: u32, due: u64) -> Self {
+        Self { shard, due, id: Bytes::new() }
+    }
 }
 
 /// A message that has not been applied yet.

@@ -4,19 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use cluster_manager::Cluster;
 use cluster_manager::pool::in_words;
 use futures_util::FutureExt as _;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::monitor::{Monitor, Trouble};
 use super::origin::Origin;
+use super::poller::Poller;
 use super::proof::{Freshness, Known};
+use crate::format::millis;
 use crate::planted::Bug;
-use crate::store::{Commit, Group, Head, Lookup, Message, Position, Proven, Store};
+use crate::scheduler::Time;
+use crate::store::{Commit, Found, Group, Head, Lookup, Now, Page, Position, Proven, Scans, Store};
+use crate::wire::Refusal;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -25,7 +29,17 @@ pub(super) struct Database {
     group: Group,
     origin: Origin,
     bug: Option<Bug>,
+    answers: AtomicU64,
+    /// That of the last call.
+    latency_ms: AtomicU64,
+    gives_proofs: AtomicBool,
+    pub(super) poller: Arc<Poller>,
     pub(super) monitor: Arc<Monitor>,
+}
+
+/// The pause after this many failed calls in a row. The first may have met a broken connection.
+pub(super) fn pause_after(failures: u32) -> Duration {
+    failures.checked_sub(2).map_or(Duration::ZERO, |more| Duration::from_millis(250.min(8 << more.min(5))))
 }
 
 pub(super) async fn bounded<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
@@ -40,7 +54,7 @@ pub(super) async fn bounded<T>(call: impl Future<Output = io::Result<T>>) -> io:
     ended.unwrap_or_else(|_panic| Err(io::Error::other("it panicked")))
 }
 
-fn check_count<T>(rows: &[T], count: usize) -> io::Result<()> {
+pub(super) fn check_count<T>(rows: &[T], count: usize) -> io::Result<()> {
     if rows.len() == count { Ok(()) } else { Err(io::Error::other(format!("{} answers for {count}", rows.len()))) }
 }
 
@@ -53,16 +67,68 @@ fn heads_of<T>(answer: &Proven<T>, shards: &[u32]) -> io::Result<BTreeMap<u32, H
 
 impl Database {
     pub(super) fn new(cluster: &Cluster, store: Arc<dyn Store>, name: &str, group: Group, bug: Option<Bug>) -> Self {
-        let origin =
-            Origin::announce(cluster.shard_host(name).expect("the shards have checked the name"), group.origin);
-        Self { store, group, origin, bug, monitor: Arc::new(Monitor::new(cluster, name)) }
+        Self {
+            poller: Poller::of(cluster, &store),
+            store,
+            group,
+            origin: Origin::announce(cluster.shard_host(name).expect("the shards have checked the name"), group.origin),
+            bug,
+            answers: AtomicU64::new(0),
+            latency_ms: AtomicU64::new(0),
+            gives_proofs: AtomicBool::new(false),
+            monitor: Arc::new(Monitor::new(cluster, name)),
+        }
+    }
+
+    pub(super) const fn group(&self) -> Group {
+        self.group
+    }
+
+    /// How many calls have succeeded. If that rises between two failures, those are no outage.
+    pub(super) fn answers(&self) -> u64 {
+        self.answers.load(Ordering::Relaxed)
+    }
+
+    /// A store that gives proofs has implemented the method that can.
+    pub(super) fn leaves_out_long_bodies(&self) -> bool {
+        self.gives_proofs.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn now(&self) -> Now {
+        let timers = self.monitor.wall_clock_ms();
+        Now { timers, plain: self.poller.store_clock().unwrap_or(timers) }
+    }
+
+    pub(super) fn time(&self) -> Time {
+        let latency = Duration::from_millis(self.latency_ms.load(Ordering::Relaxed));
+        Time { instant: Instant::now(), now: self.now(), latency }
     }
 
     async fn call<T>(&self, what: &str, call: impl Future<Output = io::Result<T>>) -> Result<T, String> {
-        bounded(call).await.map_err(|error| {
-            let problem = format!("the store cannot {what}: {}", in_words(&error));
-            self.monitor.report(Trouble::StoreFails, &problem);
-            problem
+        let began = Instant::now();
+        let outcome = bounded(call).await;
+        let problem = self.note(what, began, outcome.as_ref().err());
+        outcome.map_err(|_noted| problem.unwrap_or_default())
+    }
+
+    /// Takes the end of a call, and returns its failure in words.
+    pub(super) fn note(&self, what: &str, began: Instant, error: Option<&io::Error>) -> Option<String> {
+        self.latency_ms.store(millis(began.elapsed()), Ordering::Relaxed);
+        let Some(error) = error else {
+            self.answers.fetch_add(1, Ordering::Relaxed);
+            return None;
+        };
+        let problem = format!("the store cannot {what}: {}", in_words(error));
+        self.monitor.report(Trouble::StoreFails, &problem);
+        Some(problem)
+    }
+
+    /// For a request that has waited too long for the store, which fails in these words or is only busy.
+    pub(super) fn refusal(&self, outage: Option<String>) -> Refusal {
+        outage.map(Refusal::Again).unwrap_or_else(|| {
+            let problem = "requests are refused, because more arrive than the store takes: see its load and its locks";
+            self.monitor.report(Trouble::Overloaded, problem);
+            Refusal::Busy
         })
     }
 
@@ -72,14 +138,24 @@ impl Database {
         self.monitor.report(Trouble::StoreWentBack, problem);
     }
 
-    /// Returns the head from which this term goes on.
+    /// A node must not date one message by its own clock and the next by the store's.
+    async fn learn_clock(&self) -> Result<(), String> {
+        if self.poller.store_clock().is_none() {
+            self.call("tell its time", self.poller.ask(&[], self.now())).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the head as the last term has left it.
     pub(super) async fn fence(&self, shard: u32, token: u64) -> Result<Head, String> {
         if i64::try_from(token).is_err() {
             return Err(format!("the token {token} is too large for a store: the voters were given too high a floor"));
         }
         // The wrong database may be that of another cluster, whose owners the fence would stop.
         self.origin.check()?;
-        let found = self.call("record the new owner", self.store.fence(self.group, shard, token)).await?;
+        let fence = self.call("record the new owner", self.store.fence(self.group, shard, token));
+        let (found, learnt) = tokio::join!(biased; fence, self.learn_clock());
+        let found = found.and_then(|found| learnt.map(|()| found))?;
         if found.token >= token {
             return Err(format!(
                 "the store is ahead of the voters; once no other cluster uses it, run `cluster recover` with \
@@ -88,7 +164,7 @@ impl Database {
             ));
         }
         self.origin.claim()?;
-        Ok(Head { token, ..found })
+        Ok(found)
     }
 
     /// Whether each is answered by a server that has all that its owner knows.
@@ -106,10 +182,16 @@ impl Database {
     }
 
     /// Takes what is known of each look-up's shard. An answer that is out of date is `None`.
-    pub(super) async fn read(&self, known: &[Known], lookups: &[Lookup]) -> Result<Vec<Option<Option<Bytes>>>, String> {
+    pub(super) async fn read(
+        &self,
+        known: &[Known],
+        lookups: &[Lookup],
+        len_max: usize,
+    ) -> Result<Vec<Option<Found>>, String> {
         let shards = Vec::from_iter(BTreeSet::from_iter(known.iter().map(|known| known.shard)));
         let read = async {
-            let answer = self.store.read_proven(self.group, &shards, lookups).await?;
+            let answer = self.store.read_proven(self.group, &shards, lookups, len_max).await?;
+            self.gives_proofs.store(answer.heads.is_some(), Ordering::Relaxed);
             check_count(&answer.rows, lookups.len())?;
             Ok((heads_of(&answer, &shards)?, answer.rows))
         };
@@ -126,23 +208,21 @@ impl Database {
         self.call("commit", commit).await
     }
 
-    /// Takes what is known of each position's shard, and leaves out the shards whose answer is out of date.
-    pub(super) async fn due(
-        &self,
-        known: &[Known],
-        after: &[Position],
-        now: u64,
-        limit: u32,
-    ) -> Result<Vec<Message>, String> {
+    /// Takes what is known of each scan's shard. A page that is out of date is `None`.
+    pub(super) async fn due(&self, known: &[Known], scans: &Scans) -> Result<Vec<Option<Page>>, String> {
         let read = async {
-            let answer = self.store.due_proven(self.group, after, now, limit).await?;
-            Ok((heads_of(&answer, &Vec::from_iter(after.iter().map(|at| at.shard)))?, answer.rows))
+            let answer = self.store.due_proven(self.group, scans).await?;
+            check_count(&answer.rows, known.len())?;
+            Ok((heads_of(&answer, &Vec::from_iter(known.iter().map(|known| known.shard)))?, answer.rows))
         };
-        let (heads, mut messages) = self.call("read messages", read).await?;
-        let judged = known.iter().zip(self.are_current(known, &heads, Bug::TrustsStaleMessages));
-        let current = BTreeSet::from_iter(judged.filter_map(|(known, is_current)| is_current.then_some(known.shard)));
-        messages.retain(|message| current.contains(&message.position.shard));
-        Ok(messages)
+        let (heads, pages) = self.call("read messages", read).await?;
+        let are_current = self.are_current(known, &heads, Bug::TrustsStaleMessages);
+        Ok(pages.into_iter().zip(are_current).map(|(page, is_current)| is_current.then_some(page)).collect())
+    }
+
+    /// The position and key of the next message that is due, if the store can tell.
+    pub(super) async fn first(&self, after: &Position) -> Option<(Position, String)> {
+        self.poller.ask(&[(self.group, after.clone())], self.now()).await.ok()?.first.pop()?
     }
 
     pub(super) async fn expire(&self, shards: &[u32], limit: u32) -> Result<u32, String> {

@@ -9,10 +9,11 @@ use bytes::Bytes;
 use cluster_manager::HandlerError;
 use cluster_shards::Shards;
 use futures_util::FutureExt as _;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
+use super::database::Database;
 use crate::entity::{Entity, Outgoing, Turn};
-use crate::format::{self, MESSAGE_LEN_MAX, ROW_OVERHEAD, Record, VALUE_LEN_MAX, millis};
+use crate::format::{self, MESSAGE_LEN_MAX, PLAIN_MESSAGE, ROW_OVERHEAD, Record, TIMER, VALUE_LEN_MAX, millis};
 use crate::journal::{Effects, Letter};
 use crate::planted::Bug;
 use crate::wire::{Call, Refusal};
@@ -26,6 +27,7 @@ pub(super) struct Handler<E> {
     pub(super) entity: E,
     pub(super) group: Arc<str>,
     pub(super) shards: Shards<Call<E>>,
+    pub(super) database: Arc<Database>,
     pub(super) bug: Option<Bug>,
 }
 
@@ -35,7 +37,13 @@ pub(super) struct Input<'a> {
     pub(super) record: Option<Bytes>,
     pub(super) request: &'a [u8],
     pub(super) unix_ms: u64,
-    pub(super) is_message: bool,
+    pub(super) cause: Cause,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    Request,
+    Message { attempt: u32 },
 }
 
 fn brief(words: &str) -> String {
@@ -94,7 +102,12 @@ impl<E: Entity> Handler<E> {
         let mut state = Self::state(input.record.as_deref())?;
         // Not the stored bytes: a new field or the order of a `HashMap` is no change.
         let before = format::encode("the state", &state, usize::MAX).map_err(failed)?;
+        let (attempt, time) = match input.cause {
+            Cause::Request => (1, E::TIMEOUT),
+            Cause::Message { attempt } => (attempt, E::MESSAGE_TIMEOUT),
+        };
         let mut turn = Turn {
+            attempt,
             key: input.key.to_owned(),
             group: Arc::clone(&self.group),
             id: input.id.clone(),
@@ -102,20 +115,19 @@ impl<E: Entity> Handler<E> {
             outbox: Vec::new(),
             is_deleted: false,
         };
-        let began = Instant::now();
-        let outcome = match timeout(E::TIMEOUT, self.entity.handle(&mut turn, &mut state, request)).await {
-            Ok(Ok(_dropped)) if input.is_message => Ok(Bytes::new()),
+        let outcome = match timeout(time, self.entity.handle(&mut turn, &mut state, request)).await {
+            Ok(Ok(_dropped)) if input.cause != Cause::Request => Ok(Bytes::new()),
             Ok(Ok(reply)) => Self::encode_reply(&reply).map_err(failed),
             Ok(Err(HandlerError::Rejected(words))) => Err(Refusal::Rejected(brief(&words))),
             Ok(Err(HandlerError::Overloaded(words))) => Err(Refusal::Full(brief(&words))),
             Ok(Err(HandlerError::Failed(words))) => Err(failed(format!("the handler failed: {words}"))),
             Ok(Err(other)) => Err(failed(format!("the handler failed: {other}"))),
-            Err(_elapsed) => Err(failed(format!("the handler did not end within {:?}", E::TIMEOUT))),
+            Err(_elapsed) => Err(failed(format!("the handler did not end within {time:?}"))),
         };
         if outcome.is_err() && !Bug::KeepsFailedChanges.is(self.bug) {
             return outcome;
         }
-        let sent = self.letters(turn.outbox, input.unix_ms + millis(began.elapsed())).map_err(failed)?;
+        let sent = self.letters(turn.outbox).map_err(failed)?;
         if turn.is_deleted {
             effects.state = input.record.is_some().then_some((turn.key, None));
         } else {
@@ -137,8 +149,12 @@ impl<E: Entity> Handler<E> {
         Ok(bytes)
     }
 
-    /// None is due before `now`, or it would count as overdue from the start.
-    fn letters(&self, outbox: Vec<Outgoing<E::Request>>, now: u64) -> Result<Vec<Letter>, String> {
+    /// None is due before now, or it would count as late from the start.
+    fn letters(&self, outbox: Vec<Outgoing<E::Request>>) -> Result<Vec<Letter>, String> {
+        if outbox.is_empty() {
+            return Ok(Vec::new());
+        }
+        let now = self.database.now();
         let mut letters = Vec::new();
         let mut weight = 0;
         for Outgoing { key, request, at } in outbox {
@@ -153,8 +169,11 @@ impl<E: Entity> Handler<E> {
                         .into(),
                 );
             }
-            let due = millis(at.duration_since(UNIX_EPOCH).unwrap_or_default()).max(now);
-            letters.push(Letter { shard: self.shards.shard_of(&key), key, due, value });
+            let (kind, due) = match at {
+                Some(at) => (TIMER, millis(at.duration_since(UNIX_EPOCH).unwrap_or_default()).max(now.earliest())),
+                None => (PLAIN_MESSAGE, now.plain),
+            };
+            letters.push(Letter { kind, shard: self.shards.shard_of(&key), key, due, value });
         }
         Ok(letters)
     }

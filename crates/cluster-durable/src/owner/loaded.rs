@@ -5,15 +5,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use cluster_shards::Shard;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
+use super::inbox::Inbox;
 use super::locks::Locks;
 use super::proof::Known;
+use super::room::Permit;
 use crate::format::millis;
 use crate::journal::{Conflict, Effects, Journal};
 use crate::lock;
+use crate::pace::Size;
+use crate::scheduler::{Predecessor, Term};
 use crate::store::{Commit, Head};
 use crate::wire::Refusal;
 
@@ -25,11 +30,11 @@ pub(super) fn moved() -> Refusal {
 }
 
 /// The shards that this node serves.
-#[derive(Default)]
 pub(super) struct Registry {
+    inbox: Arc<Inbox>,
     loaded: Mutex<BTreeMap<u32, Arc<Loaded>>>,
-    /// The last committed turn of each shard that it has served. A restore usually ends the term before it shows.
-    acknowledged: Mutex<BTreeMap<u32, u64>>,
+    /// How its last term of each shard has ended. A restore usually ends the term before it shows.
+    ended: Mutex<BTreeMap<u32, Known>>,
 }
 
 /// Lives in a task of the shard, and so for as long as its term.
@@ -39,28 +44,58 @@ struct Registered {
 }
 
 impl Registry {
-    pub(super) fn open(self: &Arc<Self>, shard: &Shard, head: Head, unix_ms: u64) -> Arc<Loaded> {
+    pub(super) fn new(inbox: Arc<Inbox>) -> Arc<Self> {
+        Arc::new(Self { inbox, loaded: Mutex::default(), ended: Mutex::default() })
+    }
+
+    /// Takes the head that the fence has found.
+    pub(super) fn open(self: &Arc<Self>, shard: &Shard, found: Head) -> Arc<Loaded> {
+        let last = lock(&self.ended).remove(&shard.index());
+        if last.is_some_and(|last| last.sequence > found.sequence) {
+            self.inbox.database.report_lost_commits();
+        }
+        // Not by the sequence: an owner that has died at once has committed nothing.
+        let is_own = last.is_some_and(|last| last.token == found.token);
+        let follows = if is_own { Predecessor::ThisProcess } else { Predecessor::Other };
+        let head = Head { token: shard.token(), ..found };
+        let time = self.inbox.database.time();
         let loaded = Arc::new(Loaded {
             shard: shard.clone(),
             first: head,
             committed: head.sequence.into(),
             since: Instant::now(),
             state: Mutex::new(Some(State {
-                journal: Journal::new(shard.index(), head, unix_ms),
+                journal: Journal::new(shard.index(), head, time.now.timers),
                 waiting: VecDeque::new(),
+                failure: None,
             })),
             stopping: CancellationToken::new(),
+            messages: TaskTracker::new(),
             keys: Locks::default(),
             ids: Locks::default(),
             watchers: Semaphore::new(WATCHERS_MAX),
         });
         lock(&self.loaded).insert(shard.index(), Arc::clone(&loaded));
+        self.inbox.update(|scheduler| scheduler.open(loaded.term(), follows, time));
         shard.spawn(Registered { registry: Arc::clone(self), loaded: Arc::clone(&loaded) }.run());
         loaded
     }
 
-    pub(super) fn take_acknowledged(&self, shard: u32) -> u64 {
-        lock(&self.acknowledged).remove(&shard).unwrap_or(0)
+    pub(super) fn has(&self, shard: u32) -> bool {
+        lock(&self.loaded).contains_key(&shard)
+    }
+
+    pub(super) fn get(&self, term: Term) -> Option<Arc<Loaded>> {
+        lock(&self.loaded).get(&term.shard).filter(|loaded| loaded.term() == term).cloned()
+    }
+
+    /// Starts no further message of a term, and waits until the store has the outcome of those that run.
+    pub(super) async fn wind_down(&self, term: Term) {
+        self.inbox.update(|scheduler| scheduler.close(term));
+        if let Some(loaded) = self.get(term) {
+            loaded.messages.close();
+            loaded.messages.wait().await;
+        }
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Loaded>> {
@@ -70,7 +105,8 @@ impl Registry {
 
 impl Registered {
     async fn run(self) {
-        self.loaded.shard.term().stopping().await;
+        self.loaded.stopping.run_until_cancelled(self.loaded.shard.term().stopping()).await;
+        self.registry.inbox.update(|scheduler| scheduler.close(self.loaded.term()));
         self.loaded.stopping.cancel();
         // What is staged is still committed, since a move waits for the replies.
         std::future::pending().await
@@ -79,8 +115,9 @@ impl Registered {
 
 impl Drop for Registered {
     fn drop(&mut self) {
+        self.registry.inbox.update(|scheduler| scheduler.close(self.loaded.term()));
         lock(&self.registry.loaded).remove(&self.loaded.index());
-        lock(&self.registry.acknowledged).insert(self.loaded.index(), self.loaded.committed.load(Ordering::Relaxed));
+        lock(&self.registry.ended).insert(self.loaded.index(), self.loaded.known());
         self.loaded.close(&Refusal::Unknown("the owner lost the key's shard before its commit ended".into()));
     }
 }
@@ -94,6 +131,8 @@ pub(super) struct Loaded {
     state: Mutex<Option<State>>,
     /// Ends all work that has not been staged.
     pub(super) stopping: CancellationToken,
+    /// Those that run, or wait for their commit.
+    pub(super) messages: TaskTracker,
     pub(super) keys: Locks,
     pub(super) ids: Locks,
     pub(super) watchers: Semaphore,
@@ -102,17 +141,19 @@ pub(super) struct Loaded {
 struct State {
     journal: Journal,
     waiting: VecDeque<Waiter>,
+    /// Why the commit that is under way keeps failing.
+    failure: Option<String>,
 }
 
 struct Waiter {
     turn: u64,
     outcome: oneshot::Sender<Result<(), Refusal>>,
-    _room: OwnedSemaphorePermit,
+    room: Permit,
 }
 
 /// A turn that waits for its commit.
 pub(super) struct Staged {
-    /// Whether it is the first since the shard's last commit began.
+    /// Whether the shard had nothing else to commit.
     pub(super) is_first: bool,
     outcome: oneshot::Receiver<Result<(), Refusal>>,
 }
@@ -130,6 +171,24 @@ impl Loaded {
 
     pub(super) const fn token(&self) -> u64 {
         self.first.token
+    }
+
+    pub(super) const fn term(&self) -> Term {
+        Term { shard: self.index(), token: self.token() }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        lock(&self.state).is_some()
+    }
+
+    pub(super) fn note_failing_commit(&self, problem: &str) {
+        if let Some(state) = &mut *lock(&self.state) {
+            state.failure = Some(problem.into());
+        }
+    }
+
+    pub(super) fn check_commits(&self) -> Result<(), Refusal> {
+        lock(&self.state).as_ref().ok_or_else(moved)?.failure.clone().map_or(Ok(()), |words| Err(Refusal::Again(words)))
     }
 
     pub(super) fn known(&self) -> Known {
@@ -150,34 +209,35 @@ impl Loaded {
     }
 
     /// `then` sees the journal before a commit can take the effects.
-    pub(super) fn stage(
-        &self,
-        effects: Effects,
-        room: OwnedSemaphorePermit,
-        then: impl FnOnce(&Journal),
-    ) -> Result<Staged, Refusal> {
+    pub(super) fn stage(&self, effects: Effects, room: Permit, then: impl FnOnce(&Journal)) -> Result<Staged, Refusal> {
         let mut state = lock(&self.state);
-        let State { journal, waiting } = state.as_mut().ok_or_else(moved)?;
-        let is_first = !journal.has_staged();
+        let State { journal, waiting, .. } = state.as_mut().ok_or_else(moved)?;
+        let is_first = waiting.is_empty();
         let (sender, outcome) = oneshot::channel();
-        waiting.push_back(Waiter { turn: journal.stage(effects), outcome: sender, _room: room });
+        waiting.push_back(Waiter { turn: journal.stage(effects), outcome: sender, room });
         then(journal);
         Ok(Staged { is_first, outcome })
     }
 
-    pub(super) fn begin_commit(&self) -> Option<Arc<Commit>> {
-        self.journal(|journal| journal.begin_commit(self.clock())).ok()
+    /// Returns the commit, and its size in bytes and turns. One that only stores the clock has no weight, and does not count.
+    pub(super) fn begin_commit(&self) -> Option<(Arc<Commit>, Size)> {
+        let mut state = lock(&self.state);
+        let State { journal, waiting, .. } = state.as_mut()?;
+        let weights = waiting.iter().map(|waiter| waiter.room.weight()).filter(|weight| *weight > 0);
+        Some((journal.begin_commit(self.clock()), Size { items: weights.clone().count(), weight: weights.sum() }))
     }
 
-    pub(super) fn end_commit(&self, stored: Head) -> Result<(), Conflict> {
-        let Some(State { journal, waiting }) = &mut *lock(&self.state) else { return Ok(()) };
+    /// Returns whether more has been staged meanwhile.
+    pub(super) fn end_commit(&self, stored: Head) -> Result<bool, Conflict> {
+        let Some(State { journal, waiting, failure, .. }) = &mut *lock(&self.state) else { return Ok(false) };
         let committed = journal.end_commit(stored)?;
+        *failure = None;
         self.committed.store(committed, Ordering::Relaxed);
         let count = waiting.partition_point(|waiter| waiter.turn <= committed);
         for waiter in waiting.drain(..count) {
             let _ = waiter.outcome.send(Ok(()));
         }
-        Ok(())
+        Ok(!waiting.is_empty())
     }
 
     /// Drops all that the store has not confirmed. The next term's fence keeps it from landing later.

@@ -16,10 +16,12 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) enum Trouble {
     StoreFails,
     StoreStale,
+    StoreHindered,
     StoreWentBack,
     GroupShared,
     KeyFails,
     KeyOverloaded,
+    Overloaded,
     MessageFails,
     MessagesLate,
 }
@@ -30,6 +32,8 @@ impl Trouble {
         match self {
             Self::StoreFails => ("durable_store_fails", 15),
             Self::StoreStale => ("durable_store_stale", 90),
+            Self::StoreHindered => ("durable_store_hindered", 15),
+            Self::Overloaded => ("durable_overloaded", 15),
             Self::GroupShared => ("durable_group_shared", 90),
             Self::StoreWentBack => ("durable_store_went_back", 3600),
             Self::KeyFails => ("durable_key_fails", 60),
@@ -69,6 +73,10 @@ impl Monitor {
         self.host.wall_clock_ms()
     }
 
+    pub(super) async fn draining(&self) {
+        self.host.draining().await;
+    }
+
     pub(super) fn count(&self, change: impl FnOnce(&mut DurableStats)) {
         self.host.update_stats(|stats| change(stats.durable.get_or_insert_default()));
     }
@@ -80,9 +88,9 @@ impl Monitor {
                 Trouble::StoreFails | Trouble::StoreStale | Trouble::GroupShared => durable.store_errors += 1,
                 Trouble::StoreWentBack => durable.store_regressions += 1,
                 Trouble::KeyFails => durable.requests_failed += 1,
-                Trouble::KeyOverloaded => stats.requests_refused += 1,
+                Trouble::KeyOverloaded | Trouble::Overloaded => stats.requests_refused += 1,
                 Trouble::MessageFails => durable.messages_failed += 1,
-                Trouble::MessagesLate => {}
+                Trouble::MessagesLate | Trouble::StoreHindered => {}
             }
         });
         let Some(cluster) = self.cluster.upgrade() else { return };

@@ -1,6 +1,7 @@
 //! Judges whether the store's answer is current. A replica or a former primary could bring back an old state, miss an id,
 //! or return a message that has been applied.
 
+use crate::scheduler::Term;
 use crate::store::Head;
 
 /// What a shard's owner knows of its head before a read begins.
@@ -22,6 +23,11 @@ pub(super) enum Freshness {
 }
 
 impl Known {
+    /// For a term that has just ended, whose answer nobody takes.
+    pub(super) const fn nothing(Term { shard, token }: Term) -> Self {
+        Self { shard, token, sequence: 0 }
+    }
+
     pub(super) const fn judge(self, head: Head) -> Freshness {
         if head.token < self.token || head.sequence < self.sequence {
             Freshness::Stale

@@ -1,56 +1,273 @@
-//! Gathers the look-ups of all shards into one call to the store at a time.
+//! Gathers look-ups of all shards into one call to the store at a time.
+//!
+//! A batch that fails again, although the store has answered other calls meanwhile, is halved down to the key at fault.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use bytes::Bytes;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
+use hashlink::LruCache;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep};
 
-use super::database::Database;
+use super::database::{Database, pause_after};
 use super::loaded::{Loaded, moved};
+use super::monitor::Trouble;
 use super::proof::Known;
-use crate::store::Lookup;
+use super::room::{Claim, Kind};
+use crate::line::{Arrival, Line};
+use crate::lock;
+use crate::pace::{Pace, Size};
+use crate::planted::Bug;
+use crate::store::{Found, Lookup};
 use crate::wire::Refusal;
 
-/// Each answer may take 1 MiB. Further look-ups wait.
-const BATCH_MAX: usize = 128;
+/// Each answer may take 1 MiB if the store cannot leave out long bodies.
+const ROWS_MAX: usize = 128;
+const ROWS_WITH_BOUND_MAX: usize = 512;
 
-type Answer = oneshot::Sender<Result<Option<Bytes>, Refusal>>;
+/// The bodies in one answer. Those that are longer than their share of it are left to the reader of long bodies.
+const BYTES_MAX: usize = 2 * 1024 * 1024;
 
-pub(super) struct Reader(mpsc::Sender<((Known, Lookup), Answer)>);
+/// In KiB, for that reader.
+const LONG_FIRST: usize = 1024;
+const LONG_MAX: usize = 8 * 1024;
 
-impl Reader {
-    /// The future does the reading.
-    pub(super) fn new(database: Arc<Database>) -> (Self, impl Future<Output = ()>) {
-        let (sender, queue) = mpsc::channel(BATCH_MAX);
-        (Self(sender), run(database, queue))
-    }
+const STRIKES_TO_BLAME: u32 = 3;
 
-    /// Call it after looking in the journal. `until` bounds only the wait for a place in the next batch.
-    pub(super) async fn read(&self, loaded: &Loaded, lookup: Lookup, until: Instant) -> Result<Option<Bytes>, Refusal> {
-        let (answer, answered) = oneshot::channel();
-        let _ = timeout_at(until, self.0.send(((loaded.known(), lookup), answer)))
-            .await
-            .map_err(|_elapsed| Refusal::Busy)?;
-        answered.await.map_err(|_stopped| moved())?
+/// The keys that have been blamed are read alone, so that they fail no batch again.
+const BLAMED_MAX: usize = 1_024;
+
+/// What a reader's sizes count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Bodies {
+    /// Rows.
+    Short,
+    /// KiB.
+    Long,
+}
+
+pub(super) struct Reader {
+    database: Arc<Database>,
+    bodies: Bodies,
+    state: Mutex<State>,
+    wake: Notify,
+    bug: Option<Bug>,
+}
+
+struct State {
+    waiting: Line<Entry>,
+    /// What is read apart from new look-ups.
+    apart: VecDeque<Batch>,
+    blamed: LruCache<String, ()>,
+    /// Set while the store answers nothing.
+    outage: Option<String>,
+}
+
+struct Entry {
+    key: String,
+    known: Known,
+    lookups: Vec<Lookup>,
+    size: usize,
+    claim: Claim,
+    answer: oneshot::Sender<Result<Vec<Found>, Refusal>>,
+}
+
+#[derive(Default)]
+struct Batch {
+    entries: Vec<Entry>,
+    /// Its failures, without those in an outage.
+    strikes: u32,
+    /// The store's count of answers at the last of them.
+    answers: u64,
+}
+
+/// Leaves the line when it is dropped.
+struct Queued<'a>(&'a Reader, Option<Arrival>);
+
+impl Queued<'_> {
+    /// Returns whether it was still there.
+    fn leave(&mut self) -> bool {
+        self.1.take().is_some_and(|arrival| lock(&self.0.state).waiting.remove(arrival).is_some())
     }
 }
 
-async fn run(database: Arc<Database>, mut queue: mpsc::Receiver<((Known, Lookup), Answer)>) {
-    while let Some(first) = queue.recv().await {
-        // Requests that have arrived already join the batch.
-        tokio::task::yield_now().await;
-        let batch = std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()));
-        let ((known, lookups), answers): ((Vec<_>, Vec<_>), Vec<_>) = batch.take(BATCH_MAX).unzip();
-        database.monitor.count(|stats| stats.lookups += lookups.len() as u64);
-        let mut found = database.read(&known, &lookups).await;
-        for (index, answer) in answers.into_iter().enumerate() {
-            let _ = answer.send(match &mut found {
-                Ok(found) => {
-                    found[index].take().ok_or_else(|| Refusal::Again("the store's answer was out of date".into()))
-                }
-                Err(problem) => Err(Refusal::Again(problem.clone())),
-            });
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+impl Reader {
+    pub(super) fn new(database: Arc<Database>, bodies: Bodies, bug: Option<Bug>) -> Arc<Self> {
+        let state =
+            State { waiting: Line::default(), apart: VecDeque::new(), blamed: LruCache::new(BLAMED_MAX), outage: None };
+        Arc::new(Self { database, bodies, state: Mutex::new(state), wake: Notify::new(), bug })
+    }
+
+    /// Call it after looking in the journal. A request is refused if its batch has not begun by the claim's time, or has not
+    /// ended by `latest`. A message gets [`Refusal::Failed`] for a row that cannot be read.
+    pub(super) async fn read(
+        &self,
+        (loaded, key): (&Loaded, &str),
+        lookups: Vec<Lookup>,
+        size: usize,
+        claim: Claim,
+        latest: Option<Instant>,
+    ) -> Result<Vec<Found>, Refusal> {
+        let (answer, mut answered) = oneshot::channel();
+        let mut queued =
+            self.enqueue(Entry { key: key.to_owned(), known: loaded.known(), lookups, size, claim, answer });
+        let mut outcome = claim.wait(&mut answered).await;
+        if outcome.is_none() && !queued.leave() {
+            outcome = Claim { until: latest, ..claim }.wait(answered).await;
         }
+        outcome.ok_or_else(|| self.refusal())?.map_err(|_stopped| moved())?
+    }
+
+    fn enqueue(&self, entry: Entry) -> Queued<'_> {
+        let mut state = lock(&self.state);
+        self.wake.notify_one();
+        if state.outage.is_none() && !state.blamed.is_empty() && state.blamed.contains_key(&entry.key) {
+            state.apart.push_back(Batch { entries: vec![entry], strikes: STRIKES_TO_BLAME, answers: 0 });
+            return Queued(self, None);
+        }
+        Queued(self, Some(state.waiting.push(entry.claim.rank, entry)))
+    }
+
+    fn refusal(&self) -> Refusal {
+        let outage = lock(&self.state).outage.clone();
+        self.database.refusal(outage)
+    }
+
+    pub(super) async fn run(self: Arc<Self>) {
+        let mut pace = match self.bodies {
+            Bodies::Short => Pace::new(ROWS_MAX, ROWS_WITH_BOUND_MAX),
+            Bodies::Long => Pace::new(LONG_FIRST, LONG_MAX),
+        };
+        let repeats_unchanged = Bug::RepeatsFailedReads.is(self.bug);
+        let (mut failures, mut is_apart_next) = (0, false);
+        loop {
+            let has_bound = self.bodies == Bodies::Long || self.database.leaves_out_long_bodies();
+            let limit = if has_bound { pace.limit() } else { pace.limit().min(ROWS_MAX) };
+            is_apart_next ^= true;
+            let Some(batch) = self.next_batch(if repeats_unchanged { ROWS_MAX << 10 } else { limit }, is_apart_next)
+            else {
+                self.wake.notified().await;
+                // Requests that have arrived already join the batch.
+                tokio::task::yield_now().await;
+                continue;
+            };
+            let size = batch.entries.iter().map(|entry| entry.size).sum();
+            let began = Instant::now();
+            match self.call(&batch).await {
+                Ok(found) => {
+                    pace.handle_success(
+                        Size { weight: size, items: batch.entries.len() },
+                        began.elapsed(),
+                        size >= limit / 2,
+                    );
+                    failures = 0;
+                    self.answer(batch, found);
+                }
+                Err(problem) => {
+                    pace.handle_failure(size, began.elapsed());
+                    failures = if self.handle_failure(batch, problem, repeats_unchanged) { 0 } else { failures + 1 };
+                    let pause = pause_after(failures);
+                    if pause > Duration::ZERO {
+                        sleep(pause).await;
+                    }
+                }
+            }
+        }
+    }
+
+    /// In an outage, only what has failed is tried.
+    fn next_batch(&self, limit: usize, is_apart_next: bool) -> Option<Batch> {
+        let state = &mut *lock(&self.state);
+        let mut size = 0;
+        let mut has_room = |entry: &Entry| {
+            let is_first = size == 0;
+            size += entry.size;
+            is_first || size <= limit
+        };
+        while (is_apart_next || state.outage.is_some() || state.waiting.is_empty())
+            && let Some(mut batch) = state.apart.pop_front()
+        {
+            batch.entries.retain(|entry| !entry.answer.is_closed());
+            let count = batch.entries.iter().take_while(|entry| has_room(entry)).count();
+            if count < batch.entries.len() {
+                state.apart.push_back(Batch { entries: batch.entries.split_off(count), ..batch });
+            }
+            if count > 0 {
+                return Some(batch);
+            }
+        }
+        let mut batch = Batch::default();
+        while size < limit
+            && let Some(entry) =
+                if Bug::AdmitsTwice.is(self.bug) { state.waiting.pop_oldest() } else { state.waiting.pop() }
+        {
+            size += entry.size;
+            batch.entries.push(entry);
+        }
+        (!batch.entries.is_empty()).then_some(batch)
+    }
+
+    async fn call(&self, batch: &Batch) -> Result<Vec<Option<Found>>, String> {
+        let all =
+            batch.entries.iter().flat_map(|entry| entry.lookups.iter().map(|lookup| (entry.known, lookup.clone())));
+        let (known, lookups): (Vec<_>, Vec<_>) = all.unzip();
+        self.database.monitor.count(|stats| stats.lookups += lookups.len() as u64);
+        let len_max = if self.bodies == Bodies::Short { BYTES_MAX / batch.entries.len() } else { usize::MAX };
+        self.database.read(&known, &lookups, len_max).await
+    }
+
+    fn answer(&self, batch: Batch, found: Vec<Option<Found>>) {
+        let mut state = lock(&self.state);
+        state.outage = None;
+        if batch.strikes > 0 {
+            batch.entries.iter().for_each(|entry| _ = state.blamed.remove(&entry.key));
+        }
+        drop(state);
+        let mut found = found.into_iter();
+        for entry in batch.entries {
+            // Collected first, so that a row that is out of date does not leave the next to another entry.
+            let own = Vec::from_iter(found.by_ref().take(entry.lookups.len())).into_iter().collect::<Option<_>>();
+            let _ = entry.answer.send(own.ok_or_else(|| Refusal::Again("the store's answer was out of date".into())));
+        }
+    }
+
+    /// Returns whether the store has answered since the batch last failed.
+    fn handle_failure(&self, mut batch: Batch, problem: String, repeats_unchanged: bool) -> bool {
+        let answers = self.database.answers();
+        let is_store_up = std::mem::replace(&mut batch.answers, answers) < answers;
+        batch.strikes += u32::from(is_store_up);
+        let mut state = lock(&self.state);
+        state.outage = (!is_store_up).then(|| problem.clone());
+        // The first failure may be a broken connection.
+        if !is_store_up || batch.strikes < 2 || repeats_unchanged {
+            state.apart.push_back(batch);
+        } else if batch.entries.len() > 1 {
+            let half = batch.entries.split_off(batch.entries.len() / 2);
+            state.apart.push_back(Batch { entries: half, ..batch });
+            state.apart.push_back(batch);
+        } else if batch.strikes < STRIKES_TO_BLAME {
+            state.apart.push_back(batch);
+        } else {
+            let entry = batch.entries.remove(0);
+            state.blamed.insert(entry.key.clone(), ());
+            drop(state);
+            self.blame(entry, &problem);
+        }
+        is_store_up
+    }
+
+    fn blame(&self, Entry { key, claim, answer, .. }: Entry, problem: &str) {
+        let words = format!("the row of the key {key:?} is unreadable: {problem}");
+        self.database.monitor.report(Trouble::KeyFails, &words);
+        // To a caller, only an outcome with a receipt is final.
+        let _ =
+            answer.send(Err(if claim.kind == Kind::Request { Refusal::Again(words) } else { Refusal::Failed(words) }));
     }
 }

@@ -15,18 +15,27 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const ROWS_MAX: u32 = 5_000;
 const SHARDS_MAX: usize = 256;
 
-pub(super) async fn run(database: Arc<Database>, registry: Arc<Registry>, committer: Arc<Committer>) {
+/// The idle groups of a store take turns, and `place` is that of this one.
+pub(super) async fn run(database: Arc<Database>, registry: Arc<Registry>, committer: Arc<Committer>, place: usize) {
     let mut next = Instant::now() + INTERVAL;
-    loop {
+    let mut has_deleted = false;
+    for round in 0_usize.. {
         sleep_until(next).await;
         next = Instant::now() + INTERVAL;
+        let is_busy = committer.take_has_had_requests() | std::mem::take(&mut has_deleted);
+        if !is_busy && round % database.poller.groups() != place {
+            continue;
+        }
         for shards in registry.all().chunks(SHARDS_MAX) {
             // A commit stores the clock, and tells an idle owner whether it still reaches the same store.
-            for loaded in shards {
-                let _ = committer.confirm(loaded).await;
-            }
+            shards.iter().for_each(|loaded| committer.touch(loaded));
             let indexes = Vec::from_iter(shards.iter().map(|loaded| loaded.index()));
-            while database.expire(&indexes, ROWS_MAX).await == Ok(ROWS_MAX) && Instant::now() < next {}
+            while let Ok(count) = database.expire(&indexes, ROWS_MAX).await {
+                has_deleted |= count > 0;
+                if count < ROWS_MAX || Instant::now() >= next {
+                    break;
+                }
+            }
         }
     }
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use futures_util::future::{try_join, try_join_all};
 
-use super::{Bytes, Commit, Group, Head, Lookup, Message, Position, Proven, Receipt, Store};
+use super::{
+    Bytes, Commit, Found, Group, Head, Lookup, Message, Now, Page, Position, Proven, Receipt, Scan, Scans, Store,
+};
 use crate::format::{KEY_LEN_MAX, VALUE_LEN_MAX};
 
 /// More than a float holds exactly.
@@ -40,6 +42,9 @@ pub async fn check_conformance(store: &dyn Store) -> io::Result<()> {
 /// The store breaks a rule, which the message names.
 pub async fn check_proofs(store: &dyn Store) -> io::Result<()> {
     Case::new(store, "proofs").await?.proofs().await?;
+    let by_key = Case::new(store, "by key").await?;
+    Case::new(store, "polls").await?.polls(&by_key).await?;
+    by_key.by_key().await?;
     Case::new(store, "proofs in races").await?.proofs_in_races().await
 }
 
@@ -60,6 +65,14 @@ fn message(shard: u32, due: u64, id: u8) -> Message {
 
 fn start_of(shard: u32) -> Position {
     Position { shard, ..Position::default() }
+}
+
+fn scan(after: Position, limit: u32) -> Scan {
+    Scan { after, limit, ..Scan::default() }
+}
+
+fn scans(scans: &[Scan], now: u64) -> Scans {
+    Scans { scans: scans.to_vec(), now: Now::at(now), ..Scans::default() }
 }
 
 impl<'a> Case<'a> {
@@ -167,7 +180,7 @@ impl<'a> Case<'a> {
 
     async fn proofs(&self) -> io::Result<()> {
         let Self { store, group } = *self;
-        let mut first = Commit { sent: vec![message(0, 5, 1), message(2, 6, 2), message(2, 7, 3)], ..commit(0, 0) };
+        let mut first = Commit { sent: vec![message(0, 5, 1), message(2, 6, 2), message(2, 7, 4)], ..commit(0, 0) };
         first.states.insert("k".into(), Some("state".into()));
         first.receipts.insert("k".into(), Receipt { expires: 99, body: "receipt".into() });
         self.commit(&[&first]).await?;
@@ -176,18 +189,63 @@ impl<'a> Case<'a> {
         let rule = "a read returns the heads that it names, in their order";
 
         let lookups = [Lookup::Receipt("k".into()), Lookup::State("absent".into()), Lookup::State("k".into())];
-        let rows = vec![Some("receipt".into()), None, Some("state".into())];
-        assert_eq!(store.read_proven(group, &[2, 0], &lookups).await?, Proven::new(rows, heads.clone()), "{rule}");
+        let mut rows = vec![Found::Body("receipt".into()), Found::Nothing, Found::Body("state".into())];
+        let read = store.read_proven(group, &[2, 0], &lookups, 7).await?;
+        assert_eq!(read, Proven::new(rows.clone(), heads.clone()), "{rule}");
+        let limited = store.read_proven(group, &[], &lookups, 6).await?.rows;
+        rows[0] = if limited[0] == Found::Length(7) { Found::Length(7) } else { rows[0].clone() };
+        assert_eq!(limited, rows, "only a body that is too long is left out");
 
         store.reconnect();
-        let starts = [2, 0].map(start_of);
-        let mut due = store.due_proven(group, &starts, 9, 1).await?;
-        due.rows.sort_by(|a, b| a.position.cmp(&b.position));
-        assert_eq!(due, Proven::new(first.sent[..2].to_vec(), heads.clone()), "{rule}");
+        let due = store.due_proven(group, &scans(&[scan(start_of(2), 1), scan(start_of(0), 2)], 9)).await?;
+        let pages = Vec::from_iter(due.rows.iter().map(|page| (&page.messages[..], page.stop.as_ref())));
+        let expected = [(&first.sent[1..2], Some(&first.sent[1].position)), (&first.sent[..1], None)];
+        assert_eq!(pages, expected, "each scan has a page, which says where it has stopped");
+        assert_eq!(due.heads.as_ref(), Some(&heads), "{rule}");
+        let none = store.due_proven(group, &scans(&[2, 0].map(|shard| scan(start_of(shard), 9)), 4)).await?;
+        assert_eq!(none.heads, Some(heads), "{rule}, also if it finds nothing");
+        Ok(())
+    }
+
+    async fn polls(&self, other: &Self) -> io::Result<()> {
+        let sent = vec![message(0, 5, 1), message(0, 6, 2), message(1, 10, 1)];
+        self.commit(&[&Commit { sent: sent.clone(), ..commit(0, 0) }]).await?;
+        let own = |after| (self.group, after);
+        let after = [(other.group, start_of(0)), own(sent[0].position.clone()), own(start_of(1))];
+        let first = self.store.poll(&after, Now::at(9)).await?.first;
+        let found = Some((sent[1].position.clone(), sent[1].key.clone()));
+        assert_eq!(first, [None, found, None], "a poll finds the first message that is due after each position");
+        Ok(())
+    }
+
+    async fn by_key(&self) -> io::Result<()> {
+        // An id that begins with a 3 is that of a plain message.
+        let rows = [(1, 1, "a"), (2, 1, "a"), (3, 1, "b"), (4, 1, "a"), (5, 1, "b"), (6, 1, "a"), (7, 3, "a")];
+        let all = rows.map(|(due, id, key)| Message { key: key.into(), ..message(0, due, id) });
+        self.commit(&[&Commit { sent: all.to_vec(), ..commit(0, 0) }]).await?;
+        let behind = |index: usize| scan(all[index].position.clone(), 9);
+        let wanted = [
+            Scan { key: Some("a".into()), ..behind(0) },
+            Scan { key: Some("b".into()), limit: 1, ..behind(0) },
+            Scan { earlier_from: Some(2), ..behind(3) },
+        ];
+        if !self.store.due_proven(self.group, &scans(&wanted[..1], 9)).await?.rows[0].is_by_key {
+            return Ok(());
+        }
+        let query = Scans { now: Now { timers: 5, plain: 7 }, skipped: ["b".into()].into(), scans: wanted.into() };
+        let page = |indexes: &[usize]| Page {
+            messages: indexes.iter().map(|index| all[*index].clone()).collect(),
+            is_by_key: true,
+            ..Page::default()
+        };
+        let pages = self.store.due_proven(self.group, &query).await?.rows;
+        assert_eq!(pages[0], page(&[1, 3, 6]), "a scan finds its key's messages, each kind by its own clock");
+        assert_eq!(pages[1], Page { stop: Some(all[2].position.clone()), ..page(&[2]) }, "it skips not its own key");
+        let earlier = [("a".into(), vec![all[1].position.id.clone(), all[3].position.id.clone()])].into();
         assert_eq!(
-            store.due_proven(group, &starts, 4, 9).await?,
-            Proven::new(vec![], heads),
-            "{rule}, also if it finds nothing"
+            pages[2],
+            Page { earlier, ..page(&[6]) },
+            "a scan skips keys, and lists the others' earlier messages"
         );
         Ok(())
     }
@@ -195,16 +253,16 @@ impl<'a> Case<'a> {
     /// Each commit writes its sequence into a state, and replaces a message with one that is due then.
     async fn proofs_in_races(&self) -> io::Result<()> {
         let Self { store, group } = *self;
-        let (lookups, starts) = ([Lookup::State("k".into())], [start_of(0)]);
+        let (lookups, starts) = ([Lookup::State("k".into())], scans(&[scan(start_of(0), 9)], 99));
         for expected in 0..30 {
             let mut next = Commit { sent: vec![message(0, expected + 1, 1)], ..commit(0, expected) };
             next.consumed.extend((expected > 0).then(|| message(0, expected, 1).position));
             next.states.insert("k".into(), Some(vec![expected as u8 + 1].into()));
-            let reads = try_join(store.read_proven(group, &[0], &lookups), store.due_proven(group, &starts, 99, 9));
+            let reads = try_join(store.read_proven(group, &[0], &lookups, 9), store.due_proven(group, &starts));
             let ((state, due), _) = try_join(reads, self.commit(&[&next])).await?;
-            let written = state.rows[0].as_ref().map_or(0, |state| state[0].into());
-            for (row, heads) in [(written, state.heads), (due.rows.first().map_or(0, |it| it.position.due), due.heads)]
-            {
+            let written = if let Found::Body(state) = &state.rows[0] { state[0].into() } else { 0 };
+            let sent = due.rows[0].messages.first().map_or(0, |it| it.position.due);
+            for (row, heads) in [(written, state.heads), (sent, due.heads)] {
                 let head = heads.expect("a read returns heads")[0];
                 assert!(head.sequence >= expected, "a head has each commit that was acknowledged before the read");
                 assert!(row >= head.sequence, "rows are no older than their heads");

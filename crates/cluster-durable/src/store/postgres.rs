@@ -1,11 +1,14 @@
 //! PostgreSQL. Each call is one unnamed `CALL` in one round trip, so it also passes a pooler in transaction mode, and one
 //! that balances reads sends it to the primary. The procedures are in `migrations/postgres`.
 
+mod answers;
 mod arguments;
 mod connector;
 mod errors;
 mod fields;
+mod inspection;
 mod password;
+mod quota;
 mod schema;
 mod server;
 mod target;
@@ -17,29 +20,31 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use deadpool::managed::{Object, Pool, PoolError, QueueMode};
-use tokio::sync::OnceCell;
-use tokio::time::timeout;
-use tokio_postgres::types::{FromSql, Type};
+use tokio::sync::{OnceCell, SemaphorePermit};
+use tokio::time::{Instant, timeout};
+use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Row};
 
 use super::{
-    Bytes, Commit, Group, Head, Lookup, Message, Options, Position, Proven, Store, StoreError, StoreErrorKind,
-    async_trait,
+    Bytes, Commit, Found, Group, Head, Lookup, Message, Now, Options, Page, Polled, Position, Proven, Scans, Store,
+    StoreError, StoreErrorKind, async_trait,
 };
 use crate::lock;
+use answers::{column, heads};
 use arguments::Arguments;
 use connector::{Canceller, Connector};
 use errors::describe;
+use inspection::Inspection;
+use quota::{CONNECTIONS, Quota};
 use schema::Schema;
 use target::Target;
-
-/// One each for commits, reads, messages and expiry.
-const CONNECTIONS: usize = 4;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 struct Postgres {
     pool: Pool<Connector>,
+    quota: Quota,
+    inspection: Mutex<Inspection>,
     /// Begins each error.
     name: String,
     /// The one that the URL selects. Otherwise the user's `search_path` decides.
@@ -51,10 +56,11 @@ struct Postgres {
     abandoned: Mutex<Vec<Canceller>>,
 }
 
-/// Closes its connection unless it is taken out. After a call that failed or was dropped, the next would wait behind it.
+/// Closes its connection unless it is taken out. After a call that got no answer, the next would wait behind it.
 struct InUse<'a> {
     store: &'a Postgres,
     connection: Option<Object<Connector>>,
+    _permit: SemaphorePermit<'a>,
 }
 
 impl InUse<'_> {
@@ -76,6 +82,7 @@ impl InUse<'_> {
                 self.store.reconnect();
                 self.close();
             }
+            Err(error) if errors::leaves_session_usable(error) => drop(self.connection.take()),
             Err(_) => self.close(),
         }
         outcome.map_err(|error| error.at(&self.store.name))
@@ -104,38 +111,21 @@ pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Store
     // The server process that was used last is still in the processor's caches.
     let pool = Pool::builder(Connector::new(target).await?).max_size(CONNECTIONS).queue_mode(QueueMode::Lifo).build();
     let pool = pool.expect("it has no timeouts");
-    let store = Postgres { pool, name, schema, warnings, migrated: OnceCell::new(), abandoned: Mutex::default() };
+    let store = Postgres {
+        pool,
+        quota: Quota::new(),
+        inspection: Mutex::default(),
+        name,
+        schema,
+        warnings,
+        migrated: OnceCell::new(),
+        abandoned: Mutex::default(),
+    };
     if !options.is_lazy {
         let silence = StoreErrorKind::Unreachable.with(format!("no answer within {CONNECT_TIMEOUT:?}")).at(&store.name);
         timeout(CONNECT_TIMEOUT, store.migrate()).await.unwrap_or(Err(silence))?;
     }
     Ok(Arc::new(store))
-}
-
-fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T, StoreError> {
-    row.try_get(name).map_err(describe)
-}
-
-/// An aggregate of no rows is NULL.
-fn list<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<Vec<T>, StoreError> {
-    Ok(column::<Option<Vec<T>>>(row, name)?.unwrap_or_default())
-}
-
-fn heads(row: &Row, name: &str) -> Result<Vec<Head>, StoreError> {
-    let head = |[token, sequence, clock]: [u64; 3]| Head { token, sequence, clock };
-    Ok(list::<i64>(row, name)?.as_chunks().0.iter().map(|three| head(three.map(|number| number as u64))).collect())
-}
-
-fn messages(row: &Row) -> Result<Vec<Message>, StoreError> {
-    let positions = list::<i32>(row, "_shards")?.into_iter().zip(list::<i64>(row, "_dues")?).zip(list(row, "_ids")?);
-    let contents = list(row, "_keys")?.into_iter().zip(list::<i32>(row, "_failures")?).zip(list(row, "_bodies")?);
-    let messages = positions.zip(contents).map(|(((shard, due), id), ((key, failures), body))| Message {
-        position: Position { shard: shard as u32, due: due as u64, id: Bytes::copy_from_slice(id) },
-        key: String::from_utf8_lossy(key).into_owned(),
-        failures: failures as u32,
-        body: Bytes::copy_from_slice(body),
-    });
-    Ok(messages.collect())
 }
 
 impl Postgres {
@@ -144,10 +134,16 @@ impl Postgres {
         if let Some(statement) = abandoned {
             statement.cancel().await;
         }
-        match self.pool.get().await {
-            Ok(connection) => Ok(InUse { store: self, connection: Some(connection) }),
-            Err(PoolError::Backend(error)) => Err(error.at(&self.name)),
-            Err(other) => Err(StoreErrorKind::Other.with(other.to_string())),
+        loop {
+            let permit = self.quota.acquire().await;
+            let error = match self.pool.get().await {
+                Ok(connection) => return Ok(InUse { store: self, connection: Some(connection), _permit: permit }),
+                Err(PoolError::Backend(error)) => error.at(&self.name),
+                Err(other) => StoreErrorKind::Other.with(other.to_string()),
+            };
+            if !(errors::is_one_too_many(&error) && self.quota.withhold(permit)) {
+                return Err(error);
+            }
         }
     }
 
@@ -199,10 +195,16 @@ impl Store for Postgres {
     }
 
     async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
-        Ok(self.read_proven(group, &[], lookups).await?.rows)
+        Ok(self.read_proven(group, &[], lookups, usize::MAX).await?.rows.into_iter().map(Found::into_body).collect())
     }
 
-    async fn read_proven(&self, group: Group, shards: &[u32], lookups: &[Lookup]) -> io::Result<Proven<Option<Bytes>>> {
+    async fn read_proven(
+        &self,
+        group: Group,
+        shards: &[u32],
+        lookups: &[Lookup],
+        len_max: usize,
+    ) -> io::Result<Proven<Found>> {
         let is_state = Vec::from_iter(lookups.iter().map(|lookup| matches!(lookup, Lookup::State(_))));
         let names = lookups.iter().map(|lookup| match lookup {
             Lookup::State(key) => key.as_bytes(),
@@ -210,9 +212,8 @@ impl Store for Postgres {
         });
         let arguments =
             Arguments::of(group).ints(shards.iter().copied()).with(is_state, Type::BOOL_ARRAY).byteas(names);
-        let row = self.call("durable_read_proven", arguments, 2).await?;
-        let bodies = list::<Option<&[u8]>>(&row, "_bodies")?.into_iter().map(|body| body.map(Bytes::copy_from_slice));
-        Ok(Proven::new(bodies.collect(), heads(&row, "_heads")?))
+        let row = self.call("durable_read_within", arguments.int(len_max.min(i32::MAX as usize) as u32), 3).await?;
+        Ok(Proven::new(answers::found(&row)?, heads(&row, "_heads")?))
     }
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
@@ -220,18 +221,30 @@ impl Store for Postgres {
     }
 
     async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
-        Ok(self.due_proven(group, after, now, limit).await?.rows)
+        let pages = self.due_proven(group, &Scans::of(after, now, limit)).await?.rows;
+        Ok(pages.into_iter().flat_map(|page| page.messages).collect())
     }
 
-    async fn due_proven(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Proven<Message>> {
-        let arguments = Arguments::of(group)
-            .ints(after.iter().map(|position| position.shard))
-            .bigints(after.iter().map(|position| position.due))
-            .byteas(after.iter().map(|position| &position.id[..]))
-            .bigint(now)
-            .int(limit);
-        let row = self.call("durable_due_proven", arguments, 7).await?;
-        Ok(Proven::new(messages(&row)?, heads(&row, "_heads")?))
+    async fn due_proven(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
+        let row = self.call("durable_due_pages", arguments::of_scans(group, scans), 9).await?;
+        Ok(Proven::new(answers::pages(&row, scans)?, heads(&row, "_heads")?))
+    }
+
+    async fn poll(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
+        let inspects = lock(&self.inspection).is_due(Instant::now());
+        let row = self.call("durable_due_first", arguments::of_poll(inspects, after, now), 7).await?;
+        let mut inspection = lock(&self.inspection);
+        if inspects {
+            inspection.handle_findings(Instant::now(), column(&row, "_has_index")?, column(&row, "_oldest")?);
+        }
+        Ok(Polled {
+            first: answers::first(&row, after)?,
+            clock: Some(column::<i64>(&row, "_clock")? as u64),
+            hindrance: inspection
+                .hindrance()
+                .or_else(|| self.quota.hindrance())
+                .map(|it| format!("{}: {it}", self.name)),
+        })
     }
 
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {

@@ -1,18 +1,24 @@
 //! The store of simulated worlds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use cluster_testkit::{SimStore, StoreServer};
+use cluster_testkit::{SimStore, StoreServer, Volume};
+use tokio::time::Instant;
 
-use super::{Bytes, Commit, Group, Head, Lookup, Message, Position, Proven, Receipt, Store, async_trait};
+use super::{
+    Bytes, Commit, Found, Group, Head, Lookup, Message, Now, Page, Polled, Position, Proven, Receipt, Scan, Scans,
+    Store, async_trait,
+};
 
 /// The data of a simulated store: a [`SimStore<Tables>`] is a [`Store`]. A clone is a backup.
 #[derive(Debug, Clone, Default)]
 pub struct Tables {
     groups: Vec<Rows>,
+    /// The store's clock is set by that of the first node that polls it.
+    epoch: Arc<OnceLock<(Instant, u64)>>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -24,6 +30,8 @@ struct Rows {
     /// With their shards.
     receipts: BTreeMap<Bytes, (u32, Receipt)>,
     messages: BTreeMap<Position, Message>,
+    by_key: BTreeSet<(String, Position)>,
+    unreadable: BTreeSet<String>,
 }
 
 impl Tables {
@@ -39,6 +47,22 @@ impl Tables {
         self.groups.iter().map(|rows| rows.receipts.len()).sum()
     }
 
+    /// Makes each read fail that returns the state or a message of this key, as a damaged page does, or ends that. It
+    /// applies to all groups that exist.
+    pub fn set_unreadable(&mut self, key: &str, is_unreadable: bool) {
+        for rows in &mut self.groups {
+            if is_unreadable {
+                rows.unreadable.insert(key.to_owned());
+            } else {
+                rows.unreadable.remove(key);
+            }
+        }
+    }
+
+    fn rows(&self, group: Group) -> io::Result<&Rows> {
+        self.groups.get(group.id as usize).ok_or_else(group_is_gone)
+    }
+
     fn open(&mut self, name: String, shards: u32, origin: u64) -> Group {
         let index = self.groups.iter().position(|rows| rows.name == name).unwrap_or(self.groups.len());
         if index == self.groups.len() {
@@ -49,11 +73,20 @@ impl Tables {
 }
 
 impl Rows {
-    fn read(&self, lookup: &Lookup) -> Option<Bytes> {
-        match lookup {
-            Lookup::State(key) => self.states.get(key).cloned(),
-            Lookup::Receipt(id) => self.receipts.get(id).map(|(_, receipt)| receipt.body.clone()),
-        }
+    fn check_readable(&self, key: &str) -> io::Result<()> {
+        if self.unreadable.contains(key) { Err(io::Error::other("a page is damaged")) } else { Ok(()) }
+    }
+
+    fn read(&self, lookup: &Lookup, len_max: usize) -> io::Result<Found> {
+        let body = match lookup {
+            Lookup::State(key) => self.check_readable(key).map(|()| self.states.get(key))?,
+            Lookup::Receipt(id) => self.receipts.get(id).map(|(_, receipt)| &receipt.body),
+        };
+        Ok(match body {
+            None => Found::Nothing,
+            Some(body) if body.len() > len_max => Found::Length(body.len()),
+            Some(body) => Found::Body(body.clone()),
+        })
     }
 
     fn heads(&self, shards: impl Iterator<Item = u32>) -> Vec<Head> {
@@ -76,17 +109,42 @@ impl Rows {
             self.receipts.insert(id.clone(), (commit.shard, receipt.clone()));
         }
         for position in &commit.consumed {
-            self.messages.remove(position);
+            if let Some(Message { key, position, .. }) = self.messages.remove(position) {
+                self.by_key.remove(&(key, position));
+            }
         }
         for message in &commit.sent {
             self.messages.insert(message.position.clone(), message.clone());
+            self.by_key.insert((message.key.clone(), message.position.clone()));
         }
         *head
     }
 
-    fn due(&self, after: &Position, now: u64) -> impl Iterator<Item = Message> {
+    fn in_shard(&self, after: &Position, now: Now) -> impl Iterator<Item = (Position, String)> {
         let later = self.messages.range((Bound::Excluded(after), Bound::Unbounded));
-        later.take_while(move |(at, _)| at.shard == after.shard && at.due <= now).map(|(_, message)| message.clone())
+        let due = later.take_while(move |(at, _)| at.shard == after.shard && at.due <= now.latest());
+        due.map(|(at, message)| (at.clone(), message.key.clone()))
+    }
+
+    fn of_key(&self, key: &str, after: Position, now: Now) -> impl Iterator<Item = (Position, String)> {
+        let later = self.by_key.range((Bound::Excluded((key.to_owned(), after)), Bound::Unbounded));
+        let due = later.take_while(move |(own, at)| own == key && at.due <= now.latest());
+        due.map(|(key, at)| (at.clone(), key.clone()))
+    }
+
+    fn page(&self, scans: &Scans, scan: &Scan) -> io::Result<Page> {
+        let now = scans.now;
+        let rows: Box<dyn Iterator<Item = _>> = match &scan.key {
+            Some(key) => Box::new(self.of_key(key, scan.after.clone(), now)),
+            None => Box::new(self.in_shard(&scan.after, now)),
+        };
+        let read = |at, key: String| self.check_readable(&key).map(|()| self.messages[&at].clone());
+        let earlier = |key: &str, from| {
+            let all = self.of_key(key, Position::before(scan.after.shard, from), now).map(|(at, _)| at);
+            let due = all.take_while(|at| *at <= scan.after).filter(|at| at.due <= now.of(at));
+            Ok(due.take(Page::EARLIER_MAX).map(|at| at.id).collect())
+        };
+        scans.page(scan, rows.map(Ok), read, earlier)
     }
 
     fn expire(&mut self, shards: &[u32], limit: u32) -> u32 {
@@ -100,23 +158,35 @@ impl Rows {
     }
 }
 
+/// Those of the rows that a commit writes, without its head.
+fn lengths(commit: &Commit) -> impl Iterator<Item = usize> {
+    let states = commit.states.values().map(|state| state.as_ref().map_or(0, Bytes::len));
+    let receipts = commit.receipts.values().map(|receipt| receipt.body.len());
+    let sent = commit.sent.iter().map(|message| message.body.len());
+    states.chain(receipts).chain(sent).chain(commit.consumed.iter().map(|_| 0))
+}
+
 async fn query<T: Send + 'static>(
     store: &SimStore<Tables>,
     group: Group,
+    written: Volume,
     run: impl FnOnce(&mut Rows) -> T + Send + 'static,
 ) -> io::Result<T> {
-    let found = store.query(move |tables| tables.groups.get_mut(group.id as usize).map(run)).await?;
+    let found = store.query_sized(written, move |tables| tables.groups.get_mut(group.id as usize).map(run)).await?;
     found.ok_or_else(group_is_gone)
 }
 
 /// It may reach a stale server.
 async fn read<T: Send + 'static>(
     store: &SimStore<Tables>,
-    group: Group,
-    run: impl FnOnce(&Rows) -> T + Send + 'static,
+    run: impl FnOnce(&Tables) -> io::Result<(T, Volume)> + Send + 'static,
 ) -> io::Result<(T, StoreServer)> {
-    let (found, server) = store.read(move |tables| tables.groups.get(group.id as usize).map(run)).await?;
-    Ok((found.ok_or_else(group_is_gone)?, server))
+    let sized = |tables: &Tables| match run(tables) {
+        Ok((found, volume)) => (Ok(found), volume),
+        Err(error) => (Err(error), Volume::default()),
+    };
+    let (found, server) = store.read_sized(sized).await?;
+    Ok((found?, server))
 }
 
 fn group_is_gone() -> io::Error {
@@ -136,45 +206,75 @@ impl Store for SimStore<Tables> {
             rows.heads[shard as usize].token = before.token.max(token);
             before
         };
-        query(self, group, fence).await
+        query(self, group, Volume::default(), fence).await
     }
 
     async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
-        Ok(self.read_proven(group, &[], lookups).await?.rows)
+        Ok(self.read_proven(group, &[], lookups, usize::MAX).await?.rows.into_iter().map(Found::into_body).collect())
     }
 
-    async fn read_proven(&self, group: Group, shards: &[u32], lookups: &[Lookup]) -> io::Result<Proven<Option<Bytes>>> {
+    async fn read_proven(
+        &self,
+        group: Group,
+        shards: &[u32],
+        lookups: &[Lookup],
+        len_max: usize,
+    ) -> io::Result<Proven<Found>> {
         let (shards, lookups) = (shards.to_vec(), lookups.to_vec());
-        let find = move |rows: &Rows| {
-            Proven::new(lookups.iter().map(|lookup| rows.read(lookup)).collect(), rows.heads(shards.into_iter()))
+        let find = move |tables: &Tables| {
+            let rows = tables.rows(group)?;
+            let found = lookups.iter().map(|lookup| rows.read(lookup, len_max)).collect::<io::Result<Vec<_>>>()?;
+            let volume = Volume::of(found.iter().map(|it| it.clone().into_body().map_or(0, |body| body.len())));
+            Ok((Proven::new(found, rows.heads(shards.into_iter())), volume))
         };
-        Ok(read(self, group, find).await?.0)
+        Ok(read(self, find).await?.0)
     }
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
+        let written = Volume::of(commits.iter().flat_map(|commit| lengths(commit)));
         let commits = commits.to_vec();
-        query(self, group, move |rows| commits.iter().map(|commit| rows.commit(commit)).collect()).await
+        query(self, group, written, move |rows| commits.iter().map(|commit| rows.commit(commit)).collect()).await
     }
 
     async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
-        Ok(self.due_proven(group, after, now, limit).await?.rows)
+        let pages = self.due_proven(group, &Scans::of(after, now, limit)).await?.rows;
+        Ok(pages.into_iter().flat_map(|page| page.messages).collect())
     }
 
-    async fn due_proven(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Proven<Message>> {
-        let after = after.to_vec();
-        let find = move |rows: &Rows| {
-            let messages = after.iter().flat_map(|at| rows.due(at, now).take(limit as usize)).collect();
-            Proven::new(messages, rows.heads(after.iter().map(|at| at.shard)))
+    async fn due_proven(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
+        let scans = scans.clone();
+        let find = move |tables: &Tables| {
+            let rows = tables.rows(group)?;
+            let pages = scans.scans.iter().map(|scan| rows.page(&scans, scan)).collect::<io::Result<Vec<_>>>()?;
+            let volume = Volume::of(pages.iter().flat_map(|page| &page.messages).map(|message| message.body.len()));
+            Ok((Proven::new(pages, rows.heads(scans.scans.iter().map(|scan| scan.after.shard))), volume))
         };
-        match read(self, group, find).await? {
+        match read(self, find).await? {
             // As on PostgreSQL, where an answer with messages waits for the standby.
-            (found, StoreServer::FormerPrimary) if !found.rows.is_empty() => Err(io::ErrorKind::TimedOut.into()),
+            (found, StoreServer::FormerPrimary) if found.rows.iter().any(|page| !page.messages.is_empty()) => {
+                Err(io::ErrorKind::TimedOut.into())
+            }
             (found, _) => Ok(found),
         }
     }
 
+    async fn poll(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
+        let after = after.to_vec();
+        let epoch = (Instant::now(), now.timers);
+        let find = move |tables: &Tables| {
+            let first = after
+                .iter()
+                .map(|(group, at)| Ok(tables.rows(*group)?.in_shard(at, now).find(|(at, _)| at.due <= now.of(at))));
+            let first = first.collect::<io::Result<_>>()?;
+            let (since, unix_ms) = *tables.epoch.get_or_init(|| epoch);
+            let clock = Some(unix_ms + since.elapsed().as_millis() as u64);
+            Ok((Polled { first, clock, hindrance: None }, Volume::default()))
+        };
+        Ok(read(self, find).await?.0)
+    }
+
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {
         let shards = shards.to_vec();
-        query(self, group, move |rows| rows.expire(&shards, limit)).await
+        query(self, group, Volume::default(), move |rows| rows.expire(&shards, limit)).await
     }
 }

@@ -1,27 +1,30 @@
 //! A file that the processes of one machine share. Its one write lock cannot be taken from a stopped process.
 
 mod file;
+mod messages;
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, Result, Row, TransactionBehavior, params};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::migrations::{Found, Migration};
+use super::migrations::{self, Migration};
 use super::{
-    Bytes, Commit, Group, Head, Lookup, Message, Position, Proven, Store, StoreError, StoreErrorKind, async_trait,
+    Bytes, Commit, Found, Group, Head, Lookup, Message, Now, Page, Polled, Position, Proven, Scans, Store, StoreError,
+    StoreErrorKind, async_trait,
 };
 use file::{Files, Url};
 
 /// How many milliseconds a call waits for another process's lock.
 const BUSY_WAITS_MAX: i32 = 4_000;
 
-static MIGRATIONS: [Migration; 2] = [
+static MIGRATIONS: [Migration; 3] = [
     Migration { file: "0001_format_1.sql", sql: include_str!("../../migrations/sqlite/0001_format_1.sql") },
     Migration { file: "0002_migrations.sql", sql: include_str!("../../migrations/sqlite/0002_migrations.sql") },
+    Migration { file: "0003_mailboxes.sql", sql: include_str!("../../migrations/sqlite/0003_mailboxes.sql") },
 ];
 
 struct Sqlite {
@@ -123,7 +126,7 @@ fn migrate(db: &mut Connection, path: &str) -> Result<(), StoreError> {
     let texts =
         |query: &str| transaction.prepare(query)?.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>>>();
     // A query, because the connection's copy of the schema may be older than another process's tables.
-    let mut found = Found(
+    let mut found = migrations::Found(
         texts("SELECT name FROM sqlite_schema WHERE name LIKE 'durable%'").map_err(describe)?.into_iter().collect(),
     );
     found.0.extend(texts(&found.query()).map_err(describe)?);
@@ -176,16 +179,30 @@ fn blob(row: &Row<'_>, column: usize) -> Result<Bytes> {
     row.get::<_, Vec<u8>>(column).map(Bytes::from)
 }
 
-fn read(db: &Connection, group: Group, lookup: &Lookup) -> Result<Option<Bytes>> {
-    let found = match lookup {
-        Lookup::State(key) => db
-            .prepare_cached("SELECT body FROM durable_states WHERE group_id = ? AND key = ?")?
-            .query_row((group.id, key), |row| blob(row, 0)),
-        Lookup::Receipt(id) => db
-            .prepare_cached("SELECT body FROM durable_receipts WHERE group_id = ? AND id = ?")?
-            .query_row((group.id, &id[..]), |row| blob(row, 0)),
+fn read(db: &Connection, group: Group, lookup: &Lookup, len_max: usize) -> Result<Found> {
+    let found = |row: &Row<'_>| {
+        let len = number(row, 0)? as usize;
+        Ok(if len > len_max { Found::Length(len) } else { Found::Body(blob(row, 1)?) })
     };
-    found.optional()
+    let len_max = i64::try_from(len_max).unwrap_or(i64::MAX);
+    let row = match lookup {
+        Lookup::State(key) => db
+            .prepare_cached(
+                "SELECT length(body), iif(length(body) > ?, NULL, body) FROM durable_states WHERE group_id = ? AND key = ?",
+            )?
+            .query_row((len_max, group.id, key), found),
+        Lookup::Receipt(id) => db
+            .prepare_cached(
+                "SELECT length(body), iif(length(body) > ?, NULL, body) FROM durable_receipts WHERE group_id = ? AND id = ?",
+            )?
+            .query_row((len_max, group.id, &id[..]), found),
+    };
+    Ok(row.optional()?.unwrap_or(Found::Nothing))
+}
+
+#[expect(clippy::disallowed_methods, reason = "this is the store's clock, and the processes of one machine share it")]
+fn clock() -> Option<u64> {
+    SystemTime::now().duration_since(UNIX_EPOCH).ok().map(|since| since.as_millis() as u64)
 }
 
 fn apply(db: &Connection, group: Group, commit: &Commit) -> Result<Head> {
@@ -219,22 +236,6 @@ fn apply(db: &Connection, group: Group, commit: &Commit) -> Result<Head> {
     Ok(commit.head)
 }
 
-fn due(db: &Connection, group: Group, after: &[Position], now: u64, limit: u32) -> Result<Vec<Message>> {
-    let mut select = db.prepare_cached(
-        "SELECT due, id, key, failures, body FROM durable_messages
-         WHERE group_id = ? AND shard = ? AND (due, id) > (?, ?) AND due <= ? ORDER BY due, id LIMIT ?",
-    )?;
-    let mut messages = Vec::new();
-    for at in after {
-        let mut rows = select.query((group.id, at.shard, at.due as i64, &at.id[..], now as i64, limit))?;
-        while let Some(row) = rows.next()? {
-            let position = Position { shard: at.shard, due: number(row, 0)?, id: blob(row, 1)? };
-            messages.push(Message { position, key: row.get(2)?, failures: row.get(3)?, body: blob(row, 4)? });
-        }
-    }
-    Ok(messages)
-}
-
 fn expire(db: &Connection, group: Group, shards: &[u32], limit: u32) -> Result<u32> {
     let mut delete = db.prepare_cached(
         "DELETE FROM durable_receipts WHERE rowid IN
@@ -264,13 +265,19 @@ impl Store for Sqlite {
     }
 
     async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
-        Ok(self.read_proven(group, &[], lookups).await?.rows)
+        Ok(self.read_proven(group, &[], lookups, usize::MAX).await?.rows.into_iter().map(Found::into_body).collect())
     }
 
-    async fn read_proven(&self, group: Group, shards: &[u32], lookups: &[Lookup]) -> io::Result<Proven<Option<Bytes>>> {
+    async fn read_proven(
+        &self,
+        group: Group,
+        shards: &[u32],
+        lookups: &[Lookup],
+        len_max: usize,
+    ) -> io::Result<Proven<Found>> {
         let (shards, lookups) = (shards.to_vec(), lookups.to_vec());
         let find = move |db: &Connection| {
-            let rows = lookups.iter().map(|lookup| read(db, group, lookup)).collect::<Result<_>>()?;
+            let rows = lookups.iter().map(|lookup| read(db, group, lookup, len_max)).collect::<Result<_>>()?;
             Ok(Proven::new(rows, heads(db, group, shards.into_iter())?))
         };
         self.reader.transact(find).await
@@ -282,13 +289,25 @@ impl Store for Sqlite {
     }
 
     async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
-        Ok(self.due_proven(group, after, now, limit).await?.rows)
+        let pages = self.due_proven(group, &Scans::of(after, now, limit)).await?.rows;
+        Ok(pages.into_iter().flat_map(|page| page.messages).collect())
     }
 
-    async fn due_proven(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Proven<Message>> {
+    async fn due_proven(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
+        let scans = scans.clone();
+        let find = move |db: &Connection| {
+            let pages =
+                scans.scans.iter().map(|scan| messages::page(db, group, &scans, scan)).collect::<Result<_>>()?;
+            Ok(Proven::new(pages, heads(db, group, scans.scans.iter().map(|scan| scan.after.shard))?))
+        };
+        self.reader.transact(find).await
+    }
+
+    async fn poll(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
         let after = after.to_vec();
         let find = move |db: &Connection| {
-            Ok(Proven::new(due(db, group, &after, now, limit)?, heads(db, group, after.iter().map(|at| at.shard))?))
+            let first = after.iter().map(|(group, at)| messages::first(db, *group, at, now)).collect::<Result<_>>()?;
+            Ok(Polled { first, clock: clock(), hindrance: None })
         };
         self.reader.transact(find).await
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_durable::store::Tables;
+use cluster_durable::store::{Store, Tables};
 use cluster_durable::{Durable, DurableError, Entity, Settings, Turn};
 use cluster_manager::shards::DurableStats;
 use cluster_manager::{Channel, ClusterConfig, HandlerError, Health, Roster};
@@ -11,6 +11,8 @@ use cluster_testkit::world::name_of;
 use cluster_testkit::{SimStore, StackConfig, StackWorld};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
+
+use crate::wrapper::Methods;
 
 pub(crate) const MS: Duration = Duration::from_millis(1);
 pub(crate) const S: Duration = Duration::from_secs(1);
@@ -22,7 +24,10 @@ pub(crate) enum Step {
     Append(String),
     Grow(usize),
     Wait(Duration),
+    /// Leaves a timer.
     Send(String, Vec<Self>, Duration),
+    /// Leaves a plain message.
+    Tell(String, Vec<Self>),
     /// Fails unless the text contains this.
     Require(String),
     Reject,
@@ -32,6 +37,10 @@ pub(crate) enum Step {
 
 pub(crate) fn append(text: &str) -> Step {
     Step::Append(text.into())
+}
+
+pub(crate) fn tell(key: impl ToString, steps: &[Step]) -> Step {
+    Step::Tell(key.to_string(), steps.to_vec())
 }
 
 pub(crate) struct Texts<const VERSION: u32 = 1>;
@@ -51,6 +60,7 @@ impl<const VERSION: u32> Entity for Texts<VERSION> {
                 Step::Grow(len) => text.push_str(&"x".repeat(len)),
                 Step::Wait(span) => tokio::time::sleep(span).await,
                 Step::Send(key, steps, delay) => turn.send_at(key, steps, turn.now() + delay),
+                Step::Tell(key, steps) => turn.send(key, steps),
                 Step::Require(part) if text.contains(&part) => {}
                 Step::Require(part) => return Err(HandlerError::failed(format!("no {part}"))),
                 Step::Reject => return Err(HandlerError::rejected("not today")),
@@ -66,8 +76,9 @@ pub(crate) struct Fleet {
     pub(crate) world: StackWorld,
     pub(crate) store: SimStore<Tables>,
     pub(crate) caller: Durable<Texts>,
+    pub(crate) settings: Settings,
     shards: u32,
-    settings: Settings,
+    methods: Methods,
 }
 
 impl Fleet {
@@ -81,6 +92,22 @@ impl Fleet {
     }
 
     pub(crate) fn with_shards(shards: u32, change: impl FnOnce(&mut Settings)) -> Self {
+        let mut fleet = Self::without_servers(shards, LATENCY, Methods::All);
+        change(&mut fleet.settings);
+        fleet.served()
+    }
+
+    pub(crate) fn on(latency: Duration, methods: Methods) -> Self {
+        Self::without_servers(SHARDS, latency, methods).served()
+    }
+
+    pub(crate) fn served(mut self) -> Self {
+        self.start(1);
+        self.world.run_for(9 * S);
+        self
+    }
+
+    pub(crate) fn without_servers(shards: u32, latency: Duration, methods: Methods) -> Self {
         let configure =
             |i: usize, config: &mut ClusterConfig| config.roster = (i == 0).then(|| Roster::new([name_of(0)]).unwrap());
         let config = StackConfig { configure_one: Some(Arc::new(configure)), lifelines: true, ..Default::default() };
@@ -88,12 +115,8 @@ impl Fleet {
         world.start_cluster(1);
         let cluster = world.cluster(0).clone();
         let caller = world.block_on(async { Durable::new(&cluster, "texts", shards) }).unwrap();
-        let store = SimStore::new(Tables::default(), LATENCY, 16);
-        let mut fleet = Self { world, store, caller, shards, settings: Settings::default() };
-        change(&mut fleet.settings);
-        fleet.start(1);
-        fleet.world.run_for(9 * S);
-        fleet
+        let store = SimStore::new(Tables::default(), latency, 16);
+        Self { world, store, caller, settings: Settings::default(), shards, methods }
     }
 
     pub(crate) fn start(&mut self, i: usize) {
@@ -101,9 +124,18 @@ impl Fleet {
     }
 
     pub(crate) fn start_with(&mut self, i: usize, entity: impl Entity, shards: u32) -> Result<(), DurableError> {
+        self.start_on(i, entity, shards, self.methods.of(self.store.pool(4)))
+    }
+
+    pub(crate) fn start_on(
+        &mut self,
+        i: usize,
+        entity: impl Entity,
+        shards: u32,
+        store: Arc<dyn Store>,
+    ) -> Result<(), DurableError> {
         self.world.start(i, &[0]);
         let cluster = self.world.cluster(i).clone();
-        let store = Arc::new(self.store.pool(4));
         self.world.block_on(async {
             Durable::new(&cluster, "texts", shards)?.serve(entity, store, self.settings.clone()).await
         })
@@ -136,6 +168,27 @@ impl Fleet {
 
     pub(crate) fn text(&mut self, key: &str) -> String {
         self.world.block_on(self.caller.read(key, None, 30 * S)).unwrap().state
+    }
+
+    /// Takes any number of messages, over as many requests as they need.
+    pub(crate) fn send_all(&mut self, messages: impl IntoIterator<Item = Step>, per_request: usize) {
+        for some in Vec::from_iter(messages).chunks(per_request) {
+            self.ask("sender", some).unwrap();
+        }
+    }
+
+    pub(crate) fn pending(&self) -> usize {
+        self.store.inspect(Tables::pending_messages)
+    }
+
+    /// Runs until at most this many messages are left, and returns how long that has taken.
+    pub(crate) fn drain_to(&mut self, left: usize, limit: Duration) -> Duration {
+        let began = self.world.now();
+        while self.pending() > left {
+            assert!(self.world.now().since(began) < limit, "{} messages are left after {limit:?}", self.pending());
+            self.world.run_for(20 * MS);
+        }
+        self.world.now().since(began)
     }
 
     pub(crate) fn health(&mut self, i: usize) -> Health {

@@ -34,7 +34,7 @@ async fn nodes_that_start_together_migrate_a_database_of_0_5_0_and_leave_its_for
     let url = server.url();
     let store = try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap().remove(0);
     check_proofs(&*store).await.unwrap();
-    assert_eq!(server.sql("SELECT number FROM durable_migrations ORDER BY 1").await.unwrap(), "1\n2");
+    assert_eq!(server.sql("SELECT number FROM durable_migrations ORDER BY 1").await.unwrap(), "1\n2\n3");
     assert_eq!(server.sql(versions).await.unwrap(), before, "what 0.5.0 uses was written again");
     server.sql("INSERT INTO durable_migrations VALUES (99)").await.unwrap();
     store::connect(&url).await.expect("a later migration only adds");
@@ -98,7 +98,7 @@ async fn the_manuals_migrations_and_grants_suffice_for_a_user_who_may_not_create
     server.sql("CREATE USER app; CREATE SCHEMA durable; GRANT USAGE ON SCHEMA durable TO app").await.unwrap();
     let url = format!("{}&user=app&schema=durable", server.url());
     let error = refusal(&url).await;
-    assert!(error.contains("0001_format_1.sql and 0002_proven_reads.sql"), "{error}");
+    assert!(error.contains("0001_format_1.sql and 0002_proven_reads.sql and 0003_mailboxes.sql"), "{error}");
     server.sql("DROP SCHEMA durable").await.unwrap();
     let error = refusal(&url).await;
     assert!(error.contains("CREATE SCHEMA \"durable\" AUTHORIZATION"), "{error}");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio_postgres::types::{ToSql, Type};
 
-use crate::store::{Commit, Group};
+use crate::store::{Commit, Group, Now, Position, Scans};
 
 /// The arguments of a statement, with their types.
 #[derive(Default)]
@@ -39,6 +39,37 @@ impl<'a> Arguments<'a> {
     pub(super) fn byteas(self, values: impl Iterator<Item = impl Into<Option<&'a [u8]>>>) -> Self {
         self.with(Vec::from_iter(values.map(Into::into)), Type::BYTEA_ARRAY)
     }
+}
+
+impl<'a> Arguments<'a> {
+    fn positions(self, positions: impl Iterator<Item = &'a Position> + Clone) -> Self {
+        self.ints(positions.clone().map(|at| at.shard))
+            .bigints(positions.clone().map(|at| at.due))
+            .byteas(positions.map(|at| &at.id[..]))
+    }
+
+    fn now(self, now: Now) -> Self {
+        self.bigint(now.timers).bigint(now.plain)
+    }
+}
+
+pub(super) fn of_scans(group: Group, all: &Scans) -> Arguments<'_> {
+    let scans = all.scans.iter();
+    let earlier_from = Vec::from_iter(scans.clone().map(|scan| scan.earlier_from.map(|due| due as i64)));
+    let int = |count: usize| count.min(i32::MAX as usize) as u32;
+    Arguments::of(group)
+        .positions(scans.clone().map(|scan| &scan.after))
+        .byteas(scans.clone().map(|scan| scan.key.as_deref().map(str::as_bytes)))
+        .ints(scans.clone().map(|scan| int(scan.limit as usize)))
+        .ints(scans.map(|scan| int(all.reach(scan))))
+        .with(earlier_from, Type::INT8_ARRAY)
+        .now(all.now)
+        .byteas(all.skipped.iter().map(String::as_bytes))
+}
+
+pub(super) fn of_poll(inspects: bool, after: &[(Group, Position)], now: Now) -> Arguments<'_> {
+    let groups = after.iter().map(|(group, _)| group.id);
+    Arguments::default().with(inspects, Type::BOOL).ints(groups).positions(after.iter().map(|(_, at)| at)).now(now)
 }
 
 /// The rows of one kind in all commits, each with the index of its commit, counted from 1.

@@ -22,6 +22,16 @@ pub(super) fn is_refused_by_rule(error: &StoreError) -> bool {
     matches!(error.code(), Some("28000" | "08P01"))
 }
 
+/// Whether the server or a pooler has no room for another connection.
+pub(super) fn is_one_too_many(error: &StoreError) -> bool {
+    error.code() == Some("53300") || (error.code() == Some("08P01") && error.text.contains("no more connections"))
+}
+
+/// Whether the server has refused only the statement.
+pub(super) fn leaves_session_usable(error: &StoreError) -> bool {
+    error.code().is_some() && !matches!(error.kind(), StoreErrorKind::Unreachable | StoreErrorKind::Unavailable)
+}
+
 fn kind_of(code: &str, message: &str) -> StoreErrorKind {
     match code {
         "28000" | "28P01" => StoreErrorKind::Login,

@@ -10,12 +10,13 @@ use super::errors::describe;
 use crate::store::migrations::{Found, Migration};
 use crate::store::{StoreError, StoreErrorKind};
 
-static MIGRATIONS: [Migration; 2] = [
+static MIGRATIONS: [Migration; 3] = [
     Migration { file: "0001_format_1.sql", sql: include_str!("../../../migrations/postgres/0001_format_1.sql") },
     Migration {
         file: "0002_proven_reads.sql",
         sql: include_str!("../../../migrations/postgres/0002_proven_reads.sql"),
     },
+    Migration { file: "0003_mailboxes.sql", sql: include_str!("../../../migrations/postgres/0003_mailboxes.sql") },
 ];
 
 /// PostgreSQL would cut a longer name.

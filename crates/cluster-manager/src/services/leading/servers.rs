@@ -59,7 +59,7 @@ pub struct DurableStats {
     pub messages: u64,
     /// The attempts at messages that failed.
     pub messages_failed: u64,
-    /// How long ago the oldest message of the last read was due.
+    /// How long ago the oldest message that has not been applied was due.
     pub message_lag: Duration,
 }
 

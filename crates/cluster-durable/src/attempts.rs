@@ -1,0 +1,135 @@
+//! What becomes of a message whose run has failed, or has never ended.
+//!
+//! A run that ends its process leaves no trace. So a new owner *marks* a message as running, and commits that, before it
+//! runs one that its predecessor may have died of. Whoever finds the mark knows that the run has not ended.
+
+use std::time::Duration;
+
+use cluster_manager::types::Seed;
+
+use crate::format::{Record, millis};
+use crate::store::{Message, Now};
+
+/// The pause after a failure doubles between these.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The pause after a crash triples between these. The first lets the process start again.
+const CRASH_PAUSE_MIN: Duration = Duration::from_secs(10);
+const CRASH_PAUSE_MAX: Duration = Duration::from_secs(600);
+
+/// A mark replaces the revision in the message's record, which is below 2<sup>53</sup> and which nobody reads.
+const RUNNING: u64 = 3 << 62;
+const PAUSED: u64 = 2 << 62;
+
+/// Each counts the marked runs in a row that have not ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mark {
+    Running(u32),
+    Paused(u32),
+}
+
+impl Mark {
+    pub(crate) fn of(message: &Message) -> Option<Self> {
+        let revision = Record::revision_of(&message.body);
+        match revision & RUNNING {
+            RUNNING => Some(Self::Running(revision as u32)),
+            PAUSED => Some(Self::Paused(revision as u32)),
+            _ => None,
+        }
+    }
+}
+
+fn with_revision(message: &Message, revision: u64) -> Message {
+    let body = Record::read(&message.body).map(|record| Record { revision, ..record }.to_bytes());
+    Message { body: body.unwrap_or_else(|_damaged| message.body.clone()), ..message.clone() }
+}
+
+/// The message as it is stored while it runs. A commit cannot replace a row in place, so it moves by a millisecond: a plain
+/// message stays ahead of its successors, and a timer does not become early.
+pub(crate) fn marked(message: &Message) -> Message {
+    let runs = match Mark::of(message) {
+        Some(Mark::Paused(crashes)) => crashes.saturating_add(1),
+        // A reload has cut it short.
+        Some(Mark::Running(runs)) => runs,
+        None => 1,
+    };
+    let mut marked = with_revision(message, RUNNING | u64::from(runs));
+    let due = message.position.due;
+    marked.position.due = if message.position.is_plain() && due > 0 { due - 1 } else { due + 1 };
+    marked
+}
+
+pub(crate) fn after_failure(message: &Message, now: Now) -> Message {
+    let pause = PAUSE_MAX.min(PAUSE_MIN * (1 << message.failures.min(16)));
+    let unmarked = if Mark::of(message).is_some() { with_revision(message, 0) } else { message.clone() };
+    postponed(unmarked, now, pause.mul_f64(1.0 - jitter(message) / 5.0))
+}
+
+/// The wide jitter parts a message that ends its process from those that only ran beside it.
+pub(crate) fn after_crash(message: &Message, crashes: u32, now: Now) -> Message {
+    let pause = CRASH_PAUSE_MAX.min(CRASH_PAUSE_MIN * 3_u32.pow(crashes.clamp(1, 8) - 1));
+    postponed(with_revision(message, PAUSED | u64::from(crashes)), now, pause.mul_f64(1.0 + jitter(message) / 2.0))
+}
+
+fn postponed(mut message: Message, now: Now, pause: Duration) -> Message {
+    // A plain message may have been dated by a sender's clock that was ahead. A timer must not become early.
+    let earliest = if message.position.is_plain() { now.plain } else { now.timers.max(message.position.due) };
+    message.position.due = earliest + millis(pause);
+    message.failures = message.failures.saturating_add(1);
+    message
+}
+
+/// From 0 to 1.
+fn jitter(message: &Message) -> f64 {
+    let hash = blake3::hash(&message.position.id);
+    Seed::new(u64::from_be_bytes(*hash.as_bytes().first_chunk().expect("it has 32 bytes")))
+        .fraction(message.failures.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::{PLAIN_MESSAGE, TIMER, message_id};
+    use crate::store::Position;
+
+    fn message(kind: u8, turn: u64) -> Message {
+        let position = Position { shard: 0, due: 1_000, id: message_id(kind, 0, 1, turn, 0) };
+        Message {
+            position,
+            key: "k".into(),
+            failures: 0,
+            body: Record { version: 2, revision: turn, value: b"v" }.to_bytes(),
+        }
+    }
+
+    #[test]
+    fn crashes_in_a_row_triple_the_pause_and_a_run_that_ends_clears_them() {
+        let mut stored = message(PLAIN_MESSAGE, 7);
+        assert_eq!(Mark::of(&stored), None);
+        for (crashes, pause) in (1..).zip([10_000, 30_000, 90_000, 270_000, 600_000, 600_000]) {
+            let running = marked(&stored);
+            assert_eq!(Mark::of(&running), Some(Mark::Running(crashes)));
+            stored = after_crash(&running, crashes, Now::at(0));
+            assert!((pause..=pause * 3 / 2).contains(&stored.position.due) && stored.failures == crashes, "{stored:?}");
+        }
+        let failed = after_failure(&stored, Now::at(0));
+        let record = Record::read(&failed.body).unwrap();
+        assert_eq!((Mark::of(&failed), record.version, record.value), (None, 2, &b"v"[..]));
+    }
+
+    #[test]
+    fn a_mark_moves_its_row_without_losing_a_messages_place_or_making_a_timer_early() {
+        assert_eq!([PLAIN_MESSAGE, TIMER].map(|kind| marked(&message(kind, 1)).position.due), [999, 1_001]);
+    }
+
+    #[test]
+    fn repeats_are_spread_and_come_at_least_once_a_minute_on_their_own_clock() {
+        let now = Now { timers: 0, plain: 500_000 };
+        let due = |kind, turn| after_failure(&Message { failures: 99, ..message(kind, turn) }, now).position.due;
+        let seconds =
+            std::collections::BTreeSet::from_iter((0..500).map(|turn| (due(PLAIN_MESSAGE, turn) - 1) / 1_000));
+        assert_eq!(Vec::from_iter(seconds), Vec::from_iter(548..560));
+        assert!((49_000..=61_000).contains(&due(TIMER, 1)));
+    }
+}

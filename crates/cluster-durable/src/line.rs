@@ -1,0 +1,75 @@
+//! A queue that can serve its oldest item or its most urgent one. Serving both in turns starves nobody, and still lets a
+//! new message pass a backlog.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Arrival(u64);
+
+#[derive(Debug)]
+pub(crate) struct Line<T> {
+    /// With their ranks.
+    by_arrival: BTreeMap<Arrival, (u64, T)>,
+    by_rank: BTreeSet<(u64, Arrival)>,
+    arrivals: u64,
+    is_highest_next: bool,
+}
+
+impl<T> Default for Line<T> {
+    fn default() -> Self {
+        Self { by_arrival: BTreeMap::new(), by_rank: BTreeSet::new(), arrivals: 0, is_highest_next: false }
+    }
+}
+
+impl<T> Line<T> {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_arrival.is_empty()
+    }
+
+    pub(crate) fn push(&mut self, rank: u64, item: T) -> Arrival {
+        self.arrivals += 1;
+        let arrival = Arrival(self.arrivals);
+        self.by_arrival.insert(arrival, (rank, item));
+        self.by_rank.insert((rank, arrival));
+        arrival
+    }
+
+    pub(crate) fn remove(&mut self, arrival: Arrival) -> Option<T> {
+        let (rank, item) = self.by_arrival.remove(&arrival)?;
+        self.by_rank.remove(&(rank, arrival));
+        Some(item)
+    }
+
+    pub(crate) fn highest_rank(&self) -> Option<u64> {
+        self.by_rank.last().map(|(rank, _)| *rank)
+    }
+
+    pub(crate) fn pop_oldest(&mut self) -> Option<T> {
+        self.remove(*self.by_arrival.first_key_value()?.0)
+    }
+
+    /// Of equal ranks, the newest.
+    pub(crate) fn pop_highest(&mut self) -> Option<T> {
+        self.remove(self.by_rank.last()?.1)
+    }
+
+    /// The oldest and the highest in turns.
+    pub(crate) fn pop(&mut self) -> Option<T> {
+        self.is_highest_next ^= true;
+        if self.is_highest_next { self.pop_oldest() } else { self.pop_highest() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_and_the_highest_take_turns() {
+        let mut line = Line::default();
+        let arrivals =
+            [(1, 'a'), (9, 'b'), (5, 'c'), (5, 'd'), (7, 'e'), (2, 'f')].map(|(rank, item)| line.push(rank, item));
+        assert_eq!((line.remove(arrivals[4]), line.remove(arrivals[4])), (Some('e'), None));
+        assert_eq!(String::from_iter(std::iter::from_fn(|| line.pop())), "abcdf");
+    }
+}

@@ -1,0 +1,37 @@
+//! How long a request may wait.
+//!
+//! It is refused at the *door* if it has not begun within its patience. Once the store has worked for it, it is *admitted*: it
+//! goes first, and may take most of its caller's time. Otherwise an overloaded store would do only first halves.
+
+use std::time::Duration;
+
+use cluster_manager::Context;
+use tokio::time::Instant;
+
+use super::room::{Claim, Kind};
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Patience {
+    pub(super) until: Instant,
+    /// Leaves a quarter of the caller's time for the commit and the answer.
+    pub(super) latest: Instant,
+    is_admitted: bool,
+}
+
+impl Patience {
+    pub(super) fn new(now: Instant, patience_ms: u64) -> Self {
+        let until = now + Duration::from_millis(patience_ms.min(u32::MAX.into()));
+        let deadline = Context::current().and_then(|context| context.deadline()).unwrap_or(now);
+        Self { until, latest: until.max(now + deadline.saturating_duration_since(now) / 4 * 3), is_admitted: false }
+    }
+
+    pub(super) const fn admit(&mut self) {
+        self.is_admitted = true;
+    }
+
+    pub(super) const fn claim(self) -> Claim {
+        // Above every message, whose rank is its time.
+        let (rank, until) = if self.is_admitted { (u64::MAX, self.latest) } else { (u64::MAX - 1, self.until) };
+        Claim { kind: Kind::Request, rank, until: Some(until) }
+    }
+}

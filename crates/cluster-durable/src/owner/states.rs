@@ -1,0 +1,190 @@
+//! Finds states and receipts, and stages what a turn has changed.
+//!
+//! A state is looked up under its key's lock, and a receipt under its id's, first in the journal and then in the store.
+//! Only the holder of that lock can stage another, so a slow answer of the store is as good as a quick one.
+
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use tokio::time::Instant;
+
+use super::committer::Committer;
+use super::database::Database;
+use super::loaded::{Loaded, Staged};
+use super::locks::Lock;
+use super::monitor::Trouble;
+use super::reader::{Bodies, Reader};
+use super::room::{Claim, Kind, Permit, Room};
+use crate::cache::Cache;
+use crate::format::ROW_OVERHEAD;
+use crate::journal::{Effects, Journal};
+use crate::lock;
+use crate::planted::Bug;
+use crate::settings::Settings;
+use crate::store::{Found, Lookup};
+use crate::wire::Refusal;
+
+/// The states that handlers work on, and the answers that wait for their commit.
+const WORKING_MAX: usize = 64 * 1024 * 1024;
+
+/// `None` if the key has no state.
+pub(super) type Stored = Option<Bytes>;
+
+pub(super) struct States {
+    database: Arc<Database>,
+    committer: Arc<Committer>,
+    /// Apart, so that neither a backlog nor a long body delays the look-up of a request.
+    of_requests: Arc<Reader>,
+    of_messages: Arc<Reader>,
+    of_long_bodies: Arc<Reader>,
+    cache: Mutex<Cache>,
+    working: Arc<Room>,
+    is_decodable: fn(Option<&[u8]>) -> bool,
+    bug: Option<Bug>,
+}
+
+/// One turn's use of a key.
+pub(super) struct Visit<'a> {
+    pub(super) loaded: &'a Arc<Loaded>,
+    pub(super) key: &'a str,
+    pub(super) claim: Claim,
+    /// Until when it waits for a look-up that has begun.
+    pub(super) latest: Option<Instant>,
+    /// Its room in a commit, if it has taken that in advance. It gives that up before any wait that is not its own fault.
+    pub(super) ticket: Option<Permit>,
+}
+
+impl States {
+    pub(super) fn new(
+        database: &Arc<Database>,
+        committer: Arc<Committer>,
+        is_decodable: fn(Option<&[u8]>) -> bool,
+        settings: &Settings,
+    ) -> Self {
+        let reader = |bodies| Reader::new(Arc::clone(database), bodies, settings.bug);
+        Self {
+            database: Arc::clone(database),
+            committer,
+            of_requests: reader(Bodies::Short),
+            of_messages: reader(Bodies::Short),
+            of_long_bodies: reader(Bodies::Long),
+            cache: Mutex::new(Cache::new(settings.cache_bytes)),
+            working: Room::new(WORKING_MAX),
+            is_decodable,
+            bug: settings.bug,
+        }
+    }
+
+    pub(super) fn loops(&self) -> [BoxFuture<'static, ()>; 3] {
+        [&self.of_requests, &self.of_messages, &self.of_long_bodies]
+            .map(|reader| Box::pin(Arc::clone(reader).run()) as _)
+    }
+
+    pub(super) fn cache_bytes(&self) -> usize {
+        lock(&self.cache).bytes()
+    }
+
+    pub(super) fn in_memory(&self, &Visit { loaded, key, .. }: &Visit<'_>) -> Result<Option<Stored>, Refusal> {
+        let cached = lock(&self.cache).get(loaded.token(), key);
+        if cached.is_some() || Bug::EvictsUncommitted.is(self.bug) {
+            return Ok(cached);
+        }
+        loaded.journal(|journal| journal.state(key))
+    }
+
+    /// Needs the key's turn.
+    pub(super) async fn record(&self, visit: &mut Visit<'_>) -> Result<Stored, Refusal> {
+        match self.in_memory(visit)? {
+            Some(record) => Ok(record),
+            None => Ok(Box::pin(self.look_up(visit, None, true)).await?.1),
+        }
+    }
+
+    /// Reads the receipt of an id, the key's record, or both in one call. The record needs the key's turn.
+    pub(super) async fn look_up(
+        &self,
+        visit: &mut Visit<'_>,
+        id: Option<&Bytes>,
+        wants_record: bool,
+    ) -> Result<(Option<Bytes>, Stored), Refusal> {
+        let Visit { loaded, key, claim, latest, .. } = *visit;
+        let lookups = || {
+            let state = wants_record.then(|| Lookup::State(key.to_owned()));
+            Vec::from_iter(id.cloned().map(Lookup::Receipt).into_iter().chain(state))
+        };
+        let reader = if claim.kind == Kind::Request { &self.of_requests } else { &self.of_messages };
+        let count = usize::from(id.is_some()) + usize::from(wants_record);
+        let mut found = reader.read((loaded, key), lookups(), count, claim, latest).await?;
+        let left_out: usize =
+            found.iter().map(|found| if let Found::Length(len) = found { len.div_ceil(1024) } else { 0 }).sum();
+        if left_out > 0 {
+            visit.ticket = None;
+            found = self
+                .of_long_bodies
+                .read((loaded, key), lookups(), left_out, Claim { until: latest, ..claim }, latest)
+                .await?;
+        }
+        let mut bodies = found.into_iter().map(|found| match found {
+            Found::Nothing => Ok(None),
+            Found::Body(body) => Ok(Some(body)),
+            Found::Length(_) => Err(Refusal::Again("the store has left out a row that it was asked for".into())),
+        });
+        let receipt = id.and_then(|_| bodies.next()).transpose()?.flatten();
+        let record = bodies.next().transpose()?.flatten();
+        // One that is damaged is read again each time, so an operator can mend its row.
+        if wants_record && (self.is_decodable)(record.as_deref()) {
+            lock(&self.cache).put(loaded.token(), key, record.clone());
+        }
+        Ok((receipt, record))
+    }
+
+    /// Room to keep a record, if there is some now.
+    pub(super) fn try_hold(&self, visit: &Visit<'_>, record: &Stored) -> Option<Permit> {
+        self.working.try_acquire(visit.claim.kind, weight(record))
+    }
+
+    /// Waits for such room. It takes the record, because those that wait must hold no state.
+    pub(super) async fn hold(&self, visit: &mut Visit<'_>, record: Stored) -> Result<Permit, Refusal> {
+        let weight = weight(&record);
+        drop((record, visit.ticket.take()));
+        self.working.acquire(visit.claim, weight).await.ok_or_else(|| {
+            let problem =
+                "the states in running handlers take all their memory: look for a slow handler of large states";
+            self.database.monitor.report(Trouble::Overloaded, problem);
+            Refusal::Busy
+        })
+    }
+
+    /// The record, and room for a handler that works on it. Needs the key's turn.
+    pub(super) async fn admit(&self, visit: &mut Visit<'_>, record: Stored) -> Result<(Stored, Permit), Refusal> {
+        if let Some(room) = self.try_hold(visit, &record) {
+            return Ok((record, room));
+        }
+        let room = Box::pin(self.hold(visit, record)).await?;
+        Ok((self.record(visit).await?, room))
+    }
+
+    /// Needs the key's turn if the effects change its state.
+    pub(super) async fn stage(
+        &self,
+        visit: &mut Visit<'_>,
+        key_lock: &Lock<'_>,
+        effects: Effects,
+    ) -> Result<Staged, Refusal> {
+        let Visit { loaded, key, claim, .. } = *visit;
+        let room = self.committer.room_for(&effects, visit.ticket.take(), claim).await?;
+        let has_changed = effects.state.is_some();
+        let publish = |journal: &Journal| {
+            if has_changed {
+                lock(&self.cache).put(loaded.token(), key, journal.state(key).expect("it was staged"));
+                key_lock.changed().notify_waiters();
+            }
+        };
+        self.committer.stage(loaded, effects, room, publish)
+    }
+}
+
+fn weight(record: &Stored) -> usize {
+    ROW_OVERHEAD + record.as_ref().map_or(0, Bytes::len)
+}

@@ -1,0 +1,125 @@
+//! How large a call to the store may be, judged by the time that calls take.
+//!
+//! A call takes a base time, which no smaller call would save, and a time for its work. The limit is the size whose work fits
+//! a budget. So a far store gets large calls, and a slow one small calls that still end long before their timeout.
+
+use std::time::Duration;
+
+const WORK_MIN: Duration = Duration::from_millis(300);
+
+/// The work may take as long again as the base time, up to this. Otherwise a far store would mostly wait.
+const BASE_COUNTED_MAX: Duration = Duration::from_millis(700);
+
+const GROWTH_MAX: usize = 4;
+
+/// A call of up to this many items shows the base time.
+const FEW: usize = 2;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Size {
+    /// In the unit of the limit: rows, or KiB.
+    pub(crate) weight: usize,
+    /// The parts of the call that cannot be divided.
+    pub(crate) items: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct Pace {
+    limit: usize,
+    limit_max: usize,
+    /// The shorter time of the last two small calls, or that of a quicker call since.
+    base: Duration,
+    last_small: Option<Duration>,
+}
+
+impl Pace {
+    pub(crate) const fn new(limit: usize, limit_max: usize) -> Self {
+        Self { limit, limit_max, base: BASE_COUNTED_MAX, last_small: None }
+    }
+
+    pub(crate) const fn limit(&self) -> usize {
+        self.limit
+    }
+
+    /// `is_wanted` says that work has waited for the limit. Without that it does not grow, since nothing would test it.
+    pub(crate) fn handle_success(&mut self, Size { weight, items }: Size, took: Duration, is_wanted: bool) {
+        let has_base_fallen = self.last_small.is_some() && took + WORK_MIN < self.base;
+        self.base = self.base.min(took);
+        if items <= FEW {
+            self.base = took.min(self.last_small.replace(took).unwrap_or(took));
+        } else if has_base_fallen {
+            // Only a smaller call shows by how much.
+            self.limit = self.limit.min(weight / 8).max(1);
+            return;
+        }
+        let fitting = self.fitting(weight, took);
+        if fitting < weight {
+            self.limit = self.limit.min(fitting);
+        } else if is_wanted {
+            self.limit = fitting.clamp(self.limit, self.limit_max.min(GROWTH_MAX * self.limit));
+        }
+    }
+
+    /// Only a slow failure says something about the size.
+    pub(crate) fn handle_failure(&mut self, weight: usize, took: Duration) {
+        let fitting = self.fitting(weight, took);
+        if fitting < weight {
+            self.limit = self.limit.min(fitting);
+        }
+    }
+
+    fn fitting(&self, weight: usize, took: Duration) -> usize {
+        let budget = WORK_MIN + self.base.min(BASE_COUNTED_MAX);
+        let work = took.saturating_sub(self.base).max(Duration::from_nanos(1));
+        ((weight.max(1) as f64 * budget.div_duration_f64(work)) as usize).max(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    const fn rows(count: usize) -> Size {
+        Size { weight: count, items: count }
+    }
+
+    /// Sends full calls, and returns the time of the last one.
+    fn saturate(pace: &mut Pace, base_ms: u32, row_us: u32, calls: usize) -> Duration {
+        let mut took = Duration::ZERO;
+        for _ in 0..calls {
+            took = base_ms * MS + row_us * pace.limit() as u32 * MS / 1_000;
+            pace.handle_success(rows(pace.limit()), took, true);
+        }
+        took
+    }
+
+    #[test]
+    fn the_work_of_a_call_settles_at_its_budget_whatever_the_store_was_like_before() {
+        let mut pace = Pace::new(256, 1 << 20);
+        pace.handle_success(rows(1), 2 * MS, false);
+        // One slow call is no new base.
+        pace.handle_success(rows(1), 2_000 * MS, false);
+        for (base_ms, row_us, budget_ms) in
+            [(2, 10, 302), (2, 8_000, 302), (500, 100, 800), (3_000, 1_000, 1_000), (2, 8_000, 302)]
+        {
+            let work = saturate(&mut pace, base_ms, row_us, 60) - base_ms * MS;
+            assert!(
+                (budget_ms * MS * 9 / 10..budget_ms * MS * 5 / 4).contains(&work),
+                "{work:?} on a base of {base_ms} ms"
+            );
+        }
+    }
+
+    #[test]
+    fn it_grows_only_on_demand_and_shrinks_only_for_slow_failures() {
+        let mut pace = Pace::new(100, 1_000);
+        pace.handle_success(rows(1), Duration::ZERO, false);
+        pace.handle_failure(100, MS);
+        assert_eq!(pace.limit(), 100);
+        pace.handle_failure(100, 5_000 * MS);
+        assert_eq!(pace.limit(), 6);
+        assert_eq!([24, 96, 384, 1_000], [(); 4].map(|()| (saturate(&mut pace, 0, 0, 1), pace.limit()).1));
+    }
+}

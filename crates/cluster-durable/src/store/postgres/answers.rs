@@ -1,0 +1,73 @@
+//! What the procedures return.
+
+use tokio_postgres::Row;
+use tokio_postgres::types::FromSql;
+
+use super::errors::describe;
+use crate::store::{Bytes, Found, Group, Head, Message, Page, Position, Scans, StoreError};
+
+pub(super) fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T, StoreError> {
+    row.try_get(name).map_err(describe)
+}
+
+/// An aggregate of no rows is NULL.
+fn list<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<impl Iterator<Item = T>, StoreError> {
+    Ok(column::<Option<Vec<T>>>(row, name)?.unwrap_or_default().into_iter())
+}
+
+pub(super) fn heads(row: &Row, name: &str) -> Result<Vec<Head>, StoreError> {
+    let numbers = Vec::from_iter(list::<i64>(row, name)?.map(|number| number as u64));
+    Ok(numbers.as_chunks().0.iter().map(|&[token, sequence, clock]| Head { token, sequence, clock }).collect())
+}
+
+pub(super) fn found(row: &Row) -> Result<Vec<Found>, StoreError> {
+    let rows = list::<Option<i32>>(row, "_lengths")?.zip(list(row, "_bodies")?).map(|row| match row {
+        (_, Some(body)) => Found::Body(Bytes::copy_from_slice(body)),
+        (Some(len), None) => Found::Length(len as usize),
+        (None, None) => Found::Nothing,
+    });
+    Ok(rows.collect())
+}
+
+/// The times, ids and keys of messages, each with its place in the call. The column `places` counts those from 1.
+fn headers(row: &Row, places: &str) -> Result<impl Iterator<Item = (usize, u64, Bytes, String)>, StoreError> {
+    let all =
+        list::<i32>(row, places)?.zip(list::<i64>(row, "_dues")?).zip(list(row, "_ids")?.zip(list(row, "_keys")?));
+    Ok(all.map(|((place, due), (id, key))| {
+        (place as usize - 1, due as u64, Bytes::copy_from_slice(id), String::from_utf8_lossy(key).into_owned())
+    }))
+}
+
+pub(super) fn pages(row: &Row, scans: &Scans) -> Result<Vec<Page>, StoreError> {
+    let mut pages = vec![Page { is_by_key: column(row, "_is_by_key")?, ..Page::default() }; scans.scans.len()];
+    let contents = list::<i32>(row, "_kinds")?.zip(list::<i32>(row, "_failures")?.zip(list(row, "_bodies")?));
+    for ((place, due, id, key), (kind, (failures, body))) in headers(row, "_scans")?.zip(contents) {
+        let (page, shard) = (&mut pages[place], scans.scans[place].after.shard);
+        let position = Position { shard, due, id };
+        match kind {
+            0 => page.messages.push(Message {
+                position,
+                key,
+                failures: failures as u32,
+                body: Bytes::copy_from_slice(body),
+            }),
+            1 => page.stop = Some(position),
+            _ => page.earlier.entry(key).or_default().push(position.id),
+        }
+    }
+    for (page, scan) in pages.iter_mut().zip(&scans.scans) {
+        page.messages.sort_by(|a, b| a.position.cmp(&b.position));
+        if let Some(last) = page.messages.get(scan.limit as usize - 1) {
+            page.stop = Some(last.position.clone());
+        }
+    }
+    Ok(pages)
+}
+
+pub(super) fn first(row: &Row, after: &[(Group, Position)]) -> Result<Vec<Option<(Position, String)>>, StoreError> {
+    let mut first = vec![None; after.len()];
+    for (place, due, id, key) in headers(row, "_found")? {
+        first[place] = Some((Position { shard: after[place].1.shard, due, id }, key));
+    }
+    Ok(first)
+}

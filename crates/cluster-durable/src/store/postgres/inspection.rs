@@ -1,0 +1,44 @@
+//! Notices what makes the tables slow, from a look at the server every few seconds.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// An ordinary query has ended by then.
+const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(20);
+
+const INDEX_MISSING: &str = "an index is missing, so backlogs delay other keys and can change the order of messages: run \
+    `CREATE INDEX CONCURRENTLY durable_messages_by_key ON durable_messages (key, group_id, due, id) WHERE key >= ''`, \
+    after dropping an invalid one of that name";
+
+#[derive(Default)]
+pub(super) struct Inspection {
+    last: Option<Instant>,
+    lacks_index: bool,
+    /// Its holder in words, and since when it has been the oldest. Not every user may see when a transaction began.
+    oldest: Option<(String, Instant)>,
+}
+
+impl Inspection {
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        self.last.is_none_or(|last| now - last >= INTERVAL)
+    }
+
+    pub(super) fn handle_findings(&mut self, now: Instant, has_index: bool, oldest: Option<String>) {
+        let since = self.oldest.take().filter(|(former, _)| Some(former) == oldest.as_ref()).map(|(_, since)| since);
+        self.oldest = oldest.map(|holder| (holder, since.unwrap_or(now)));
+        self.lacks_index = !has_index;
+        self.last = Some(now);
+    }
+
+    pub(super) fn hindrance(&self) -> Option<String> {
+        match &self.oldest {
+            Some((holder, since)) if self.last? - *since >= SNAPSHOT_AGE_MAX => Some(format!(
+                "a long transaction keeps deleted messages in the table, which slows it down: end {holder}"
+            )),
+            _ => self.lacks_index.then(|| INDEX_MISSING.into()),
+        }
+    }
+}

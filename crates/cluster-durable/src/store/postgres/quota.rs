@@ -1,0 +1,58 @@
+//! How many connections this process uses. If the server refuses another, calls wait for those that are open.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::Instant;
+
+use crate::lock;
+
+pub(super) const CONNECTIONS: usize = 4;
+
+/// After this time, a connection that was refused is tried again.
+const PAUSE: Duration = Duration::from_secs(10);
+
+pub(super) struct Quota {
+    permits: Semaphore,
+    /// When each permit that is withheld comes back.
+    withheld: Mutex<VecDeque<Instant>>,
+}
+
+impl Quota {
+    pub(super) const fn new() -> Self {
+        Self { permits: Semaphore::const_new(CONNECTIONS), withheld: Mutex::new(VecDeque::new()) }
+    }
+
+    pub(super) async fn acquire(&self) -> SemaphorePermit<'_> {
+        self.restore();
+        self.permits.acquire().await.expect("nobody closes it")
+    }
+
+    fn restore(&self) {
+        let mut withheld = lock(&self.withheld);
+        let count = withheld.partition_point(|until| *until <= Instant::now());
+        self.permits.add_permits(withheld.drain(..count).count());
+    }
+
+    /// Takes a permit out of use for a while. Returns whether it has, which it does not with the last one.
+    pub(super) fn withhold(&self, permit: SemaphorePermit<'_>) -> bool {
+        let mut withheld = lock(&self.withheld);
+        if withheld.len() + 1 == CONNECTIONS {
+            return false;
+        }
+        permit.forget();
+        withheld.push_back(Instant::now() + PAUSE);
+        true
+    }
+
+    pub(super) fn hindrance(&self) -> Option<String> {
+        let granted = CONNECTIONS - lock(&self.withheld).len();
+        (granted < CONNECTIONS).then(|| {
+            format!(
+                "it grants only {granted} of {CONNECTIONS} connections, so calls wait for each other: raise its limit"
+            )
+        })
+    }
+}

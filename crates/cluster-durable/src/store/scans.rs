@@ -1,0 +1,193 @@
+//! How an owner reads the messages that are due.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use futures_util::future::try_join_all;
+
+use super::{Bytes, Group, Message, Position, Store};
+
+/// The times by which messages are due, in milliseconds since 1970.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Now {
+    /// For timers: the receiver's wall clock.
+    pub timers: u64,
+    /// For [plain messages](Position::is_plain): the store's clock.
+    pub plain: u64,
+}
+
+impl Now {
+    /// The same time for both kinds.
+    #[must_use]
+    pub const fn at(unix_ms: u64) -> Self {
+        Self { timers: unix_ms, plain: unix_ms }
+    }
+
+    /// The time for the message at this position.
+    #[must_use]
+    pub fn of(self, position: &Position) -> u64 {
+        if position.is_plain() { self.plain } else { self.timers }
+    }
+
+    /// No message after this time is due.
+    #[must_use]
+    pub fn latest(self) -> u64 {
+        self.timers.max(self.plain)
+    }
+
+    pub(crate) fn earliest(self) -> u64 {
+        self.timers.min(self.plain)
+    }
+
+    /// Only its failure makes a plain message wait.
+    pub(crate) fn lets_run(self, message: &Message) -> bool {
+        (message.position.is_plain() && message.failures == 0) || message.position.due <= self.of(&message.position)
+    }
+}
+
+/// One call's reads of messages.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Scans {
+    /// Each has one [`Page`] in the answer.
+    pub scans: Vec<Scan>,
+    /// Only messages that are due count.
+    pub now: Now,
+    /// Scans without a key leave out the messages of these keys.
+    pub skipped: BTreeSet<String>,
+}
+
+/// A read of one shard's messages, in the order of their positions.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Scan {
+    /// It begins behind this.
+    pub after: Position,
+    /// The most messages to return. It is at least 1.
+    pub limit: u32,
+    /// If this is set, only that key's messages are wanted.
+    pub key: Option<String>,
+    /// If this is set, the page lists its keys' [earlier](Page::earlier) messages from this time on.
+    pub earlier_from: Option<u64>,
+}
+
+/// What a [`Scan`] has found.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Page {
+    /// In the order of their positions.
+    pub messages: Vec<Message>,
+    /// The last position that was looked at, if the scan has stopped at its limit, or after skipping many messages.
+    pub stop: Option<Position>,
+    /// Whether the store can find messages by their key. If not, it ignores the scan's key and the skipped keys, and lists
+    /// no earlier messages. Messages then keep their order only while their owner keeps up with them.
+    pub is_by_key: bool,
+    /// For each key of `messages`, the ids of its first [`EARLIER_MAX`](Self::EARLIER_MAX) messages that are due and lie
+    /// before the scan. A key without any is left out.
+    pub earlier: BTreeMap<String, Vec<Bytes>>,
+}
+
+impl Page {
+    /// The most earlier messages that are listed for a key.
+    pub const EARLIER_MAX: usize = 128;
+}
+
+/// The answer to a [poll](Store::poll).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Polled {
+    /// For each position, the position and the key of the first message after it in its shard that is due.
+    pub first: Vec<Option<(Position, String)>>,
+    /// The store's clock in milliseconds since 1970. Without it, each node dates its plain messages by its own.
+    pub clock: Option<u64>,
+    /// What makes the store slow and an operator can mend, in words for health.
+    pub hindrance: Option<String>,
+}
+
+#[cfg(any(feature = "postgres", feature = "sqlite", feature = "sim"))]
+impl Scans {
+    /// What [`Store::due`] asks for.
+    pub(super) fn of(after: &[Position], now: u64, limit: u32) -> Self {
+        let scans = after.iter().map(|after| Scan { after: after.clone(), limit, ..Scan::default() });
+        Self { scans: scans.filter(|_| limit > 0).collect(), now: Now::at(now), skipped: BTreeSet::new() }
+    }
+
+    /// The most rows that a scan looks at, so that a call ends soon whatever it skips.
+    pub(super) fn reach(&self, scan: &Scan) -> usize {
+        (16_384 / self.scans.len()).max(scan.limit as usize)
+    }
+}
+
+#[cfg(any(feature = "sqlite", feature = "sim"))]
+impl Scans {
+    /// Makes a page from the positions and keys behind a scan's start. `earlier` finds the ids for a key and a time.
+    pub(crate) fn page<E>(
+        &self,
+        scan: &Scan,
+        rows: impl Iterator<Item = Result<(Position, String), E>>,
+        mut read: impl FnMut(Position, String) -> Result<Message, E>,
+        mut earlier: impl FnMut(&str, u64) -> Result<Vec<Bytes>, E>,
+    ) -> Result<Page, E> {
+        let mut page = Page { is_by_key: true, ..Page::default() };
+        for (seen, row) in (1..).zip(rows) {
+            let (position, key) = row?;
+            if position.due <= self.now.of(&position) && (scan.key.is_some() || !self.skipped.contains(&key)) {
+                page.messages.push(read(position.clone(), key)?);
+            }
+            if page.messages.len() == scan.limit as usize || seen == self.reach(scan) {
+                page.stop = Some(position);
+                break;
+            }
+        }
+        let Some(from) = scan.earlier_from else { return Ok(page) };
+        for key in BTreeSet::from_iter(page.messages.iter().map(|message| &message.key)) {
+            let ids = earlier(key, from)?;
+            if !ids.is_empty() {
+                page.earlier.insert(key.clone(), ids);
+            }
+        }
+        Ok(page)
+    }
+}
+
+/// Sorts the answer of [`Store::due`], and returns the messages of each position. Those are of different shards.
+async fn due_by_shard(
+    store: &(impl Store + ?Sized),
+    group: Group,
+    after: Vec<Position>,
+    now: Now,
+    limit: u32,
+) -> io::Result<Vec<Vec<Message>>> {
+    let mut messages = store.due(group, &after, now.latest(), limit).await?;
+    messages.sort_by(|a, b| a.position.cmp(&b.position));
+    let mut by_shard = BTreeMap::<u32, Vec<Message>>::new();
+    for message in messages {
+        by_shard.entry(message.position.shard).or_default().push(message);
+    }
+    Ok(after.iter().map(|at| by_shard.remove(&at.shard).unwrap_or_default()).collect())
+}
+
+/// For a store that has only the required methods.
+pub(super) async fn scan_with_due(store: &(impl Store + ?Sized), group: Group, scans: &Scans) -> io::Result<Vec<Page>> {
+    let limit = scans.scans.iter().map(|scan| scan.limit).max().unwrap_or(1);
+    let after = scans.scans.iter().map(|scan| scan.after.clone()).collect();
+    let page = |messages: Vec<Message>| {
+        let stop = messages.get(limit as usize - 1).map(|last| last.position.clone());
+        Page { messages, stop, ..Page::default() }
+    };
+    Ok(due_by_shard(store, group, after, scans.now, limit).await?.into_iter().map(page).collect())
+}
+
+/// For a store that has only the required methods.
+pub(super) async fn poll_with_due(
+    store: &(impl Store + ?Sized),
+    after: &[(Group, Position)],
+    now: Now,
+) -> io::Result<Polled> {
+    let calls = after.chunk_by(|a, b| a.0 == b.0).map(|of_group| {
+        due_by_shard(store, of_group[0].0, of_group.iter().map(|(_, at)| at.clone()).collect(), now, 1)
+    });
+    let found = try_join_all(calls).await?.into_iter().flatten();
+    let first = found.map(|messages| messages.into_iter().next().map(|first| (first.position, first.key)));
+    Ok(Polled { first: first.collect(), ..Polled::default() })
+}

@@ -1,0 +1,98 @@
+//! What the store and the network are asked for.
+
+use std::sync::Arc;
+
+use cluster_durable::store::Store;
+use cluster_durable::{Durable, Entity, Settings, Turn};
+use cluster_manager::{Channel, HandlerError};
+use outside_tools::sized;
+
+use crate::fleet::{Fleet, MS, S, Step, append, tell};
+use crate::load::{offer, probe};
+use crate::order::pair;
+use crate::wrapper::Methods;
+
+#[test]
+fn a_request_with_its_own_id_for_a_cold_key_takes_two_calls() {
+    let mut fleet = Fleet::on(100 * MS, Methods::All);
+    let caller = fleet.caller.clone();
+    let ask = async |n: u32| caller.ask_with_id(&n.to_string(), Some("id"), vec![append("x")], 5 * S).await;
+    assert_eq!(fleet.world.block_on(offer(1, 9, ask)).median().as_millis() / 100, 2);
+}
+
+#[test]
+fn a_message_on_an_idle_cluster_waits_for_no_poll() {
+    let (mut fleet, _) = pair(2 * MS, Methods::All);
+    let [requests, messages] = fleet.world.block_on(probe(fleet.caller.clone(), 20));
+    // The time of a message includes its request.
+    assert!(messages.slowest() < 4 * requests.median(), "{:?} and {:?}", messages.slowest(), requests.median());
+}
+
+struct Idle<const NUMBER: u16>;
+
+impl<const NUMBER: u16> Entity for Idle<NUMBER> {
+    const CHANNEL: Channel = Channel(200 + NUMBER);
+    type State = ();
+    type Request = ();
+    type Reply = ();
+
+    async fn handle(&self, _: &mut Turn<Self>, (): &mut (), (): ()) -> Result<(), HandlerError> {
+        Ok(())
+    }
+}
+
+fn serve_idle<const NUMBER: u16>(fleet: &mut Fleet, store: &Arc<dyn Store>) {
+    let cluster = fleet.world.cluster(0).clone();
+    let serve = async {
+        Durable::new(&cluster, &NUMBER.to_string(), 4)?
+            .serve(Idle::<NUMBER>, Arc::clone(store), Settings::default())
+            .await
+    };
+    fleet.world.block_on(serve).unwrap();
+}
+
+#[test]
+fn idle_groups_cost_their_store_no_more_than_one() {
+    let mut fleet = Fleet::without_servers(4, 40 * MS, Methods::All);
+    let store = Methods::All.of(fleet.store.pool(4));
+    let calls_in_a_minute = |fleet: &mut Fleet| {
+        fleet.world.run_for(20 * S);
+        let before = fleet.store.usage().queries;
+        fleet.world.run_for(60 * S);
+        fleet.store.usage().queries - before
+    };
+    serve_idle::<0>(&mut fleet, &store);
+    let of_one = calls_in_a_minute(&mut fleet);
+    for serve in [serve_idle::<1>, serve_idle::<2>, serve_idle::<3>] {
+        serve(&mut fleet, &store);
+    }
+    // Four polls a second, and a commit and an expiry every five seconds.
+    assert_eq!([of_one, calls_in_a_minute(&mut fleet)], [4 * 60 + 2 * 12; 2]);
+}
+
+#[test]
+fn each_row_of_a_slow_keys_backlog_is_read_three_times_at_most() {
+    for methods in Methods::BOTH {
+        for keys in [1, 20] {
+            let mut fleet = Fleet::on(2 * MS, methods);
+            let count = sized(4_000, 10_000);
+            fleet.send_all((0..count).map(|n| tell(n % keys, &[Step::Wait(20 * MS)])), 500);
+            fleet.drain_to(0, 250 * S);
+            let reads = fleet.store.usage().rows_read;
+            assert!(reads <= 3 * count as u64, "{methods:?}: {reads} reads of {count} rows for {keys} keys");
+        }
+    }
+}
+
+#[test]
+fn a_reader_that_waits_is_sent_an_unchanged_state_only_once() {
+    let mut fleet = Fleet::with(|settings| settings.cache_bytes = 300_000);
+    fleet.ask("k", &[Step::Grow(200_000)]).unwrap();
+    let first = fleet.world.block_on(fleet.caller.read("k", None, 5 * S)).unwrap();
+    let idle = fleet.world.packets().sent_bytes;
+    fleet.world.run_for(60 * S);
+    let before = fleet.world.packets().sent_bytes;
+    assert_eq!(fleet.world.block_on(fleet.caller.read("k", Some(first.revision), 60 * S)).unwrap(), first);
+    let bytes = fleet.world.packets().sent_bytes - before - (before - idle);
+    assert!((150_000..300_000).contains(&bytes), "{bytes}");
+}
