@@ -1,6 +1,7 @@
 //! The counters as real processes, and under faults in simulated worlds.
 
 mod applications;
+mod backlogs;
 mod durable;
 mod history;
 mod linearizable;
