@@ -1,5 +1,7 @@
 //! The figures of `docs/performance.md`. This process votes and calls, three others serve, and PostgreSQL syncs its commits.
 
+mod bad_days;
+
 use std::cell::RefCell;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -11,6 +13,7 @@ use cluster_manager::types::Seed;
 use outside_tools::postgres::Postgres;
 use outside_tools::processes::Signal;
 use outside_tools::usage::resident_mib;
+use tokio::time::{Instant, sleep};
 use wallet::{Command, GROUP, SHARDS, Wallet};
 
 use crate::Failure;
@@ -30,7 +33,7 @@ const SHORT_WARM_UP: Duration = Duration::from_secs(2);
 #[derive(Args)]
 pub(crate) struct Options {
     /// What to measure
-    #[arg(default_values = ["writes", "kill", "http", "size"])]
+    #[arg(default_values = ["writes", "kill", "http", "size", "messages", "overload", "backlog"])]
     parts: Vec<Part>,
     /// The programs `restate-server` and that of bench/restate, to compare with. This needs a network namespace
     #[arg(long, num_args = 2, value_names = ["SERVER", "SERVICE"])]
@@ -47,6 +50,12 @@ enum Part {
     Http,
     /// Memory and moves, with up to a million keys and timers
     Size,
+    /// The time of a message on an idle cluster, beside that of a request
+    Messages,
+    /// Twice the load that a slow database takes, at three distances, and a stall
+    Overload,
+    /// Memory and requests while timers are due faster than the database takes them
+    Backlog,
 }
 
 struct Rig {
@@ -65,6 +74,9 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
             Part::Kill => println!("kill -9: no error; {}", Rig::new(&[]).await?.replace_owner(Signal::KILL).await?),
             Part::Http => over_http(&options.restate).await?,
             Part::Size => size().await?,
+            Part::Messages => messages().await?,
+            Part::Overload => bad_days::overload().await?,
+            Part::Backlog => bad_days::backlog().await?,
         }
     }
     Ok(())
@@ -92,7 +104,40 @@ async fn writes() -> Result<(), Failure> {
         let ours = measure(WARM_UP, seconds(10), async |n| deposit(&rig.accounts, key(n, keys)).await).await?;
         println!("{keys} keys: {ours}; {:.2} times pgbench's best of {theirs:.0}", ours.per_second / theirs);
     }
+    // That would apply a repeat again, and only shows what the rows cost.
+    rig.database.sql("CREATE RULE forget AS ON INSERT TO durable_receipts DO INSTEAD NOTHING").await?;
+    let ours = measure(WARM_UP, seconds(10), async |n| deposit(&rig.accounts, key(n, KEYS)).await).await?;
+    println!("{KEYS} keys without the rows of their ids: {ours}; {:.2} times pgbench", ours.per_second / rivals[0].1);
     Ok(())
+}
+
+/// A message counts from its sender's reply until a reader of its receiver has the new state.
+async fn messages() -> Result<(), Failure> {
+    let rig = Rig::new(&[]).await?;
+    rig.fill(0..1_000, DEPOSIT).await?;
+    let (mut requests, mut messages) = (Vec::new(), Vec::new());
+    for from in 0..500 {
+        let (from, to) = (from.to_string(), (500 + from).to_string());
+        let revision = rig.accounts.read(&to, None, TIMEOUT).await?.revision;
+        let transfer = async {
+            // By then the reader waits, and all is idle.
+            sleep(Duration::from_millis(20)).await;
+            let began = Instant::now();
+            rig.accounts.ask(&from, Command::Transfer { to: to.clone(), amount: 1 }, TIMEOUT).await?;
+            requests.push(began.elapsed());
+            Ok(Instant::now())
+        };
+        let (replied, _) = tokio::try_join!(transfer, rig.accounts.read(&to, Some(revision), TIMEOUT))?;
+        messages.push(replied.elapsed());
+    }
+    let (request, message) = (median(requests), median(messages));
+    println!("a message takes {message:.1?}: {:.1} times a request's {request:.1?}", message.div_duration_f64(request));
+    Ok(())
+}
+
+fn median(mut times: Vec<Duration>) -> Duration {
+    times.sort();
+    times[times.len() / 2]
 }
 
 async fn over_http(restate: &[PathBuf]) -> Result<(), Failure> {
@@ -132,10 +177,19 @@ async fn size() -> Result<(), Failure> {
 
 impl Rig {
     async fn new(arguments: &[&str]) -> Result<Self, Failure> {
+        let database = Self::database().await?;
+        Self::on(database.url(), database, arguments).await
+    }
+
+    async fn database() -> Result<Postgres, Failure> {
         let mut database = Postgres::new().await?;
         database.options.push("--fsync=on".into());
         database.restart().await?;
-        let mut fleet = Fleet::new(Some(database.url()), &[SEED]).await?;
+        Ok(database)
+    }
+
+    async fn on(url: String, database: Postgres, arguments: &[&str]) -> Result<Self, Failure> {
+        let mut fleet = Fleet::new(Some(url), &[SEED]).await?;
         fleet.arguments.extend(arguments.iter().map(ToString::to_string));
         for name in ["a", "b", "c"] {
             fleet.start(name).await?;

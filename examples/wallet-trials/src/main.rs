@@ -5,6 +5,7 @@ mod bench;
 mod chaos;
 mod customers;
 mod demo;
+mod distance;
 mod fleet;
 mod http;
 mod load;
