@@ -1,17 +1,15 @@
 //! A database for simulated worlds, which takes time, has a limited capacity, and can fail.
-//!
-//! It has no task of its own. Each query is given the time at which it takes effect, and any later use of the store
-//! first applies those that are due. So a query that was sent takes effect even if its sender is paused or killed.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+mod server;
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, io};
 
-use cluster_types::Seed;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
+
+use server::{Access, Server};
 
 /// A simulated database that holds a `T`. Cheap to clone; clones share the data and the pool.
 ///
@@ -153,29 +151,6 @@ pub enum StoreServer {
     FormerPrimary,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Access {
-    Read,
-    Write,
-}
-
-type Effect<T> = Box<dyn FnOnce(&mut T) + Send>;
-
-struct Server<T> {
-    data: T,
-    latency: Duration,
-    costs: StoreCosts,
-    workers: usize,
-    /// When each worker that has been used is free again.
-    busy_until: BinaryHeap<Reverse<Instant>>,
-    /// By the time at which they take effect, and their number.
-    pending: BTreeMap<(Instant, u64), Effect<T>>,
-    queries: u64,
-    rows_read: u64,
-    fault: Option<StoreFault>,
-    stale: Option<(StaleServer, T)>,
-}
-
 impl<T> SimStore<T> {
     /// A store that runs `workers` queries at a time, each for `latency`. The others wait in order.
     ///
@@ -184,19 +159,7 @@ impl<T> SimStore<T> {
     #[must_use]
     pub fn new(data: T, latency: Duration, workers: usize) -> Self {
         assert!(workers > 0, "a store needs at least one worker");
-        let server = Server {
-            data,
-            latency,
-            costs: StoreCosts::default(),
-            workers,
-            busy_until: BinaryHeap::new(),
-            pending: BTreeMap::new(),
-            queries: 0,
-            rows_read: 0,
-            fault: None,
-            stale: None,
-        };
-        Self { server: Arc::new(Mutex::new(server)), pool: Pool::new(usize::MAX) }
+        Self { server: Arc::new(Mutex::new(Server::new(data, latency, workers))), pool: Pool::new(usize::MAX) }
     }
 
     /// The same store behind a new pool of connections. A query waits for one before it is sent.
@@ -223,8 +186,7 @@ impl<T> SimStore<T> {
     /// The counts since it was made.
     #[must_use]
     pub fn usage(&self) -> StoreUsage {
-        let server = self.server();
-        StoreUsage { queries: server.queries, rows_read: server.rows_read }
+        self.server().usage()
     }
 
     /// Begins a fault for all pools or, with `None`, ends it.
@@ -324,83 +286,6 @@ impl<T> SimStore<T> {
 
     fn server(&self) -> MutexGuard<'_, Server<T>> {
         self.server.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl<T> Server<T> {
-    /// Returns when the query has run or failed, and which.
-    fn accept(
-        &mut self,
-        access: Access,
-        written: Volume,
-        pool_fault: Option<StoreFault>,
-        effect: Effect<T>,
-    ) -> (Instant, io::Result<StoreServer>) {
-        let StoreCosts { there, back, row_written, megabyte, .. } = self.costs;
-        let arrives = Instant::now() + there;
-        let fault = pool_fault.or(self.fault);
-        let refusal = |kind, words| (arrives + self.latency + back, Err(io::Error::new(kind, words)));
-        let latency = match fault {
-            Some(StoreFault::Down) => return refusal(io::ErrorKind::ConnectionRefused, "the store is down"),
-            Some(StoreFault::ReadOnly) if access == Access::Write => {
-                return refusal(io::ErrorKind::PermissionDenied, "the store refuses writes");
-            }
-            Some(StoreFault::Slow(latency)) => latency,
-            _ => self.latency,
-        };
-        let ends = self.occupy_worker(arrives, latency + written.cost(row_written, megabyte));
-        self.queries += 1;
-        let silence = || Err(io::Error::new(io::ErrorKind::TimedOut, "the store did not answer"));
-        if let Some((server, data)) = self.stale_server(access) {
-            effect(data);
-            return (ends, if access == Access::Read { Ok(server) } else { silence() });
-        }
-        let (applies, outcome) = match fault {
-            Some(StoreFault::LostReplies { one_in }) if self.queries.is_multiple_of(one_in) => (ends, silence()),
-            Some(StoreFault::LateWrites { one_in, by }) if self.queries.is_multiple_of(one_in) => {
-                (ends + by, silence())
-            }
-            _ => (ends, Ok(StoreServer::Primary)),
-        };
-        self.pending.insert((applies, self.queries), effect);
-        (ends, outcome)
-    }
-
-    /// Returns when the work ends.
-    fn occupy_worker(&mut self, mut begins: Instant, work: Duration) -> Instant {
-        if self.busy_until.len() == self.workers
-            && let Some(Reverse(free)) = self.busy_until.pop()
-        {
-            begins = begins.max(free);
-        }
-        self.busy_until.push(Reverse(begins + work));
-        begins + work
-    }
-
-    /// Returns when the sender has what a query has read.
-    fn answer(&mut self, read: Volume) -> Instant {
-        self.rows_read += read.rows as u64;
-        let work = read.cost(self.costs.row_read, self.costs.megabyte);
-        let sent = if work.is_zero() { Instant::now() } else { self.occupy_worker(Instant::now(), work) };
-        sent + self.costs.back
-    }
-
-    /// The one that the last query reaches. It is drawn, because a fixed rhythm would never hit two queries in a row.
-    fn stale_server(&mut self, access: Access) -> Option<(StoreServer, &mut T)> {
-        let (stale, data) = self.stale.as_mut()?;
-        let (server, one_in) = match *stale {
-            StaleServer::Replica { .. } if access == Access::Write => return None,
-            StaleServer::Replica { one_in } => (StoreServer::Replica, one_in),
-            StaleServer::FormerPrimary { one_in } => (StoreServer::FormerPrimary, one_in),
-        };
-        (Seed::new(self.queries).below(0, one_in.max(1)) == 0).then_some((server, data))
-    }
-
-    fn apply_due(&mut self) {
-        let now = Instant::now();
-        while let Some(due) = self.pending.first_entry().filter(|entry| entry.key().0 <= now) {
-            due.remove()(&mut self.data);
-        }
     }
 }
 
