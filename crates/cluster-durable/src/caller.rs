@@ -15,9 +15,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::entity::Entity;
 use crate::error::DurableError;
+use crate::extension::Extension;
 use crate::format::{self, Record, millis};
 use crate::lock;
-use crate::wire::{Attempt, Call, Extension, Operation, Refusal};
+use crate::wire::{Attempt, Call, Operation, Refusal};
 
 /// Beside its handler's time, an attempt gets this much for its turn, and again for its commit.
 const SLACK: Duration = Duration::from_secs(2);

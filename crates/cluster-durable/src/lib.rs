@@ -15,6 +15,7 @@ mod clock;
 mod durable;
 mod entity;
 mod error;
+mod extension;
 mod format;
 mod journal;
 mod line;

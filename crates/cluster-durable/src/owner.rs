@@ -5,6 +5,7 @@
 //! the commit. Each of these loops makes one call to the store at a time, for all shards: `commits`, each `reader`, the `pager`
 //! of messages, the `sweeper`, and the `poller`, which serves all groups.
 
+mod calls;
 mod commits;
 mod committer;
 mod database;
@@ -26,6 +27,7 @@ mod requests;
 mod room;
 mod states;
 mod sweeper;
+mod timekeeper;
 
 use std::sync::Arc;
 
@@ -37,9 +39,10 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::entity::Entity;
+use crate::extension::Extension;
 use crate::scheduler::{Scheduler, Term};
 use crate::settings::Settings;
-use crate::wire::{Answer, Call, Extension, Operation};
+use crate::wire::{Answer, Call, Operation};
 use commits::Commits;
 use committer::Committer;
 use database::Database;
@@ -49,6 +52,7 @@ use hints::Hints;
 use inbox::Inbox;
 use loaded::{Loaded, Registry};
 pub(crate) use opening::Opening;
+use poller::Poller;
 use requests::{IfUnchanged, Requests};
 use states::States;
 
@@ -63,7 +67,7 @@ fn start<E: Entity>(
     cluster: &Cluster,
     shards: &Shards<Call<E>>,
     entity: E,
-    database: Database,
+    (database, poller): (Database, Arc<Poller>),
     settings: Settings,
 ) -> Result<(), ShardError> {
     let (bug, monitor, database) = (settings.bug, Arc::clone(&database.monitor), Arc::new(database));
@@ -93,7 +97,7 @@ fn start<E: Entity>(
     };
     shards.serve(owner, settings.weight)?;
 
-    let place = database.poller.add(&inbox);
+    let place = poller.add(&inbox);
     let delivery = Arc::new(Delivery { handler, states: Arc::clone(&states), inbox: Arc::clone(&inbox) });
     let readers = states.loops();
     let loops: [BoxFuture<'static, ()>; 7] = [
@@ -101,7 +105,7 @@ fn start<E: Entity>(
         Box::pin(hints.run(shards.clone())),
         Box::pin(delivery.run(Arc::clone(&registry), cluster.spawner())),
         Box::pin(pager::run(Arc::clone(&inbox), Arc::clone(&registry), settings.messages_per_second)),
-        Box::pin(sweeper::run(database, registry, committer, place)),
+        Box::pin(sweeper::run(database, registry, committer, (poller, place))),
         Box::pin(inbox.stop_when_draining()),
         Box::pin(monitor.run(move || states.cache_bytes())),
     ];

@@ -19,10 +19,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use crate::extension::Hint;
 use crate::format::millis;
 use crate::planted::Bug;
 use crate::store::{Message, Now, Page, Position, Scans};
-use crate::wire::Hint;
 use mailbox::Memory;
 use places::{Place, Places};
 use post::{Post, Shared};

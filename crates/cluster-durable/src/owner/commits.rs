@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::calls::{TIMEOUT, pause_after};
 use super::committer::Committer;
-use super::database::{Database, TIMEOUT, pause_after};
+use super::database::Database;
 use super::hints::Hints;
 use super::loaded::Loaded;
 use super::monitor::Trouble;

@@ -2,27 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster_manager::Cluster;
 use cluster_manager::pool::in_words;
-use futures_util::FutureExt as _;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
+use super::calls::{bounded, check_count};
 use super::monitor::{Monitor, Trouble};
 use super::origin::Origin;
-use super::poller::Poller;
 use super::proof::{Freshness, Known};
+use super::timekeeper::Timekeeper;
 use crate::format::millis;
 use crate::planted::Bug;
 use crate::scheduler::Time;
 use crate::store::{Commit, Found, Group, Head, Lookup, Now, Page, Position, Proven, Scans, Store};
 use crate::wire::Refusal;
-
-pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Database {
     store: Arc<dyn Store>,
@@ -33,29 +30,8 @@ pub(super) struct Database {
     /// That of the last call.
     latency_ms: AtomicU64,
     gives_proofs: AtomicBool,
-    pub(super) poller: Arc<Poller>,
+    timekeeper: Arc<Timekeeper>,
     pub(super) monitor: Arc<Monitor>,
-}
-
-/// The pause after this many failed calls in a row. The first may have met a broken connection.
-pub(super) fn pause_after(failures: u32) -> Duration {
-    failures.checked_sub(2).map_or(Duration::ZERO, |more| Duration::from_millis(250.min(8 << more.min(5))))
-}
-
-pub(super) async fn bounded<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let silence = |_elapsed| {
-        io::Error::new(
-            io::ErrorKind::TimedOut,
-            format!("no answer within {TIMEOUT:?}: see its load, its locks and any standby"),
-        )
-    };
-    // A panic in a user's store must not end the loop that calls it.
-    let ended = timeout(TIMEOUT, AssertUnwindSafe(call).catch_unwind()).await.map_err(silence)?;
-    ended.unwrap_or_else(|_panic| Err(io::Error::other("it panicked")))
-}
-
-pub(super) fn check_count<T>(rows: &[T], count: usize) -> io::Result<()> {
-    if rows.len() == count { Ok(()) } else { Err(io::Error::other(format!("{} answers for {count}", rows.len()))) }
 }
 
 /// The heads by their shards. There are none if the store gives no proof.
@@ -66,10 +42,16 @@ fn heads_of<T>(answer: &Proven<T>, shards: &[u32]) -> io::Result<BTreeMap<u32, H
 }
 
 impl Database {
-    pub(super) fn new(cluster: &Cluster, store: Arc<dyn Store>, name: &str, group: Group, bug: Option<Bug>) -> Self {
+    pub(super) fn new(
+        cluster: &Cluster,
+        timekeeper: Arc<Timekeeper>,
+        name: &str,
+        group: Group,
+        bug: Option<Bug>,
+    ) -> Self {
         Self {
-            poller: Poller::of(cluster, &store),
-            store,
+            store: Arc::clone(timekeeper.store()),
+            timekeeper,
             group,
             origin: Origin::announce(cluster.shard_host(name).expect("the shards have checked the name"), group.origin),
             bug,
@@ -96,7 +78,7 @@ impl Database {
 
     pub(super) fn now(&self) -> Now {
         let timers = self.monitor.wall_clock_ms();
-        Now { timers, plain: self.poller.store_clock().unwrap_or(timers) }
+        Now { timers, plain: self.timekeeper.read().unwrap_or(timers) }
     }
 
     pub(super) fn time(&self) -> Time {
@@ -140,8 +122,8 @@ impl Database {
 
     /// A node must not date one message by its own clock and the next by the store's.
     async fn learn_clock(&self) -> Result<(), String> {
-        if self.poller.store_clock().is_none() {
-            self.call("tell its time", self.poller.ask(&[], self.now())).await?;
+        if self.timekeeper.read().is_none() {
+            self.call("tell its time", self.timekeeper.poll(&[], self.now())).await?;
         }
         Ok(())
     }
@@ -222,7 +204,7 @@ impl Database {
 
     /// The position and key of the next message that is due, if the store can tell.
     pub(super) async fn first(&self, after: &Position) -> Option<(Position, String)> {
-        self.poller.ask(&[(self.group, after.clone())], self.now()).await.ok()?.first.pop()?
+        self.timekeeper.poll(&[(self.group, after.clone())], self.now()).await.ok()?.first.pop()?
     }
 
     pub(super) async fn expire(&self, shards: &[u32], limit: u32) -> Result<u32, String> {

@@ -13,9 +13,10 @@ use super::inbox::Inbox;
 use super::loaded::Registry;
 use crate::attempts::Mark;
 use crate::entity::Entity;
+use crate::extension::{Extension, Hint};
 use crate::lock;
 use crate::store::{Commit, Message, Now};
-use crate::wire::{Call, Extension, Hint};
+use crate::wire::Call;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 

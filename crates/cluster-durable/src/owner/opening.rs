@@ -9,7 +9,9 @@ use cluster_manager::{Cluster, ProblemKind, ProblemSlot, Severity, WeakCluster};
 use cluster_shards::Shards;
 use tokio::time::{Instant, sleep};
 
-use super::database::{Database, TIMEOUT, bounded};
+use super::calls::{TIMEOUT, bounded};
+use super::database::Database;
+use super::poller::Poller;
 use crate::entity::Entity;
 use crate::error::DurableError;
 use crate::settings::Settings;
@@ -69,8 +71,9 @@ impl<E: Entity> Opening<E> {
             // Loud, because on an old cluster it means a wrong URL.
             tracing::warn!(node = %cluster.node(), group = &*name, shards = count, "created an empty group in the store");
         }
-        let database = Database::new(cluster, store, &name, group, settings.bug);
-        Ok(super::start(cluster, &shards, entity, database, settings)?)
+        let poller = Poller::of(cluster, &store);
+        let database = Database::new(cluster, poller.timekeeper(), &name, group, settings.bug);
+        Ok(super::start(cluster, &shards, entity, (database, poller), settings)?)
     }
 
     fn wait_in_background(self, cluster: &Cluster, error: &io::Error) {

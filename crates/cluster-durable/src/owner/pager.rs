@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use super::database::pause_after;
+use super::calls::pause_after;
 use super::inbox::Inbox;
 use super::loaded::Registry;
 use super::monitor::Trouble;

@@ -2,7 +2,6 @@
 //!
 //! That finds timers, and the messages whose hint was lost. It also tells the store's clock, and how late messages are.
 
-use std::io;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -10,13 +9,12 @@ use cluster_manager::{Cluster, NodeId};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::database::{bounded, check_count};
 use super::inbox::Inbox;
 use super::monitor::Trouble;
-use crate::clock::StoreClock;
+use super::timekeeper::Timekeeper;
 use crate::lock;
 use crate::scheduler::{Term, Time};
-use crate::store::{Group, Now, Polled, Position, Store};
+use crate::store::{Now, Position, Store};
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
@@ -39,9 +37,8 @@ pub(super) struct Poller {
 }
 
 struct Shared {
-    store: Arc<dyn Store>,
+    timekeeper: Arc<Timekeeper>,
     inboxes: Mutex<Vec<Weak<Inbox>>>,
-    clock: Mutex<StoreClock>,
 }
 
 /// One group's part of a poll.
@@ -63,11 +60,11 @@ impl Poller {
         let node = (cluster.node().clone(), cluster.life().get());
         let mut all = lock(&POLLERS);
         all.retain(|poller| poller.strong_count() > 0);
-        let is_same = |poller: &Arc<Self>| poller.node == node && Arc::ptr_eq(&poller.shared.store, store);
+        let is_same = |poller: &Arc<Self>| poller.node == node && Arc::ptr_eq(poller.shared.timekeeper.store(), store);
         if let Some(poller) = all.iter().filter_map(Weak::upgrade).find(is_same) {
             return poller;
         }
-        let shared = Arc::new(Shared { store: Arc::clone(store), inboxes: Mutex::default(), clock: Mutex::default() });
+        let shared = Arc::new(Shared { timekeeper: Timekeeper::new(Arc::clone(store)), inboxes: Mutex::default() });
         let dropped = CancellationToken::new();
         let poller = Arc::new(Self { node, shared: Arc::clone(&shared), _task: dropped.clone().drop_guard() });
         all.push(Arc::downgrade(&poller));
@@ -88,26 +85,12 @@ impl Poller {
         lock(&self.shared.inboxes).len()
     }
 
-    /// A poll outside the rhythm.
-    pub(super) async fn ask(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
-        self.shared.ask(after, now).await
-    }
-
-    pub(super) fn store_clock(&self) -> Option<u64> {
-        lock(&self.shared.clock).read(Instant::now())
+    pub(super) fn timekeeper(&self) -> Arc<Timekeeper> {
+        Arc::clone(&self.shared.timekeeper)
     }
 }
 
 impl Shared {
-    async fn ask(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
-        let sent = Instant::now();
-        let polled = bounded(self.store.poll(after, now)).await?;
-        if let Some(unix_ms) = polled.clock {
-            lock(&self.clock).handle_sample(sent, Instant::now(), unix_ms);
-        }
-        check_count(&polled.first, after.len()).map(|()| polled)
-    }
-
     async fn run(&self) {
         let mut look_back = LookBack { at: Instant::now(), interval: LOOK_BACK_MIN, usual: None };
         loop {
@@ -138,7 +121,7 @@ impl Shared {
         if after.is_empty() {
             return None;
         }
-        let polled = self.ask(&after, began.now).await;
+        let polled = self.timekeeper.poll(&after, began.now).await;
         let mut first = polled.as_ref().map_or(&[][..], |polled| &polled.first);
         for Asked { inbox, shards } in groups {
             let own = first.split_off(..shards.len()).unwrap_or_default();

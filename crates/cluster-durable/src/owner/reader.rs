@@ -10,7 +10,8 @@ use hashlink::LruCache;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::database::{Database, pause_after};
+use super::calls::pause_after;
+use super::database::Database;
 use super::loaded::{Loaded, moved};
 use super::monitor::Trouble;
 use super::proof::Known;

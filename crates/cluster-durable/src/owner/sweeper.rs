@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep_until};
 use super::committer::Committer;
 use super::database::Database;
 use super::loaded::Registry;
+use super::poller::Poller;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -16,14 +17,19 @@ const ROWS_MAX: u32 = 5_000;
 const SHARDS_MAX: usize = 256;
 
 /// The idle groups of a store take turns, and `place` is that of this one.
-pub(super) async fn run(database: Arc<Database>, registry: Arc<Registry>, committer: Arc<Committer>, place: usize) {
+pub(super) async fn run(
+    database: Arc<Database>,
+    registry: Arc<Registry>,
+    committer: Arc<Committer>,
+    (poller, place): (Arc<Poller>, usize),
+) {
     let mut next = Instant::now() + INTERVAL;
     let mut has_deleted = false;
     for round in 0_usize.. {
         sleep_until(next).await;
         next = Instant::now() + INTERVAL;
         let is_busy = committer.take_has_had_requests() | std::mem::take(&mut has_deleted);
-        if !is_busy && round % database.poller.groups() != place {
+        if !is_busy && round % poller.groups() != place {
             continue;
         }
         for shards in registry.all().chunks(SHARDS_MAX) {

@@ -4,8 +4,8 @@
 //! at which commits have settled. So it finds a backlog, and also the rows that became visible after the front had passed.
 
 use super::Time;
+use crate::extension::Hint;
 use crate::store::Position;
-use crate::wire::Hint;
 
 #[derive(Debug)]
 pub(super) struct Cursors {

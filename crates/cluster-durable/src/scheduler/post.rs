@@ -13,8 +13,8 @@ use super::places::Places;
 use super::sources::{Kind, Source, Sources};
 use super::{Caution, Predecessor, Term, Time};
 use crate::attempts::Mark;
+use crate::extension::Hint;
 use crate::store::{Message, Page, Position, Scan, Scans};
-use crate::wire::Hint;
 
 /// A message that has ended its process was running, so it is among the first that the next owner starts. For this
 /// long, a key handles only one of those that it has inherited in each commit.

@@ -73,15 +73,20 @@ fn the_messages_of_a_key_go_on_while_its_requests_never_stop() {
 #[test]
 fn long_messages_that_take_over_five_seconds_to_read_are_applied() {
     for methods in Methods::BOTH {
-        let mut fleet = Fleet::on(2 * MS, methods);
+        let mut fleet = Fleet::without_servers(1, 2 * MS, methods).served();
         // So that its reads have grown to their full size.
         fleet.send_all(timers(2_000, "small", S), 2_000);
         fleet.drain_to(0, 5 * S);
         let long = Step::Require("x".repeat(60_000));
         fleet.ask("long", &[Step::Grow(60_000)]).unwrap();
-        fleet.send_all(vec![Step::Send("long".into(), vec![long], 5 * S); sized(320, 600)], 16);
+        // All are due at once.
+        let began = fleet.world.now();
+        for _ in 0..sized(20, 38) {
+            let delay = 20 * S - fleet.world.now().since(began);
+            fleet.ask("sender", &vec![Step::Send("long".into(), vec![long.clone()], delay); 16]).unwrap();
+        }
         limit_bandwidth(&fleet, sized(3, 5) as u32);
-        fleet.world.run_for(5 * S);
+        fleet.world.run_for(20 * S - fleet.world.now().since(began));
         fleet.drain_to(0, 30 * S);
     }
 }
