@@ -77,7 +77,11 @@ impl<'a, S: Service> Handover<'a, S> {
             if !group.table().is_crashing(member) {
                 let permit = self.slots.departures.acquire().await.ok();
                 match self.offer(member, Purpose::Offer { is_urgent: false, failures: 0 }).await {
-                    Ok(successor) => return Successor { permit, ..successor },
+                    Ok(successor) => {
+                        // From here on it is the owner that takes its time.
+                        self.slot.state().refused_since = None;
+                        return Successor { permit, ..successor };
+                    }
                     Err(Refusal::Busy) => {
                         self.slot.state().refused_since = None;
                         continue;

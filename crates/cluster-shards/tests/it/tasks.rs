@@ -147,6 +147,9 @@ fn a_shard_takes_requests_while_it_winds_down_for_half_of_its_timeout_at_most() 
             assert_eq!(fleet.world.block_on(second.ask_shard(0, Tick(7), 200 * MS)).unwrap(), 7);
             fleet.world.run_for(100 * MS);
             assert!(fleet.world.now().since(began) < 60 * S);
+            let owner = fleet.world.cluster(3).clone();
+            let health = fleet.world.block_on(owner.health()).to_string();
+            assert!(!health.contains("does not take it over"), "{health}");
         }
         assert_eq!(fleet.world.now().since(began).as_secs(), seconds);
     }
