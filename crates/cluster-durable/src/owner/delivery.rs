@@ -38,8 +38,13 @@ pub(super) struct Delivery<E> {
 /// A run whose outcome waits for its commit.
 struct Ended {
     staged: Staged,
-    /// In words.
-    failure: Option<String>,
+    outcome: Outcome,
+}
+
+enum Outcome {
+    Applied,
+    Failed(String),
+    Crashed { pause_s: u64 },
 }
 
 impl<E: Entity> Delivery<E> {
@@ -67,19 +72,32 @@ impl<E: Entity> Delivery<E> {
             self.inbox.handle_staged(&ticket);
             ended
         };
-        if let Some(Ended { staged, failure }) = ended
+        if let Some(Ended { staged, outcome }) = ended
             && staged.committed().await.is_ok()
         {
-            self.report(&message, failure);
+            self.report(&message, outcome);
         }
         self.inbox.handle_settled(ticket);
     }
 
-    fn report(&self, message: &Message, failure: Option<String>) {
-        let Some(words) = failure else { return self.inbox.database.monitor.count(|stats| stats.messages += 1) };
-        let (key, attempt) = (&message.key, u64::from(message.failures) + 1);
-        let problem = format!("a message for the key {key:?} failed in attempt {attempt}, and is tried again: {words}");
-        self.inbox.database.monitor.report(Trouble::MessageFails, &problem);
+    fn report(&self, Message { key, failures, .. }: &Message, outcome: Outcome) {
+        let monitor = &self.inbox.database.monitor;
+        match outcome {
+            Outcome::Applied => monitor.count(|stats| stats.messages += 1),
+            Outcome::Failed(words) => {
+                let attempt = u64::from(*failures) + 1;
+                let problem =
+                    format!("a message for the key {key:?} failed in attempt {attempt}, and is tried again: {words}");
+                monitor.report(Trouble::MessageFails, &problem);
+            }
+            Outcome::Crashed { pause_s } => {
+                let problem = format!(
+                    "a message for the key {key:?} was running when its process ended or lost the shard, and waits {pause_s} s: \
+                     if that recurs, delete it, or look for a handler that aborts, or runs out of stack or memory"
+                );
+                monitor.report(Trouble::MessageCrashes(pause_s), &problem);
+            }
+        }
     }
 
     async fn consume(&self, loaded: &Arc<Loaded>, message: &Message, caution: Caution) -> Result<Ended, Refusal> {
@@ -87,11 +105,11 @@ impl<E: Entity> Delivery<E> {
         let claim = Claim::of_message(message.position.due);
         let visit = &mut Visit { loaded, key: &message.key, claim, latest: None, ticket: None };
         if let Caution::Postpone { crashes } = caution {
-            let postponed = attempts::after_crash(message, crashes, self.inbox.database.now());
-            let words = "its process ended or lost the shard while it ran: if that recurs, look for a handler that aborts, or \
-                         runs out of stack or memory";
+            let now = self.inbox.database.now();
+            let postponed = attempts::after_crash(message, crashes, now);
+            let pause_s = (postponed.position.due - now.of(&postponed.position)) / 1_000;
             let staged = self.states.stage(visit, &key_lock, Effects::replacing(&message.position, postponed)).await?;
-            return Ok(Ended { staged, failure: Some(words.into()) });
+            return Ok(Ended { staged, outcome: Outcome::Crashed { pause_s } });
         }
         let mut stored_at = message.position.clone();
         if caution == Caution::Mark {
@@ -140,7 +158,7 @@ impl<E: Entity> Delivery<E> {
         effects.consumed = Some(stored_at.clone());
         effects.postponed = failure.is_some().then(|| attempts::after_failure(message, self.inbox.database.now()));
         let staged = self.states.stage(visit, key_lock, effects).await?;
-        Ok(Ended { staged, failure })
+        Ok(Ended { staged, outcome: failure.map_or(Outcome::Applied, Outcome::Failed) })
     }
 
     async fn run_handler(&self, message: &Message, record: Stored) -> (Effects, Result<Bytes, Refusal>) {

@@ -106,16 +106,24 @@ impl Registry {
 impl Registered {
     async fn run(self) {
         self.loaded.stopping.run_until_cancelled(self.loaded.shard.term().stopping()).await;
-        self.registry.inbox.update(|scheduler| scheduler.close(self.loaded.term()));
-        self.loaded.stopping.cancel();
+        self.stop();
         // What is staged is still committed, since a move waits for the replies.
         std::future::pending().await
+    }
+
+    fn stop(&self) {
+        let Self { registry, loaded } = self;
+        registry.inbox.update(|scheduler| scheduler.close(loaded.term()));
+        if !loaded.stopping.is_cancelled() && !loaded.messages.is_empty() {
+            registry.inbox.database.monitor.log_cut_messages(loaded.index(), loaded.messages.len());
+        }
+        loaded.stopping.cancel();
     }
 }
 
 impl Drop for Registered {
     fn drop(&mut self) {
-        self.registry.inbox.update(|scheduler| scheduler.close(self.loaded.term()));
+        self.stop();
         lock(&self.registry.loaded).remove(&self.loaded.index());
         lock(&self.registry.ended).insert(self.loaded.index(), self.loaded.known());
         self.loaded.close(&Refusal::Unknown("the owner lost the key's shard before its commit ended".into()));

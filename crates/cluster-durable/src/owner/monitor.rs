@@ -12,7 +12,7 @@ use crate::lock;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trouble {
     StoreFails,
     StoreStale,
@@ -23,6 +23,8 @@ pub(super) enum Trouble {
     KeyOverloaded,
     Overloaded,
     MessageFails,
+    /// With the seconds until its next attempt.
+    MessageCrashes(u64),
     MessagesLate,
 }
 
@@ -39,6 +41,7 @@ impl Trouble {
             Self::KeyFails => ("durable_key_fails", 60),
             Self::KeyOverloaded => ("durable_key_overloaded", 15),
             Self::MessageFails => ("durable_message_fails", 90),
+            Self::MessageCrashes(pause) => ("durable_message_crashes", pause + 30),
             Self::MessagesLate => ("durable_messages_late", 15),
         }
     }
@@ -49,7 +52,8 @@ pub(super) struct Monitor {
     node: NodeId,
     pub(super) group: String,
     host: ShardHost,
-    shown: Mutex<BTreeMap<Trouble, Shown>>,
+    /// By kind.
+    shown: Mutex<BTreeMap<&'static str, Shown>>,
 }
 
 struct Shown {
@@ -73,6 +77,10 @@ impl Monitor {
         self.host.wall_clock_ms()
     }
 
+    pub(super) fn log_cut_messages(&self, shard: u32, count: usize) {
+        tracing::warn!(node = %self.node, group = self.group, shard, count, "running messages are cut short, and run again");
+    }
+
     pub(super) async fn draining(&self) {
         self.host.draining().await;
     }
@@ -89,7 +97,7 @@ impl Monitor {
                 Trouble::StoreWentBack => durable.store_regressions += 1,
                 Trouble::KeyFails => durable.requests_failed += 1,
                 Trouble::KeyOverloaded | Trouble::Overloaded => stats.requests_refused += 1,
-                Trouble::MessageFails => durable.messages_failed += 1,
+                Trouble::MessageFails | Trouble::MessageCrashes(_) => durable.messages_failed += 1,
                 Trouble::MessagesLate | Trouble::StoreHindered => {}
             }
         });
@@ -98,8 +106,8 @@ impl Monitor {
         let now = Instant::now();
         let mut all = lock(&self.shown);
         let new = || Shown { slot: cluster.problem_slot(ProblemKind::new(kind)), until: now, log_from: now };
-        let shown = all.entry(trouble).or_insert_with(new);
-        shown.until = now + Duration::from_secs(seconds);
+        let shown = all.entry(kind).or_insert_with(new);
+        shown.until = shown.until.max(now + Duration::from_secs(seconds));
         shown.slot.set(Severity::Warning, format!("in the group {:?}, {problem}", self.group));
         if now >= shown.log_from {
             shown.log_from = now + LOG_INTERVAL;
@@ -111,11 +119,10 @@ impl Monitor {
         loop {
             let bytes = cache_bytes();
             self.count(|stats| stats.cache_bytes = bytes);
-            lock(&self.shown).retain(|trouble, shown| {
+            lock(&self.shown).retain(|kind, shown| {
                 let lasts = Instant::now() < shown.until;
                 if !lasts {
-                    let (kind, seconds) = trouble.shown();
-                    tracing::info!(node = %self.node, group = self.group, kind, seconds, "a problem has not recurred");
+                    tracing::info!(node = %self.node, group = self.group, kind, "a problem has not recurred");
                 }
                 lasts
             });

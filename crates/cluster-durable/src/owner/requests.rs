@@ -138,7 +138,14 @@ impl<E: Entity> Requests<E> {
         let outcome = lock.acquire(&mut request.patience).await;
         request.visit.claim = request.patience.claim();
         outcome.map_err(|obstacle| {
-            self.report_busy(request.visit.key);
+            let key = request.visit.key;
+            if obstacle == Obstacle::Message {
+                let problem =
+                    format!("requests for the key {key:?} wait for a slow message: give slow calls keys of their own");
+                self.monitor.report(Trouble::KeyOverloaded, &problem);
+            } else {
+                self.report_busy(key);
+            }
             match obstacle {
                 Obstacle::Message if may_have_more_time => {
                     Refusal::Again("a message's handler keeps the key busy".into())

@@ -11,6 +11,7 @@ use outside_tools::sized;
 use tokio::time::{Instant, sleep};
 
 use crate::fleet::{Fleet, MS, S, SHARDS, Step, Texts, append, tell};
+use crate::node::Log;
 use crate::wrapper::Methods;
 
 #[derive(Default)]
@@ -101,6 +102,7 @@ fn a_message_gets_more_time_than_a_request_and_a_request_outwaits_it() {
     let hasty = fleet.spawn(|caller| async move { caller.ask("k", vec![append("!")], 4 * S).await });
     assert_eq!(fleet.world.block_on(fleet.caller.ask("k", vec![append("r")], 15 * S)).unwrap(), 2);
     assert!(matches!(fleet.world.block_on(hasty).unwrap(), Err(DurableError::Overloaded(_))));
+    assert!(fleet.problem(1, "durable_key_overloaded").unwrap().contains("wait for a slow message"));
     fleet.world.run_for(2 * S);
     assert!(fleet.problem(1, "durable_message_fails").unwrap().contains("within 12s"));
 }
@@ -115,6 +117,18 @@ fn a_handler_is_told_its_attempt_across_owners_and_can_give_up() {
     fleet.drain_to(0, 10 * S);
     let attempts = Vec::from_iter(mailer.0.lock().unwrap().begun.iter().map(|(_, attempt)| *attempt));
     assert_eq!((&*fleet.text("k"), attempts), ("gave up", vec![1, 2, 3, 4]));
+}
+
+#[test]
+fn a_stop_that_cuts_calls_short_says_so_and_the_next_owner_makes_them_again() {
+    let (log, _guard) = Log::capture();
+    let (mut fleet, mailer) = Mailer::serve(|_| {});
+    fleet.ask("sender", &[tell("k", &[Step::Wait(11 * S)])]).unwrap();
+    fleet.start_with(2, mailer.clone(), SHARDS).unwrap();
+    fleet.world.run_for(S / 2);
+    fleet.world.leave(1);
+    fleet.drain_to(0, 30 * S);
+    assert_eq!((mailer.0.lock().unwrap().begun.len(), log.text().matches("messages are cut short").count()), (2, 1));
 }
 
 #[test]

@@ -120,7 +120,7 @@ fn a_message_that_ends_its_process_backs_off_and_is_named() {
         let innocents = (0..50).map(|n| tell(n, &[Step::Wait(S), append("x")]));
         let before = vec![tell("fatal", &[append("x")]); ahead];
         fleet.begin("sender", &Vec::from_iter(innocents.chain(before).chain([tell("fatal", &[Step::Delete])])));
-        let (mut crashes, mut is_named, mut restarts) = (0, false, BTreeMap::new());
+        let (mut crashes, mut restarts) = (0, BTreeMap::new());
         for tick in 0..12_000 {
             fleet.world.run_for(10 * MS);
             for i in (1..4).filter(|i| dying[*i].swap(false, Ordering::Relaxed)) {
@@ -131,10 +131,11 @@ fn a_message_that_ends_its_process_backs_off_and_is_named() {
             Vec::from_iter(restarts.extract_if(.., |_, at| *at == tick))
                 .into_iter()
                 .for_each(|(i, _)| start(&mut fleet, i));
-            for i in (1..4).filter(|i| tick % 500 == 499 && !restarts.contains_key(i)) {
-                is_named |= fleet.problem(i, "durable_message_fails").is_some_and(|it| it.contains("\"fatal\""));
-            }
         }
+        // The last crash is a minute ago.
+        let is_named = (1..4)
+            .filter(|i| !restarts.contains_key(i))
+            .any(|i| fleet.problem(i, "durable_message_crashes").is_some_and(|it| it.contains("\"fatal\"")));
         // Two or three until it is known, and then after 10 to 15 s, and 30 to 45 s more.
         assert!((4..=6).contains(&crashes) && is_named, "{crashes} crashes behind {ahead}, named: {is_named}");
         assert_eq!((fleet.pending(), fleet.text("fatal").len()), (1, ahead));

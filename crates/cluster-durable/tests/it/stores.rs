@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use cluster_durable::store::{self, Commit, Store as _, Tables, check_conformance, check_proofs};
+use cluster_durable::store::{self, Commit, Message, Position, Store as _, Tables, check_conformance, check_proofs};
 use cluster_manager::pool::in_words;
 use cluster_testkit::{SimStore, StaleServer};
 use futures_util::future::try_join_all;
@@ -81,6 +81,28 @@ async fn sqlite_is_created_once_conforms_and_refuses_a_newer_format() {
     check_proofs(&*stores[0]).await.unwrap();
     rusqlite::Connection::open(&path).unwrap().execute("UPDATE durable_format SET version = 2", []).unwrap();
     assert!(refusal(&url).await.contains("format 2"));
+}
+
+#[tokio::test]
+async fn the_statements_of_the_manual_list_and_delete_failing_messages_on_sqlite() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("a.db");
+    let store = store::connect(&format!("sqlite:{}", path.display())).await.unwrap();
+    let group = store.open("accounts", 1, 0).await.unwrap();
+    let mut commit = Commit::default();
+    commit.head.sequence = 1;
+    for (due, failures) in [(1, 0), (2, 3)] {
+        let position = Position { due, ..Position::default() };
+        commit.sent.push(Message { position, key: "savings".into(), failures, body: "b".into() });
+    }
+    store.commit(group, &[Arc::new(commit.clone())]).await.unwrap();
+    let page = include_str!("../../../../docs/durable.md").split_once("```sql\n").unwrap().1;
+    let statements = Vec::from_iter(page.lines().map(|line| line.replace("encode(key, 'escape')", "key")));
+    let db = rusqlite::Connection::open(&path).unwrap();
+    let listed: (String, String, u32) = db.query_row(&statements[0], [], |row| row.try_into()).unwrap();
+    assert_eq!(listed, ("accounts".into(), "savings".into(), 3));
+    db.execute_batch(&statements[1]).unwrap();
+    assert_eq!(store.due(group, &[Position::default()], 9, 9).await.unwrap(), commit.sent[..1]);
 }
 
 #[tokio::test]
