@@ -56,7 +56,9 @@ impl Pace {
         if fitting < weight {
             self.limit = self.limit.min(fitting);
         } else if is_wanted {
-            self.limit = fitting.clamp(self.limit, self.limit_max.min(GROWTH_MAX * self.limit));
+            // A call says little about one that is much larger.
+            let tested = GROWTH_MAX * weight.min(self.limit);
+            self.limit = self.limit.max(fitting.min(tested).min(self.limit_max));
         }
     }
 
@@ -109,6 +111,16 @@ mod tests {
                 (budget_ms * MS * 9 / 10..budget_ms * MS * 5 / 4).contains(&work),
                 "{work:?} on a base of {base_ms} ms"
             );
+        }
+    }
+
+    #[test]
+    fn a_small_call_between_full_ones_is_no_reason_to_grow() {
+        let mut pace = Pace::new(20, 4_096);
+        pace.handle_success(rows(1), 3 * MS, false);
+        for weight in [0, 1, 2] {
+            pace.handle_success(rows(weight), 3 * MS, true);
+            assert_eq!(pace.limit(), 20, "{weight}");
         }
     }
 
