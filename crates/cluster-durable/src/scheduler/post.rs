@@ -190,7 +190,8 @@ impl Post {
     pub(super) fn handle_unreadable(&mut self, after: &Position, position: Position, key: &str, shared: &mut Shared) {
         self.cursors.step_over(after, &position);
         let key = self.mailbox_for(key, self.opened.instant, shared);
-        self.overflow(&key, after, position);
+        // The front may have jumped over earlier ones.
+        self.overflow(&key, &Position::before(self.term.shard, 0), position);
         self.move_on(&key, shared);
     }
 

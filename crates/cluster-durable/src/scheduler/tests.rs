@@ -173,6 +173,19 @@ fn a_message_that_lands_while_its_key_is_skipped_is_not_overtaken_however_late_t
 }
 
 #[test]
+fn a_message_that_was_wrongly_taken_for_unreadable_overtakes_none_that_the_front_has_jumped_over() {
+    let mut world = World::new(8, true);
+    (0..10).for_each(|_| world.step(64));
+    let due = world.time().now.plain;
+    let own = [message(0, 1, "k", due - 500, 16), message(0, 2, "k", due, 16)];
+    world.rows.extend(own.clone().map(|message| (message.position.clone(), message)));
+    world.scheduler.handle_unreadable(TERM, &Position::before(0, due), (own[1].position.clone(), "k".into()));
+    (0..2).for_each(|_| world.step(64));
+    let now = world.time().instant;
+    assert_eq!(world.scheduler.next_run(now).unwrap().message, own[0]);
+}
+
+#[test]
 fn a_message_that_lands_behind_both_cursors_is_found_also_behind_one_that_stays() {
     for (is_by_key, is_hidden, seconds) in [(true, false, 4), (false, false, 4), (true, true, 62), (false, true, 602)] {
         let mut world = World::new(8, is_by_key);
