@@ -1,6 +1,7 @@
 //! Gathers look-ups of all shards into one call to the store at a time.
 //!
-//! A batch that fails again, although the store has answered other calls meanwhile, is halved down to the key at fault.
+//! A batch that fails, while the store answers other calls, is halved down to the key at fault. That
+//! goes on beside the new look-ups, so neither waits for the other.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -48,11 +49,19 @@ pub(super) enum Bodies {
     Long,
 }
 
+/// Each makes one call at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lane {
+    New,
+    Apart,
+}
+
 pub(super) struct Reader {
     database: Arc<Database>,
     bodies: Bodies,
     state: Mutex<State>,
-    wake: Notify,
+    /// By lane.
+    wake: [Notify; 2],
     bug: Option<Bug>,
 }
 
@@ -63,6 +72,7 @@ struct State {
     blamed: LruCache<String, ()>,
     /// Set while the store answers nothing.
     outage: Option<String>,
+    pace: Pace,
 }
 
 struct Entry {
@@ -101,9 +111,13 @@ impl Drop for Queued<'_> {
 
 impl Reader {
     pub(super) fn new(database: Arc<Database>, bodies: Bodies, bug: Option<Bug>) -> Arc<Self> {
-        let state =
-            State { waiting: Line::default(), apart: VecDeque::new(), blamed: LruCache::new(BLAMED_MAX), outage: None };
-        Arc::new(Self { database, bodies, state: Mutex::new(state), wake: Notify::new(), bug })
+        let pace = match bodies {
+            Bodies::Short => Pace::new(ROWS_MAX, ROWS_WITH_BOUND_MAX),
+            Bodies::Long => Pace::new(LONG_FIRST, LONG_MAX),
+        };
+        let (waiting, blamed) = (Line::default(), LruCache::new(BLAMED_MAX));
+        let state = State { waiting, apart: VecDeque::new(), blamed, outage: None, pace };
+        Arc::new(Self { database, bodies, state: Mutex::new(state), wake: Default::default(), bug })
     }
 
     /// Call it after looking in the journal. A request is refused if its batch has not begun by the claim's time, or has not
@@ -128,11 +142,12 @@ impl Reader {
 
     fn enqueue(&self, entry: Entry) -> Queued<'_> {
         let mut state = lock(&self.state);
-        self.wake.notify_one();
         if state.outage.is_none() && !state.blamed.is_empty() && state.blamed.contains_key(&entry.key) {
             state.apart.push_back(Batch { entries: vec![entry], strikes: STRIKES_TO_BLAME, answers: 0 });
+            self.wake(Lane::Apart);
             return Queued(self, None);
         }
+        self.wake(Lane::New);
         Queued(self, Some(state.waiting.push(entry.claim.rank, entry)))
     }
 
@@ -141,60 +156,77 @@ impl Reader {
         self.database.refusal(outage)
     }
 
+    fn wake(&self, lane: Lane) {
+        self.wake[lane as usize].notify_one();
+    }
+
     pub(super) async fn run(self: Arc<Self>) {
-        let mut pace = match self.bodies {
-            Bodies::Short => Pace::new(ROWS_MAX, ROWS_WITH_BOUND_MAX),
-            Bodies::Long => Pace::new(LONG_FIRST, LONG_MAX),
-        };
-        let repeats_unchanged = Bug::RepeatsFailedReads.is(self.bug);
-        let (mut failures, mut is_apart_next) = (0, false);
+        tokio::join!(biased; self.work(Lane::New), self.work(Lane::Apart));
+    }
+
+    async fn work(&self, lane: Lane) {
+        let mut failures = 0;
         loop {
-            let has_bound = self.bodies == Bodies::Long || self.database.leaves_out_long_bodies();
-            let limit = if has_bound { pace.limit() } else { pace.limit().min(ROWS_MAX) };
-            is_apart_next ^= true;
-            let Some(batch) = self.next_batch(if repeats_unchanged { ROWS_MAX << 10 } else { limit }, is_apart_next)
-            else {
-                self.wake.notified().await;
+            let limit = self.limit();
+            let next = if lane == Lane::New { self.next_new(limit) } else { self.next_apart(limit) };
+            let Some(batch) = next else {
+                self.wake[lane as usize].notified().await;
                 // Requests that have arrived already join the batch.
                 tokio::task::yield_now().await;
                 continue;
             };
-            let size = batch.entries.iter().map(|entry| entry.size).sum();
+            let weight = batch.entries.iter().map(|entry| entry.size).sum();
             let began = Instant::now();
             match self.call(&batch).await {
                 Ok(found) => {
-                    pace.handle_success(
-                        Size { weight: size, items: batch.entries.len() },
-                        began.elapsed(),
-                        size >= limit / 2,
-                    );
+                    let size = Size { weight, items: batch.entries.len() };
+                    lock(&self.state).pace.handle_success(size, began.elapsed(), weight >= limit / 2);
                     failures = 0;
                     self.answer(batch, found);
                 }
                 Err(problem) => {
-                    pace.handle_failure(size, began.elapsed());
-                    failures = if self.handle_failure(batch, problem, repeats_unchanged) { 0 } else { failures + 1 };
-                    let pause = pause_after(failures);
-                    if pause > Duration::ZERO {
-                        sleep(pause).await;
-                    }
+                    lock(&self.state).pace.handle_failure(weight, began.elapsed());
+                    failures = if self.handle_failure(batch, problem) { 0 } else { failures + 1 };
                 }
+            }
+            self.wake(if lane == Lane::New { Lane::Apart } else { Lane::New });
+            let pause = pause_after(failures);
+            if pause > Duration::ZERO {
+                sleep(pause).await;
             }
         }
     }
 
+    fn limit(&self) -> usize {
+        let limit = lock(&self.state).pace.limit();
+        let has_bound = self.bodies == Bodies::Long || self.database.leaves_out_long_bodies();
+        if has_bound { limit } else { limit.min(ROWS_MAX) }
+    }
+
     /// In an outage, only what has failed is tried.
-    fn next_batch(&self, limit: usize, is_apart_next: bool) -> Option<Batch> {
+    fn next_new(&self, limit: usize) -> Option<Batch> {
+        let state = &mut *lock(&self.state);
+        let (mut batch, mut size) = (Batch::default(), 0);
+        while size < limit
+            && state.outage.is_none()
+            && let Some(entry) =
+                if Bug::AdmitsTwice.is(self.bug) { state.waiting.pop_oldest() } else { state.waiting.pop() }
+        {
+            size += entry.size;
+            batch.entries.push(entry);
+        }
+        (!batch.entries.is_empty()).then_some(batch)
+    }
+
+    fn next_apart(&self, limit: usize) -> Option<Batch> {
         let state = &mut *lock(&self.state);
         let mut size = 0;
         let mut has_room = |entry: &Entry| {
             let is_first = size == 0;
             size += entry.size;
-            is_first || size <= limit
+            is_first || size <= limit || Bug::RepeatsFailedReads.is(self.bug)
         };
-        while (is_apart_next || state.outage.is_some() || state.waiting.is_empty())
-            && let Some(mut batch) = state.apart.pop_front()
-        {
+        while let Some(mut batch) = state.apart.pop_front() {
             batch.entries.retain(|entry| !entry.answer.is_closed());
             let count = batch.entries.iter().take_while(|entry| has_room(entry)).count();
             if count < batch.entries.len() {
@@ -204,15 +236,11 @@ impl Reader {
                 return Some(batch);
             }
         }
-        let mut batch = Batch::default();
-        while size < limit
-            && let Some(entry) =
-                if Bug::AdmitsTwice.is(self.bug) { state.waiting.pop_oldest() } else { state.waiting.pop() }
-        {
-            size += entry.size;
-            batch.entries.push(entry);
+        // Now only a new look-up can show whether an outage has ended.
+        if state.outage.take().is_some() {
+            self.wake(Lane::New);
         }
-        (!batch.entries.is_empty()).then_some(batch)
+        None
     }
 
     async fn call(&self, batch: &Batch) -> Result<Vec<Option<Found>>, String> {
@@ -240,14 +268,13 @@ impl Reader {
     }
 
     /// Returns whether the store has answered since the batch last failed.
-    fn handle_failure(&self, mut batch: Batch, problem: String, repeats_unchanged: bool) -> bool {
+    fn handle_failure(&self, mut batch: Batch, problem: String) -> bool {
         let answers = self.database.answers();
         let is_store_up = std::mem::replace(&mut batch.answers, answers) < answers;
         batch.strikes += u32::from(is_store_up);
         let mut state = lock(&self.state);
         state.outage = (!is_store_up).then(|| problem.clone());
-        // The first failure may be a broken connection.
-        if !is_store_up || batch.strikes < 2 || repeats_unchanged {
+        if !is_store_up || Bug::RepeatsFailedReads.is(self.bug) {
             state.apart.push_back(batch);
         } else if batch.entries.len() > 1 {
             let half = batch.entries.split_off(batch.entries.len() / 2);
