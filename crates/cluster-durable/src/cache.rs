@@ -42,10 +42,14 @@ impl Cache {
 
     pub(crate) fn put(&mut self, token: u64, key: &str, record: Option<Bytes>) {
         let entry = Entry { token, record };
-        self.bytes += entry.weight(key);
-        if let Some(former) = self.entries.insert(key.into(), entry) {
-            self.bytes -= former.weight(key);
-        }
+        // One that can never fit must not evict the others.
+        let former = if entry.weight(key) > self.bytes_max {
+            self.entries.remove(key)
+        } else {
+            self.bytes += entry.weight(key);
+            self.entries.insert(key.into(), entry)
+        };
+        self.bytes -= former.map_or(0, |former| former.weight(key));
         while self.bytes > self.bytes_max {
             let (key, evicted) = self.entries.remove_lru().expect("only entries count");
             self.bytes -= evicted.weight(&key);
@@ -67,6 +71,6 @@ mod tests {
         cache.put(1, "c", None);
         assert_eq!([cache.get(1, "b"), cache.get(1, "c"), cache.get(2, "a")], [None, Some(None), None]);
         cache.put(1, "a", Some(vec![0; 1000].into()));
-        assert_eq!((cache.get(1, "a"), cache.bytes()), (None, 0));
+        assert_eq!((cache.get(1, "a"), cache.get(1, "c"), cache.bytes()), (None, Some(None), ENTRY_OVERHEAD + 1));
     }
 }

@@ -149,15 +149,21 @@ impl<E: Entity> Delivery<E> {
             drop(turn);
             room = Some(self.states.hold(visit, record).await?);
         };
-        let (mut effects, outcome) = match admitted {
+        let (mut effects, outcome) = match admitted.clone() {
             Ok(record) => self.run_handler(message, record).await,
             Err(failed) => (Effects::default(), Err(failed)),
         };
-        room.iter_mut().for_each(|room| room.resize(effects.weight()));
+        let unchanged = admitted.ok().filter(|_| effects.state.is_none());
+        let kept = unchanged.iter().flatten().map(Bytes::len).sum::<usize>();
+        room.iter_mut().for_each(|room| room.resize(effects.weight() + kept));
         let failure = outcome.err().map(Refusal::into_words);
         effects.consumed = Some(stored_at.clone());
         effects.postponed = failure.is_some().then(|| attempts::after_failure(message, self.inbox.database.now()));
         let staged = self.states.stage(visit, key_lock, effects).await?;
+        // It may have been evicted, and the requests that have waited have little time left to read it.
+        if let Some(record) = unchanged.filter(|_| key_lock.has_other_users()) {
+            self.states.remember(visit, &record);
+        }
         Ok(Ended { staged, outcome: failure.map_or(Outcome::Applied, Outcome::Failed) })
     }
 

@@ -157,6 +157,10 @@ impl Lock<'_> {
         (ended + running_since.map_or(Duration::ZERO, |since| since.elapsed()), running_since.is_some())
     }
 
+    pub(super) fn has_other_users(&self) -> bool {
+        lock(&self.locks.0)[self.name].users > 1
+    }
+
     pub(super) fn note_refusal(&self) {
         if self.has_waited_for_message.load(Ordering::Relaxed) {
             lock(&self.shared.messages).yields_until = Some(Instant::now() + REPEAT_TIME);

@@ -1,7 +1,8 @@
 //! How long a request may wait.
 //!
-//! It is refused at the *door* if it has not begun within its patience. Once the store has worked for it, it is *admitted*: it
-//! goes first, and may take most of its caller's time. Otherwise an overloaded store would do only first halves.
+//! It is refused at the *door* if it has not begun within its patience. Once the store has worked for it, or it has waited for its
+//! turn, it is *admitted*: it goes first, and may take most of its caller's time. Otherwise an overloaded store would do only first
+//! halves.
 
 use std::time::Duration;
 

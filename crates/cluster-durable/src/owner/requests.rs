@@ -136,7 +136,8 @@ impl<E: Entity> Requests<E> {
         // A caller gives an attempt this much only if it has as much or more.
         let may_have_more_time = request.patience.latest.saturating_duration_since(Instant::now()) > E::TIMEOUT;
         let outcome = lock.acquire(&mut request.patience).await;
-        request.visit.claim = request.patience.claim();
+        // With only the rest of its patience, each in the line would begin a look-up and give it up.
+        request.admit();
         outcome.map_err(|obstacle| {
             let key = request.visit.key;
             if obstacle == Obstacle::Message {

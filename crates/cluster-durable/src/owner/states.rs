@@ -132,11 +132,18 @@ impl States {
         });
         let receipt = id.and_then(|_| bodies.next()).transpose()?.flatten();
         let record = bodies.next().transpose()?.flatten();
-        // One that is damaged is read again each time, so an operator can mend its row.
-        if wants_record && (self.is_decodable)(record.as_deref()) {
-            lock(&self.cache).put(loaded.token(), key, record.clone());
+        if wants_record {
+            self.remember(visit, &record);
         }
         Ok((receipt, record))
+    }
+
+    /// Needs the key's turn.
+    pub(super) fn remember(&self, visit: &Visit<'_>, record: &Stored) {
+        // One that is damaged is read again each time, so an operator can mend its row.
+        if (self.is_decodable)(record.as_deref()) {
+            lock(&self.cache).put(visit.loaded.token(), visit.key, record.clone());
+        }
     }
 
     /// Room to keep a record, if there is some now.
