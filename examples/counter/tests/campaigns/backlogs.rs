@@ -18,6 +18,9 @@ use process::{Keys, member};
 
 const MS: Duration = Duration::from_millis(1);
 
+/// More than the calls that two nodes give up in the longest stall. A real store cancels those, and this one does not.
+const WORKERS: usize = 64;
+
 const OVERTAKEN: &str = "a message was overtaken";
 
 /// What a seed has drawn for the whole run.
@@ -84,7 +87,7 @@ fn simulation(bug: Option<Bug>) -> Simulation {
         let StoreCosts { there, back, .. } = setup.costs();
         Simulation::new(1 + setup.servers)
             .at_least(1 + setup.servers)
-            .sharing(move || SimStore::new(Tables::default(), setup.latency - there - back, 32))
+            .sharing(move || SimStore::new(Tables::default(), setup.latency - there - back, WORKERS))
             .sharing(process::Neighbours::default)
             .sharing(|| HasEnded(false.into()))
             .system(move |node| member(node, setup))
