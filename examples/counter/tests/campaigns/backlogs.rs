@@ -101,6 +101,12 @@ fn light_keys_stay_within_their_bounds_and_goodput_returns() {
     simulation(None).seeds(0..4).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// A look-up beside an unreadable row, a message behind one that seemed so, an evicted state, and commits that grew.
+#[test]
+fn seeds_that_have_broken_a_bound_keep_it() {
+    simulation(None).seeds([1192, 1303, 1528, 1535]).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn a_seed_with_backlogs_gives_the_same_run_twice() {
     simulation(None).seeds([8]).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
