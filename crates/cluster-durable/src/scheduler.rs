@@ -21,12 +21,13 @@ use tokio::time::Instant;
 
 use crate::extension::Hint;
 use crate::format::millis;
+use crate::pace::Size;
 use crate::planted::Bug;
 use crate::store::{Message, Now, Page, Position, Scans};
 use mailbox::Memory;
 use places::{Place, Places};
 use post::{Post, Shared};
-use sources::{Kind, Source, Sources};
+use sources::{Kind, ROWS_MIN, Source, Sources};
 
 /// The most keys that one call leaves out. The messages of others are read and dropped.
 const SKIPPED_MAX: usize = 256;
@@ -90,6 +91,11 @@ pub(crate) struct Read {
 impl Read {
     pub(crate) fn terms(&self) -> impl Iterator<Item = Term> {
         self.sources.iter().map(|source| source.term)
+    }
+
+    /// Its size if it has returned this many rows. An empty page has used its share of the limit too.
+    pub(crate) fn size(&self, rows: usize) -> Size {
+        Size { weight: rows.max(ROWS_MIN * self.sources.len()), items: rows.max(self.sources.len()) }
     }
 }
 

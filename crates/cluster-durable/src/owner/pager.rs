@@ -10,7 +10,7 @@ use super::inbox::Inbox;
 use super::loaded::Registry;
 use super::monitor::Trouble;
 use super::proof::Known;
-use crate::pace::{Pace, Size};
+use crate::pace::Pace;
 use crate::scheduler::Unreadable;
 
 /// A message may take 64 KiB.
@@ -34,13 +34,13 @@ pub(super) async fn run(inbox: Arc<Inbox>, registry: Arc<Registry>, rate: u32) {
         match database.due(&Vec::from_iter(known), &read.scans).await {
             Ok(pages) => {
                 let rows: usize = pages.iter().flatten().map(|page| page.messages.len()).sum();
-                let size = rows.max(pages.len());
+                let size = read.size(rows);
                 let (now, is_cut) = (Instant::now(), pages.iter().flatten().any(|page| page.stop.is_some()));
                 let has_more = inbox.update(|scheduler| {
                     scheduler.handle_pages(read, pages, now);
                     scheduler.wants_read(now)
                 });
-                pace.handle_success(Size { weight: size, items: size }, now - began, is_cut || has_more);
+                pace.handle_success(size, now - began, is_cut || has_more);
                 paid_off +=
                     began.saturating_duration_since(paid_off + CREDIT_MAX) + Duration::from_secs(rows as u64) / rate;
                 failures = 0;

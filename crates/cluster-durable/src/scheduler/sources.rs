@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Term;
 
 /// A call has only as many sources as get this many rows each.
-const ROWS_MIN: usize = 8;
+pub(super) const ROWS_MIN: usize = 8;
 
 /// By then, a read of 512 rows has become one of a single row.
 const STRIKES_TO_BLAME: u32 = 6;

@@ -7,6 +7,7 @@ use cluster_manager::types::{Draws, Seed};
 
 use super::*;
 use crate::format::{PLAIN_MESSAGE, message_id};
+use crate::pace::Pace;
 use crate::store::Scan;
 
 const TERM: Term = Term { shard: 0, token: 1 };
@@ -183,6 +184,21 @@ fn a_message_that_was_wrongly_taken_for_unreadable_overtakes_none_that_the_front
     (0..2).for_each(|_| world.step(64));
     let now = world.time().instant;
     assert_eq!(world.scheduler.next_run(now).unwrap().message, own[0]);
+}
+
+#[test]
+fn reads_grow_again_while_many_shards_wait_even_if_they_find_nothing() {
+    let mut world = World::new(8, true);
+    let time = world.time();
+    (1..256).for_each(|shard| world.scheduler.open(Term { shard, ..TERM }, Predecessor::Other, time));
+    let mut pace = Pace::new(1, 512);
+    for _ in 0..5 {
+        let read = world.scheduler.next_read(pace.limit(), time).unwrap();
+        pace.handle_success(read.size(0), Duration::ZERO, true);
+        let pages = read.terms().map(|_| Some(Page::default())).collect();
+        world.scheduler.handle_pages(read, pages, time.instant);
+    }
+    assert_eq!(pace.limit(), 512);
 }
 
 #[test]
