@@ -1,7 +1,7 @@
-//! Gathers look-ups of all shards into one call to the store at a time.
+//! Gathers look-ups of all shards into batches, which it reads one after the other.
 //!
 //! A batch that fails, while the store answers other calls, is halved down to the key at fault. That
-//! goes on beside the new look-ups, so neither waits for the other.
+//! goes on beside the new look-ups, which wait for it only while the store seems to be down.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -270,10 +270,14 @@ impl Reader {
     /// Returns whether the store has answered since the batch last failed.
     fn handle_failure(&self, mut batch: Batch, problem: String) -> bool {
         let answers = self.database.answers();
+        let is_first_failure = batch.answers == 0;
         let is_store_up = std::mem::replace(&mut batch.answers, answers) < answers;
         batch.strikes += u32::from(is_store_up);
         let mut state = lock(&self.state);
-        state.outage = (!is_store_up).then(|| problem.clone());
+        // The answers before a first failure may be older than the outage.
+        if !(is_first_failure && is_store_up) {
+            state.outage = (!is_store_up).then(|| problem.clone());
+        }
         if !is_store_up || Bug::RepeatsFailedReads.is(self.bug) {
             state.apart.push_back(batch);
         } else if batch.entries.len() > 1 {

@@ -94,6 +94,15 @@ fn while_the_store_refuses_writes_no_shard_is_reloaded_and_new_requests_are_cert
 }
 
 #[test]
+fn while_the_store_is_down_look_ups_are_refused_with_its_error_and_not_as_overloaded() {
+    let mut fleet = Fleet::on(40 * MS, Methods::All);
+    let load = offer_writes(fleet.caller.clone(), 100, 8, S);
+    let outcomes = disturbed(&mut fleet, load, StoreFault::Down, 4 * S);
+    assert_eq!(outcomes.count(|error| matches!(error, DurableError::Overloaded(_))), 0);
+    assert!(outcomes.count(|error| error.to_string().contains("the store is down")) > 250);
+}
+
+#[test]
 fn a_node_that_alone_has_lost_the_store_gives_its_shards_to_the_others() {
     for fault in [StoreFault::Down, StoreFault::ReadOnly, StoreFault::Slow(60 * S)] {
         let mut fleet = Fleet::new();
