@@ -262,9 +262,9 @@ impl Post {
             Kind::Back => self.cursors.handle_back(&scan.after, stop, time),
             Kind::Key => return,
         };
-        self.is_wanted[kind as usize] = false;
+        self.is_wanted[kind as usize] = has_more;
         if has_more {
-            self.want(kind, shared);
+            shared.sources.go_on(kind, source);
         }
     }
 

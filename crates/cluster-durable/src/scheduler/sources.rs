@@ -1,6 +1,7 @@
 //! The cursors and keys that wait to be read. The three kinds take turns, so none can hold up the others.
 //!
-//! A source whose read has failed is read with fewer others and fewer rows each time, down to the row at fault.
+//! A source whose read has failed is read with fewer others and fewer rows each time, down to the row at fault. A back
+//! cursor that *searches* like this has every other turn, because the messages that its front has jumped over wait for it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -30,7 +31,13 @@ pub(super) enum Kind {
     Key,
 }
 
-const KINDS: [Kind; 3] = [Kind::Front, Kind::Back, Kind::Key];
+/// The queues are those of the three kinds, and this one.
+const SEARCHES: usize = 3;
+const KINDS: [Kind; 4] = [Kind::Front, Kind::Back, Kind::Key, Kind::Back];
+const TURNS: [usize; 6] = [Kind::Front as usize, SEARCHES, Kind::Back as usize, SEARCHES, Kind::Key as usize, SEARCHES];
+
+/// A search keeps its size for this many pages, which cover the read that has failed.
+const PAGES_TO_CLEAR: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct Source {
@@ -40,12 +47,13 @@ pub(super) struct Source {
     strikes: u32,
     /// The store's count of answers at the last of them.
     answers: u64,
+    /// Those that it has read since.
+    pages: u32,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Sources {
-    /// By kind.
-    queues: [VecDeque<Source>; 3],
+    queues: [VecDeque<Source>; 4],
     /// With the time at which each comes back.
     resting: Vec<(Instant, Kind, Source)>,
     turn: usize,
@@ -53,7 +61,23 @@ pub(super) struct Sources {
 
 impl Sources {
     pub(super) fn push(&mut self, kind: Kind, term: Term, key: Option<Arc<str>>) {
-        self.queues[kind as usize].push_back(Source { term, key, strikes: 0, answers: 0 });
+        self.enqueue(kind, Source { term, key, strikes: 0, answers: 0, pages: 0 });
+    }
+
+    fn enqueue(&mut self, kind: Kind, source: Source) {
+        let is_search = kind == Kind::Back && source.strikes > 0;
+        self.queues[if is_search { SEARCHES } else { kind as usize }].push_back(source);
+    }
+
+    /// For a cursor whose page was cut short.
+    pub(super) fn go_on(&mut self, kind: Kind, source: &Source) {
+        let Source { term, strikes, answers, pages, .. } = *source;
+        let is_searching = kind == Kind::Back && strikes > 1 && pages + 1 < PAGES_TO_CLEAR;
+        if is_searching {
+            self.enqueue(kind, Source { term, key: None, strikes, answers, pages: pages + 1 });
+        } else {
+            self.push(kind, term, None);
+        }
     }
 
     pub(super) fn remove(&mut self, term: Term) {
@@ -68,9 +92,9 @@ impl Sources {
     /// Returns whether the source itself is to blame.
     pub(super) fn repeat(&mut self, kind: Kind, mut source: Source, answers: u64, now: Instant) -> bool {
         source.strikes += u32::from(answers > source.answers);
-        source.answers = answers;
+        (source.answers, source.pages) = (answers, 0);
         let Some(beyond) = source.strikes.checked_sub(STRIKES_TO_BLAME) else {
-            self.queues[kind as usize].push_back(source);
+            self.enqueue(kind, source);
             return false;
         };
         self.resting.push((now + PAUSE_MAX.min(PAUSE * (1 << beyond.min(8))), kind, source));
@@ -78,7 +102,7 @@ impl Sources {
     }
 
     pub(super) fn next_at(&self, now: Instant, may_read: impl Fn(Kind) -> bool) -> Option<Instant> {
-        if KINDS.into_iter().any(|kind| may_read(kind) && !self.queues[kind as usize].is_empty()) {
+        if KINDS.into_iter().zip(&self.queues).any(|(kind, queue)| may_read(kind) && !queue.is_empty()) {
             return Some(now);
         }
         self.resting.iter().filter(|(_, kind, _)| may_read(*kind)).map(|(at, ..)| *at).min()
@@ -92,13 +116,12 @@ impl Sources {
         may_repeat_shards: bool,
         may_read: impl Fn(Kind) -> bool,
     ) -> Option<(Kind, Vec<Source>, usize)> {
-        for (_, kind, source) in self.resting.extract_if(.., |(at, ..)| *at <= now) {
-            self.queues[kind as usize].push_back(source);
+        for (_, kind, source) in Vec::from_iter(self.resting.extract_if(.., |(at, ..)| *at <= now)) {
+            self.enqueue(kind, source);
         }
-        let mut in_turn = (1..=KINDS.len()).map(|step| KINDS[(self.turn + step) % KINDS.len()]);
-        let kind = in_turn.find(|kind| may_read(*kind) && !self.queues[*kind as usize].is_empty())?;
-        self.turn = kind as usize;
-        let queue = &mut self.queues[kind as usize];
+        let mut in_turn = (1..=TURNS.len()).map(|step| (self.turn + step) % TURNS.len());
+        self.turn = in_turn.find(|turn| may_read(KINDS[TURNS[*turn]]) && !self.queues[TURNS[*turn]].is_empty())?;
+        let (kind, queue) = (KINDS[TURNS[self.turn]], &mut self.queues[TURNS[self.turn]]);
         let strikes = queue.front()?.strikes;
         let rows = (rows >> (2 * strikes.saturating_sub(1)).min(16)).max(1);
         let count = (rows / ROWS_MIN).max(1);

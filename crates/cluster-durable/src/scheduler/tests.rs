@@ -202,6 +202,25 @@ fn reads_grow_again_while_many_shards_wait_even_if_they_find_nothing() {
 }
 
 #[test]
+fn the_search_for_an_unreadable_message_never_begins_anew() {
+    let mut world = World::new(8, true);
+    let rows = (0..512).map(|n| message(0, n, &n.to_string(), 50_000, 16));
+    world.rows.extend(rows.map(|message| (message.position.clone(), message)));
+    let time = world.time();
+    // Besides the front's read, there are six failures, and three pages at each of four sizes.
+    let is_blamed = (1..=1 + 6 + 3 * 4).any(|answers| {
+        let read = world.scheduler.next_read(512, time).unwrap();
+        let page = world.page(&read.scans, &read.scans.scans[0]);
+        if page.messages.iter().any(|message| message.key == "511") {
+            return world.scheduler.handle_read_failure(read, answers, time.instant).is_some();
+        }
+        world.scheduler.handle_pages(read, vec![Some(page)], time.instant);
+        false
+    });
+    assert!(is_blamed);
+}
+
+#[test]
 fn a_message_that_lands_behind_both_cursors_is_found_also_behind_one_that_stays() {
     for (is_by_key, is_hidden, seconds) in [(true, false, 4), (false, false, 4), (true, true, 62), (false, true, 602)] {
         let mut world = World::new(8, is_by_key);

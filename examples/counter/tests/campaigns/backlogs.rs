@@ -101,10 +101,11 @@ fn light_keys_stay_within_their_bounds_and_goodput_returns() {
     simulation(None).seeds(0..4).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// A look-up beside an unreadable row, a message behind one that seemed so, an evicted state, and commits that grew.
+/// A look-up beside an unreadable row, a message behind one that seemed so, an evicted state, commits that grew, and a long
+/// search for an unreadable message.
 #[test]
 fn seeds_that_have_broken_a_bound_keep_it() {
-    simulation(None).seeds([1192, 1303, 1528, 1535]).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation(None).seeds([1192, 1303, 1528, 1535, 3111]).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
