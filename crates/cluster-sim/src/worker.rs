@@ -218,10 +218,20 @@ fn report_of(outcome: Outcome, trace: &Trace) -> WorkerReport {
     }
 }
 
-/// The CPU time of this process so far, in its first thread, which does the work. Linux reports nanoseconds.
+/// The CPU time of this process so far.
 fn cpu_ms() -> Option<u64> {
+    scheduled_ms(0)
+}
+
+/// For how long this process has been ready to run, and has not got a core.
+fn starved() -> Duration {
+    Duration::from_millis(scheduled_ms(1).unwrap_or(0))
+}
+
+/// A figure of the first thread, which does the work. Linux reports nanoseconds.
+fn scheduled_ms(field: usize) -> Option<u64> {
     let schedstat = std::fs::read_to_string("/proc/self/schedstat").ok()?;
-    Some(schedstat.split_whitespace().next()?.parse::<u64>().ok()? / 1_000_000)
+    Some(schedstat.split_whitespace().nth(field)?.parse::<u64>().ok()? / 1_000_000)
 }
 
 /// Formats every log line and drops it: if logging affects the run, the trace shows it.
@@ -256,12 +266,22 @@ const LIVELOCK: Duration = Duration::from_secs(30);
 /// No seed takes this long in real time: seven virtual days take a few minutes.
 const TIMEOUT: Duration = Duration::from_secs(1_800);
 
+/// Makes up for the time in which the world was starved. At a low priority on a busy machine, that is nearly all of it.
+fn sleep_unstarved(span: Duration, starved: impl Fn() -> Duration, mut sleep: impl FnMut(Duration)) {
+    let mut left = span;
+    while left >= Duration::from_secs(1) {
+        let before = starved();
+        sleep(left);
+        left = starved().saturating_sub(before);
+    }
+}
+
 /// Ends the process if the world makes no progress.
 fn watch(trace: Trace) {
     std::thread::spawn(move || {
         let (mut last, mut looks) = ((0, 0), 0);
         loop {
-            std::thread::sleep(LIVELOCK);
+            sleep_unstarved(LIVELOCK, starved, std::thread::sleep);
             looks += 1;
             let now = (trace.events(), trace.last_at().as_millis());
             // A world of engines has no trace, so only the overall limit applies.
@@ -276,4 +296,22 @@ fn watch(trace: Trace) {
             last = now;
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn the_watchdog_does_not_count_the_time_without_a_core() {
+        let slept = |starved_percent: u32| {
+            let slept = Cell::new(Duration::ZERO);
+            sleep_unstarved(LIVELOCK, || slept.get() * starved_percent / 100, |span| slept.update(|sum| sum + span));
+            slept.get()
+        };
+        assert_eq!(slept(0), LIVELOCK);
+        assert!((9 * LIVELOCK..=10 * LIVELOCK).contains(&slept(90)));
+    }
 }
