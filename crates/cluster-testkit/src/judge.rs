@@ -21,5 +21,5 @@ mod verdicts;
 mod views;
 mod votes;
 
-pub(crate) use checks::{check_all, excuse_closing_links};
+pub(crate) use checks::{Checkers, check, check_all, excuse_closing_links};
 pub use finding::Finding;

@@ -145,7 +145,7 @@ pub(crate) fn note_sites(reports: &[Reported]) {
 }
 
 /// The packets of a longer run would fill the memory.
-const RECORDED_MAX_MS: u64 = 3_600_000;
+pub(crate) const RECORDED_MAX_MS: u64 = 3_600_000;
 
 /// Plays a scenario in a new world that the caller created, and runs all checks.
 #[must_use]

@@ -37,6 +37,22 @@ pub(crate) fn excuse_closing_links(findings: &mut Vec<Finding>, stage: &mut impl
 ///
 /// `pause_budget` is the pause budget P of the nodes.
 pub(crate) fn check_all(scenario: &Scenario, stage: &impl World, pause_budget: Duration) -> Vec<Finding> {
+    check(scenario, stage, pause_budget, Checkers::OracleAndJudge)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Checkers {
+    OracleAndJudge,
+    /// The oracle's bounds are those of the default settings, which a user's simulation may change.
+    Judge,
+}
+
+pub(crate) fn check(
+    scenario: &Scenario,
+    stage: &impl World,
+    pause_budget: Duration,
+    checkers: Checkers,
+) -> Vec<Finding> {
     let truth = Truth::of(scenario);
     let reports = stage.reports();
     let Expect {
@@ -53,7 +69,7 @@ pub(crate) fn check_all(scenario: &Scenario, stage: &impl World, pause_budget: D
     let (links, by_pair) = (Links::of(&truth, &reports), ByPair::of(&reports));
     let pause_budget = u64::try_from(pause_budget.as_millis()).unwrap_or(u64::MAX);
     let packets = stage.recorded_packets().map(|packets| Packets::of(&packets));
-    if let Some(packets) = &packets {
+    if let (Some(packets), Checkers::OracleAndJudge) = (&packets, checkers) {
         Oracle { truth: &truth, story: &story, packets, pause_budget }.check(&reports, &mut findings);
     }
     let verdicts = Verdicts::new(&truth, &reach, (&story, &links, packets.as_ref()), pause_budget);

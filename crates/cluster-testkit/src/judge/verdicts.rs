@@ -153,21 +153,42 @@ impl<'a> Verdicts<'a> {
     /// suspects: that such a vote could have arrived does not mean that it has.
     fn known(&self, by: usize, about: usize, process: Process, at: u64, with_suspects: bool) -> Known {
         let (members, suspected) = self.story.members(by, at, about);
-        let (mut silences, mut speak) = (Vec::new(), Vec::new());
+        let (mut silences, mut speak, mut while_leaving) = (Vec::new(), Vec::new(), Vec::new());
         for voter in (0..self.truth.nodes()).filter(|voter| *voter != about) {
             let is_heard = with_suspects || !suspected.contains(&voter);
             let counts = |silence: &Silence| is_heard || votes::is_long(at - silence.since, self.pause_budget);
             if let Some(silence) = self.vote(voter, by, about, process, at).filter(counts) {
                 silences.push(silence);
                 speak.push(voter);
+            } else if let Some(unheard_for) = self.vote_while_leaving(voter, by, about, process, at) {
+                while_leaving.push(votes::silence(0, unheard_for));
+                speak.push(voter);
             }
         }
         let since = |silence: &Silence| self.reported_since(silence, &silences, at).unwrap_or(silence.since);
         let length = |silence: &Silence| votes::silence(at - since(silence), self.unheard_for(silence, about, at));
-        let mut silences: Vec<u64> = silences.iter().map(length).collect();
+        let mut silences: Vec<u64> = silences.iter().map(length).chain(while_leaving).collect();
         silences.sort_unstable_by(|a, b| b.cmp(a));
         let silent = suspected.iter().filter(|node| !speak.contains(node)).count();
         Known { silences, suspected: silent, members }
+    }
+
+    /// A node that was told to leave is on no path any more, but it votes and judges until its application has stopped. So
+    /// if either of the two is leaving, only packets count: one of the voter's has reached the judge in its silence,
+    /// and the judge has not seen it go.
+    fn vote_while_leaving(&self, voter: usize, judge: usize, about: usize, process: Process, at: u64) -> Option<u64> {
+        let packets = self.packets?;
+        let is_leaving = |node| {
+            let latest = self.truth.processes(node).iter().rfind(|process| process.ran.from <= at);
+            latest.is_some_and(|process| process.left && process.ran.to <= at)
+        };
+        // As in `vote`, a newcomer that has never heard the process votes too.
+        let last_heard =
+            *packets.read_since(voter, about, 0).iter().rfind(|read| **read <= at).unwrap_or(&process.ran.from);
+        let told = packets.read_since(judge, voter, last_heard + ACCUSES_AFTER_MS).first();
+        let has_arrived = voter == judge || told.is_some_and(|read| *read <= at);
+        let is_member = voter == judge || self.story.held(judge, voter, at).is_some_and(|state| state.is_live());
+        ((is_leaving(voter) || is_leaving(judge)) && has_arrived && is_member).then_some(at - last_heard)
     }
 
     /// For how long a voter has read no packet of the subject, apart from any after its silence. Zero if it has
@@ -241,7 +262,7 @@ impl<'a> Verdicts<'a> {
         const CHECK: &str = "a death is known as soon as the rule allows";
         for gone in 0..self.truth.nodes() {
             let ends = self.truth.processes(gone).iter().filter(|p| !p.left && p.ran.to < self.truth.until);
-            for process in ends.filter(|p| p.ran.length_until(u64::MAX) >= SETTLED_MS) {
+            for process in ends.filter(|p| p.ran.length_until(u64::MAX) >= SETTLED_MS && self.has_met_anyone(gone, p)) {
                 for judge in (0..self.truth.nodes()).filter(|judge| *judge != gone) {
                     if let Some(late) = self.is_late(judge, gone, process) {
                         let died = process.ran.to;
@@ -251,6 +272,14 @@ impl<'a> Verdicts<'a> {
                 }
             }
         }
+    }
+
+    /// One without seeds joins only when its application tells it where.
+    fn has_met_anyone(&self, node: usize, process: &Process) -> bool {
+        let has_news = |other| {
+            self.story.changes(other, node, process.ran.from, process.ran.to).iter().any(|it| it.life.is_some())
+        };
+        (0..self.truth.nodes()).any(has_news)
     }
 
     /// The time in milliseconds after which a death should have been known, if it was not.

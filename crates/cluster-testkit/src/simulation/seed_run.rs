@@ -9,9 +9,9 @@ use cluster_types::Seed;
 use super::nemesis::{Nemesis, NemesisRun, Request, start_again};
 use super::{BROKEN_AT, Checks, End, Simulation};
 use crate::assertions::take_broken_here;
-use crate::judge::{Finding, check_all, excuse_closing_links};
+use crate::judge::{Checkers, Finding, check, excuse_closing_links};
 use crate::panics::catching;
-use crate::play::{Outcome, note_sites, stack_config};
+use crate::play::{Outcome, RECORDED_MAX_MS, note_sites, stack_config};
 use crate::program::successes::Successes;
 use crate::scenario::{Act, Effect, Scenario, Step};
 use crate::trace::Trace;
@@ -60,6 +60,9 @@ impl Simulation {
         let mut settings = ClusterConfig::new(config.profile);
         self.configure.iter().for_each(|change| change(&mut settings));
         let mut world = StackWorld::with_trace(config, seed, trace);
+        if schedule.until_ms <= RECORDED_MAX_MS {
+            world.record_packets();
+        }
         if self.recovering {
             world.shared().set(Successes::default());
         }
@@ -236,7 +239,7 @@ impl Run<'_> {
         }
         // Keeping it longer would be reported as something that stopped nodes left behind.
         drop(end);
-        findings.extend(check_all(&judged(&played, &world.starts()), &world, budget));
+        findings.extend(check(&judged(&played, &world.starts()), &world, budget, Checkers::Judge));
         let (reports, peers, span) = (world.reports(), world.peer_reports(), world.now().since_origin());
         note_sites(&reports);
         excuse_closing_links(&mut findings, &mut world);

@@ -163,3 +163,67 @@ fn a_node_that_leaves_may_repeat_a_verdict_only_if_it_has_just_read_a_packet() {
     };
     assert_eq!([is_found(true), is_found(false)], [false, true]);
 }
+
+#[test]
+fn a_node_that_is_leaving_votes_and_judges_by_the_packets_that_it_has_read() {
+    // The last packet of 0 is read at 20 s at the latest, and the others go on talking.
+    for leaving in [&[1][..], &[2, 3, 4]] {
+        let split = cluster(5).at(s(20), Act::Split(vec![0], vec![1, 2, 3, 4]));
+        let scenario = leaving.iter().fold(split, |scenario, node| scenario.at(s(20), Act::Leave(*node)));
+        let objections = |at_s, others_talk: bool| {
+            let passes = |at_ms, from, to| at_ms <= 20_000 || (others_talk && from != 0 && to != 0);
+            let mut told = ScriptedWorld::of(5).talking(5, passes);
+            told.say(s(at_s), 1, failed(0));
+            checks(&scenario, &told).into_iter().filter(|check| *check == VOTES).count()
+        };
+        assert_eq!([objections(27, true), objections(25, true), objections(27, false)], [0, 1, 1], "{leaving:?}");
+    }
+}
+
+#[test]
+fn a_node_that_is_leaving_counts_the_vote_of_a_newcomer_that_has_never_heard_the_subject() {
+    let start = Act::Start { node: 2, seeds: vec![1] };
+    let scenario = cluster(2).at(s(20), Act::Split(vec![0], vec![1])).at(s(20), Act::Leave(1)).at(s(21), start);
+    let objections = |newcomer_talks: bool| {
+        let passes = |at_ms, from: usize, to: usize| match (from.min(to), from.max(to)) {
+            (0, 1) => at_ms <= 20_000,
+            (1, 2) => newcomer_talks && at_ms >= 21_000,
+            _ => false,
+        };
+        let mut told = ScriptedWorld::three().talking(3, passes);
+        told.say(s(27), 1, failed(0));
+        checks(&scenario, &told).into_iter().filter(|check| *check == VOTES).count()
+    };
+    assert_eq!([objections(true), objections(false)], [0, 1]);
+}
+
+#[test]
+fn a_node_that_has_left_has_no_vote() {
+    let scenario = cluster(3).at(s(10), Act::Leave(2)).at(s(54), Act::Split(vec![0], vec![1]));
+    let passes = |at_ms, from, to| {
+        at_ms
+            < if from != 2 && to != 2 {
+                54_000
+            } else if from == 0 {
+                10_000
+            } else {
+                11_000
+            }
+    };
+    let mut told = ScriptedWorld::three().talking(3, passes);
+    told.say(s(11), 1, EventKind::Left(member(2, State::Left, 1)));
+    told.say(s(55), 1, failed(0));
+    assert!(checks(&scenario, &told).contains(&VOTES));
+}
+
+#[test]
+fn nobody_has_to_know_of_the_death_of_a_node_that_has_met_nobody() {
+    let scenario = cluster(3).at(s(10), Act::Start { node: 3, seeds: Vec::new() }).at(s(20), Act::Crash(3));
+    let is_missed =
+        |told: &ScriptedWorld| checks(&scenario, told).contains(&"a death is known as soon as the rule allows");
+    let mut told = ScriptedWorld::of(4);
+    told.reports.retain(|report| report.by != 3 && report.kind.node() != Some(&crate::world::name_of(3)));
+    assert!(!is_missed(&told));
+    told.say(s(11), 0, EventKind::Joined(member(3, State::Alive, 1)));
+    assert!(is_missed(&told));
+}
