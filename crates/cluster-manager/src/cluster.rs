@@ -31,6 +31,7 @@ use crate::clock::unix_ms;
 use crate::config::Profile;
 use crate::driver::Command;
 use crate::keys::Keys;
+use crate::layers::Layers;
 use crate::metadata_change::MetadataChange;
 use crate::node_thread::NodeThread;
 use crate::problem::Slots;
@@ -54,6 +55,7 @@ pub use weak::WeakCluster;
 struct Inner {
     held: Handles,
     problems: Slots,
+    layers: Layers,
     /// The address of the process that has this node's name, once the name is lost.
     name_lost: Arc<SetOnce<SocketAddr>>,
     /// Locked for the whole shutdown: a second call waits and gets the same report.
@@ -130,6 +132,7 @@ impl Cluster {
         let inner = Inner {
             held,
             problems: Slots::default(),
+            layers: Layers::default(),
             name_lost,
             shutdown: AsyncMutex::new(None),
             running: Mutex::new(Some((release, running))),

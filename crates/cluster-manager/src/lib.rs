@@ -41,6 +41,8 @@ pub use joining::address;
 use joining::{clock_skew, join, link_plan, name_guard};
 use machine::{clock, quota};
 pub use machine::{host, lifelines, storage};
+#[doc(hidden)]
+pub use report::layers;
 pub use report::{explain, health, metrics};
 pub use services::keys;
 use services::{leading, peers, placement};

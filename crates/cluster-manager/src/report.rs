@@ -2,4 +2,5 @@
 
 pub mod explain;
 pub mod health;
+pub mod layers;
 pub mod metrics;

@@ -16,6 +16,7 @@ use crate::explain::{ExplainError, Explanation, LinkReport, RECENT_MAX};
 use crate::health::Health;
 use crate::metrics::{Metrics, Sources};
 use crate::problem::{ProblemKind, ProblemSlot};
+use crate::readiness::Readiness;
 use crate::standing::Standing;
 
 /// A loop that works answers within microseconds.
@@ -128,7 +129,7 @@ impl Cluster {
         let members = self.0.registry.snapshot();
         let count = |state| (state, members.iter().filter(|member| member.state() == state).count());
         let (pool, peers) = (&self.0.pool, self.0.peers.totals());
-        Metrics::from_sources(Sources {
+        let mut metrics = Metrics::from_sources(Sources {
             node: self.0.own.node.to_string(),
             config_hash: self.0.config.shared_hash(),
             good_standing: self.0.standing.good_if_wanted(),
@@ -145,7 +146,15 @@ impl Cluster {
             breakers_open: peers.breakers_open,
             peer_events_missed: peers.events_missed,
             router: self.0.peers.router().stats(),
-        })
+        });
+        for layer in self.layers().all() {
+            metrics.add_group(layer.group(), layer.metrics());
+        }
+        metrics
+    }
+
+    pub(crate) fn layers(&self) -> &crate::layers::Layers {
+        &self.0.layers
     }
 
     /// The health of this node. Answers within a second, even if the membership loop does not.
@@ -175,7 +184,12 @@ impl Cluster {
             None => health.joining || (unanswered && health.live_others == 0),
         };
         let only_itself_at = health.only_itself_at.clone().filter(|_| self.0.config.expect.is_none());
-        Health { joining, only_itself_at, expected: self.0.config.expect, readiness: self.0.config.readiness, ..health }
+        let readiness = match self.0.config.readiness {
+            // The arbiter knows whether an isolated node is the one that serves.
+            Readiness::Any if self.0.leading.servers.has_arbiter.is_set() => Readiness::Always,
+            policy => policy,
+        };
+        Health { joining, only_itself_at, expected: self.0.config.expect, readiness, ..health }
     }
 
     /// Makes room for a problem of your own in this node's [health](Self::health).

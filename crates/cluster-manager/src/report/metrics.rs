@@ -54,7 +54,7 @@ impl Definition {
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Sample {
-    /// A name from [`TABLE`]; for a histogram, with the suffix of its part.
+    /// A name from [`TABLE`], or one that another crate adds; for a histogram, with the suffix of its part.
     pub name: &'static str,
     /// The value of its label, if it has one.
     pub label: Option<String>,
@@ -83,10 +83,11 @@ pub struct Sample {
 pub struct Metrics {
     node: String,
     samples: Vec<Sample>,
+    of_layers: Vec<Definition>,
 }
 
 impl Metrics {
-    /// Every sample, in the order of [`TABLE`].
+    /// Every sample, in the order of [`TABLE`]. Those that other crates add, as `cluster-durable` does, come last.
     #[must_use]
     pub fn samples(&self) -> &[Sample] {
         &self.samples
@@ -106,7 +107,21 @@ impl Metrics {
     }
 
     pub(crate) fn from_sources(sources: Sources) -> Self {
-        Self { samples: table::samples(&sources), node: sources.node }
+        Self { samples: table::samples(&sources), node: sources.node, of_layers: Vec::new() }
+    }
+
+    /// Adds what a layer reports of one group.
+    pub(crate) fn add_group(&mut self, group: &str, values: Vec<(Definition, f64)>) {
+        for (definition, value) in values {
+            self.samples.push(Sample { name: definition.name, label: Some(group.to_owned()), value });
+            if !self.of_layers.contains(&definition) {
+                self.of_layers.push(definition);
+            }
+        }
+    }
+
+    fn definitions(&self) -> impl Iterator<Item = &Definition> {
+        TABLE.iter().chain(&self.of_layers)
     }
 }
 

@@ -10,6 +10,7 @@ mod notice;
 mod precedence;
 mod seats;
 mod servers;
+mod session;
 mod term;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,7 @@ pub(crate) use notice::VoterNotice;
 pub use precedence::Precedence;
 pub(crate) use servers::Followed;
 pub use servers::{DurableStats, ShardStats};
+pub use session::{RenewalStart, Session};
 pub use term::{StopReason, Term};
 
 use crate::clock::Clock;
@@ -59,6 +61,10 @@ pub(crate) struct Leading {
     pub(crate) draining: CancellationToken,
     /// Those that have shards to move then.
     pub(crate) movers: TaskTracker,
+    /// Cancelled when all terms are asked to end.
+    pub(crate) stopped: CancellationToken,
+    /// The terms that run in a [`Session`], and so have no seat.
+    session_terms: TaskTracker,
     pub(crate) servers: Servers,
     /// Wakes the loop.
     pub(crate) requested: Notify,
@@ -109,6 +115,8 @@ impl Leading {
             directory: Directory::new(announcements),
             draining: CancellationToken::new(),
             movers: TaskTracker::new(),
+            stopped: CancellationToken::new(),
+            session_terms: TaskTracker::new(),
             servers: Servers::default(),
             requested: Notify::new(),
             changed: Notify::new(),
@@ -246,6 +254,7 @@ impl Leading {
 
     /// Tells all jobs to end, and lets no other begin.
     pub(crate) fn stop(&self) {
+        self.stopped.cancel();
         let mut state = self.lock();
         state.is_stopping = true;
         for seat in state.seats.all() {
@@ -271,6 +280,8 @@ impl Leading {
     /// Waits until no job runs, and the lease has been told.
     pub(crate) async fn resigned(&self) {
         self.until(|state| (!state.seats.has_terms()).then_some(())).await;
+        self.session_terms.close();
+        self.session_terms.wait().await;
     }
 
     /// Waits until the voters have been told, too.

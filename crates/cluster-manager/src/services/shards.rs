@@ -1,5 +1,6 @@
 //! What a node knows about groups of shards, and what the crate `cluster-shards` needs of it. Applications use that crate.
 
+mod arbiter;
 mod group;
 mod key;
 
@@ -11,10 +12,12 @@ use cluster_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{KeyEntry, KeyEvent, KeyWatch};
-#[doc(hidden)]
-pub use super::leading::Precedence;
 use super::leading::{Candidacy, Followed, LeadError, Leading, Mode, StopReason, Term};
 pub use super::leading::{DurableStats, ShardStats};
+#[doc(hidden)]
+pub use super::leading::{Precedence, RenewalStart, Session};
+#[doc(hidden)]
+pub use arbiter::{Access, Arbiter, ArbiterHost, Grant, Succession};
 pub(crate) use group::groups;
 pub use group::{ShardGroup, ShardMember};
 #[doc(hidden)]

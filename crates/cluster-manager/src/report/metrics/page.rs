@@ -5,7 +5,7 @@
 
 use std::fmt::Write;
 
-use super::{Kind, Metrics, Sample, TABLE};
+use super::{Kind, Metrics, Sample};
 
 impl Metrics {
     /// All metrics in Prometheus's text format, each with the label `node`.
@@ -14,7 +14,7 @@ impl Metrics {
     pub fn page(&self) -> String {
         let mut page = String::new();
         let node = escaped(&self.node);
-        for definition in TABLE {
+        for definition in self.definitions() {
             let mut samples = self.samples.iter().filter(|sample| definition.has(sample.name)).peekable();
             if samples.peek().is_none() {
                 continue;

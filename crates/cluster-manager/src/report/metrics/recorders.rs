@@ -1,12 +1,12 @@
 //! Passes the metrics to the `metrics` crate. Each of its versions has a recorder of its own, and a program installs
 //! that of whichever version its exporter is built on.
 
-use super::{Definition, Kind, Metrics, Sample, TABLE};
+use super::{Definition, Kind, Metrics, Sample};
 
 /// Records through one version. They have the same macros, but no trait in common.
 macro_rules! record {
     ($facade:ident, $metrics:expr) => {
-        for Definition { name, kind, meaning, .. } in TABLE {
+        for Definition { name, kind, meaning, .. } in $metrics.definitions() {
             match kind {
                 Kind::Counter => $facade::describe_counter!(*name, $facade::Unit::Count, *meaning),
                 Kind::Gauge => $facade::describe_gauge!(*name, $facade::Unit::Count, *meaning),
@@ -15,7 +15,7 @@ macro_rules! record {
             }
         }
         for Sample { name, label, value } in &$metrics.samples {
-            let Some(definition) = TABLE.iter().find(|definition| definition.has(name)) else { continue };
+            let Some(definition) = $metrics.definitions().find(|definition| definition.has(name)) else { continue };
             let mut labels = vec![$facade::Label::new("node", $metrics.node.clone())];
             labels.extend(label.clone().map(|value| $facade::Label::new(definition.label, value)));
             match definition.kind {

@@ -92,7 +92,7 @@ metrics! { |m|
     durable_requests_failed_total Counter "group" "requests whose handler failed, or whose state could not be read" => m.by_durable(|own| own.requests_failed);
     durable_messages_total Counter "group" "stored messages and timers that were applied" => m.by_durable(|own| own.messages);
     durable_messages_failed_total Counter "group" "attempts at stored messages that failed; each is tried again" => m.by_durable(|own| own.messages_failed);
-    durable_message_lag_seconds Gauge "group" "how long ago the oldest message that has not been applied was due" => m.by_durable(|own| own.message_lag);
+    durable_message_lag_seconds Gauge "group" "how long ago the oldest message that has not been applied was first due; it grows while the messages cannot be read" => m.by_durable(|own| own.message_lag);
     lifelines Gauge "" "members to which this node holds a lifeline, the idle TCP connection that reveals a crash at once" => m.health.lifelines;
     lifelines_proxied Gauge "" "members whose lifeline goes through a proxy, so that a crash takes seconds to detect" => m.health.lifelines_proxied;
     lifelines_kept Gauge "" "lifelines that other members hold to this node" => m.health.lifelines_kept;

@@ -1,8 +1,6 @@
 //! One caller's way from the queue of a name through a term.
 
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
 
 use cluster_failure::lease::{NAMES_MAX, Name, Part};
 use tokio::sync::Notify;
@@ -118,14 +116,7 @@ impl Tenure<'_> {
     pub(crate) async fn run<F: Future>(self, job: impl FnOnce(Term) -> F) -> Option<F::Output> {
         self.log("term begins");
         self.candidacy.leading.directory.announce_term(&self.term, true);
-        let mut running = pin!(job(self.term.clone()));
-        let mut expelled = pin!(self.term.confirm_until_expelled());
-        // Timers stand still while the machine is suspended, so the clock is asked before each step of the job.
-        std::future::poll_fn(|cx| match self.term.is_valid() && expelled.as_mut().poll(cx).is_pending() {
-            true => running.as_mut().poll(cx).map(Some),
-            false => Poll::Ready(None),
-        })
-        .await
+        self.term.run(job).await
     }
 
     fn log(&self, what: &str) {

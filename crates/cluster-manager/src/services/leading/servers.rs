@@ -76,6 +76,8 @@ pub(crate) struct Servers {
     /// What the application has last said of itself.
     pub(crate) is_unhealthy: Flag,
     pub(crate) is_drained: Flag,
+    /// Whether a group has an arbiter other than the voters.
+    pub(crate) has_arbiter: Flag,
     followed: Mutex<Vec<Weak<Followed>>>,
 }
 

@@ -1,7 +1,10 @@
 //! One term of leadership, readable from any thread.
 
+use std::ops::Range;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 use cluster_failure::lease::{Held, Name};
@@ -65,20 +68,27 @@ impl Renewal {
         self.0.store(u64::try_from(until.since_origin().as_nanos()).unwrap_or(u64::MAX), Ordering::Release);
     }
 
-    fn until(&self) -> Instant {
+    pub(super) fn until(&self) -> Instant {
         Instant::after_origin(Duration::from_nanos(self.0.load(Ordering::Acquire)))
     }
 }
 
 impl Term {
     pub(super) fn new(name: Name, held: Held, clock: Clock, pause_budget: Duration) -> Self {
+        let term = Self::with_tokens(name, held.previous..held.token, clock, pause_budget);
+        term.validity().until = held.until;
+        term
+    }
+
+    /// The tokens reach from the previous term's to this one's. It is not valid until it is extended.
+    pub(super) fn with_tokens(name: Name, tokens: Range<u64>, clock: Clock, pause_budget: Duration) -> Self {
         let confirmed_until = clock.now() + pause_budget;
         let renewal = Some(Arc::default());
-        let validity = Validity { until: held.until, renewal, confirmed_until, promised_until: Instant::ORIGIN };
+        let validity = Validity { until: Instant::ORIGIN, renewal, confirmed_until, promised_until: Instant::ORIGIN };
         Self(Arc::new(Shared {
             name,
-            token: held.token,
-            previous: held.previous,
+            token: tokens.end,
+            previous: tokens.start,
             clock,
             pause_budget,
             validity: Mutex::new(validity),
@@ -184,8 +194,20 @@ impl Term {
         self.0.stopping.clone().cancelled_owned()
     }
 
+    /// Runs a job for as long as the term allows; `None` if it was dropped.
+    pub(super) async fn run<F: Future>(&self, job: impl FnOnce(Self) -> F) -> Option<F::Output> {
+        let mut running = pin!(job(self.clone()));
+        let mut expelled = pin!(self.confirm_until_expelled());
+        // Timers stand still while the machine is suspended, so the clock is asked before each step of the job.
+        std::future::poll_fn(|cx| match self.is_valid() && expelled.as_mut().poll(cx).is_pending() {
+            true => running.as_mut().poll(cx).map(Some),
+            false => Poll::Ready(None),
+        })
+        .await
+    }
+
     /// Keeps the term for as long as this is polled, and completes when the job must be dropped.
-    pub(super) async fn confirm_until_expelled(&self) {
+    async fn confirm_until_expelled(&self) {
         let mut is_asked = false;
         loop {
             let left = self.left();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_types::NodeId;
 
+use super::arbiter::members_without_voters;
 use super::{Announcement, PREFIX, drained, shard_of};
 use crate::problem::{Problem, ProblemKind as Kind};
 use crate::services::leading::{Followed, Leading};
@@ -76,11 +77,15 @@ pub(crate) fn groups(leading: &Leading) -> Vec<ShardGroup> {
         by_name.entry(name).or_default().extend(Announcement::decode(&entry.value).map(|said| (entry.node, said)));
     }
     for (name, all) in &mut by_name {
-        let Some(holders) = leading.holders(name) else { break };
+        let Some(mut holders) = leading.holders(name) else { break };
+        holders.extend(members_without_voters(leading, name));
         all.iter_mut().filter(|(node, _)| !holders.contains(node)).for_each(|(_, said)| disown(said));
     }
     let drained = drained(leading);
-    let mut groups = Vec::from_iter(by_name.into_iter().filter_map(|(name, all)| group(name, &all, &drained)));
+    let mut groups = Vec::from_iter(by_name.into_iter().filter_map(|(name, all)| {
+        let has_voters = members_without_voters(leading, &name).is_empty();
+        group(name, &all, &drained, has_voters)
+    }));
     for followed in leading.servers.followed() {
         if let Err(index) = groups.binary_search_by(|group| group.name.cmp(&followed.name)) {
             groups.insert(index, ShardGroup::unserved(&followed));
@@ -100,7 +105,7 @@ fn disown(said: &mut Announcement) {
     }
 }
 
-fn group(name: String, all: &[(NodeId, Announcement)], drained: &[NodeId]) -> Option<ShardGroup> {
+fn group(name: String, all: &[(NodeId, Announcement)], drained: &[NodeId], has_voters: bool) -> Option<ShardGroup> {
     let (largest, layout) = all.iter().max_by_key(|(_, said)| said.owned.len())?;
     let agrees = |said: &Announcement| (said.version, said.count) == (layout.version, layout.count);
     let agreeing = || all.iter().map(|(_, said)| said).filter(|said| agrees(said));
@@ -121,7 +126,11 @@ fn group(name: String, all: &[(NodeId, Announcement)], drained: &[NodeId]) -> Op
     } else {
         // A member that knows the cause is quoted below.
         let is_explained = all.iter().any(|(_, said)| said.problem.is_some());
-        let advice = if is_explained { "" } else { ": if that lasts, see the health of its members and of the voters" };
+        let advice = match (is_explained, has_voters) {
+            (true, _) => "",
+            (false, true) => ": if that lasts, see the health of its members and of the voters",
+            (false, false) => ": if that lasts, see the health of its members",
+        };
         (unowned > 0).then(|| {
             Kind::SHARDS_UNOWNED
                 .with(format!("{unowned} of {count} shards of the group {name:?} have no owner{advice}"))

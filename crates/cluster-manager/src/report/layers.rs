@@ -1,0 +1,90 @@
+//! The seam through which a layer above this crate adds metrics, and routes of the admin interface. Neither this crate nor
+//! that interface knows what they mean.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::Cluster;
+use crate::metrics::{Definition, Kind};
+
+/// What one layer does for one group of shards on this node.
+#[async_trait]
+pub trait Layer: Send + Sync {
+    /// Its routes are below `/layers/NAME`.
+    fn name(&self) -> &str;
+
+    /// The name of the group.
+    fn group(&self) -> &str;
+
+    /// Each is a [`metric`]. They are read on every scrape, so this must not wait.
+    fn metrics(&self) -> Vec<(Definition, f64)>;
+
+    /// What every reader may see of this node's part. It must take well under a second.
+    async fn status(&self) -> Value;
+
+    /// Answers an operator for the whole group.
+    async fn answer(&self, request: LayerRequest) -> Result<Value, LayerError>;
+}
+
+/// An operator's call of a route.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LayerRequest {
+    /// Whether it was a `POST`.
+    pub may_change: bool,
+    /// The last part of its path.
+    pub route: String,
+    /// Without the group.
+    pub parameters: BTreeMap<String, String>,
+}
+
+/// Each says what is wrong, and what to do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LayerError {
+    /// A parameter is wrong.
+    Invalid(String),
+    /// The route, or what the request names, does not exist.
+    NotFound(String),
+    /// It cannot be done as things stand.
+    Conflict(String),
+    /// Another attempt may succeed.
+    Unavailable(String),
+}
+
+/// A counter or a gauge with a series for each group.
+#[must_use]
+pub const fn metric(name: &'static str, kind: Kind, meaning: &'static str) -> Definition {
+    Definition { name, kind, label: "group", meaning }
+}
+
+/// The layers of a node.
+#[derive(Debug, Default)]
+pub struct Layers(Mutex<Vec<Weak<dyn Layer>>>);
+
+impl Layers {
+    /// Those of this node.
+    #[must_use]
+    pub fn of(cluster: &Cluster) -> &Self {
+        cluster.layers()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Weak<dyn Layer>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// It counts until it is dropped.
+    pub fn add(&self, layer: &Arc<impl Layer + 'static>) {
+        let mut all = self.lock();
+        all.retain(|layer| layer.strong_count() > 0);
+        all.push(Arc::downgrade(layer) as _);
+    }
+
+    /// In the order in which they were added.
+    #[must_use]
+    pub fn all(&self) -> Vec<Arc<dyn Layer>> {
+        self.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+}
