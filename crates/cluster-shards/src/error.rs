@@ -14,7 +14,7 @@ pub enum ShardError {
     #[error("{0:?} cannot name a group of shards: a name has 1 to 64 bytes and no control characters")]
     Name(String),
     /// The number of shards is out of range.
-    #[error("a group cannot have {0} shards: give it 1 to {SHARDS_MAX}, about 50 for each member")]
+    #[error("a group cannot have {0} shards: give it 1 to {SHARDS_MAX}, about ten for each member")]
     Count(u32),
     /// The group has no shard with this number.
     #[error("there is no shard {shard}: the group has {count}, numbered from 0")]

@@ -1,5 +1,6 @@
 //! What the callers and the server of one group share on a node, and the task that keeps its table current.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -37,6 +38,8 @@ pub(crate) struct Group {
     crash_loop: ProblemSlot,
     /// Wakes the server.
     pub(crate) changed: Notify,
+    /// Wakes the task that follows the group.
+    recounted: Notify,
     pub(crate) bug: OnceLock<Bug>,
 }
 
@@ -57,6 +60,7 @@ impl Group {
             arrived_at: Mutex::new(Instant::now()),
             crash_loop: cluster.problem_slot(ProblemKind::SHARDS_CRASH_LOOP),
             changed: Notify::new(),
+            recounted: Notify::new(),
             bug: OnceLock::new(),
         }
     }
@@ -68,6 +72,13 @@ impl Group {
 
     pub(crate) fn table(&self) -> MutexGuard<'_, Table> {
         lock(&self.table)
+    }
+
+    /// Says which members the table counts; `None` for all.
+    pub(crate) fn count_only(&self, servers: Option<BTreeSet<NodeId>>) {
+        if self.table().count_only(servers) {
+            self.recounted.notify_one();
+        }
     }
 
     pub(crate) fn has(&self, bug: Bug) -> bool {
@@ -83,7 +94,11 @@ impl Group {
         let mut is_first = true;
         loop {
             let due = reassign_at.filter(|_| self.table().is_outdated()).map_or(tick_at, |at| tick_at.min(at));
-            let first = tokio::time::timeout_at(due, watch.next()).await.ok();
+            let first = tokio::select! {
+                biased;
+                first = tokio::time::timeout_at(due, watch.next()) => first.ok(),
+                () = self.recounted.notified() => None,
+            };
             let now = Instant::now();
             for event in first.into_iter().chain(std::iter::from_fn(|| watch.next().now_or_never())) {
                 match event {

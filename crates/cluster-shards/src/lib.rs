@@ -19,6 +19,7 @@ mod service;
 mod shards;
 mod table;
 mod tasks;
+mod terms;
 mod wire;
 
 pub use error::ShardError;

@@ -27,6 +27,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use cluster_manager::shards::Arbiter;
 use cluster_manager::{ChannelTaken, Cluster, Context, HandlerError, LinkStream, TypedRequest, stream_fn};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::DropGuard;
@@ -42,13 +43,14 @@ pub(crate) fn start<S: Service>(
     cluster: &Cluster,
     group: Arc<Group>,
     following: Arc<DropGuard>,
+    arbiter: Option<Arc<dyn Arbiter>>,
     service: S,
     weight: u32,
 ) -> Result<(), ChannelTaken> {
     if cluster.router().handles_streams(S::Request::CHANNEL) {
         return Err(ChannelTaken { channel: S::Request::CHANNEL });
     }
-    let slots = Arc::new(Slots::<S>::new(Arc::clone(&group)));
+    let slots = Arc::new(Slots::<S>::new(Arc::clone(&group), arbiter));
     let streamed = Arc::clone(&slots);
     let asked = Arc::clone(&slots);
     let take_stream = stream_fn(move |from: Context, stream| {

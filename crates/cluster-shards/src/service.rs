@@ -9,6 +9,38 @@ use crate::tasks::Tasks;
 
 /// The life of a shard on its owner: one `load`, any number of `handle`, one at a time, and a `save` if the shard is
 /// given up in order. Different shards run concurrently. Write the methods as `async fn`, and do not block in them.
+///
+/// ```
+/// use cluster_manager::{Channel, HandlerError, TypedRequest};
+/// use cluster_shards::{Service, Shard};
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Next;
+///
+/// impl TypedRequest for Next {
+///     const CHANNEL: Channel = Channel(1);
+///     type Reply = (u64, u64);
+/// }
+///
+/// /// Gives out numbers that never recur within a shard, since each owner has a higher token than the last.
+/// struct Numbers;
+///
+/// impl Service for Numbers {
+///     type Request = Next;
+///     type State = u64;
+///
+///     async fn load(&self, _: &Shard, _passed: Option<Vec<u8>>) -> Result<u64, HandlerError> {
+///         Ok(0)
+///     }
+///
+///     async fn handle(&self, shard: &Shard, count: &mut u64, _: Next) -> Result<(u64, u64), HandlerError> {
+///         *count += 1;
+///         Ok((shard.token(), *count))
+///     }
+/// }
+/// ```
+///
+/// [`Shards`](crate::Shards) shows how it is served.
 pub trait Service: Send + Sync + 'static {
     /// What callers ask; an enum, if there are several things. The group takes its channel, for requests and streams.
     type Request: TypedRequest + Sync;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_manager::shards::SHARDS_MAX;
+use cluster_manager::shards::{Arbiter, SHARDS_MAX};
 use cluster_manager::{Cluster, MessageError, NodeId, TypedRequest};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -18,6 +18,40 @@ use crate::service::Service;
 
 /// A named group with a fixed number of shards, which take requests of type `R`. Cheap to clone. It does not keep the
 /// node alive, so a handler may hold it.
+///
+/// ```
+/// # use cluster_manager::{Channel, Cluster, HandlerError, Roster, TypedRequest};
+/// # use cluster_shards::{Service, Shard, Shards};
+/// # use std::time::Duration;
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct Next;
+/// # impl TypedRequest for Next {
+/// #     const CHANNEL: Channel = Channel(1);
+/// #     type Reply = (u64, u64);
+/// # }
+/// # struct Numbers;
+/// # impl Service for Numbers {
+/// #     type Request = Next;
+/// #     type State = u64;
+/// #     async fn load(&self, _: &Shard, _: Option<Vec<u8>>) -> Result<u64, HandlerError> { Ok(0) }
+/// #     async fn handle(&self, shard: &Shard, count: &mut u64, _: Next) -> Result<(u64, u64), HandlerError> {
+/// #         *count += 1;
+/// #         Ok((shard.token(), *count))
+/// #     }
+/// # }
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let cluster = Cluster::local("a", &Cluster::local_authority("demo")?).start().await?;
+/// cluster.set_roster(Roster::new(["a"])?);
+/// let numbers = Shards::new(&cluster, "numbers", 64)?;
+/// // `Numbers` is the example of `Service`. A member that only asks leaves this out.
+/// numbers.serve(Numbers, 1)?;
+///
+/// let first = numbers.ask("invoices", Next, Duration::from_secs(20)).await?;
+/// assert!(numbers.ask("invoices", Next, Duration::from_secs(20)).await? > first);
+/// # Ok(())
+/// # }
+/// ```
 #[doc(alias = "sharding")]
 pub struct Shards<R> {
     group: Arc<Group>,
@@ -30,7 +64,7 @@ pub struct Shards<R> {
 impl<R: TypedRequest + Sync> Shards<R> {
     /// Follows a group, which is enough for sending requests. Make it once on each node, and keep it.
     ///
-    /// All members must give the same `count`, and your store depends on it, so choose about 50 for each member that
+    /// All members must give the same `count`, and your store depends on it, so choose about ten for each member that
     /// you expect ever to have. One member serves at most 10,000 shards.
     ///
     /// # Errors
@@ -62,8 +96,20 @@ impl<R: TypedRequest + Sync> Shards<R> {
     /// # Errors
     /// The channel of `R` has a handler already, or the node has stopped.
     pub fn serve(&self, service: impl Service<Request = R>, weight: u32) -> Result<(), ShardError> {
+        self.serve_under(None, service, weight)
+    }
+
+    /// As [`serve`](Self::serve), with terms from this arbiter. `None` stands for the voters.
+    #[doc(hidden)]
+    pub fn serve_under(
+        &self,
+        arbiter: Option<Arc<dyn Arbiter>>,
+        service: impl Service<Request = R>,
+        weight: u32,
+    ) -> Result<(), ShardError> {
         let cluster = self.group.cluster.upgrade().ok_or(MessageError::ShuttingDown)?;
-        Ok(crate::server::start(&cluster, Arc::clone(&self.group), Arc::clone(&self.following), service, weight)?)
+        let (group, following) = (Arc::clone(&self.group), Arc::clone(&self.following));
+        Ok(crate::server::start(&cluster, group, following, arbiter, service, weight)?)
     }
 
     /// Changes the weight with which this node serves. At 0 it gives all its shards away.

@@ -21,7 +21,12 @@ pub(crate) type Member = Arc<NodeId>;
 pub(crate) struct Table {
     group: String,
     own: NodeId,
+    /// Those that are not counted have neither weight nor shards here.
     members: BTreeMap<Member, Announcement>,
+    /// `None` if all are.
+    counted: Option<BTreeSet<NodeId>>,
+    /// What the others have really said.
+    uncounted: BTreeMap<NodeId, Announcement>,
     /// Those with a weight, at the last assignment.
     servers: Vec<Member>,
     is_outdated: bool,
@@ -64,6 +69,8 @@ impl Table {
             group: group.to_owned(),
             own,
             members: BTreeMap::new(),
+            counted: None,
+            uncounted: BTreeMap::new(),
             servers: Vec::new(),
             is_outdated: false,
             shards: vec![Entry::default(); count as usize],
@@ -79,16 +86,52 @@ impl Table {
     }
 
     pub(crate) fn handle_announcement(&mut self, node: NodeId, said: Option<Announcement>) {
+        let former = self.uncounted.get(&node).or_else(|| self.members.get(&node));
+        let was_server = former.is_some_and(|former| self.agrees(former) && former.weight > 0);
+        if said.is_none() && was_server {
+            self.crashes.handle_crash(&node);
+        } else if former.is_none() && said.is_some() {
+            self.crashes.handle_start(&node);
+        }
+        self.enter(node, said);
+    }
+
+    /// An arbiter may know better than membership who can serve. Returns whether that is news.
+    pub(crate) fn count_only(&mut self, counted: Option<BTreeSet<NodeId>>) -> bool {
+        if self.counted == counted {
+            return false;
+        }
+        let was_out = !self.is_counted(&self.own);
+        self.counted = counted;
+        if was_out && self.is_counted(&self.own) {
+            // What seemed to be crashes of the others was this node's own partition.
+            self.crashes = Crashes::default();
+            self.is_outdated = true;
+        }
+        let has_changed = |member: &&Member| self.is_counted(member) == self.uncounted.contains_key(&***member);
+        for member in Vec::from_iter(self.members.keys().filter(has_changed).cloned()) {
+            let said = self.uncounted.get(&*member).unwrap_or(&self.members[&member]).clone();
+            self.enter(NodeId::clone(&member), Some(said));
+        }
+        true
+    }
+
+    fn is_counted(&self, member: &NodeId) -> bool {
+        self.counted.as_ref().is_none_or(|counted| counted.contains(member))
+    }
+
+    fn enter(&mut self, node: NodeId, mut said: Option<Announcement>) {
+        self.uncounted.remove(&node);
+        if let Some(said) = said.as_mut().filter(|_| !self.is_counted(&node)) {
+            self.uncounted.insert(node.clone(), said.clone());
+            said.weight = 0;
+            said.owned.clear();
+        }
         let (member, former) =
             self.members.remove_entry(&node).unwrap_or_else(|| (Arc::new(node), Announcement::default()));
         let nothing = Announcement::default();
         let old = if self.agrees(&former) { &former } else { &nothing };
         let new = said.as_ref().filter(|said| self.agrees(said)).unwrap_or(&nothing);
-        if said.is_none() && old.weight > 0 {
-            self.crashes.handle_crash(&member);
-        } else if former == nothing && said.is_some() {
-            self.crashes.handle_start(&member);
-        }
         self.is_outdated |= old.weight != new.weight || said.is_none();
         for shard in new.owned.iter().filter(|shard| old.owned.binary_search(shard).is_err()) {
             let entry = &mut self.shards[*shard as usize];
@@ -233,6 +276,12 @@ impl Table {
         self.shards[shard as usize].assigned.as_ref()
     }
 
+    /// Whether any shard is meant for this node. One that it only stands in for may be served elsewhere already.
+    pub(crate) fn has_share(&self) -> bool {
+        let is_own = |member: &Option<Member>| member.as_deref() == Some(&self.own);
+        self.shards.iter().any(|entry| is_own(&entry.assigned) || is_own(&entry.deputy))
+    }
+
     /// The shards that this node should ask for.
     pub(crate) fn wanted(&self) -> BTreeSet<u32> {
         let Some(own) = self.servers.iter().find(|member| ***member == self.own) else { return BTreeSet::new() };
@@ -315,6 +364,35 @@ mod tests {
         assert_eq!(route(&mut table), "c");
         table.handle_announcement("c".parse().unwrap(), None);
         assert_eq!(route(&mut table), "a");
+    }
+
+    #[test]
+    fn a_member_that_is_not_counted_has_no_share_and_no_shards_and_has_not_crashed() {
+        let mut table = Table::new("g", 8, "a".parse().unwrap());
+        announce(&mut table, "a", 1, &[]);
+        announce(&mut table, "b", 1, &[3]);
+        for _ in 0..3 {
+            table.count_only(Some(["a".parse().unwrap()].into()));
+            table.reassign();
+            assert_eq!((route(&mut table).as_str(), table.wanted().len()), ("a", 8));
+            table.count_only(None);
+            table.reassign();
+            assert!(route(&mut table) == "b" && table.wanted().len() < 8 && table.crash_loop().is_none());
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_counted_again_forgets_the_crashes_that_it_has_seen() {
+        let mut table = Table::new("g", 8, "a".parse().unwrap());
+        let other: NodeId = "b".parse().unwrap();
+        for _ in 0..2 {
+            announce(&mut table, "b", 1, &[]);
+            table.handle_announcement(other.clone(), None);
+        }
+        table.count_only(Some([other.clone()].into()));
+        assert!(table.is_crashing(&other));
+        table.count_only(Some(["a".parse().unwrap(), other.clone()].into()));
+        assert!(!table.is_crashing(&other));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cluster_manager::shards::Access;
 use cluster_manager::{LinkStream, NodeId, TypedRequest};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::SemaphorePermit;
@@ -165,6 +166,7 @@ impl<'a, S: Service> Handover<'a, S> {
         self.slots.moves.fetch_add(1, Ordering::Relaxed);
         tracing::debug!(group = group.name, shard, to = %successor.member, "a shard moves");
         group.table().handle_owner(shard, &successor.member);
+        self.slot.state().has_successor = true;
         if let Some(saved) = saved.take() {
             saved.release();
         }
@@ -198,12 +200,12 @@ pub(super) async fn receive<S: Service>(
     let limit = group.pause_budget / 8;
     let accepted = timeout(limit, accept(slots, from, offer, is_urgent)).await?;
     let (receiving, reservation) = accepted.map_err(io::Error::other)?;
-    let precedence = group.host.precedence(group.layout(), offer.shard);
+    let precedence = slots.terms.precedence(offer.shard, offer.token);
     wire::confirm(&mut stream).await?;
     let bytes = wire::read_state(&mut stream).await?;
     // Otherwise the owner's release could reach the voters first, and another member would come between. If the
     // voters are slow, that is only a risk.
-    let _in_time = timeout(limit, precedence.confirmed()).await;
+    let _in_time = timeout(limit, precedence.secure()).await;
     let passed = Passed {
         token: offer.token,
         saved: bytes.map(|bytes| Saved::new(bytes, failures, Custody::new(group, offer.shard))),
@@ -235,8 +237,8 @@ async fn accept<S: Service>(
     } else {
         slots.wanted(offer.shard).ok_or(NOT_WANTED)?
     };
-    if !group.host.has_quorum() {
-        return Err("this node reaches no majority of the voters");
+    if slots.terms.access() != Access::Granted {
+        return Err("this node gets no terms");
     }
     if !is_urgent {
         reservation = Some(reserve(slots, from).await?);

@@ -87,17 +87,19 @@ impl<S: Service> Keeper<'_, S> {
         let group = &self.slots.group;
         let shard = self.slot.shard;
         while self.is_needed(&self.slot.state()) {
-            let problem = match group.host.hold(group.layout(), shard, |term| Box::pin(self.own(term))).await {
+            if std::mem::take(&mut self.slot.state().has_successor) && !self.slots.terms.has_queue() {
+                self.let_successor_claim().await;
+            }
+            let problem = match self.slots.terms.hold(shard, |term| Box::pin(self.own(term))).await {
                 Ok(Some(Ok(()))) => continue,
                 Ok(Some(Err(problem))) => problem,
-                Ok(None) => {
-                    "its lease ran out, because no majority of the voters renewed it or this node was paused".into()
-                }
+                Ok(None) => self.slots.terms.why_ended(),
                 Err(LeadError::Stopped) => return,
                 Err(error) => error.to_string(),
             };
             let brief = self.in_brief(&problem);
-            if self.slot.state().problem.replace(brief.clone()) != Some(brief) {
+            let is_news = self.slot.state().problem.replace(brief.clone()) != Some(brief);
+            if is_news && !self.slots.terms.is_outage_logged() {
                 tracing::warn!(node = %group.own, group = group.name, shard, problem, "a shard is not served");
             }
             group.changed.notify_one();
@@ -105,6 +107,14 @@ impl<S: Service> Keeper<'_, S> {
                 self.back_off().await;
             }
         }
+    }
+
+    /// A stand-in still wants a shard that it has handed over. If it is nearer to the arbiter than its successor, it would
+    /// get the shard back at once, and hand it over again and again.
+    async fn let_successor_claim(&self) {
+        let assigned = self.slot.state().assigned.clone();
+        let is_over = |state: &SlotState<S>| state.assigned != assigned || state.is_receiving || state.passed.is_some();
+        let _ = timeout(self.slots.group.pause_budget / 8, self.slot.until(|state| is_over(state).then_some(()))).await;
     }
 
     fn in_brief(&self, problem: &str) -> String {
@@ -230,7 +240,7 @@ impl<S: Service> Keeper<'_, S> {
             let until = Instant::now() + 2 * group.pause_budget;
             // A shard has one precedence at a time.
             self.slot.state().passed = None;
-            let _precedence = group.host.precedence(group.layout(), self.slot.shard);
+            let _precedence = self.slots.terms.precedence(self.slot.shard, token);
             let passed = Passed { token, saved, until, from: None, reservation: None, _precedence };
             self.slot.update(|state| state.passed = Some(passed));
         }

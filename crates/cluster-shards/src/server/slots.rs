@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use cluster_manager::shards::{Announcement, Precedence};
+use cluster_manager::shards::{Announcement, Arbiter, Succession};
 use cluster_manager::{Context, NodeId};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -19,6 +19,7 @@ use super::quarantine::Quarantine;
 use crate::group::{Group, lock};
 use crate::service::Service;
 use crate::table::Member;
+use crate::terms::Terms;
 
 /// How many shards leave this node at a time. Each has its state in memory twice.
 const MOVES_MAX: usize = 16;
@@ -32,6 +33,7 @@ const CALM_SHARE: u32 = 8;
 /// Locks are taken in this order: the slots, the group's table, one slot.
 pub(super) struct Slots<S: Service> {
     pub(super) group: Arc<Group>,
+    pub(super) terms: Terms,
     by_shard: Mutex<BTreeMap<u32, Arc<Slot<S>>>>,
     pub(super) moves: AtomicU64,
     pub(super) departures: Semaphore,
@@ -75,6 +77,8 @@ pub(super) struct SlotState<S: Service> {
     pub(super) phase: Phase<S>,
     /// Set from the confirmation of an offer until its state has come.
     pub(super) is_receiving: bool,
+    /// Set from a hand-over until this node next claims the shard.
+    pub(super) has_successor: bool,
     /// Whether a request has found it unloaded.
     pub(super) is_asked: bool,
     nested_waiting: usize,
@@ -121,7 +125,7 @@ pub(super) struct Passed {
     pub(super) from: Option<NodeId>,
     /// `None` then too, and if the offer was urgent.
     pub(super) reservation: Option<Reservation>,
-    pub(super) _precedence: Precedence,
+    pub(super) _precedence: Box<dyn Succession>,
 }
 
 /// What lets the load of an offered shard begin at once.
@@ -131,8 +135,9 @@ pub(super) struct Reservation {
 }
 
 impl<S: Service> Slots<S> {
-    pub(super) fn new(group: Arc<Group>) -> Self {
+    pub(super) fn new(group: Arc<Group>, arbiter: Option<Arc<dyn Arbiter>>) -> Self {
         Self {
+            terms: Terms::new(Arc::clone(&group), arbiter),
             by_shard: Mutex::default(),
             moves: AtomicU64::new(0),
             departures: Semaphore::new(MOVES_MAX),
@@ -331,6 +336,7 @@ impl<S: Service> Slot<S> {
             refused_since: None,
             phase: Phase::Claiming,
             is_receiving: false,
+            has_successor: false,
             is_asked: false,
             nested_waiting: 0,
             load_failed_at: None,

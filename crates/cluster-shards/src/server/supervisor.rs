@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_manager::shards::Announcement;
+use cluster_manager::shards::{Access, Announcement};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -37,8 +37,9 @@ impl<S: Service> Supervisor<S> {
         let is_unhealthy = slots.group.host.watch_unhealthy();
         let supervisor =
             Self { slots, said, is_draining: false, is_unhealthy, had_quorum: Instant::now(), logged: None };
+        supervisor.slots.group.count_only(supervisor.slots.terms.servers());
         // A probe may come before the task has run.
-        supervisor.report_readiness(false);
+        supervisor.report_readiness();
         supervisor
     }
 
@@ -59,6 +60,7 @@ impl<S: Service> Supervisor<S> {
                     revision = None;
                 }
                 Some(()) = keepers.next() => continue,
+                () = slots.terms.changed() => group.count_only(slots.terms.servers()),
                 Ok(()) = self.is_unhealthy.changed() => {}
                 Ok(()) = is_drained.changed() => {}
                 _ = timeout_at(due, group.changed.notified()) => {}
@@ -73,7 +75,7 @@ impl<S: Service> Supervisor<S> {
             let now = Instant::now();
             let has_shards = !keepers.is_empty();
             self.announce(now, has_shards);
-            self.report_readiness(has_shards);
+            self.report_readiness();
             let probation = slots.probation();
             let interval = if has_shards && !probation.has_served() { STARTING_INTERVAL } else { group.pause_budget };
             due = probation.withdrawn_until(now).unwrap_or(now + interval);
@@ -98,15 +100,19 @@ impl<S: Service> Supervisor<S> {
 
     fn announce(&mut self, now: Instant, has_shards: bool) {
         let group = &self.slots.group;
-        let is_withdrawn = self.is_withdrawn(now);
+        let access = self.slots.terms.access();
+        let is_withdrawn = self.is_withdrawn(now) || matches!(access, Access::Refused(_));
         self.said.weight = if self.is_draining || is_withdrawn { 0 } else { self.weight() };
         let quarantined = self.slots.quarantine().problem(now);
         let mut stuck = self.slots.describe(&mut self.said).or(self.slots.admission.problem()).or(quarantined);
         // A shard that waits for its first lease has no failure to report.
-        if !has_shards || group.host.has_quorum() {
-            self.had_quorum = now;
-        } else if now - self.had_quorum >= group.pause_budget {
-            stuck = Some("no majority of the voters grants it leases: see its health".into());
+        match access {
+            Access::Silent(why) | Access::Refused(why) if has_shards => {
+                if now - self.had_quorum >= group.pause_budget {
+                    stuck = Some(why);
+                }
+            }
+            _ => self.had_quorum = now,
         }
         if stuck != self.logged
             && let Some(problem) = &stuck
@@ -115,7 +121,7 @@ impl<S: Service> Supervisor<S> {
         }
         self.logged.clone_from(&stuck);
         let failure = self.slots.probation().problem().map(str::to_owned);
-        if failure.is_some() && self.has_share(has_shards) && (self.said.problem.is_some() || stuck.is_none()) {
+        if failure.is_some() && self.has_share() && (self.said.problem.is_some() || stuck.is_none()) {
             // The failure that readiness names, so that health shows it once.
             self.said.problem = failure;
         } else if self.said.problem.is_none() {
@@ -125,21 +131,20 @@ impl<S: Service> Supervisor<S> {
     }
 
     /// Whether this node has shards to load, or may have once the assignment counts it.
-    fn has_share(&self, has_shards: bool) -> bool {
+    fn has_share(&self) -> bool {
         let weight = self.weight();
         let table = self.slots.group.table();
-        // The table may be ahead of the keepers.
-        weight > 0 && (has_shards || !table.is_server() || !table.wanted().is_empty())
+        weight > 0 && (!table.is_server() || table.has_share())
     }
 
-    fn report_readiness(&self, has_shards: bool) {
-        let unready = self.unready(has_shards);
+    fn report_readiness(&self) {
+        let unready = self.unready();
         self.slots.group.host.update_stats(|stats| stats.unready = unready);
     }
 
-    fn unready(&self, has_shards: bool) -> Option<String> {
+    fn unready(&self) -> Option<String> {
         let group = &self.slots.group;
-        if self.slots.probation().has_served() || !self.has_share(has_shards) {
+        if self.slots.probation().has_served() || !self.has_share() {
             return None;
         }
         if let Some(problem) = self.slots.probation().problem() {
