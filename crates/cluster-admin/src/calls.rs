@@ -35,7 +35,7 @@ pub(crate) async fn ask<R: TypedRequest + Sync>(
 }
 
 /// Whether the member has answered that it has no such handler.
-fn is_unserved(error: &MessageError) -> bool {
+pub(crate) fn is_unserved(error: &MessageError) -> bool {
     matches!(error, MessageError::Peer(PeerError::Refused { code: CloseCode::UNSUPPORTED, .. }))
 }
 

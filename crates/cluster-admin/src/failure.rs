@@ -10,12 +10,14 @@ use crate::plain;
 pub struct Failure {
     message: String,
     pub code: u8,
+    /// Whether the node could not start because another process has its port.
+    pub(crate) is_port_taken: bool,
 }
 
 impl Failure {
     /// The command failed.
     pub fn new(message: impl fmt::Display) -> Self {
-        Self { message: plain::shown(&message.to_string()), code: 1 }
+        Self { message: plain::shown(&message.to_string()), code: 1, is_port_taken: false }
     }
 
     /// An error and all of its sources, in one line.
@@ -40,6 +42,10 @@ impl Failure {
     /// The same failure with another exit code.
     pub fn with_code(self, code: u8) -> Self {
         Self { code, ..self }
+    }
+
+    pub(crate) fn for_taken_port(self) -> Self {
+        Self { is_port_taken: true, ..self }
     }
 
     /// A required option is missing.

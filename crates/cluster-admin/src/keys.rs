@@ -115,7 +115,7 @@ impl KeyArgs {
         Ok(Keys::Token(self.revoked.into_iter().fold(token, TokenSource::with_revoked), None))
     }
 
-    const fn has_certificate(&self) -> bool {
+    pub(crate) const fn has_certificate(&self) -> bool {
         self.pki.is_some() || self.cert.is_some() || self.key.is_some()
     }
 

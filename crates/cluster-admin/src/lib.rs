@@ -59,6 +59,8 @@ pub use cli::Role;
 pub use error::Error;
 pub use interface::{Admin, AdminBuilder, Probes};
 pub use node::Node;
+#[doc(hidden)]
+pub use node::Replica;
 
 /// Installs the agent's `tracing` subscriber, which writes to standard error and never blocks. `CLUSTER_LOG` and
 /// `CLUSTER_LOG_FORMAT` configure it, `cluster log` changes its levels, and `cluster debug` saves its latest lines.

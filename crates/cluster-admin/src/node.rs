@@ -3,6 +3,7 @@
 #[cfg(unix)]
 mod early_stop;
 mod environment;
+mod replica;
 pub(crate) mod start;
 mod stop;
 
@@ -18,7 +19,9 @@ use crate::events::Writer;
 use crate::failure::Failure;
 use crate::interface::Admin;
 use crate::logging;
+use crate::settings::Settings;
 use crate::signals::{HangUp, Stop};
+pub use replica::Replica;
 
 /// Together they stay below the 30 s that Kubernetes gives a pod by default.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
@@ -28,6 +31,22 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 ///
 /// It joins at once, but its readiness probe fails until [`run`](Self::run) or [`run_with`](Self::run_with) is called.
 /// Add your handlers, shards and checks in between.
+///
+/// ```no_run
+/// use cluster_admin::Node;
+///
+/// #[tokio::main]
+/// async fn main() -> Result<(), cluster_admin::Error> {
+///     cluster_admin::init_logging()?;
+///     let node = Node::from_env().await?;
+///     let stopping = node.stopping();
+///     let server = async {
+///         // Take work until then, and finish it. The node leaves afterwards.
+///         stopping.await;
+///     };
+///     node.run_with(server).await
+/// }
+/// ```
 #[derive(Debug)]
 #[must_use = "the node is not ready until it is run"]
 pub struct Node {
@@ -73,12 +92,19 @@ impl Node {
     /// # Cancel safety
     /// Safe.
     pub async fn from_env_with(change: impl FnOnce(ClusterBuilder) -> ClusterBuilder) -> Result<Self, Error> {
-        let mut settings = environment::settings().map_err(environment::error)?;
+        let settings = environment::args().and_then(Settings::load).map_err(environment::error)?;
+        Self::start(settings, change).await.map_err(environment::error)
+    }
+
+    async fn start(
+        mut settings: Settings,
+        change: impl FnOnce(ClusterBuilder) -> ClusterBuilder,
+    ) -> Result<Self, Failure> {
         #[cfg(unix)]
         let early_stop = early_stop::EarlyStop::begin();
-        let builder = change(start::prepare(&settings).await.map_err(environment::error)?);
+        let builder = change(start::prepare(&settings).await?);
         settings.config = builder.settings().clone();
-        let node = start::start(builder, settings).await.map_err(environment::error)?;
+        let node = start::start(builder, settings).await?;
         #[cfg(unix)]
         let node = Self { early_stop: early_stop.inspect(|early_stop| early_stop.watch(&node)), ..node };
         let cluster = node.cluster();

@@ -26,9 +26,13 @@ pub struct Settings {
     pub(crate) name: Option<NodeId>,
     pub(crate) join: Vec<JoinSeed>,
     pub(crate) discover: Vec<Discover>,
+    /// Further hosts whose routes tell this node's address.
+    pub(crate) towards: Vec<JoinSeed>,
     pub(crate) keys: Keys,
     pub(crate) admin: Vec<AdminAt>,
     pub(crate) admin_role: Role,
+    /// Whether the default socket is bound if there is a token, and no other place for commands.
+    pub(crate) has_default_socket: bool,
     pub(crate) service_socket: Option<PathBuf>,
     /// Clients that may change things.
     pub(crate) operators: Vec<NodeId>,
@@ -96,6 +100,28 @@ struct File {
     pool: PoolSettings,
     #[serde(default)]
     peers: PeerSettings,
+}
+
+/// Which settings the user has given, in any place.
+#[derive(Debug)]
+pub(crate) struct Given {
+    pub(crate) credentials: bool,
+    pub(crate) name: bool,
+    pub(crate) bind: bool,
+    pub(crate) advertise: bool,
+}
+
+impl Given {
+    pub(crate) fn of(args: &AgentArgs) -> Result<Self, Failure> {
+        let file = args.config.as_deref().map(read).transpose()?.unwrap_or_default();
+        let has_filed_keys = [&file.token_file, &file.pki, &file.cert, &file.key].iter().any(|path| path.is_some());
+        Ok(Self {
+            credentials: has_filed_keys || args.keys.has_certificate() || args.keys.token()?.is_some(),
+            name: args.name.is_some() || file.name.is_some(),
+            bind: args.bind.is_some() || file.bind.is_some(),
+            advertise: args.advertise.is_some() || file.advertise.is_some(),
+        })
+    }
 }
 
 impl Settings {
@@ -179,7 +205,9 @@ impl Settings {
             config,
             join: join.into_iter().map(|seed| seed.0).collect(),
             discover: if args.discover.is_empty() { file.discover.0 } else { list::all(args.discover) },
+            towards: Vec::new(),
             keys: keys.keys(secret)?,
+            has_default_socket: args.program == Program::Agent,
             admin: if args.admin.is_empty() { places } else { list::all(args.admin) },
             admin_role: args.admin_role.or(file.admin_role).unwrap_or_default(),
             service_socket: args.service_socket.or(file.service_socket),

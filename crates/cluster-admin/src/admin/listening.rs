@@ -63,12 +63,15 @@ impl Listening {
     }
 
     /// Binds this user's default socket. Nobody has asked for it, so a failure is only logged.
-    pub(crate) fn by_default() -> Option<Self> {
+    pub(crate) fn by_default(is_agent: bool) -> Option<Self> {
         use io::ErrorKind::{NotFound, ReadOnlyFilesystem, Unsupported};
         let log = |error: &io::Error| match error.kind() {
             // As in many containers.
             NotFound | ReadOnlyFilesystem | Unsupported => {
                 tracing::info!(target: "cluster::admin::listening", %error, "there is no directory for a default socket")
+            }
+            _ if !is_agent => {
+                tracing::info!(target: "cluster::admin::listening", %error, "commands will not find this node at the default socket: set CLUSTER_ADMIN")
             }
             _ => {
                 tracing::warn!(target: "cluster::admin::listening", %error, "commands will not find this agent at the default socket: give it --admin")

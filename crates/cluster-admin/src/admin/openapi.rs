@@ -133,9 +133,9 @@ impl Route {
 
     fn parameters(&self, inputs: &mut SchemaGenerator) -> Vec<Value> {
         let mut parameters = Vec::new();
-        if self.path.contains("{node}") {
-            let schema = json!({ "type": "string", "pattern": NODE_NAME });
-            parameters.push(json!({ "name": "node", "in": "path", "required": true, "schema": schema }));
+        for name in self.path.split('/').filter_map(parameter_in) {
+            let schema = json!({ "type": "string", "pattern": if name == "node" { NODE_NAME } else { "^[a-z_]+$" } });
+            parameters.push(json!({ "name": name, "in": "path", "required": true, "schema": schema }));
         }
         let mut query = self.query.map(|query| query(inputs)).unwrap_or_default();
         portable::rewrite(&mut query);
@@ -163,6 +163,11 @@ impl Response {
         };
         json!({ "description": self.meaning, "content": content })
     }
+}
+
+/// The name in a part of a path such as `{node}`.
+pub(super) fn parameter_in(part: &str) -> Option<&str> {
+    part.strip_prefix('{')?.strip_suffix('}')
 }
 
 pub(super) fn description(routes: &[Route]) -> Value {

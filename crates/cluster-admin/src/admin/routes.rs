@@ -9,7 +9,9 @@ use serde_json::{Map, Value};
 use super::answers::Refused;
 use super::locks::requests;
 use super::openapi::{self, Route};
-use super::{BODY_LEN_MAX, Shared, answers, debug, explained, kv, locks, members, shards, stream, verbs, visitor};
+use super::{
+    BODY_LEN_MAX, Shared, answers, debug, explained, kv, layers, locks, members, shards, stream, verbs, visitor,
+};
 use crate::cli::Role::{Operate, Read, Service};
 use crate::doctor::Examination;
 use crate::events::Line;
@@ -34,7 +36,10 @@ pub fn for_readers() -> impl Iterator<Item = &'static str> {
 }
 
 fn table() -> Vec<Route> {
-    [membership(), keys(), leaders(), messages(), diagnosis(), control(), sharding()].into_iter().flatten().collect()
+    [membership(), keys(), leaders(), messages(), diagnosis(), control(), sharding(), of_layers()]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn membership() -> Vec<Route> {
@@ -257,12 +262,38 @@ fn sharding() -> Vec<Route> {
     ]
 }
 
+fn of_layers() -> Vec<Route> {
+    let passed_on = |route: Route| {
+        route
+            .json::<Map<String, Value>>(200, "The layer's answer.")
+            .error(404, "No member serves the group with this layer, or the route or what it names does not exist.")
+            .error(409, "It cannot be done as things stand.")
+            .error(502, "The member that was asked has not answered.")
+            .error(503, "Another attempt may succeed.")
+    };
+    vec![
+        Route::get("/layers/{layer}", Read, layers::status)
+            .summary("Ask each server of shards for its problems, and for its figures of a layer such as `durable`")
+            .json::<Vec<layers::LayerStatus>>(200, "The servers, by name.")
+            .error(400, "The name is no text.")
+            .error(503, "The application hangs."),
+        // For operators, because it shows users' data.
+        passed_on(Route::get("/layers/{layer}/{route}", Operate, layers::read))
+            .summary("Read a group's data through its layer")
+            .query::<layers::LayerQuery>(),
+        passed_on(Route::post("/layers/{layer}/{route}", Operate, layers::change))
+            .summary("Change a group's data through its layer")
+            .body::<layers::LayerBody>(),
+    ]
+}
+
 async fn description() -> Json<Value> {
     Json(openapi::description(&table()))
 }
 
 fn name(route: &Route) -> String {
-    format!("{} {}", route.method, route.path.replace("{node}", "NODE"))
+    let shown = |part: &str| openapi::parameter_in(part).map_or_else(|| part.to_owned(), str::to_uppercase);
+    format!("{} {}", route.method, Vec::from_iter(route.path.split('/').map(shown)).join("/"))
 }
 
 async fn unknown(uri: Uri) -> Refused {
@@ -272,8 +303,11 @@ async fn unknown(uri: Uri) -> Refused {
 
 async fn wrong_method(method: Method, uri: Uri) -> Refused {
     let path = uri.path();
-    let is_meant =
-        |route: &&Route| route.path.strip_suffix("{node}").map_or(route.path == path, |p| path.starts_with(p));
+    let is_meant = |route: &&Route| {
+        let (wanted, given) = (route.path.split('/'), path.split('/'));
+        wanted.clone().count() == given.clone().count()
+            && wanted.zip(given).all(|(wanted, given)| wanted == given || openapi::parameter_in(wanted).is_some())
+    };
     let meant = Vec::from_iter(table().iter().filter(is_meant).map(name)).join(" or ");
     Refused::new(StatusCode::METHOD_NOT_ALLOWED, format!("{method} {path} is not understood; use {meant}"))
 }

@@ -124,9 +124,10 @@ impl AdminBuilder {
             }
             places.push((Listening::for_admin(at).await.map_err(|e| self.blame("admin", e))?, *role));
         }
-        let has_token = self.settings.as_ref().is_some_and(|settings| matches!(settings.keys, Keys::Token(..)));
-        if places.is_empty() && has_token && self.is_agent() {
-            places.extend(Listening::by_default().map(|socket| (socket, Role::Operate)));
+        let wants_default =
+            |settings: &Settings| settings.has_default_socket && matches!(settings.keys, Keys::Token(..));
+        if places.is_empty() && self.settings.as_deref().is_some_and(wants_default) {
+            places.extend(Listening::by_default(self.is_agent()).map(|socket| (socket, Role::Operate)));
         }
         if let Some(path) = &self.service_socket {
             places.push((Listening::for_services(path).map_err(|e| self.blame("service-socket", e))?, Role::Service));
@@ -171,7 +172,7 @@ impl Bound {
             texts::serve(router, texts.clone())
         };
         let handlers = Router::new();
-        add_handlers(&handlers).map_err(Failure::new)?;
+        add_handlers(&handlers).and_then(|()| admin::serve_layers(&handlers)).map_err(Failure::new)?;
         if builder.is_agent() {
             // Agents and commands up to version 0.4 call the channels of applications.
             add_handlers(cluster.router()).map_err(Failure::new)?;

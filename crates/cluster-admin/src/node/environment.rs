@@ -5,7 +5,6 @@ use clap::Args as _;
 use crate::cli::{self, AgentArgs, Program};
 use crate::error::Error;
 use crate::failure::Failure;
-use crate::settings::Settings;
 
 /// Advice that only the agent's user can follow.
 const ABOUT_FLAGS: [&str; 2] = ["as a flag, ", "as flags, "];
@@ -14,10 +13,10 @@ fn command() -> clap::Command {
     AgentArgs::augment_args(clap::Command::new("node")).disable_help_flag(true)
 }
 
-pub(super) fn settings() -> Result<Settings, Failure> {
+pub(super) fn args() -> Result<AgentArgs, Failure> {
     let args = cli::parse(command(), vec!["node".into()]);
     let args = args.map_err(|error| Failure::usage(error.to_string().trim_start_matches("error: ").trim_end()))?;
-    Settings::load(AgentArgs { program: Program::Application, ..args })
+    Ok(AgentArgs { program: Program::Application, ..args })
 }
 
 /// Names each setting by its variable, because the agent's flags mean nothing to an application.

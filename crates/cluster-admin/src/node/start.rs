@@ -1,7 +1,9 @@
 //! From settings to a running node, for the agent and for applications alike.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
+use cluster_manager::pool::BindError;
 use cluster_manager::{Cluster, ClusterBuilder, ClusterConfig, ProblemKind, Profile, Severity, StartError};
 use tokio_util::sync::CancellationToken;
 
@@ -38,7 +40,10 @@ pub(crate) async fn prepare(settings: &Settings) -> Result<ClusterBuilder, Failu
     }
     let builder = builder.config(settings.config.clone()).seeds(&settings.join);
     let builder = match settings.keys {
-        Keys::Token(..) => builder.find_address(settings.discover.iter().filter_map(Discover::towards)),
+        Keys::Token(..) => {
+            let discovered = settings.discover.iter().filter_map(Discover::towards);
+            builder.find_address(discovered.chain(settings.towards.iter().cloned()))
+        }
         Keys::Directory(_) | Keys::Files(_) => builder,
     };
     if matches!(settings.keys, Keys::Token(_, Some(_))) {
@@ -101,6 +106,9 @@ fn not_started(error: &StartError, config: &ClusterConfig) -> Failure {
         StartError::NotDialable { addr } if config.advertise_also == Some(addr) => undialable("advertise-also", addr),
         StartError::NotDialable { .. } => Failure::usage(format!("{error}: give it as --advertise IP:PORT")),
         StartError::Address(_) => Failure::usage(format!("{error}: --advertise IP, or --bind IP")),
+        StartError::Bind(BindError::Socket { ref source, .. }) if source.kind() == ErrorKind::AddrInUse => {
+            Failure::from_error(error).for_taken_port()
+        }
         _ => Failure::from_error(error),
     }
 }

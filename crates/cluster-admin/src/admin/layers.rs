@@ -1,0 +1,213 @@
+//! `/layers`: the routes that layers add for their groups of shards. Any node takes a request, and passes it to a member
+//! that has the layer, so an agent needs none of its code.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::{JsonRejection, PathRejection};
+use axum::extract::{Path, State};
+use axum::http::{StatusCode, Uri};
+use cluster_manager::layers::{Layer, LayerError, LayerRequest, Layers};
+use cluster_manager::{Channel, ChannelTaken, Cluster, Context, Fate, HandlerError, NodeId, Router, TypedRequest};
+use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::Shared;
+use super::answers::{Answer, Refused, query, wrong};
+use super::verbs::json_body;
+use crate::calls::{self, AT_ONCE};
+
+const STATUS_TIMEOUT: Duration = Duration::from_millis(1_500);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A change may run the application's code.
+pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(75);
+
+type Parameters = BTreeMap<String, String>;
+type Object = Map<String, Value>;
+
+/// Asks a member for the status of a layer's groups. JSON travels as text.
+#[derive(Debug, Serialize, Deserialize)]
+struct AskStatus(String);
+
+impl TypedRequest for AskStatus {
+    const CHANNEL: Channel = Channel(6);
+    /// Its problems, and a list of the groups.
+    type Reply = (Vec<String>, String);
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct AskLayer {
+    layer: String,
+    group: String,
+    request: LayerRequest,
+}
+
+impl TypedRequest for AskLayer {
+    const CHANNEL: Channel = Channel(7);
+    /// `None` if the member does not serve that group with that layer.
+    type Reply = Option<Result<String, LayerError>>;
+}
+
+pub(crate) fn serve(router: &Router) -> Result<(), ChannelTaken> {
+    router.answer(async |from: Context, AskStatus(name)| {
+        let (cluster, layers) = layers_for(&from, &name)?;
+        let groups = join_all(layers.iter().map(|layer| layer.status())).await;
+        Ok((cluster.health().await.problems(), Value::from(groups).to_string()))
+    })?;
+    router.answer(async |from: Context, AskLayer { layer, group, request }| {
+        let (_, layers) = layers_for(&from, &layer)?;
+        let Some(layer) = layers.into_iter().find(|layer| layer.group() == group) else { return Ok(None) };
+        Ok(Some(layer.answer(request).await.map(|answer| answer.to_string())))
+    })
+}
+
+/// A member has checked its visitor's role. A client must ask over HTTP, where its own is checked.
+fn layers_for(from: &Context, name: &str) -> Result<(Cluster, Vec<Arc<dyn Layer>>), HandlerError> {
+    if from.link().is_some_and(|link| link.remote().client) {
+        return Err(HandlerError::rejected("only members can ask a layer: use the routes below /layers"));
+    }
+    let cluster = Cluster::of(from).ok_or_else(|| HandlerError::rejected("this node is shutting down"))?;
+    let layers = Layers::of(&cluster).all().into_iter().filter(|layer| layer.name() == name).collect();
+    Ok((cluster, layers))
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct LayerStatus {
+    node: String,
+    /// Why the member has not answered.
+    silence: Option<String>,
+    /// All problems of its health.
+    problems: Vec<String>,
+    /// An object for each group that it serves with this layer.
+    groups: Vec<Object>,
+}
+
+/// Only for the description: the other parameters are the layer's.
+#[derive(Debug, JsonSchema)]
+#[expect(dead_code, reason = "only its schema is used")]
+pub(super) struct LayerQuery {
+    /// The group. Each route has further parameters of its own.
+    group: String,
+}
+
+// Only for the description.
+#[derive(Debug, JsonSchema)]
+#[expect(dead_code, reason = "only its schema is used")]
+pub(super) struct LayerBody {
+    /// The group. Each route has further parameters of its own, all as text.
+    group: String,
+    #[schemars(flatten)]
+    further: Parameters,
+}
+
+/// Any group if none is named. This node comes first.
+async fn servers(shared: &Shared, group: Option<&str>) -> Answer<Vec<NodeId>> {
+    let Shared { cluster, .. } = shared;
+    shared.check_links_run()?;
+    let groups = cluster.health().await.shards.into_iter().filter(|it| group.is_none_or(|name| it.name == name));
+    let servers = BTreeSet::from_iter(groups.flat_map(|group| group.members).map(|member| member.node));
+    let mut servers = Vec::from_iter(servers);
+    servers.sort_by_key(|node| node != cluster.node());
+    Ok(servers)
+}
+
+pub(super) async fn status(
+    State(shared): State<Shared>,
+    path: Result<Path<String>, PathRejection>,
+) -> Answer<Json<Vec<LayerStatus>>> {
+    let Path(layer) = path.map_err(|error| wrong(error.body_text()))?;
+    let (cluster, request) = (&shared.cluster, &AskStatus(layer));
+    let asked = servers(&shared, None).await?.into_iter().map(|node| async move {
+        let answer = calls::ask(cluster, &node, request, STATUS_TIMEOUT).await;
+        let silence = answer.as_ref().err().map(|error| why_silent(&node, error));
+        let (problems, groups) = answer.unwrap_or_default();
+        let groups = serde_json::from_str(&groups).unwrap_or_default();
+        LayerStatus { node: node.to_string(), silence, problems, groups }
+    });
+    let mut all: Vec<LayerStatus> = stream::iter(asked).buffer_unordered(AT_ONCE).collect().await;
+    all.sort_by(|a, b| a.node.cmp(&b.node));
+    Ok(Json(all))
+}
+
+fn why_silent(node: &NodeId, error: &cluster_manager::MessageError) -> String {
+    if calls::is_unserved(error) {
+        return format!("{node} has no admin interface, or one that is older than 0.6");
+    }
+    calls::in_words(node, error)
+}
+
+pub(super) async fn read(
+    State(shared): State<Shared>,
+    path: Result<Path<(String, String)>, PathRejection>,
+    uri: Uri,
+) -> Answer<Json<Object>> {
+    let Path((layer, route)) = path.map_err(|error| wrong(error.body_text()))?;
+    pass_on(&shared, layer, LayerRequest { may_change: false, route, parameters: query(&uri)? }).await
+}
+
+pub(super) async fn change(
+    State(shared): State<Shared>,
+    path: Result<Path<(String, String)>, PathRejection>,
+    body: Result<Json<Parameters>, JsonRejection>,
+) -> Answer<Json<Object>> {
+    let Path((layer, route)) = path.map_err(|error| wrong(error.body_text()))?;
+    let parameters = json_body(body, r#"{"group": NAME} with the route's other parameters, all as text"#)?;
+    pass_on(&shared, layer, LayerRequest { may_change: true, route, parameters }).await
+}
+
+async fn pass_on(shared: &Shared, layer: String, mut request: LayerRequest) -> Answer<Json<Object>> {
+    let group = request.parameters.remove("group").ok_or_else(|| wrong("the parameter `group` is missing"))?;
+    let timeout = if request.may_change { CHANGE_TIMEOUT } else { READ_TIMEOUT };
+    let servers = servers(shared, Some(&group)).await?;
+    let absent = format!("no member serves a group {group:?} with the layer {layer:?}: see `cluster shards`");
+    let mut refused = Refused::new(StatusCode::NOT_FOUND, absent);
+    let call = AskLayer { layer, group, request };
+    for node in servers {
+        match calls::ask(&shared.cluster, &node, &call, timeout).await {
+            Ok(None) => {}
+            Ok(Some(Ok(json))) => {
+                return serde_json::from_str(&json).map(Json).map_err(|e| Refused::new(StatusCode::BAD_GATEWAY, e));
+            }
+            Ok(Some(Err(error))) => return Err(refusal(error)),
+            Err(error) => {
+                refused = Refused::new(StatusCode::BAD_GATEWAY, why_silent(&node, &error));
+                let may_be_at_work = error.fate() != Fate::NotSent && !calls::is_unserved(&error);
+                if may_be_at_work {
+                    break;
+                }
+            }
+        }
+    }
+    Err(refused)
+}
+
+fn refusal(error: LayerError) -> Refused {
+    match error {
+        LayerError::Invalid(words) => wrong(words),
+        LayerError::NotFound(words) => Refused::new(StatusCode::NOT_FOUND, words),
+        LayerError::Conflict(words) => Refused::new(StatusCode::CONFLICT, words),
+        LayerError::Unavailable(words) => Refused::new(StatusCode::SERVICE_UNAVAILABLE, words),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The values follow from `docs/wire.md`.
+    #[test]
+    fn calls_keep_their_bytes() {
+        let parameters = Parameters::from([("k".into(), "v".into())]);
+        let request = LayerRequest { may_change: true, route: "r".into(), parameters };
+        let call = AskLayer { layer: "l".into(), group: "g".into(), request };
+        assert_eq!(postcard::to_stdvec(&call).unwrap(), b"\x01l\x01g\x01\x01r\x01\x01k\x01v");
+        let reply: <AskLayer as TypedRequest>::Reply = Some(Err(LayerError::Unavailable("w".into())));
+        assert_eq!(postcard::to_stdvec(&reply).unwrap(), b"\x01\x01\x03\x01w");
+    }
+}
