@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::entity::Entity;
 use crate::error::DurableError;
-use crate::extension::Extension;
+use crate::extension::{Extension, KeyRange};
 use crate::format::{self, Record, millis};
 use crate::lock;
 use crate::wire::{Attempt, Call, Operation, Refusal};
@@ -153,6 +153,30 @@ impl<E: Entity> Caller<E> {
             pause = (2 * pause).clamp(PAUSE_MIN, PAUSE_MAX);
         };
         Err(if may_be_applied { DurableError::Unknown(in_words(&error)) } else { error })
+    }
+
+    /// Any owner can list all keys, so each attempt asks the next shard.
+    pub(crate) async fn list(&self, range: KeyRange, timeout: Duration) -> Result<Bytes, DurableError> {
+        range.check().map_err(DurableError::Invalid)?;
+        let deadline = deadline_after(Instant::now(), timeout);
+        let (mut shard, mut pause) = (self.shards.shard_of(range.first()), PAUSE_MIN);
+        loop {
+            let timeout = Self::TIMEOUT_MAX.min(deadline.saturating_duration_since(Instant::now()));
+            let answer = self.shards.ask_shard(shard, Extension::Keys(range.clone()).into_call(0), timeout).await;
+            let reason = match answer.map(|answer| answer.outcome).map_err(Miss::from) {
+                Ok(Ok(keys)) => return Ok(keys),
+                Ok(Err(Refusal::Rejected(words))) => return Err(DurableError::Failed(words)),
+                Ok(Err(Refusal::Failed(_))) => "a node of 0.5.0 was asked, which cannot list keys".to_owned(),
+                Ok(Err(refusal)) => refusal.into_words(),
+                Err(Miss::Final(error)) => return Err(error),
+                Err(Miss::NotApplied(reason) | Miss::MaybeApplied(reason)) => reason,
+            };
+            if Instant::now() + 2 * pause >= deadline {
+                return Err(DurableError::Unavailable(reason));
+            }
+            sleep(pause).await;
+            (shard, pause) = ((shard + 1) % self.heard.len() as u32, PAUSE_MAX.min(2 * pause));
+        }
     }
 
     fn operation(&self, key: &str, question: Question<'_>) -> Result<Operation, String> {

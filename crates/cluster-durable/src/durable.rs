@@ -7,22 +7,59 @@ use std::time::Duration;
 use cluster_manager::{Cluster, MessageError, NodeId, WeakCluster};
 use cluster_shards::ShardError;
 
+use crate::address::Address;
 use crate::caller::{Caller, Question};
 use crate::entity::Entity;
 use crate::error::DurableError;
+use crate::extension::KeyRange;
 use crate::format::{self, Record, VALUE_LEN_MAX};
 use crate::owner::Opening;
+use crate::replicas;
 use crate::settings::Settings;
-use crate::store::Store;
+use crate::store::{Arbiter, Store};
 
 /// A named group of keys, each with a state of `E`. Cheap to clone. It does not keep the node alive.
 ///
 /// Keys and ids have 1 to 1,024 bytes, and are compared byte by byte.
+///
+/// ```
+/// # use cluster_durable::{Channel, Durable, Entity, HandlerError, Settings, Turn, store};
+/// # use cluster_manager::Cluster;
+/// # use std::time::Duration;
+/// # struct Counters;
+/// # impl Entity for Counters {
+/// #     const CHANNEL: Channel = Channel(10);
+/// #     type State = u64;
+/// #     type Request = u64;
+/// #     type Reply = u64;
+/// #     async fn handle(&self, _: &mut Turn<Self>, count: &mut u64, amount: u64) -> Result<u64, HandlerError> {
+/// #         *count += amount;
+/// #         Ok(*count)
+/// #     }
+/// # }
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let cluster = Cluster::local("a", &Cluster::local_authority("demo")?).start().await?;
+/// # let dir = tempfile::tempdir()?;
+/// # let store = store::connect(&format!("sqlite:{}/a.db", dir.path().display())).await?;
+/// # let mut settings = Settings::default();
+/// # settings.arbiter = Some(store::Arbiter::Store);
+/// let counters = Durable::new(&cluster, "counters", 32)?;
+/// counters.serve(Counters, store, settings).await?;
+///
+/// let timeout = Duration::from_secs(30);
+/// for _repeat in 0..2 {
+///     assert_eq!(counters.ask_with_id("pages/home", Some("visit 1"), 5, timeout).await?, 5);
+/// }
+/// assert_eq!(counters.read("pages/home", None, timeout).await?.state, 5);
+/// assert_eq!(counters.keys("pages/", None, 100, timeout).await?, ["pages/home"]);
+/// # Ok(())
+/// # }
+/// ```
 #[doc(alias = "actor", alias = "grain")]
 pub struct Durable<E> {
     cluster: WeakCluster,
-    name: Arc<str>,
-    count: u32,
+    address: Arc<Address>,
     caller: Arc<Caller<E>>,
 }
 
@@ -37,16 +74,18 @@ pub struct Snapshot<S> {
 }
 
 impl<E: Entity> Durable<E> {
-    /// Follows a group, which is enough for sending requests. Make it once on each node, and keep it.
+    /// Follows a group, which is enough for sending requests. Make it once on each node, and keep it. If groups
+    /// [send messages to each other](crate::Turn::send_to), make all their handles before you serve the first.
     ///
-    /// The store keeps the number of `shards`, and it cannot change. Choose about ten for each member that you expect
-    /// ever to have: each shard in a commit costs one row.
+    /// Choose about ten `shards` for each member that you expect ever to have, since each shard in a commit costs one row.
+    /// The store keeps their number, and only an export and an import of the stopped group can change it.
     ///
     /// # Errors
     /// The name or the number of shards is invalid.
     pub fn new(cluster: &Cluster, name: &str, shards: u32) -> Result<Self, DurableError> {
         let caller = Arc::new(Caller::new(cluster, name, shards)?);
-        Ok(Self { cluster: cluster.downgrade(), name: name.into(), count: shards, caller })
+        let address = Address::register(cluster, name, shards, caller.shards().clone());
+        Ok(Self { cluster: cluster.downgrade(), address, caller })
     }
 
     /// Serves this node's share of the keys from now on. All members that serve the group need the same database.
@@ -57,15 +96,19 @@ impl<E: Entity> Durable<E> {
     ///
     /// # Cancel safety
     /// Safe.
-    pub async fn serve(&self, entity: E, store: Arc<dyn Store>, settings: Settings) -> Result<(), DurableError> {
+    pub async fn serve(&self, entity: E, store: Arc<dyn Store>, mut settings: Settings) -> Result<(), DurableError> {
         let limits =
             [("messages_per_second", settings.messages_per_second), ("messages_at_once", settings.messages_at_once)];
         if let Some((name, _)) = limits.iter().find(|(_, limit)| *limit == 0) {
             return Err(DurableError::Invalid(format!("{name} must be at least 1")));
         }
         let cluster = self.cluster.upgrade().ok_or(ShardError::Request(MessageError::ShuttingDown))?;
-        let (shards, name) = (self.caller.shards().clone(), Arc::clone(&self.name));
-        Opening { shards, name, count: self.count, entity, store, settings }.serve(&cluster).await
+        if replicas::contains(&cluster) {
+            settings.arbiter.get_or_insert(Arbiter::Store);
+            settings.waits_for_store = true;
+        }
+        let (shards, address) = (self.caller.shards().clone(), Arc::clone(&self.address));
+        Opening { shards, address, entity, store, settings }.serve(&cluster).await
     }
 
     /// Applies a request once, and returns its reply when that is committed. It repeats the request through crashes,
@@ -121,9 +164,31 @@ impl<E: Entity> Durable<E> {
         if bytes.is_empty() {
             return Ok(Snapshot { state: E::State::default(), revision: 0 });
         }
-        let record = Record::read(&bytes).map_err(DurableError::Failed)?;
+        let record = Record::read_state(&bytes).map_err(DurableError::Failed)?;
         let state = format::decode("the state", record.value).map_err(DurableError::Failed)?;
         Ok(Snapshot { state, revision: record.revision })
+    }
+
+    /// Returns up to `limit` keys that begin with `prefix` and have a state, in the order of their bytes. For the next page,
+    /// pass the last key as `after`. A page with fewer than `limit` is the last.
+    ///
+    /// Each page shows all changes that were committed before its call. Different pages are no snapshot.
+    ///
+    /// # Errors
+    /// The limit is not 1 to 1,000, `prefix` or `after` has over 1,024 bytes, the store cannot list keys, or no owner answered
+    /// in time.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn keys(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: u32,
+        timeout: Duration,
+    ) -> Result<Vec<String>, DurableError> {
+        let range = KeyRange { prefix: prefix.into(), after: after.map(str::to_owned), limit };
+        format::decode("the keys", &self.caller.list(range, timeout).await?).map_err(DurableError::Failed)
     }
 
     /// The member that serves a key, as far as this node knows.
@@ -135,17 +200,12 @@ impl<E: Entity> Durable<E> {
 
 impl<E> Clone for Durable<E> {
     fn clone(&self) -> Self {
-        Self {
-            cluster: self.cluster.clone(),
-            name: Arc::clone(&self.name),
-            count: self.count,
-            caller: Arc::clone(&self.caller),
-        }
+        Self { cluster: self.cluster.clone(), address: Arc::clone(&self.address), caller: Arc::clone(&self.caller) }
     }
 }
 
 impl<E> fmt::Debug for Durable<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Durable").field("name", &self.name).field("shards", &self.count).finish()
+        f.debug_struct("Durable").field("name", &self.address.name).field("shards", &self.address.count).finish()
     }
 }

@@ -20,8 +20,12 @@ pub enum DurableError {
     /// The handler failed or panicked, or the state cannot be read or written. Nothing has changed.
     #[error("{0}")]
     Failed(String),
-    /// A request with this id and other bytes has been applied to this key.
-    #[error("a request with this id and other contents has already been applied to this key")]
+    /// A request with this id has been applied to this key. It had other bytes, or the key has been
+    /// [erased](crate::Turn::erase) since.
+    #[error(
+        "a request with this id and other contents has already been applied to this key; if they seem the same, look for a \
+         `HashMap` or a fresh time in them, or for an erasure of the key"
+    )]
     IdReused,
     /// The key or its owner has more requests than it can answer in time. Nothing has changed.
     #[error("overloaded: {0}")]

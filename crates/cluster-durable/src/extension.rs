@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::format;
+use crate::format::{self, KEY_LEN_MAX};
 use crate::wire::{Call, Operation};
 
 /// What 0.5.0 does not know. It travels as the request for an empty key, which that version refuses without complaint.
@@ -17,6 +17,65 @@ pub(crate) enum Extension {
         unless: u64,
     },
     Hints(Vec<Hint>),
+    Keys(KeyRange),
+    /// Asks for the last errors of messages, by their keys and ids.
+    Errors(Vec<(String, Bytes)>),
+    Mend(Mend),
+}
+
+/// What an operator wants done with a message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Mend {
+    pub(crate) key: String,
+    pub(crate) due: u64,
+    pub(crate) id: Bytes,
+    pub(crate) remedy: Remedy,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Remedy {
+    Retry,
+    Drop,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Mended {
+    Done,
+    /// It is gone, or has another time by now.
+    NotThere,
+    /// With the handler's error. Nothing has changed.
+    Failed(String),
+}
+
+/// A page of the keys that have a state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyRange {
+    pub(crate) prefix: String,
+    pub(crate) after: Option<String>,
+    pub(crate) limit: u32,
+}
+
+impl KeyRange {
+    /// The longest keys then take about as much as the longest reply.
+    pub(crate) const LIMIT_MAX: u32 = 1_000;
+
+    pub(crate) fn check(&self) -> Result<(), String> {
+        format::check_size("the prefix", self.prefix.as_bytes(), KEY_LEN_MAX)?;
+        format::check_size(
+            "the key to begin after",
+            self.after.as_deref().unwrap_or_default().as_bytes(),
+            KEY_LEN_MAX,
+        )?;
+        if !(1..=Self::LIMIT_MAX).contains(&self.limit) {
+            return Err(format!("the limit is {}, and must be 1 to {}", self.limit, Self::LIMIT_MAX));
+        }
+        Ok(())
+    }
+
+    /// The least key that the page could have.
+    pub(crate) fn first(&self) -> String {
+        self.after.as_ref().map(|after| format!("{after}\0")).unwrap_or_default().max(self.prefix.clone())
+    }
 }
 
 /// Says that a shard has new messages.
@@ -49,7 +108,8 @@ impl Extension {
 mod tests {
     use super::*;
 
-    /// In MessagePack, `81` and `82` begin maps of one and two entries, `91` a list of one, and `a0` plus its length a text.
+    /// In MessagePack, `81` and `82` begin maps of one and two entries, `91` a list of one, `a0` plus its length a text,
+    /// and `c4` bytes.
     #[test]
     fn extensions_keep_their_bytes() {
         for (extension, bytes) in [
@@ -57,6 +117,15 @@ mod tests {
             (
                 Extension::Hints(vec![Hint { shard: 1, earliest: 2, latest: 3 }]),
                 b"\x81\xa5Hints\x91\x83\xa5shard\x01\xa8earliest\x02\xa6latest\x03",
+            ),
+            (
+                Extension::Keys(KeyRange { prefix: "p".into(), after: None, limit: 9 }),
+                b"\x81\xa4Keys\x83\xa6prefix\xa1p\xa5after\xc0\xa5limit\x09",
+            ),
+            (Extension::Errors(vec![("k".into(), "i".into())]), b"\x81\xa6Errors\x91\x92\xa1k\xc4\x01i"),
+            (
+                Extension::Mend(Mend { key: "k".into(), due: 7, id: "i".into(), remedy: Remedy::Drop }),
+                b"\x81\xa4Mend\x84\xa3key\xa1k\xa3due\x07\xa2id\xc4\x01i\xa6remedy\xa4Drop",
             ),
         ] {
             let sent = postcard::to_stdvec(&extension.into_call::<()>(5)).unwrap();

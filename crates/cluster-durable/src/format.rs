@@ -7,8 +7,6 @@ use cluster_manager::pool::encoding::{take_message_pack, write_message_pack};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::wire::Refusal;
-
 /// Fits an entry of PostgreSQL's indexes.
 pub(crate) const KEY_LEN_MAX: usize = 1024;
 pub(crate) const VALUE_LEN_MAX: usize = 1024 * 1024;
@@ -16,6 +14,9 @@ pub(crate) const MESSAGE_LEN_MAX: usize = 64 * 1024;
 
 /// What a row counts beside its bytes, so that a limit in bytes also bounds the rows.
 pub(crate) const ROW_OVERHEAD: usize = 1024;
+
+pub(crate) const HOW_VALUES_CHANGE: &str = "`Some(None)` and `Some(())` come back as `None`, a skipped field as its default, and an \
+                                 untagged variant as the first that fits";
 
 const DEPTH_MAX: usize = 128;
 
@@ -36,10 +37,14 @@ pub(crate) fn check_len(what: &str, text: &str) -> Result<(), String> {
 pub(crate) fn encode(what: &str, value: &impl Serialize, len_max: usize) -> Result<Bytes, String> {
     let bytes = write_message_pack(value, Vec::with_capacity(64))
         .map_err(|error| format!("{what} cannot be encoded: {error}"))?;
+    check_size(what, &bytes, len_max).map(|()| bytes.into())
+}
+
+pub(crate) fn check_size(what: &str, bytes: &[u8], len_max: usize) -> Result<(), String> {
     if bytes.len() > len_max {
         return Err(format!("{what} takes {} bytes, and at most {len_max} are allowed", bytes.len()));
     }
-    Ok(bytes.into())
+    Ok(())
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(what: &str, mut bytes: &[u8]) -> Result<T, String> {
@@ -49,6 +54,26 @@ pub(crate) fn decode<T: DeserializeOwned>(what: &str, mut bytes: &[u8]) -> Resul
         Ok(value)
     } else {
         Err(format!("{what} cannot be decoded: {} bytes are left over", bytes.len()))
+    }
+}
+
+/// Two encodings of a value with a `HashMap` or a `HashSet` differ in their order.
+pub(crate) fn is_permutation(bytes: &[u8], others: &[u8]) -> bool {
+    let counts = |bytes: &[u8]| {
+        let mut counts = [0_u32; 256];
+        bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
+        counts
+    };
+    bytes == others || (bytes.len() == others.len() && counts(bytes) == counts(others))
+}
+
+/// The type of a message need not be comparable. So this compares a second encoding, which tells every `Some` from `None`.
+pub(crate) fn check_message<T: Serialize>(sent: &T, decoded: &T) -> Result<(), String> {
+    let [sent, decoded] = [sent, decoded].map(|value| postcard::to_stdvec(value).unwrap_or_default());
+    if is_permutation(&sent, &decoded) {
+        Ok(())
+    } else {
+        Err(format!("a message does not come back as it was: {HOW_VALUES_CHANGE}"))
     }
 }
 
@@ -64,10 +89,15 @@ pub(crate) struct Record<'a> {
 
 impl<'a> Record<'a> {
     pub(crate) fn read(mut bytes: &'a [u8]) -> Result<Self, String> {
-        let damaged = |_short| "the stored record is too short: restore or delete its row";
+        let damaged = |_short| "its row is damaged";
         let version = bytes.try_get_u32().map_err(damaged)?;
         let revision = bytes.try_get_u64().map_err(damaged)?;
         Ok(Self { version, revision, value: bytes })
+    }
+
+    /// The error names the state, since it also shows as that of the key's messages.
+    pub(crate) fn read_state(bytes: &'a [u8]) -> Result<Self, String> {
+        Self::read(bytes).map_err(|why| format!("the key's stored state cannot be read, because {why}"))
     }
 
     /// 0 for no record.
@@ -87,10 +117,6 @@ impl<'a> Record<'a> {
     }
 }
 
-/// The first byte of an id keeps its kinds apart. 0.5.0 gives all its messages that of a timer.
-pub(crate) const TIMER: u8 = 2;
-pub(crate) const PLAIN_MESSAGE: u8 = 3;
-
 pub(crate) fn automatic_id(origin: [u8; 12], number: u64) -> Bytes {
     [&[0][..], &origin, &number.to_be_bytes()].concat().into()
 }
@@ -98,31 +124,6 @@ pub(crate) fn automatic_id(origin: [u8; 12], number: u64) -> Bytes {
 pub(crate) fn given_id(key: &str, id: &str) -> Bytes {
     let hash = blake3::hash(&[&(key.len() as u32).to_be_bytes(), key.as_bytes(), id.as_bytes()].concat());
     [&[1], &hash.as_bytes()[..20]].concat().into()
-}
-
-/// The token keeps ids apart even after a store has gone back.
-pub(crate) fn message_id(kind: u8, shard: u32, token: u64, turn: u64, index: u16) -> Bytes {
-    [&[kind][..], &shard.to_be_bytes(), &token.to_be_bytes(), &turn.to_be_bytes(), &index.to_be_bytes()].concat().into()
-}
-
-/// What is kept under an id: a digest of the request, and its outcome. `None` if that outcome is not final.
-pub(crate) fn receipt(request: &[u8], outcome: &Result<Bytes, Refusal>) -> Option<Bytes> {
-    let (tag, rest) = match outcome {
-        Ok(reply) => (0, &reply[..]),
-        Err(Refusal::Rejected(words)) => (1, words.as_bytes()),
-        Err(Refusal::Failed(words)) => (2, words.as_bytes()),
-        Err(_) => return None,
-    };
-    Some([&blake3::hash(request).as_bytes()[..8], &[tag], rest].concat().into())
-}
-
-pub(crate) fn outcome_in(receipt: &Bytes, request: &[u8]) -> Result<Bytes, Refusal> {
-    match receipt.strip_prefix(&blake3::hash(request).as_bytes()[..8]) {
-        Some([0, reply @ ..]) => Ok(receipt.slice_ref(reply)),
-        Some([1, words @ ..]) => Err(Refusal::Rejected(String::from_utf8_lossy(words).into_owned())),
-        Some([2, words @ ..]) => Err(Refusal::Failed(String::from_utf8_lossy(words).into_owned())),
-        _ => Err(Refusal::IdReused),
-    }
 }
 
 #[cfg(test)]
@@ -135,21 +136,8 @@ mod tests {
         assert_eq!(hex::encode(record.to_bytes()), "000000020000000000000103c0");
         assert_eq!(Record::read(&record.to_bytes()), Ok(record));
         assert!(Record::read(&[0; 11]).is_err());
-        // BLAKE3 of no bytes begins with these eight.
-        for (tag, outcome) in [Ok("A".into()), Err(Refusal::Rejected("A".into())), Err(Refusal::Failed("A".into()))]
-            .into_iter()
-            .enumerate()
-        {
-            let receipt = receipt(b"", &outcome).unwrap();
-            assert_eq!(hex::encode(&receipt), format!("af1349b9f5f9a1a60{tag}41"));
-            assert_eq!(outcome_in(&receipt, b""), outcome);
-        }
         assert_eq!(given_id("ab", "c"), [&[1], &blake3::hash(b"\0\0\0\x02abc").as_bytes()[..20]].concat());
         assert_ne!(given_id("ab", "c"), given_id("a", "bc"));
         assert_eq!(automatic_id(*b"twelve bytes", 7), "\0twelve bytes\0\0\0\0\0\0\0\x07");
-        assert_eq!(
-            hex::encode(message_id(TIMER, 3, 4, 5, 6)),
-            ["02", "00000003", "0000000000000004", "0000000000000005", "0006"].concat()
-        );
     }
 }

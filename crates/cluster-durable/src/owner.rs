@@ -3,9 +3,9 @@
 //! One of the `requests`, or a message in `delivery`, takes its key's turn (`locks`), finds its state (`states`), runs the
 //! user's code (`handler`), and stages its effects in its shard's journal (`loaded`). Then the turn is free, and the reply waits for
 //! the commit. Each of these loops makes one call to the store at a time, for all shards: `commits`, each `reader`, the `pager`
-//! of messages, the `sweeper`, and the `poller`, which serves all groups.
+//! of messages, the `sweeper`, and the `poller`, which serves all groups. The `inspector` answers operators.
 
-mod calls;
+mod census;
 mod commits;
 mod committer;
 mod database;
@@ -13,8 +13,11 @@ mod delivery;
 mod handler;
 mod hints;
 mod inbox;
+mod inspector;
+mod lister;
 mod loaded;
 mod locks;
+mod mender;
 mod monitor;
 mod opening;
 mod origin;
@@ -25,6 +28,7 @@ mod proof;
 mod reader;
 mod requests;
 mod room;
+mod routes;
 mod states;
 mod sweeper;
 mod timekeeper;
@@ -32,12 +36,15 @@ mod timekeeper;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster_manager::layers::Layers;
+use cluster_manager::shards::Arbiter;
 use cluster_manager::{Cluster, HandlerError};
 use cluster_shards::{Service, Shard, ShardError, Shards};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::address::Address;
 use crate::entity::Entity;
 use crate::extension::Extension;
 use crate::scheduler::{Scheduler, Term};
@@ -50,23 +57,31 @@ use delivery::Delivery;
 use handler::Handler;
 use hints::Hints;
 use inbox::Inbox;
+use inspector::Inspector;
+use lister::Lister;
 use loaded::{Loaded, Registry};
+use mender::Mender;
 pub(crate) use opening::Opening;
 use poller::Poller;
 use requests::{IfUnchanged, Requests};
+use routes::Routes;
 use states::States;
+#[cfg(feature = "tool")]
+pub(crate) use sweeper::INTERVAL as SWEEP_INTERVAL;
 
 struct Owner<E> {
     inbox: Arc<Inbox>,
     registry: Arc<Registry>,
     requests: Requests<E>,
+    lister: Lister,
+    mender: Mender<E>,
     _loops: DropGuard,
 }
 
 fn start<E: Entity>(
     cluster: &Cluster,
-    shards: &Shards<Call<E>>,
-    entity: E,
+    (shards, arbiter): (&Shards<Call<E>>, Option<Arc<dyn Arbiter>>),
+    (entity, address): (E, Arc<Address>),
     (database, poller): (Database, Arc<Poller>),
     settings: Settings,
 ) -> Result<(), ShardError> {
@@ -74,13 +89,15 @@ fn start<E: Entity>(
     let scheduler = Scheduler::new(settings.messages_at_once as usize, E::MESSAGE_TIMEOUT, Instant::now(), bug);
     let inbox = Inbox::new(Arc::clone(&database), scheduler);
     let registry = Registry::new(Arc::clone(&inbox));
-    let hints = Hints::new(Arc::clone(&inbox), Arc::clone(&registry));
+    let inspector = Inspector::new::<E>(Arc::clone(&address), Arc::clone(&inbox), Arc::clone(&registry));
+    let routes = Routes::new(address, Arc::clone(&database));
+    let hints = Hints::new(Arc::clone(&inbox), Arc::clone(&registry), Arc::clone(&routes));
     let committer = Committer::new(Arc::clone(&database));
-    let commits = Commits::new(Arc::clone(&committer), Arc::clone(&database), Arc::clone(&hints), bug);
-    let is_decodable = |record: Option<&[u8]>| Handler::<E>::check(record).is_ok();
-    let states = Arc::new(States::new(&database, Arc::clone(&committer), is_decodable, &settings));
-    let group = monitor.group.as_str().into();
-    let handler = Arc::new(Handler { entity, group, shards: shards.clone(), database: Arc::clone(&database), bug });
+    let commits =
+        Commits::new(Arc::clone(&committer), Arc::clone(&inbox), Arc::clone(&hints), Arc::clone(&routes), bug);
+    let is_decodable = |record: Option<&[u8]>| crate::run::check_state::<E>(record).is_ok();
+    let states = Arc::new(States::new(&inbox, Arc::clone(&committer), is_decodable, &settings));
+    let handler = Arc::new(Handler { entity, routes, database: Arc::clone(&database), bug });
     let requests = Requests::new(
         Arc::clone(&handler),
         Arc::clone(&states),
@@ -88,26 +105,30 @@ fn start<E: Entity>(
         Arc::clone(&monitor),
         &settings,
     );
+    let delivery = Arc::new(Delivery { handler, states: Arc::clone(&states), inbox: Arc::clone(&inbox) });
     let ended = CancellationToken::new();
     let owner = Owner {
         inbox: Arc::clone(&inbox),
         registry: Arc::clone(&registry),
         requests,
+        lister: Lister::new(Arc::clone(&database), Arc::clone(&committer)),
+        mender: Mender { delivery: Arc::clone(&delivery), committer: Arc::clone(&committer) },
         _loops: ended.clone().drop_guard(),
     };
-    shards.serve(owner, settings.weight)?;
+    shards.serve_under(arbiter, owner, settings.weight)?;
 
+    Layers::of(cluster).add(&inspector);
     let place = poller.add(&inbox);
-    let delivery = Arc::new(Delivery { handler, states: Arc::clone(&states), inbox: Arc::clone(&inbox) });
     let readers = states.loops();
-    let loops: [BoxFuture<'static, ()>; 7] = [
+    let loops: [BoxFuture<'static, ()>; 8] = [
         Box::pin(commits.run()),
-        Box::pin(hints.run(shards.clone())),
+        Box::pin(hints.run()),
         Box::pin(delivery.run(Arc::clone(&registry), cluster.spawner())),
         Box::pin(pager::run(Arc::clone(&inbox), Arc::clone(&registry), settings.messages_per_second)),
         Box::pin(sweeper::run(database, registry, committer, (poller, place))),
         Box::pin(inbox.stop_when_draining()),
         Box::pin(monitor.run(move || states.cache_bytes())),
+        Box::pin(async move { inspector.census.run().await }),
     ];
     for work in loops.into_iter().chain(readers) {
         let ended = ended.clone();
@@ -147,6 +168,9 @@ impl<E: Entity> Service for Owner<E> {
                 self.inbox.update(|scheduler| hints.into_iter().for_each(|hint| scheduler.handle_hint(hint)));
                 return Ok(answer(Ok(Bytes::new())));
             }
+            Some(Extension::Keys(range)) => return Ok(answer(Box::pin(self.lister.answer(loaded, &range)).await)),
+            Some(Extension::Errors(messages)) => return Ok(answer(self.mender.errors(loaded, messages))),
+            Some(Extension::Mend(mend)) => return Ok(answer(Box::pin(self.mender.answer(loaded, &mend)).await)),
         }
         Ok(answer(self.requests.answer(loaded, (&call.key, &call.operation), call.patience_ms, if_unchanged).await))
     }

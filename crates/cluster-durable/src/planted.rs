@@ -31,6 +31,14 @@ pub enum Bug {
     RepeatsFailedReads,
     /// No place is reserved for new messages.
     BacklogTakesAllPlaces,
+    /// A member that is declared failed for its silence is evicted, although its heartbeat goes on.
+    TrustsSilence,
+    /// The time for which the store was down counts against the other nodes.
+    EvictsAfterOutage,
+    /// The store is made the arbiter of a group that has voters.
+    IgnoresVoters,
+    /// A message that has been read runs, although a turn has cancelled or erased it since.
+    RunsWithdrawnMessages,
 }
 
 impl Bug {

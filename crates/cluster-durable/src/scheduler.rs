@@ -5,12 +5,14 @@
 //! for one of the `places`, and run one message at a time. `docs/dev/durable.md` has the reasons.
 
 mod cursors;
+mod failures;
 mod mailbox;
 mod places;
 mod post;
 mod sources;
 #[cfg(test)]
 mod tests;
+mod withdrawals;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,19 +23,22 @@ use tokio::time::Instant;
 
 use crate::extension::Hint;
 use crate::format::millis;
+use crate::journal::Withdrawal;
 use crate::pace::Size;
 use crate::planted::Bug;
 use crate::store::{Message, Now, Page, Position, Scans};
+pub(crate) use failures::{Failure, Failures};
 use mailbox::Memory;
 use places::{Place, Places};
 use post::{Post, Shared};
 use sources::{Kind, ROWS_MIN, Source, Sources};
+use withdrawals::Scope;
 
 /// The most keys that one call leaves out. The messages of others are read and dropped.
 const SKIPPED_MAX: usize = 256;
 
 /// A shard, from its fence until this node loses it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Term {
     pub(crate) shard: u32,
     pub(crate) token: u64,
@@ -125,12 +130,23 @@ pub(crate) struct Ticket {
     place: Place,
 }
 
+/// A message that has left its mailbox, and may still wait for its key's turn.
+struct Started {
+    id: Bytes,
+    is_withdrawn: bool,
+}
+
 pub(crate) struct Scheduler {
     posts: BTreeMap<u32, Post>,
+    /// By key. They outlast their post, because a move lets them end while requests go on.
+    started: BTreeMap<(Term, Arc<str>), Started>,
     shared: Shared,
+    failures: Failures,
     is_draining: bool,
     /// The messages that have been committed while a read runs, which may still return them.
     ended: Option<Vec<Ticket>>,
+    /// Likewise, the last turns of the commits that have withdrawn messages.
+    committed: Vec<(Term, u64)>,
     bug: Option<Bug>,
 }
 
@@ -138,7 +154,16 @@ impl Scheduler {
     pub(crate) fn new(places: usize, timeout: Duration, now: Instant, bug: Option<Bug>) -> Self {
         let places = Places::new(places, timeout, now, bug);
         let shared = Shared { places, sources: Sources::default(), memory: Memory::default(), is_by_key: false };
-        Self { posts: BTreeMap::new(), shared, is_draining: false, ended: None, bug }
+        Self {
+            posts: BTreeMap::new(),
+            started: BTreeMap::new(),
+            shared,
+            failures: Failures::default(),
+            is_draining: false,
+            ended: None,
+            committed: Vec::new(),
+            bug,
+        }
     }
 
     pub(crate) fn open(&mut self, term: Term, follows: Predecessor, time: Time) {
@@ -150,6 +175,7 @@ impl Scheduler {
     pub(crate) fn close(&mut self, term: Term) {
         if self.post(term).is_some() {
             self.posts.remove(&term.shard).expect("it was found").close(&mut self.shared);
+            self.failures.close(term.shard);
         }
     }
 
@@ -166,6 +192,32 @@ impl Scheduler {
         if let Some(post) = self.posts.get_mut(&hint.shard) {
             post.handle_hint(hint, &mut self.shared);
         }
+    }
+
+    /// A turn has been staged that takes back messages of its key. None of them runs from now on.
+    pub(crate) fn withdraw(&mut self, term: Term, key: &str, turn: u64, withdrawals: &[Withdrawal]) {
+        for scope in withdrawals.iter().map(|withdrawal| Scope::of(withdrawal, term.token, turn)) {
+            if let Some(started) = self.started.get_mut(&(term, key.into())) {
+                started.is_withdrawn |= scope.covers(&started.id);
+            }
+            self.failures.withdraw(term.shard, key, &scope);
+            if let Some((post, _)) = self.post(term) {
+                post.withdraw(key, turn, scope);
+            }
+        }
+    }
+
+    /// The store has all withdrawals up to this turn.
+    pub(crate) fn handle_commit(&mut self, term: Term, turn: u64) {
+        if self.ended.is_some() {
+            self.committed.push((term, turn));
+        } else if let Some((post, _)) = self.post(term) {
+            post.withdrawals.release(turn);
+        }
+    }
+
+    pub(crate) fn is_withdrawn(&self, ticket: &Ticket) -> bool {
+        self.started.get(&(ticket.term, Arc::clone(&ticket.key))).is_some_and(|started| started.is_withdrawn)
     }
 
     /// For each shard, the position before which it has no unknown message.
@@ -251,6 +303,9 @@ impl Scheduler {
         for ticket in self.ended.take().unwrap_or_default() {
             self.forget(&ticket);
         }
+        for (term, turn) in std::mem::take(&mut self.committed) {
+            self.handle_commit(term, turn);
+        }
     }
 
     fn forget(&mut self, ticket: &Ticket) {
@@ -278,6 +333,8 @@ impl Scheduler {
         let post = self.posts.get_mut(&shard).expect("the keys of a closed term have left the line");
         let (message, weight) = post.start(&key, &mut self.shared);
         let ticket = Ticket { term: post.term(), key, id: message.position.id.clone(), weight, place };
+        let started = Started { id: ticket.id.clone(), is_withdrawn: post.withdrawals.take(&ticket.id) };
+        self.started.insert((ticket.term, Arc::clone(&ticket.key)), started);
         Some(Run { caution: post.caution(&message, now), message, ticket })
     }
 
@@ -289,9 +346,29 @@ impl Scheduler {
     /// The run has ended, and its key's next message may begin.
     pub(crate) fn handle_staged(&mut self, ticket: &Ticket, now: Instant) {
         self.shared.places.release(ticket.place);
+        self.started.remove(&(ticket.term, Arc::clone(&ticket.key)));
         if let Some((post, shared)) = self.post(ticket.term) {
             post.handle_staged(&ticket.key, now, shared);
         }
+    }
+
+    /// The store has the outcome of a message that has failed, now or before.
+    pub(crate) fn handle_outcome(&mut self, term: Term, message: &Message, failure: Option<Failure>) {
+        let name = (term.shard, message.key.clone(), message.position.id.clone());
+        match failure {
+            Some(failure) if self.post(term).is_some() => self.failures.add(name, failure),
+            _ => self.failures.remove(&name),
+        }
+    }
+
+    pub(crate) fn failures(&mut self, now: Instant) -> &Failures {
+        self.failures.expire(now);
+        &self.failures
+    }
+
+    /// The due messages that have been read and not applied. The store may have more.
+    pub(crate) fn waiting(&self) -> usize {
+        self.posts.values().map(Post::messages).sum()
     }
 
     /// The store has the outcome, or the term is over.

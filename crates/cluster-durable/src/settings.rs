@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::planted::Bug;
+use crate::store::Arbiter;
 
 /// How a node serves a group.
 #[derive(Debug, Clone)]
@@ -22,7 +23,11 @@ pub struct Settings {
     pub messages_at_once: u32,
     /// Whether `serve` returns although the store is down or starting. The node is then unready, says why, and begins to
     /// serve when the store answers. Open the store [lazily](crate::store::Options::lazy) for that. Default: false.
+    /// A node from `start` always waits.
     pub waits_for_store: bool,
+    /// What decides which node serves each shard. It must be the same on all nodes, and the store records it. Default: `None`,
+    /// which means the store on a node from `start`, and the voters on any other.
+    pub arbiter: Option<Arbiter>,
     pub(crate) bug: Option<Bug>,
 }
 
@@ -35,6 +40,7 @@ impl Default for Settings {
             messages_per_second: 10_000,
             messages_at_once: 4_096,
             waits_for_store: false,
+            arbiter: None,
             bug: None,
         }
     }

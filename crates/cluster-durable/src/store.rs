@@ -2,18 +2,24 @@
 
 mod conformance;
 mod error;
+mod heartbeat;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod migrations;
 mod options;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod pointers;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod scans;
+mod selection;
 #[cfg(feature = "sim")]
 mod simulated;
+#[cfg_attr(not(feature = "tool"), allow(dead_code, reason = "which parts are used depends on the stores"))]
+pub(crate) mod sql;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -21,10 +27,12 @@ pub use async_trait::async_trait;
 pub use bytes::Bytes;
 
 use crate::error::DurableError;
-pub use conformance::{check_conformance, check_proofs};
+pub use conformance::{check_arbitration, check_conformance, check_proofs, check_services};
 pub use error::{StoreError, StoreErrorKind};
+pub use heartbeat::{Arbiter, Claim, Heartbeat, NodeRow, Ruling};
 pub use options::Options;
 pub use scans::{Now, Page, Polled, Scan, Scans};
+pub use selection::{Selected, Selection};
 #[cfg(feature = "sim")]
 pub use simulated::Tables;
 
@@ -47,12 +55,16 @@ pub async fn connect(url: &str) -> Result<Arc<dyn Store>, DurableError> {
 ///
 /// # Errors
 /// As for [`connect`].
+pub async fn connect_with(url: &str, options: Options) -> Result<Arc<dyn Store>, DurableError> {
+    Ok(connect_sql(url, options).await?)
+}
+
 #[cfg_attr(not(any(feature = "postgres", feature = "sqlite")), expect(clippy::unused_async))]
 #[cfg_attr(not(feature = "postgres"), expect(unused_variables, reason = "a file needs no options"))]
-pub async fn connect_with(url: &str, options: Options) -> Result<Arc<dyn Store>, DurableError> {
+pub(crate) async fn connect_sql(url: &str, options: Options) -> Result<Arc<dyn sql::Sql>, DurableError> {
     let url = unquoted(url.trim());
     let invalid = |text: &str| Err(StoreErrorKind::Invalid.with(text));
-    let is_postgres = url.starts_with("postgres:") || url.starts_with("postgresql:") || has_keywords(url);
+    let is_postgres = is_postgres(url);
     let connected = match url.strip_prefix("sqlite:") {
         #[cfg(feature = "sqlite")]
         Some(path) => sqlite::connect(path.strip_prefix("//").unwrap_or(path)).await,
@@ -68,8 +80,38 @@ pub async fn connect_with(url: &str, options: Options) -> Result<Arc<dyn Store>,
 }
 
 /// Docker's `--env-file` leaves the quotes in a value.
-fn unquoted(url: &str) -> &str {
+pub(crate) fn unquoted(url: &str) -> &str {
     ['"', '\''].into_iter().find_map(|quote| url.strip_prefix(quote)?.strip_suffix(quote)).map_or(url, str::trim)
+}
+
+fn is_postgres(url: &str) -> bool {
+    url.starts_with("postgres:") || url.starts_with("postgresql:") || has_keywords(url)
+}
+
+/// Where a URL leads, as far as the start of a node depends on it.
+#[cfg(feature = "node")]
+pub(crate) enum Place {
+    File(String),
+    /// With its hosts on other machines.
+    Server(Vec<String>),
+}
+
+#[cfg(feature = "node")]
+pub(crate) fn is_blank(url: &str) -> bool {
+    unquoted(url.trim()).is_empty()
+}
+
+/// Takes a URL that [`connect`] would accept.
+#[cfg(feature = "node")]
+pub(crate) fn place_of(url: &str) -> Place {
+    let url = unquoted(url.trim());
+    match url.strip_prefix("sqlite:") {
+        Some(path) => Place::File(sqlite::path_of(path.strip_prefix("//").unwrap_or(path)).to_owned()),
+        #[cfg(feature = "postgres")]
+        None => Place::Server(postgres::remote_hosts(url)),
+        #[cfg(not(feature = "postgres"))]
+        None => Place::Server(Vec::new()),
+    }
 }
 
 /// Whether it begins like libpq's `host=db user=app`.
@@ -83,9 +125,10 @@ fn has_keywords(url: &str) -> bool {
 /// effect all the same, also later. No lock should outlast a process that is stopped in the middle of a call. All
 /// numbers are below 2<sup>63</sup>.
 ///
-/// Implement the four provided methods too if you can, and test them with [`check_proofs`]. A store that wraps another
-/// should pass them on. Without them, each answer is taken to be current, although a replica or a former primary may have
-/// given it, and large states and backlogs delay other keys more.
+/// Implement the provided methods too if you can, and test them with [`check_proofs`], [`check_arbitration`] and
+/// [`check_services`]. A store that wraps another should pass them on. Without them, its groups need voters, each answer is taken
+/// to be current although a replica or a former primary may have given it, and large states and backlogs delay other keys more.
+/// Messages for other groups, named timers, erasures, and lists of keys and messages then fail.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
     /// Creates a group, with the default [`Head`] for each shard, unless it exists. Returns it as it is stored.
@@ -132,8 +175,32 @@ pub trait Store: Send + Sync + 'static {
         scans::poll_with_due(self, after, now).await
     }
 
+    /// Returns a group without creating it, and the highest [version](Commit::version) that it has, which is at least 1.
+    /// A store that implements this applies all fields of a [`Commit`].
+    async fn find(&self, _name: &str) -> io::Result<Option<(Group, u32)>> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, "implement `Store::find` or pass it on"))
+    }
+
+    /// Returns the first `limit` keys with a state from `from` on, in the order of their bytes. They are of all shards, and the
+    /// head is that of `shard`.
+    async fn list(&self, _group: Group, _shard: u32, _from: &str, _limit: u32) -> io::Result<Proven<String>> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, "implement `Store::list` or pass it on"))
+    }
+
+    /// Lists and counts messages for an operator, in all shards. It may scan them, and needs no proof.
+    async fn messages(&self, _group: Group, _selection: &Selection) -> io::Result<Selected> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, "implement `Store::messages` or pass it on"))
+    }
+
     /// Says that an answer was out of date, so that later calls should use new connections.
     fn reconnect(&self) {}
+
+    /// Acts as the [arbiter](Arbiter::Store) of groups. Each node calls it about twice a second, one call at a time. It should
+    /// not wait behind the other calls, since a node whose heartbeats are late loses its shards.
+    async fn arbitrate(&self, _heartbeat: &Heartbeat) -> io::Result<Ruling> {
+        let advice = "it cannot be an arbiter: implement `Store::arbitrate` or pass it on, or let the group use voters";
+        Err(StoreErrorKind::Invalid.with(advice).into())
+    }
 }
 
 /// The rows of a read, and the proof of how current they are. An owner discards those of a shard whose head lacks one of
@@ -204,7 +271,7 @@ impl Found {
     }
 }
 
-/// The changes of one shard.
+/// The changes of one shard. A store without [`Store::find`] may ignore the fields after `consumed`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Commit {
@@ -222,11 +289,34 @@ pub struct Commit {
     pub sent: Vec<Message>,
     /// The messages to delete.
     pub consumed: Vec<Position>,
+    /// New messages for other groups. The call fails unless the store has each of those as it is given here.
+    pub forwarded: Vec<(Group, Message)>,
+    /// Each deletes the messages of a key whose ids begin with these bytes, before the new ones are added.
+    pub cancelled: BTreeSet<(String, Bytes)>,
+    /// Each deletes all messages of a key, and empties the bodies of its receipts, before the new ones are added. If there are
+    /// thousands of receipts, [`Store::expire`] may finish that.
+    pub erased: BTreeSet<String>,
+    /// By their ids, the keys of those new receipts that an erasure has to find.
+    pub receipt_keys: BTreeMap<Bytes, String>,
+    /// The [version](crate::Entity::VERSION) of its states and new messages, or 0.
+    pub version: u32,
 }
 
 impl Commit {
     pub(crate) fn after(shard: u32, head: Head) -> Self {
         Self { shard, expected: head.sequence, head, ..Self::default() }
+    }
+
+    /// The keys whose messages are deleted, each with what the ids of those begin with.
+    pub(crate) fn withdrawn(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        let erased = self.erased.iter().map(|key| (&**key, &[][..]));
+        erased.chain(self.cancelled.iter().map(|(key, prefix)| (&**key, &prefix[..])))
+    }
+
+    /// All new ones, with their groups.
+    pub(crate) fn messages(&self, own: Group) -> impl Iterator<Item = (Group, &Message)> {
+        let forwarded = self.forwarded.iter().map(|(group, message)| (*group, message));
+        self.sent.iter().map(move |message| (own, message)).chain(forwarded)
     }
 }
 
@@ -254,7 +344,7 @@ impl Position {
     /// Whether its message was left with [`Turn::send`](crate::Turn::send), and is no timer. Its id then begins with a 3.
     #[must_use]
     pub fn is_plain(&self) -> bool {
-        self.id.first() == Some(&crate::format::PLAIN_MESSAGE)
+        self.id.first() == Some(&crate::message_id::PLAIN_MESSAGE)
     }
 
     /// What lies before all messages of a shard that are due at this time or later.

@@ -49,6 +49,10 @@ pub static PGREP: Tool = Tool::new("pgrep", "command -v pgrep");
 pub static POSTGRES: Tool = Tool::new("PostgreSQL", "ls /usr/lib/postgresql/*/bin/initdb || command -v initdb");
 /// Pools connections to PostgreSQL.
 pub static PGBOUNCER: Tool = Tool::new("pgbouncer", "PATH=$PATH:/usr/sbin pgbouncer --version");
+/// Scrapes metrics, and evaluates the alerts.
+pub static PROMETHEUS: Tool = Tool::new("prometheus", "prometheus --version");
+/// Backs a file up in a runbook.
+pub static SQLITE: Tool = Tool::new("sqlite3", "sqlite3 --version");
 /// Gives a command a terminal.
 pub static SCRIPT: Tool = Tool::new("`script` of util-linux", "script --version");
 

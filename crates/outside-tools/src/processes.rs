@@ -100,11 +100,16 @@ impl Processes {
     pub fn check_alive(&mut self) -> io::Result<()> {
         for name in Vec::from_iter(self.running.keys().cloned()) {
             let has_ended = self.running.get_mut(&name).expect("it is listed").try_wait()?.is_some();
-            if has_ended || fs::read_to_string(self.log_path(&name))?.contains("panicked") {
+            if has_ended || self.log(&name)?.contains("panicked") {
                 return Err(self.failure(&name, "has ended or panicked"));
             }
         }
         Ok(())
+    }
+
+    /// What a process has written to its standard error.
+    pub fn log(&self, name: &str) -> io::Result<String> {
+        fs::read_to_string(self.log_path(name))
     }
 
     /// An error that says what has happened to a process, with its log.

@@ -98,7 +98,7 @@ CREATE OR REPLACE PROCEDURE durable_due_pages(
             _is_by_key);
     -- A former primary can hold a message whose commit never counted. This lock blocks no commit, but it is logged, so
     -- the answer waits for the synchronous standbys, and a former primary has none.
-    IF 0 = ANY (_kinds) THEN
+    IF 0 = ANY (_kinds) AND current_setting('synchronous_standby_names') <> '' THEN
         PERFORM FROM durable_shards WHERE group_id = _group AND shard = _shards[1] FOR KEY SHARE;
     END IF;
     COMMIT;

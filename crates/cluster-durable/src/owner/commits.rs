@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::calls::{TIMEOUT, pause_after};
 use super::committer::Committer;
 use super::database::Database;
 use super::hints::Hints;
+use super::inbox::Inbox;
 use super::loaded::Loaded;
 use super::monitor::Trouble;
+use super::routes::Routes;
+use crate::calls::{TIMEOUT, pause_after};
 use crate::journal::Conflict;
 use crate::pace::{Pace, Size};
 use crate::planted::Bug;
@@ -37,7 +39,9 @@ const PATIENCE_MAX: Duration = Duration::from_secs(60);
 pub(super) struct Commits {
     committer: Arc<Committer>,
     database: Arc<Database>,
+    inbox: Arc<Inbox>,
     hints: Arc<Hints>,
+    routes: Arc<Routes>,
     pace: Pace,
     failed: VecDeque<Batch>,
     successes: u64,
@@ -63,10 +67,18 @@ struct Pending {
 }
 
 impl Commits {
-    pub(super) fn new(committer: Arc<Committer>, database: Arc<Database>, hints: Arc<Hints>, bug: Option<Bug>) -> Self {
+    pub(super) fn new(
+        committer: Arc<Committer>,
+        inbox: Arc<Inbox>,
+        hints: Arc<Hints>,
+        routes: Arc<Routes>,
+        bug: Option<Bug>,
+    ) -> Self {
         let pace = Pace::new(SIZE_FIRST, SIZE_MAX);
         let (failed, patience) = (VecDeque::new(), PATIENCE_MIN);
-        let commits = Self { committer, database, hints, pace, failed, successes: 0, outage: None, patience, bug };
+        let database = Arc::clone(&inbox.database);
+        let commits =
+            Self { committer, database, inbox, hints, routes, pace, failed, successes: 0, outage: None, patience, bug };
         commits.resize_room();
         commits
     }
@@ -120,10 +132,12 @@ impl Commits {
                     stats.commits += 1;
                     stats.commit_time += took;
                 });
+                self.database.monitor.activity().totals.commits.add(took);
                 self.hints.handle_commits(&commits);
-                batch.shards.into_iter().zip(heads).for_each(|(pending, head)| self.settle(pending.loaded, head));
+                batch.shards.into_iter().zip(heads).for_each(|(pending, head)| self.settle(pending, head));
             }
             Err(problem) => {
+                self.routes.forget_all();
                 self.pace.handle_failure(weight, took);
                 self.resize_room();
                 let (since, failures) = self.outage.map_or((began, 1), |(since, failures)| (since, failures + 1));
@@ -141,6 +155,11 @@ impl Commits {
     fn repeat(&mut self, mut batch: Batch, took: Duration, problem: &str) {
         let have_others_succeeded = std::mem::replace(&mut batch.successes, self.successes) < self.successes;
         batch.failures += 1;
+        let group = &self.database.monitor.group;
+        for Pending { commit, .. } in &batch.shards {
+            let (shard, Head { token, sequence, .. }) = (commit.shard, commit.head);
+            tracing::debug!(group, shard, token, sequence, failures = batch.failures, problem, "a commit is repeated");
+        }
         // A quick first failure may be a broken connection.
         if batch.failures == 1 && took < TIMEOUT {
             return self.failed.push_back(batch);
@@ -168,8 +187,12 @@ impl Commits {
         loaded.fail(problem, &refusal(problem.into()));
     }
 
-    fn settle(&self, loaded: Arc<Loaded>, stored: Head) {
-        let problem = match loaded.end_commit(stored) {
+    fn settle(&self, Pending { loaded, commit, .. }: Pending, stored: Head) {
+        let ended = loaded.end_commit(stored);
+        if ended.is_ok() && commit.withdrawn().next().is_some() {
+            self.inbox.update(|scheduler| scheduler.handle_commit(loaded.term(), stored.sequence));
+        }
+        let problem = match ended {
             Ok(true) => return self.committer.mark_dirty(loaded),
             Ok(false) => return,
             Err(Conflict::Fenced) if loaded.has_lease() => {

@@ -83,9 +83,9 @@ impl Committer {
         Ok(staged)
     }
 
-    /// Stages a turn without effects, for which nobody waits.
-    pub(super) fn touch(&self, loaded: &Arc<Loaded>) {
-        let _ = self.stage(loaded, Effects::default(), self.room.force(0), |_| {});
+    /// Stages a turn without effects, which takes no room.
+    pub(super) fn touch(&self, loaded: &Arc<Loaded>) -> Result<Staged, Refusal> {
+        self.stage(loaded, Effects::default(), self.room.force(0), |_| {})
     }
 
     /// Whether a request has been staged since the last call.

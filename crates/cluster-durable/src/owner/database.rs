@@ -6,25 +6,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_manager::Cluster;
 use cluster_manager::pool::in_words;
+use cluster_manager::{Cluster, NodeId};
 use tokio::time::Instant;
 
-use super::calls::{bounded, check_count};
 use super::monitor::{Monitor, Trouble};
 use super::origin::Origin;
 use super::proof::{Freshness, Known};
 use super::timekeeper::Timekeeper;
+use crate::calls::{bounded, check_count};
 use crate::format::millis;
 use crate::planted::Bug;
 use crate::scheduler::Time;
-use crate::store::{Commit, Found, Group, Head, Lookup, Now, Page, Position, Proven, Scans, Store};
+use crate::settings::Settings;
+use crate::store::{Arbiter, Commit, Found, Group, Head, Lookup, Now, Page, Position, Proven, Scans, Store};
 use crate::wire::Refusal;
 
 pub(super) struct Database {
     store: Arc<dyn Store>,
     group: Group,
     origin: Origin,
+    has_voters: bool,
+    /// Whether the store implements `find`, and with it all fields of a commit.
+    has_services: bool,
     bug: Option<Bug>,
     answers: AtomicU64,
     /// That of the last call.
@@ -46,15 +50,17 @@ impl Database {
         cluster: &Cluster,
         timekeeper: Arc<Timekeeper>,
         name: &str,
-        group: Group,
-        bug: Option<Bug>,
+        (group, has_services): (Group, bool),
+        settings: &Settings,
     ) -> Self {
         Self {
             store: Arc::clone(timekeeper.store()),
             timekeeper,
             group,
             origin: Origin::announce(cluster.shard_host(name).expect("the shards have checked the name"), group.origin),
-            bug,
+            has_voters: settings.arbiter != Some(Arbiter::Store),
+            has_services,
+            bug: settings.bug,
             answers: AtomicU64::new(0),
             latency_ms: AtomicU64::new(0),
             gives_proofs: AtomicBool::new(false),
@@ -64,6 +70,20 @@ impl Database {
 
     pub(super) const fn group(&self) -> Group {
         self.group
+    }
+
+    /// For an operator's calls, whose failures and time say nothing of the group's health.
+    pub(super) fn store(&self) -> &dyn Store {
+        &*self.store
+    }
+
+    pub(super) fn is_server(&self, member: &NodeId) -> bool {
+        self.origin.is_announced_by(member)
+    }
+
+    pub(super) fn require_services(&self, what: &str) -> Result<(), Refusal> {
+        let lack = || format!("this store has no {what}: implement `Store::find` and `Store::list`, or pass them on");
+        if self.has_services { Ok(()) } else { Err(Refusal::Failed(lack())) }
     }
 
     /// How many calls have succeeded. If that rises between two failures, those are no outage.
@@ -138,15 +158,27 @@ impl Database {
         let fence = self.call("record the new owner", self.store.fence(self.group, shard, token));
         let (found, learnt) = tokio::join!(biased; fence, self.learn_clock());
         let found = found.and_then(|found| learnt.map(|()| found))?;
+        let (group, former_token) = (&self.monitor.group, found.token);
+        tracing::debug!(group, shard, token, former_token, sequence = found.sequence, "a shard is fenced");
+        if found.token >= token && !self.has_voters {
+            return Err("the store knows a later owner".into());
+        }
         if found.token >= token {
             return Err(format!(
                 "the store is ahead of the voters; once no other cluster uses it, run `cluster recover` with \
                  `--token-floor {}`",
-                found.token
+                self.highest_token().await.max(found.token)
             ));
         }
         self.origin.claim()?;
         Ok(found)
+    }
+
+    /// Of all shards, since a lower floor would leave some down. It is 0 if the store does not tell.
+    async fn highest_token(&self) -> u64 {
+        let shards = Vec::from_iter(0..self.group.shards);
+        let answer = bounded(self.store.read_proven(self.group, &shards, &[], 0)).await;
+        answer.into_iter().filter_map(|answer| answer.heads).flatten().map(|head| head.token).max().unwrap_or(0)
     }
 
     /// Whether each is answered by a server that has all that its owner knows.
@@ -205,6 +237,20 @@ impl Database {
     /// The position and key of the next message that is due, if the store can tell.
     pub(super) async fn first(&self, after: &Position) -> Option<(Position, String)> {
         self.timekeeper.poll(&[(self.group, after.clone())], self.now()).await.ok()?.first.pop()?
+    }
+
+    pub(super) async fn find(&self, name: &str) -> Result<Option<Group>, String> {
+        Ok(self.call("find a group", self.store.find(name)).await?.map(|(group, _)| group))
+    }
+
+    /// An answer that is out of date is `None`.
+    pub(super) async fn list(&self, known: Known, from: &str, limit: u32) -> Result<Option<Vec<String>>, String> {
+        let list = async {
+            let answer = self.store.list(self.group, known.shard, from, limit).await?;
+            Ok((heads_of(&answer, &[known.shard])?, answer.rows))
+        };
+        let (heads, keys) = self.call("list keys", list).await?;
+        Ok(self.are_current(&[known], &heads, Bug::TrustsStaleStates)[0].then_some(keys))
     }
 
     pub(super) async fn expire(&self, shards: &[u32], limit: u32) -> Result<u32, String> {

@@ -4,16 +4,17 @@
 //! the commit that applies it. So no sender ever repeats one, and a message needs no receipt.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use cluster_manager::pool::Spawner;
-use tokio::time::sleep;
+use cluster_manager::pool::context::deadline_after;
+use tokio::time::{Instant, sleep};
 
-use super::handler::{Cause, Handler, Input};
+use super::handler::Handler;
 use super::inbox::Inbox;
 use super::loaded::{Loaded, Registry, Staged};
-use super::locks::Lock;
+use super::locks::{Lock, MessageTurn};
 use super::monitor::Trouble;
 use super::room::Claim;
 use super::states::{States, Stored, Visit};
@@ -21,8 +22,10 @@ use crate::attempts;
 use crate::entity::Entity;
 use crate::format::Record;
 use crate::journal::Effects;
+use crate::message_id::OF_0_5_0;
 use crate::planted::Bug;
-use crate::scheduler::{Caution, Run};
+use crate::run::{Cause, Input};
+use crate::scheduler::{Caution, Failure, Run, Term, Ticket};
 use crate::store::{Message, Position};
 use crate::wire::Refusal;
 
@@ -33,6 +36,19 @@ pub(super) struct Delivery<E> {
     pub(super) handler: Arc<Handler<E>>,
     pub(super) states: Arc<States>,
     pub(super) inbox: Arc<Inbox>,
+}
+
+/// Why a message has no outcome in this term.
+enum Halt {
+    /// A turn of its key has cancelled or erased it.
+    Withdrawn,
+    Refused(Refusal),
+}
+
+impl From<Refusal> for Halt {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
 }
 
 /// A run whose outcome waits for its commit.
@@ -62,7 +78,11 @@ impl<E: Entity> Delivery<E> {
     async fn deliver(&self, loaded: Option<&Arc<Loaded>>, Run { message, caution, ticket }: Run) {
         let ended = async {
             let loaded = loaded?;
-            loaded.stopping.run_until_cancelled(Box::pin(self.consume(loaded, &message, caution))).await?.ok()
+            loaded
+                .stopping
+                .run_until_cancelled(Box::pin(self.consume(loaded, (&message, &ticket), caution)))
+                .await?
+                .ok()
         };
         let ended = if Bug::QueuesAllMessages.is(self.handler.bug) {
             self.inbox.handle_staged(&ticket);
@@ -75,32 +95,54 @@ impl<E: Entity> Delivery<E> {
         if let Some(Ended { staged, outcome }) = ended
             && staged.committed().await.is_ok()
         {
-            self.report(&message, outcome);
+            self.report(ticket.term, &message, outcome);
         }
         self.inbox.handle_settled(ticket);
     }
 
-    fn report(&self, Message { key, failures, .. }: &Message, outcome: Outcome) {
+    fn report(&self, term: Term, message: &Message, outcome: Outcome) {
+        let Message { key, failures, .. } = message;
         let monitor = &self.inbox.database.monitor;
-        match outcome {
-            Outcome::Applied => monitor.count(|stats| stats.messages += 1),
+        let failure = match outcome {
+            Outcome::Applied => {
+                monitor.count_message();
+                None
+            }
             Outcome::Failed(words) => {
                 let attempt = u64::from(*failures) + 1;
                 let problem =
                     format!("a message for the key {key:?} failed in attempt {attempt}, and is tried again: {words}");
                 monitor.report(Trouble::MessageFails, &problem);
+                Some(self.failure(message, attempts::PAUSE_MAX, words))
             }
             Outcome::Crashed { pause_s } => {
+                const CRASHED: &str = "was running when its process ended or lost the shard";
                 let problem = format!(
-                    "a message for the key {key:?} was running when its process ended or lost the shard, and waits {pause_s} s: \
-                     if that recurs, delete it, or look for a handler that aborts, or runs out of stack or memory"
+                    "a message for the key {key:?} {CRASHED}, and waits {pause_s} s: if that recurs, drop it, or look for a \
+                     handler that aborts, or runs out of stack or memory"
                 );
                 monitor.report(Trouble::MessageCrashes(pause_s), &problem);
+                Some(self.failure(message, Duration::from_secs(pause_s), format!("it {CRASHED}")))
             }
+        };
+        if failure.is_some() || *failures > 0 {
+            self.inbox.scheduler().handle_outcome(term, message, failure);
         }
     }
 
-    async fn consume(&self, loaded: &Arc<Loaded>, message: &Message, caution: Caution) -> Result<Ended, Refusal> {
+    fn failure(&self, message: &Message, pause: Duration, error: String) -> Failure {
+        let at = Instant::now();
+        let age = self.inbox.database.now().of(&message.position).saturating_sub(attempts::first_due(message));
+        let next_by = deadline_after(at, pause.saturating_add(E::MESSAGE_TIMEOUT));
+        Failure { at, age: Duration::from_millis(age), next_by, error }
+    }
+
+    async fn consume(
+        &self,
+        loaded: &Arc<Loaded>,
+        (message, ticket): (&Message, &Ticket),
+        caution: Caution,
+    ) -> Result<Ended, Halt> {
         let key_lock = loaded.keys.get_for_message(message.key.as_bytes());
         let claim = Claim::of_message(message.position.due);
         let visit = &mut Visit { loaded, key: &message.key, claim, latest: None, ticket: None };
@@ -108,6 +150,7 @@ impl<E: Entity> Delivery<E> {
             let now = self.inbox.database.now();
             let postponed = attempts::after_crash(message, crashes, now);
             let pause_s = (postponed.position.due - now.of(&postponed.position)) / 1_000;
+            let _turn = self.acquire(&key_lock, ticket).await?;
             let staged = self.states.stage(visit, &key_lock, Effects::replacing(&message.position, postponed)).await?;
             return Ok(Ended { staged, outcome: Outcome::Crashed { pause_s } });
         }
@@ -115,31 +158,39 @@ impl<E: Entity> Delivery<E> {
         if caution == Caution::Mark {
             let marked = attempts::marked(message);
             stored_at.due = marked.position.due;
+            let turn = self.acquire(&key_lock, ticket).await?;
             let staged = self.states.stage(visit, &key_lock, Effects::replacing(&message.position, marked)).await?;
+            drop(turn);
             staged.committed().await?;
         }
         loop {
-            match self.take_turn(visit, &key_lock, message, &stored_at).await {
-                Err(Refusal::Again(_)) => sleep(PAUSE).await,
+            match self.take_turn(visit, &key_lock, (message, ticket), &stored_at).await {
+                Err(Halt::Refused(Refusal::Again(_))) => sleep(PAUSE).await,
                 ended => return ended,
             }
         }
     }
 
-    async fn take_turn(
+    /// Even a mark needs the key's turn, or it would bring back a row that has been withdrawn.
+    async fn acquire<'a>(&self, key_lock: &'a Lock<'a>, ticket: &Ticket) -> Result<MessageTurn<'a>, Halt> {
+        let turn = key_lock.acquire_for_message().await;
+        if self.inbox.is_withdrawn(ticket) { Err(Halt::Withdrawn) } else { Ok(turn) }
+    }
+
+    async fn take_turn<'a>(
         &self,
         visit: &mut Visit<'_>,
-        key_lock: &Lock<'_>,
-        message: &Message,
+        key_lock: &'a Lock<'a>,
+        (message, ticket): (&Message, &Ticket),
         stored_at: &Position,
-    ) -> Result<Ended, Refusal> {
+    ) -> Result<Ended, Halt> {
         let mut room = None;
         let (_turn, admitted) = loop {
-            let turn = key_lock.acquire_for_message().await;
+            let turn = self.acquire(key_lock, ticket).await?;
             let record = match self.states.record(visit).await {
                 Ok(record) => record,
                 Err(failed @ Refusal::Failed(_)) => break (turn, Err(failed)),
-                Err(other) => return Err(other),
+                Err(other) => return Err(other.into()),
             };
             room = room.or_else(|| self.states.try_hold(visit, &record));
             if room.is_some() {
@@ -153,30 +204,33 @@ impl<E: Entity> Delivery<E> {
             Ok(record) => self.run_handler(message, record).await,
             Err(failed) => (Effects::default(), Err(failed)),
         };
-        let unchanged = admitted.ok().filter(|_| effects.state.is_none());
-        let kept = unchanged.iter().flatten().map(Bytes::len).sum::<usize>();
-        room.iter_mut().for_each(|room| room.resize(effects.weight() + kept));
-        let failure = outcome.err().map(Refusal::into_words);
+        // The cache may not have it any more, and the requests that have waited have little time left to read it.
+        let unchanged = admitted.ok().filter(|_| effects.state.is_none() && key_lock.has_other_users());
+        effects.unchanged = unchanged.map(|record| (message.key.clone(), record));
+        room.iter_mut().for_each(|room| room.resize(effects.weight()));
         effects.consumed = Some(stored_at.clone());
-        effects.postponed = failure.is_some().then(|| attempts::after_failure(message, self.inbox.database.now()));
+        effects.postponed = match outcome {
+            Ok(_) => None,
+            Err(Refusal::Again(_)) => Some(attempts::after_wait(message, self.inbox.database.now())),
+            Err(_) => Some(attempts::after_failure(message, self.inbox.database.now())),
+        };
+        let failure = outcome.err().map(Refusal::into_words);
         let staged = self.states.stage(visit, key_lock, effects).await?;
-        // It may have been evicted, and the requests that have waited have little time left to read it.
-        if let Some(record) = unchanged.filter(|_| key_lock.has_other_users()) {
-            self.states.remember(visit, &record);
-        }
         Ok(Ended { staged, outcome: failure.map_or(Outcome::Applied, Outcome::Failed) })
     }
 
-    async fn run_handler(&self, message: &Message, record: Stored) -> (Effects, Result<Bytes, Refusal>) {
-        let Message { position, key, failures, body } = message;
-        let request = match Record::read(body).and_then(|body| body.check_version(E::VERSION).map(|()| body.value)) {
-            Ok(request) => request,
-            Err(words) => return (Effects::default(), Err(Refusal::Failed(words))),
+    pub(super) async fn run_handler(&self, message: &Message, record: Stored) -> (Effects, Result<Bytes, Refusal>) {
+        let Message { position, key, body, .. } = message;
+        let body = match Record::read(body).and_then(|body| body.check_version(E::VERSION).map(|()| body)) {
+            Ok(body) => body,
+            Err(words) => return (Effects::default(), Err(Refusal::Again(words))),
         };
         // A timer's handler must see its time as reached, even if the clock has just been set back.
         let earliest = if position.is_plain() { 0 } else { position.due };
-        let unix_ms = self.inbox.database.monitor.wall_clock_ms().max(earliest);
-        let cause = Cause::Message { attempt: failures.saturating_add(1) };
-        self.handler.run(Input { key, id: &position.id, record, request, unix_ms, cause }).await
+        let now = UNIX_EPOCH + Duration::from_millis(self.inbox.database.monitor.wall_clock_ms().max(earliest));
+        // Under 0.5.0, a field could be removed without a new version.
+        let may_be_newer = &|| body.version == E::VERSION && position.id.first() != Some(&OF_0_5_0);
+        let cause = Cause::Message { attempt: attempts::attempt(message) };
+        self.handler.run(Input { key, id: &position.id, record, request: body.value, may_be_newer, now, cause }).await
     }
 }

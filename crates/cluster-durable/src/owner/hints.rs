@@ -5,27 +5,36 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_manager::NodeId;
-use cluster_shards::Shards;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::Notify;
 
 use super::inbox::Inbox;
 use super::loaded::Registry;
+use super::routes::Routes;
+use crate::address::Address;
 use crate::attempts::Mark;
-use crate::entity::Entity;
 use crate::extension::{Extension, Hint};
 use crate::lock;
 use crate::store::{Commit, Message, Now};
-use crate::wire::Call;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Hints {
     inbox: Arc<Inbox>,
     registry: Arc<Registry>,
-    /// By shard, with one of its keys, by which its owner is found.
-    pending: Mutex<BTreeMap<u32, (Hint, String)>>,
+    routes: Arc<Routes>,
+    pending: Mutex<ByShard>,
     wake: Notify,
+}
+
+/// By the id of the group, and the shard.
+type ByShard = BTreeMap<(u32, u32), Pending>;
+
+struct Pending {
+    hint: Hint,
+    /// One of the shard's keys, by which its owner is found.
+    key: String,
+    address: Arc<Address>,
 }
 
 /// The cursors are still before a timer that is not due, and its own owner knows a message that it has marked.
@@ -34,64 +43,69 @@ fn needs_hint(message: &Message, now: Now) -> bool {
         && !matches!(Mark::of(message), Some(Mark::Running(_)))
 }
 
-fn merge(all: &mut BTreeMap<u32, (Hint, String)>, hint: Hint, key: &str) {
-    let (merged, _) = all.entry(hint.shard).or_insert_with(|| (hint, key.to_owned()));
-    merged.earliest = merged.earliest.min(hint.earliest);
-    merged.latest = merged.latest.max(hint.latest);
+fn merge(into: &mut Hint, hint: Hint) {
+    into.earliest = into.earliest.min(hint.earliest);
+    into.latest = into.latest.max(hint.latest);
 }
 
 impl Hints {
-    pub(super) fn new(inbox: Arc<Inbox>, registry: Arc<Registry>) -> Arc<Self> {
-        Arc::new(Self { inbox, registry, pending: Mutex::default(), wake: Notify::new() })
+    pub(super) fn new(inbox: Arc<Inbox>, registry: Arc<Registry>, routes: Arc<Routes>) -> Arc<Self> {
+        Arc::new(Self { inbox, registry, routes, pending: Mutex::default(), wake: Notify::new() })
     }
 
     pub(super) fn handle_commits(&self, commits: &[Arc<Commit>]) {
-        let mut sent = commits.iter().flat_map(|commit| &commit.sent).peekable();
+        let own = self.inbox.database.group();
+        let mut sent = commits.iter().flat_map(|commit| commit.messages(own)).peekable();
         if sent.peek().is_none() {
             return;
         }
         let now = self.inbox.database.now();
-        let mut hints = BTreeMap::new();
-        for Message { position, key, .. } in sent.filter(|message| needs_hint(message, now)) {
+        let mut hints = ByShard::new();
+        for (group, Message { position, key, .. }) in sent.filter(|(_, message)| needs_hint(message, now)) {
             let latest = if position.is_plain() { position.due } else { 0 };
-            merge(&mut hints, Hint { shard: position.shard, earliest: position.due, latest }, key);
+            let hint = Hint { shard: position.shard, earliest: position.due, latest };
+            if let Some(pending) = hints.get_mut(&(group.id, hint.shard)) {
+                merge(&mut pending.hint, hint);
+            } else if let Some(address) = self.routes.address_of(group) {
+                hints.insert((group.id, hint.shard), Pending { hint, key: key.clone(), address });
+            }
         }
-        for (hint, key) in hints.into_values() {
-            if self.registry.has(hint.shard) {
+        for (place @ (group, shard), pending @ Pending { hint, .. }) in hints {
+            if group == own.id && self.registry.has(shard) {
                 self.inbox.update(|scheduler| scheduler.handle_hint(hint));
             } else {
-                merge(&mut lock(&self.pending), hint, &key);
+                merge(&mut lock(&self.pending).entry(place).or_insert(pending).hint, hint);
                 self.wake.notify_one();
             }
         }
     }
 
-    /// Each owner gets one call at a time, so one that is slow delays no other.
-    pub(super) async fn run<E: Entity>(self: Arc<Self>, shards: Shards<Call<E>>) {
+    /// Each owner gets one call at a time for a group, so one that is slow delays no other.
+    pub(super) async fn run(self: Arc<Self>) {
         let mut calls = FuturesUnordered::new();
         let mut called = BTreeSet::new();
         loop {
             tokio::select! {
                 biased;
-                Some(owner) = calls.next() => drop(called.remove(&owner)),
+                Some(receiver) = calls.next() => drop(called.remove(&receiver)),
                 () = self.wake.notified() => {}
             }
-            let mut by_owner = BTreeMap::<NodeId, Vec<Hint>>::new();
-            lock(&self.pending).retain(|_, (hint, key)| match shards.owner(&**key) {
-                Some(owner) if called.contains(&owner) => true,
-                Some(owner) => {
-                    by_owner.entry(owner).or_default().push(*hint);
-                    false
-                }
+            let mut by_receiver = BTreeMap::<(u32, NodeId), (Arc<Address>, Vec<Hint>)>::new();
+            lock(&self.pending).retain(|(group, _), Pending { hint, key, address }| {
                 // Its next owner reads all its messages.
-                None => false,
+                let Some(owner) = address.owners.owner(key) else { return false };
+                let receiver = (*group, owner);
+                let has_to_wait = called.contains(&receiver);
+                if !has_to_wait {
+                    by_receiver.entry(receiver).or_insert_with(|| (Arc::clone(address), Vec::new())).1.push(*hint);
+                }
+                has_to_wait
             });
-            for (owner, hints) in by_owner {
-                called.insert(owner.clone());
-                let (shards, shard) = (&shards, hints[0].shard);
+            for (receiver, (address, hints)) in by_receiver {
+                called.insert(receiver.clone());
                 calls.push(async move {
-                    let _ = shards.ask_shard(shard, Extension::Hints(hints).into_call(0), TIMEOUT).await;
-                    owner
+                    drop(address.owners.ask(hints[0].shard, Extension::Hints(hints), TIMEOUT).await);
+                    receiver
                 });
             }
         }

@@ -1,6 +1,7 @@
 //! The scheduler behind its lock, and the signals for the two loops that follow it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -12,6 +13,8 @@ use crate::scheduler::{Read, Run, Scheduler, Ticket};
 pub(super) struct Inbox {
     pub(super) database: Arc<Database>,
     scheduler: Mutex<Scheduler>,
+    /// That of the oldest message that the polls have found.
+    polled_lag: Mutex<Duration>,
     may_read: Notify,
     may_run: Notify,
 }
@@ -25,7 +28,29 @@ async fn wait(signal: &Notify, until: Option<Instant>) {
 
 impl Inbox {
     pub(super) fn new(database: Arc<Database>, scheduler: Scheduler) -> Arc<Self> {
-        Arc::new(Self { database, scheduler: Mutex::new(scheduler), may_read: Notify::new(), may_run: Notify::new() })
+        let (scheduler, polled_lag) = (Mutex::new(scheduler), Mutex::default());
+        Arc::new(Self { database, scheduler, polled_lag, may_read: Notify::new(), may_run: Notify::new() })
+    }
+
+    /// For what lets no message be read or run.
+    pub(super) fn scheduler(&self) -> MutexGuard<'_, Scheduler> {
+        lock(&self.scheduler)
+    }
+
+    pub(super) fn polled_lag(&self) -> Duration {
+        *lock(&self.polled_lag)
+    }
+
+    /// No poll finds a message while it waits after a failure, so the metric adds those.
+    pub(super) fn lag(&self) -> Duration {
+        let now = Instant::now();
+        self.polled_lag().max(self.scheduler().failures(now).lag(now))
+    }
+
+    pub(super) fn set_polled_lag(&self, polled: Duration) {
+        *lock(&self.polled_lag) = polled;
+        let lag = self.lag();
+        self.database.monitor.count(|stats| stats.message_lag = lag);
     }
 
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut Scheduler) -> T) -> T {
@@ -68,6 +93,11 @@ impl Inbox {
             };
             wait(&self.may_run, next_at).await;
         }
+    }
+
+    /// The answer holds for as long as the key's turn does.
+    pub(super) fn is_withdrawn(&self, ticket: &Ticket) -> bool {
+        lock(&self.scheduler).is_withdrawn(ticket)
     }
 
     pub(super) fn handle_staged(&self, ticket: &Ticket) {

@@ -203,7 +203,7 @@ impl Loaded {
         Known { shard: self.index(), token: self.token(), sequence: self.committed.load(Ordering::Relaxed) }
     }
 
-    /// Whether the voters can have granted the shard to no other member.
+    /// Whether the arbiter can have granted the shard to no other member.
     pub(super) fn has_lease(&self) -> bool {
         self.shard.term().is_valid()
     }
@@ -225,6 +225,20 @@ impl Loaded {
         waiting.push_back(Waiter { turn: journal.stage(effects), outcome: sender, room });
         then(journal);
         Ok(Staged { is_first, outcome })
+    }
+
+    /// Waits for the commit of a turn that has been staged already.
+    pub(super) fn follow(&self, turn: u64, room: Permit) -> Result<Staged, Refusal> {
+        let mut state = lock(&self.state);
+        let State { waiting, .. } = state.as_mut().ok_or_else(moved)?;
+        let (sender, outcome) = oneshot::channel();
+        if turn <= self.committed.load(Ordering::Relaxed) {
+            let _ = sender.send(Ok(()));
+        } else {
+            waiting
+                .insert(waiting.partition_point(|waiter| waiter.turn <= turn), Waiter { turn, outcome: sender, room });
+        }
+        Ok(Staged { is_first: false, outcome })
     }
 
     /// Returns the commit, and its size in bytes and turns. One that only stores the clock has no weight, and does not count.

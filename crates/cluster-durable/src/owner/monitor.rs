@@ -1,25 +1,34 @@
 //! Shows trouble in health, the metrics and the log. Each kind keeps only its latest case, so a flood costs no memory.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use cluster_manager::shards::{DurableStats, ShardHost};
 use cluster_manager::{Cluster, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
 use tokio::time::{Instant, sleep};
 
+use crate::activity::Activity;
 use crate::lock;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
+/// In seconds. Rates are those of the last window.
+const WINDOW: u64 = 5;
+
+/// Health names a key with this many requests a second.
+const HOT: f64 = 1_000.0;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trouble {
     StoreFails,
+    StoreSlow,
     StoreStale,
     StoreHindered,
     StoreWentBack,
     GroupShared,
     KeyFails,
+    KeyHot,
     KeyOverloaded,
     Overloaded,
     MessageFails,
@@ -33,12 +42,14 @@ impl Trouble {
     const fn shown(self) -> (&'static str, u64) {
         match self {
             Self::StoreFails => ("durable_store_fails", 15),
+            Self::StoreSlow => ("durable_store_slow", 15),
             Self::StoreStale => ("durable_store_stale", 90),
             Self::StoreHindered => ("durable_store_hindered", 15),
             Self::Overloaded => ("durable_overloaded", 15),
             Self::GroupShared => ("durable_group_shared", 90),
             Self::StoreWentBack => ("durable_store_went_back", 3600),
             Self::KeyFails => ("durable_key_fails", 60),
+            Self::KeyHot => ("durable_key_hot", 15),
             Self::KeyOverloaded => ("durable_key_overloaded", 15),
             Self::MessageFails => ("durable_message_fails", 90),
             Self::MessageCrashes(pause) => ("durable_message_crashes", pause + 30),
@@ -49,9 +60,10 @@ impl Trouble {
 
 pub(super) struct Monitor {
     cluster: WeakCluster,
-    node: NodeId,
+    pub(super) node: NodeId,
     pub(super) group: String,
     host: ShardHost,
+    activity: Mutex<Activity>,
     /// By kind.
     shown: Mutex<BTreeMap<&'static str, Shown>>,
 }
@@ -69,6 +81,7 @@ impl Monitor {
             node: cluster.node().clone(),
             group: group.to_owned(),
             host: cluster.shard_host(group).expect("the shards have checked the name"),
+            activity: Mutex::new(Activity::new(Instant::now())),
             shown: Mutex::default(),
         }
     }
@@ -85,8 +98,18 @@ impl Monitor {
         self.host.draining().await;
     }
 
+    pub(super) fn activity(&self) -> MutexGuard<'_, Activity> {
+        lock(&self.activity)
+    }
+
     pub(super) fn count(&self, change: impl FnOnce(&mut DurableStats)) {
         self.host.update_stats(|stats| change(stats.durable.get_or_insert_default()));
+    }
+
+    /// One has been applied.
+    pub(super) fn count_message(&self) {
+        self.count(|stats| stats.messages += 1);
+        self.activity().totals.messages += 1;
     }
 
     pub(super) fn report(&self, trouble: Trouble, problem: &str) {
@@ -98,7 +121,7 @@ impl Monitor {
                 Trouble::KeyFails => durable.requests_failed += 1,
                 Trouble::KeyOverloaded | Trouble::Overloaded => stats.requests_refused += 1,
                 Trouble::MessageFails | Trouble::MessageCrashes(_) => durable.messages_failed += 1,
-                Trouble::MessagesLate | Trouble::StoreHindered => {}
+                Trouble::MessagesLate | Trouble::StoreHindered | Trouble::StoreSlow | Trouble::KeyHot => {}
             }
         });
         let Some(cluster) = self.cluster.upgrade() else { return };
@@ -115,8 +138,33 @@ impl Monitor {
         }
     }
 
+    fn end_window(&self) {
+        let (rates, is_store_slow) = {
+            let mut activity = self.activity();
+            activity.end_window(Instant::now());
+            (activity.rates().clone(), activity.is_store_slow())
+        };
+        if let Some(time) = rates.commit_time.filter(|_| is_store_slow) {
+            let problem = format!(
+                "the store takes {time:.1?} for a commit, and every request waits for one: see its load, its locks, its disk and \
+                 any standby"
+            );
+            self.report(Trouble::StoreSlow, &problem);
+        }
+        if let Some((key, rate)) = rates.keys.first().filter(|(_, rate)| *rate >= HOT) {
+            let problem = format!(
+                "the key {key:?} gets {rate:.0} requests a second, and no other node can take any of them: find their caller, or \
+                 split the key"
+            );
+            self.report(Trouble::KeyHot, &problem);
+        }
+    }
+
     pub(super) async fn run(self: Arc<Self>, cache_bytes: impl Fn() -> usize) {
-        loop {
+        for second in 0.. {
+            if second > 0 && second % WINDOW == 0 {
+                self.end_window();
+            }
             let bytes = cache_bytes();
             self.count(|stats| stats.cache_bytes = bytes);
             lock(&self.shown).retain(|kind, shown| {

@@ -9,16 +9,19 @@ use cluster_manager::{Cluster, ProblemKind, ProblemSlot, Severity, WeakCluster};
 use cluster_shards::Shards;
 use tokio::time::{Instant, sleep};
 
-use super::calls::{TIMEOUT, bounded};
 use super::database::Database;
 use super::poller::Poller;
+use crate::address::Address;
+use crate::arbiter;
+use crate::calls::{TIMEOUT, bounded};
 use crate::entity::Entity;
 use crate::error::DurableError;
 use crate::settings::Settings;
-use crate::store::{Group, Store, StoreError, StoreErrorKind};
+use crate::store::{Arbiter, Group, Store, StoreError, StoreErrorKind};
 use crate::wire::Call;
 
 const AWAITED: ProblemKind = ProblemKind::new("durable_store_awaited");
+const OUTDATED: ProblemKind = ProblemKind::new("durable_program_outdated");
 
 /// The pause between two attempts doubles up to the second while a node waits.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -26,25 +29,38 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct Opening<E> {
     pub(crate) shards: Shards<Call<E>>,
-    pub(crate) name: Arc<str>,
-    pub(crate) count: u32,
+    pub(crate) address: Arc<Address>,
     pub(crate) entity: E,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) settings: Settings,
+}
+
+/// A group as its store has it.
+#[derive(Debug, Clone, Copy)]
+struct Opened {
+    group: Group,
+    /// `None` if the store records none.
+    version: Option<u32>,
 }
 
 impl<E: Entity> Opening<E> {
     pub(crate) async fn serve(self, cluster: &Cluster) -> Result<(), DurableError> {
         let life = cluster.life().get();
         let give_up = Instant::now() + TIMEOUT;
+        let mut notice = Notice::new(cluster, &self.address.name);
         loop {
             let error = match self.open(life).await {
-                Ok(group) => return self.start(cluster, group),
+                Ok(opened) => {
+                    let Some(later) = Self::later_version(opened) else { return self.start(cluster, opened) };
+                    notice.show_outdated(later, E::VERSION);
+                    return self.go_on_outdated(cluster, opened, notice);
+                }
                 Err(error) => error,
             };
             let is_transient = StoreError::find(&error).is_none_or(|cause| cause.kind().is_transient());
             if self.settings.waits_for_store && is_transient {
-                self.wait_in_background(cluster, &error);
+                notice.show(&error);
+                self.wait_in_background(cluster, notice);
                 return Ok(());
             }
             if Instant::now() >= give_up {
@@ -54,15 +70,40 @@ impl<E: Entity> Opening<E> {
         }
     }
 
-    async fn open(&self, life: u64) -> io::Result<Group> {
-        bounded(self.store.open(&self.name, self.count, life)).await
+    async fn open(&self, life: u64) -> io::Result<Opened> {
+        let Address { name, count, .. } = &*self.address;
+        let group = bounded(self.store.open(name, *count, life)).await?;
+        let version = match bounded(self.store.find(name)).await {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => None,
+            found => Some(found?.ok_or_else(|| io::Error::other("it does not find a group that it has opened"))?.1),
+        };
+        if self.settings.arbiter == Some(Arbiter::Store) {
+            bounded(arbiter::check(&*self.store)).await?;
+        }
+        Ok(Opened { group, version })
     }
 
-    fn start(self, cluster: &Cluster, group: Group) -> Result<(), DurableError> {
-        let Self { shards, name, count, entity, store, settings } = self;
+    /// The group's version, if this program cannot read it. No store records version 1.
+    fn later_version(opened: Opened) -> Option<u32> {
+        opened.version.filter(|version| *version > E::VERSION.max(1))
+    }
+
+    /// A node that may not wait serves the keys that it can read, as one of 0.5.0 does. Both kinds stay unready.
+    fn go_on_outdated(self, cluster: &Cluster, opened: Opened, notice: Notice) -> Result<(), DurableError> {
+        if self.settings.waits_for_store {
+            self.wait_in_background(cluster, notice);
+            return Ok(());
+        }
+        until_draining(cluster, &self.address, notice.keep());
+        self.start(cluster, opened)
+    }
+
+    fn start(self, cluster: &Cluster, Opened { group, version }: Opened) -> Result<(), DurableError> {
+        let Self { shards, address, entity, store, settings } = self;
+        let (name, count) = (Arc::clone(&address.name), address.count);
         if group.shards != count {
             let text = format!(
-                "it has the group {name:?} with {0} shards, not {count}, and that cannot change: give {0}",
+                "it has the group {name:?} with {0} shards, not {count}, and that cannot change in place: give {0}, or see \"Moving a group\" in docs/durable-data.md",
                 group.shards
             );
             return Err(DurableError::Store(StoreErrorKind::Invalid.with(text).into()));
@@ -72,59 +113,93 @@ impl<E: Entity> Opening<E> {
             tracing::warn!(node = %cluster.node(), group = &*name, shards = count, "created an empty group in the store");
         }
         let poller = Poller::of(cluster, &store);
-        let database = Database::new(cluster, poller.timekeeper(), &name, group, settings.bug);
-        Ok(super::start(cluster, &shards, entity, (database, poller), settings)?)
+        let database = Database::new(cluster, poller.timekeeper(), &name, (group, version.is_some()), &settings);
+        let arbiter = (settings.arbiter == Some(Arbiter::Store))
+            .then(|| arbiter::of_group(cluster, &store, (&name, group), settings.bug));
+        Ok(super::start(cluster, (&shards, arbiter), (entity, address), (database, poller), settings)?)
     }
 
-    fn wait_in_background(self, cluster: &Cluster, error: &io::Error) {
-        let mut notice =
-            Notice { slot: cluster.problem_slot(AWAITED), group: Arc::clone(&self.name), logged: String::new() };
-        notice.show(error);
-        let host = cluster.shard_host(&self.name).expect("the shards have checked the name");
-        let waiting = self.wait(cluster.downgrade(), cluster.life().get(), notice);
-        cluster.spawner().spawn(Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = host.draining() => {}
-                () = waiting => {}
-            }
-        }));
+    fn wait_in_background(self, cluster: &Cluster, notice: Notice) {
+        let address = Arc::clone(&self.address);
+        until_draining(cluster, &address, self.wait(cluster.downgrade(), cluster.life().get(), notice));
     }
 
     async fn wait(self, cluster: WeakCluster, life: u64, mut notice: Notice) {
         let mut pause = PAUSE_MIN;
-        let group = loop {
+        let opened = loop {
             sleep(pause).await;
             pause = PAUSE_MAX.min(2 * pause);
-            match self.open(life).await {
-                Ok(group) => break group,
-                Err(_) if cluster.upgrade().is_none() => return,
+            match self.open(life).await.map(|opened| (opened, Self::later_version(opened))) {
+                _ if cluster.upgrade().is_none() => return,
+                Ok((opened, None)) => break opened,
+                Ok((_, Some(later))) => notice.show_outdated(later, E::VERSION),
                 Err(error) => notice.show(&error),
             }
         };
-        let Some(Err(error)) = cluster.upgrade().map(|cluster| self.start(&cluster, group)) else { return };
+        let Some(Err(error)) = cluster.upgrade().map(|cluster| self.start(&cluster, opened)) else { return };
         // No caller is left to tell, so the node stays unready.
         notice.show(&error);
-        while cluster.upgrade().is_some() {
-            sleep(PAUSE_MAX).await;
-        }
+        notice.keep().await;
     }
 }
 
-/// Keeps the node unready for as long as it lives.
+fn until_draining(cluster: &Cluster, address: &Address, work: impl Future<Output = ()> + Send + 'static) {
+    let host = cluster.shard_host(&address.name).expect("the shards have checked the name");
+    cluster.spawner().spawn(Box::pin(async move {
+        tokio::select! {
+            biased;
+            () = host.draining() => {}
+            () = work => {}
+        }
+    }));
+}
+
+/// Once it has shown something, it keeps the node unready for as long as it lives.
 struct Notice {
-    slot: ProblemSlot,
+    cluster: WeakCluster,
+    awaited: ProblemSlot,
+    outdated: ProblemSlot,
     group: Arc<str>,
     logged: String,
 }
 
 impl Notice {
+    fn new(cluster: &Cluster, group: &Arc<str>) -> Self {
+        Self {
+            cluster: cluster.downgrade(),
+            awaited: cluster.problem_slot(AWAITED),
+            outdated: cluster.problem_slot(OUTDATED),
+            group: Arc::clone(group),
+            logged: String::new(),
+        }
+    }
+
     fn show(&mut self, error: &dyn std::error::Error) {
         let problem = in_words(error);
-        self.slot.set(Severity::Unready, format!("the group {:?} waits for its store: {problem}", self.group));
+        self.awaited.set(Severity::Unready, format!("the group {:?} waits for its store: {problem}", self.group));
         if problem != self.logged {
             tracing::warn!(group = &*self.group, problem, "durable state waits for its store");
             self.logged = problem;
+        }
+    }
+
+    fn show_outdated(&mut self, stored: u32, own: u32) {
+        let problem = format!(
+            "the group {:?} has been written in version {stored}, and this program has version {own}: run the later release, or \
+             see \"Going back\" in docs/guide/durable-releases.md",
+            self.group
+        );
+        self.outdated.set(Severity::Unready, &*problem);
+        self.awaited.clear();
+        if problem != self.logged {
+            tracing::warn!(group = &*self.group, problem, "this program is older than its data");
+            self.logged = problem;
+        }
+    }
+
+    async fn keep(self) {
+        while self.cluster.upgrade().is_some() {
+            sleep(PAUSE_MAX).await;
         }
     }
 }

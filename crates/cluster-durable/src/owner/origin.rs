@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use cluster_manager::NodeId;
 use cluster_manager::shards::ShardHost;
 
 /// This node's announcement of its store.
@@ -9,6 +10,17 @@ pub(super) struct Origin {
     host: ShardHost,
     origin: u64,
     has_served: AtomicBool,
+}
+
+/// Whether the member has served, and its origin.
+fn parse(announcement: &[u8]) -> Option<(bool, u64)> {
+    let [flag, origin @ ..] = announcement.first_chunk::<9>()?;
+    Some((*flag != 0, u64::from_be_bytes(*origin)))
+}
+
+/// Those of all members that serve a group, or are about to.
+pub(super) fn announced_origins(host: &ShardHost) -> Vec<u64> {
+    host.stores().iter().filter_map(|entry| Some(parse(&entry.value)?.1)).collect()
 }
 
 impl Origin {
@@ -22,13 +34,18 @@ impl Origin {
         self.host.announce_store([&[has_served.into()][..], &self.origin.to_be_bytes()].concat());
     }
 
+    /// Whether a member has announced any store.
+    pub(super) fn is_announced_by(&self, member: &NodeId) -> bool {
+        self.host.stores().iter().any(|entry| entry.node == *member)
+    }
+
     /// A store that is in use wins over one that is not, and then the older one.
     pub(super) fn check(&self) -> Result<(), String> {
         let has_served = self.has_served.load(Ordering::Relaxed);
         for entry in self.host.stores() {
-            let Some([flag, origin @ ..]) = entry.value.first_chunk::<9>() else { continue };
-            let origin = u64::from_be_bytes(*origin);
-            if origin != self.origin && (*flag == 0, origin) < (!has_served, self.origin) {
+            let Some((is_in_use, origin)) = parse(&entry.value) else { continue };
+            let wins = if is_in_use == has_served { origin < self.origin } else { is_in_use };
+            if origin != self.origin && wins {
                 return Err(format!(
                     "{} serves this group from another database: give all nodes the same one",
                     entry.node

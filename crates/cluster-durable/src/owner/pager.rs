@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use super::calls::pause_after;
 use super::inbox::Inbox;
 use super::loaded::Registry;
 use super::monitor::Trouble;
 use super::proof::Known;
+use crate::calls::pause_after;
 use crate::pace::Pace;
 use crate::scheduler::Unreadable;
 

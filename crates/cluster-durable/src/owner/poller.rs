@@ -5,7 +5,7 @@
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use cluster_manager::{Cluster, NodeId};
+use cluster_manager::Cluster;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -13,6 +13,7 @@ use super::inbox::Inbox;
 use super::monitor::Trouble;
 use super::timekeeper::Timekeeper;
 use crate::lock;
+use crate::per_store::PerStore;
 use crate::scheduler::{Term, Time};
 use crate::store::{Now, Position, Store};
 
@@ -27,11 +28,9 @@ const LOOK_BACK_SHARE: u32 = 500;
 /// Health shows messages that are later than this.
 const LATE: Duration = Duration::from_secs(30);
 
-/// Groups know nothing of each other but the store that they are given.
-static POLLERS: Mutex<Vec<Weak<Poller>>> = Mutex::new(Vec::new());
+static POLLERS: PerStore<Poller> = PerStore::new();
 
 pub(super) struct Poller {
-    node: (NodeId, u64),
     shared: Arc<Shared>,
     _task: DropGuard,
 }
@@ -57,17 +56,13 @@ struct LookBack {
 
 impl Poller {
     pub(super) fn of(cluster: &Cluster, store: &Arc<dyn Store>) -> Arc<Self> {
-        let node = (cluster.node().clone(), cluster.life().get());
-        let mut all = lock(&POLLERS);
-        all.retain(|poller| poller.strong_count() > 0);
-        let is_same = |poller: &Arc<Self>| poller.node == node && Arc::ptr_eq(poller.shared.timekeeper.store(), store);
-        if let Some(poller) = all.iter().filter_map(Weak::upgrade).find(is_same) {
-            return poller;
-        }
+        POLLERS.get(cluster, store, |_| Self::start(cluster, store))
+    }
+
+    fn start(cluster: &Cluster, store: &Arc<dyn Store>) -> Arc<Self> {
         let shared = Arc::new(Shared { timekeeper: Timekeeper::new(Arc::clone(store)), inboxes: Mutex::default() });
         let dropped = CancellationToken::new();
-        let poller = Arc::new(Self { node, shared: Arc::clone(&shared), _task: dropped.clone().drop_guard() });
-        all.push(Arc::downgrade(&poller));
+        let poller = Arc::new(Self { shared: Arc::clone(&shared), _task: dropped.clone().drop_guard() });
         cluster.spawner().spawn(Box::pin(async move {
             dropped.run_until_cancelled(shared.run()).await;
         }));
@@ -114,7 +109,7 @@ impl Shared {
             let start = |from: &Position| if looks_back { Position::before(from.shard, 0) } else { from.clone() };
             after.extend(shards.iter().map(|(_, from)| (inbox.database.group(), start(from))));
             if shards.is_empty() {
-                inbox.database.monitor.count(|stats| stats.message_lag = Duration::ZERO);
+                inbox.set_polled_lag(Duration::ZERO);
             }
             groups.push(Asked { inbox: Arc::downgrade(&inbox), shards });
         }
@@ -129,7 +124,11 @@ impl Shared {
             inbox.database.note("read messages", began.instant, polled.as_ref().err());
             match &polled {
                 Ok(polled) => hand_over(&inbox, &shards, own, began, looks_back, polled.hindrance.as_deref()),
-                Err(_) => inbox.update(|scheduler| scheduler.handle_poll_failure()),
+                Err(_) => {
+                    inbox.update(|scheduler| scheduler.handle_poll_failure());
+                    // A message may have become due at any time since the last poll.
+                    inbox.set_polled_lag(inbox.polled_lag() + INTERVAL.max(began.instant.elapsed()));
+                }
             }
         }
         Some(polled.is_ok())
@@ -157,13 +156,13 @@ fn hand_over(
     let (lag, key) =
         first.iter().flatten().map(|(at, key)| (lateness(at, began.now), &**key)).max().unwrap_or_default();
     // Only a look back sees the oldest message.
-    monitor.count(|stats| stats.message_lag = if looks_back { lag } else { lag.max(stats.message_lag) });
+    inbox.set_polled_lag(if looks_back { lag } else { lag.max(inbox.polled_lag()) });
     if lag > LATE {
-        let problem = format!(
-            "a message for the key {key:?} is {} s late: if that does not fall, look for a slow handler, or raise \
-             messages_at_once or messages_per_second",
-            lag.as_secs()
-        );
+        let advice = match monitor.activity().is_store_slow() {
+            true => "the store's commits are slow, so mend that first",
+            false => "if that does not fall, look for a slow handler, or raise messages_at_once or messages_per_second",
+        };
+        let problem = format!("a message for the key {key:?} is {} s late: {advice}", lag.as_secs());
         monitor.report(Trouble::MessagesLate, &problem);
     }
 }

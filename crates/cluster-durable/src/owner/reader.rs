@@ -11,12 +11,12 @@ use hashlink::LruCache;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::calls::pause_after;
 use super::database::Database;
 use super::loaded::{Loaded, moved};
 use super::monitor::Trouble;
 use super::proof::Known;
 use super::room::{Claim, Kind};
+use crate::calls::pause_after;
 use crate::line::{Arrival, Line};
 use crate::lock;
 use crate::pace::{Pace, Size};

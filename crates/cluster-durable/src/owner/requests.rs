@@ -3,14 +3,15 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
+use cluster_manager::Context;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
 use super::committer::Committer;
-use super::handler::{Cause, Handler, Input};
+use super::handler::Handler;
 use super::loaded::{Loaded, Staged, moved};
 use super::locks::{Lock, Obstacle};
 use super::monitor::{Monitor, Trouble};
@@ -21,6 +22,8 @@ use crate::entity::Entity;
 use crate::format::{self, Record, millis};
 use crate::journal::Effects;
 use crate::planted::Bug;
+use crate::receipt;
+use crate::run::{self, Cause, Input};
 use crate::settings::Settings;
 use crate::store::Receipt;
 use crate::wire::{Attempt, Operation, Refusal};
@@ -94,9 +97,10 @@ impl<E: Entity> Requests<E> {
         if_unchanged: IfUnchanged,
     ) -> Result<Bytes, Refusal> {
         format::check_len("the key", key).map_err(Refusal::Failed)?;
-        if self.handler.shards.shard_of(key) != loaded.index() {
+        if self.handler.shard_of(key) != loaded.index() {
             return Err(Refusal::Failed("the key belongs to another shard".into()));
         }
+        self.monitor.activity().handle_request(key);
         let work = pin!(async {
             let len = if let Operation::Ask { request, .. } = operation { request.len() } else { 0 };
             let key_lock = &loaded.keys.get(key.as_bytes(), len).inspect_err(|_full| self.report_busy(key))?;
@@ -105,8 +109,8 @@ impl<E: Entity> Requests<E> {
             let attempt_of = Request { visit, patience, key_lock };
             let pending = match operation {
                 Operation::Ask { id, attempt, version, request } => {
-                    Handler::<E>::check_request(*version, request)?;
-                    self.ask(attempt_of, id, *attempt, request).await
+                    run::check_request::<E>(*version, request)?;
+                    self.ask(attempt_of, id, *attempt, (*version, request)).await
                 }
                 Operation::Read { unless } => Box::pin(self.read(attempt_of, *unless, if_unchanged)).await,
             };
@@ -170,7 +174,7 @@ impl<E: Entity> Requests<E> {
         mut request: Request<'_>,
         id: &Bytes,
         attempt: Option<Attempt>,
-        body: &[u8],
+        (version, body): (u32, &[u8]),
     ) -> Result<Pending, Refusal> {
         let Request { visit: Visit { loaded, key, .. }, key_lock, .. } = request;
         let id_lock = loaded.ids.get(id, 0)?;
@@ -182,7 +186,9 @@ impl<E: Entity> Requests<E> {
         };
         if let Some(receipt) = receipt {
             drop(turn);
-            return self.confirm(&mut request, format::outcome_in(&receipt, body), None).await;
+            let (group, shard, token) = (&self.monitor.group, loaded.index(), loaded.token());
+            tracing::debug!(group, shard, token, id = hex::encode(id), "a request is answered from its receipt");
+            return self.confirm(&mut request, receipt::outcome_in(&receipt, body), None).await;
         }
         let (_turn, record) = match turn {
             Some(turn_and_record) => turn_and_record,
@@ -194,21 +200,25 @@ impl<E: Entity> Requests<E> {
         };
         request.admit();
         let (record, mut room) = self.states.admit(&mut request.visit, record).await?;
-        let input =
-            Input { key, id, record, request: body, unix_ms: self.monitor.wall_clock_ms(), cause: Cause::Request };
+        let now = UNIX_EPOCH + Duration::from_millis(self.monitor.wall_clock_ms());
+        // A member that only calls may have a type with fields that no server will ever know.
+        let is_from_server = || Context::current().is_some_and(|from| self.handler.database.is_server(from.node()));
+        let may_be_newer = &|| version >= E::VERSION && is_from_server();
+        let input = Input { key, id, record, request: body, may_be_newer, now, cause: Cause::Request };
         let (mut effects, outcome) = without_ticket_if_slow(&mut request.visit.ticket, self.handler.run(input)).await;
         let is_remembered = match attempt {
             // A first attempt that changes nothing either gives the only answer, or is as if it had never run.
             Some(attempt) => attempt.is_repeat || !effects.changes_nothing(),
             None => outcome.is_ok(),
         };
-        if is_remembered && let Some(body) = format::receipt(body, &outcome) {
+        if is_remembered && let Some(body) = receipt::body(body, &outcome) {
             let expires = match attempt {
                 _ if Bug::ForgetsIdsEarly.is(self.bug) => 0,
                 Some(attempt) => millis(Duration::from_millis(attempt.expires)),
                 None => loaded.clock() + millis(self.id_retention),
             };
             effects.receipt = Some((id.clone(), Receipt { expires, body }));
+            effects.receipt_key = attempt.is_none().then(|| key.to_owned());
         }
         let weight = effects.weight() + outcome.as_ref().map_or(0, Bytes::len);
         let is_long = weight > SMALL;
@@ -264,6 +274,8 @@ impl<E: Entity> Requests<E> {
         let until = std::mem::replace(&mut request.patience.until, request.patience.latest);
         request.visit.claim = request.patience.claim();
         let key_lock = request.key_lock;
+        let loaded = request.visit.loaded;
+        let arrived_after = loaded.journal(|journal| journal.last_turn())?;
         let mut room = None;
         let record = loop {
             let changed = key_lock.changed().notified();
@@ -296,7 +308,16 @@ impl<E: Entity> Requests<E> {
             }
             unless = None;
         };
-        let outcome = Handler::<E>::check(record.as_deref()).map(|()| record.unwrap_or_default());
+        let revision = Record::revision_of(record.as_deref().unwrap_or_default());
+        let outcome = run::check_state::<E>(record.as_deref()).map(|()| record.unwrap_or_default());
+        // A change that came after the read has a commit of its own, which confirms as much.
+        if revision > arrived_after && revision <= loaded.journal(|journal| journal.last_turn())? {
+            return Ok(Pending {
+                staged: loaded.follow(revision, self.committer.room.force(0))?,
+                outcome,
+                _room: room,
+            });
+        }
         self.confirm(&mut request, outcome, room).await
     }
 

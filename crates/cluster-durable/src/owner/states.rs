@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::committer::Committer;
-use super::database::Database;
+use super::inbox::Inbox;
 use super::loaded::{Loaded, Staged};
 use super::locks::Lock;
 use super::monitor::Trouble;
@@ -32,7 +32,7 @@ const WORKING_MAX: usize = 64 * 1024 * 1024;
 pub(super) type Stored = Option<Bytes>;
 
 pub(super) struct States {
-    database: Arc<Database>,
+    inbox: Arc<Inbox>,
     committer: Arc<Committer>,
     /// Apart, so that neither a backlog nor a long body delays the look-up of a request.
     of_requests: Arc<Reader>,
@@ -57,14 +57,14 @@ pub(super) struct Visit<'a> {
 
 impl States {
     pub(super) fn new(
-        database: &Arc<Database>,
+        inbox: &Arc<Inbox>,
         committer: Arc<Committer>,
         is_decodable: fn(Option<&[u8]>) -> bool,
         settings: &Settings,
     ) -> Self {
-        let reader = |bodies| Reader::new(Arc::clone(database), bodies, settings.bug);
+        let reader = |bodies| Reader::new(Arc::clone(&inbox.database), bodies, settings.bug);
         Self {
-            database: Arc::clone(database),
+            inbox: Arc::clone(inbox),
             committer,
             of_requests: reader(Bodies::Short),
             of_messages: reader(Bodies::Short),
@@ -139,7 +139,7 @@ impl States {
     }
 
     /// Needs the key's turn.
-    pub(super) fn remember(&self, visit: &Visit<'_>, record: &Stored) {
+    fn remember(&self, visit: &Visit<'_>, record: &Stored) {
         // One that is damaged is read again each time, so an operator can mend its row.
         if (self.is_decodable)(record.as_deref()) {
             lock(&self.cache).put(visit.loaded.token(), visit.key, record.clone());
@@ -158,7 +158,7 @@ impl States {
         self.working.acquire(visit.claim, weight).await.ok_or_else(|| {
             let problem =
                 "the states in running handlers take all their memory: look for a slow handler of large states";
-            self.database.monitor.report(Trouble::Overloaded, problem);
+            self.inbox.database.monitor.report(Trouble::Overloaded, problem);
             Refusal::Busy
         })
     }
@@ -172,7 +172,7 @@ impl States {
         Ok((self.record(visit).await?, room))
     }
 
-    /// Needs the key's turn if the effects change its state.
+    /// Needs the key's turn if the effects change its state, or any of its messages.
     pub(super) async fn stage(
         &self,
         visit: &mut Visit<'_>,
@@ -182,7 +182,12 @@ impl States {
         let Visit { loaded, key, claim, .. } = *visit;
         let room = self.committer.room_for(&effects, visit.ticket.take(), claim).await?;
         let has_changed = effects.state.is_some();
+        let withdrawn = effects.withdrawn.clone().filter(|_| !Bug::RunsWithdrawnMessages.is(self.bug));
         let publish = |journal: &Journal| {
+            if let Some((_, withdrawals)) = withdrawn {
+                self.inbox
+                    .update(|scheduler| scheduler.withdraw(loaded.term(), key, journal.last_turn(), &withdrawals));
+            }
             if has_changed {
                 lock(&self.cache).put(loaded.token(), key, journal.state(key).expect("it was staged"));
                 key_lock.changed().notify_waiters();

@@ -10,7 +10,7 @@ use super::database::Database;
 use super::loaded::Registry;
 use super::poller::Poller;
 
-const INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps each call short, since on SQLite the commits wait for it.
 const ROWS_MAX: u32 = 5_000;
@@ -34,7 +34,7 @@ pub(super) async fn run(
         }
         for shards in registry.all().chunks(SHARDS_MAX) {
             // A commit stores the clock, and tells an idle owner whether it still reaches the same store.
-            shards.iter().for_each(|loaded| committer.touch(loaded));
+            shards.iter().for_each(|loaded| drop(committer.touch(loaded)));
             let indexes = Vec::from_iter(shards.iter().map(|loaded| loaded.index()));
             while let Ok(count) = database.expire(&indexes, ROWS_MAX).await {
                 has_deleted |= count > 0;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::time::Instant;
 
-use super::calls::{bounded, check_count};
+use crate::calls::{bounded, check_count};
 use crate::clock::StoreClock;
 use crate::lock;
 use crate::store::{Group, Now, Polled, Position, Store};

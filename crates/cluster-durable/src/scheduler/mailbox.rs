@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::sources::Kind;
@@ -126,6 +127,11 @@ impl Mailbox {
 
     pub(super) fn first(&self) -> Option<&Message> {
         self.waiting.front().map(|waiting| &waiting.message)
+    }
+
+    /// Those of the messages that wait.
+    pub(super) fn ids(&self) -> impl Iterator<Item = &Bytes> {
+        self.waiting.iter().map(|waiting| &waiting.message.position.id)
     }
 
     /// Whether the store has the outcome of all that it has held.

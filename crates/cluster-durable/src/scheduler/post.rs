@@ -11,6 +11,7 @@ use super::cursors::Cursors;
 use super::mailbox::{Mailbox, Memory, Phase, Rest};
 use super::places::Places;
 use super::sources::{Kind, Source, Sources};
+use super::withdrawals::{Scope, Status, Withdrawals};
 use super::{Caution, Predecessor, Term, Time};
 use crate::attempts::Mark;
 use crate::extension::Hint;
@@ -48,6 +49,7 @@ pub(super) struct Post {
     overflowed: BTreeSet<Arc<str>>,
     /// The ids of the messages that are in a mailbox or unsettled. A mark moves a row, so positions would not do.
     taken: HashSet<Bytes>,
+    pub(super) withdrawals: Withdrawals,
     /// The first message of the shard, if the last poll has found it behind the back.
     straggler: Option<Position>,
     passed_at: Instant,
@@ -64,6 +66,7 @@ impl Post {
             mailboxes: BTreeMap::new(),
             overflowed: BTreeSet::new(),
             taken: HashSet::new(),
+            withdrawals: Withdrawals::default(),
             straggler: None,
             passed_at: time.instant,
         };
@@ -85,6 +88,11 @@ impl Post {
         self.term
     }
 
+    /// Those that have been read, and whose outcome the store does not have yet.
+    pub(super) fn messages(&self) -> usize {
+        self.taken.len()
+    }
+
     pub(super) fn overflowed(&self) -> impl Iterator<Item = &str> {
         self.overflowed.iter().map(|key| &**key)
     }
@@ -103,6 +111,11 @@ impl Post {
     pub(super) fn handle_hint(&mut self, hint: Hint, shared: &mut Shared) {
         self.cursors.handle_hint(hint);
         self.want(Kind::Front, shared);
+    }
+
+    pub(super) fn withdraw(&mut self, key: &str, turn: u64, scope: Scope) {
+        let waiting = self.mailboxes.get(key).into_iter().flat_map(Mailbox::ids);
+        self.withdrawals.add(key, turn, scope, waiting);
     }
 
     pub(super) fn poll_from(&mut self, time: Time) -> Position {
@@ -293,9 +306,10 @@ impl Post {
     fn deliver(&mut self, key: &Arc<str>, after: &Position, message: Message, now: Instant, shared: &mut Shared) {
         let mailbox = self.mailboxes.get_mut(key).expect("it was made");
         let id = message.position.id.clone();
-        let refused = match mailbox.rest {
-            Some(_) => Err(message),
-            None => mailbox.push(message, shared.is_by_key, now, &mut shared.memory),
+        let refused = match self.withdrawals.judge(key, &id) {
+            Status::Withdrawn => return,
+            Status::Valid if mailbox.rest.is_none() => mailbox.push(message, shared.is_by_key, now, &mut shared.memory),
+            Status::Valid | Status::Uncertain => Err(message),
         };
         match refused {
             Ok(()) => drop(self.taken.insert(id)),

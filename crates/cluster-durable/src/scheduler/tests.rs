@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use cluster_manager::types::{Draws, Seed};
 
 use super::*;
-use crate::format::{PLAIN_MESSAGE, message_id};
+use crate::message_id::{PLAIN_MESSAGE, numbered};
 use crate::pace::Pace;
 use crate::store::Scan;
 
@@ -24,7 +24,7 @@ struct World {
 }
 
 fn message(sender: u32, number: u64, key: &str, due: u64, len: usize) -> Message {
-    let position = Position { shard: 0, due, id: message_id(PLAIN_MESSAGE, sender, 1, number, 0) };
+    let position = Position { shard: 0, due, id: numbered(PLAIN_MESSAGE, sender, 1, number, 0).into() };
     Message { position, key: key.into(), failures: 0, body: vec![0; len].into() }
 }
 

@@ -1,5 +1,8 @@
 //! What every store must do.
 
+mod arbitration;
+mod services;
+
 use std::io;
 use std::sync::Arc;
 
@@ -9,6 +12,8 @@ use super::{
     Bytes, Commit, Found, Group, Head, Lookup, Message, Now, Page, Position, Proven, Receipt, Scan, Scans, Store,
 };
 use crate::format::{KEY_LEN_MAX, VALUE_LEN_MAX};
+pub use arbitration::check_arbitration;
+pub use services::check_services;
 
 /// More than a float holds exactly.
 const TOKEN: u64 = (1 << 62) + 1;

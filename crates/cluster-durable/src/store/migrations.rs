@@ -7,8 +7,7 @@ use super::{StoreError, StoreErrorKind};
 /// It holds nothing of the users, so it can be made again.
 const RECORD: &str = "durable_migrations";
 
-const TO_RESTORE: &str =
-    "restore a whole backup; to begin empty instead, drop all tables and routines whose names begin with `durable_`";
+const TO_RESTORE: &str = "restore a whole backup; to begin empty instead, drop all views, tables and routines whose names begin with `durable_`";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Migration {
@@ -30,11 +29,12 @@ impl Migration {
         self.created("CREATE TABLE IF NOT EXISTS ")
     }
 
-    /// Its tables, and then its routines.
+    /// Its tables, and then its routines and views.
     pub(super) fn objects(&self) -> impl Iterator<Item = &'static str> {
         self.tables()
             .chain(self.created("CREATE OR REPLACE FUNCTION "))
             .chain(self.created("CREATE OR REPLACE PROCEDURE "))
+            .chain(self.created("CREATE OR REPLACE VIEW "))
     }
 }
 

@@ -1,4 +1,4 @@
-//! PostgreSQL. Each call is one unnamed `CALL` in one round trip, so it also passes a pooler in transaction mode, and one
+//! PostgreSQL. Each call but an operator's is one unnamed `CALL` in one round trip, so it also passes a pooler in transaction mode, and one
 //! that balances reads sends it to the primary. The procedures are in `migrations/postgres`.
 
 mod answers;
@@ -11,6 +11,7 @@ mod password;
 mod quota;
 mod schema;
 mod server;
+mod statements;
 mod target;
 mod tls;
 mod verifier;
@@ -20,14 +21,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use deadpool::managed::{Object, Pool, PoolError, QueueMode};
-use tokio::sync::{OnceCell, SemaphorePermit};
+use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Row};
 
+use super::sql::{self, Access, Dialect, Sql, Statement};
 use super::{
-    Bytes, Commit, Found, Group, Head, Lookup, Message, Now, Options, Page, Polled, Position, Proven, Scans, Store,
-    StoreError, StoreErrorKind, async_trait,
+    Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Options, Page, Polled, Position, Proven,
+    Ruling, Scans, Selected, Selection, Store, StoreError, StoreErrorKind, async_trait,
 };
 use crate::lock;
 use answers::{column, heads};
@@ -44,6 +46,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 struct Postgres {
     pool: Pool<Connector>,
     quota: Quota,
+    /// One at a time, so that operators leave the other connections to commits.
+    scans: Semaphore,
     inspection: Mutex<Inspection>,
     /// Begins each error.
     name: String,
@@ -99,7 +103,7 @@ impl Drop for InUse<'_> {
     }
 }
 
-pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Store>, StoreError> {
+pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Sql>, StoreError> {
     let wrong = |why| StoreErrorKind::Invalid.with(format!("the URL of PostgreSQL is wrong: {why}"));
     let mut target = Target::parse(url, &|name| std::env::var(name).ok()).map_err(wrong)?;
     target.password.callback = options.password;
@@ -114,6 +118,7 @@ pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Store
     let store = Postgres {
         pool,
         quota: Quota::new(),
+        scans: Semaphore::new(1),
         inspection: Mutex::default(),
         name,
         schema,
@@ -126,6 +131,18 @@ pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Store
         timeout(CONNECT_TIMEOUT, store.migrate()).await.unwrap_or(Err(silence))?;
     }
     Ok(Arc::new(store))
+}
+
+/// With their ports. None if the URL is wrong.
+#[cfg(feature = "node")]
+pub(super) fn remote_hosts(url: &str) -> Vec<String> {
+    let target = Target::parse(url, &|name| std::env::var(name).ok());
+    let remote = target.into_iter().flat_map(|target| target.servers).filter(|server| !server.is_local());
+    let name = |server: server::Server| match server.address.or_else(|| server.host.parse().ok()) {
+        Some(ip) => std::net::SocketAddr::new(ip, server.port).to_string(),
+        None => format!("{}:{}", server.host, server.port),
+    };
+    remote.map(name).collect()
 }
 
 impl Postgres {
@@ -157,8 +174,13 @@ impl Postgres {
         migrated.map_err(|error| self.warnings.iter().fold(error, |error, warning| error.advising(warning)))
     }
 
+    async fn call(&self, procedure: &str, arguments: Arguments<'_>, outputs: usize) -> Result<Row, StoreError> {
+        let _admitted = self.quota.admit_ordinary_call().await;
+        self.call_now(procedure, arguments, outputs).await
+    }
+
     /// Passes NULL for the procedure's last `outputs` parameters.
-    async fn call(&self, procedure: &str, mut arguments: Arguments<'_>, outputs: usize) -> Result<Row, StoreError> {
+    async fn call_now(&self, procedure: &str, mut arguments: Arguments<'_>, outputs: usize) -> Result<Row, StoreError> {
         let mut places = Vec::from_iter((1..=arguments.0.len()).map(|number| format!("${number}")));
         let mut qualifier = String::new();
         if let Some(schema) = &self.schema {
@@ -176,17 +198,28 @@ impl Postgres {
 }
 
 #[async_trait]
+impl Sql for Postgres {
+    fn dialect(&self) -> Dialect {
+        Dialect::Postgres
+    }
+
+    async fn transact(&self, _: Access, all: Vec<Statement>) -> io::Result<Vec<Vec<sql::Row>>> {
+        let _only_scan = self.scans.acquire().await;
+        let _admitted = self.quota.admit_ordinary_call().await;
+        let in_use = self.connection().await?;
+        let rows = statements::transact(in_use.client(), self.schema.as_ref(), all).await;
+        Ok(in_use.end(rows)?)
+    }
+}
+
+#[async_trait]
 impl Store for Postgres {
     async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group> {
         self.migrate().await?;
         let row = self
             .call("durable_open", Arguments::default().with(name, Type::TEXT).int(shards).bigint(origin), 1)
             .await?;
-        Ok(Group {
-            id: column::<i32>(&row, "_group")? as u32,
-            shards: column::<i32>(&row, "_shards")? as u32,
-            origin: column::<i64>(&row, "_origin")? as u64,
-        })
+        Ok(answers::group(&row)?)
     }
 
     async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head> {
@@ -217,7 +250,7 @@ impl Store for Postgres {
     }
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
-        Ok(heads(&self.call("durable_commit", arguments::of_commits(group, commits), 1).await?, "_heads")?)
+        Ok(heads(&self.call("durable_commit_all", arguments::of_commits(group, commits), 1).await?, "_heads")?)
     }
 
     async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
@@ -248,11 +281,35 @@ impl Store for Postgres {
     }
 
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {
-        let row = self.call("durable_expire", Arguments::of(group).ints(shards.iter().copied()).int(limit), 1).await?;
+        let row = self.call("durable_sweep", Arguments::of(group).ints(shards.iter().copied()).int(limit), 1).await?;
         Ok(column::<i32>(&row, "_count")? as u32)
+    }
+
+    async fn find(&self, name: &str) -> io::Result<Option<(Group, u32)>> {
+        self.migrate().await?;
+        let row = self.call("durable_find", Arguments::default().with(name, Type::TEXT), 4).await?;
+        if column::<Option<i32>>(&row, "_group")?.is_none() {
+            return Ok(None);
+        }
+        Ok(Some((answers::group(&row)?, column::<i64>(&row, "_version")? as u32)))
+    }
+
+    async fn list(&self, group: Group, shard: u32, from: &str, limit: u32) -> io::Result<Proven<String>> {
+        let arguments = Arguments::of(group).int(shard).with(from.as_bytes(), Type::BYTEA).int(limit);
+        let row = self.call("durable_list", arguments, 2).await?;
+        Ok(Proven::new(answers::keys(&row)?, heads(&row, "_heads")?))
+    }
+
+    async fn messages(&self, group: Group, selection: &Selection) -> io::Result<Selected> {
+        sql::select_messages(self, group, selection).await
     }
 
     fn reconnect(&self) {
         self.pool.manager().retire_connections();
+    }
+
+    async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
+        self.quota.reserve_for_heartbeats();
+        Ok(answers::ruling(&self.call_now("durable_arbitrate", arguments::of_heartbeat(heartbeat), 7).await?)?)
     }
 }

@@ -1,5 +1,7 @@
 //! The store of simulated worlds.
 
+mod arbiter;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
@@ -9,14 +11,19 @@ use cluster_testkit::{SimStore, StoreServer, Volume};
 use tokio::time::Instant;
 
 use super::{
-    Bytes, Commit, Found, Group, Head, Lookup, Message, Now, Page, Polled, Position, Proven, Receipt, Scan, Scans,
-    Store, async_trait,
+    Arbiter, Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Page, Polled, Position, Proven,
+    Receipt, Ruling, Scan, Scans, Selected, Selection, Store, async_trait,
 };
+use arbiter::{Nodes, Owner};
+
+/// Earlier than any simulated world.
+const CLOCK_BEFORE_POLL_MS: u64 = 1_600_000_000_000;
 
 /// The data of a simulated store: a [`SimStore<Tables>`] is a [`Store`]. A clone is a backup.
 #[derive(Debug, Clone, Default)]
 pub struct Tables {
     groups: Vec<Rows>,
+    nodes: Nodes,
     /// The store's clock is set by that of the first node that polls it.
     epoch: Arc<OnceLock<(Instant, u64)>>,
 }
@@ -25,10 +32,15 @@ pub struct Tables {
 struct Rows {
     name: String,
     origin: u64,
+    version: u32,
     heads: Vec<Head>,
+    /// Empty unless the store is the arbiter.
+    owners: Vec<Owner>,
     states: BTreeMap<String, Bytes>,
     /// With their shards.
     receipts: BTreeMap<Bytes, (u32, Receipt)>,
+    /// Of the receipts that an erasure has to find.
+    receipt_keys: BTreeMap<Bytes, String>,
     messages: BTreeMap<Position, Message>,
     by_key: BTreeSet<(String, Position)>,
     unreadable: BTreeSet<String>,
@@ -59,6 +71,34 @@ impl Tables {
         }
     }
 
+    /// Gives all groups this arbiter, as the manual's statements do.
+    pub fn set_arbiter(&mut self, arbiter: Arbiter) {
+        for rows in &mut self.groups {
+            match arbiter {
+                Arbiter::Voters => rows.owners.clear(),
+                Arbiter::Store => arbiter::adopt(rows),
+            }
+        }
+    }
+
+    /// The number of processes that have a row, because the store is their arbiter.
+    #[must_use]
+    pub fn nodes(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// The heartbeats so far, and the rows of other nodes, shards and groups that they have read.
+    #[must_use]
+    pub const fn heartbeats(&self) -> (u64, u64) {
+        (self.nodes.heartbeats, self.nodes.rows_read)
+    }
+
+    fn clock_us(&self) -> u64 {
+        let (elapsed, unix_ms) =
+            self.epoch.get().map_or((0, CLOCK_BEFORE_POLL_MS), |(at, ms)| (at.elapsed().as_micros(), *ms));
+        unix_ms * 1_000 + elapsed as u64
+    }
+
     fn rows(&self, group: Group) -> io::Result<&Rows> {
         self.groups.get(group.id as usize).ok_or_else(group_is_gone)
     }
@@ -68,11 +108,37 @@ impl Tables {
         if index == self.groups.len() {
             self.groups.push(Rows { name, origin, heads: vec![Head::default(); shards as usize], ..Rows::default() });
         }
-        Group { id: index as u32, shards: self.groups[index].heads.len() as u32, origin: self.groups[index].origin }
+        self.groups[index].group(index)
+    }
+
+    fn find(&self, name: &str) -> Option<(Group, u32)> {
+        let (index, rows) = self.groups.iter().enumerate().find(|(_, rows)| rows.name == name)?;
+        Some((rows.group(index), rows.version.max(1)))
+    }
+
+    fn commit(&mut self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
+        self.rows(group)?;
+        for (receiver, _) in commits.iter().flat_map(|commit| &commit.forwarded) {
+            if self.rows(*receiver)?.group(receiver.id as usize) != *receiver {
+                return Err(group_is_gone());
+            }
+        }
+        for commit in commits {
+            if self.groups[group.id as usize].apply(commit) {
+                commit
+                    .messages(group)
+                    .for_each(|(receiver, message)| self.groups[receiver.id as usize].insert(message));
+            }
+        }
+        Ok(self.rows(group)?.heads(commits.iter().map(|commit| commit.shard)))
     }
 }
 
 impl Rows {
+    const fn group(&self, index: usize) -> Group {
+        Group { id: index as u32, shards: self.heads.len() as u32, origin: self.origin }
+    }
+
     fn check_readable(&self, key: &str) -> io::Result<()> {
         if self.unreadable.contains(key) { Err(io::Error::other("a page is damaged")) } else { Ok(()) }
     }
@@ -93,12 +159,24 @@ impl Rows {
         shards.map(|shard| self.heads[shard as usize]).collect()
     }
 
-    fn commit(&mut self, commit: &Commit) -> Head {
+    /// Leaves out the new messages. Returns whether it applies.
+    fn apply(&mut self, commit: &Commit) -> bool {
         let head = &mut self.heads[commit.shard as usize];
         if head.token != commit.head.token || head.sequence != commit.expected {
-            return *head;
+            return false;
         }
         *head = commit.head;
+        self.version = self.version.max(commit.version);
+        for (key, prefix) in commit.withdrawn() {
+            let all = self.of_key(key, Position::default(), Now::at(u64::MAX)).map(|(at, _)| at);
+            Vec::from_iter(all.filter(|at| at.id.starts_with(prefix))).iter().for_each(|at| self.remove(at));
+        }
+        if !commit.erased.is_empty() {
+            for (id, _) in self.receipt_keys.iter().filter(|(_, key)| commit.erased.contains(*key)) {
+                self.receipts.entry(id.clone()).and_modify(|(_, receipt)| receipt.body.clear());
+            }
+        }
+        self.receipt_keys.extend(commit.receipt_keys.clone());
         for (key, state) in &commit.states {
             match state {
                 Some(state) => self.states.insert(key.clone(), state.clone()),
@@ -108,16 +186,19 @@ impl Rows {
         for (id, receipt) in &commit.receipts {
             self.receipts.insert(id.clone(), (commit.shard, receipt.clone()));
         }
-        for position in &commit.consumed {
-            if let Some(Message { key, position, .. }) = self.messages.remove(position) {
-                self.by_key.remove(&(key, position));
-            }
+        commit.consumed.iter().for_each(|position| self.remove(position));
+        true
+    }
+
+    fn insert(&mut self, message: &Message) {
+        self.messages.insert(message.position.clone(), message.clone());
+        self.by_key.insert((message.key.clone(), message.position.clone()));
+    }
+
+    fn remove(&mut self, position: &Position) {
+        if let Some(Message { key, position, .. }) = self.messages.remove(position) {
+            self.by_key.remove(&(key, position));
         }
-        for message in &commit.sent {
-            self.messages.insert(message.position.clone(), message.clone());
-            self.by_key.insert((message.key.clone(), message.position.clone()));
-        }
-        *head
     }
 
     fn in_shard(&self, after: &Position, now: Now) -> impl Iterator<Item = (Position, String)> {
@@ -154,6 +235,7 @@ impl Rows {
             count += u32::from(goes);
             !goes
         });
+        self.receipt_keys.retain(|id, _| self.receipts.contains_key(id));
         count
     }
 }
@@ -162,17 +244,17 @@ impl Rows {
 fn lengths(commit: &Commit) -> impl Iterator<Item = usize> {
     let states = commit.states.values().map(|state| state.as_ref().map_or(0, Bytes::len));
     let receipts = commit.receipts.values().map(|receipt| receipt.body.len());
-    let sent = commit.sent.iter().map(|message| message.body.len());
+    let sent =
+        commit.sent.iter().chain(commit.forwarded.iter().map(|(_, message)| message)).map(|message| message.body.len());
     states.chain(receipts).chain(sent).chain(commit.consumed.iter().map(|_| 0))
 }
 
 async fn query<T: Send + 'static>(
     store: &SimStore<Tables>,
     group: Group,
-    written: Volume,
     run: impl FnOnce(&mut Rows) -> T + Send + 'static,
 ) -> io::Result<T> {
-    let found = store.query_sized(written, move |tables| tables.groups.get_mut(group.id as usize).map(run)).await?;
+    let found = store.query(move |tables| tables.groups.get_mut(group.id as usize).map(run)).await?;
     found.ok_or_else(group_is_gone)
 }
 
@@ -203,10 +285,16 @@ impl Store for SimStore<Tables> {
     async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head> {
         let fence = move |rows: &mut Rows| {
             let before = rows.heads[shard as usize];
+            if token > before.token && rows.owners.get(shard as usize).is_some_and(|owner| owner.token != token) {
+                return Err(io::Error::other(
+                    "the store is the arbiter of this group, and has not given this node the shard: either this node asks \
+                     voters, or another has claimed the shard since",
+                ));
+            }
             rows.heads[shard as usize].token = before.token.max(token);
-            before
+            Ok(before)
         };
-        query(self, group, Volume::default(), fence).await
+        query(self, group, fence).await?
     }
 
     async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
@@ -233,7 +321,7 @@ impl Store for SimStore<Tables> {
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
         let written = Volume::of(commits.iter().flat_map(|commit| lengths(commit)));
         let commits = commits.to_vec();
-        query(self, group, written, move |rows| commits.iter().map(|commit| rows.commit(commit)).collect()).await
+        self.query_sized(written, move |tables| tables.commit(group, &commits)).await?
     }
 
     async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
@@ -275,6 +363,41 @@ impl Store for SimStore<Tables> {
 
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {
         let shards = shards.to_vec();
-        query(self, group, Volume::default(), move |rows| rows.expire(&shards, limit)).await
+        query(self, group, move |rows| rows.expire(&shards, limit)).await
+    }
+
+    async fn find(&self, name: &str) -> io::Result<Option<(Group, u32)>> {
+        let name = name.to_owned();
+        self.query(move |tables| tables.find(&name)).await
+    }
+
+    async fn list(&self, group: Group, shard: u32, from: &str, limit: u32) -> io::Result<Proven<String>> {
+        let from = from.to_owned();
+        let find = move |tables: &Tables| {
+            let rows = tables.rows(group)?;
+            let keys = Vec::from_iter(rows.states.range(from..).take(limit as usize).map(|(key, _)| key.clone()));
+            let volume = Volume::of(keys.iter().map(String::len));
+            Ok((Proven::new(keys, rows.heads([shard].into_iter())), volume))
+        };
+        Ok(read(self, find).await?.0)
+    }
+
+    async fn messages(&self, group: Group, selection: &Selection) -> io::Result<Selected> {
+        let selection = selection.clone();
+        let find = move |tables: &Tables| {
+            let selected = selection.apply(tables.rows(group)?.messages.values());
+            let volume = Volume::of(selected.messages.iter().map(|message| message.body.len()));
+            Ok((selected, volume))
+        };
+        Ok(read(self, find).await?.0)
+    }
+
+    async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
+        let heartbeat = heartbeat.clone();
+        let arbitrate = move |tables: &mut Tables| {
+            let clock_us = tables.clock_us();
+            tables.nodes.arbitrate(&mut tables.groups, &heartbeat, clock_us)
+        };
+        self.query(arbitrate).await
     }
 }

@@ -1,35 +1,43 @@
 //! A file that the processes of one machine share. Its one write lock cannot be taken from a stopped process.
 
+mod arbiter;
+mod commits;
 mod file;
 mod messages;
+mod statements;
 
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, Result, Row, TransactionBehavior, params};
+use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, Result, Row, TransactionBehavior};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
 use super::migrations::{self, Migration};
+use super::sql::{self, Access, Dialect, Sql, Statement};
 use super::{
-    Bytes, Commit, Found, Group, Head, Lookup, Message, Now, Page, Polled, Position, Proven, Scans, Store, StoreError,
-    StoreErrorKind, async_trait,
+    Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Page, Polled, Position, Proven, Ruling, Scans,
+    Selected, Selection, Store, StoreError, StoreErrorKind, async_trait,
 };
 use file::{Files, Url};
 
 /// How many milliseconds a call waits for another process's lock.
 const BUSY_WAITS_MAX: i32 = 4_000;
 
-static MIGRATIONS: [Migration; 3] = [
+static MIGRATIONS: [Migration; 5] = [
     Migration { file: "0001_format_1.sql", sql: include_str!("../../migrations/sqlite/0001_format_1.sql") },
     Migration { file: "0002_migrations.sql", sql: include_str!("../../migrations/sqlite/0002_migrations.sql") },
     Migration { file: "0003_mailboxes.sql", sql: include_str!("../../migrations/sqlite/0003_mailboxes.sql") },
+    Migration { file: "0004_arbiter.sql", sql: include_str!("../../migrations/sqlite/0004_arbiter.sql") },
+    Migration { file: "0005_services.sql", sql: include_str!("../../migrations/sqlite/0005_services.sql") },
 ];
 
 struct Sqlite {
     writer: Session,
     reader: Session,
+    /// An operator's scan must not hold up the reads of requests.
+    scanner: Session,
 }
 
 struct Session {
@@ -38,13 +46,19 @@ struct Session {
     files: Arc<Files>,
 }
 
-pub(super) async fn connect(text: &str) -> Result<Arc<dyn Store>, StoreError> {
+pub(super) async fn connect(text: &str) -> Result<Arc<dyn Sql>, StoreError> {
     let url = Url::parse(text)?;
     let name = url.name();
     let log = tracing::dispatcher::get_default(Clone::clone);
     let opened = spawn_blocking(move || tracing::dispatcher::with_default(&log, || open(&url))).await;
     let opened = opened.unwrap_or_else(|error| Err(StoreErrorKind::Other.with(error.to_string())));
     Ok(Arc::new(opened.map_err(|error| error.at(&name))?))
+}
+
+#[cfg(feature = "node")]
+pub(super) fn path_of(text: &str) -> &str {
+    let path = text.split_once('?').map_or(text, |(path, _)| path);
+    path.strip_prefix("file:").unwrap_or(path)
 }
 
 fn open(url: &Url) -> Result<Sqlite, StoreError> {
@@ -62,6 +76,7 @@ fn open(url: &Url) -> Result<Sqlite, StoreError> {
     Ok(Sqlite {
         writer: session(writer, TransactionBehavior::Immediate),
         reader: session(reader, TransactionBehavior::Deferred),
+        scanner: session(open_file(url).map_err(describe)?, TransactionBehavior::Deferred),
     })
 }
 
@@ -101,6 +116,7 @@ fn open_file(url: &Url) -> Result<Connection> {
         waits += 1;
     }
     connection.busy_handler(Some(wait_for_lock))?;
+    connection.set_prepared_statement_cache_capacity(64);
     Ok(connection)
 }
 
@@ -205,35 +221,19 @@ fn clock() -> Option<u64> {
     SystemTime::now().duration_since(UNIX_EPOCH).ok().map(|since| since.as_millis() as u64)
 }
 
-fn apply(db: &Connection, group: Group, commit: &Commit) -> Result<Head> {
-    let before = head(db, group, commit.shard)?;
-    if before.token != commit.head.token || before.sequence != commit.expected {
-        return Ok(before);
-    }
-    set_head(db, group, commit.shard, commit.head)?;
-    for (key, state) in &commit.states {
-        match state {
-            Some(state) => db
-                .prepare_cached("INSERT INTO durable_states VALUES (?1, ?2, ?3) ON CONFLICT DO UPDATE SET body = ?3")?
-                .execute((group.id, key, &state[..]))?,
-            None => db
-                .prepare_cached("DELETE FROM durable_states WHERE group_id = ? AND key = ?")?
-                .execute((group.id, key))?,
-        };
-    }
-    for (id, receipt) in &commit.receipts {
-        let row = params![group.id, &id[..], commit.shard, receipt.expires as i64, &receipt.body[..]];
-        db.prepare_cached("INSERT INTO durable_receipts VALUES (?, ?, ?, ?, ?)")?.execute(row)?;
-    }
-    for at in &commit.consumed {
-        db.prepare_cached("DELETE FROM durable_messages WHERE group_id = ? AND shard = ? AND due = ? AND id = ?")?
-            .execute((group.id, at.shard, at.due as i64, &at.id[..]))?;
-    }
-    for Message { position: at, key, failures, body } in &commit.sent {
-        let row = params![group.id, at.shard, at.due as i64, &at.id[..], key, failures, &body[..]];
-        db.prepare_cached("INSERT INTO durable_messages VALUES (?, ?, ?, ?, ?, ?, ?)")?.execute(row)?;
-    }
-    Ok(commit.head)
+fn find_group(db: &Connection, name: &str) -> Result<Option<(Group, u32)>> {
+    let query =
+        "SELECT id, shards, origin, (SELECT coalesce(max(version), 1) FROM durable_versions WHERE group_id = id)
+        FROM durable_groups WHERE name = ?";
+    let row =
+        |row: &Row<'_>| Ok((Group { id: row.get(0)?, shards: row.get(1)?, origin: number(row, 2)? }, row.get(3)?));
+    db.query_row(query, [name], row).optional()
+}
+
+fn list(db: &Connection, group: Group, from: &str, limit: u32) -> Result<Vec<String>> {
+    db.prepare_cached("SELECT key FROM durable_states WHERE group_id = ? AND key >= ? ORDER BY key LIMIT ?")?
+        .query_map((group.id, from, limit), |row| row.get(0))?
+        .collect()
 }
 
 fn expire(db: &Connection, group: Group, shards: &[u32], limit: u32) -> Result<u32> {
@@ -246,6 +246,18 @@ fn expire(db: &Connection, group: Group, shards: &[u32], limit: u32) -> Result<u
         count += delete.execute((group.id, shard, head(db, group, shard)?.clock as i64, limit - count))? as u32;
     }
     Ok(count)
+}
+
+#[async_trait]
+impl Sql for Sqlite {
+    fn dialect(&self) -> Dialect {
+        Dialect::Sqlite
+    }
+
+    async fn transact(&self, access: Access, all: Vec<Statement>) -> io::Result<Vec<Vec<sql::Row>>> {
+        let session = if access == Access::Write { &self.writer } else { &self.scanner };
+        session.transact(move |db| all.iter().map(|statement| statements::run(db, statement)).collect()).await
+    }
 }
 
 #[async_trait]
@@ -285,7 +297,7 @@ impl Store for Sqlite {
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
         let commits = commits.to_vec();
-        self.writer.transact(move |db| commits.iter().map(|commit| apply(db, group, commit)).collect()).await
+        self.writer.transact(move |db| commits.iter().map(|commit| commits::apply(db, group, commit)).collect()).await
     }
 
     async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
@@ -315,5 +327,26 @@ impl Store for Sqlite {
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {
         let shards = shards.to_vec();
         self.writer.transact(move |db| expire(db, group, &shards, limit)).await
+    }
+
+    async fn find(&self, name: &str) -> io::Result<Option<(Group, u32)>> {
+        let name = name.to_owned();
+        self.reader.transact(move |db| find_group(db, &name)).await
+    }
+
+    async fn list(&self, group: Group, shard: u32, from: &str, limit: u32) -> io::Result<Proven<String>> {
+        let from = from.to_owned();
+        self.reader
+            .transact(move |db| Ok(Proven::new(list(db, group, &from, limit)?, vec![head(db, group, shard)?])))
+            .await
+    }
+
+    async fn messages(&self, group: Group, selection: &Selection) -> io::Result<Selected> {
+        sql::select_messages(self, group, selection).await
+    }
+
+    async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
+        let heartbeat = heartbeat.clone();
+        self.writer.transact(move |db| arbiter::arbitrate(db, &heartbeat, clock().unwrap_or(0) * 1_000)).await
     }
 }

@@ -32,16 +32,19 @@ fn a_request_waits_for_the_handler_of_one_message_at_most() {
     }
 }
 
-/// The message's own look-up leaves the request no time for its look-up, so its caller has to ask again.
+/// The message's own look-up leaves the request no time for its look-up. What follows depends on the phase of the calls.
 #[test]
 fn a_request_waits_for_one_message_also_on_a_far_store_without_a_cache() {
-    let mut fleet = Fleet::without_servers(4, 900 * MS, Methods::All);
-    fleet.settings.cache_bytes = 0;
-    let mut fleet = fleet.served();
-    fleet.send_all(vec![tell("k", &[HANG]); 20], 20);
-    let caller = fleet.caller.clone();
-    let outcomes = fleet.world.block_on(offer(2, 40, async |_| caller.ask("k", vec![append("x")], 60 * S).await));
-    assert!(outcomes.slowest() < 5 * S + 8 * 900 * MS, "{:?}", outcomes.slowest());
+    for phase_ms in [0, 300, 1_800, 5_000] {
+        let mut fleet = Fleet::without_servers(4, 900 * MS, Methods::All);
+        fleet.settings.cache_bytes = 0;
+        let mut fleet = fleet.served();
+        fleet.world.run_for(phase_ms * MS);
+        fleet.send_all(vec![tell("k", &[HANG]); 20], 20);
+        let caller = fleet.caller.clone();
+        let outcomes = fleet.world.block_on(offer(2, 40, async |_| caller.ask("k", vec![append("x")], 60 * S).await));
+        assert!(outcomes.slowest() < 5 * S + 8 * 900 * MS, "{phase_ms}: {:?}", outcomes.slowest());
+    }
 }
 
 #[test]
@@ -143,8 +146,10 @@ fn an_unreadable_state_is_named_and_all_that_are_read_with_it_are_served() {
         fleet.send_all((0..100).flat_map(|n| [first(n), later(n)]), 200);
         fleet.world.run_for(S / 2);
         set_unreadable(&mut fleet, "key 50", true);
+        fleet.world.run_for(S / 4);
         let caller = fleet.caller.clone();
-        let read = async |n| caller.read(&format!("key {}", n % 100), None, 5 * S).await;
+        // Key 50 comes last, since a read that has waited for its first message would get the state from memory.
+        let read = async |n| caller.read(&format!("key {}", (n + 51) % 100), None, 5 * S).await;
         let outcomes = fleet.world.block_on(offer(200, 5, read));
         assert_eq!(outcomes.count(|_| true), 10, "{methods:?}");
         assert_eq!(outcomes.count(|error| error.to_string().contains("\"key 50\" is unreadable")), 10, "{methods:?}");

@@ -26,7 +26,7 @@ async fn a_postgres_that_is_offered_too_much_answers_what_it_can_and_the_rest_is
     let node = serve(&server.url()).await;
     let slow =
         "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.008); RETURN NEW; END';
-        CREATE TRIGGER slow BEFORE INSERT ON durable_receipts FOR EACH ROW EXECUTE FUNCTION slow()";
+        CREATE TRIGGER slow BEFORE INSERT ON durable_receipts FOR EACH ROW WHEN (NEW.body <> '') EXECUTE FUNCTION slow()";
     server.sql(slow).await.unwrap();
     let outcomes = offer_writes(node.texts.clone(), 170, 14, 8 * S).await;
     let refused = outcomes.count(|error| matches!(error, DurableError::Overloaded(_)));

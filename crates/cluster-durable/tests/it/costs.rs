@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cluster_durable::store::Store;
 use cluster_durable::{Durable, Entity, Settings, Turn};
 use cluster_manager::{Channel, HandlerError};
+use cluster_testkit::StoreFault;
 use outside_tools::sized;
 
 use crate::fleet::{Fleet, MS, S, Step, append, tell};
@@ -95,4 +96,19 @@ fn a_reader_that_waits_is_sent_an_unchanged_state_only_once() {
     assert_eq!(fleet.world.block_on(fleet.caller.read("k", Some(first.revision), 60 * S)).unwrap(), first);
     let bytes = fleet.world.packets().sent_bytes - before - (before - idle);
     assert!((150_000..300_000).contains(&bytes), "{bytes}");
+}
+
+#[test]
+fn a_reader_that_waits_shares_the_commit_of_the_change_and_sees_nothing_before_it() {
+    let mut fleet = Fleet::new();
+    fleet.ask("k", &[]).unwrap();
+    let mut reader = fleet.spawn(|caller| async move { caller.read("k", Some(0), 30 * S).await });
+    fleet.world.run_for(S / 2);
+    let before = fleet.stats(1).commits;
+    fleet.store.set_fault(Some(StoreFault::Slow(S / 2)));
+    fleet.begin("k", &[append("x")]);
+    fleet.world.run_for(S / 4);
+    assert!(reader.try_recv().is_err());
+    assert_eq!(fleet.world.block_on(reader).unwrap().unwrap().state, "x");
+    assert_eq!(fleet.stats(1).commits, before + 1);
 }

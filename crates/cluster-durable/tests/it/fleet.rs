@@ -19,7 +19,7 @@ pub(crate) const S: Duration = Duration::from_secs(1);
 pub(crate) const LATENCY: Duration = Duration::from_millis(10);
 pub(crate) const SHARDS: u32 = 4;
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Step {
     Append(String),
     Grow(usize),
@@ -33,6 +33,15 @@ pub(crate) enum Step {
     Reject,
     Panic,
     Delete,
+    Erase,
+    /// Sets a timer with this name.
+    Timer(String, Vec<Self>, Duration),
+    Cancel(String),
+    /// Leaves a message or a timer for a key of [`Copies`].
+    Copy(String, Vec<Self>, Option<Duration>),
+    /// Leaves a message for a key of [`Texts`].
+    Original(String, Vec<Self>),
+    All(Vec<Self>),
 }
 
 pub(crate) fn append(text: &str) -> Step {
@@ -54,22 +63,51 @@ impl<const VERSION: u32> Entity for Texts<VERSION> {
     type Reply = usize;
 
     async fn handle(&self, turn: &mut Turn<Self>, text: &mut String, steps: Vec<Step>) -> Result<usize, HandlerError> {
-        for step in steps {
-            match step {
-                Step::Append(more) => text.push_str(&more),
-                Step::Grow(len) => text.push_str(&"x".repeat(len)),
-                Step::Wait(span) => tokio::time::sleep(span).await,
-                Step::Send(key, steps, delay) => turn.send_at(key, steps, turn.now() + delay),
-                Step::Tell(key, steps) => turn.send(key, steps),
-                Step::Require(part) if text.contains(&part) => {}
-                Step::Require(part) => return Err(HandlerError::failed(format!("no {part}"))),
-                Step::Reject => return Err(HandlerError::rejected("not today")),
-                Step::Panic => std::panic::resume_unwind(Box::new("as ordered")),
-                Step::Delete => turn.delete(),
-            }
-        }
-        Ok(text.len())
+        apply(turn, text, steps).await
     }
+}
+
+/// A second group with the same rules.
+pub(crate) struct Copies;
+
+impl Entity for Copies {
+    const CHANNEL: Channel = Channel(120);
+    type State = String;
+    type Request = Vec<Step>;
+    type Reply = usize;
+
+    async fn handle(&self, turn: &mut Turn<Self>, text: &mut String, steps: Vec<Step>) -> Result<usize, HandlerError> {
+        apply(turn, text, steps).await
+    }
+}
+
+async fn apply<E>(turn: &mut Turn<E>, text: &mut String, mut steps: Vec<Step>) -> Result<usize, HandlerError>
+where
+    E: Entity<Request = Vec<Step>>,
+{
+    steps.reverse();
+    while let Some(step) = steps.pop() {
+        match step {
+            Step::Append(more) => text.push_str(&more),
+            Step::Grow(len) => text.push_str(&"x".repeat(len)),
+            Step::Wait(span) => tokio::time::sleep(span).await,
+            Step::Send(key, steps, delay) => turn.send_at(key, steps, turn.now() + delay),
+            Step::Tell(key, steps) => turn.send(key, steps),
+            Step::Require(part) if text.contains(&part) => {}
+            Step::Require(part) => return Err(HandlerError::failed(format!("no {part}"))),
+            Step::Reject => return Err(HandlerError::rejected("not today")),
+            Step::Panic => std::panic::resume_unwind(Box::new("as ordered")),
+            Step::Delete => turn.delete(),
+            Step::Erase => turn.erase(),
+            Step::Timer(name, steps, delay) => turn.set_timer(name, steps, turn.now() + delay),
+            Step::Cancel(name) => turn.cancel_timer(name),
+            Step::Copy(key, steps, None) => turn.send_to::<Copies>(key, steps),
+            Step::Copy(key, steps, Some(delay)) => turn.send_to_at::<Copies>(key, steps, turn.now() + delay),
+            Step::Original(key, steps) => turn.send_to::<Texts>(key, steps),
+            Step::All(more) => steps.extend(more.into_iter().rev()),
+        }
+    }
+    Ok(text.len())
 }
 
 pub(crate) struct Fleet {

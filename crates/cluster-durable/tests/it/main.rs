@@ -1,23 +1,35 @@
 //! Durable state in a simulated world, and its real stores.
 
+mod arbiters;
 mod backlogs;
 mod bad_days;
 mod bad_input;
 mod calls;
 mod costs;
 mod fleet;
+mod groups;
+mod handlers;
 mod later;
+mod lists;
 mod load;
 mod migrations;
 mod node;
 mod once;
+mod operators;
 mod order;
 mod overload;
+mod partitions;
 mod passwords;
+mod platforms;
 mod postgres;
+mod releases;
+mod replicas;
 mod stale;
 mod standbys;
 mod starting;
 mod stores;
 mod strings;
+mod tool;
+mod traces;
+mod withdrawals;
 mod wrapper;

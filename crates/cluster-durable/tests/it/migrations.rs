@@ -1,7 +1,7 @@
 //! Tables that others have made, that lie in another schema, or of which only a part is left.
 
 use cluster_durable::Settings;
-use cluster_durable::store::{self, check_conformance, check_proofs};
+use cluster_durable::store::{self, Heartbeat, check_arbitration, check_conformance, check_proofs, check_services};
 use futures_util::future::try_join_all;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
@@ -34,7 +34,9 @@ async fn nodes_that_start_together_migrate_a_database_of_0_5_0_and_leave_its_for
     let url = server.url();
     let store = try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap().remove(0);
     check_proofs(&*store).await.unwrap();
-    assert_eq!(server.sql("SELECT number FROM durable_migrations ORDER BY 1").await.unwrap(), "1\n2\n3");
+    check_arbitration(&*store).await.unwrap();
+    check_services(&*store).await.unwrap();
+    assert_eq!(server.sql("SELECT number FROM durable_migrations ORDER BY 1").await.unwrap(), "1\n2\n3\n4\n5");
     assert_eq!(server.sql(versions).await.unwrap(), before, "what 0.5.0 uses was written again");
     server.sql("INSERT INTO durable_migrations VALUES (99)").await.unwrap();
     store::connect(&url).await.expect("a later migration only adds");
@@ -114,6 +116,32 @@ async fn the_manuals_migrations_and_grants_suffice_for_a_user_who_may_not_create
     let store = store::connect(&url).await.unwrap();
     check_conformance(&*store).await.unwrap();
     check_proofs(&*store).await.unwrap();
+    check_arbitration(&*store).await.unwrap();
+    check_services(&*store).await.unwrap();
+    // A node's first call does nothing, but finds a right that only a later eviction or claim would need.
+    for right in
+        ["DELETE ON durable.durable_nodes", "UPDATE ON durable.durable_owners", "INSERT ON durable.durable_revision"]
+    {
+        server.sql(&format!("REVOKE {right} FROM app")).await.unwrap();
+        assert!(store.arbitrate(&Heartbeat::default()).await.unwrap_err().to_string().contains("permission denied"));
+        server.sql(&format!("GRANT {right} TO app")).await.unwrap();
+    }
+    store.arbitrate(&Heartbeat::default()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_user_with_the_rights_of_0_5_0_needs_no_grant_to_record_a_version() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    server.sql(OF_0_5_0).await.unwrap();
+    server
+        .sql(
+            "CREATE USER \"my app\"; GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO \"my app\"",
+        )
+        .await
+        .unwrap();
+    store::connect(&server.url()).await.unwrap();
+    check_services(&*store::connect(&format!("{}&user=my%20app", server.url())).await.unwrap()).await.unwrap();
 }
 
 #[tokio::test]

@@ -5,7 +5,10 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::sync::Arc;
 
-use cluster_durable::store::{self, Commit, Head, Message, Position, check_conformance, check_proofs};
+use cluster_durable::store::{
+    self, Commit, Head, Heartbeat, Message, Position, check_arbitration, check_conformance, check_proofs,
+    check_services,
+};
 use futures_util::future::try_join_all;
 use outside_tools::openssl::Openssl;
 use outside_tools::postgres::Postgres;
@@ -37,6 +40,8 @@ async fn postgres_is_created_once_conforms_outlasts_a_crash_and_refuses_a_newer_
     let store = try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap().remove(0);
     check_conformance(&*store).await.unwrap();
     check_proofs(&*store).await.unwrap();
+    check_arbitration(&*store).await.unwrap();
+    check_services(&*store).await.unwrap();
     let group = store.open("crash", 1, 0).await.unwrap();
     store.fence(group, 0, 7).await.unwrap();
     server.restart().await.unwrap();
@@ -48,6 +53,34 @@ async fn postgres_is_created_once_conforms_outlasts_a_crash_and_refuses_a_newer_
     until(async || store.fence(group, 0, 9).await.is_err()).await;
     let outage = store.fence(group, 0, 9).await.unwrap_err().to_string();
     assert!(outage.starts_with(&named), "{outage}");
+}
+
+#[tokio::test]
+async fn a_heartbeat_waits_neither_for_the_locks_of_other_calls_nor_for_their_connections() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let store = store::connect(&server.url()).await.unwrap();
+    let group = store.open("g", 1, 0).await.unwrap();
+    let mut heartbeat = Heartbeat::default();
+    (heartbeat.is_new, heartbeat.body, heartbeat.adopted) = (true, Some("body".into()), vec![group]);
+    heartbeat.beat = 1;
+    store.arbitrate(&heartbeat).await.unwrap();
+    let mut psql = server.program("psql");
+    let lock = "BEGIN; SELECT FROM durable_shards FOR UPDATE; SELECT pg_sleep(60)";
+    let _holder = psql.args(["-Xqo/dev/null", "-c", lock]).kill_on_drop(true).spawn().unwrap();
+    server.until("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1").await.unwrap();
+    // The lock outlasts the test, so that each of these keeps its connection.
+    server.sql("CREATE OR REPLACE FUNCTION durable_begin() RETURNS void LANGUAGE sql AS ''").await.unwrap();
+    let beat = async {
+        server.until("SELECT count(*) >= 3 FROM pg_stat_activity WHERE wait_event_type = 'Lock'", "t").await.unwrap();
+        heartbeat.beat = 2;
+        timeout(30 * S, store.arbitrate(&heartbeat)).await
+    };
+    tokio::select! {
+        biased;
+        _ = try_join_all((0..8).map(|_| store.fence(group, 0, 0))) => panic!("the fences did not wait"),
+        ruling = beat => assert_eq!(ruling.unwrap().unwrap().previous, Some(1)),
+    }
 }
 
 #[tokio::test]
@@ -67,6 +100,8 @@ async fn it_conforms_behind_pgbouncer_in_transaction_mode() {
         let store = store::connect(&format!("{}&port=6432{schema}", server.url())).await.unwrap();
         check_conformance(&*store).await.unwrap();
         check_proofs(&*store).await.unwrap();
+        check_arbitration(&*store).await.unwrap();
+        check_services(&*store).await.unwrap();
     }
 }
 

@@ -4,7 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use cluster_durable::store::{self, Commit, Message, Position, Store as _, Tables, check_conformance, check_proofs};
+use cluster_durable::store::{
+    self, Commit, Message, Position, Store as _, Tables, check_arbitration, check_conformance, check_proofs,
+    check_services,
+};
 use cluster_manager::pool::in_words;
 use cluster_testkit::{SimStore, StaleServer};
 use futures_util::future::try_join_all;
@@ -20,6 +23,8 @@ pub(crate) async fn refusal(url: &str) -> String {
 async fn the_simulated_store_conforms() {
     check_conformance(&SimStore::new(Tables::default(), LATENCY, 4)).await.unwrap();
     check_proofs(&SimStore::new(Tables::default(), LATENCY, 4)).await.unwrap();
+    check_arbitration(&SimStore::new(Tables::default(), LATENCY, 4)).await.unwrap();
+    check_services(&SimStore::new(Tables::default(), LATENCY, 4)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -79,6 +84,8 @@ async fn sqlite_is_created_once_conforms_and_refuses_a_newer_format() {
     let stores = try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap();
     check_conformance(&*stores[0]).await.unwrap();
     check_proofs(&*stores[0]).await.unwrap();
+    check_arbitration(&*stores[0]).await.unwrap();
+    check_services(&*stores[0]).await.unwrap();
     rusqlite::Connection::open(&path).unwrap().execute("UPDATE durable_format SET version = 2", []).unwrap();
     assert!(refusal(&url).await.contains("format 2"));
 }
@@ -101,8 +108,25 @@ async fn the_statements_of_the_manual_list_and_delete_failing_messages_on_sqlite
     let db = rusqlite::Connection::open(&path).unwrap();
     let listed: (String, String, u32) = db.query_row(&statements[0], [], |row| row.try_into()).unwrap();
     assert_eq!(listed, ("accounts".into(), "savings".into(), 3));
-    db.execute_batch(&statements[1]).unwrap();
+    let deleted: String = db.query_row(&statements[1].replace("durable_json", "hex"), [], |row| row.get(0)).unwrap();
+    assert_eq!(deleted, "62");
     assert_eq!(store.due(group, &[Position::default()], 9, 9).await.unwrap(), commit.sent[..1]);
+}
+
+#[tokio::test]
+async fn the_statements_of_the_manual_change_the_arbiter_on_sqlite() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("a.db");
+    let store = store::connect(&format!("sqlite:{}", path.display())).await.unwrap();
+    let (group, other) = (store.open("accounts", 2, 0).await.unwrap(), store.open("other", 2, 0).await.unwrap());
+    let blocks = include_str!("../../../../docs/replicas.md").split("```sql").skip(1);
+    let mut statements = blocks.map(|block| block.split("```").next().unwrap());
+    let db = rusqlite::Connection::open(&path).unwrap();
+    db.execute_batch(statements.next().unwrap()).unwrap();
+    assert!(store.fence(group, 1, 5).await.unwrap_err().to_string().contains("the store is the arbiter"));
+    store.fence(other, 1, 5).await.unwrap();
+    db.execute_batch(statements.next().unwrap()).unwrap();
+    assert_eq!(store.fence(group, 1, 5).await.unwrap().token, 0);
 }
 
 #[tokio::test]

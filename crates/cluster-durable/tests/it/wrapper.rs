@@ -1,9 +1,11 @@
-//! A store as one is written against 0.5.0, with only the required methods.
+//! Stores that lack something: the methods that came after 0.5.0, or a right.
 
 use std::io;
 use std::sync::Arc;
 
-use cluster_durable::store::{Bytes, Commit, Group, Head, Lookup, Message, Position, Store, async_trait};
+use cluster_durable::store::{
+    Bytes, Commit, Group, Head, Heartbeat, Lookup, Message, Position, Ruling, Store, async_trait,
+};
 
 /// Which methods of a store its nodes get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,5 +48,39 @@ impl<S: Store> Store for Wrapper<S> {
 
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {
         self.0.expire(group, shards, limit).await
+    }
+}
+
+/// The store of a release that cannot load a shard.
+pub(crate) struct RefusesFences<S>(pub(crate) S);
+
+#[async_trait]
+impl<S: Store> Store for RefusesFences<S> {
+    async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group> {
+        self.0.open(name, shards, origin).await
+    }
+
+    async fn fence(&self, _: Group, _: u32, _: u64) -> io::Result<Head> {
+        Err(io::Error::other("permission denied"))
+    }
+
+    async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
+        self.0.read(group, lookups).await
+    }
+
+    async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
+        self.0.commit(group, commits).await
+    }
+
+    async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
+        self.0.due(group, after, now, limit).await
+    }
+
+    async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {
+        self.0.expire(group, shards, limit).await
+    }
+
+    async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
+        self.0.arbitrate(heartbeat).await
     }
 }

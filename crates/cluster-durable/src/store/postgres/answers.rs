@@ -1,10 +1,12 @@
 //! What the procedures return.
 
+use std::collections::BTreeMap;
+
 use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
 
 use super::errors::describe;
-use crate::store::{Bytes, Found, Group, Head, Message, Page, Position, Scans, StoreError};
+use crate::store::{Arbiter, Bytes, Found, Group, Head, Message, NodeRow, Page, Position, Ruling, Scans, StoreError};
 
 pub(super) fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T, StoreError> {
     row.try_get(name).map_err(describe)
@@ -18,6 +20,18 @@ fn list<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<impl Iterator<It
 pub(super) fn heads(row: &Row, name: &str) -> Result<Vec<Head>, StoreError> {
     let numbers = Vec::from_iter(list::<i64>(row, name)?.map(|number| number as u64));
     Ok(numbers.as_chunks().0.iter().map(|&[token, sequence, clock]| Head { token, sequence, clock }).collect())
+}
+
+pub(super) fn group(row: &Row) -> Result<Group, StoreError> {
+    Ok(Group {
+        id: column::<i32>(row, "_group")? as u32,
+        shards: column::<i32>(row, "_shards")? as u32,
+        origin: column::<i64>(row, "_origin")? as u64,
+    })
+}
+
+pub(super) fn keys(row: &Row) -> Result<Vec<String>, StoreError> {
+    Ok(list(row, "_keys")?.map(|key| String::from_utf8_lossy(key).into_owned()).collect())
 }
 
 pub(super) fn found(row: &Row) -> Result<Vec<Found>, StoreError> {
@@ -62,6 +76,27 @@ pub(super) fn pages(row: &Row, scans: &Scans) -> Result<Vec<Page>, StoreError> {
         }
     }
     Ok(pages)
+}
+
+pub(super) fn ruling(row: &Row) -> Result<Ruling, StoreError> {
+    let optional = |number: Option<i64>| number.map(|number| number as u64);
+    let numbers = |name| list::<i64>(row, name).map(|all| all.map(|number| number as u64));
+    let arbiter = |code: i32| match code {
+        0 => None,
+        1 => Some(Arbiter::Voters),
+        _ => Some(Arbiter::Store),
+    };
+    let node = |(since, body)| NodeRow { since, body: Bytes::copy_from_slice(body) };
+    let rows = BTreeMap::from_iter(numbers("_ids")?.zip(numbers("_since")?.zip(list(row, "_bodies")?).map(node)));
+    Ok(Ruling {
+        previous: optional(column(row, "_previous")?),
+        tokens: list(row, "_tokens")?.map(optional).collect(),
+        arbiters: list(row, "_arbiters")?.map(arbiter).collect(),
+        revision: optional(column(row, "_revision")?).unwrap_or(0),
+        // They include the node's own, unless it has just left.
+        rows: (!rows.is_empty()).then_some(rows),
+        beats: numbers("_ids")?.zip(numbers("_beats")?).collect(),
+    })
 }
 
 pub(super) fn first(row: &Row, after: &[(Group, Position)]) -> Result<Vec<Option<(Position, String)>>, StoreError> {

@@ -1,10 +1,11 @@
 //! What the procedures are called with.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio_postgres::types::{ToSql, Type};
 
-use crate::store::{Commit, Group, Now, Position, Scans};
+use crate::store::{Commit, Group, Heartbeat, Now, Position, Scans, pointers};
 
 /// The arguments of a statement, with their types.
 #[derive(Default)]
@@ -72,6 +73,29 @@ pub(super) fn of_poll(inspects: bool, after: &[(Group, Position)], now: Now) -> 
     Arguments::default().with(inspects, Type::BOOL).ints(groups).positions(after.iter().map(|(_, at)| at)).now(now)
 }
 
+pub(super) fn of_heartbeat(heartbeat: &Heartbeat) -> Arguments<'_> {
+    let Heartbeat { released, claimed, evicted, .. } = heartbeat;
+    let optional = |number: Option<u64>| number.map(|number| number as i64);
+    Arguments::default()
+        .bigint(heartbeat.id)
+        .bigint(heartbeat.beat)
+        .with(heartbeat.is_new, Type::BOOL)
+        .with(&heartbeat.name, Type::TEXT)
+        .with(heartbeat.body.as_deref(), Type::BYTEA)
+        .bigints(heartbeat.watched.iter().copied())
+        .bigints(evicted.keys().copied())
+        .bigints(evicted.values().copied())
+        .ints(heartbeat.adopted.iter().map(|group| group.id))
+        .ints(heartbeat.asked.iter().map(|group| group.id))
+        .ints(released.iter().map(|(group, _)| group.id))
+        .ints(released.iter().map(|(_, shard)| *shard))
+        .ints(claimed.iter().map(|claim| claim.group.id))
+        .ints(claimed.iter().map(|claim| claim.shard))
+        .with(Vec::from_iter(claimed.iter().map(|claim| optional(claim.after))), Type::INT8_ARRAY)
+        .bigint(heartbeat.token_floor)
+        .with(optional(heartbeat.revision), Type::INT8)
+}
+
 /// The rows of one kind in all commits, each with the index of its commit, counted from 1.
 fn rows<'a, I: IntoIterator>(commits: &'a [Arc<Commit>], of: impl Fn(&'a Commit) -> I) -> (Vec<u32>, Vec<I::Item>) {
     (1..).zip(commits).flat_map(|(index, commit)| of(commit).into_iter().map(move |row| (index, row))).unzip()
@@ -79,30 +103,45 @@ fn rows<'a, I: IntoIterator>(commits: &'a [Arc<Commit>], of: impl Fn(&'a Commit)
 
 pub(super) fn of_commits(group: Group, commits: &[Arc<Commit>]) -> Arguments<'_> {
     let (state_of, states) = rows(commits, |commit| &commit.states);
-    let (receipt_of, receipts) = rows(commits, |commit| &commit.receipts);
+    let (receipt_of, receipts) = rows(commits, pointers::rows);
     let (consumed_of, consumed) = rows(commits, |commit| &commit.consumed);
-    let (sent_of, sent) = rows(commits, |commit| &commit.sent);
+    let (withdrawn_of, withdrawn) = rows(commits, |commit| {
+        commit
+            .withdrawn()
+            .map(|(key, prefix)| (key, prefix, prefix.is_empty().then(|| pointers::head(commit, key).to_vec())))
+    });
+    let (sent_of, sent) = rows(commits, |commit| commit.messages(group));
+    let (sent_groups, sent): (Vec<_>, Vec<_>) = sent.into_iter().unzip();
+    let receivers = commits.iter().flat_map(|commit| &commit.forwarded).map(|(receiver, _)| receiver);
+    let receivers = BTreeSet::from_iter(receivers.map(|it| [it.id.into(), it.shards.into(), it.origin]));
     Arguments::of(group)
         .ints(commits.iter().map(|commit| commit.shard))
         .bigints(commits.iter().map(|commit| commit.head.token))
         .bigints(commits.iter().map(|commit| commit.expected))
         .bigints(commits.iter().map(|commit| commit.head.sequence))
         .bigints(commits.iter().map(|commit| commit.head.clock))
+        .bigints(commits.iter().map(|commit| commit.version.into()))
         .ints(state_of.into_iter())
         .byteas(states.iter().map(|(key, _)| key.as_bytes()))
         .byteas(states.iter().map(|(_, state)| state.as_deref()))
         .ints(receipt_of.into_iter())
-        .bigints(receipts.iter().map(|(_, receipt)| receipt.expires))
-        .byteas(receipts.iter().map(|(id, _)| &id[..]))
-        .byteas(receipts.iter().map(|(_, receipt)| &receipt.body[..]))
+        .bigints(receipts.iter().map(|(_, expires, _)| *expires))
+        .with(Vec::from_iter(receipts.iter().map(|(id, ..)| id.to_vec())), Type::BYTEA_ARRAY)
+        .byteas(receipts.iter().map(|(.., body)| *body))
         .ints(consumed_of.into_iter())
         .bigints(consumed.iter().map(|position| position.due))
         .byteas(consumed.iter().map(|position| &position.id[..]))
+        .ints(withdrawn_of.into_iter())
+        .byteas(withdrawn.iter().map(|(key, ..)| key.as_bytes()))
+        .byteas(withdrawn.iter().map(|(_, prefix, _)| *prefix))
+        .with(Vec::from_iter(withdrawn.into_iter().map(|(.., pointers)| pointers)), Type::BYTEA_ARRAY)
         .ints(sent_of.into_iter())
+        .ints(sent_groups.iter().map(|group| group.id))
         .ints(sent.iter().map(|message| message.position.shard))
         .bigints(sent.iter().map(|message| message.position.due))
         .byteas(sent.iter().map(|message| &message.position.id[..]))
         .byteas(sent.iter().map(|message| message.key.as_bytes()))
         .ints(sent.iter().map(|message| message.failures))
         .byteas(sent.iter().map(|message| &message.body[..]))
+        .bigints(receivers.into_iter().flatten())
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -16,13 +17,31 @@ const PAUSE: Duration = Duration::from_secs(10);
 
 pub(super) struct Quota {
     permits: Semaphore,
+    /// All calls but heartbeats take one of these first. Once there are heartbeats, that leaves them a connection.
+    ordinary: Semaphore,
+    has_heartbeats: AtomicBool,
     /// When each permit that is withheld comes back.
     withheld: Mutex<VecDeque<Instant>>,
 }
 
 impl Quota {
     pub(super) const fn new() -> Self {
-        Self { permits: Semaphore::const_new(CONNECTIONS), withheld: Mutex::new(VecDeque::new()) }
+        Self {
+            permits: Semaphore::const_new(CONNECTIONS),
+            ordinary: Semaphore::const_new(CONNECTIONS),
+            has_heartbeats: AtomicBool::new(false),
+            withheld: Mutex::new(VecDeque::new()),
+        }
+    }
+
+    pub(super) async fn admit_ordinary_call(&self) -> SemaphorePermit<'_> {
+        self.ordinary.acquire().await.expect("nobody closes it")
+    }
+
+    pub(super) fn reserve_for_heartbeats(&self) {
+        if !self.has_heartbeats.load(Ordering::Relaxed) && self.ordinary.forget_permits(1) == 1 {
+            self.has_heartbeats.store(true, Ordering::Relaxed);
+        }
     }
 
     pub(super) async fn acquire(&self) -> SemaphorePermit<'_> {

@@ -10,13 +10,15 @@ use super::errors::describe;
 use crate::store::migrations::{Found, Migration};
 use crate::store::{StoreError, StoreErrorKind};
 
-static MIGRATIONS: [Migration; 3] = [
+static MIGRATIONS: [Migration; 5] = [
     Migration { file: "0001_format_1.sql", sql: include_str!("../../../migrations/postgres/0001_format_1.sql") },
     Migration {
         file: "0002_proven_reads.sql",
         sql: include_str!("../../../migrations/postgres/0002_proven_reads.sql"),
     },
     Migration { file: "0003_mailboxes.sql", sql: include_str!("../../../migrations/postgres/0003_mailboxes.sql") },
+    Migration { file: "0004_arbiter.sql", sql: include_str!("../../../migrations/postgres/0004_arbiter.sql") },
+    Migration { file: "0005_services.sql", sql: include_str!("../../../migrations/postgres/0005_services.sql") },
 ];
 
 /// PostgreSQL would cut a longer name.

@@ -7,25 +7,29 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use tokio::time::timeout;
 
-pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause after this many failed calls in a row. The first may have met a broken connection.
-pub(super) fn pause_after(failures: u32) -> Duration {
+pub(crate) fn pause_after(failures: u32) -> Duration {
     failures.checked_sub(2).map_or(Duration::ZERO, |more| Duration::from_millis(250.min(8 << more.min(5))))
 }
 
-pub(super) async fn bounded<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub(crate) async fn bounded<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    bounded_by(TIMEOUT, call).await
+}
+
+pub(crate) async fn bounded_by<T>(limit: Duration, call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let silence = |_elapsed| {
         io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("no answer within {TIMEOUT:?}: see its load, its locks and any standby"),
+            format!("no answer within {limit:?}: see its load, its locks and any standby"),
         )
     };
     // A panic in a user's store must not end the loop that calls it.
-    let ended = timeout(TIMEOUT, AssertUnwindSafe(call).catch_unwind()).await.map_err(silence)?;
+    let ended = timeout(limit, AssertUnwindSafe(call).catch_unwind()).await.map_err(silence)?;
     ended.unwrap_or_else(|_panic| Err(io::Error::other("it panicked")))
 }
 
-pub(super) fn check_count<T>(rows: &[T], count: usize) -> io::Result<()> {
+pub(crate) fn check_count<T>(rows: &[T], count: usize) -> io::Result<()> {
     if rows.len() == count { Ok(()) } else { Err(io::Error::other(format!("{} answers for {count}", rows.len()))) }
 }

@@ -1,0 +1,119 @@
+//! The arbiter as the shards of one group see it.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use cluster_manager::NodeId;
+use cluster_manager::shards::{Access, Arbiter, Grant, Succession};
+use futures_util::future::BoxFuture;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::claims::Key;
+use super::notice::{Cause, why_silent};
+use super::shared::{Shared, Told};
+use crate::store::Group;
+
+pub(super) struct GroupArbiter {
+    shared: Arc<Shared>,
+    group: u32,
+    changed: Arc<Notify>,
+}
+
+/// Lives from a claim to the end of its term.
+struct Hold {
+    shared: Arc<Shared>,
+    key: Key,
+}
+
+struct Heir {
+    shared: Arc<Shared>,
+    key: Key,
+    token: u64,
+}
+
+impl GroupArbiter {
+    pub(super) fn new(shared: Arc<Shared>, name: &str, group: Group) -> Self {
+        let changed = Arc::new(Notify::new());
+        let cause = Cause::starting(name);
+        let told =
+            Told { name: name.into(), refusal: Some(cause.text.clone()), servers: None, changed: Arc::clone(&changed) };
+        shared.update(|state| {
+            state.registration.add(group);
+            state.groups.entry(group.id).or_insert(told);
+            state.notice.show_obstacle(Some(cause));
+        });
+        Self { shared, group: group.id, changed }
+    }
+}
+
+impl Arbiter for GroupArbiter {
+    fn claim(&self, shard: u32) -> BoxFuture<'_, Option<Grant>> {
+        Box::pin(async move {
+            let hold = Hold { shared: Arc::clone(&self.shared), key: (self.group, shard) };
+            let granted = self.shared.update(|state| state.registration.claims.claim(Instant::now(), hold.key));
+            let (session, token) = tokio::select! {
+                biased;
+                () = self.shared.host.stopped() => return None,
+                granted = granted => granted.ok()?,
+            };
+            Some(Grant { session, token, hold: Box::new(hold) })
+        })
+    }
+
+    fn precedence(&self, shard: u32, token: u64) -> Box<dyn Succession> {
+        let key = (self.group, shard);
+        self.shared.state().registration.claims.begin_succession(key);
+        Box::new(Heir { shared: Arc::clone(&self.shared), key, token })
+    }
+
+    fn access(&self) -> Access {
+        let state = self.shared.state();
+        match &state.groups[&self.group].refusal {
+            Some(why) => Access::Refused(why.clone()),
+            None if state.session.is_valid() => Access::Granted,
+            None => Access::Silent(why_silent(state.store_failure.as_deref())),
+        }
+    }
+
+    fn servers(&self) -> Option<BTreeSet<NodeId>> {
+        self.shared.state().groups[&self.group].servers.clone()
+    }
+
+    fn changed(&self) -> &Notify {
+        &self.changed
+    }
+}
+
+impl Succession for Heir {
+    fn secure(&self) -> BoxFuture<'_, ()> {
+        // The claim need not wait for the owner's release, so others have little time to come between.
+        self.shared.update(|state| state.registration.claims.take_over(Instant::now(), self.key, self.token));
+        Box::pin(async {})
+    }
+}
+
+impl Drop for Heir {
+    fn drop(&mut self) {
+        self.shared.update(|state| state.registration.claims.end_succession(self.key));
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.shared.update(|state| state.registration.claims.withdraw(self.key));
+    }
+}
+
+impl fmt::Debug for GroupArbiter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GroupArbiter").field("group", &self.group).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Hold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Hold").field(&self.key).finish()
+    }
+}

@@ -1,0 +1,123 @@
+//! The rows of the other processes, and for how long each heartbeat has stood still. It does no I/O.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::description::Description;
+use super::timing::Timing;
+use crate::planted::Bug;
+use crate::store::Ruling;
+
+/// At rest, a node reads the beats of this many rows after its own. So each row is watched, whatever their number.
+const WATCHED: usize = 8;
+
+/// A row's own pause budget is believed up to this.
+const BUDGET_MAX: Duration = Duration::from_secs(600);
+
+/// Evicts a row whatever its beat.
+pub(super) const ANY_BEAT: u64 = i64::MAX as u64;
+
+pub(super) struct Peers {
+    timing: Timing,
+    by_id: BTreeMap<u64, Peer>,
+    revision: Option<u64>,
+    last_answer: Option<Instant>,
+    bug: Option<Bug>,
+}
+
+pub(super) struct Peer {
+    pub(super) since: u64,
+    pub(super) description: Description,
+    /// Whether its beat was seen to rise. In a copy of a database, none does.
+    pub(super) has_beaten: bool,
+    /// Whether its process is known to have ended.
+    pub(super) has_ended: bool,
+    pub(super) is_late: bool,
+    pub(super) first_seen: Instant,
+    beat: Option<u64>,
+    silence: Duration,
+}
+
+impl Peers {
+    pub(super) const fn new(timing: Timing, bug: Option<Bug>) -> Self {
+        Self { timing, by_id: BTreeMap::new(), revision: None, last_answer: None, bug }
+    }
+
+    pub(super) const fn revision(&self) -> Option<u64> {
+        self.revision
+    }
+
+    pub(super) fn running(&self) -> impl Iterator<Item = &Peer> + Clone {
+        self.by_id.values().filter(|peer| !peer.has_ended)
+    }
+
+    pub(super) fn handle_end(&mut self, has_ended: impl Fn(&Peer) -> bool) {
+        self.by_id.values_mut().for_each(|peer| peer.has_ended |= has_ended(peer));
+    }
+
+    /// Returns the descriptions of the rows that have gone.
+    pub(super) fn handle_ruling(&mut self, now: Instant, own_id: u64, ruling: &Ruling) -> Vec<Description> {
+        let waited = self.last_answer.replace(now).map_or(Duration::ZERO, |last| now - last);
+        // While the store did not answer this node, the others may not have reached it either.
+        let watched = if Bug::EvictsAfterOutage.is(self.bug) { waited } else { waited.min(2 * self.timing.interval()) };
+        self.revision = Some(ruling.revision);
+        let mut gone = Vec::new();
+        if let Some(rows) = &ruling.rows {
+            let deleted = self.by_id.iter().filter(|(id, _)| !rows.contains_key(id));
+            gone.extend(deleted.map(|(_, peer)| peer.description.clone()));
+            self.by_id.retain(|id, _| rows.contains_key(id));
+            for (id, row) in rows.iter().filter(|(id, _)| **id != own_id) {
+                self.by_id.entry(*id).or_insert_with(|| Peer::new(now, row.since)).description =
+                    Description::decode(&row.body);
+            }
+        }
+        for (id, beat) in &ruling.beats {
+            let Some(peer) = self.by_id.get_mut(id) else { continue };
+            let former = peer.beat.replace(*beat);
+            peer.has_beaten |= former.is_some_and(|former| former < *beat);
+            peer.silence = if former == Some(*beat) { peer.silence + watched } else { Duration::ZERO };
+            peer.is_late = peer.silence >= self.timing.late();
+        }
+        gone
+    }
+
+    /// Once one row is late, all are watched: its neighbours may have gone with it.
+    pub(super) fn watched(&self, own_id: u64, is_in_doubt: impl Fn(&Peer) -> bool) -> Vec<u64> {
+        let is_any_late = self.by_id.values().any(|peer| peer.is_late);
+        let ring = self.by_id.range(own_id..).chain(self.by_id.range(..own_id)).enumerate();
+        ring.filter(|(place, (_, peer))| *place < WATCHED || is_any_late || is_in_doubt(peer))
+            .map(|(_, (id, _))| *id)
+            .collect()
+    }
+
+    /// With the last beat that each may have.
+    pub(super) fn to_evict(&self) -> BTreeMap<u64, u64> {
+        let last_beat = |peer: &Peer| {
+            let budget =
+                Duration::from_millis(peer.description.pause_budget_ms).min(BUDGET_MAX).max(self.timing.budget);
+            if peer.has_ended { Some(ANY_BEAT) } else { peer.beat.filter(|_| peer.silence >= budget) }
+        };
+        self.by_id.iter().filter_map(|(id, peer)| Some((*id, last_beat(peer)?))).collect()
+    }
+
+    pub(super) fn is_eviction_near(&self) -> bool {
+        self.by_id.values().any(|peer| peer.has_ended || peer.silence >= self.timing.budget / 2)
+    }
+}
+
+impl Peer {
+    fn new(now: Instant, since: u64) -> Self {
+        Self {
+            since,
+            description: Description::default(),
+            has_beaten: false,
+            has_ended: false,
+            is_late: false,
+            first_seen: now,
+            beat: None,
+            silence: Duration::ZERO,
+        }
+    }
+}

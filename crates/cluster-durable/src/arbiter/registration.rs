@@ -1,0 +1,380 @@
+//! This process's row: what it says, what each heartbeat asks, and what follows from the answer. It does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use tokio::time::Instant;
+
+use super::admission::{Admission, Path, View};
+use super::claims::{Claims, Key};
+use super::description::Description;
+use super::peers::{ANY_BEAT, Peer, Peers};
+use super::timing::Timing;
+use crate::planted::Bug;
+use crate::store::{Arbiter, Claim, Group, Heartbeat, Ruling};
+
+pub(super) struct Registration<T> {
+    timing: Timing,
+    /// What the row should say.
+    pub(super) description: Description,
+    row: Row,
+    /// Earlier rows of this process that may still be there.
+    abandoned: BTreeSet<u64>,
+    groups: BTreeMap<u32, Served>,
+    pub(super) peers: Peers,
+    pub(super) claims: Claims<T>,
+    token_floor: u64,
+    last_sent: Instant,
+    /// Until then, the rows are expected to change.
+    hurries_until: Instant,
+    bug: Option<Bug>,
+}
+
+struct Row {
+    /// How many this process has had before.
+    number: u64,
+    id: u64,
+    beat: u64,
+    /// What the store has confirmed.
+    stored: Option<Stored>,
+    /// Whether it may have a body that it has not confirmed.
+    is_body_in_doubt: bool,
+    losing_since: Option<Instant>,
+}
+
+struct Stored {
+    since: u64,
+    beat: u64,
+    description: Description,
+}
+
+struct Served {
+    group: Group,
+    /// `None` until the store has been asked.
+    arbiter: Option<Option<Arbiter>>,
+    /// A process of another cluster that has the group. It stays if that one was seen running, since its successor may be
+    /// about to start.
+    stranger: Option<Stranger>,
+}
+
+struct Stranger {
+    description: Description,
+    was_running: bool,
+}
+
+/// Why a process gives up its row, and with it all terms.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Loss {
+    Evicted,
+    StoreWentBack,
+    Partition,
+    GroupTaken,
+}
+
+/// Why a process may not serve a group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    Starting,
+    /// The rows of servers that seem to have ended, such as this one, have yet to be evicted.
+    Orphaned(Description),
+    Apart(Vec<Description>),
+    OtherCluster(Description),
+    Voters,
+}
+
+impl<T> Registration<T> {
+    pub(super) fn new(now: Instant, description: Description, timing: Timing, bug: Option<Bug>) -> Self {
+        Self {
+            timing,
+            row: Row::new(&description, 0),
+            description,
+            abandoned: BTreeSet::new(),
+            groups: BTreeMap::new(),
+            peers: Peers::new(timing, bug),
+            claims: Claims::new(),
+            token_floor: 0,
+            last_sent: now,
+            hurries_until: now + timing.interval(),
+            bug,
+        }
+    }
+
+    pub(super) fn add(&mut self, group: Group) {
+        self.groups.entry(group.id).or_insert(Served { group, arbiter: None, stranger: None });
+    }
+
+    pub(super) fn hurry(&mut self, now: Instant) {
+        self.hurries_until = now + self.timing.interval();
+    }
+
+    fn view<'a>(&'a self, path: &'a dyn Fn(&Description) -> Path) -> Option<View<'a>> {
+        let stored = self.row.stored.as_ref()?;
+        Some(View { own: &self.description, since: stored.since, peers: &self.peers, path })
+    }
+
+    /// Whether the store has yet to confirm the row.
+    pub(super) const fn is_new(&self) -> bool {
+        self.row.stored.is_none()
+    }
+
+    fn may_claim(&self, group: u32) -> bool {
+        self.row.may_claim(group)
+    }
+
+    pub(super) fn heartbeat(&mut self, now: Instant, path: &dyn Fn(&Description) -> Path) -> Heartbeat {
+        let row = &self.row;
+        let due = self.claims.send_due(now, |(group, _)| row.may_claim(group));
+        let group = |id: u32| self.groups[&id].group;
+        let has_claims = |served: &Served| due.iter().any(|((group, _), _)| *group == served.group.id);
+        let asked = self.groups.values().filter(|it| it.arbiter != Some(Some(Arbiter::Store)) || has_claims(it));
+        let is_free = |it: &&Served| it.arbiter == Some(None) || Bug::IgnoresVoters.is(self.bug);
+        let is_in_doubt = |peer: &Peer| match peer.description.is_same_cluster(&self.description) {
+            true => path(&peer.description) != Path::Works,
+            false => peer.description.groups.iter().any(|group| self.groups.contains_key(group)),
+        };
+        let mut evicted = self.peers.to_evict();
+        evicted.extend(self.abandoned.iter().map(|id| (*id, ANY_BEAT)));
+        let has_news = self.has_news();
+        let heartbeat = Heartbeat {
+            id: row.id,
+            is_new: row.stored.is_none(),
+            name: self.description.name.clone(),
+            beat: row.beat + 1,
+            body: has_news.then(|| self.description.encode()),
+            released: self.claims.released().map(|(id, shard)| (group(id), shard)).collect(),
+            adopted: self.groups.values().filter(is_free).map(|served| served.group).collect(),
+            evicted,
+            claimed: due.iter().map(|&((id, shard), after)| Claim { group: group(id), shard, after }).collect(),
+            token_floor: self.token_floor,
+            asked: asked.map(|served| served.group).collect(),
+            revision: self.peers.revision().filter(|_| row.stored.is_some()),
+            watched: self.peers.watched(row.id, is_in_doubt),
+        };
+        self.row.beat += 1;
+        self.row.is_body_in_doubt = has_news;
+        self.last_sent = now;
+        heartbeat
+    }
+
+    /// Deletes the row, which frees all its shards.
+    pub(super) fn farewell(&self) -> Heartbeat {
+        let evicted = self.abandoned.iter().chain([&self.row.id]).map(|id| (*id, ANY_BEAT)).collect();
+        Heartbeat { id: self.row.id, beat: self.row.beat + 1, evicted, ..Heartbeat::default() }
+    }
+
+    fn has_news(&self) -> bool {
+        self.row.is_body_in_doubt
+            || self.row.stored.as_ref().is_none_or(|stored| stored.description != self.description)
+    }
+
+    /// Returns the processes whose rows have gone. `grant` makes the answer to a claim from its token.
+    pub(super) fn handle_ruling(
+        &mut self,
+        now: Instant,
+        (sent, ruling): (&Heartbeat, &Ruling),
+        grant: impl Fn(u64) -> T,
+    ) -> Result<Vec<Description>, Loss> {
+        let previous = ruling.previous.ok_or(Loss::Evicted)?;
+        // Its owners of shards are out of date too, and would wait for releases that nobody sends.
+        if self.row.stored.as_ref().is_some_and(|stored| previous < stored.beat) {
+            return Err(Loss::StoreWentBack);
+        }
+        self.row.confirm(sent, ruling);
+        if let Some(rows) = &ruling.rows {
+            self.abandoned.retain(|id| rows.contains_key(id));
+        }
+        let gone = self.peers.handle_ruling(now, sent.id, ruling);
+        self.note_predecessors(sent.is_new);
+        for (group, arbiter) in sent.asked.iter().zip(&ruling.arbiters) {
+            self.groups.entry(group.id).and_modify(|served| served.arbiter = Some(*arbiter));
+        }
+        sent.released.iter().for_each(|(group, shard)| self.claims.handle_release((group.id, *shard)));
+        for (claim, token) in sent.claimed.iter().zip(&ruling.tokens) {
+            let key = (claim.group.id, claim.shard);
+            match *token {
+                Some(token) => {
+                    self.token_floor = self.token_floor.max(token);
+                    self.claims.handle_grant(key, grant(token));
+                }
+                None => self.claims.handle_refusal(now, key, claim.after, self.timing.interval()),
+            }
+        }
+        if !gone.is_empty() {
+            self.claims.retry_all(now);
+        }
+        Ok(gone)
+    }
+
+    /// Earlier rows of this process are over. So is that of a process whose name and port this one has got. That is
+    /// believed only at the start, because hosts behind different NATs could share both.
+    fn note_predecessors(&mut self, is_new: bool) {
+        let (own, is_start) = (&self.description, is_new && self.row.number == 0);
+        self.peers.handle_end(|Peer { description, .. }| {
+            let has_same_place = description.addresses == own.addresses && description.is_same_cluster(own);
+            let is_over = if description.life == own.life {
+                description.handle == own.handle
+            } else {
+                is_start && has_same_place
+            };
+            description.name == own.name && is_over
+        });
+    }
+
+    /// Takes the kernel's word that nobody listens at an address on loopback, and returns whether a row ends by that.
+    /// It holds only for the first row, so that two containers with a loopback each cannot take turns.
+    pub(super) fn handle_free_port(&mut self, address: SocketAddr) -> bool {
+        let has_ended =
+            |peer: &Peer| self.row.number == 0 && !peer.has_beaten && peer.description.seeds().eq([address]);
+        let is_news = self.peers.running().any(has_ended);
+        self.peers.handle_end(has_ended);
+        is_news
+    }
+
+    pub(super) const fn handle_failure(&mut self) {
+        self.row.losing_since = None;
+    }
+
+    /// Takes a new row, which waits like that of a newcomer.
+    pub(super) fn begin_anew(&mut self, now: Instant) {
+        self.abandoned.insert(self.row.id);
+        self.row = Row::new(&self.description, self.row.number + 1);
+        self.description.is_server = false;
+        self.description.groups.clear();
+        self.description.unreached.clear();
+        self.claims.handle_new_row();
+        self.groups.values_mut().for_each(|served| served.arbiter = None);
+        self.hurry(now);
+    }
+
+    /// Decides what the row should say. Call it only while the rows are current.
+    pub(super) fn decide(&mut self, now: Instant, path: &dyn Fn(&Description) -> Path) -> Result<(), Loss> {
+        let Some(stored) = &self.row.stored else { return Ok(()) };
+        let view = View { own: &stored.description, since: stored.since, peers: &self.peers, path };
+        self.groups.values_mut().for_each(|served| served.look_for_stranger(&view));
+        let usable = self.groups.values().filter(|served| served.obstacle().is_none());
+        let usable = BTreeSet::from_iter(usable.map(|served| served.group.id));
+        if !self.description.groups.is_subset(&usable) {
+            return Err(Loss::GroupTaken);
+        }
+        let is_losing = stored.description.is_server && view.is_on_losing_side();
+        self.row.losing_since = is_losing.then(|| self.row.losing_since.unwrap_or(now));
+        if self.row.losing_since.is_some_and(|since| now - since >= self.timing.budget) {
+            return Err(Loss::Partition);
+        }
+        self.description.is_server |= matches!(view.admission(), Admission::Admitted);
+        if self.description.is_server {
+            self.description.groups = usable;
+            self.description.unreached = view.unreached();
+        }
+        Ok(())
+    }
+
+    pub(super) fn next_heartbeat(&self) -> Instant {
+        let is_unasked = self.groups.values().any(|served| served.arbiter.is_none());
+        let has_work = self.has_news() || is_unasked || self.claims.released().next().is_some();
+        if has_work {
+            return self.last_sent;
+        }
+        let is_adopting = self.groups.values().any(|served| served.arbiter == Some(None));
+        let is_hurried = self.last_sent < self.hurries_until || self.peers.is_eviction_near();
+        let interval = if is_hurried { self.timing.short_interval() } else { self.timing.interval() };
+        let is_evicting = !self.peers.to_evict().is_empty();
+        let pause = if is_adopting || is_evicting { self.timing.least_interval() } else { interval };
+        let retry = self.claims.next_retry(self.timing.interval(), |(group, _): Key| self.may_claim(group));
+        retry.into_iter().fold(self.last_sent + pause, Instant::min)
+    }
+
+    pub(super) fn obstacle(&self, group: u32, path: &dyn Fn(&Description) -> Path) -> Option<Obstacle> {
+        if self.may_claim(group) {
+            return None;
+        }
+        let of_group = self.groups[&group].obstacle().filter(|obstacle| *obstacle != Obstacle::Starting);
+        let admission = self.view(path).filter(|_| !self.description.is_server).map(|view| view.admission());
+        Some(of_group.unwrap_or_else(|| match admission {
+            // Until one is seen running, a crash is likelier than a firewall.
+            Some(Admission::Apart(peers)) if !peers.iter().any(|peer| peer.has_beaten) => {
+                Obstacle::Orphaned(peers[0].description.clone())
+            }
+            Some(Admission::Apart(peers)) => {
+                Obstacle::Apart(peers.iter().map(|peer| peer.description.clone()).collect())
+            }
+            Some(Admission::Orphaned(peer)) => Obstacle::Orphaned(peer.description.clone()),
+            _ => Obstacle::Starting,
+        }))
+    }
+
+    /// The names of the processes that may claim a group's shards.
+    pub(super) fn servers(&self, group: u32) -> impl Iterator<Item = &str> {
+        let others =
+            self.peers.running().map(|peer| &peer.description).filter(|it| it.is_same_cluster(&self.description));
+        let own = self.row.stored.as_ref().map(|stored| &stored.description);
+        others
+            .chain(own)
+            .filter(move |description| description.groups.contains(&group))
+            .map(|description| description.name.as_str())
+    }
+
+    /// A process that has waited for P, and has no path to this one.
+    pub(super) fn outsider<'a>(
+        &'a self,
+        now: Instant,
+        path: &'a dyn Fn(&Description) -> Path,
+    ) -> Option<&'a Description> {
+        let has_waited = |peer: &&Peer| !peer.description.is_server && now - peer.first_seen >= self.timing.budget;
+        let mut waiting = self.view(path).filter(|_| self.description.is_server)?.kin().filter(has_waited);
+        waiting.find(|peer| !peer.is_late && path(&peer.description) != Path::Works).map(|peer| &peer.description)
+    }
+
+    /// Where a process that waits finds the servers that membership has not brought it.
+    pub(super) fn seeds(&self, path: &dyn Fn(&Description) -> Path) -> Vec<SocketAddr> {
+        let admission = self.view(path).filter(|_| !self.description.is_server).map(|view| view.admission());
+        let Some(Admission::Apart(servers)) = admission else { return Vec::new() };
+        let unreached = servers.into_iter().filter(|peer| path(&peer.description) != Path::Works);
+        unreached.flat_map(|peer| peer.description.seeds()).collect()
+    }
+}
+
+impl Row {
+    fn new(description: &Description, number: u64) -> Self {
+        let hash = blake3::hash(
+            format!("{number} {} {} {}", description.handle, description.life, description.name).as_bytes(),
+        );
+        let id = u64::from_be_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes")) >> 1;
+        Self { number, id, beat: 0, stored: None, is_body_in_doubt: false, losing_since: None }
+    }
+
+    fn may_claim(&self, group: u32) -> bool {
+        self.stored.as_ref().is_some_and(|stored| stored.description.groups.contains(&group))
+    }
+
+    fn confirm(&mut self, sent: &Heartbeat, ruling: &Ruling) {
+        if let Some(own) = ruling.rows.as_ref().and_then(|rows| rows.get(&self.id)) {
+            self.stored = Some(Stored { since: own.since, beat: 0, description: Description::decode(&own.body) });
+        }
+        self.stored.iter_mut().for_each(|stored| stored.beat = sent.beat);
+        self.is_body_in_doubt = false;
+    }
+}
+
+impl Served {
+    fn look_for_stranger(&mut self, view: &View<'_>) {
+        match view.first_user(self.group.id) {
+            Some(user) if user.description.is_same_cluster(view.own) => self.stranger = None,
+            Some(user) => {
+                let was_running = user.has_beaten || self.stranger.as_ref().is_some_and(|it| it.was_running);
+                self.stranger = Some(Stranger { description: user.description.clone(), was_running });
+            }
+            None => drop(self.stranger.take_if(|stranger| !stranger.was_running)),
+        }
+    }
+
+    fn obstacle(&self) -> Option<Obstacle> {
+        match (&self.stranger, self.arbiter) {
+            (_, Some(Some(Arbiter::Voters))) => Some(Obstacle::Voters),
+            (Some(Stranger { description, was_running: true }), _) => Some(Obstacle::OtherCluster(description.clone())),
+            (Some(Stranger { description, .. }), _) => Some(Obstacle::Orphaned(description.clone())),
+            (None, Some(Some(Arbiter::Store))) => None,
+            (None, _) => Some(Obstacle::Starting),
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! The arbiter's times, as shares of the pause budget P.
+
+use std::time::Duration;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Timing {
+    /// For how long a term lasts, and a heartbeat may stand still.
+    pub(super) budget: Duration,
+}
+
+impl Timing {
+    /// Between two heartbeats at rest.
+    pub(super) fn interval(self) -> Duration {
+        self.budget / 12
+    }
+
+    /// Between two heartbeats while a change is expected.
+    pub(super) fn short_interval(self) -> Duration {
+        self.interval() / 4
+    }
+
+    /// Between two heartbeats while one has work that the last could not do.
+    pub(super) fn least_interval(self) -> Duration {
+        self.interval() / 32
+    }
+
+    /// A row whose heartbeat has stood still for this long has no say in who serves.
+    pub(super) fn late(self) -> Duration {
+        3 * self.interval()
+    }
+
+    /// That of one call. A second one can then still renew the terms.
+    pub(super) fn call_timeout(self) -> Duration {
+        (self.budget / 2).clamp(Duration::from_secs(2), Duration::from_secs(5))
+    }
+}

@@ -1,0 +1,244 @@
+//! What a handler can do beside changing its state.
+
+use std::any::TypeId;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+
+use super::Entity;
+use crate::format::{self, MESSAGE_LEN_MAX};
+use crate::planted::Bug;
+
+/// One run of a handler. What it is told to do is committed together with the state.
+///
+/// ```
+/// use cluster_durable::{Channel, Entity, HandlerError, Turn, testing};
+/// use std::time::{Duration, UNIX_EPOCH};
+///
+/// /// Each visit renews a session, which is erased after an idle hour.
+/// struct Sessions;
+///
+/// impl Entity for Sessions {
+///     const CHANNEL: Channel = Channel(10);
+///     type State = Vec<String>;
+///     /// A page, or the end.
+///     type Request = Option<String>;
+///     type Reply = ();
+///
+///     async fn handle(&self, turn: &mut Turn<Self>, pages: &mut Vec<String>, page: Option<String>) -> Result<(), HandlerError> {
+///         match page {
+///             Some(page) => {
+///                 pages.push(page);
+///                 turn.set_timer("idle", None, turn.now() + Duration::from_secs(3600));
+///             }
+///             None => turn.erase(),
+///         }
+///         Ok(())
+///     }
+/// }
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), cluster_durable::DurableError> {
+/// let visited = testing::ask(&Sessions, "ann", UNIX_EPOCH, vec![], Some("home".into())).await?;
+/// assert_eq!(visited.messages::<Sessions>()[0].at, Some(UNIX_EPOCH + Duration::from_secs(3600)));
+/// # Ok(())
+/// # }
+/// ```
+pub struct Turn<E: Entity> {
+    pub(crate) key: String,
+    pub(crate) group: Arc<str>,
+    pub(crate) id: Bytes,
+    pub(crate) now: SystemTime,
+    pub(crate) attempt: u32,
+    pub(crate) mode: Mode,
+    pub(crate) orders: Orders,
+    pub(crate) requests: PhantomData<E::Request>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Serve(Option<Bug>),
+    Test,
+}
+
+/// What a handler has told its turn to do.
+#[derive(Debug, Default)]
+pub(crate) struct Orders {
+    pub(crate) outbox: Vec<Outgoing>,
+    /// The names of the timers that were cancelled or set anew.
+    pub(crate) cancelled: BTreeSet<String>,
+    pub(crate) removal: Option<Removal>,
+    /// Why the first message that is missing from the outbox cannot be sent.
+    pub(crate) failure: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Removal {
+    State,
+    All,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Outgoing {
+    pub(crate) to: EntityType,
+    pub(crate) key: String,
+    pub(crate) value: Bytes,
+    /// Set for a timer.
+    pub(crate) at: Option<SystemTime>,
+    pub(crate) name: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct EntityType {
+    pub(crate) id: TypeId,
+    pub(crate) name: &'static str,
+    pub(crate) version: u32,
+}
+
+impl<E: Entity> Turn<E> {
+    /// The key whose state is handled.
+    #[must_use]
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Identifies the request or message, and is the same in every run for it. It can be the idempotency key of a call to
+    /// another system. It recurs if a caller uses its own id again after that has expired. After a restore from a backup, a
+    /// message that is left again has a new one, so for money use a key of your own, such as the order's.
+    #[must_use]
+    pub fn id(&self) -> String {
+        hex::encode(&blake3::hash(&[self.group.as_bytes(), b"\0", &self.id].concat()).as_bytes()[..16])
+    }
+
+    /// The node's wall clock at the start of the run. In a simulated world it is the simulated one.
+    #[must_use]
+    pub const fn now(&self) -> SystemTime {
+        self.now
+    }
+
+    /// Counts the runs for a message from 1, so that its handler can give up. A run that a crash or a move has cut short may
+    /// go uncounted, and the tries of a node that cannot read the message do not count. For a request it is always 1.
+    #[must_use]
+    pub const fn attempt(&self) -> u32 {
+        self.attempt
+    }
+
+    /// Leaves a message for any key of the group. It is applied once, and its reply is dropped. The messages from one key to
+    /// another keep their order, except that later ones pass one that has failed.
+    ///
+    /// A message may take 64 KiB, and those of one run 4 MiB, each counted as its size plus 1 KiB. Past that, the run fails.
+    pub fn send(&mut self, key: impl Into<String>, request: E::Request) {
+        self.send_to::<E>(key, request);
+    }
+
+    /// Like [`send`](Self::send), but not before this time on the receiver's wall clock. Only a
+    /// [timer with a name](Self::set_timer) can be taken back.
+    pub fn send_at(&mut self, key: impl Into<String>, request: E::Request, at: SystemTime) {
+        self.send_to_at::<E>(key, request, at);
+    }
+
+    /// Like [`send`](Self::send), for a key of the group of `F`. This node must have a [`Durable<F>`](crate::Durable), though it need
+    /// not serve that group, and both groups must be in the same store. Otherwise the run fails.
+    pub fn send_to<F: Entity>(&mut self, key: impl Into<String>, request: F::Request) {
+        self.leave::<F>(key.into(), &request, None, None);
+    }
+
+    /// Like [`send_at`](Self::send_at), for a key of [another group](Self::send_to).
+    pub fn send_to_at<F: Entity>(&mut self, key: impl Into<String>, request: F::Request, at: SystemTime) {
+        self.leave::<F>(key.into(), &request, Some(at), None);
+    }
+
+    /// Leaves a timer for this key, which replaces the key's earlier one of this name. A name has 1 to 1,024 bytes.
+    pub fn set_timer(&mut self, name: impl Into<String>, request: E::Request, at: SystemTime) {
+        let name = name.into();
+        self.cancel_timer(name.clone());
+        self.leave::<E>(self.key.clone(), &request, Some(at), Some(name));
+    }
+
+    /// Takes back this key's timer of this name, if it has one. Once this run is committed, that timer never runs, even if it
+    /// is due already, or has failed before.
+    pub fn cancel_timer(&mut self, name: impl Into<String>) {
+        if let Some(name) = self.orders.cancelled.replace(name.into()) {
+            self.orders.outbox.retain(|message| message.name.as_ref() != Some(&name));
+        }
+    }
+
+    /// Removes the state from the store, so that the next request finds the default. The key's ids and the messages for
+    /// it remain, unless you [erase](Self::erase) it.
+    pub const fn delete(&mut self) {
+        if self.orders.removal.is_none() {
+            self.orders.removal = Some(Removal::State);
+        }
+    }
+
+    /// Removes the state, all messages and timers that wait for this key at the commit, and the replies that are kept under callers' own ids.
+    /// A repeat of such a request is not applied, and gets [`IdReused`](crate::DurableError::IdReused).
+    ///
+    /// This run's own reply and messages remain, and so do the messages that the key has sent to others. Replies under automatic
+    /// ids, and those that 0.5.0 has stored, expire as usual. A later request or message brings the key back.
+    pub const fn erase(&mut self) {
+        self.orders.removal = Some(Removal::All);
+    }
+
+    fn leave<F: Entity>(&mut self, key: String, request: &F::Request, at: Option<SystemTime>, name: Option<String>) {
+        let encode = || {
+            format::check_len("a message's key", &key)?;
+            let value = format::encode("a message", request, MESSAGE_LEN_MAX)?;
+            let decoded = format::decode("a message", &value)?;
+            if self.mode == Mode::Test {
+                format::check_message(request, &decoded)?;
+            }
+            Ok(value)
+        };
+        let to = EntityType { id: TypeId::of::<F>(), name: std::any::type_name::<F>(), version: F::VERSION };
+        match encode() {
+            Ok(value) => self.orders.outbox.push(Outgoing { to, key, value, at, name }),
+            Err(words) => drop(self.orders.failure.get_or_insert(words)),
+        }
+    }
+}
+
+impl<E: Entity> fmt::Debug for Turn<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Turn").field("key", &self.key).field("id", &self.id()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_manager::{Channel, HandlerError, TypedRequest as _};
+
+    use super::*;
+
+    impl Entity for () {
+        const CHANNEL: Channel = Channel(10);
+        type State = ();
+        type Request = ();
+        type Reply = ();
+
+        async fn handle(&self, _: &mut Turn<Self>, (): &mut (), (): ()) -> Result<(), HandlerError> {
+            Ok(())
+        }
+    }
+
+    /// Other systems and other versions remember these.
+    #[test]
+    fn the_id_of_a_turn_and_the_name_of_the_request_type_never_change() {
+        let turn = Turn::<()> {
+            key: "k".into(),
+            group: "g".into(),
+            id: "i".into(),
+            now: SystemTime::UNIX_EPOCH,
+            attempt: 1,
+            mode: Mode::Test,
+            orders: Orders::default(),
+            requests: PhantomData,
+        };
+        assert_eq!(turn.id(), blake3::hash(b"g\0i").to_hex()[..32]);
+        assert_eq!(crate::wire::Call::<()>::name(), "cluster-durable");
+    }
+}

@@ -1,0 +1,5 @@
+//! The program `cluster-durable`.
+
+fn main() -> std::process::ExitCode {
+    cluster_durable::tool::main()
+}

@@ -1,0 +1,56 @@
+//! Runs the statements of `sql` in one transaction. All are sent at once, so no lock waits for the client.
+
+use futures_util::future::join_all;
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::arguments::Arguments;
+use super::errors::describe;
+use super::schema::Schema;
+use crate::store::sql::{Row, Statement, Value};
+use crate::store::{Bytes, StoreError};
+
+const STATEMENTS_MAX: usize = 30;
+
+pub(super) async fn transact(
+    client: &Client,
+    schema: Option<&Schema>,
+    statements: Vec<Statement>,
+) -> Result<Vec<Vec<Row>>, StoreError> {
+    let path = schema.map(|schema| format!("SET LOCAL search_path = {schema};")).unwrap_or_default();
+    // After a `DO`, a pooler that balances reads sends the rest to the primary.
+    let begin = format!("BEGIN; DO $$ BEGIN END $$; {path} SET LOCAL jit = off");
+    // The driver sends each when it is first polled, and `join_all` polls a few futures in their order.
+    assert!(statements.len() <= STATEMENTS_MAX);
+    let all = join_all(Vec::from_iter(statements.into_iter().map(|statement| run(client, statement))));
+    let (begun, results, ended) =
+        tokio::join!(biased; client.batch_execute(&begin), all, client.batch_execute("COMMIT"));
+    begun.map_err(describe)?;
+    let rows = results.into_iter().collect::<Result<_, _>>()?;
+    ended.map_err(describe).map(|()| rows)
+}
+
+async fn run(client: &Client, Statement { text, values }: Statement) -> Result<Vec<Row>, StoreError> {
+    let mut parts = text.split('?');
+    let first = parts.next().unwrap_or_default().to_owned();
+    let text = (1..).zip(parts).fold(first, |text, (number, part)| text + &format!("${number}{part}"));
+    let arguments = values.iter().fold(Arguments::default(), |arguments, value| match value {
+        Value::Number(number) => arguments.bigint(*number),
+        Value::Text(text) => arguments.with(text, Type::TEXT),
+        Value::Blob(bytes) | Value::Key(bytes) => arguments.with(&bytes[..], Type::BYTEA),
+    });
+    let typed = Vec::from_iter(arguments.0.iter().map(|(value, kind)| (&**value as _, kind.clone())));
+    let rows = client.query_typed(&text, &typed).await.map_err(describe)?;
+    let row =
+        |row: &tokio_postgres::Row| (0..row.len()).map(|column| value(row, column)).collect::<Result<_, _>>().map(Row);
+    rows.iter().map(row).collect::<Result<_, _>>().map_err(describe)
+}
+
+fn value(row: &tokio_postgres::Row, column: usize) -> Result<Value, tokio_postgres::Error> {
+    Ok(match *row.columns()[column].type_() {
+        Type::INT4 => Value::Number(row.try_get::<_, i32>(column)? as u64),
+        Type::INT8 => Value::Number(row.try_get::<_, i64>(column)? as u64),
+        Type::TEXT => Value::Blob(row.try_get::<_, String>(column)?.into()),
+        _ => Value::Blob(Bytes::copy_from_slice(row.try_get(column)?)),
+    })
+}

@@ -1,0 +1,56 @@
+//! How an operator's commands read messages, whether they are due or not.
+
+use super::{Bytes, Message};
+
+/// The messages of a group that meet all these conditions. The default selects all, and returns none.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Selection {
+    /// They are for this key.
+    pub key: Option<String>,
+    /// They have this id.
+    pub id: Option<Bytes>,
+    /// They are in one of these shards, unless this is empty.
+    pub shards: Vec<u32>,
+    /// They are due by this time.
+    pub due_by: Option<u64>,
+    /// They have failed.
+    pub only_failing: bool,
+    /// Those up to this time and id are counted, but not returned.
+    pub after: Option<(u64, Bytes)>,
+    /// The most to return.
+    pub limit: u32,
+    /// Whether to count them.
+    pub wants_count: bool,
+}
+
+/// What a [`Selection`] has found.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Selected {
+    /// The first ones, in the order of their times and then of their ids.
+    pub messages: Vec<Message>,
+    /// How many there are in all, if that was wanted.
+    pub count: Option<u64>,
+}
+
+#[cfg(feature = "sim")]
+impl Selection {
+    pub(super) fn apply<'a>(&self, all: impl Iterator<Item = &'a Message>) -> Selected {
+        let is_selected = |Message { position, key, failures, .. }: &&Message| {
+            self.key.as_ref().is_none_or(|wanted| wanted == key)
+                && self.id.as_ref().is_none_or(|wanted| *wanted == position.id)
+                && (self.shards.is_empty() || self.shards.contains(&position.shard))
+                && self.due_by.is_none_or(|time| position.due <= time)
+                && (!self.only_failing || *failures > 0)
+        };
+        let place = |message: &Message| Some((message.position.due, message.position.id.clone()));
+        let mut selected = Vec::from_iter(all.filter(is_selected));
+        selected.sort_by_key(|message| place(message));
+        let later = selected.iter().filter(|message| place(message) > self.after);
+        Selected {
+            messages: later.take(self.limit as usize).map(|message| (*message).clone()).collect(),
+            count: self.wants_count.then_some(selected.len() as u64),
+        }
+    }
+}

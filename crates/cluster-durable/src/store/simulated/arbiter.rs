@@ -1,0 +1,90 @@
+//! The rows of the nodes in a simulated store, and the owners of its shards.
+
+use std::collections::BTreeMap;
+
+use super::Rows;
+use crate::store::{Arbiter, Claim, Heartbeat, NodeRow, Ruling};
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Nodes {
+    /// With their beats.
+    rows: BTreeMap<u64, (u64, NodeRow)>,
+    revision: u64,
+    pub(super) heartbeats: u64,
+    pub(super) rows_read: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Owner {
+    node: Option<u64>,
+    pub(super) token: u64,
+}
+
+pub(super) fn adopt(group: &mut Rows) {
+    if group.owners.is_empty() {
+        group.owners = group.heads.iter().map(|head| Owner { node: None, token: head.token }).collect();
+    }
+}
+
+fn owner(groups: &mut [Rows], group: u32, shard: u32) -> Option<&mut Owner> {
+    groups.get_mut(group as usize)?.owners.get_mut(shard as usize)
+}
+
+fn arbiter_of(group: &Rows) -> Option<Arbiter> {
+    let was_served = group.heads.iter().any(|head| head.token > 0);
+    if group.owners.is_empty() { was_served.then_some(Arbiter::Voters) } else { Some(Arbiter::Store) }
+}
+
+impl Nodes {
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(super) fn arbitrate(&mut self, groups: &mut [Rows], heartbeat: &Heartbeat, clock_us: u64) -> Ruling {
+        let Heartbeat { id, beat, .. } = *heartbeat;
+        self.heartbeats += 1;
+        if heartbeat.is_new {
+            self.rows.entry(id).or_default();
+        }
+        let previous = self.rows.get(&id).map(|(beat, _)| *beat);
+        let Some((own_beat, own)) = self.rows.get_mut(&id).filter(|(stored, _)| *stored < beat) else {
+            return Ruling { previous, ..Ruling::default() };
+        };
+        let next_revision = clock_us.max(self.revision + 1);
+        *own_beat = beat;
+        if let Some(body) = &heartbeat.body {
+            *own = NodeRow { since: if own.since == 0 { next_revision } else { own.since }, body: body.clone() };
+            self.revision = next_revision;
+        }
+        for (group, shard) in &heartbeat.released {
+            owner(groups, group.id, *shard).and_then(|owner| owner.node.take_if(|node| *node == id));
+        }
+        heartbeat.adopted.iter().for_each(|group| groups.get_mut(group.id as usize).into_iter().for_each(adopt));
+        for (id, last) in &heartbeat.evicted {
+            if self.rows.get(id).is_some_and(|(beat, _)| beat <= last) {
+                self.rows.remove(id);
+                self.revision = next_revision;
+            }
+        }
+        let floor = heartbeat.token_floor.max(clock_us);
+        let tokens = heartbeat.claimed.iter().map(|claim| self.claim(groups, id, claim, floor)).collect();
+        let arbiters = heartbeat.asked.iter().map(|group| arbiter_of(groups.get(group.id as usize)?)).collect();
+        let rows = (heartbeat.revision != Some(self.revision))
+            .then(|| BTreeMap::from_iter(self.rows.iter().map(|(id, (_, row))| (*id, row.clone()))));
+        let read = rows.as_ref().map_or_else(|| heartbeat.watched.clone(), |rows| rows.keys().copied().collect());
+        let beats = BTreeMap::from_iter(read.into_iter().filter_map(|id| Some((id, self.rows.get(&id)?.0))));
+        self.rows_read += (beats.len() + heartbeat.claimed.len() + heartbeat.asked.len()) as u64;
+        Ruling { previous, tokens, arbiters, revision: self.revision, rows, beats }
+    }
+
+    fn claim(&self, groups: &mut [Rows], id: u64, claim: &Claim, floor: u64) -> Option<u64> {
+        let head = *groups.get(claim.group.id as usize)?.heads.get(claim.shard as usize)?;
+        let owner = owner(groups, claim.group.id, claim.shard)?;
+        let is_held = owner.node.is_some_and(|node| node != id && self.rows.contains_key(&node));
+        if is_held && claim.after != Some(owner.token) {
+            return None;
+        }
+        *owner = Owner { node: Some(id), token: floor.max(owner.token).max(head.token) + 1 };
+        Some(owner.token)
+    }
+}

@@ -1,0 +1,70 @@
+//! Applies a commit.
+
+use rusqlite::{Connection, OptionalExtension as _, Result, ffi, params};
+
+use super::{blob, head, set_head};
+use crate::store::{Commit, Group, Head, Message, pointers};
+
+/// Returns the head afterwards.
+pub(super) fn apply(db: &Connection, group: Group, commit: &Commit) -> Result<Head> {
+    let before = head(db, group, commit.shard)?;
+    if before.token != commit.head.token || before.sequence != commit.expected {
+        return Ok(before);
+    }
+    set_head(db, group, commit.shard, commit.head)?;
+    for (key, prefix) in commit.withdrawn() {
+        db.prepare_cached(
+            "DELETE FROM durable_messages INDEXED BY durable_messages_by_key
+             WHERE key = ?2 AND group_id = ?1 AND (length(?3) = 0 OR substr(id, 1, length(?3)) = ?3)",
+        )?
+        .execute((group.id, key, prefix))?;
+    }
+    commit.erased.iter().try_for_each(|key| empty_receipts(db, group, &pointers::head(commit, key)))?;
+    for (key, state) in &commit.states {
+        match state {
+            Some(state) => db
+                .prepare_cached("INSERT INTO durable_states VALUES (?1, ?2, ?3) ON CONFLICT DO UPDATE SET body = ?3")?
+                .execute((group.id, key, &state[..]))?,
+            None => db
+                .prepare_cached("DELETE FROM durable_states WHERE group_id = ? AND key = ?")?
+                .execute((group.id, key))?,
+        };
+    }
+    for (id, expires, body) in pointers::rows(commit) {
+        let row = params![group.id, &id[..], commit.shard, expires as i64, body];
+        db.prepare_cached("INSERT INTO durable_receipts VALUES (?, ?, ?, ?, ?)")?.execute(row)?;
+    }
+    for at in &commit.consumed {
+        db.prepare_cached("DELETE FROM durable_messages WHERE group_id = ? AND shard = ? AND due = ? AND id = ?")?
+            .execute((group.id, at.shard, at.due as i64, &at.id[..]))?;
+    }
+    commit.forwarded.iter().try_for_each(|(receiver, _)| check_receiver(db, *receiver))?;
+    for (receiver, Message { position: at, key, failures, body }) in commit.messages(group) {
+        let row = params![receiver.id, at.shard, at.due as i64, &at.id[..], key, failures, &body[..]];
+        db.prepare_cached("INSERT INTO durable_messages VALUES (?, ?, ?, ?, ?, ?, ?)")?.execute(row)?;
+    }
+    if commit.version > 1 {
+        db.prepare_cached("INSERT OR IGNORE INTO durable_versions VALUES (?, ?)")?
+            .execute((group.id, commit.version))?;
+    }
+    Ok(commit.head)
+}
+
+fn empty_receipts(db: &Connection, group: Group, head: &[u8]) -> Result<()> {
+    let mut delete =
+        db.prepare_cached("DELETE FROM durable_receipts WHERE group_id = ? AND id > ? AND id < ? RETURNING id")?;
+    let deleted = delete.query_map((group.id, &head[..pointers::PREFIX_LEN], head), |row| blob(row, 0))?;
+    for pointer in deleted.collect::<Result<Vec<_>>>()? {
+        db.prepare_cached("UPDATE durable_receipts SET body = x'' WHERE group_id = ? AND id = ?")?
+            .execute((group.id, pointer.get(pointers::HEAD_LEN..)))?;
+    }
+    Ok(())
+}
+
+fn check_receiver(db: &Connection, Group { id, shards, origin }: Group) -> Result<()> {
+    let mut select = db.prepare_cached("SELECT 1 FROM durable_groups WHERE id = ? AND shards = ? AND origin = ?")?;
+    select.query_row((id, shards, origin as i64), |_| Ok(())).optional()?.ok_or_else(|| {
+        let words = "the group that a message is for is no longer in the store";
+        rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_CONSTRAINT), Some(words.into()))
+    })
+}

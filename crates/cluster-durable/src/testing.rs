@@ -1,0 +1,201 @@
+//! Runs a handler once, without a node or a store, but with the real encoding, limits and timeouts.
+//!
+//! Both functions also fail if a value would not come back from its encoding as it was. In the messages that a run leaves, they
+//! find only a `Some` that is lost, and not inside `flatten`. For the full check, pass such a message to [`deliver`].
+//!
+//! ```
+//! use cluster_durable::{Channel, Entity, HandlerError, Turn, testing};
+//! use std::time::UNIX_EPOCH;
+//!
+//! struct Counters;
+//!
+//! impl Entity for Counters {
+//!     const CHANNEL: Channel = Channel(10);
+//!     type State = u64;
+//!     type Request = u64;
+//!     type Reply = u64;
+//!
+//!     async fn handle(&self, turn: &mut Turn<Self>, count: &mut u64, amount: u64) -> Result<u64, HandlerError> {
+//!         *count += amount;
+//!         if turn.key() != "total" {
+//!             turn.send("total", amount);
+//!         }
+//!         Ok(*count)
+//!     }
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), cluster_durable::DurableError> {
+//! let handled = testing::ask(&Counters, "visits", UNIX_EPOCH, 40, 2).await?;
+//! assert_eq!((handled.reply, handled.state), (42, 42));
+//! let sent = &handled.messages::<Counters>()[0];
+//! assert_eq!((&*sent.key, sent.request), ("total", 2));
+//! # Ok(())
+//! # }
+//! ```
+
+use std::any::TypeId;
+use std::fmt::Debug;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::entity::Entity;
+use crate::entity::turn::{Mode, Outgoing, Removal};
+use crate::error::DurableError;
+use crate::format::{self, HOW_VALUES_CHANGE, MESSAGE_LEN_MAX, Record, VALUE_LEN_MAX};
+use crate::run::{Cause, Changes, Input, Runner};
+use crate::wire::Refusal;
+
+/// A map of two entries has the same order this often in a row only by a chance of one in billions.
+const ENCODINGS: usize = 32;
+
+/// What a run would have committed.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Handled<S, R> {
+    /// The reply. That of a message is dropped.
+    pub reply: R,
+    /// The state that the next run gets.
+    pub state: S,
+    /// The names of the timers that were cancelled and not set again, in alphabetical order.
+    pub cancelled: Vec<String>,
+    /// Whether the key was [erased](crate::Turn::erase).
+    pub is_erased: bool,
+    outbox: Vec<Outgoing>,
+}
+
+/// A message or a timer that a run has left.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Sent<R> {
+    /// The receiver.
+    pub key: String,
+    /// What its handler gets.
+    pub request: R,
+    /// The time of a timer.
+    pub at: Option<SystemTime>,
+    /// The [name](crate::Turn::set_timer) of a timer.
+    pub name: Option<String>,
+}
+
+impl<S, R> Handled<S, R> {
+    /// The messages and timers for the group of `F`, in the order in which they were left.
+    #[must_use]
+    #[expect(clippy::missing_panics_doc, reason = "the run has decoded each")]
+    pub fn messages<F: Entity>(&self) -> Vec<Sent<F::Request>> {
+        let sent = |Outgoing { key, value, at, name, .. }| Sent {
+            key,
+            request: format::decode("it", &value).expect("it was decoded before"),
+            at,
+            name,
+        };
+        self.outbox.iter().filter(|message| message.to.id == TypeId::of::<F>()).cloned().map(sent).collect()
+    }
+}
+
+/// Handles a request for a key that has this state.
+///
+/// # Errors
+/// Those of [`Durable::ask`](crate::Durable::ask), or a value does not outlast its encoding. It is also
+/// [invalid](DurableError::Invalid) if the request's bytes vary, as with a `HashMap` of several entries, because a repeat under
+/// the caller's own id would be refused.
+pub async fn ask<E>(
+    entity: &E,
+    key: &str,
+    now: SystemTime,
+    state: E::State,
+    request: E::Request,
+) -> Result<Handled<E::State, E::Reply>, DurableError>
+where
+    E: Entity<State: PartialEq + Debug, Request: PartialEq + Debug, Reply: PartialEq + Debug>,
+{
+    let request = encode("the request", &request, VALUE_LEN_MAX).map_err(DurableError::Invalid)?;
+    check_bytes_are_stable::<E::Request>(&request).map_err(DurableError::Invalid)?;
+    let check_reply = |reply: &E::Reply| encode("the reply", reply, VALUE_LEN_MAX).map(drop);
+    let decode_reply = |bytes: &[u8]| format::decode("the reply", bytes);
+    handle(entity, (key, now, Cause::Request), state, &request, check_reply, decode_reply).await
+}
+
+/// Handles a message or a timer in this [attempt](crate::Turn::attempt), which counts from 1.
+///
+/// # Errors
+/// The message would be tried again, or a value does not outlast its encoding.
+pub async fn deliver<E>(
+    entity: &E,
+    key: &str,
+    now: SystemTime,
+    state: E::State,
+    message: E::Request,
+    attempt: u32,
+) -> Result<Handled<E::State, ()>, DurableError>
+where
+    E: Entity<State: PartialEq + Debug, Request: PartialEq + Debug>,
+{
+    let message = encode("the message", &message, MESSAGE_LEN_MAX).map_err(DurableError::Invalid)?;
+    handle(entity, (key, now, Cause::Message { attempt }), state, &message, |_| Ok(()), |_| Ok(())).await
+}
+
+async fn handle<E: Entity<State: PartialEq + Debug>, R>(
+    entity: &E,
+    (key, now, cause): (&str, SystemTime, Cause),
+    state: E::State,
+    request: &Bytes,
+    check_reply: impl FnOnce(&E::Reply) -> Result<(), String>,
+    decode_reply: impl FnOnce(&[u8]) -> Result<R, String>,
+) -> Result<Handled<E::State, R>, DurableError> {
+    format::check_len("the key", key).map_err(DurableError::Invalid)?;
+    let stored = encode("the state", &state, VALUE_LEN_MAX).map_err(DurableError::Invalid)?;
+    let record = Some(Record { version: E::VERSION, revision: 1, value: &stored }.to_bytes());
+    let id = &[key.as_bytes(), request].concat().into();
+    let input = Input { key, id, record, request, may_be_newer: &|| false, now, cause };
+    let inspect =
+        |state: &E::State, reply: &E::Reply| encode("the new state", state, usize::MAX).and(check_reply(reply));
+    let runner = Runner { entity, group: &"testing".into(), mode: Mode::Test };
+    let (Changes { state, orders }, outcome) = runner.run(input, inspect).await;
+    let reply = outcome.map_err(|refusal| match refusal {
+        Refusal::Rejected(words) => DurableError::Rejected(words),
+        Refusal::Full(words) => DurableError::Overloaded(words),
+        other => DurableError::Failed(other.into_words()),
+    })?;
+    let state = state.unwrap_or(Some(stored)).map(|bytes| format::decode("the new state", &bytes));
+    let is_set = |name: &String| orders.outbox.iter().any(|message| message.name.as_ref() == Some(name));
+    Ok(Handled {
+        reply: decode_reply(&reply).map_err(DurableError::Failed)?,
+        state: state.transpose().map_err(DurableError::Failed)?.unwrap_or_default(),
+        cancelled: orders.cancelled.into_iter().filter(|name| !is_set(name)).collect(),
+        is_erased: orders.removal == Some(Removal::All),
+        outbox: orders.outbox,
+    })
+}
+
+/// Fails unless the value comes back as it is.
+fn encode<T: Serialize + DeserializeOwned + PartialEq + Debug>(
+    what: &str,
+    value: &T,
+    len_max: usize,
+) -> Result<Bytes, String> {
+    let bytes = format::encode(what, value, len_max)?;
+    let decoded: T = format::decode(what, &bytes)?;
+    let is_comparable = decoded == format::decode(what, &bytes)?;
+    // A NaN equals nothing.
+    if decoded == *value || (!is_comparable && format!("{decoded:?}").contains("NaN")) {
+        return Ok(bytes);
+    }
+    Err(format!("{what} does not come back as it was: {HOW_VALUES_CHANGE}; {value:?} has become {decoded:?}"))
+}
+
+fn check_bytes_are_stable<T: Serialize + DeserializeOwned>(request: &[u8]) -> Result<(), String> {
+    for _ in 0..ENCODINGS {
+        if format::encode("the request", &format::decode::<T>("the request", request)?, usize::MAX)? != request {
+            return Err(
+                "the request's bytes vary, so a repeat under the same id would get `IdReused`: use a `BTreeMap` or \
+                        `BTreeSet` instead of a `HashMap` or `HashSet`"
+                    .into(),
+            );
+        }
+    }
+    Ok(())
+}

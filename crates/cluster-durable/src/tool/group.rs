@@ -1,0 +1,80 @@
+//! What describes a whole group, in a store and at the head of an export.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::store::Head;
+
+#[derive(Debug, Clone)]
+pub(super) struct Stored {
+    pub(super) name: String,
+    pub(super) id: u32,
+    pub(super) shards: u32,
+    pub(super) origin: u64,
+    pub(super) version: u32,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ShardRow {
+    pub(super) head: Head,
+    pub(super) is_store_arbiter: bool,
+    /// That of its owner's last heartbeat, or 0.
+    pub(super) beat: u64,
+}
+
+impl ShardRow {
+    pub(super) const fn may_be_served(&self) -> bool {
+        if self.is_store_arbiter { self.beat > 0 } else { self.head.token > 0 }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Counts {
+    pub(super) states: u64,
+    pub(super) ids: u64,
+    pub(super) messages: u64,
+}
+
+impl Counts {
+    pub(super) const fn total(self) -> u64 {
+        self.states.saturating_add(self.ids).saturating_add(self.messages)
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} states, {} rows of remembered ids, {} messages and timers", self.states, self.ids, self.messages)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Header {
+    pub(super) name: String,
+    pub(super) shards: u32,
+    pub(super) origin: u64,
+    pub(super) version: u32,
+    pub(super) is_store_arbiter: bool,
+    /// These three are the highest of any shard. All new shards begin there, so that no revision or id recurs.
+    pub(super) token: u64,
+    pub(super) sequence: u64,
+    pub(super) clock: u64,
+    pub(super) counts: Counts,
+}
+
+impl Header {
+    pub(super) fn new(group: &Stored, shards: &[ShardRow], counts: Counts) -> Self {
+        let highest = |part: fn(&ShardRow) -> u64| shards.iter().map(part).max().unwrap_or(0);
+        Self {
+            name: group.name.clone(),
+            shards: group.shards,
+            origin: group.origin,
+            version: group.version,
+            is_store_arbiter: shards.iter().any(|shard| shard.is_store_arbiter),
+            token: highest(|shard| shard.head.token),
+            sequence: highest(|shard| shard.head.sequence),
+            clock: highest(|shard| shard.head.clock),
+            counts,
+        }
+    }
+}

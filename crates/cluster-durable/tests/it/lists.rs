@@ -1,0 +1,145 @@
+//! Lists of keys, and the view of states as JSON.
+
+use std::collections::BTreeMap;
+
+use cluster_durable::store::{self, Bytes, Commit, Head};
+use cluster_durable::{DurableError, Settings};
+use cluster_manager::pool::encoding::write_message_pack;
+use cluster_testkit::StaleServer;
+use outside_tools::postgres::Postgres;
+use outside_tools::skip_without;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::fleet::{Fleet, S, Step, append};
+use crate::node::Node;
+
+fn keys(fleet: &mut Fleet, prefix: &str, after: Option<&str>, limit: u32) -> Result<Vec<String>, DurableError> {
+    fleet.world.block_on(fleet.caller.keys(prefix, after, limit, 30 * S))
+}
+
+#[test]
+fn a_member_without_a_store_pages_through_the_keys_of_all_shards() {
+    let mut fleet = Fleet::new();
+    fleet.start(2);
+    for key in ["a", "a/", "a/1", "a/1\0", "a/2", "a/3", "a/é", "a0", "a%", "b"] {
+        fleet.ask(key, &[append("x")]).unwrap();
+    }
+    fleet.ask("a/2", &[Step::Delete]).unwrap();
+    fleet.ask("a/unchanged", &[]).unwrap();
+    let pages = [None, Some("a/1"), Some("a/3"), Some("a/é")].map(|after| keys(&mut fleet, "a/", after, 2).unwrap());
+    assert_eq!(pages, [&["a/", "a/1"][..], &["a/1\0", "a/3"], &["a/é"], &[]]);
+    assert_eq!(keys(&mut fleet, "a%", Some("A"), 9).unwrap(), ["a%"]);
+    assert_eq!(keys(&mut fleet, "", None, 1_000).unwrap().len(), 9);
+    let long = "k".repeat(1025);
+    for (prefix, after, limit) in [("", None, 0), ("", None, 1_001), (&*long, None, 1), ("", Some(&*long), 1)] {
+        assert!(matches!(keys(&mut fleet, prefix, after, limit), Err(DurableError::Invalid(_))));
+    }
+}
+
+#[test]
+fn a_page_has_every_key_that_was_written_before_it_although_a_stale_server_answers() {
+    for stale in [StaleServer::Replica { one_in: 2 }, StaleServer::FormerPrimary { one_in: 2 }] {
+        let mut fleet = Fleet::new();
+        fleet.store.set_stale(Some(stale));
+        for count in 1..=12 {
+            fleet.ask(&count.to_string(), &[append("x")]).unwrap();
+            assert_eq!(keys(&mut fleet, "", None, 99).unwrap().len(), count, "{stale:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn postgres_reads_only_a_pages_rows_beside_a_larger_group_and_lists_without_its_index_too() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let node = Node::start(store::connect(&server.url()).await.unwrap(), Settings::default()).await;
+    for key in ["0", "z'"] {
+        node.ask(key, &[append("x")]).await;
+    }
+    server
+        .sql("INSERT INTO durable_states SELECT 9, n::text::bytea, '' FROM generate_series(1, 20000) n")
+        .await
+        .unwrap();
+    server.sql("CALL durable_list(1, 0, '', 9, NULL, NULL)").await.unwrap();
+    let rows_read = "SELECT idx_tup_read FROM pg_stat_user_indexes WHERE indexrelname = 'durable_states_by_group'";
+    server.until(rows_read, "2").await.unwrap();
+    assert_eq!(node.texts.keys("", None, 9, 60 * S).await.unwrap(), ["0", "z'"]);
+    server.sql("DROP INDEX durable_states_by_group").await.unwrap();
+    assert_eq!(node.texts.keys("", Some("0"), 9, 60 * S).await.unwrap(), ["z'"]);
+}
+
+pub(crate) fn statement_in(page: &str) -> &str {
+    page.split_once("```sql").unwrap().1.split_once("```").unwrap().0
+}
+
+#[derive(Serialize)]
+enum Phase {
+    Paid,
+    Open { cents: u64 },
+}
+
+fn record(value: &impl Serialize) -> Bytes {
+    write_message_pack(value, vec![0; 12]).unwrap().into()
+}
+
+#[tokio::test]
+async fn the_view_shows_each_state_as_json_and_a_damaged_one_as_null() {
+    skip_without!(POSTGRES);
+    let text = |len| "é\"\\\n<".repeat(len);
+    let whole =
+        [0, 127, 128, 255, 256, 65_536, 1 << 32, i64::MAX, -1, -32, -33, -129, -32_769, -(1 << 31) - 1, i64::MIN];
+    let wide = Value::from_iter((0..20).map(|n| (n.to_string(), json!([n, {}, [], null, true, false]))));
+    let same = [
+        json!(whole),
+        json!(u64::MAX),
+        json!([0.1, -1.5, 0.25e-9]),
+        json!([text(0), text(5), text(40), text(2_000), text(12_000)]),
+        json!([wide, vec![7; 70_000]]),
+    ];
+    let mut cases = Vec::from_iter(same.map(|value| (record(&value), value)));
+    cases.extend([
+        (record(&Phase::Paid), json!("Paid")),
+        (record(&Phase::Open { cents: 5 }), json!({ "Open": { "cents": 5 } })),
+        (record(&(0.1_f32, -2.5_f32, f32::NAN, f64::INFINITY)), json!([0.1, -2.5, null, null])),
+        (record(&BTreeMap::from([(1, BTreeMap::from([((2, "b"), 3)]))])), json!({ "1": { "[2,\"b\"]": 3 } })),
+        (record(&("a\0\\000", Bytes::from_static(b"\x00\xff"))), json!(["a\u{fffd}\\000", "00ff"])),
+    ]);
+    let deep = [0x91; 200];
+    let damaged: [&[u8]; 8] = [
+        b"",
+        b"\xc1",
+        b"\x92\x01",
+        b"\x01\x02",
+        b"\xa2\xff\xfe",
+        b"\xdd\xff\xff\xff\xff",
+        b"\xdb\xff\xff\xff\xff",
+        &deep,
+    ];
+
+    let server = Postgres::new().await.unwrap();
+    let store = store::connect(&format!("{}&schema=shop", server.url())).await.unwrap();
+    let mut commit = Commit::default();
+    commit.head = Head { sequence: 1, ..Head::default() };
+    commit.states.extend(cases.iter().enumerate().map(|(n, (body, _))| (format!("é{n}"), Some(body.clone()))));
+    commit.states.extend(
+        damaged.iter().enumerate().map(|(n, rest)| (format!("bad\0{n}"), Some([&[0; 12], *rest].concat().into()))),
+    );
+    commit.states.insert("extremes".into(), Some(record(&[f64::MAX, 5e-324])));
+    store.commit(store.open("orders", 1, 0).await.unwrap(), &[commit.into()]).await.unwrap();
+
+    let select = async |what: &str, which: &str| {
+        let query = format!("SELECT {what} FROM shop.durable_json_states WHERE group_name = 'orders' AND {which}");
+        server.sql(&query).await.unwrap()
+    };
+    for (n, (_, expected)) in cases.iter().enumerate() {
+        let shown = select("state", &format!("key = 'é{n}'")).await;
+        assert!(serde_json::from_str::<Value>(&shown).unwrap() == *expected, "{n}: {shown:.500}");
+    }
+    assert_eq!(select("count(*)", "state IS NULL AND key LIKE 'bad\u{fffd}_'").await, "8");
+    assert_eq!(select("state = '[1.7976931348623157e308, 5e-324]'", "key_bytes = 'extremes'").await, "t");
+
+    server.sql("CREATE ROLE reports; GRANT USAGE ON SCHEMA shop TO reports; GRANT SELECT ON shop.durable_json_states TO reports").await.unwrap();
+    let report = statement_in(include_str!("../../../../docs/guide/durable-services.md"));
+    assert_eq!(server.sql(&format!("SET ROLE reports; SET search_path = shop; {report}")).await.unwrap(), "é6|5");
+}

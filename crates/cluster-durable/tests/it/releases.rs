@@ -1,0 +1,220 @@
+//! Releases of a program that add fields and variants, or raise its version.
+
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use cluster_durable::store::{self, Arbiter, Commit, Store as _};
+use cluster_durable::{Channel, Durable, DurableError, Entity, HandlerError, Settings, Turn};
+use outside_tools::postgres::Postgres;
+use outside_tools::skip_without;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::fleet::{Fleet, LATENCY, S, SHARDS, Texts, append};
+use crate::lists::statement_in;
+use crate::node::Node;
+use crate::wrapper::Methods;
+
+/// What a release adds to the state and to a request.
+trait Added: Default + Serialize + DeserializeOwned + Send + Sync + 'static {
+    fn apply(&mut self, _request: &Self) {}
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Nothing {}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Coupon {
+    #[serde(default)]
+    coupon: String,
+}
+
+impl Added for Nothing {}
+
+impl Added for Coupon {
+    fn apply(&mut self, request: &Self) {
+        self.coupon += &request.coupon;
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Order<A> {
+    count: u32,
+    /// Makes a request a timer.
+    delay: Option<Duration>,
+    details: A,
+}
+
+struct Orders<A, const VERSION: u32 = 1>(PhantomData<A>);
+
+impl<A: Added, const VERSION: u32> Entity for Orders<A, VERSION> {
+    const CHANNEL: Channel = Texts::<1>::CHANNEL;
+    const VERSION: u32 = VERSION;
+    type State = Order<A>;
+    type Request = Order<A>;
+    type Reply = u32;
+
+    async fn handle(
+        &self,
+        turn: &mut Turn<Self>,
+        order: &mut Order<A>,
+        mut more: Order<A>,
+    ) -> Result<u32, HandlerError> {
+        match more.delay.take() {
+            Some(delay) => turn.send_at(turn.key().to_owned(), more, turn.now() + delay),
+            None => {
+                order.count += more.count * turn.attempt();
+                order.details.apply(&more.details);
+            }
+        }
+        Ok(order.count)
+    }
+}
+
+/// The callers have the second release.
+struct Rollout {
+    fleet: Fleet,
+    orders: Durable<Orders<Coupon>>,
+    node: usize,
+}
+
+impl Rollout {
+    fn new() -> Self {
+        let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
+        let cluster = fleet.world.cluster(0).clone();
+        let orders = fleet.world.block_on(async { Durable::new(&cluster, "texts", SHARDS) }).unwrap();
+        Self { fleet, orders, node: 0 }
+    }
+
+    fn release<A: Added, const VERSION: u32>(&mut self) {
+        self.node += 1;
+        self.fleet.start_with(self.node, Orders::<A, VERSION>(PhantomData), SHARDS).unwrap();
+        self.fleet.world.run_for(9 * S);
+        if self.node > 1 {
+            self.fleet.world.leave(self.node - 1);
+            self.fleet.world.run_for(3 * S);
+        }
+    }
+
+    /// Makes the callers a server of the second release, which has no shards.
+    fn serve_beside(&mut self) {
+        let mut settings = Settings::default();
+        settings.weight = 0;
+        let store = Methods::All.of(self.fleet.store.pool(4));
+        self.fleet.world.block_on(self.orders.serve(Orders(PhantomData), store, settings)).unwrap();
+    }
+
+    /// It has only the time of a few calls to the store.
+    fn add(&mut self, coupon: &str, delay: Option<Duration>) -> Result<u32, DurableError> {
+        let order = Order { count: 1, delay, details: Coupon { coupon: coupon.into() } };
+        self.fleet.world.block_on(self.orders.ask("k", order, 20 * LATENCY))
+    }
+
+    fn read(&mut self) -> (u32, String) {
+        let order = self.fleet.world.block_on(self.orders.read("k", None, S)).unwrap().state;
+        (order.count, order.details.coupon)
+    }
+}
+
+#[test]
+fn an_added_field_costs_no_slow_request_and_outlasts_a_rollback() {
+    let mut rollout = Rollout::new();
+    rollout.release::<Nothing, 1>();
+    rollout.add("", None).unwrap();
+    rollout.release::<Coupon, 1>();
+    rollout.add("spring", None).unwrap();
+    rollout.release::<Nothing, 1>();
+    assert_eq!(rollout.add("", None).unwrap(), 3);
+    assert!(rollout.fleet.health(3).is_ready());
+    rollout.release::<Coupon, 1>();
+    assert_eq!(rollout.read(), (3, "spring".into()));
+}
+
+#[test]
+fn a_field_that_only_a_caller_knows_is_ignored() {
+    let mut rollout = Rollout::new();
+    rollout.release::<Nothing, 1>();
+    rollout.add("", None).unwrap();
+    assert_eq!(rollout.add("for nobody", None).unwrap(), 2);
+}
+
+#[test]
+fn an_older_owner_leaves_a_request_and_a_timer_that_use_a_new_field_to_a_newer_one() {
+    let mut rollout = Rollout::new();
+    rollout.serve_beside();
+    rollout.release::<Coupon, 1>();
+    rollout.add("late", Some(15 * S)).unwrap();
+    rollout.release::<Nothing, 1>();
+    let refused = rollout.add("now", None);
+    assert!(matches!(&refused, Err(DurableError::Unavailable(words)) if words.contains("\"coupon\"")), "{refused:?}");
+    rollout.fleet.world.run_for(5 * S);
+    assert!(rollout.fleet.problem(2, "durable_message_fails").unwrap().contains("finish the rollout"));
+    rollout.release::<Coupon, 1>();
+    rollout.fleet.drain_to(0, 60 * S);
+    assert_eq!(rollout.read(), (1, "late".into()), "it has waited without using up an attempt");
+}
+
+#[test]
+fn a_raised_version_removes_a_field_from_states_and_timers() {
+    let mut rollout = Rollout::new();
+    rollout.release::<Coupon, 1>();
+    rollout.add("spring", None).unwrap();
+    rollout.add("late", Some(15 * S)).unwrap();
+    rollout.release::<Nothing, 2>();
+    rollout.fleet.drain_to(0, 5 * S);
+    assert_eq!(rollout.read(), (2, String::new()));
+}
+
+#[test]
+fn an_older_newcomer_stays_unready_once_its_group_has_a_later_version() {
+    for waits_for_store in [true, false] {
+        let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
+        fleet.settings.waits_for_store = waits_for_store;
+        fleet.start_with(1, Texts::<2>, SHARDS).unwrap();
+        fleet.ask("k", &[]).unwrap();
+        fleet.start(2);
+        fleet.world.run_for(15 * S);
+        assert!(fleet.health(2).is_ready(), "nothing has been written yet");
+        fleet.world.leave(2);
+        fleet.world.run_for(3 * S);
+        fleet.ask("k", &[append("x")]).unwrap();
+        fleet.start(3);
+        fleet.world.run_for(30 * S);
+        let problem = fleet.problem(3, "durable_program_outdated").unwrap();
+        assert!(problem.contains("version 2, and this program has version 1") && !fleet.health(3).is_ready());
+        let serves =
+            (0..50).any(|key| fleet.caller.owner(&key.to_string()).as_ref() == Some(fleet.world.cluster(3).node()));
+        assert_eq!(serves, !waits_for_store);
+    }
+}
+
+#[test]
+fn a_single_row_of_a_later_version_keeps_no_newcomer_out() {
+    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
+    fleet.settings.waits_for_store = true;
+    let mut commit = Commit::default();
+    commit.head.sequence = 1;
+    commit.states.insert("k".into(), Some(b"\0\0\0\x09\0\0\0\0\0\0\0\x01\xa0"[..].into()));
+    let group = fleet.world.block_on(fleet.store.open("texts", SHARDS, 0)).unwrap();
+    fleet.world.block_on(fleet.store.commit(group, &[commit.into()])).unwrap();
+    fleet.start(1);
+    assert_eq!(fleet.ask("other", &[append("x")]).unwrap(), 1);
+    assert!(fleet.ask("k", &[]).unwrap_err().to_string().contains("version 9") && fleet.health(1).is_ready());
+}
+
+#[tokio::test]
+async fn the_manuals_statement_lets_a_waiting_node_of_the_older_version_begin() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let store = store::connect(&server.url()).await.unwrap();
+    let mut commit = Commit::default();
+    (commit.head.sequence, commit.version) = (1, 2);
+    store.commit(store.open("texts", SHARDS, 0).await.unwrap(), &[commit.into()]).await.unwrap();
+    let mut settings = Settings::default();
+    (settings.waits_for_store, settings.arbiter) = (true, Some(Arbiter::Store));
+    let node = Node::start(store, settings).await;
+    assert!(node.problem("durable_program_outdated").await.is_some());
+    let statement = statement_in(include_str!("../../../../docs/guide/durable-releases.md"));
+    server.sql(&statement.replace("orders", "texts")).await.unwrap();
+    assert_eq!((node.ask("k", &[append("x")]).await, node.problem("durable_program_outdated").await), (1, None));
+}
