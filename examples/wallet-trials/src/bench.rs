@@ -1,8 +1,11 @@
-//! The figures of `docs/performance.md`. This process votes and calls, three others serve, and PostgreSQL syncs its commits.
+//! The figures of `docs/performance.md`. This process calls, three others serve, and PostgreSQL syncs its commits.
 
 mod bad_days;
+mod operator;
+mod orders;
 
 use std::cell::RefCell;
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,6 +13,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use cluster_durable::Durable;
 use cluster_manager::types::Seed;
+use outside_tools::free_port;
 use outside_tools::postgres::Postgres;
 use outside_tools::processes::Signal;
 use outside_tools::usage::resident_mib;
@@ -33,15 +37,22 @@ const SHORT_WARM_UP: Duration = Duration::from_secs(2);
 #[derive(Args)]
 pub(crate) struct Options {
     /// What to measure
-    #[arg(default_values = ["writes", "kill", "http", "size", "messages", "overload", "backlog"])]
+    #[arg(default_values = ["start", "arbiters", "writes", "kill", "http", "size", "messages", "overload", "backlog", "orders", "pages"])]
     parts: Vec<Part>,
     /// The programs `restate-server` and that of bench/restate, to compare with. This needs a network namespace
     #[arg(long, num_args = 2, value_names = ["SERVER", "SERVICE"])]
     restate: Vec<PathBuf>,
+    /// The program of bench/dbos, to compare orders with
+    #[arg(long, value_name = "PROGRAM")]
+    dbos: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Part {
+    /// From the start of a first process to its first reply
+    Start,
+    /// Writes with the store as the arbiter, beside those with voters
+    Arbiters,
     /// Many keys and one key, beside pgbench
     Writes,
     /// The kill of an owner under load
@@ -56,6 +67,12 @@ enum Part {
     Overload,
     /// Memory and requests while timers are due faster than the database takes them
     Backlog,
+    /// An order through three groups, beside DBOS
+    Orders,
+    /// A page of keys among a thousand and among a million
+    Pages,
+    /// Listings and an export, with up to a million keys and timers. Build `cluster-durable` beside this program first
+    Operator,
 }
 
 struct Rig {
@@ -66,10 +83,13 @@ struct Rig {
 
 pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     if !options.restate.is_empty() {
-        Restate::check_isolation()?;
+        // Even without telemetry, the server asks GitHub for a release at its start.
+        crate::check_isolation("Restate would reach the network")?;
     }
     for part in options.parts {
         match part {
+            Part::Start => start().await?,
+            Part::Arbiters => arbiters().await?,
             Part::Writes => writes().await?,
             Part::Kill => println!("kill -9: no error; {}", Rig::new(&[]).await?.replace_owner(Signal::KILL).await?),
             Part::Http => over_http(&options.restate).await?,
@@ -77,6 +97,9 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
             Part::Messages => messages().await?,
             Part::Overload => bad_days::overload().await?,
             Part::Backlog => bad_days::backlog().await?,
+            Part::Orders => orders::run(options.dbos.as_deref()).await?,
+            Part::Pages => orders::pages().await?,
+            Part::Operator => operator::run().await?,
         }
     }
     Ok(())
@@ -88,6 +111,35 @@ fn key(number: u64, keys: u64) -> String {
 
 async fn deposit(accounts: &Durable<Wallet>, key: String) -> Result<(), Failure> {
     accounts.ask(&key, DEPOSIT, TIMEOUT).await?;
+    Ok(())
+}
+
+async fn start() -> Result<(), Failure> {
+    for (arbiter, voters) in [("the store", &[][..]), ("its own voter", &["a"])] {
+        let database = Rig::database().await?;
+        let mut fleet = Fleet::new(Some(database.url()), voters).await?;
+        for when in ["in an empty database", "after a stop"] {
+            let began = Instant::now();
+            let url = fleet.launch("a", &[]).await?;
+            Http::new().post(&format!("{url}/accounts/first"), when, &DEPOSIT).await?;
+            println!("first reply with {arbiter}, {when}: {:.0?}", began.elapsed());
+            fleet.terminate(&["a".into()]).await?;
+        }
+    }
+    Ok(())
+}
+
+/// In turns, because the machine's speed drifts.
+async fn arbiters() -> Result<(), Failure> {
+    let mut rates = [0.0; 2];
+    for with_voters in [false, true, true, false] {
+        let database = Rig::database().await?;
+        let rig = Rig::under(if with_voters { &[SEED] } else { &[] }, database.url(), database, &[]).await?;
+        let ours = measure(WARM_UP, seconds(10), async |n| deposit(&rig.accounts, key(n, KEYS)).await).await?;
+        println!("{}: {ours}", if with_voters { "voters" } else { "the store" });
+        rates[usize::from(with_voters)] += ours.per_second;
+    }
+    println!("the store as the arbiter gives {:.2} times the writes", rates[0] / rates[1]);
     Ok(())
 }
 
@@ -189,9 +241,22 @@ impl Rig {
     }
 
     async fn on(url: String, database: Postgres, arguments: &[&str]) -> Result<Self, Failure> {
-        let mut fleet = Fleet::new(Some(url), &[SEED]).await?;
+        Self::under(&[], url, database, arguments).await
+    }
+
+    async fn under(
+        voters: &'static [&'static str],
+        url: String,
+        database: Postgres,
+        arguments: &[&str],
+    ) -> Result<Self, Failure> {
+        let mut fleet = Fleet::new(Some(url), voters).await?;
         fleet.arguments.extend(arguments.iter().map(ToString::to_string));
-        for name in ["a", "b", "c"] {
+        let seed = SocketAddr::from(([127, 0, 0, 1], free_port()?));
+        let first = fleet.launch("a", &[("CLUSTER_BIND", &seed.to_string())]).await?;
+        fleet.backends.borrow_mut().insert("a".into(), first);
+        fleet.cluster.join([seed]).await?;
+        for name in ["b", "c"] {
             fleet.start(name).await?;
         }
         fleet.settle().await?;

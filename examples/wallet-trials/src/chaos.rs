@@ -1,5 +1,6 @@
 //! Rounds of overlapping faults of the nodes and of their database.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_manager::types::{Draws, Seed};
@@ -9,8 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::Failure;
 use crate::customers::Customers;
-use crate::demo::VOTERS;
-use crate::fleet::{Fleet, SMALL_CACHE};
+use crate::fleet::{Fleet, SMALL_CACHE, VOTERS};
 
 const NODES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -24,17 +24,19 @@ struct Chaos {
     fleet: Fleet,
     database: Postgres,
     draws: Draws,
+    /// Of the process that each node runs; `None` if the nodes keep theirs.
+    names: Option<BTreeMap<&'static str, String>>,
     stopped: Vec<&'static str>,
     paused: Vec<&'static str>,
 }
 
-pub(crate) async fn run(minutes: u16, seed: u64) -> Result<(), Failure> {
+pub(crate) async fn run(minutes: u16, seed: u64, has_voters: bool) -> Result<(), Failure> {
     let database = Postgres::new().await?;
-    let mut fleet = Fleet::new(Some(database.url()), &VOTERS).await?;
+    let mut fleet = Fleet::new(Some(database.url()), if has_voters { &VOTERS } else { &[] }).await?;
     fleet.arguments.push(SMALL_CACHE.into());
     let customers = Customers::new(&fleet);
-    let mut chaos =
-        Chaos { fleet, database, draws: Seed::new(seed).stream(), stopped: NODES.into(), paused: Vec::new() };
+    let (draws, names) = (Seed::new(seed).stream(), (!has_voters).then(BTreeMap::new));
+    let mut chaos = Chaos { fleet, database, draws, names, stopped: NODES.into(), paused: Vec::new() };
     chaos.mend().await?;
     let end = Instant::now() + Duration::from_secs(60 * u64::from(minutes));
     let rounds = async {
@@ -54,6 +56,10 @@ pub(crate) async fn run(minutes: u16, seed: u64) -> Result<(), Failure> {
 }
 
 impl Chaos {
+    fn name(&self, node: &str) -> String {
+        self.names.as_ref().map_or_else(|| node.to_owned(), |names| names[node].clone())
+    }
+
     /// Returns the fault in words.
     async fn strike(&mut self, node: &'static str) -> Result<String, Failure> {
         let mut _delay = None;
@@ -73,7 +79,7 @@ impl Chaos {
                 format!("stop {node}")
             }
             5..8 if !self.stopped.contains(&node) => {
-                self.fleet.processes.signal(node, Signal::STOP)?;
+                self.fleet.processes.signal(&self.name(node), Signal::STOP)?;
                 self.paused.push(node);
                 format!("pause {node}")
             }
@@ -98,7 +104,7 @@ impl Chaos {
 
     async fn stop(&mut self, node: &'static str, signal: Signal) -> Result<(), Failure> {
         if !self.stopped.contains(&node) {
-            self.fleet.stop(node, signal).await?;
+            self.fleet.stop(&self.name(node), signal).await?;
             self.paused.retain(|paused| *paused != node);
             self.stopped.push(node);
         }
@@ -106,11 +112,14 @@ impl Chaos {
     }
 
     async fn mend(&mut self) -> Result<String, Failure> {
-        for node in self.paused.drain(..) {
-            self.fleet.processes.signal(node, Signal::CONT)?;
+        for node in std::mem::take(&mut self.paused) {
+            self.fleet.processes.signal(&self.name(node), Signal::CONT)?;
         }
-        for node in self.stopped.drain(..) {
-            self.fleet.start(node).await?;
+        for node in std::mem::take(&mut self.stopped) {
+            if let Some(names) = &mut self.names {
+                names.insert(node, self.fleet.new_name());
+            }
+            self.fleet.start(&self.name(node)).await?;
         }
         self.fleet.settle().await
     }

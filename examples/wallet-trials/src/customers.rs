@@ -34,6 +34,7 @@ pub(crate) struct Customers {
 struct Tally {
     answered: u64,
     retries: u64,
+    first_failure: Option<String>,
     slowest: Duration,
 }
 
@@ -71,8 +72,21 @@ impl Customers {
 
     /// Prints what has happened since the last row.
     pub(crate) fn report(&self, event: &str, shards: &str) {
-        let Tally { answered, retries, slowest } = self.tally.take();
+        let Tally { answered, retries, slowest, .. } = self.tally.take();
         println!("{event:<28} {answered:>9} {retries:>8} {:>6} ms  {shards}", slowest.as_millis());
+    }
+
+    /// The same, and fails if a request has failed.
+    pub(crate) fn report_unharmed(&self, event: &str, shards: &str) -> Result<(), Failure> {
+        let failure = self.tally.borrow().first_failure.clone();
+        self.report(event, shards);
+        failure.map_or(Ok(()), |failure| Err(format!("{event}: a request has failed: {failure}").into()))
+    }
+
+    pub(crate) async fn answers_in(&self, span: Duration) -> u64 {
+        let before = self.tally.borrow().answered;
+        sleep(span).await;
+        self.tally.borrow().answered - before
     }
 
     fn name(&self, account: usize) -> String {
@@ -123,7 +137,11 @@ impl Customers {
         let began = Instant::now();
         let mut attempt = async || {
             let reply = self.http.post(&self.url(account, draws.next_u64())?, &id, command).await;
-            self.tally.borrow_mut().retries += u64::from(reply.is_err());
+            if let Err(error) = &reply {
+                let mut tally = self.tally.borrow_mut();
+                tally.retries += 1;
+                tally.first_failure.get_or_insert_with(|| format!("{error:?}"));
+            }
             reply
         };
         let reply = until(&mut attempt).await?;

@@ -9,8 +9,6 @@ use crate::Failure;
 use crate::customers::Customers;
 use crate::fleet::Fleet;
 
-pub(crate) const VOTERS: [&str; 3] = ["a", "b", "c"];
-
 /// Longer than the pause budget, so the node loses its shards without knowing it.
 const PAUSE: Duration = Duration::from_secs(8);
 
@@ -19,10 +17,10 @@ pub(crate) async fn run(store: Option<String>, arguments: &[&str]) -> Result<(),
         // The nodes would wait for it.
         cluster_durable::store::connect(url).await?;
     }
-    println!("Starting the voters a, b and c. The demo takes about a minute.");
-    let mut fleet = Fleet::new(store, &VOTERS).await?;
+    println!("Starting three nodes with a token and a database. The demo takes about half a minute.");
+    let mut fleet = Fleet::new(store, &[]).await?;
     fleet.arguments.extend(arguments.iter().map(ToString::to_string));
-    for name in VOTERS {
+    for name in ["a", "b", "c"] {
         fleet.start(name).await?;
     }
     fleet.settle().await?;
@@ -36,18 +34,19 @@ async fn events(fleet: &mut Fleet, customers: &Customers) -> Result<(), Failure>
     fleet.start("d").await?;
     customers.report("scale out: d joins", &fleet.settle().await?);
 
-    for name in ["a", "b", "c", "d"] {
-        fleet.stop(name, Signal::TERM).await?;
-        fleet.start(name).await?;
-        customers.report(&format!("rolling update: {name}"), &fleet.settle().await?);
+    for (old, new) in [("a", "e"), ("b", "f"), ("c", "g"), ("d", "h")] {
+        let url = fleet.launch(new, &[]).await?;
+        fleet.admit(new, &url).await?;
+        fleet.terminate(&[old.into()]).await?;
+        customers.report(&format!("rolling update: {new} for {old}"), &fleet.settle().await?);
     }
 
-    fleet.stop("d", Signal::KILL).await?;
-    customers.report("kill -9 d", &fleet.settle().await?);
+    fleet.stop("h", Signal::KILL).await?;
+    customers.report("kill -9 h", &fleet.settle().await?);
 
-    fleet.processes.signal("c", Signal::STOP)?;
+    fleet.processes.signal("g", Signal::STOP)?;
     sleep(PAUSE).await;
-    fleet.processes.signal("c", Signal::CONT)?;
-    customers.report(&format!("pause c for {} s", PAUSE.as_secs()), &fleet.settle().await?);
+    fleet.processes.signal("g", Signal::CONT)?;
+    customers.report(&format!("pause g for {} s", PAUSE.as_secs()), &fleet.settle().await?);
     Ok(())
 }

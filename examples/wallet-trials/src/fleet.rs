@@ -1,4 +1,4 @@
-//! Starts and stops the wallet's processes. This process is their seed, and serves nothing.
+//! Starts and stops the wallet's processes. With voters, this process is their seed, and serves nothing.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -8,15 +8,25 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use cluster_manager::pool::Role;
+use cluster_manager::types::Seed;
 use cluster_manager::{Cluster, NodeId, Profile, Roster, Token, TokenSource};
 use outside_tools::processes::{Processes, Signal};
 use tokio::time::sleep;
+use wallet::SHARDS;
 
 use crate::http::Http;
 use crate::{Failure, until};
 
 /// The name of this process.
 pub(crate) const SEED: &str = "seed";
+
+pub(crate) const VOTERS: [&str; 3] = ["a", "b", "c"];
+
+/// For this long, a process that is about to be stopped still takes the requests that are on their way.
+const PRE_STOP: Duration = Duration::from_millis(300);
+
+/// A node may get a quarter more than its share. So of more nodes than this, one may rightly get no shard.
+const SURE_OF_A_SHARE: usize = 4;
 
 /// Too small for the accounts, so they are evicted and loaded all the time.
 pub(crate) const SMALL_CACHE: &str = "--cache-bytes=4000";
@@ -34,11 +44,14 @@ pub(crate) struct Fleet {
     pub(crate) processes: Processes,
     store: String,
     token: String,
-    voters: &'static [&'static str],
+    /// For the next start.
+    pub(crate) voters: &'static [&'static str],
+    /// How many it has generated.
+    names: u64,
 }
 
 impl Fleet {
-    /// Without a `store`, it makes a SQLite file.
+    /// Without a `store`, it makes a SQLite file. Without `voters`, the processes get only the token and the store's URL.
     pub(crate) async fn new(store: Option<String>, voters: &'static [&'static str]) -> Result<Self, Failure> {
         let processes = Processes::new()?;
         let token = Token::generate()?;
@@ -57,17 +70,56 @@ impl Fleet {
             program: std::env::current_exe()?,
             token: revealed,
             voters,
+            names: 0,
             processes,
         })
     }
 
+    /// One that no process has had, as a platform generates them.
+    pub(crate) fn new_name(&mut self) -> String {
+        self.names += 1;
+        format!("w{:04x}", Seed::new(self.cluster.life().get()).below(0, 0x8000) + 37 * self.names)
+    }
+
+    /// Starts a process, and sends it requests at once.
     pub(crate) async fn start(&mut self, name: &str) -> Result<(), Failure> {
-        let mut command = self.processes.member(&self.program, name, self.cluster.local_addr(), self.voters);
-        command.args(["serve", "--http=127.0.0.1:0"]).args(&self.arguments);
-        command.envs([("WALLET_STORE", &self.store), ("CLUSTER_TOKEN", &self.token)]);
-        self.processes.spawn(name, command.stdout(Stdio::piped()))?;
-        let url = self.processes.first_line(name).await?;
+        let url = self.launch(name, &[]).await?;
         self.backends.borrow_mut().insert(name.to_owned(), url);
+        Ok(())
+    }
+
+    /// Starts a process with these further variables, and returns its URL.
+    pub(crate) async fn launch(&mut self, name: &str, variables: &[(&str, &str)]) -> Result<String, Failure> {
+        let mut command = self.processes.member(&self.program, name, self.cluster.local_addr(), self.voters);
+        command.args(["serve", "--http=127.0.0.1:0"]).args(&self.arguments).env("CLUSTER_TOKEN", &self.token);
+        command.env_remove("WALLET_STORE").env_remove("WALLET_ARBITER");
+        if self.voters.is_empty() {
+            command.env_remove("CLUSTER_JOIN").env("DATABASE_URL", &self.store);
+        } else {
+            command.env("WALLET_STORE", &self.store);
+        }
+        self.processes.spawn(name, command.envs(variables.iter().copied()).stdout(Stdio::piped()))?;
+        Ok(self.processes.first_line(name).await?)
+    }
+
+    /// Sends a process requests once it is ready, as a load balancer does.
+    pub(crate) async fn admit(&self, name: &str, url: &str) -> Result<(), Failure> {
+        let http = Http::new();
+        until(async || http.get(&format!("{url}/readyz")).await).await?;
+        self.backends.borrow_mut().insert(name.to_owned(), url.to_owned());
+        Ok(())
+    }
+
+    /// Stops processes together, as a platform does, and fails unless they end well.
+    pub(crate) async fn terminate(&mut self, names: &[String]) -> Result<(), Failure> {
+        self.backends.borrow_mut().retain(|name, _| !names.contains(name));
+        sleep(PRE_STOP).await;
+        names.iter().try_for_each(|name| self.processes.signal(name, Signal::TERM))?;
+        for name in names {
+            if !self.processes.wait(name).await?.success() {
+                return Err(self.processes.failure(name, "has not stopped in order").into());
+            }
+        }
         Ok(())
     }
 
@@ -80,8 +132,17 @@ impl Fleet {
         Ok(())
     }
 
-    /// Waits until all nodes are ready, each has shards, and none has moved for half a second. Returns the shares in words.
+    /// Waits until all nodes are ready, all shards are served, and none has moved for half a second. Returns the shares in words.
     pub(crate) async fn settle(&mut self) -> Result<String, Failure> {
+        self.settle_for(Duration::from_millis(500)).await
+    }
+
+    /// For shares that later ones are compared with. A newcomer takes its shards in steps, with pauses between them.
+    pub(crate) async fn settle_fully(&mut self) -> Result<String, Failure> {
+        self.settle_for(Duration::from_secs(4)).await
+    }
+
+    async fn settle_for(&mut self, calm: Duration) -> Result<String, Failure> {
         self.processes.check_alive()?;
         let http = Http::new();
         let backends = self.backends.borrow().clone();
@@ -89,16 +150,35 @@ impl Fleet {
             until(async || http.get(&format!("{url}/readyz")).await).await?;
         }
         let settled = async || {
-            let before = self.cluster.health().await.shards;
-            sleep(Duration::from_millis(500)).await;
-            let health = self.cluster.health().await;
-            let group = health.shards.first().ok_or("no node serves")?;
-            let owners = Vec::from_iter(group.members.iter().filter(|member| member.owned > 0));
-            if health.shards != before || group.unowned > 0 || owners.len() != backends.len() {
-                return Err(format!("the shards have not settled:\n{health}").into());
+            let before = self.shares(&http).await?;
+            sleep(calm).await;
+            let shares = self.shares(&http).await?;
+            let lacks_share = shares.len() <= SURE_OF_A_SHARE && shares.values().any(|share| *share == 0);
+            if shares != before || lacks_share || shares.values().sum::<u32>() != SHARDS {
+                return Err(format!("the shards have not settled: {shares:?}").into());
             }
-            Ok(Vec::from_iter(owners.iter().map(|member| format!("{}:{}", member.node, member.owned))).join(" "))
+            Ok(Vec::from_iter(shares.iter().map(|(name, share)| format!("{name}:{share}"))).join(" "))
         };
         until(settled).await
+    }
+
+    pub(crate) async fn until_all_are_owned(&self) -> Result<(), Failure> {
+        let http = Http::new();
+        let are_owned = async || match self.shares(&http).await? {
+            shares if shares.values().sum::<u32>() == SHARDS => Ok(()),
+            shares => Err(format!("the backends lack shards: {shares:?}").into()),
+        };
+        until(are_owned).await
+    }
+
+    /// How many shards each backend says that it serves.
+    async fn shares(&self, http: &Http) -> Result<BTreeMap<String, u32>, Failure> {
+        let (backends, mut shares) = (self.backends.borrow().clone(), BTreeMap::new());
+        for (name, url) in backends {
+            let metrics = http.get(&format!("{url}/metrics")).await?;
+            let line = str::from_utf8(&metrics)?.lines().find(|line| line.starts_with("cluster_shards_owned{"));
+            shares.insert(name, line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or(0));
+        }
+        Ok(shares)
     }
 }

@@ -11,8 +11,10 @@ mod http;
 mod load;
 mod patroni;
 mod pgpool;
+mod platform;
 mod restate;
 mod roll;
+mod serve;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -27,8 +29,8 @@ use wallet::server::{self, Failure};
 /// Accounts with transfers and holds, which survive the crash of any process.
 #[derive(Parser)]
 enum Cli {
-    /// Runs one node. It takes the agent's variables, such as CLUSTER_TOKEN, CLUSTER_JOIN and CLUSTER_ROSTER
-    Serve(server::Options),
+    /// Runs one node. Give all nodes the same CLUSTER_TOKEN and DATABASE_URL, or neither to try it on this machine
+    Serve(serve::Options),
     #[command(flatten)]
     Trial(Trial),
 }
@@ -48,7 +50,12 @@ enum Trial {
         /// Chooses the faults
         #[arg(long, default_value_t = 1)]
         seed: u64,
+        /// Runs nodes with lasting names, of which three vote, instead of replicas with generated names
+        #[arg(long)]
+        voters: bool,
     },
+    /// Rehearses what platforms and databases do to replicas, on a temporary PostgreSQL, and audits the accounts
+    Platform(platform::Options),
     /// Lets Patroni switch over and fail over three temporary servers, and audits the accounts. Needs patroni and etcd
     Patroni {
         /// How often the primary changes
@@ -64,14 +71,14 @@ enum Trial {
         /// A database that no other cluster uses [default: a temporary SQLite file]
         url: Option<String>,
     },
-    /// Measures durable writes beside pgbench and Restate, on a temporary PostgreSQL. Needs Linux
+    /// Measures durable writes beside pgbench, Restate and DBOS, on a temporary PostgreSQL. Needs Linux
     Bench(bench::Options),
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     server::report(match Cli::parse() {
-        Cli::Serve(options) => server::run(options).await,
+        Cli::Serve(options) => serve::run(options).await,
         Cli::Trial(trial) => trial.run().await,
     })
 }
@@ -82,7 +89,8 @@ impl Trial {
         let trial = async {
             match self {
                 Self::Demo { url } => demo::run(url, &[]).await,
-                Self::Chaos { minutes, seed } => chaos::run(minutes, seed).await,
+                Self::Chaos { minutes, seed, voters } => chaos::run(minutes, seed, voters).await,
+                Self::Platform(options) => platform::run(options).await,
                 Self::Patroni { rounds } => patroni::run(rounds).await,
                 Self::Pgpool => pgpool::run().await,
                 Self::Roll { other, url } => roll::run(&other, url).await,
@@ -97,6 +105,16 @@ impl Trial {
             ended = Box::pin(trial) => ended,
         }
     }
+}
+
+/// Fails, and says `why` that matters, unless this process has no network but loopback.
+fn check_isolation(why: &str) -> Result<(), Failure> {
+    let ipv4 = std::fs::read_to_string("/proc/net/route")?;
+    let ipv6 = std::fs::read_to_string("/proc/net/ipv6_route").unwrap_or_default();
+    if ipv4.lines().count() > 1 || ipv6.lines().any(|route| !route.ends_with(" lo")) {
+        return Err(format!("{why}: run this under `unshare -n sh -c 'ip link set lo up; ...'`").into());
+    }
+    Ok(())
 }
 
 /// Repeats an attempt until it succeeds.

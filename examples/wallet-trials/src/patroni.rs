@@ -9,7 +9,6 @@ use outside_tools::processes::{Processes, Signal};
 use serde_json::{Value, json};
 
 use crate::customers::Customers;
-use crate::demo::VOTERS;
 use crate::fleet::{Fleet, SMALL_CACHE};
 use crate::http::Http;
 use crate::{Failure, until};
@@ -27,9 +26,9 @@ struct Patroni {
 
 pub(crate) async fn run(rounds: u16) -> Result<(), Failure> {
     let mut patroni = Patroni::start().await?;
-    let mut fleet = Fleet::new(Some(patroni.url()), &VOTERS).await?;
+    let mut fleet = Fleet::new(Some(patroni.url()), &[]).await?;
     fleet.arguments.push(SMALL_CACHE.into());
-    for name in VOTERS {
+    for name in ["a", "b", "c"] {
         fleet.start(name).await?;
     }
     fleet.settle().await?;

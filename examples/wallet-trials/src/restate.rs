@@ -18,18 +18,6 @@ pub(crate) struct Restate {
 }
 
 impl Restate {
-    /// Even without telemetry, the server asks GitHub for a release at its start.
-    pub(crate) fn check_isolation() -> Result<(), Failure> {
-        let ipv4 = std::fs::read_to_string("/proc/net/route")?;
-        let ipv6 = std::fs::read_to_string("/proc/net/ipv6_route").unwrap_or_default();
-        if ipv4.lines().count() > 1 || ipv6.lines().any(|route| !route.ends_with(" lo")) {
-            return Err(
-                "Restate would reach the network: run this under `unshare -n sh -c 'ip link set lo up; ...'`".into()
-            );
-        }
-        Ok(())
-    }
-
     pub(crate) async fn start(server: &Path, service: &Path) -> Result<Self, Failure> {
         let dir = tempfile::tempdir()?;
         let listeners = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0"));

@@ -6,8 +6,7 @@ use outside_tools::processes::Signal;
 
 use crate::Failure;
 use crate::customers::Customers;
-use crate::demo::VOTERS;
-use crate::fleet::{Fleet, SMALL_CACHE};
+use crate::fleet::{Fleet, SMALL_CACHE, VOTERS};
 
 const NODES: [&str; 4] = ["a", "b", "c", "d"];
 

@@ -1,50 +1,78 @@
-//! The rules of a wallet: deposits, transfers, and holds that expire. `docs/guide/durable-state.md` explains them.
+//! The rules of a wallet: deposits, transfers, holds that expire, and payouts. `docs/guide/durable-state.md` explains them.
 
+pub mod payouts;
+mod provider;
 mod routes;
 pub mod server;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use cluster_durable::{Entity, Turn};
-use cluster_manager::{Channel, HandlerError};
+use cluster_durable::{Channel, Entity, HandlerError, Turn};
 use serde::{Deserialize, Serialize};
+
+use payouts::{Pay, Payouts};
 
 /// The name of the group.
 pub const GROUP: &str = "accounts";
 
-/// Its number of shards, which can never change.
+/// Its number of shards, which only an export and an import can change.
 pub const SHARDS: u32 = 32;
 
 /// The state of one key.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     /// What can be spent, in cents.
     pub balance: u64,
     /// What is set aside, by the hold's number.
     pub holds: BTreeMap<u64, Hold>,
+    /// What is on its way out, by the customer's reference.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub payouts: BTreeMap<String, u32>,
     /// Numbers are never reused, so an old timer cannot release a new hold.
     #[serde(default)]
     last_hold: u64,
 }
 
 /// Money that is set aside until a time.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
     amount: u32,
     expiry: SystemTime,
 }
 
 /// A request, or a message.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Command {
-    Deposit { amount: u32 },
-    Transfer { to: String, amount: u32 },
-    Hold { amount: u32, seconds: u32 },
-    Capture { hold: u64, to: String },
-    Release { hold: u64 },
+    Deposit {
+        amount: u32,
+    },
+    Transfer {
+        to: String,
+        amount: u32,
+    },
+    Hold {
+        amount: u32,
+        seconds: u32,
+    },
+    Capture {
+        hold: u64,
+        to: String,
+    },
+    Release {
+        hold: u64,
+    },
+    Payout {
+        reference: String,
+        amount: u32,
+    },
+    /// Only a payout sends this. No client can, because the routes refuse it.
+    Settle {
+        reference: String,
+        is_paid: bool,
+    },
 }
 
 /// The reply. Refusals are replies too, so a repeat gets the same one.
@@ -56,6 +84,8 @@ pub enum Outcome {
     Held { hold: u64 },
     InsufficientFunds,
     NoSuchHold,
+    ReferenceInUse,
+    NoSuchPayout,
 }
 
 /// The handler.
@@ -79,7 +109,19 @@ impl Entity for Wallet {
             Command::Transfer { to, .. } | Command::Capture { to, .. } if !(1..=1024).contains(&to.len()) => {
                 return Err(HandlerError::rejected("`to` must have 1 to 1024 bytes"));
             }
-            Command::Transfer { amount, .. } | Command::Hold { amount, .. } if u64::from(amount) > account.balance => {
+            Command::Payout { reference, .. }
+                if reference.contains('/') || turn.key().len() + reference.len() >= 1024 =>
+            {
+                return Err(HandlerError::rejected(
+                    "`reference` must have no slash, and under 1024 bytes with the account's name",
+                ));
+            }
+            Command::Payout { reference, .. } if account.payouts.contains_key(&reference) => {
+                return Ok(Outcome::ReferenceInUse);
+            }
+            Command::Transfer { amount, .. } | Command::Hold { amount, .. } | Command::Payout { amount, .. }
+                if u64::from(amount) > account.balance =>
+            {
                 return Ok(Outcome::InsufficientFunds);
             }
             Command::Transfer { to, amount } => {
@@ -106,6 +148,16 @@ impl Entity for Wallet {
             Command::Release { hold } => {
                 let Some(Hold { amount, .. }) = account.holds.remove(&hold) else { return Ok(Outcome::NoSuchHold) };
                 account.balance += u64::from(amount);
+            }
+            Command::Payout { reference, amount } => {
+                account.balance -= u64::from(amount);
+                account.payouts.insert(reference.clone(), amount);
+                let pay = Pay { account: turn.key().to_owned(), reference, amount };
+                turn.send_to::<Payouts>(pay.key(), pay);
+            }
+            Command::Settle { reference, is_paid } => {
+                let Some(amount) = account.payouts.remove(&reference) else { return Ok(Outcome::NoSuchPayout) };
+                account.balance += if is_paid { 0 } else { u64::from(amount) };
             }
         }
         Ok(Outcome::Done { balance: account.balance })

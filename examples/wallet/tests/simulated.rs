@@ -4,9 +4,8 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_durable::store::Tables;
+use cluster_durable::store::{Arbiter, Tables};
 use cluster_durable::{Durable, Settings};
-use cluster_manager::Roster;
 use cluster_testkit::{SimNode, SimStore, Simulation, StoreFault};
 use tokio::time::sleep;
 use wallet::{Command, GROUP, Outcome, SHARDS, Wallet};
@@ -19,12 +18,13 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 struct Audited;
 
 async fn machine(node: SimNode) -> Result<(), Failure> {
-    let voters = Roster::new(["n000", "n001", "n002"])?; // the names of the simulated machines
-    let builder = node.builder().state("state.json").configure(|config| config.roster = Some(voters));
-    let cluster = node.start(builder).await?;
+    let cluster = node.start_alone(node.builder())?;
+    let mut settings = Settings::default();
+    settings.arbiter = Some(Arbiter::Store);
+    settings.waits_for_store = true;
     let store = node.shared::<SimStore<Tables>>().pool(4);
     let accounts = Durable::new(&cluster, GROUP, SHARDS)?;
-    accounts.serve(Wallet, Arc::new(store.clone()), Settings::default()).await?;
+    accounts.serve(Wallet, Arc::new(store.clone()), settings).await?;
     if node.index() == 0 {
         customer(&accounts, &store).await?;
         node.expose(Arc::new(Audited));

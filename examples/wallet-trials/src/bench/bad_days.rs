@@ -24,7 +24,7 @@ const STALL: Duration = Duration::from_secs(6);
 /// Each of the three owners then writes about 120 ids a second.
 const SLOW_IDS: &str =
     "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.008); RETURN NEW; END';
-    CREATE TRIGGER slow BEFORE INSERT ON durable_receipts FOR EACH ROW EXECUTE FUNCTION slow()";
+    CREATE TRIGGER slow BEFORE INSERT ON durable_receipts FOR EACH ROW WHEN (NEW.body <> '') EXECUTE FUNCTION slow()";
 const CAPACITY: f64 = 360.0;
 
 const SLOW_MESSAGES: &str =
@@ -102,16 +102,21 @@ pub(super) async fn overload() -> Result<(), Failure> {
     Ok(())
 }
 
+/// Gives all timers one time, which it returns, and slows their deletion.
+pub(super) async fn make_backlog(rig: &Rig) -> Result<Instant, Failure> {
+    let due = Instant::now() + Duration::from_secs(15);
+    let all_at_once = "UPDATE durable_messages SET due = extract(epoch FROM now() + interval '15 s') * 1000";
+    rig.database.sql(&format!("{all_at_once}; {SLOW_MESSAGES}")).await?;
+    Ok(due)
+}
+
 pub(super) async fn backlog() -> Result<(), Failure> {
     for timers in [30_000, 300_000] {
         let rig = Rig::new(&["--cache-bytes=4000000"]).await?;
         rig.fill(0..timers, Command::Hold { amount: 0, seconds: 86_400 }).await?;
         let memory = || resident_mib(rig.fleet.processes.pid("a").ok_or("a has ended")?).map_err(Failure::from);
         let before = memory()?;
-        let due = Instant::now() + Duration::from_secs(15);
-        let all_at_once = "UPDATE durable_messages SET due = extract(epoch FROM now() + interval '15 s') * 1000";
-        rig.database.sql(&format!("{all_at_once}; {SLOW_MESSAGES}")).await?;
-        sleep_until(due).await;
+        sleep_until(make_backlog(&rig).await?).await;
         let (mut most, mut times) = (before, Vec::new());
         let end = Instant::now() + Duration::from_secs(15);
         while Instant::now() < end {

@@ -1,0 +1,122 @@
+//! What the wallet makes of a token, a URL and a provider, or of their absence.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Stdio;
+use std::sync::{Arc, Mutex};
+
+use axum::Json;
+use axum::http::StatusCode;
+use cluster_manager::Token;
+use outside_tools::processes::{Processes, Signal};
+use serde_json::Value;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream, UnixStream};
+use tokio::process::Command;
+
+fn wallet(processes: &Processes, variables: &[(&str, &str)]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_wallet"));
+    command.args(["serve", "--http=127.0.0.1:0"]).current_dir(processes.dir()).stdout(Stdio::piped());
+    command.env_clear().env("CLUSTER_RUNTIME_DIR", processes.dir()).envs(variables.iter().copied());
+    command
+}
+
+async fn deposit(url: &str) -> String {
+    call(url, "POST /accounts/a", r#"{"deposit":{"amount":5}}"#).await
+}
+
+async fn call(url: &str, request: &str, body: &str) -> String {
+    let mut stream = TcpStream::connect(url.trim_start_matches("http://")).await.unwrap();
+    let head = format!("{request} HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.unwrap();
+    answer
+}
+
+#[tokio::test]
+async fn without_settings_two_processes_share_a_file_a_private_token_and_loopback() {
+    for (variables, file) in [(&[][..], "durable.db"), (&[("DATABASE_URL", "\"sqlite://my db?mode=rwc\"")], "my db")] {
+        let mut processes = Processes::new().unwrap();
+        for name in ["a", "b"] {
+            processes.spawn(name, &mut wallet(&processes, variables)).unwrap();
+        }
+        let urls = [processes.first_line("a").await.unwrap(), processes.first_line("b").await.unwrap()];
+        assert!(
+            deposit(&urls[0]).await.contains(r#""balance":5"#) && deposit(&urls[1]).await.contains(r#""balance":10"#)
+        );
+        let token = std::fs::metadata(processes.dir().join(format!("{file}.token"))).unwrap();
+        assert_eq!(token.permissions().mode() & 0o777, 0o600);
+        assert!(processes.log("a").unwrap().contains("listens on 127.0.0.1:"), "{:?}", processes.log("a"));
+
+        let socket = processes.dir().join(format!("cluster-{}/admin", std::os::unix::fs::MetadataExt::uid(&token)));
+        let (mut admin, mut members) = (UnixStream::connect(socket).await.unwrap(), String::new());
+        admin.write_all(b"GET /members HTTP/1.0\r\nhost: localhost\r\n\r\n").await.unwrap();
+        admin.read_to_string(&mut members).await.unwrap();
+        for name in ["a", "b"] {
+            assert!(members.contains(&format!("local-{}", processes.pid(name).unwrap())), "{members}");
+        }
+        processes.signal("a", Signal::TERM).unwrap();
+        assert!(processes.wait("a").await.unwrap().success());
+        assert!(deposit(&urls[1]).await.contains(r#""balance":15"#));
+    }
+}
+
+#[tokio::test]
+async fn a_payout_is_repeated_under_its_own_key_and_a_declined_one_is_refunded() {
+    let calls = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&calls);
+    let pay = move |Json(payment): Json<Value>| {
+        let mut seen = seen.lock().unwrap();
+        seen.push(payment["idempotency_key"].as_str().unwrap().to_owned());
+        std::future::ready([StatusCode::BAD_GATEWAY, StatusCode::OK, StatusCode::PAYMENT_REQUIRED][seen.len() - 1])
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let provider = format!("http://{}/pay", listener.local_addr().unwrap());
+    let mut processes = Processes::new().unwrap();
+    processes.spawn("a", &mut wallet(&processes, &[("WALLET_PROVIDER", &provider)])).unwrap();
+    let url = processes.first_line("a").await.unwrap();
+    let show = async |query: String| {
+        let answer = call(&url, &format!("GET /accounts/a{query}"), "").await;
+        serde_json::from_str::<Value>(answer.split_once("\r\n\r\n").unwrap().1).unwrap()
+    };
+    let customer = async {
+        deposit(&url).await;
+        let settle = r#"{"settle":{"reference":"rent","is_paid":false}}"#;
+        assert!(call(&url, "POST /accounts/a", settle).await.contains("403 Forbidden"));
+        for reference in ["rent", "tax"] {
+            let payout = format!(r#"{{"payout":{{"reference":"{reference}","amount":2}}}}"#);
+            assert!(call(&url, "POST /accounts/a", &payout).await.contains("done"));
+            let mut account = show(String::new()).await;
+            if account.get("payouts").is_some() {
+                account = show(format!("?unless={}", account["revision"])).await;
+            }
+            assert!(account["balance"] == 3 && account.get("payouts").is_none(), "{account}");
+        }
+    };
+    tokio::select! {
+        biased;
+        () = customer => assert_eq!(*calls.lock().unwrap(), ["a/rent", "a/rent", "a/tax"]),
+        ended = axum::serve(listener, axum::Router::new().fallback(pay)).into_future() => panic!("{ended:?}"),
+    }
+}
+
+#[tokio::test]
+async fn half_of_the_settings_is_an_error_that_creates_nothing() {
+    let token = Token::generate().unwrap().reveal();
+    let server = "postgres://app:secret@127.0.0.1:1/app";
+    for (variables, words) in [
+        (&[("CLUSTER_TOKEN", token.as_str())][..], "DATABASE_URL is missing"),
+        (&[("CLUSTER_TOKEN", &token), ("DATABASE_URL", " \"\"")], "DATABASE_URL is missing"),
+        (&[("CLUSTER_TOKEN_FILE", "token")], "DATABASE_URL is missing"),
+        (&[("DATABASE_URL", server)], "CLUSTER_TOKEN is missing"),
+        (&[("DATABASE_URL", server), ("CLUSTER_TOKEN", "")], "CLUSTER_TOKEN is missing"),
+        (&[("DATABASE_URL", server), ("CLUSTER_TOKEN", "secret")], "CLUSTER_TOKEN: it is not a token"),
+        (&[("DATABASE_URL", "mysql://app:secret@127.0.0.1/app"), ("CLUSTER_TOKEN", &token)], "must be `postgres://"),
+    ] {
+        let processes = Processes::new().unwrap();
+        let output = wallet(&processes, variables).output().await.unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && error.contains(words) && !error.contains("secret"), "{error}");
+        assert_eq!(std::fs::read_dir(processes.dir()).unwrap().count(), 0);
+    }
+}
