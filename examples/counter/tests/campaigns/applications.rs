@@ -45,8 +45,10 @@ fn the_reload_after_a_cycle_costs_no_other_request() {
     simulation(None).seeds(seeds).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-fn assert_found(bug: Bug, invariant: &str) {
-    let mut failures = (0..40).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
+/// The search begins with the seed that is likeliest to show it.
+fn assert_found(bug: Bug, invariant: &str, first: u64) {
+    let mut failures =
+        (first..40).chain(0..first).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
     let found = failures.find(|failure| failure.to_string().contains(invariant));
     let seed = found.unwrap_or_else(|| panic!("{bug:?} was not found")).seed;
     assert!(simulation(None).seeds([seed]).try_run().is_ok(), "seed {seed} fails without {bug:?} too");
@@ -54,20 +56,20 @@ fn assert_found(bug: Bug, invariant: &str) {
 
 #[test]
 fn the_planted_collapse_of_never_shedding_is_found() {
-    assert_found(Bug::NeverSheds, ledger::HOT_KEY);
+    assert_found(Bug::NeverSheds, ledger::HOT_KEY, 0);
 }
 
 #[test]
 fn the_planted_collapse_of_loading_all_at_once_is_found() {
-    assert_found(Bug::LoadsAllAtOnce, ledger::GOODPUT);
+    assert_found(Bug::LoadsAllAtOnce, ledger::GOODPUT, 28);
 }
 
 #[test]
 fn the_planted_collapse_of_ignoring_cycles_is_found() {
-    assert_found(Bug::IgnoresCycles, ledger::CYCLES);
+    assert_found(Bug::IgnoresCycles, ledger::CYCLES, 4);
 }
 
 #[test]
 fn the_planted_collapse_of_forgetting_arrivals_is_found() {
-    assert_found(Bug::ForgetsArrivals, ledger::STATE);
+    assert_found(Bug::ForgetsArrivals, ledger::STATE, 0);
 }

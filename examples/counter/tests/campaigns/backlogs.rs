@@ -114,15 +114,19 @@ fn a_seed_with_backlogs_gives_the_same_run_twice() {
 }
 
 #[test]
+#[expect(clippy::print_stderr, reason = "it tells where the search should begin")]
 fn each_planted_mistake_in_the_scheduling_of_durable_state_is_found() {
-    for (bug, words) in [
-        (Bug::QueuesAllMessages, isolation::REQUEST_BEHIND_MESSAGES),
-        (Bug::AdmitsTwice, recovery::NO_GOODPUT),
-        (Bug::CommitsGrow, recovery::NO_GOODPUT),
-        (Bug::RepeatsFailedReads, isolation::LIGHT_REQUEST),
-        (Bug::BacklogTakesAllPlaces, isolation::LIGHT_MESSAGE),
+    // With the seed that is likeliest to show each.
+    for (bug, words, first) in [
+        (Bug::QueuesAllMessages, isolation::REQUEST_BEHIND_MESSAGES, 0),
+        (Bug::AdmitsTwice, recovery::NO_GOODPUT, 5),
+        (Bug::CommitsGrow, recovery::NO_GOODPUT, 0),
+        (Bug::RepeatsFailedReads, isolation::LIGHT_REQUEST, 1),
+        (Bug::BacklogTakesAllPlaces, isolation::LIGHT_MESSAGE, 6),
     ] {
-        let mut failures = (0..30).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
-        assert!(failures.any(|failure| failure.to_string().contains(words)), "{bug:?} was not found");
+        let mut failures =
+            (first..30).chain(0..first).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
+        let found = failures.find(|failure| failure.to_string().contains(words));
+        eprintln!("{bug:?} is found by seed {}", found.unwrap_or_else(|| panic!("{bug:?} was not found")).seed);
     }
 }

@@ -1,20 +1,22 @@
 //! Durable state under the counters' faults of network and operator, and under faults of its store.
 //! `SIMULATION_SEED=1000..1500` tries other seeds.
 
+mod platform;
 mod process;
+mod transit;
 
 use std::sync::Mutex;
 use std::time::Duration;
 
-use cluster_durable::store::Tables;
+use cluster_durable::store::{Arbiter, Tables};
 use cluster_durable::{Bug, Durable};
 use cluster_manager::Fate;
-use cluster_testkit::{Nemesis, SimStore, Simulation, StaleServer, StoreFault};
+use cluster_testkit::{Nemesis, SimStore, Simulation, StaleServer, StoreCosts, StoreFault};
 
 use crate::history::NOT_LINEARIZABLE;
 use crate::nemesis;
 use crate::world::{Failure, NODES, S, World};
-use process::{Accounts, KEYS, LONG, member};
+use process::{Accounts, KEYS, LONG, Way, member};
 
 const NOT_CONSERVED: &str = "money is not conserved";
 
@@ -80,15 +82,33 @@ async fn audit(nemesis: &Nemesis) -> Result<(), Failure> {
     Ok(())
 }
 
-fn simulation(bug: Option<Bug>) -> Simulation {
+/// Rows take time to return, so a read can be answered after a later commit.
+fn store() -> SimStore<Tables> {
+    let store = SimStore::new(Tables::default(), Duration::from_millis(20), 32);
+    let mut costs = StoreCosts::default();
+    costs.row_read = Duration::from_millis(3);
+    store.set_costs(costs);
+    store
+}
+
+fn simulation(arbiter: Arbiter, bug: Option<Bug>) -> Simulation {
+    simulation_of(arbiter, Way::Direct, bug)
+}
+
+fn simulation_of(arbiter: Arbiter, way: Way, bug: Option<Bug>) -> Simulation {
     Simulation::new(NODES)
         .at_least(NODES)
         .sharing(World::new)
-        .sharing(|| SimStore::new(Tables::default(), Duration::from_millis(20), 32))
-        .system(move |node| member(node, bug))
-        .nemesis(10 * S..160 * S, |nemesis| async move {
-            tokio::join!(biased; nemesis::run(nemesis.clone()), disturb_store(&nemesis), add_stale_servers(&nemesis))
-                .0?;
+        .sharing(store)
+        .system(move |node| member(node, (arbiter, way), bug))
+        .nemesis(10 * S..160 * S, move |nemesis| async move {
+            let faults = async {
+                match arbiter {
+                    Arbiter::Store => platform::run(nemesis.clone()).await,
+                    _ => nemesis::run(nemesis.clone()).await,
+                }
+            };
+            tokio::join!(biased; faults, disturb_store(&nemesis), add_stale_servers(&nemesis)).0?;
             audit(&nemesis).await
         })
         .then_quiet(S)
@@ -100,38 +120,58 @@ fn simulation(bug: Option<Bug>) -> Simulation {
 
 #[test]
 fn durable_state_is_linearizable_and_conserves_money() {
-    simulation(None).seeds(0..6).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation(Arbiter::Voters, None).seeds(0..6).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+fn replicas_without_voters_are_linearizable_conserve_money_and_settle() {
+    simulation(Arbiter::Store, None).seeds(0..6).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+fn money_is_conserved_across_groups() {
+    let simulation = simulation_of(Arbiter::Store, Way::ThroughTransit, None);
+    // In the last, a stand-in is nearer to the store than the member to which it hands a shard over.
+    simulation.seeds([0, 1, 2, 8_147]).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+fn a_planted_run_of_a_cancelled_timer_is_found() {
+    let simulation = simulation_of(Arbiter::Store, Way::ThroughTransit, Some(Bug::RunsWithdrawnMessages));
+    assert!(simulation.seeds([0]).try_run().is_err_and(|failure| failure.to_string().contains(NOT_CONSERVED)));
 }
 
 #[test]
 fn a_seed_of_durable_state_gives_the_same_run_twice() {
-    simulation(None).seeds(6..8).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation(Arbiter::Voters, None).seeds(6..8).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation(Arbiter::Store, None).seeds([6]).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-fn assert_found(bugs: &[Bug]) {
-    for &bug in bugs {
-        let failures = (0..20).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
-        let mut words = failures.map(|failure| failure.to_string());
-        assert!(
-            words.any(|words| words.contains(NOT_LINEARIZABLE) || words.contains(NOT_CONSERVED)),
-            "{bug:?} was not found"
-        );
+/// Each search begins with the seed that is likeliest to show its mistake.
+#[expect(clippy::print_stderr, reason = "it tells where the search should begin")]
+fn assert_found(bugs: &[(Bug, u64)]) {
+    for &(bug, first) in bugs {
+        let run = |seed| simulation(Arbiter::Voters, Some(bug)).seeds([seed]).try_run().err();
+        let mut failures = (first..20).chain(0..first).filter_map(run);
+        let found =
+            failures.find(|it| [NOT_LINEARIZABLE, NOT_CONSERVED].iter().any(|words| it.to_string().contains(words)));
+        eprintln!("{bug:?} is found by seed {}", found.unwrap_or_else(|| panic!("{bug:?} was not found")).seed);
     }
 }
 
 #[test]
 fn each_planted_mistake_in_durable_state_is_found() {
     assert_found(&[
-        Bug::AssumesCommitFailed,
-        Bug::RevealsUncommitted,
-        Bug::KeepsFailedChanges,
-        Bug::EvictsUncommitted,
-        Bug::ForgetsIdsEarly,
-        Bug::RedeliversMessages,
+        (Bug::AssumesCommitFailed, 0),
+        (Bug::RevealsUncommitted, 1),
+        (Bug::KeepsFailedChanges, 0),
+        (Bug::EvictsUncommitted, 0),
+        (Bug::ForgetsIdsEarly, 0),
+        (Bug::RedeliversMessages, 0),
     ]);
 }
 
 #[test]
 fn planted_trust_in_a_stale_server_is_found() {
-    assert_found(&[Bug::TrustsStaleStates, Bug::TrustsStaleMessages]);
+    assert_found(&[(Bug::TrustsStaleStates, 0), (Bug::TrustsStaleMessages, 0)]);
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_durable::store::Tables;
+use cluster_durable::store::{Arbiter, Tables};
 use cluster_durable::{Bug, Durable, DurableError, Entity, Settings, Turn};
 use cluster_manager::types::Seed;
 use cluster_manager::{Channel, HandlerError};
@@ -11,14 +11,23 @@ use cluster_testkit::{SimNode, SimStore};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+use super::transit::{self, Step, Transit};
 use crate::world::{self, CALLS_PER_SECOND, Failure, S, TIMEOUT, with};
 
+pub(super) const SHARDS: u32 = 12;
 pub(super) const KEYS: u64 = 16;
 
 /// Longer than any outage of one shard, so that repeats meet other owners.
 pub(super) const LONG: Duration = Duration::from_secs(15);
 
-pub(super) struct Accounts;
+pub(super) struct Accounts(Way);
+
+/// How money reaches its receiver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way {
+    Direct,
+    ThroughTransit,
+}
 
 /// Every amount is unique.
 #[derive(Default, Serialize, Deserialize)]
@@ -49,7 +58,13 @@ impl Entity for Accounts {
                 account.paid.push(amount);
                 sleep(Duration::from_millis(draws.below(3) * 5)).await;
                 let at = turn.now() + Duration::from_millis((1 << draws.below(14)) - 1);
-                turn.send_at(draws.below(KEYS).to_string(), Order::Receive(amount), at);
+                match self.0 {
+                    Way::Direct => turn.send_at(draws.below(KEYS).to_string(), Order::Receive(amount), at),
+                    Way::ThroughTransit if amount % 2 == 0 => {
+                        turn.send_to::<Transit>(amount.to_string(), Step::Arrive(amount))
+                    }
+                    Way::ThroughTransit => turn.send_to_at::<Transit>(amount.to_string(), Step::Arrive(amount), at),
+                }
             }
             Order::Receive(amount) => account.received.push(amount),
         }
@@ -62,16 +77,25 @@ impl Entity for Accounts {
     }
 }
 
-pub(super) async fn member(node: SimNode, bug: Option<Bug>) -> Result<(), Failure> {
-    let cluster = world::start(&node).await?;
-    let accounts = Durable::<Accounts>::new(&cluster, "accounts", 12)?;
+pub(super) async fn member(node: SimNode, (arbiter, way): (Arbiter, Way), bug: Option<Bug>) -> Result<(), Failure> {
+    let cluster =
+        if arbiter == Arbiter::Store { node.start_alone(node.builder())? } else { world::start(&node).await? };
+    let accounts = Durable::<Accounts>::new(&cluster, "accounts", SHARDS)?;
     let store = Arc::new(node.shared::<SimStore<Tables>>().pool(4));
     let mut draws = node.rng("calls");
     let mut settings = Settings::default();
     settings.cache_bytes = [0, 1_000, 1_000_000][draws.below(3) as usize];
+    settings.arbiter = Some(arbiter);
     settings.plant(bug);
+    node.expose(SimStore::clone(&store));
     // As a supervisor would restart the process.
-    while let Err(DurableError::Store(_)) = accounts.serve(Accounts, store.clone(), settings.clone()).await {
+    if way == Way::ThroughTransit {
+        let transit = Durable::new(&cluster, "transit", transit::SHARDS)?;
+        while let Err(DurableError::Store(_)) = transit.serve(Transit, store.clone(), settings.clone()).await {
+            sleep(S).await;
+        }
+    }
+    while let Err(DurableError::Store(_)) = accounts.serve(Accounts(way), store.clone(), settings.clone()).await {
         sleep(S).await;
     }
     node.expose(accounts.clone());
