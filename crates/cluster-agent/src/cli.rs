@@ -1,6 +1,7 @@
 //! The command line and its help.
 
 mod admin;
+mod durable;
 mod kv;
 mod locks;
 mod members;
@@ -18,6 +19,7 @@ use cluster_admin::plain::shown;
 use cluster_manager::NodeId;
 
 pub(crate) use admin::AdminArgs;
+pub(crate) use durable::{DurableCommand, KeysArgs, MendArgs, MessagesArgs, StateArgs};
 pub(crate) use kv::{KvCommand, KvGetArgs, KvSetArgs};
 pub(crate) use locks::{LockArgs, RecoverArgs, RosterArgs};
 pub(crate) use members::{OwnerArgs, TargetsArgs, WatchArgs};
@@ -113,6 +115,9 @@ pub(crate) enum Command {
     Drain(DrainArgs),
     /// Make a drained member take its share of the shards again.
     Undrain(AdminArgs),
+    /// Show the groups, keys, states and messages of durable state, and retry or drop a message.
+    #[command(subcommand)]
+    Durable(DurableCommand),
     /// Change what an agent logs, until it stops.
     Log(LogArgs),
     /// Make an agent reload its private key, certificates and revocations now, as SIGHUP does.

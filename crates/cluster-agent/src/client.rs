@@ -2,6 +2,7 @@
 
 mod agent;
 mod ask;
+mod durable;
 mod kv;
 mod lock;
 mod members;
@@ -31,6 +32,7 @@ use serde_json::{Value, json};
 use crate::cli::{DoctorArgs, ExplainArgs, HealthArgs, LeaveArgs, MembersArgs, RequestArgs, SendArgs};
 pub(crate) use agent::Agent;
 use ask::{AdminRequest, Answer};
+pub(crate) use durable::durable;
 pub(crate) use kv::kv;
 pub(crate) use lock::{become_command, delegate_to_watcher, lock};
 pub(crate) use members::{owner, targets};
@@ -216,6 +218,12 @@ fn parsed<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
 
 fn print(text: &str) -> Result<(), Failure> {
     print_bytes(text.as_bytes())
+}
+
+/// For people, beside an output that scripts may read.
+fn note(line: &str) {
+    // Nothing depends on it.
+    let _ = writeln!(std::io::stderr(), "note: {line}");
 }
 
 fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {

@@ -66,6 +66,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Shards(args) => ask(args.admin.clone(), async |agent| client::shards(agent, args).await),
         Command::Drain(args) => ask(args.admin.clone(), async |agent| client::drain(agent, args).await),
         Command::Undrain(args) => ask(args, client::undrain),
+        Command::Durable(command) => ask(command.admin().clone(), async |agent| client::durable(agent, command).await),
         Command::Log(args) => ask(args.admin.clone(), async |agent| client::log(agent, args).await),
         Command::Reload(args) => ask(args, client::reload),
         Command::Leave(args) => ask(args.admin.clone(), async |agent| client::leave(agent, args).await),

@@ -20,6 +20,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Room for 20,000 members with their metadata.
 const ANSWER_MAX: usize = 64 * 1024 * 1024;
 
+/// The limit of the crate `http`.
+const PATH_LEN_MAX: usize = 65_534;
+
 /// A request.
 #[derive(Debug)]
 pub(super) struct AdminRequest {
@@ -121,6 +124,11 @@ impl AdminRequest {
     }
 
     async fn begin(self, agent: &Agent) -> Result<(Response<Incoming>, JoinSet<()>), Failure> {
+        if self.path.len() > PATH_LEN_MAX {
+            return Err(Failure::usage(format!(
+                "an argument is too long: all of them may take {PATH_LEN_MAX} bytes in a URL"
+            )));
+        }
         let stream = agent.open().await?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|e| broken(agent, &e))?;

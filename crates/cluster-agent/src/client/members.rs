@@ -3,10 +3,11 @@
 use cluster_admin::failure::Failure;
 use cluster_admin::plain::plain;
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::ask::{AdminRequest, with_query};
 use super::table::Row;
-use super::{Agent, parsed, print};
+use super::{Agent, note, parsed, print};
 use crate::cli::{OwnerArgs, TargetsArgs};
 
 pub(crate) async fn owner(agent: &Agent, args: OwnerArgs) -> Result<(), Failure> {
@@ -21,8 +22,16 @@ pub(crate) async fn owner(agent: &Agent, args: OwnerArgs) -> Result<(), Failure>
         print(&(String::from_utf8_lossy(&body) + "\n"))?;
     } else {
         owners.iter().try_for_each(|owner| print(&(plain(&owner.node) + "\n")))?;
+        if has_shards(agent).await {
+            note("shards and durable state place their keys differently: for those, run `cluster shards GROUP KEY`");
+        }
     }
     if owners.is_empty() { Err(Failure::new("no live member matches: see `cluster members`")) } else { Ok(()) }
+}
+
+async fn has_shards(agent: &Agent) -> bool {
+    let health = AdminRequest::get("/healthz").of(agent).await.and_then(|answer| parsed::<Value>(&answer.body));
+    health.is_ok_and(|health| health["shards"].get(0).is_some())
 }
 
 pub(crate) async fn targets(agent: &Agent, args: TargetsArgs) -> Result<(), Failure> {

@@ -16,7 +16,8 @@ pub(crate) async fn page(agent: &Agent, args: PageArgs) -> Result<(), Failure> {
     // Fails early if the agent cannot be reached.
     AdminRequest::get("/healthz").of(agent).await?;
     // Every user of this machine can ask here, whatever this command may do at the agent.
-    let router = for_readers().fold(Router::new(), |router, path| router.route(path, get(pass_on)));
+    let paths = for_readers().chain(args.data.then_some("/layers/{layer}/{route}"));
+    let router = paths.fold(Router::new(), |router, path| router.route(path, get(pass_on)));
     let refuse = get(|| async { (StatusCode::FORBIDDEN, "this address shows only what every reader may see\n") });
     let router = router.fallback_service(refuse).with_state(agent.clone());
     let server = Server::start_page(Listening::at("page's", args.at).await?, router)?;

@@ -88,6 +88,7 @@ fn check(build: &str, run: &str) {
     within(TIMEOUT, || has(get(admin, "/shards").1, "orders"));
     assert_eq!(client.call("get_shards", json!({ "group": "orders", "key": "k" }))[0]["count"], 8);
     has(client.try_call("post_drain", json!({ "drained": true }))["error"].to_string(), "serves no shards").unwrap();
+    layers(&mut client);
     diagnosis(&mut client);
 
     other.signal(Signal::TERM);
@@ -129,6 +130,15 @@ fn messages(client: &mut Client) {
     assert_eq!(client.call("post_request", json!({ "node": "b", "text": "hello" }))["reply"], "hello");
     assert_eq!(client.call("post_request_all", json!({ "text": "hello" }))[0]["reply"], "hello");
     client.call("post_broadcast", json!({ "text": "hello" }));
+}
+
+/// The refusal quotes what has arrived. The tests in `durable` check the other answers.
+fn layers(client: &mut Client) {
+    assert_eq!(client.call("get_layers_layer", json!({ "layer": "durable" }))[0]["node"], "server");
+    for (operation, route) in [("get_layers_layer_route", "keys"), ("post_layers_layer_route", "retry")] {
+        let answer = client.try_call(operation, json!({ "layer": "durable", "route": route, "group": "absent" }));
+        has(answer["error"].to_string(), r#"no member serves a group \"absent\" with the layer \"durable\""#).unwrap();
+    }
 }
 
 fn diagnosis(client: &mut Client) {
@@ -173,12 +183,15 @@ impl Client {
         answer
     }
 
-    /// `input` is the body if the operation takes one, and otherwise its parameters.
-    fn try_call(&mut self, name: &str, input: Value) -> Value {
+    /// `input` has the parameters of the path, and either the body or the other parameters.
+    fn try_call(&mut self, name: &str, mut input: Value) -> Value {
         let operation = self.uncalled.remove(name).expect(name);
         let schema = operation["requestBody"]["content"]["application/json"]["schema"]["$ref"].as_str();
         let model = schema.and_then(|pointer| pointer.rsplit('/').next());
         let mut call = json!({ "tag": operation["tags"][0], "operation": name, "model": model, "parameters": {} });
+        let parameters = operation["parameters"].as_array().into_iter().flatten();
+        let in_path = parameters.filter(|it| it["in"] == "path").filter_map(|it| it["name"].as_str());
+        call["path"] = in_path.map(|name| json!([name, input.as_object_mut().expect(name).remove(name)])).collect();
         call[if model.is_some() { "body" } else { "parameters" }] = input;
         writeln!(self.process.0.stdin.as_mut().expect("piped"), "{call}").expect("the client runs");
         let mut answer = String::new();

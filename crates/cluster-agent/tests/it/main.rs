@@ -10,6 +10,7 @@ mod bad_days;
 mod changes;
 mod commands;
 mod doctor;
+mod durable;
 mod exhaustion;
 mod forgetting;
 mod generated_clients;

@@ -21,7 +21,7 @@ const PAGE: &str = include_str!("../../../cluster-admin/src/admin/page.html");
 const DISAGREEMENTS: &str = "[...document.querySelectorAll('.matrix .odd')].map(cell => cell.ariaLabel).join()";
 
 /// A browser controlled through W3C WebDriver. Closed on drop.
-struct Browser {
+pub(crate) struct Browser {
     driver: Child,
     addr: String,
     session: String,
@@ -29,7 +29,7 @@ struct Browser {
 }
 
 impl Browser {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
         let quiet = [Stdio::null(), Stdio::null(), Stdio::null()];
         let [stdin, stdout, stderr] = quiet;
@@ -80,23 +80,23 @@ impl Browser {
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
-    fn open(&self, url: &str) {
+    pub(crate) fn open(&self, url: &str) {
         self.tell("POST", "url", &json!({ "url": url }));
     }
 
     /// The result of a script on the page.
-    fn read(&self, script: &str) -> String {
+    pub(crate) fn read(&self, script: &str) -> String {
         let told = self.tell("POST", "execute/sync", &json!({ "script": format!("return {script}"), "args": [] }));
         told.as_str().unwrap_or_default().to_owned()
     }
 
     /// Waits until the headline contains these words.
-    fn until_headline(&self, words: &str) {
+    pub(crate) fn until_headline(&self, words: &str) {
         self.until("h1", words);
     }
 
     /// Waits until an element contains these words.
-    fn until(&self, selector: &str, words: &str) {
+    pub(crate) fn until(&self, selector: &str, words: &str) {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let text = self.read(&format!("document.querySelector('{selector}')?.textContent"));
@@ -110,7 +110,7 @@ impl Browser {
 
     /// Checks that the page needs no sideways scrolling on a phone or a laptop. Saves pictures of both if
     /// `PAGE_PICTURES` names a directory.
-    fn check_fit(&self, name: &str) {
+    pub(crate) fn check_fit(&self, name: &str) {
         for width in [320, 1_280] {
             let params = json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
             self.tell(

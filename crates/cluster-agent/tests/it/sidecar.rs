@@ -30,15 +30,7 @@ struct Sidecar {
 }
 
 impl Sidecar {
-    fn before(back: SocketAddr) -> Self {
-        // Packets and connections need the same port number.
-        let (packets, connections) = (0..100)
-            .find_map(|_| {
-                let packets = UdpSocket::bind("127.0.0.1:0").ok()?;
-                let connections = TcpListener::bind(packets.local_addr().ok()?).ok()?;
-                Some((packets, connections))
-            })
-            .expect("a port that is free for both");
+    fn before(back: SocketAddr, (packets, connections): (UdpSocket, TcpListener)) -> Self {
         let front = packets.local_addr().expect("an address");
         let [is_over, is_closed] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
         let streams = Streams::default();
@@ -131,18 +123,24 @@ fn pass_on(mut from: TcpStream, mut to: TcpStream) {
     let _ = to.shutdown(Shutdown::Write);
 }
 
-/// An address that was free a moment ago.
-fn free_address() -> SocketAddr {
-    UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a port")
+/// Packets and connections need the same port number.
+fn bind_both() -> (UdpSocket, TcpListener) {
+    let bind = |_attempt| {
+        let packets = UdpSocket::bind("127.0.0.1:0").ok()?;
+        let connections = TcpListener::bind(packets.local_addr().ok()?).ok()?;
+        Some((packets, connections))
+    };
+    (0..100).find_map(bind).expect("a port that is free for both")
 }
 
 /// Two agents that observe a third one through a sidecar, with lifelines to it.
 fn watched_through_a_sidecar() -> (Site, Sidecar, Vec<Agent>, Agent) {
-    let (site, back) = (Site::new("prod"), free_address());
-    let sidecar = Sidecar::before(back);
+    let (site, sockets) = (Site::new("prod"), bind_both());
     let mut agents = site.cluster(2, &["--admin", "127.0.0.1:0"]);
-    let (front, seed) = (sidecar.front.to_string(), agents[0].bind.clone());
-    let behind = site.spawn("behind", &back.to_string(), &["--join", &seed, "--advertise", &front]).ready();
+    let (front, seed) = (sockets.0.local_addr().expect("an address").to_string(), agents[0].bind.clone());
+    // The agent picks its own port, because one that is free for UDP may be taken for TCP.
+    let behind = site.spawn("behind", "127.0.0.1:0", &["--join", &seed, "--advertise", &front]).ready();
+    let sidecar = Sidecar::before(behind.bind.parse().expect("an address"), sockets);
     for agent in &mut agents {
         agent.until_event("joined", "behind");
         agent.until_event("link_up", "behind");

@@ -16,6 +16,7 @@ import (
 type call struct {
 	Tag        string
 	Operation  string
+	Path       [][2]string
 	Parameters map[string]json.RawMessage
 	Model      string
 	Body       json.RawMessage
@@ -37,9 +38,8 @@ func (c call) execute(client *generated.APIClient) any {
 	operation := api.MethodByName(pascalCase(c.Operation))
 	arguments := []reflect.Value{reflect.ValueOf(context.Background())}
 	// A parameter in the path is an argument. All others have setters.
-	if operation.Type().NumIn() > 1 {
-		arguments = append(arguments, decode(c.Parameters["node"], operation.Type().In(1)))
-		delete(c.Parameters, "node")
+	for _, parameter := range c.Path {
+		arguments = append(arguments, reflect.ValueOf(parameter[1]))
 	}
 	if c.Model != "" {
 		c.Parameters[c.Model] = c.Body

@@ -8,7 +8,7 @@ from typing import Any
 
 def with_openapi_python_client(url: str, call: dict[str, Any]) -> object:
     client = import_module("generated").Client(url, raise_on_unexpected_status=True)
-    arguments = call["parameters"]
+    arguments = call["parameters"] | dict(call["path"])
     if call["model"]:
         arguments["body"] = getattr(import_module("generated.models"), call["model"]).from_dict(call["body"])
     operation = import_module(f"generated.api.{call['tag']}.{call['operation']}")
@@ -20,8 +20,9 @@ def with_openapi_generator(url: str, call: dict[str, Any]) -> object:
     package = import_module("openapi_client")
     api = getattr(package, f"{call['tag'].title()}Api")(package.ApiClient(package.Configuration(url)))
     bodies = [getattr(package, call["model"]).from_dict(call["body"])] if call["model"] else []
+    path = [value for _, value in call["path"]]
     try:
-        return getattr(api, call["operation"])(*bodies, **call["parameters"])
+        return getattr(api, call["operation"])(*path, *bodies, **call["parameters"])
     except package.ApiException as refusal:
         return {"error": refusal.data.error}
 

@@ -9,6 +9,7 @@ declare function require(name: "readline"): { createInterface(options: { input: 
 interface Call {
   tag: "read" | "service" | "operate";
   operation: string;
+  path: [string, string][];
   parameters: Record<string, unknown>;
   model: string | null;
   body: unknown;
@@ -30,6 +31,7 @@ async function main(): Promise<void> {
   const apis = { read: generated.ReadApi, service: generated.ServiceApi, operate: generated.OperateApi };
   for await (const line of require("readline").createInterface({ input: process.stdin })) {
     const call: Call = JSON.parse(line);
+    Object.assign(call.parameters, Object.fromEntries(call.path));
     if (call.model) {
       call.parameters[camelCase(call.model)] = Reflect.get(generated, `${call.model}FromJSON`)(call.body);
     }

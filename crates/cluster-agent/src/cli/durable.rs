@@ -1,0 +1,107 @@
+//! Arguments of the commands for durable state.
+
+use clap::{Args, Subcommand};
+
+use super::admin::AdminArgs;
+
+#[derive(Debug, Clone, Subcommand)]
+pub(crate) enum DurableCommand {
+    /// List the groups, with their rates, latencies, backlogs and busiest keys
+    Groups(Output),
+    /// List the keys that have a state
+    Keys(KeysArgs),
+    /// Show the state of a key as JSON
+    State(StateArgs),
+    /// List and count the messages and timers that have not been applied, the next first
+    Messages(MessagesArgs),
+    /// Run a message that has failed now; fails with the handler's error
+    Retry(MendArgs),
+    /// Print a message, and delete it without running it
+    Drop(MendArgs),
+}
+
+impl DurableCommand {
+    pub(crate) const fn admin(&self) -> &AdminArgs {
+        match self {
+            Self::Groups(output)
+            | Self::Keys(KeysArgs { output, .. })
+            | Self::State(StateArgs { output, .. })
+            | Self::Messages(MessagesArgs { output, .. })
+            | Self::Retry(MendArgs { output, .. })
+            | Self::Drop(MendArgs { output, .. }) => &output.admin,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Output {
+    /// Print the route's whole answer as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct KeysArgs {
+    /// The group
+    pub(crate) group: String,
+    /// Only the keys that begin with this
+    #[arg(long)]
+    pub(crate) prefix: Option<String>,
+    /// Begin behind this key
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
+    pub(crate) after: Option<String>,
+    /// The most keys, up to 1000
+    #[arg(long, value_name = "COUNT", default_value_t = 100)]
+    pub(crate) limit: u32,
+    #[command(flatten)]
+    pub(crate) output: Output,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct StateArgs {
+    /// The group
+    pub(crate) group: String,
+    /// The key
+    #[arg(value_name = "KEY")]
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) output: Output,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct MessagesArgs {
+    /// The group
+    pub(crate) group: String,
+    /// Only those for this key
+    #[arg(value_name = "KEY")]
+    pub(crate) name: Option<String>,
+    /// Only those that have failed
+    #[arg(long)]
+    pub(crate) failing: bool,
+    /// Only those that should have run by now
+    #[arg(long, conflicts_with = "failing")]
+    pub(crate) due: bool,
+    /// Go on where the last page has ended
+    #[arg(long, value_name = "PLACE")]
+    pub(crate) after: Option<String>,
+    /// The most messages, up to 100
+    #[arg(long, value_name = "COUNT", default_value_t = 20)]
+    pub(crate) limit: u32,
+    #[command(flatten)]
+    pub(crate) output: Output,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct MendArgs {
+    /// The group
+    pub(crate) group: String,
+    /// The key that the message is for
+    #[arg(value_name = "KEY")]
+    pub(crate) name: String,
+    /// Its id, as `cluster durable messages` shows it
+    pub(crate) id: String,
+    #[command(flatten)]
+    pub(crate) output: Output,
+}

@@ -1,0 +1,187 @@
+//! `cluster durable`: the data of a group, through the routes of its layer.
+
+mod groups;
+
+use std::time::Duration;
+
+use cluster_admin::admin::CHANGE_TIMEOUT;
+use cluster_admin::failure::Failure;
+use cluster_admin::plain::plain;
+use cluster_admin::spans::in_words;
+use hyper::body::Bytes;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::ask::{AdminRequest, with_query};
+use super::{Agent, note, parsed, print};
+use crate::cli::{DurableCommand, KeysArgs, MendArgs, MessagesArgs, StateArgs};
+
+const ROUTES: &str = "/layers/durable";
+
+/// The agent's own wait for the member that it asks.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Deserialize)]
+struct Keys {
+    keys: Vec<String>,
+    next: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct State {
+    is_stored: bool,
+    state: Value,
+    problem: Option<String>,
+    /// The row, if it cannot be shown as JSON.
+    hex: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Messages {
+    count: Option<u64>,
+    messages: Vec<Message>,
+    next: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Message {
+    id: String,
+    key: String,
+    age_ms: u64,
+    due_in_ms: u64,
+    failures: u32,
+    last_error: Option<String>,
+    request: Value,
+    hex: Option<String>,
+}
+
+pub(crate) async fn durable(agent: &Agent, command: DurableCommand) -> Result<(), Failure> {
+    match command {
+        DurableCommand::Groups(output) => {
+            let body = AdminRequest::get(ROUTES).with_timeout(READ_TIMEOUT).of(agent).await?.success()?;
+            if output.json { print_json(&body) } else { print(&groups::text(parsed(&body)?)) }
+        }
+        DurableCommand::Keys(args) => keys(agent, args).await,
+        DurableCommand::State(args) => state(agent, args).await,
+        DurableCommand::Messages(args) => messages(agent, args).await,
+        DurableCommand::Retry(args) => mend(agent, args, ("retry", "applied")).await,
+        DurableCommand::Drop(args) => mend(agent, args, ("drop", "dropped")).await,
+    }
+}
+
+async fn read(agent: &Agent, route: &str, query: &[(&str, Option<String>)]) -> Result<Bytes, Failure> {
+    AdminRequest::get(with_query(&format!("{ROUTES}/{route}"), query))
+        .with_timeout(READ_TIMEOUT)
+        .of(agent)
+        .await?
+        .success()
+}
+
+fn print_json(body: &[u8]) -> Result<(), Failure> {
+    print(&(String::from_utf8_lossy(body) + "\n"))
+}
+
+/// JSON leaves some characters alone that would control a terminal.
+fn for_terminal(json: &str) -> String {
+    let is_safe = |c: char| c.is_ascii() && c != '\x7f' || plain(c.encode_utf8(&mut [0; 4])).starts_with(c);
+    json.chars().map(|c| if is_safe(c) { c.to_string() } else { format!("\\u{:04x}", c as u32) }).collect()
+}
+
+async fn keys(agent: &Agent, KeysArgs { group, prefix, after, limit, output }: KeysArgs) -> Result<(), Failure> {
+    let query = [("group", Some(group)), ("prefix", prefix), ("after", after), ("limit", Some(limit.to_string()))];
+    let body = read(agent, "keys", &query).await?;
+    if output.json {
+        return print_json(&body);
+    }
+    let Keys { keys, next } = parsed(&body)?;
+    print(&keys.iter().map(|key| plain(key) + "\n").collect::<String>())?;
+    if next.is_some() {
+        note("there are more: give the last one to --after");
+    }
+    Ok(())
+}
+
+async fn state(agent: &Agent, StateArgs { group, name, output }: StateArgs) -> Result<(), Failure> {
+    let body = read(agent, "state", &[("group", Some(group)), ("key", Some(name))]).await?;
+    if output.json {
+        return print_json(&body);
+    }
+    let State { is_stored, state, problem, hex } = parsed(&body)?;
+    if !is_stored {
+        return Err(Failure::new("nothing is stored for this key, so its state is the default"));
+    }
+    match hex {
+        Some(hex) => note(&format!("the row is {}", plain(&hex))),
+        None => print(&(for_terminal(&format!("{state:#}")) + "\n"))?,
+    }
+    problem.map_or(Ok(()), |problem| Err(Failure::new(format!("this state has a problem: {}", plain(&problem)))))
+}
+
+async fn messages(agent: &Agent, args: MessagesArgs) -> Result<(), Failure> {
+    let MessagesArgs { group, name, failing, due, after, limit, output } = args;
+    let only =
+        [("failing", failing), ("due", due)].into_iter().find(|(_, is_on)| *is_on).map(|(word, _)| word.to_owned());
+    let query =
+        [("group", Some(group)), ("key", name), ("only", only), ("after", after), ("limit", Some(limit.to_string()))];
+    let body = read(agent, "messages", &query).await?;
+    if output.json {
+        return print_json(&body);
+    }
+    let Messages { count, messages, next } = parsed(&body)?;
+    let mut parts = Vec::from_iter(messages.iter().map(Message::text));
+    parts.extend(count.map(|count| format!("{count} in all\n")));
+    parts.extend(next.map(|next| format!("for the next page, add --after {}\n", plain(&next))));
+    print(&parts.join("\n"))
+}
+
+async fn mend(
+    agent: &Agent,
+    MendArgs { group, name, id, output }: MendArgs,
+    (route, done): (&str, &str),
+) -> Result<(), Failure> {
+    let request = json!({ "group": group, "key": name, "id": id });
+    if !output.json {
+        // First, so that it is on the screen even if the answer is lost.
+        let found = read(agent, "messages", &[("group", Some(group)), ("key", Some(name)), ("id", Some(id))]).await?;
+        parsed::<Messages>(&found)?.messages.iter().try_for_each(|message| print(&message.text()))?;
+    }
+    let asked = AdminRequest::post(format!("{ROUTES}/{route}"), Some(request)).with_timeout(CHANGE_TIMEOUT);
+    let body = asked.of(agent).await?.success()?;
+    if output.json { print_json(&body) } else { print(&format!("\nthe message is {done}\n")) }
+}
+
+impl Message {
+    fn text(&self) -> String {
+        let span = |ms| in_words(Duration::from_millis(ms));
+        let mut lines = vec![("key", plain(&self.key)), ("id", plain(&self.id))];
+        if self.failures > 0 || self.due_in_ms == 0 {
+            lines.push(("age", span(self.age_ms)));
+        }
+        lines.push((
+            "next run",
+            if self.due_in_ms == 0 { "it is due".into() } else { format!("in {}", span(self.due_in_ms)) },
+        ));
+        if self.failures > 0 {
+            let error = self.last_error.as_deref().map_or_else(|| "not known until its next run".into(), plain);
+            lines.extend([("failures", self.failures.to_string()), ("last error", error)]);
+        }
+        lines.push(match &self.hex {
+            Some(hex) => ("raw bytes", plain(hex)),
+            None => ("request", for_terminal(&self.request.to_string())),
+        });
+        lines.iter().map(|(name, value)| format!("{name:<11} {value}\n")).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_stays_the_same_json_and_cannot_control_a_terminal() {
+        let value = json!({ "é\u{202e}": "\u{1b}[2J\u{9b}\u{7f}\\😀" });
+        let shown = for_terminal(&value.to_string());
+        assert_eq!(shown, r#"{"é\u202e":"\u001b[2J\u009b\u007f\\😀"}"#);
+        assert_eq!(serde_json::from_str::<Value>(&shown).unwrap(), value);
+    }
+}

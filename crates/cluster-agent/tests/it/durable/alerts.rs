@@ -1,0 +1,137 @@
+//! A real Prometheus scrapes a wallet, whose database has one trouble after another.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::Stdio;
+
+use outside_tools::postgres::Postgres;
+use outside_tools::{free_port, skip_without};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+use super::wallets::Wallets;
+use super::{UNDECODABLE, deposit, transfer};
+use crate::agent::{TIMEOUT, has, within};
+
+const RULES: &str = include_str!("../../../../../deploy/prometheus/alerts.yml");
+const DASHBOARD: &str = include_str!("../../../../../deploy/grafana/cluster.json");
+
+/// Makes each commit take one and a half seconds.
+const SLOW_COMMITS: &str = "
+    CREATE FUNCTION nap() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+        PERFORM pg_sleep(1.5 - extract(epoch FROM clock_timestamp() - now())); RETURN NULL;
+    END $$;
+    CREATE TRIGGER nap AFTER UPDATE ON durable_shards EXECUTE FUNCTION nap()";
+
+struct Prometheus(String);
+
+impl Prometheus {
+    /// The rules look at seconds instead of minutes.
+    fn start(wallets: &mut Wallets) -> Self {
+        let (dir, address) = (wallets.processes.dir().to_owned(), format!("127.0.0.1:{}", free_port().unwrap()));
+        let shorten = |line: &str| {
+            if line.starts_with("        for: ") { "        for: 1s".into() } else { line.replace("[5m]", "[8s]") }
+        };
+        std::fs::write(dir.join("alerts.yml"), Vec::from_iter(RULES.lines().map(shorten)).join("\n")).unwrap();
+        let target = wallets.admin("a");
+        let settings = format!(
+            "{{ global: {{ scrape_interval: 1s, evaluation_interval: 1s }}, rule_files: [alerts.yml],
+            scrape_configs: [{{ job_name: wallet, static_configs: [{{ targets: ['{target}'] }}] }}] }}"
+        );
+        std::fs::write(dir.join("prometheus.yml"), settings).unwrap();
+        let mut command = std::process::Command::new("prometheus");
+        command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address", &address]);
+        command.current_dir(dir).stdout(Stdio::null());
+        wallets.processes.spawn("prometheus", &mut command.into()).unwrap();
+        Self(address)
+    }
+
+    /// The series that an expression has now.
+    fn query(&self, expression: &str) -> Result<Vec<Value>, String> {
+        let mut stream = TcpStream::connect(&self.0).map_err(|error| error.to_string())?;
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        write!(
+            stream,
+            "GET /api/v1/query?query={} HTTP/1.0\r\n\r\n",
+            utf8_percent_encode(expression, NON_ALPHANUMERIC)
+        )
+        .unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).unwrap();
+        let body = answer.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str::<Value>(body).ok());
+        body.and_then(|body| body["data"]["result"].as_array().cloned()).ok_or(answer)
+    }
+
+    fn finds(&self, expression: &str) -> Result<(), String> {
+        if self.query(expression)?.is_empty() { Err(format!("nothing for {expression}")) } else { Ok(()) }
+    }
+
+    fn fires(&self, alert: &str) -> Result<(), String> {
+        self.finds(&format!("ALERTS{{alertname='{alert}',alertstate='firing',group='accounts'}}"))
+    }
+}
+
+async fn scraped(server: &Postgres) -> Option<(Wallets, Prometheus)> {
+    let mut wallets = Wallets::on(&server.url())?;
+    wallets.start(&["a"]).await;
+    wallets.apply("ann", "1", &deposit(100));
+    let prometheus = Prometheus::start(&mut wallets);
+    within(TIMEOUT, || prometheus.finds("count_over_time(cluster_durable_requests_total[1m]) > 2"));
+    assert_eq!(prometheus.query("ALERTS").unwrap(), [] as [Value; 0]);
+    Some((wallets, prometheus))
+}
+
+#[tokio::test]
+async fn the_dashboard_has_data_and_a_bad_state_a_restore_and_an_outage_raise_their_alerts() {
+    skip_without!(POSTGRES, PROMETHEUS);
+    let mut server = Postgres::new().await.unwrap();
+    let Some((wallets, prometheus)) = scraped(&server).await else { return };
+    let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
+    let targets = dashboard["panels"].as_array().unwrap().iter().flat_map(|panel| panel["targets"].as_array().unwrap());
+    let queries = targets
+        .map(|target| target["expr"].as_str().unwrap().replace("$job", "wallet").replace("$__rate_interval", "1m"));
+    let queries =
+        Vec::from_iter(queries.filter(|query| query.contains("cluster_shard") || query.contains("cluster_durable_")));
+    assert!(!queries.is_empty());
+    queries.iter().for_each(|query| prometheus.finds(query).unwrap());
+
+    server
+        .sql(&format!("INSERT INTO durable_states SELECT id, 'bob', '\\x{UNDECODABLE}' FROM durable_groups"))
+        .await
+        .unwrap();
+    wallets.apply("ann", "2", &transfer("bob", 10));
+    within(TIMEOUT, || {
+        wallets.try_balance("bob").unwrap_err();
+        prometheus.fires("ClusterDurableRequestsFailing").and(prometheus.fires("ClusterStoredMessagesStuck"))
+    });
+    server.sql("UPDATE durable_shards SET sequence = 0").await.unwrap();
+    within(TIMEOUT, || prometheus.fires("ClusterStoreWentBack"));
+    server.crash();
+    within(TIMEOUT, || prometheus.fires("ClusterShardsUnowned").and(prometheus.fires("ClusterStoreFailing")));
+}
+
+#[tokio::test]
+async fn a_lock_on_the_messages_and_slow_commits_raise_their_alerts_and_the_runbook_finds_them() {
+    skip_without!(POSTGRES, PROMETHEUS);
+    let server = Postgres::new().await.unwrap();
+    let Some((mut wallets, prometheus)) = scraped(&server).await else { return };
+    wallets.apply("ann", "2", &serde_json::json!({ "hold": { "amount": 30, "seconds": 2 } }));
+    let mut psql = server.program("psql");
+    wallets.processes.spawn("lock", psql.args(["-c", "BEGIN; LOCK durable_messages; SELECT pg_sleep(90)"])).unwrap();
+    within(TIMEOUT, || {
+        prometheus.fires("ClusterStoreFailing").and(prometheus.finds("cluster_durable_message_lag_seconds > 5"))
+    });
+    let said = wallets.follow("A slow database", 0).await.unwrap();
+    let holder = said.lines().find(|line| line.contains("LOCK durable_messages")).unwrap().split('|').next().unwrap();
+    server.sql(&format!("SELECT pg_terminate_backend({holder})")).await.unwrap();
+    within(TIMEOUT, || {
+        has(wallets.balance("ann").to_string(), "100").and(prometheus.finds("cluster_durable_message_lag_seconds < 1"))
+    });
+
+    server.sql(SLOW_COMMITS).await.unwrap();
+    within(TIMEOUT, || {
+        wallets.balance("ann");
+        let doctor = wallets.shell("cluster doctor").unwrap_or_else(|said| said);
+        prometheus.fires("ClusterStoreSlow").and(has(doctor, "the store takes 1."))
+    });
+}
