@@ -188,6 +188,8 @@ able "debian: the package is built, installed and removed" "$cluster" dpkg-deb d
 
 # --- Docker, Kubernetes
 
+compose() { CLUSTER_TOKEN=token DATABASE_PASSWORD=password timeout 20 docker-compose -f compose/compose.yaml config --quiet; }
+able "docker: the Compose file" docker-compose && check "docker: the Compose file" compose
 able "docker: hadolint" hadolint && check "docker: hadolint" timeout 20 hadolint docker/Dockerfile
 
 make_secret() {
@@ -213,7 +215,8 @@ if able "prometheus: rules and their tests" promtool; then
   check "prometheus: tests of the rules" timeout 60 promtool test rules prometheus/alerts_test.yml
 fi
 
-expressions() { jq -r '.. | .expr? // empty' grafana/cluster.json | sed 's/[$]job/cluster/g; s/[$]__rate_interval/10s/g'; }
+# No agent serves shards. A test of the agent's crate runs those queries against the wallet.
+expressions() { jq -r '.. | .expr? // empty' grafana/cluster.json | grep -v 'cluster_shard\|cluster_durable_' | sed 's/[$]job/cluster/g; s/[$]__rate_interval/10s/g'; }
 query() { curl -sS -m 5 "http://$prometheus/api/v1/query" --data-urlencode "query=$1"; }
 has_result() { query "$1" | jq -e '.data.result | length > 0' >/dev/null; }
 
