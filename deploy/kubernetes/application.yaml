@@ -1,4 +1,14 @@
 # A program that starts with `Node::from_env`, such as `counter serve`, beside voters.yaml. It needs the same Secret.
+apiVersion: v1
+kind: Service
+metadata:
+  name: application
+  labels: { app: application, app.kubernetes.io/part-of: cluster }
+spec:
+  selector: { app: application }
+  ports:
+    - { name: metrics, port: 8002, targetPort: metrics }
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -55,6 +55,28 @@ groups:
           description: Requests that were answered are undone, and repeats of them are applied again.
           action: Find the restore or the fail-over of the database, and check its data against your callers' records.
 
+      - alert: ClusterStoreFailing
+        # Fires when calls to the store of durable state keep failing or timing out.
+        expr: sum by (job, group) (increase(cluster_durable_store_errors_total[2m])) > 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.job }}: calls to the store of {{ $labels.group }} fail"
+          description: Requests wait or fail, and messages and timers may not run.
+          action: "`cluster doctor` names the call and its error. See the database, and its locks."
+
+      - alert: ClusterStoreSlow
+        # Fires when commits of durable state take a second or more on average.
+        expr: |
+          sum by (job, group) (rate(cluster_durable_commit_seconds_total[5m]))
+            / sum by (job, group) (rate(cluster_durable_commits_total[5m])) >= 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.job }}: the store of {{ $labels.group }} is slow"
+          description: Every request waits for one or two commits.
+          action: See the database's load, its locks, its disk and any standby.
+
       - alert: ClusterDurableRequestsFailing
         # Fires when requests to durable state keep failing in their handler, or on a state that cannot be read.
         expr: sum by (job, group) (increase(cluster_durable_requests_failed_total[5m])) > 0
@@ -75,7 +97,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: messages of {{ $labels.group }} are not applied"
           description: They are kept, and tried again.
-          action: "`cluster doctor` names the key and the error. Correct its handler, or delete the message."
+          action: "`cluster durable messages GROUP --failing` or `--due` lists them. Correct the handler, or drop a message."
 
       - alert: ClusterShardsUnowned
         # Fires when no node sees an owner for every shard of a group that existed in the last hour.

@@ -210,6 +210,25 @@ tests:
           - { labels: 'ALERTS{alertname="ClusterVotersWithoutMajority",alertstate="firing",job="db",severity="page"}', value: 1 }
       - { expr: ALERTS, eval_time: 40m, exp_samples: *without_majority }
 
+  - name: a store fails once or for good, or is slow
+    interval: 1m
+    input_series:
+      - { series: 'cluster_live{job="db",node="a"}', values: 1x20 }
+      - { series: 'cluster_durable_store_errors_total{job="db",node="a",group="once"}', values: 0x17 1x2 }
+      - { series: 'cluster_durable_store_errors_total{job="db",node="a",group="always"}', values: 0+30x20 }
+      - { series: 'cluster_durable_commits_total{job="db",node="a",group="slow"}', values: 0+20x20 }
+      - { series: 'cluster_durable_commit_seconds_total{job="db",node="a",group="slow"}', values: 0+60x20 }
+      - { series: 'cluster_durable_commits_total{job="db",node="a",group="busy"}', values: 0+6000x20 }
+      - { series: 'cluster_durable_commit_seconds_total{job="db",node="a",group="busy"}', values: 0+60x20 }
+      - { series: 'cluster_durable_commits_total{job="db",node="a",group="drained"}', values: 5x20 }
+      - { series: 'cluster_durable_commit_seconds_total{job="db",node="a",group="drained"}', values: 9x20 }
+    promql_expr_test:
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="ClusterStoreFailing",group="always"}', value: 1 }
+          - { labels: '{alertname="ClusterStoreSlow",group="slow"}', value: 1 }
+
   - name: a store goes back, and requests or messages fail once, fail for ever or are late
     interval: 1m
     input_series:
