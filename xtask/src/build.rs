@@ -18,21 +18,23 @@ pub(crate) const FEATURES: [&str; 2] = [
 pub(crate) const AT_ONCE: [&str; 2] =
     ["--config=profile.dev.incremental=false", "--config=profile.dev.codegen-units=1"];
 
-/// Optimises the whole stack. Assertions stay on.
+/// The one build that all tests and campaigns share. It optimises the whole stack, and assertions stay on.
+pub(crate) const SHARED: [&str; 3] = [AT_ONCE[0], AT_ONCE[1], OPTIMISED];
+
 pub(crate) const OPTIMISED: &str = "--config=.cargo/optimised.toml";
 
 /// The variable with which long tests take their full form.
 pub(crate) const FULL_SIZE: (&str, &str) = ("CLUSTER_FULL_SIZE", "1");
 
 /// Selects the long campaigns.
-pub(crate) const CAMPAIGNS: [&str; 2] = [OPTIMISED, "--test=campaigns"];
+pub(crate) const CAMPAIGNS: &str = "--test=campaigns";
 
 /// Always the same packages and features, so that nothing is built twice.
 pub(crate) fn selection() -> Vec<&'static str> {
     // The `protoc` that raft-rs brings does not run on Apple silicon.
     let lacks_protoc = cfg!(all(target_os = "macos", target_arch = "aarch64")) && std::env::var_os("PROTOC").is_none();
     let packages: &[&str] = if lacks_protoc { &["--workspace", "--exclude", "raft_rs"] } else { &["--workspace"] };
-    [packages, &FEATURES, &AT_ONCE].concat()
+    [packages, &FEATURES, &SHARED].concat()
 }
 
 /// Some packages, with the features that they have in the [whole workspace](selection), so that the build of
@@ -64,9 +66,8 @@ impl Built {
         Self::by(root, &[&["test", "--no-run"], &selection()[..]].concat())
     }
 
-    /// The campaigns and the simulator.
     pub(crate) fn campaigns(root: &Path) -> Result<Self, String> {
-        Self::by(root, &[&["build", "--bin=cluster-sim"], &selection()[..], &CAMPAIGNS].concat())
+        Self::by(root, &[&["test", "--no-run", CAMPAIGNS], &selection()[..]].concat())
     }
 
     /// Runs a command of cargo that builds.

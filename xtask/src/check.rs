@@ -12,7 +12,7 @@ use crate::tests::Doctests;
 use crate::{Outcome, build, ci, tests, tidy};
 
 /// Files that tests read from outside their package, and those packages.
-const READ_BY: [(&str, &[&str]); 12] = [
+const READ_BY: [(&str, &[&str]); 15] = [
     ("README.md", &["guide"]),
     ("compat/", &["cluster-agent", "cluster-manager", "guide", "raft_kv", "wallet", "xtask"]),
     ("docs/guide/", &["guide"]),
@@ -20,9 +20,12 @@ const READ_BY: [(&str, &[&str]); 12] = [
     ("examples/services/", &["cluster-grpc"]),
     ("deploy/prometheus/alerts.yml", &["cluster-agent"]),
     ("docs/durable.md", &["cluster-durable", "guide"]),
+    ("deploy/grafana/", &["cluster-agent"]),
+    ("docs/durable-data.md", &["cluster-agent"]),
     ("docs/health.md", &["cluster-agent"]),
     ("docs/identity.md", &["cluster-agent"]),
-    ("docs/metrics.md", &["cluster-agent"]),
+    ("docs/metrics.md", &["cluster-agent", "cluster-durable"]),
+    ("docs/replicas.md", &["cluster-durable", "wallet"]),
     ("docs/settings.md", &["cluster-agent"]),
     ("fuzz/corpus/", &["cluster-gossip", "cluster-pool"]),
 ];

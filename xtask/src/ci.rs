@@ -3,11 +3,11 @@
 mod background;
 
 use std::collections::BTreeMap;
+use std::env;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
-use std::{env, fs};
 
 use clap::ValueEnum;
 
@@ -15,7 +15,7 @@ use crate::build::{self, Built};
 use crate::cli::{CiArgs, IntegrationArgs, Step};
 use crate::shell::{self, has_cargo_command};
 use crate::{Outcome, api, integration, interrupt, tests, tidy};
-use Work::{Beside, InTurn};
+use Work::{Apart, Beside, InTurn};
 use background::Background;
 
 #[derive(Clone, Copy)]
@@ -23,6 +23,8 @@ enum Work {
     InTurn(fn(&Path) -> Outcome),
     /// A program that only computes, and its arguments. It begins after the build, beside the other steps.
     Beside(fn(&Path) -> Result<String, String>, &'static [&'static str]),
+    /// Clippy on the manifest of a package that uses none of our crates. It begins at once, beside the other steps.
+    Apart(&'static str),
 }
 
 /// Seeds of each scenario, enough to cover every site of the simulated worlds; campaigns with thousands of seeds are
@@ -52,6 +54,8 @@ fn work(step: Step) -> Work {
         Step::Defaults => InTurn(|root| type_check(root, "crates/cluster-agent")),
         Step::Bench => InTurn(benchmarks),
         Step::Fuzz => InTurn(|root| type_check(root, "fuzz")),
+        Step::Restate => Apart("bench/restate/Cargo.toml"),
+        Step::Dbos => Apart("bench/dbos/Cargo.toml"),
         Step::Planted => Beside(simulator, &["planted"]),
         Step::Scenarios => Beside(simulator, &["scenarios", "--each", SCENARIO_SEEDS]),
     }
@@ -85,16 +89,21 @@ pub(crate) fn run(root: &Path, args: &CiArgs) -> Outcome {
     let began = Instant::now();
     let outcome = steps.into_iter().try_for_each(|step| {
         let started = Instant::now();
-        for later in unseen.extract_if(.., |_| step > Step::Build) {
-            if let Beside(program, args) = work(later) {
-                interrupt::listen()?;
-                background.insert(later, Background::start(root, &program(root)?, args));
-            }
+        for later in unseen.extract_if(.., |later| step > Step::Build || matches!(work(*later), Apart(_))) {
+            let start =
+                |program: &str, args: &[&str]| interrupt::listen().map(|()| Background::start(root, program, args));
+            let started = match work(later) {
+                InTurn(_) => continue,
+                Beside(program, args) => start(&program(root)?, args)?,
+                Apart(manifest) => start("cargo", &clippy_apart(manifest))?,
+            };
+            background.insert(later, started);
         }
         let outcome = match (background.remove(&step).flatten(), work(step)) {
             (Some(running), _) => running.finish(),
             (None, InTurn(run)) => run(root),
             (None, Beside(program, args)) => program(root).and_then(|program| shell::run(root, &program, args)),
+            (None, Apart(manifest)) => shell::run(root, "cargo", &clippy_apart(manifest)),
         };
         let outcome = outcome.and_then(|()| interrupt::check());
         let verdict = if outcome.is_ok() { "ok" } else { "FAILED" };
@@ -110,7 +119,7 @@ pub(crate) fn lints(root: &Path, selection: &[&str], has_campaigns: bool) -> Out
         |targets| shell::run(root, "cargo", &[&["clippy", targets], selection, &["--", "-Dwarnings"]].concat());
     // This leaves out tests that plain `cargo test` does not run.
     clippy("--all-targets")?;
-    if has_campaigns { clippy("--test=campaigns") } else { Ok(()) }
+    if has_campaigns { clippy(build::CAMPAIGNS) } else { Ok(()) }
 }
 
 fn docs(root: &Path) -> Outcome {
@@ -126,9 +135,13 @@ fn type_check(root: &Path, dir: &str) -> Outcome {
     shell::run_with(&root.join(dir), &[("CARGO_INCREMENTAL", "0")], "cargo", &args)
 }
 
+/// It has a directory of its own, because cargo locks that.
+const fn clippy_apart(manifest: &str) -> [&str; 7] {
+    ["clippy", "--locked", "--manifest-path", manifest, "--target-dir=target/apart", "--", "-Dwarnings"]
+}
+
 fn benchmarks(root: &Path) -> Outcome {
     type_check(root, "bench/peers")?;
-    type_check(root, "bench/restate")?;
     shell::run(root, "cargo", &["clippy", "--locked", "--package=counter", "--features=bench", "--", "-Dwarnings"])
 }
 
@@ -136,15 +149,8 @@ fn agent(root: &Path) -> Result<String, String> {
     Built::workspace(root)?.program("cluster").map(str::to_owned)
 }
 
-/// The optimised simulator, under a name of its own: the next build of the tests replaces the usual one.
 fn simulator(root: &Path) -> Result<String, String> {
-    let built = Built::campaigns(root)?.program("cluster-sim")?.to_owned();
-    let kept = format!("{built}-optimised");
-    // An earlier step may be running it.
-    if fs::read(&kept).ok() != fs::read(&built).ok() {
-        fs::copy(&built, &kept).map_err(|e| format!("{kept}: {e}"))?;
-    }
-    Ok(kept)
+    Built::workspace(root)?.program("cluster-sim").map(str::to_owned)
 }
 
 fn share_of_integration(root: &Path) -> Outcome {
@@ -188,7 +194,7 @@ mod choice {
     fn steps_are_chosen_by_name_and_keep_their_order() {
         assert_eq!(steps("").unwrap().len(), Step::value_variants().len());
         assert_eq!(steps("--only tests,format --only api").unwrap(), ["format", "api", "tests"]);
-        assert_eq!(steps("--from fuzz").unwrap(), ["fuzz", "planted", "scenarios"]);
+        assert_eq!(steps("--from fuzz").unwrap(), ["fuzz", "restate", "dbos", "planted", "scenarios"]);
         assert!(steps("--only test").unwrap_err().to_string().contains("possible values: format, tidy"));
         assert!(steps("--from tests --only format").is_err());
     }

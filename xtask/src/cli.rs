@@ -171,10 +171,14 @@ pub(crate) enum Step {
     Stable,
     /// The agent type-checks with its default features
     Defaults,
-    /// The benchmarks in `bench` and `counter bench` type-check
+    /// `bench/peers` and `counter bench` type-check
     Bench,
     /// The targets in `fuzz` type-check
     Fuzz,
+    /// `bench/restate` type-checks
+    Restate,
+    /// `bench/dbos` type-checks
+    Dbos,
     /// The simulator finds every planted bug
     Planted,
     /// Ten seeds of each simulated scenario

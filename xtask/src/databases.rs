@@ -52,7 +52,7 @@ fn on_version(root: &Path, wallet: &str, package: &str) -> Outcome {
     tests::run(
         root,
         &variables,
-        &Vec::from_iter(selection.iter().map(String::as_str).chain(build::AT_ONCE).chain(modules)),
+        &Vec::from_iter(selection.iter().map(String::as_str).chain(build::SHARED).chain(modules)),
         Doctests::Skip,
     )?;
     shell::run_with(root, &variables, wallet, &["chaos", "--minutes=1"])

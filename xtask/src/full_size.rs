@@ -23,7 +23,7 @@ pub(crate) fn run(root: &Path, variables: &[(&str, &str)]) -> Outcome {
     for (target, Batch { packages, tests }) in batches(root)? {
         let selection = build::selection_of(&packages.iter().map(String::as_str).collect());
         let mut args = Vec::from_iter(selection.iter().map(String::as_str));
-        args.extend(build::AT_ONCE.into_iter().chain([build::OPTIMISED, &target, "--"]));
+        args.extend(build::SHARED.into_iter().chain([&target, "--"]));
         args.extend(tests.iter().map(String::as_str));
         tests::run(root, &variables, &args, Doctests::Skip)?;
     }

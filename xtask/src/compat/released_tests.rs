@@ -48,7 +48,7 @@ pub(super) fn run(root: &Path, release: &Release, copy: &Path) -> Outcome {
     let test = |packages: &[&str], rest: &[&str]| {
         let mut args = build::selection_of(&BTreeSet::from_iter(packages.iter().copied()));
         args.push(format!("--test={PREFIX}*"));
-        let args = Vec::from_iter(args.iter().map(String::as_str).chain(build::AT_ONCE).chain(rest.iter().copied()));
+        let args = Vec::from_iter(args.iter().map(String::as_str).chain(build::SHARED).chain(rest.iter().copied()));
         tests::run(copy, &variables, &args, Doctests::Skip)
     };
     // The copy is to find all else built, and a test of admin runs an example.
