@@ -41,6 +41,14 @@ struct Shards;
 struct DurableState;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/durable-services.md")]
+struct DurableServices;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/durable-releases.md")]
+struct DurableReleases;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/streams.md")]
 struct Streams;
 
