@@ -192,9 +192,13 @@ fn the_shortest_wait_includes_a_whole_attempt() {
     let holder = Client::at(&voter.agent);
     assert!(holder.release(holder.acquire()));
     for n in 0..100 {
-        let body = json!({ "name": format!("free-{n}"), "secret": holder.secret, "wait_ms": 1, "ttl_ms": 100 });
+        let name = format!("free-{n}");
+        let body = json!({ "name": name, "secret": holder.secret, "wait_ms": 1 });
         let (status, answer) = http(&holder.admin, "POST", "/lock/acquire", &body.to_string());
         assert_eq!(status, 200, "{answer}");
+        // An agent holds fewer locks than these at once.
+        let body = json!({ "name": name, "secret": holder.secret });
+        assert_eq!(http(&holder.admin, "POST", "/lock/release", &body.to_string()).0, 200);
     }
     holder.acquire();
     let began = Instant::now();
