@@ -1,4 +1,4 @@
-//! A transport that records what a node reads on its control links, and changes nothing.
+//! A transport that records the packets of membership that a node reads, and changes nothing.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,10 +17,14 @@ use cluster_pool::transport::{
 use cluster_pool::{
     CloseCode, Connection, ConnectionError, Credentials, LinkClass, ReloadError, Revocations, Spawner, Transport,
 };
+use cluster_types::envelope::{HEADER_LEN, parse_header};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::Instant as Moment;
 
 use crate::naming::{Packet, index_of};
+
+/// Member keys, announcements and reports of an unreachable address. They use streams of control links too, but are no signs of life.
+const OTHER_KINDS: [u16; 3] = [52, 54, 64];
 
 /// The packets that the nodes of a world have read, in order.
 pub(crate) type Packets = Arc<Mutex<Vec<Packet>>>;
@@ -139,7 +143,7 @@ impl Tapped {
         if !self.is_control.load(Ordering::Relaxed) {
             return (send, under);
         }
-        (send, Box::new(TappedRecv { under, tap: self.tap.clone(), peer: self.peer }))
+        (send, Box::new(TappedRecv { under, tap: self.tap.clone(), peer: self.peer, header: Vec::new() }))
     }
 }
 
@@ -251,6 +255,19 @@ struct TappedRecv {
     under: Box<dyn RecvHalf>,
     tap: Tap,
     peer: usize,
+    /// That of the first frame, as far as it has been read.
+    header: Vec<u8>,
+}
+
+impl TappedRecv {
+    fn note_read(&mut self, bytes: &[u8]) {
+        self.header.extend(bytes.iter().take(HEADER_LEN - self.header.len()));
+        let Some(header) = self.header.first_chunk() else { return };
+        let is_of_others = parse_header(*header, usize::MAX).is_ok_and(|(kind, _)| OTHER_KINDS.contains(&kind));
+        if !is_of_others {
+            self.tap.record(self.peer);
+        }
+    }
 }
 
 impl AsyncRead for TappedRecv {
@@ -258,7 +275,7 @@ impl AsyncRead for TappedRecv {
         let before = buf.filled().len();
         ready!(Pin::new(&mut *self.under).poll_read(cx, buf))?;
         if buf.filled().len() > before {
-            self.tap.record(self.peer);
+            self.note_read(&buf.filled()[before..]);
         }
         Poll::Ready(Ok(()))
     }
