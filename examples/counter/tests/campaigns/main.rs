@@ -9,3 +9,7 @@ mod nemesis;
 mod processes;
 mod scale;
 mod world;
+
+/// Simulated worlds run faster with it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
