@@ -296,9 +296,12 @@ fn name(route: &Route) -> String {
     format!("{} {}", route.method, Vec::from_iter(route.path.split('/').map(shown)).join("/"))
 }
 
+/// Lists the layers' routes for a path among them, and the node's own for any other.
 async fn unknown(uri: Uri) -> Refused {
-    let all = Vec::from_iter(table().iter().map(name));
-    Refused::new(StatusCode::NOT_FOUND, format!("unknown path {}; available: {}", uri.path(), all.join(", ")))
+    let path = uri.path();
+    let is_of_layers = |path: &str| path.starts_with("/layers");
+    let near = Vec::from_iter(table().iter().filter(|route| is_of_layers(route.path) == is_of_layers(path)).map(name));
+    Refused::new(StatusCode::NOT_FOUND, format!("unknown path {path}; available: {}", near.join(", ")))
 }
 
 async fn wrong_method(method: Method, uri: Uri) -> Refused {

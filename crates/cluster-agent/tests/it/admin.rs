@@ -171,6 +171,10 @@ fn invalid_admin_requests_get_errors_that_say_what_is_accepted() {
         told.push(format!("{method} {path} {body}\n    {status}: {error}"));
     }
     insta::assert_snapshot!(told.join("\n"));
+    for path in ["/layers", "/layers/durable/state/ann"] {
+        let routes = "GET /layers/LAYER, GET /layers/LAYER/ROUTE, POST /layers/LAYER/ROUTE";
+        assert_eq!(error_of(get(&admin, path)), (404, format!("unknown path {path}; available: {routes}")));
+    }
     let unknown = cluster(&["explain", "nobody", "--admin", &admin]);
     assert_eq!(unknown.status.code(), Some(1));
     assert!(
