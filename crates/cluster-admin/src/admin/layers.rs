@@ -88,12 +88,21 @@ pub(super) struct LayerStatus {
     groups: Vec<Object>,
 }
 
-/// Only for the description: the other parameters are the layer's.
+/// Only for the description: the layer reads the parameters, but a generated client can send only those that are listed.
 #[derive(Debug, JsonSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(super) struct LayerQuery {
-    /// The group. Each route has further parameters of its own.
+    /// The group. Each route takes only some of the other parameters.
     group: String,
+    key: Option<String>,
+    id: Option<String>,
+    prefix: Option<String>,
+    /// The name of a filter.
+    only: Option<String>,
+    /// The `next` of the last page.
+    after: Option<String>,
+    #[schemars(range(min = 1, max = 1000))]
+    limit: Option<u32>,
 }
 
 // Only for the description.

@@ -135,8 +135,9 @@ fn messages(client: &mut Client) {
 /// The refusal quotes what has arrived. The tests in `durable` check the other answers.
 fn layers(client: &mut Client) {
     assert_eq!(client.call("get_layers_layer", json!({ "layer": "durable" }))[0]["node"], "server");
-    for (operation, route) in [("get_layers_layer_route", "keys"), ("post_layers_layer_route", "retry")] {
-        let answer = client.try_call(operation, json!({ "layer": "durable", "route": route, "group": "absent" }));
+    for (operation, route) in [("get_layers_layer_route", "state"), ("post_layers_layer_route", "retry")] {
+        let answer =
+            client.try_call(operation, json!({ "layer": "durable", "route": route, "group": "absent", "key": "k" }));
         has(answer["error"].to_string(), r#"no member serves a group \"absent\" with the layer \"durable\""#).unwrap();
     }
 }
