@@ -278,3 +278,14 @@ fn the_debug_log_follows_a_fence_a_repeated_commit_and_an_answer_from_a_receipt(
         assert!(["group=\"texts\"", "shard=", "token="].iter().all(|field| line.contains(field)), "{line}");
     }
 }
+
+#[test]
+fn the_layers_metrics_are_on_the_page_and_every_sample_is_still_in_the_table() {
+    let mut fleet = Fleet::new();
+    fleet.ask("k", &[append("x")]).unwrap();
+    let metrics = fleet.world.cluster(1).metrics_now();
+    assert!(metrics.page().contains("cluster_durable_handler_runs_total{"));
+    for sample in metrics.samples() {
+        assert!(cluster_manager::metrics::TABLE.iter().any(|known| sample.name.starts_with(known.name)), "{sample:?}");
+    }
+}

@@ -54,7 +54,7 @@ impl Definition {
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Sample {
-    /// A name from [`TABLE`], or one that another crate adds; for a histogram, with the suffix of its part.
+    /// A name from [`TABLE`]; for a histogram, with the suffix of its part.
     pub name: &'static str,
     /// The value of its label, if it has one.
     pub label: Option<String>,
@@ -83,14 +83,16 @@ pub struct Sample {
 pub struct Metrics {
     node: String,
     samples: Vec<Sample>,
+    /// Their samples come last.
     of_layers: Vec<Definition>,
 }
 
 impl Metrics {
-    /// Every sample, in the order of [`TABLE`]. Those that other crates add, as `cluster-durable` does, come last.
+    /// Every sample of [`TABLE`], in its order. What other crates add, as `cluster-durable` does, is on the [page](Self::page).
     #[must_use]
     pub fn samples(&self) -> &[Sample] {
-        &self.samples
+        let is_of_table = |sample: &Sample| self.of_layers.iter().all(|definition| definition.name != sample.name);
+        &self.samples[..self.samples.partition_point(is_of_table)]
     }
 
     /// One value; `label` is empty if the metric has none.
