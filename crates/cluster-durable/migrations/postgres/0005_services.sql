@@ -4,9 +4,11 @@
 CREATE TABLE IF NOT EXISTS durable_versions (group_id int, version bigint, PRIMARY KEY (group_id, version));
 GRANT SELECT ON durable_versions TO PUBLIC;
 
-DO $grants$ DECLARE _role regrole; BEGIN
-    FOR _role IN SELECT grantee FROM pg_class, aclexplode(relacl)
-        WHERE oid = 'durable_states'::regclass AND privilege_type = 'INSERT' AND grantee <> 0
+-- Whoever may write states may record their version. A table without any grant lists not even its owner.
+DO $grants$ DECLARE _role text; BEGIN
+    FOR _role IN SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END
+        FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
+        WHERE oid = 'durable_states'::regclass AND privilege_type = 'INSERT'
     LOOP
         EXECUTE format('GRANT INSERT ON durable_versions TO %s', _role);
     END LOOP;

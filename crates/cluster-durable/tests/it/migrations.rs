@@ -132,16 +132,17 @@ async fn the_manuals_migrations_and_grants_suffice_for_a_user_who_may_not_create
 #[tokio::test]
 async fn a_user_with_the_rights_of_0_5_0_needs_no_grant_to_record_a_version() {
     skip_without!(POSTGRES);
-    let server = Postgres::new().await.unwrap();
-    server.sql(OF_0_5_0).await.unwrap();
-    server
-        .sql(
-            "CREATE USER \"my app\"; GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO \"my app\"",
-        )
-        .await
-        .unwrap();
-    store::connect(&server.url()).await.unwrap();
-    check_services(&*store::connect(&format!("{}&user=my%20app", server.url())).await.unwrap()).await.unwrap();
+    let grant = "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO";
+    let own = "DO $$ DECLARE t text; BEGIN FOR t IN SELECT tablename FROM pg_tables WHERE schemaname = 'public' LOOP \
+               EXECUTE format('ALTER TABLE %I OWNER TO \"my app\"', t); END LOOP; END $$";
+    for rights in [format!("{grant} \"my app\""), format!("{grant} PUBLIC"), own.to_owned()] {
+        let server = Postgres::new().await.unwrap();
+        server.sql(OF_0_5_0).await.unwrap();
+        server.sql(&format!("CREATE USER \"my app\"; {rights}")).await.unwrap();
+        store::connect(&server.url()).await.unwrap();
+        let store = store::connect(&format!("{}&user=my%20app", server.url())).await.unwrap();
+        check_services(&*store).await.expect(&rights);
+    }
 }
 
 #[tokio::test]
