@@ -110,8 +110,10 @@ impl<E: Entity> Delivery<E> {
             }
             Outcome::Failed(words) => {
                 let attempt = u64::from(*failures) + 1;
-                let problem =
-                    format!("a message for the key {key:?} failed in attempt {attempt}, and is tried again: {words}");
+                let problem = format!(
+                    "a message for the key {key:?} failed in attempt {attempt}, and is tried again: {words}; \
+                     `cluster durable messages GROUP --failing` lists all that fail now"
+                );
                 monitor.report(Trouble::MessageFails, &problem);
                 Some(self.failure(message, attempts::PAUSE_MAX, words))
             }
