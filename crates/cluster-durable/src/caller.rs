@@ -17,8 +17,8 @@ use crate::entity::Entity;
 use crate::error::DurableError;
 use crate::extension::{Extension, KeyRange};
 use crate::format::{self, Record, millis};
-use crate::lock;
 use crate::wire::{Attempt, Call, Operation, Refusal};
+use crate::{lock, run};
 
 /// Beside its handler's time, an attempt gets this much for its turn, and again for its commit.
 const SLACK: Duration = Duration::from_secs(2);
@@ -146,6 +146,10 @@ impl<E: Entity> Caller<E> {
             };
             if Instant::now() + pause >= last_attempt {
                 break DurableError::Unavailable(reason);
+            }
+            if let Operation::Ask { version, request, .. } = &mut operation {
+                // An owner ignores the unknown fields of an earlier version.
+                *version = if run::is_refused_for_unread_field::<E>(request, &reason) { 0 } else { E::VERSION };
             }
             if !pause.is_zero() {
                 sleep(pause).await;

@@ -57,7 +57,8 @@ pub trait Entity: Send + Sync + Sized + 'static {
     /// in the states that it changes. Release a variant, or a field of a request, before the release that first uses it.
     ///
     /// Raise it only to shut older programs out for good, as when you remove a field or change its meaning. Their handlers
-    /// never get what a higher version has stored, and once it has stored anything, they stay unready after a start.
+    /// never get what a higher version has stored. Once it has stored anything, they report that after a start, and stay
+    /// unready if they [wait for their store](crate::Settings::waits_for_store).
     const VERSION: u32 = 1;
 
     /// How long a handler may take. An owner that has not answered four seconds after that is asked again.

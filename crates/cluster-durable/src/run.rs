@@ -23,6 +23,9 @@ const OUTBOX_WEIGHT_MAX: usize = 4 * 1024 * 1024;
 /// The most characters of an error that are passed on.
 const WORDS_MAX: usize = 1_000;
 
+/// Begins a refusal. Callers look for it, since the wire has no variant for it.
+const OWNER_IS_OLDER: &str = "the key's owner does not know";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
     Request,
@@ -200,9 +203,15 @@ impl<E: Entity> Runner<'_, E> {
     }
 }
 
+/// Whether an owner has refused a request for a field that this program writes but never reads, so that no newer one will come.
+pub(crate) fn is_refused_for_unread_field<E: Entity>(request: &[u8], refusal: &str) -> bool {
+    let has_unread_field = |decoded: E::Request| unknown::used_field(request, &decoded).is_some();
+    refusal.starts_with(OWNER_IS_OLDER) && format::decode("", request).is_ok_and(has_unread_field)
+}
+
 fn needs_newer_owner(what: &str) -> Refusal {
     let advice = "finish the rollout, or raise `VERSION` if the field was removed";
-    Refusal::Again(format!("the key's owner does not know {}: {advice}", brief(what)))
+    Refusal::Again(format!("{OWNER_IS_OLDER} {}: {advice}", brief(what)))
 }
 
 fn check_orders(Orders { outbox, cancelled, failure, .. }: &Orders) -> Result<(), String> {

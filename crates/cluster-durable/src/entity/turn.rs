@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::Entity;
 use crate::format::{self, MESSAGE_LEN_MAX};
 use crate::planted::Bug;
+use crate::unknown;
 
 /// One run of a handler. What it is told to do is committed together with the state.
 ///
@@ -121,7 +122,7 @@ impl<E: Entity> Turn<E> {
     }
 
     /// Counts the runs for a message from 1, so that its handler can give up. A run that a crash or a move has cut short may
-    /// go uncounted, and the tries of a node that cannot read the message do not count. For a request it is always 1.
+    /// go uncounted, and the tries of a node that cannot read the message do not count, unless it has 0.5.0. For a request it is always 1.
     #[must_use]
     pub const fn attempt(&self) -> u32 {
         self.attempt
@@ -192,7 +193,11 @@ impl<E: Entity> Turn<E> {
             if self.mode == Mode::Test {
                 format::check_message(request, &decoded)?;
             }
-            Ok(value)
+            // A field that this program writes but never reads would look like one of a later release.
+            match unknown::used_field(&value, &decoded) {
+                Some(_) => format::encode("a message", &decoded, MESSAGE_LEN_MAX),
+                None => Ok(value),
+            }
         };
         let to = EntityType { id: TypeId::of::<F>(), name: std::any::type_name::<F>(), version: F::VERSION };
         match encode() {

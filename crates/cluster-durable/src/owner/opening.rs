@@ -52,8 +52,7 @@ impl<E: Entity> Opening<E> {
             let error = match self.open(life).await {
                 Ok(opened) => {
                     let Some(later) = Self::later_version(opened) else { return self.start(cluster, opened) };
-                    notice.show_outdated(later, E::VERSION);
-                    return self.go_on_outdated(cluster, opened, notice);
+                    return self.go_on_outdated(cluster, opened, later, notice);
                 }
                 Err(error) => error,
             };
@@ -88,12 +87,20 @@ impl<E: Entity> Opening<E> {
         opened.version.filter(|version| *version > E::VERSION.max(1))
     }
 
-    /// A node that may not wait serves the keys that it can read, as one of 0.5.0 does. Both kinds stay unready.
-    fn go_on_outdated(self, cluster: &Cluster, opened: Opened, notice: Notice) -> Result<(), DurableError> {
+    /// A node that may not wait is ready and serves the keys that it can read, as one of 0.5.0 does.
+    fn go_on_outdated(
+        self,
+        cluster: &Cluster,
+        opened: Opened,
+        later: u32,
+        mut notice: Notice,
+    ) -> Result<(), DurableError> {
         if self.settings.waits_for_store {
+            notice.show_outdated(Severity::Unready, later, E::VERSION);
             self.wait_in_background(cluster, notice);
             return Ok(());
         }
+        notice.show_outdated(Severity::Warning, later, E::VERSION);
         until_draining(cluster, &self.address, notice.keep());
         self.start(cluster, opened)
     }
@@ -132,7 +139,7 @@ impl<E: Entity> Opening<E> {
             match self.open(life).await.map(|opened| (opened, Self::later_version(opened))) {
                 _ if cluster.upgrade().is_none() => return,
                 Ok((opened, None)) => break opened,
-                Ok((_, Some(later))) => notice.show_outdated(later, E::VERSION),
+                Ok((_, Some(later))) => notice.show_outdated(Severity::Unready, later, E::VERSION),
                 Err(error) => notice.show(&error),
             }
         };
@@ -154,7 +161,7 @@ fn until_draining(cluster: &Cluster, address: &Address, work: impl Future<Output
     }));
 }
 
-/// Once it has shown something, it keeps the node unready for as long as it lives.
+/// What it has shown stays in health for as long as it lives.
 struct Notice {
     cluster: WeakCluster,
     awaited: ProblemSlot,
@@ -183,13 +190,13 @@ impl Notice {
         }
     }
 
-    fn show_outdated(&mut self, stored: u32, own: u32) {
+    fn show_outdated(&mut self, severity: Severity, stored: u32, own: u32) {
         let problem = format!(
             "the group {:?} has been written in version {stored}, and this program has version {own}: run the later release, or \
              see \"Going back\" in docs/guide/durable-releases.md",
             self.group
         );
-        self.outdated.set(Severity::Unready, &*problem);
+        self.outdated.set(severity, &*problem);
         self.awaited.clear();
         if problem != self.logged {
             tracing::warn!(group = &*self.group, problem, "this program is older than its data");

@@ -18,6 +18,7 @@ use crate::wrapper::Methods;
 /// What a release adds to the state and to a request.
 trait Added: Default + Serialize + DeserializeOwned + Send + Sync + 'static {
     fn apply(&mut self, _request: &Self) {}
+    fn fill_for_timer(&mut self) {}
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -29,7 +30,19 @@ struct Coupon {
     coupon: String,
 }
 
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct WriteOnly {
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    note: Option<String>,
+}
+
 impl Added for Nothing {}
+
+impl Added for WriteOnly {
+    fn fill_for_timer(&mut self) {
+        self.note = Some("from a handler".into());
+    }
+}
 
 impl Added for Coupon {
     fn apply(&mut self, request: &Self) {
@@ -61,7 +74,10 @@ impl<A: Added, const VERSION: u32> Entity for Orders<A, VERSION> {
         mut more: Order<A>,
     ) -> Result<u32, HandlerError> {
         match more.delay.take() {
-            Some(delay) => turn.send_at(turn.key().to_owned(), more, turn.now() + delay),
+            Some(delay) => {
+                more.details.fill_for_timer();
+                turn.send_at(turn.key().to_owned(), more, turn.now() + delay);
+            }
             None => {
                 order.count += more.count * turn.attempt();
                 order.details.apply(&more.details);
@@ -155,6 +171,22 @@ fn an_older_owner_leaves_a_request_and_a_timer_that_use_a_new_field_to_a_newer_o
 }
 
 #[test]
+fn a_field_that_a_program_writes_but_never_reads_holds_up_no_request_and_no_timer() {
+    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
+    let (cluster, store) = (fleet.world.cluster(0).clone(), Methods::All.of(fleet.store.pool(4)));
+    let orders = fleet.world.block_on(async { Durable::<Orders<WriteOnly>>::new(&cluster, "texts", SHARDS) }).unwrap();
+    fleet.world.block_on(orders.serve(Orders(PhantomData), store, Settings::default())).unwrap();
+    fleet.world.run_for(9 * S);
+    let order = |delay| Order { count: 1, delay, details: WriteOnly { note: Some("from a caller".into()) } };
+    assert_eq!(fleet.world.block_on(orders.ask("k", order(None), S)).unwrap(), 1);
+    for _ in 0..2 {
+        fleet.world.block_on(orders.ask_with_id("k", Some("id"), order(Some(S)), S)).unwrap();
+    }
+    fleet.world.run_for(5 * S);
+    assert_eq!(fleet.world.block_on(orders.read("k", None, S)).unwrap().state.count, 2);
+}
+
+#[test]
 fn a_raised_version_removes_a_field_from_states_and_timers() {
     let mut rollout = Rollout::new();
     rollout.release::<Coupon, 1>();
@@ -181,7 +213,8 @@ fn an_older_newcomer_stays_unready_once_its_group_has_a_later_version() {
         fleet.start(3);
         fleet.world.run_for(30 * S);
         let problem = fleet.problem(3, "durable_program_outdated").unwrap();
-        assert!(problem.contains("version 2, and this program has version 1") && !fleet.health(3).is_ready());
+        assert!(problem.contains("version 2, and this program has version 1"), "{problem}");
+        assert_eq!(fleet.health(3).is_ready(), !waits_for_store, "a program of 0.5.0 can still be rolled back");
         let serves =
             (0..50).any(|key| fleet.caller.owner(&key.to_string()).as_ref() == Some(fleet.world.cluster(3).node()));
         assert_eq!(serves, !waits_for_store);
