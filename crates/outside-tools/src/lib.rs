@@ -10,7 +10,9 @@ mod size;
 pub mod usage;
 
 use std::fs::File;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::Write;
+use std::net::{TcpListener, UdpSocket};
 use std::process::Command;
 use std::sync::OnceLock;
 
@@ -101,10 +103,14 @@ pub fn report_missing(tool: &str) {
     written.expect("the skipped test can be reported");
 }
 
-/// A port of loopback that is free now, for a program that cannot bind port 0.
+/// A port of loopback that is free now over TCP and UDP, for a program that cannot bind port 0.
 ///
 /// # Errors
 /// None is free.
 pub fn free_port() -> std::io::Result<u16> {
-    Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+    // Below the ports that the kernel hands out, so that no other test is given it before the program binds it.
+    let draw = |attempt: u32| 20_000 + (RandomState::new().hash_one(attempt) % 12_000) as u16;
+    let is_free =
+        |port: &u16| TcpListener::bind(("127.0.0.1", *port)).and(UdpSocket::bind(("127.0.0.1", *port))).is_ok();
+    (0..100).map(draw).find(is_free).ok_or_else(|| std::io::Error::other("no port of loopback is free"))
 }

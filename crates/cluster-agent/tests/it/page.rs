@@ -1,7 +1,7 @@
 //! The status page in a real browser, if one is installed with its driver.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -30,7 +30,7 @@ pub(crate) struct Browser {
 
 impl Browser {
     pub(crate) fn start() -> Self {
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
+        let free = SocketAddr::from(([127, 0, 0, 1], outside_tools::free_port().expect("a port")));
         let quiet = [Stdio::null(), Stdio::null(), Stdio::null()];
         let [stdin, stdout, stderr] = quiet;
         let mut command = Command::new("chromedriver");

@@ -123,7 +123,7 @@ async fn tls_checks_the_authority_and_the_name_and_never_falls_back() {
         fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
         chown(&path, Some(server.host().metadata().unwrap().uid()), None).unwrap();
     }
-    server.port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    server.port = outside_tools::free_port().unwrap();
     let port = server.port;
     let url = |password: &str, host: &str, authority: &str| {
         format!("postgres://postgres:{password}@{host}:{port}/postgres?sslrootcert={}", pki.path(authority).display())

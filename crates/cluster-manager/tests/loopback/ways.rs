@@ -55,9 +55,7 @@ fn authority() -> Authority {
 
 /// A free port on loopback, for a node whose address must be known in advance.
 fn free_port() -> SocketAddr {
-    // A node needs it over TCP, too.
-    let over_tcp = || TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).ok();
-    std::iter::from_fn(over_tcp).take(16).find(|addr| UdpSocket::bind(addr).is_ok()).expect("a port")
+    SocketAddr::from(([127, 0, 0, 1], outside_tools::free_port().expect("a port")))
 }
 
 async fn all_see(nodes: &[&Cluster], count: usize) {
