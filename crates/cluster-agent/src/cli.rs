@@ -45,8 +45,7 @@ impl Cli {
         Self::command().mut_subcommands(|command| match command.get_name() {
             "agent" => command,
             "lock" => command.mut_args(|arg| if is_of_identity(&arg) { arg.hide(true) } else { arg }),
-            "kv" => command.mut_subcommands(|command| command.mut_args(quiet)),
-            _ => command.mut_args(quiet),
+            _ => command.mut_args(quiet).mut_subcommands(|command| command.mut_args(quiet)),
         })
     }
 

@@ -45,6 +45,15 @@ fn help_says_everything() {
 }
 
 #[test]
+fn only_the_long_help_of_a_nested_command_has_the_flags_for_an_identity() {
+    for [command, nested] in [["kv", "get"], ["durable", "keys"]] {
+        let help =
+            |flag| Cli::whole().try_get_matches_from(["cluster", command, nested, flag]).unwrap_err().to_string();
+        assert_eq!(["-h", "--help"].map(|flag| help(flag).contains("--token-file")), [false, true], "{command}");
+    }
+}
+
+#[test]
 fn a_zone_is_taken_as_it_is_given() {
     for zone in ["'s-Hertogenbosch", "rack 19\"", " a "] {
         let parsed = Cli::try_parse_from(["cluster", "agent", "--zone", zone]).expect("accepted").command;

@@ -64,8 +64,8 @@ pub(crate) async fn durable(agent: &Agent, command: DurableCommand) -> Result<()
         DurableCommand::Keys(args) => keys(agent, args).await,
         DurableCommand::State(args) => state(agent, args).await,
         DurableCommand::Messages(args) => messages(agent, args).await,
-        DurableCommand::Retry(args) => mend(agent, args, ("retry", "applied")).await,
-        DurableCommand::Drop(args) => mend(agent, args, ("drop", "dropped")).await,
+        DurableCommand::Retry(args) => mend(agent, args, ("retry", "the message is applied\n")).await,
+        DurableCommand::Drop(args) => drop_message(agent, args).await,
     }
 }
 
@@ -134,20 +134,25 @@ async fn messages(agent: &Agent, args: MessagesArgs) -> Result<(), Failure> {
     print(&parts.join("\n"))
 }
 
+async fn drop_message(agent: &Agent, args: MendArgs) -> Result<(), Failure> {
+    if !args.output.json {
+        // First, so that it is on the screen even if the answer is lost.
+        let query = [("group", &args.group), ("key", &args.name), ("id", &args.id)];
+        let found = read(agent, "messages", &query.map(|(name, value)| (name, Some(value.clone())))).await?;
+        parsed::<Messages>(&found)?.messages.iter().try_for_each(|message| print(&message.text()))?;
+    }
+    mend(agent, args, ("drop", "\nthe message is dropped\n")).await
+}
+
 async fn mend(
     agent: &Agent,
     MendArgs { group, name, id, output }: MendArgs,
     (route, done): (&str, &str),
 ) -> Result<(), Failure> {
     let request = json!({ "group": group, "key": name, "id": id });
-    if !output.json {
-        // First, so that it is on the screen even if the answer is lost.
-        let found = read(agent, "messages", &[("group", Some(group)), ("key", Some(name)), ("id", Some(id))]).await?;
-        parsed::<Messages>(&found)?.messages.iter().try_for_each(|message| print(&message.text()))?;
-    }
     let asked = AdminRequest::post(format!("{ROUTES}/{route}"), Some(request)).with_timeout(CHANGE_TIMEOUT);
     let body = asked.of(agent).await?.success()?;
-    if output.json { print_json(&body) } else { print(&format!("\nthe message is {done}\n")) }
+    if output.json { print_json(&body) } else { print(done) }
 }
 
 impl Message {

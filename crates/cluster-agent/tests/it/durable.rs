@@ -67,13 +67,13 @@ async fn three_stuck_transfers_are_listed_and_one_is_retried_and_one_dropped_thr
     let listed = wallets.follow("A stuck message", 0).await.unwrap_err();
     assert_eq!(listed.matches(r#"request     {"deposit":{"amount":10}}"#).count(), 3, "{listed}");
     assert!(listed.contains("3 in all\n\"<b>o</b>\"\n") && listed.contains("this state has a problem"), "{listed}");
-    assert!(wallets.follow("A stuck message", 1).await.unwrap_err().contains("the message stays"));
 
-    // From its sixth failure on, a message waits for over six seconds.
+    // From its sixth failure on, a message waits for over six seconds. By then no shard moves any more.
     let has_time = |message: &Value| message["due_in_ms"].as_u64() > Some(5_000);
     within(TIMEOUT, || has_time(&wallets.messages("bob")[0]).then_some(()).ok_or_else(|| "it runs soon".to_owned()));
+    assert!(wallets.follow("A stuck message", 1).await.unwrap_err().contains("the message stays"));
     wallets.sqlite("DELETE FROM durable_states WHERE key = 'bob'");
-    assert!(wallets.follow("A stuck message", 1).await.unwrap().ends_with("the message is applied\n"));
+    assert_eq!(wallets.follow("A stuck message", 1).await.unwrap(), "the message is applied\n");
     assert_eq!(wallets.balance("bob"), 10);
 
     let id = id_for(&wallets, "cy");
@@ -88,6 +88,21 @@ async fn three_stuck_transfers_are_listed_and_one_is_retried_and_one_dropped_thr
     has(wallets.shell("cluster owner ann").unwrap(), "run `cluster shards GROUP KEY`").unwrap();
     wallets.set("KEY", &"k".repeat(100_000));
     has(wallets.shell("cluster shards accounts $KEY").unwrap_err(), "an argument is too long").unwrap();
+}
+
+/// As in the manifest and the Compose file.
+#[tokio::test]
+async fn only_the_named_operator_reads_a_state_from_another_machine() {
+    let Some(mut wallets) = Wallets::on_sqlite() else { return };
+    wallets.set("CLUSTER_OPERATOR", "ops").set("CLUSTER_ADMIN_ROLE", "read").start(&["a"]).await;
+    wallets.apply("ann", "1", &deposit(7));
+    let addr = serde_json::from_str::<Value>(&get(&wallets.admin("a"), "/members").1).unwrap()[0]["addr"].take();
+    let elsewhere = format!("env -u CLUSTER_ADMIN CLUSTER_TOKEN={}", wallets.token);
+    let ask = |client| {
+        wallets.shell(&format!("{elsewhere} cluster durable state accounts ann --remote {addr} --as {client}"))
+    };
+    has(ask("ops").unwrap(), "\"balance\": 7,").unwrap();
+    has(ask("guest").unwrap_err().to_lowercase(), "operator").unwrap();
 }
 
 #[tokio::test]
@@ -224,6 +239,7 @@ async fn a_wallet_moves_from_sqlite_to_postgres_and_to_more_shards() {
     for number in 0..40 {
         wallets.apply(&name(number), "transfer", &transfer(&name(number + 1), number));
     }
+    within(TIMEOUT, || has(wallets.shell("cluster durable messages accounts --json")?, "\"count\":0,"));
     for number in 0..40 {
         wallets.apply(&name(number), "hold", &json!({ "hold": { "amount": 500, "seconds": 12 } }));
     }

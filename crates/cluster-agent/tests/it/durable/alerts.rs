@@ -104,7 +104,8 @@ async fn the_dashboard_has_data_and_a_bad_state_a_restore_and_an_outage_raise_th
         wallets.try_balance("bob").unwrap_err();
         prometheus.fires("ClusterDurableRequestsFailing").and(prometheus.fires("ClusterStoredMessagesStuck"))
     });
-    server.sql("UPDATE durable_shards SET sequence = 0").await.unwrap();
+    // Row by row, it could deadlock with a commit.
+    server.sql("LOCK durable_shards IN EXCLUSIVE MODE; UPDATE durable_shards SET sequence = 0").await.unwrap();
     within(TIMEOUT, || prometheus.fires("ClusterStoreWentBack"));
     server.crash();
     within(TIMEOUT, || prometheus.fires("ClusterShardsUnowned").and(prometheus.fires("ClusterStoreFailing")));
