@@ -61,6 +61,8 @@ spec:
           env:
             # The status page and the `cluster` command, through `kubectl port-forward`.
             - { name: CLUSTER_ADMIN, value: "127.0.0.1:8001" }
+            # Whoever has the token may see and mend data, with `cluster durable ... --remote POD_IP --as ops`.
+            - { name: CLUSTER_OPERATOR, value: ops }
             # Without IPv6 in the kernel: "0.0.0.0:8002"
             - { name: CLUSTER_METRICS, value: "[::]:8002" }
           livenessProbe:
