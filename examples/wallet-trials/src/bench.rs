@@ -182,6 +182,8 @@ async fn messages() -> Result<(), Failure> {
         let (replied, _) = tokio::try_join!(transfer, rig.accounts.read(&to, Some(revision), TIMEOUT))?;
         messages.push(replied.elapsed());
     }
+    requests.sort();
+    println!("99 of 100 requests take at most {:.1?}", requests[requests.len() * 99 / 100]);
     let (request, message) = (median(requests), median(messages));
     println!("a message takes {message:.1?}: {:.1} times a request's {request:.1?}", message.div_duration_f64(request));
     Ok(())
