@@ -12,10 +12,11 @@ use crate::tests::Doctests;
 use crate::{Outcome, build, ci, tests, tidy};
 
 /// Files that tests read from outside their package, and those packages.
-const READ_BY: [(&str, &[&str]); 15] = [
+const READ_BY: [(&str, &[&str]); 16] = [
     ("README.md", &["guide"]),
     ("compat/", &["cluster-agent", "cluster-manager", "guide", "raft_kv", "wallet", "xtask"]),
     ("docs/guide/", &["guide"]),
+    ("docs/guide/durable-", &["cluster-durable"]),
     ("docs/guide/from-tonic.md", &["cluster-grpc"]),
     ("examples/services/", &["cluster-grpc"]),
     ("deploy/prometheus/alerts.yml", &["cluster-agent"]),
