@@ -1,5 +1,7 @@
 //! Tables that others have made, that lie in another schema, or of which only a part is left.
 
+use std::collections::BTreeSet;
+
 use cluster_durable::Settings;
 use cluster_durable::store::{self, Heartbeat, check_arbitration, check_conformance, check_proofs, check_services};
 use futures_util::future::try_join_all;
@@ -40,6 +42,30 @@ async fn nodes_that_start_together_migrate_a_database_of_0_5_0_and_leave_its_for
     assert_eq!(server.sql(versions).await.unwrap(), before, "what 0.5.0 uses was written again");
     server.sql("INSERT INTO durable_migrations VALUES (99)").await.unwrap();
     store::connect(&url).await.expect("a later migration only adds");
+}
+
+#[tokio::test]
+async fn migrations_that_end_while_a_node_inspects_the_database_are_not_taken_for_lost_tables() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let dir = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres")).unwrap();
+    let files = BTreeSet::from_iter(dir.map(|file| file.unwrap().path()));
+    let all = Vec::from_iter(files.iter().map(|file| std::fs::read_to_string(file).unwrap()));
+    // It holds the node between its list of the tables and its read of their rows.
+    let hold = "LOCK durable_format; DO $$ BEGIN
+        WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted) LOOP PERFORM pg_sleep(0.01); END LOOP; END $$";
+    for done in 1..all.len() {
+        server
+            .sql(&format!("DROP SCHEMA public CASCADE; CREATE SCHEMA public; {}", all[..done].concat()))
+            .await
+            .unwrap();
+        let rest = format!("{hold}; {}", all[done..].concat());
+        let start = async {
+            server.until("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1").await.unwrap();
+            store::connect(&server.url()).await.unwrap().open("g", 1, 0).await.unwrap();
+        };
+        tokio::join!(server.sql(&rest), start).0.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -73,6 +73,8 @@ pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &st
         _ => error,
     })?;
     found.0.extend(rows);
+    // The rows may record a migration that another node has run meanwhile, whose tables would then seem lost.
+    found.0.extend(texts(client, path, OBJECTS).await?);
     let database = texts(client, None, "SELECT current_database()").await?.concat();
     let pending = found.pending(&MIGRATIONS).map_err(|error| error.at(&format!("the schema {schema}")))?;
     for (done, migration) in pending.iter().enumerate() {
