@@ -149,7 +149,7 @@ impl<E: Entity> Caller<E> {
             }
             if let Operation::Ask { version, request, .. } = &mut operation {
                 // An owner ignores the unknown fields of an earlier version.
-                *version = if run::is_refused_for_unread_field::<E>(request, &reason) { 0 } else { E::VERSION };
+                *version = if run::would_refuse_alike::<E>(request, &reason) { 0 } else { E::VERSION };
             }
             if !pause.is_zero() {
                 sleep(pause).await;

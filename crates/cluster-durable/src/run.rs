@@ -170,9 +170,9 @@ impl<E: Entity> Runner<'_, E> {
 
     fn request(input: &Input<'_>) -> Result<E::Request, Refusal> {
         let request = format::decode("the request", input.request).map_err(failed)?;
-        match unknown::used_field(input.request, &request).filter(|_| (input.may_be_newer)()) {
-            None => Ok(request),
-            Some(field) => Err(needs_newer_owner(&format!("the request's field {field:?}"))),
+        match check_fields::<E>(input.request, &request) {
+            Err(refusal) if (input.may_be_newer)() => Err(refusal),
+            _ => Ok(request),
         }
     }
 
@@ -203,10 +203,17 @@ impl<E: Entity> Runner<'_, E> {
     }
 }
 
-/// Whether an owner has refused a request for a field that this program writes but never reads, so that no newer one will come.
-pub(crate) fn is_refused_for_unread_field<E: Entity>(request: &[u8], refusal: &str) -> bool {
-    let has_unread_field = |decoded: E::Request| unknown::used_field(request, &decoded).is_some();
-    refusal.starts_with(OWNER_IS_OLDER) && format::decode("", request).is_ok_and(has_unread_field)
+fn check_fields<E: Entity>(bytes: &[u8], request: &E::Request) -> Result<(), Refusal> {
+    let Some(names) = unknown::used_fields(bytes, request) else { return Ok(()) };
+    let names = Vec::from_iter(names.iter().map(|name| format!("{name:?}")));
+    Err(needs_newer_owner(&format!("the request's field {}", names.join(" or "))))
+}
+
+/// Whether this program would refuse its own request for the same fields as an owner has. It then writes them but never reads
+/// them, so no newer owner will come.
+pub(crate) fn would_refuse_alike<E: Entity>(request: &[u8], refusal: &str) -> bool {
+    let is_alike = |decoded| check_fields::<E>(request, &decoded).is_err_and(|own| own.into_words() == refusal);
+    refusal.starts_with(OWNER_IS_OLDER) && format::decode("", request).is_ok_and(is_alike)
 }
 
 fn needs_newer_owner(what: &str) -> Refusal {

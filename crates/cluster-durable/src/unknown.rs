@@ -22,16 +22,12 @@ const TRIES_MAX: usize = 64;
 
 type Entry = (Value, Value);
 
-/// The name of an unknown field that is neither nil, false, zero nor empty.
-pub(crate) fn used_field<T: Serialize + DeserializeOwned>(bytes: &[u8], decoded: &T) -> Option<String> {
+/// The names of the unknown fields that are neither nil, false, zero nor empty. `None` if there are none.
+pub(crate) fn used_fields<T: Serialize + DeserializeOwned>(bytes: &[u8], decoded: &T) -> Option<BTreeSet<String>> {
     let mut marked = mark::<T>(bytes, &format::encode("", decoded, usize::MAX).ok()?)?;
-    let mut used = None;
-    each_entry(&mut marked, &mut |(key, value)| {
-        if !is_empty(value) {
-            used = used.take().or_else(|| marked_name(key));
-        }
-    });
-    used
+    let mut used = BTreeSet::new();
+    each_entry(&mut marked, &mut |(key, value)| used.extend(marked_name(key).filter(|_| !is_empty(value))));
+    (!used.is_empty()).then_some(used)
 }
 
 /// Adds the unknown fields of a stored value to what a handler has made of it. `before` is the stored value as this program

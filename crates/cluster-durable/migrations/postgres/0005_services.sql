@@ -4,7 +4,7 @@
 CREATE TABLE IF NOT EXISTS durable_versions (group_id int, version bigint, PRIMARY KEY (group_id, version));
 GRANT SELECT ON durable_versions TO PUBLIC;
 
--- Whoever may write states may record their version. A table without any grant lists not even its owner.
+-- Whoever may write states by now may record their version. A table without any grant lists not even its owner.
 DO $grants$ DECLARE _role text; BEGIN
     FOR _role IN SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END
         FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))

@@ -194,7 +194,7 @@ impl<E: Entity> Turn<E> {
                 format::check_message(request, &decoded)?;
             }
             // A field that this program writes but never reads would look like one of a later release.
-            match unknown::used_field(&value, &decoded) {
+            match unknown::used_fields(&value, &decoded) {
                 Some(_) => format::encode("a message", &decoded, MESSAGE_LEN_MAX),
                 None => Ok(value),
             }

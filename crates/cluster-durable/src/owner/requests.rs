@@ -203,7 +203,7 @@ impl<E: Entity> Requests<E> {
         let now = UNIX_EPOCH + Duration::from_millis(self.monitor.wall_clock_ms());
         // A member that only calls may have a type with fields that no server will ever know.
         let is_from_server = || Context::current().is_some_and(|from| self.handler.database.is_server(from.node()));
-        let may_be_newer = &|| version >= E::VERSION && is_from_server();
+        let may_be_newer = &|| version >= E::VERSION.max(1) && is_from_server();
         let input = Input { key, id, record, request: body, may_be_newer, now, cause: Cause::Request };
         let (mut effects, outcome) = without_ticket_if_slow(&mut request.visit.ticket, self.handler.run(input)).await;
         let is_remembered = match attempt {

@@ -159,7 +159,8 @@ fn only_an_unknown_field_with_a_value_counts_as_used() {
         let seats = Value::Map(('a'..='z').map(|seat| (seat.to_string().into(), 1.into())).collect());
         let request =
             write(&Value::Map(vec![("kind".into(), "Buy".into()), ("seats".into(), seats), ("new".into(), value)]));
-        used_field(&request, &format::decode::<Request>("it", &request).unwrap()).is_some_and(|name| name == "new")
+        used_fields(&request, &format::decode::<Request>("it", &request).unwrap())
+            .is_some_and(|names| names.iter().eq(["new"]))
     };
     let empty = [Value::Nil, false.into(), 0.into(), 0.0.into(), "".into(), Value::Array(vec![]), Value::Map(vec![])];
     assert!(!empty.into_iter().any(is_used));

@@ -38,6 +38,8 @@ struct WriteOnly {
 
 impl Added for Nothing {}
 
+impl<A: Added> Added for (WriteOnly, A) {}
+
 impl Added for WriteOnly {
     fn fill_for_timer(&mut self) {
         self.note = Some("from a handler".into());
@@ -187,6 +189,25 @@ fn a_field_that_a_program_writes_but_never_reads_holds_up_no_request_and_no_time
 }
 
 #[test]
+fn a_field_that_is_never_read_does_not_carry_a_new_one_past_an_older_owner() {
+    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
+    let (cluster, store) = (fleet.world.cluster(0).clone(), Methods::All.of(fleet.store.pool(4)));
+    let newer = async { Durable::<Orders<(WriteOnly, Coupon)>>::new(&cluster, "texts", SHARDS) };
+    let (orders, mut settings) = (fleet.world.block_on(newer).unwrap(), Settings::default());
+    settings.weight = 0;
+    fleet.world.block_on(orders.serve(Orders(PhantomData), store, settings)).unwrap();
+    fleet.start_with(1, Orders::<(WriteOnly, Nothing)>(PhantomData), SHARDS).unwrap();
+    fleet.world.run_for(9 * S);
+    let mut add = |coupon: &str| {
+        let details = (WriteOnly { note: Some("unread".into()) }, Coupon { coupon: coupon.into() });
+        fleet.world.block_on(orders.ask("k", Order { count: 1, delay: None, details }, S))
+    };
+    let refused = add("spring");
+    assert!(matches!(&refused, Err(DurableError::Unavailable(words)) if words.contains("\"coupon\"")), "{refused:?}");
+    assert_eq!(add("").unwrap(), 1);
+}
+
+#[test]
 fn a_raised_version_removes_a_field_from_states_and_timers() {
     let mut rollout = Rollout::new();
     rollout.release::<Coupon, 1>();
@@ -198,7 +219,7 @@ fn a_raised_version_removes_a_field_from_states_and_timers() {
 }
 
 #[test]
-fn an_older_newcomer_stays_unready_once_its_group_has_a_later_version() {
+fn an_older_newcomer_reports_its_groups_later_version_and_stays_unready_if_it_may_wait() {
     for waits_for_store in [true, false] {
         let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
         fleet.settings.waits_for_store = waits_for_store;
