@@ -23,8 +23,12 @@ use tokio::time::Instant as Moment;
 
 use crate::naming::{Packet, index_of};
 
-/// Member keys, announcements and reports of an unreachable address. They use streams of control links too, but are no signs of life.
-const OTHER_KINDS: [u16; 3] = [52, 54, 64];
+/// Leases, admissions, member keys, announcements and reports of an unreachable address use control links too, but are no signs of
+/// life. `docs/wire.md` has their kinds.
+fn is_of_membership(envelope: &[u8]) -> bool {
+    let is_of_others = |header| matches!(parse_header(header, usize::MAX), Ok((47..=54 | 64, _)));
+    envelope.first_chunk().is_some_and(|header| !is_of_others(*header))
+}
 
 /// The packets that the nodes of a world have read, in order.
 pub(crate) type Packets = Arc<Mutex<Vec<Packet>>>;
@@ -159,7 +163,7 @@ impl Connection for Tapped {
 
     async fn read_datagram(&self) -> Result<Bytes, ConnectionError> {
         let bytes = self.under.read_datagram().await?;
-        if self.is_control.load(Ordering::Relaxed) {
+        if self.is_control.load(Ordering::Relaxed) && is_of_membership(&bytes) {
             self.tap.record(self.peer);
         }
         Ok(bytes)
@@ -262,9 +266,7 @@ struct TappedRecv {
 impl TappedRecv {
     fn note_read(&mut self, bytes: &[u8]) {
         self.header.extend(bytes.iter().take(HEADER_LEN - self.header.len()));
-        let Some(header) = self.header.first_chunk() else { return };
-        let is_of_others = parse_header(*header, usize::MAX).is_ok_and(|(kind, _)| OTHER_KINDS.contains(&kind));
-        if !is_of_others {
+        if is_of_membership(&self.header) {
             self.tap.record(self.peer);
         }
     }
