@@ -9,7 +9,7 @@ use crate::shell::{output, run};
 
 /// The crates and arguments to build with. Crates that support another cryptography library are built with all features
 /// except that one: the validated library needs CMake and Go, and `cargo xtask crypto` tests it.
-const ALONE: [(&str, &[&str]); 26] = [
+const ALONE: [(&str, &[&str]); 28] = [
     ("cluster-sites", &["--all-features"]),
     ("cluster-types", &[]),
     ("cluster-failure", &[]),
@@ -32,6 +32,8 @@ const ALONE: [(&str, &[&str]); 26] = [
     ("cluster-durable", &[]),
     ("cluster-durable", &["--no-default-features", "--features", "ring"]),
     ("cluster-durable", &["--no-default-features", "--features", "ring,postgres,sim"]),
+    ("cluster-durable", &["--features", "node,opentelemetry"]),
+    ("cluster-durable", &["--features", "tool"]),
     ("cluster-raft", &[]),
     ("cluster-raft", &["--features", "openraft-0-10"]),
     ("cluster-testkit", &[]),
