@@ -1,5 +1,6 @@
 //! Repeats a request under one id until it is answered, or its time is up.
 
+use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::entity::Entity;
 use crate::error::DurableError;
-use crate::extension::{Extension, KeyRange};
+use crate::extension::{Extension, KeyRange, REFUSED_BY_0_5_0};
 use crate::format::{self, Record, millis};
 use crate::wire::{Attempt, Call, Operation, Refusal};
 use crate::{lock, run};
@@ -129,6 +130,9 @@ impl<E: Entity> Caller<E> {
                     owner_knows_watch = false;
                     continue;
                 }
+                Err(Miss::Final(DurableError::Failed(words))) if is_refused_by_0_5_0(&operation, &words) => {
+                    "the key has just moved to a node of 0.5.0".to_owned()
+                }
                 Ok(answer) => return Ok(answer),
                 // Under an automatic id these have a receipt, which stops every other attempt.
                 Err(Miss::Final(error @ (DurableError::Rejected(_) | DurableError::Failed(_))))
@@ -147,9 +151,8 @@ impl<E: Entity> Caller<E> {
             if Instant::now() + pause >= last_attempt {
                 break DurableError::Unavailable(reason);
             }
-            if let Operation::Ask { version, request, .. } = &mut operation {
-                // An owner ignores the unknown fields of an earlier version.
-                *version = if run::would_refuse_alike::<E>(request, &reason) { 0 } else { E::VERSION };
+            if let Operation::Ask { request, unread, .. } = &mut operation {
+                *unread = run::unread_fields::<E>(request, &reason);
             }
             if !pause.is_zero() {
                 sleep(pause).await;
@@ -185,15 +188,16 @@ impl<E: Entity> Caller<E> {
 
     fn operation(&self, key: &str, question: Question<'_>) -> Result<Operation, String> {
         format::check_len("the key", key)?;
+        let (version, unread) = (E::VERSION, BTreeSet::new());
         Ok(match question {
             Question::Read { unless } => Operation::Read { unless },
             Question::Ask { id: Some(id), request } => {
                 format::check_len("the id", id)?;
-                Operation::Ask { id: format::given_id(key, id), attempt: None, version: E::VERSION, request }
+                Operation::Ask { id: format::given_id(key, id), attempt: None, version, request, unread }
             }
             Question::Ask { id: None, request } => {
                 let id = format::automatic_id(self.origin, REQUESTS.fetch_add(1, Ordering::Relaxed));
-                Operation::Ask { id, attempt: Some(Attempt::default()), version: E::VERSION, request }
+                Operation::Ask { id, attempt: Some(Attempt::default()), version, request, unread }
             }
         })
     }
@@ -217,17 +221,24 @@ impl<E: Entity> Caller<E> {
         let timeout = Self::TIMEOUT_MAX.min(deadline - now);
         let patience = if matches!(operation, Operation::Read { .. }) { last_attempt - now } else { SLACK };
         let (key, patience_ms) = (key.to_owned(), millis(patience.min(timeout / 2)));
-        let call = match *operation {
+        let call = match operation.clone() {
             Operation::Read { unless: Some(unless) } if is_watch => {
                 Extension::Watch { key, unless }.into_call(patience_ms)
             }
-            _ => Call { key, patience_ms, operation: operation.clone(), entity: PhantomData },
+            Operation::Ask { id, attempt, version, request, unread } if !unread.is_empty() => {
+                Extension::Ask { key, id, attempt, version, request, unread }.into_call(patience_ms)
+            }
+            operation => Call { key, patience_ms, operation, entity: PhantomData },
         };
         let answer = self.shards.ask_shard(shard, call, timeout).await.map_err(Miss::from)?;
         let at = Instant::now();
         *lock(&self.heard[shard as usize]) = Some(Heard { token: answer.token, clock: answer.clock, at });
         answer.outcome.map_err(|refusal| Miss::of(refusal, deadline - at >= Self::TIMEOUT_MAX))
     }
+}
+
+fn is_refused_by_0_5_0(operation: &Operation, words: &str) -> bool {
+    matches!(operation, Operation::Ask { unread, .. } if !unread.is_empty()) && words.starts_with(REFUSED_BY_0_5_0)
 }
 
 fn is_unchanged(operation: &Operation, record: &[u8]) -> bool {

@@ -1,12 +1,16 @@
 //! What callers and owners say to each other since 0.6. `docs/wire.md` has the bytes.
 
+use std::collections::BTreeSet;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::format::{self, KEY_LEN_MAX};
-use crate::wire::{Call, Operation};
+use crate::wire::{Attempt, Call, Operation};
+
+/// Begins the words with which 0.5.0 refuses any extension.
+pub(crate) const REFUSED_BY_0_5_0: &str = "the key has 0 bytes";
 
 /// What 0.5.0 does not know. It travels as the request for an empty key, which that version refuses without complaint.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +25,15 @@ pub(crate) enum Extension {
     /// Asks for the last errors of messages, by their keys and ids.
     Errors(Vec<(String, Bytes)>),
     Mend(Mend),
+    /// An ask with the fields that its owner need not know, because its caller never reads them either.
+    Ask {
+        key: String,
+        id: Bytes,
+        attempt: Option<Attempt>,
+        version: u32,
+        request: Bytes,
+        unread: BTreeSet<u32>,
+    },
 }
 
 /// What an operator wants done with a message.
@@ -91,7 +104,8 @@ pub(crate) struct Hint {
 impl Extension {
     pub(crate) fn into_call<E>(self, patience_ms: u64) -> Call<E> {
         let request = format::encode("it", &self, usize::MAX).expect("it is made of text and numbers");
-        let operation = Operation::Ask { id: Bytes::new(), attempt: None, version: 0, request };
+        let operation =
+            Operation::Ask { id: Bytes::new(), attempt: None, version: 0, request, unread: BTreeSet::new() };
         Call { key: String::new(), patience_ms, operation, entity: PhantomData }
     }
 
@@ -126,6 +140,11 @@ mod tests {
             (
                 Extension::Mend(Mend { key: "k".into(), due: 7, id: "i".into(), remedy: Remedy::Drop }),
                 b"\x81\xa4Mend\x84\xa3key\xa1k\xa3due\x07\xa2id\xc4\x01i\xa6remedy\xa4Drop",
+            ),
+            (
+                Extension::Ask { key: "k".into(), id: "i".into(), attempt: Some(Attempt { token: 5, expires: 6, is_repeat: true }), version: 2, request: "r".into(), unread: [3].into() },
+                b"\x81\xa3Ask\x86\xa3key\xa1k\xa2id\xc4\x01i\xa7attempt\x83\xa5token\x05\xa7expires\x06\xa9is_repeat\xc3\
+                  \xa7version\x02\xa7request\xc4\x01r\xa6unread\x91\x03",
             ),
         ] {
             let sent = postcard::to_stdvec(&extension.into_call::<()>(5)).unwrap();

@@ -164,6 +164,9 @@ impl<E: Entity> Service for Owner<E> {
                 (call.key, call.operation) = (key, Operation::Read { unless: Some(unless) });
                 if_unchanged = IfUnchanged::Revision;
             }
+            Some(Extension::Ask { key, id, attempt, version, request, unread }) => {
+                (call.key, call.operation) = (key, Operation::Ask { id, attempt, version, request, unread });
+            }
             Some(Extension::Hints(hints)) => {
                 self.inbox.update(|scheduler| hints.into_iter().for_each(|hint| scheduler.handle_hint(hint)));
                 return Ok(answer(Ok(Bytes::new())));

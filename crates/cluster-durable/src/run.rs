@@ -1,6 +1,7 @@
 //! Runs the user's code, from bytes to bytes. It works on its own copy of the state, so a failure has nothing to undo.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -37,8 +38,8 @@ pub(crate) struct Input<'a> {
     pub(crate) id: &'a Bytes,
     pub(crate) record: Option<Bytes>,
     pub(crate) request: &'a [u8],
-    /// Whether a later release of the group's servers may have made the request. Otherwise its unknown fields are ignored.
-    pub(crate) may_be_newer: &'a (dyn Fn() -> bool + Sync),
+    /// Whether a later release of the group's servers may read the unknown field of this number. Otherwise it is ignored.
+    pub(crate) may_be_newer: &'a (dyn Fn(u32) -> bool + Sync),
     pub(crate) now: SystemTime,
     pub(crate) cause: Cause,
 }
@@ -170,9 +171,9 @@ impl<E: Entity> Runner<'_, E> {
 
     fn request(input: &Input<'_>) -> Result<E::Request, Refusal> {
         let request = format::decode("the request", input.request).map_err(failed)?;
-        match check_fields::<E>(input.request, &request) {
-            Err(refusal) if (input.may_be_newer)() => Err(refusal),
-            _ => Ok(request),
+        match unknown::used_fields(input.request, &request).iter().find(|(number, _)| (input.may_be_newer)(**number)) {
+            Some((_, name)) => Err(needs_newer_owner(&format!("the request's field {name:?}"))),
+            None => Ok(request),
         }
     }
 
@@ -203,17 +204,14 @@ impl<E: Entity> Runner<'_, E> {
     }
 }
 
-fn check_fields<E: Entity>(bytes: &[u8], request: &E::Request) -> Result<(), Refusal> {
-    let Some(names) = unknown::used_fields(bytes, request) else { return Ok(()) };
-    let names = Vec::from_iter(names.iter().map(|name| format!("{name:?}")));
-    Err(needs_newer_owner(&format!("the request's field {}", names.join(" or "))))
-}
-
-/// Whether this program would refuse its own request for the same fields as an owner has. It then writes them but never reads
-/// them, so no newer owner will come.
-pub(crate) fn would_refuse_alike<E: Entity>(request: &[u8], refusal: &str) -> bool {
-    let is_alike = |decoded| check_fields::<E>(request, &decoded).is_err_and(|own| own.into_words() == refusal);
-    refusal.starts_with(OWNER_IS_OLDER) && format::decode("", request).is_ok_and(is_alike)
+/// The numbers of the fields that this program writes but never reads, if an owner may have refused its request for those.
+pub(crate) fn unread_fields<E: Entity>(request: &[u8], refusal: &str) -> BTreeSet<u32> {
+    if refusal.starts_with(OWNER_IS_OLDER)
+        && let Ok(decoded) = format::decode::<E::Request>("", request)
+    {
+        return unknown::used_fields(request, &decoded).into_keys().collect();
+    }
+    BTreeSet::new()
 }
 
 fn needs_newer_owner(what: &str) -> Refusal {

@@ -150,7 +150,7 @@ async fn handle<E: Entity<State: PartialEq + Debug>, R>(
     let stored = encode("the state", &state, VALUE_LEN_MAX).map_err(DurableError::Invalid)?;
     let record = Some(Record { version: E::VERSION, revision: 1, value: &stored }.to_bytes());
     let id = &[key.as_bytes(), request].concat().into();
-    let input = Input { key, id, record, request, may_be_newer: &|| false, now, cause };
+    let input = Input { key, id, record, request, may_be_newer: &|_| false, now, cause };
     let inspect =
         |state: &E::State, reply: &E::Reply| encode("the new state", state, usize::MAX).and(check_reply(reply));
     let runner = Runner { entity, group: &"testing".into(), mode: Mode::Test };

@@ -22,12 +22,19 @@ const TRIES_MAX: usize = 64;
 
 type Entry = (Value, Value);
 
-/// The names of the unknown fields that are neither nil, false, zero nor empty. `None` if there are none.
-pub(crate) fn used_fields<T: Serialize + DeserializeOwned>(bytes: &[u8], decoded: &T) -> Option<BTreeSet<String>> {
-    let mut marked = mark::<T>(bytes, &format::encode("", decoded, usize::MAX).ok()?)?;
-    let mut used = BTreeSet::new();
-    each_entry(&mut marked, &mut |(key, value)| used.extend(marked_name(key).filter(|_| !is_empty(value))));
-    (!used.is_empty()).then_some(used)
+/// The names of the unknown fields that are neither nil, false, zero nor empty, by their numbers among the entries of all
+/// maps in `bytes`. Unlike a name, such a number means one field to every program.
+pub(crate) fn used_fields<T: Serialize + DeserializeOwned>(bytes: &[u8], decoded: &T) -> BTreeMap<u32, String> {
+    let (mut used, mut number) = (BTreeMap::new(), 0);
+    if let Ok(rewritten) = format::encode("", decoded, usize::MAX)
+        && let Some(mut marked) = mark::<T>(bytes, &rewritten)
+    {
+        each_entry(&mut marked, &mut |(key, value)| {
+            used.extend(marked_name(key).filter(|_| !is_empty(value)).map(|name| (number, name)));
+            number += 1;
+        });
+    }
+    used
 }
 
 /// Adds the unknown fields of a stored value to what a handler has made of it. `before` is the stored value as this program

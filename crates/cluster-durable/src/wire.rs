@@ -1,5 +1,6 @@
 //! What a caller and an owner say to each other. `docs/wire.md` has the bytes.
 
+use std::collections::BTreeSet;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
@@ -30,13 +31,21 @@ impl<E: Entity> TypedRequest for Call<E> {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Operation {
     /// Only an automatic id has an `attempt`.
-    Ask { id: Bytes, attempt: Option<Attempt>, version: u32, request: Bytes },
+    Ask {
+        id: Bytes,
+        attempt: Option<Attempt>,
+        version: u32,
+        request: Bytes,
+        /// The numbers of the request's fields that its caller never reads. Only `Extension::Ask` carries them.
+        #[serde(skip)]
+        unread: BTreeSet<u32>,
+    },
     /// Waits while the key has the revision `unless`.
     Read { unless: Option<u64> },
 }
 
 /// What lets an owner forget an automatic id early, and mostly spares it the look-up.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attempt {
     /// The shard's token, as the caller knew it before any attempt could be applied.
     pub(crate) token: u64,
@@ -93,7 +102,7 @@ mod tests {
         let attempt = Some(Attempt { token: 5, expires: 6, is_repeat: true });
         for (operation, bytes) in [
             (
-                Operation::Ask { id: "i".into(), attempt, version: 2, request: "r".into() },
+                Operation::Ask { id: "i".into(), attempt, version: 2, request: "r".into(), unread: [1].into() },
                 &b"\x00\x01i\x01\x05\x06\x01\x02\x01r"[..],
             ),
             (Operation::Read { unless: Some(7) }, b"\x01\x01\x07"),

@@ -231,7 +231,7 @@ impl<E: Entity> Delivery<E> {
         let earliest = if position.is_plain() { 0 } else { position.due };
         let now = UNIX_EPOCH + Duration::from_millis(self.inbox.database.monitor.wall_clock_ms().max(earliest));
         // Under 0.5.0, a field could be removed without a new version.
-        let may_be_newer = &|| body.version == E::VERSION && position.id.first() != Some(&OF_0_5_0);
+        let may_be_newer = &|_| body.version == E::VERSION && position.id.first() != Some(&OF_0_5_0);
         let cause = Cause::Message { attempt: attempts::attempt(message) };
         self.handler.run(Input { key, id: &position.id, record, request: body.value, may_be_newer, now, cause }).await
     }

@@ -1,8 +1,9 @@
 //! The way of a request or a read through its key's turn.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -108,9 +109,9 @@ impl<E: Entity> Requests<E> {
             let visit = Visit { loaded, key, claim: patience.claim(), latest: Some(patience.latest), ticket: None };
             let attempt_of = Request { visit, patience, key_lock };
             let pending = match operation {
-                Operation::Ask { id, attempt, version, request } => {
+                Operation::Ask { id, attempt, version, request, unread } => {
                     run::check_request::<E>(*version, request)?;
-                    self.ask(attempt_of, id, *attempt, (*version, request)).await
+                    self.ask(attempt_of, id, *attempt, (*version, request, unread)).await
                 }
                 Operation::Read { unless } => Box::pin(self.read(attempt_of, *unless, if_unchanged)).await,
             };
@@ -174,7 +175,7 @@ impl<E: Entity> Requests<E> {
         mut request: Request<'_>,
         id: &Bytes,
         attempt: Option<Attempt>,
-        (version, body): (u32, &[u8]),
+        (version, body, unread): (u32, &[u8], &BTreeSet<u32>),
     ) -> Result<Pending, Refusal> {
         let Request { visit: Visit { loaded, key, .. }, key_lock, .. } = request;
         let id_lock = loaded.ids.get(id, 0)?;
@@ -203,7 +204,8 @@ impl<E: Entity> Requests<E> {
         let now = UNIX_EPOCH + Duration::from_millis(self.monitor.wall_clock_ms());
         // A member that only calls may have a type with fields that no server will ever know.
         let is_from_server = || Context::current().is_some_and(|from| self.handler.database.is_server(from.node()));
-        let may_be_newer = &|| version >= E::VERSION.max(1) && is_from_server();
+        let is_from_server = LazyLock::new(is_from_server);
+        let may_be_newer = &|field| version >= E::VERSION && !unread.contains(&field) && *is_from_server;
         let input = Input { key, id, record, request: body, may_be_newer, now, cause: Cause::Request };
         let (mut effects, outcome) = without_ticket_if_slow(&mut request.visit.ticket, self.handler.run(input)).await;
         let is_remembered = match attempt {

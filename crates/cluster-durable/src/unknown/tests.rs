@@ -159,8 +159,10 @@ fn only_an_unknown_field_with_a_value_counts_as_used() {
         let seats = Value::Map(('a'..='z').map(|seat| (seat.to_string().into(), 1.into())).collect());
         let request =
             write(&Value::Map(vec![("kind".into(), "Buy".into()), ("seats".into(), seats), ("new".into(), value)]));
-        used_fields(&request, &format::decode::<Request>("it", &request).unwrap())
-            .is_some_and(|names| names.iter().eq(["new"]))
+        let used = used_fields(&request, &format::decode::<Request>("it", &request).unwrap());
+        // Two fields and 26 seats come before it.
+        assert!(used.iter().all(|(number, name)| *number == 28 && name == "new"), "{used:?}");
+        !used.is_empty()
     };
     let empty = [Value::Nil, false.into(), 0.into(), 0.0.into(), "".into(), Value::Array(vec![]), Value::Map(vec![])];
     assert!(!empty.into_iter().any(is_used));

@@ -1,5 +1,7 @@
 //! Releases of a program that add fields and variants, or raise its version.
 
+mod rollback;
+
 use std::marker::PhantomData;
 use std::time::Duration;
 
@@ -36,7 +38,23 @@ struct WriteOnly {
     note: Option<String>,
 }
 
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Note {
+    #[serde(default)]
+    note: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct RetiredCoupon {
+    #[serde(skip_deserializing, skip_serializing_if = "String::is_empty")]
+    coupon: String,
+}
+
 impl Added for Nothing {}
+
+impl Added for Note {}
+
+impl Added for RetiredCoupon {}
 
 impl<A: Added> Added for (WriteOnly, A) {}
 
@@ -188,23 +206,52 @@ fn a_field_that_a_program_writes_but_never_reads_holds_up_no_request_and_no_time
     assert_eq!(fleet.world.block_on(orders.read("k", None, S)).unwrap().state.count, 2);
 }
 
-#[test]
-fn a_field_that_is_never_read_does_not_carry_a_new_one_past_an_older_owner() {
+/// A server without a share asks the owner, which has the release `Old`.
+fn ask_older_owner<Old: Added, New: Added, const VERSION: u32>(details: New) -> Result<u32, DurableError> {
     let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
     let (cluster, store) = (fleet.world.cluster(0).clone(), Methods::All.of(fleet.store.pool(4)));
-    let newer = async { Durable::<Orders<(WriteOnly, Coupon)>>::new(&cluster, "texts", SHARDS) };
+    let newer = async { Durable::<Orders<New, VERSION>>::new(&cluster, "texts", SHARDS) };
     let (orders, mut settings) = (fleet.world.block_on(newer).unwrap(), Settings::default());
     settings.weight = 0;
     fleet.world.block_on(orders.serve(Orders(PhantomData), store, settings)).unwrap();
-    fleet.start_with(1, Orders::<(WriteOnly, Nothing)>(PhantomData), SHARDS).unwrap();
+    fleet.start_with(1, Orders::<Old, VERSION>(PhantomData), SHARDS).unwrap();
     fleet.world.run_for(9 * S);
-    let mut add = |coupon: &str| {
-        let details = (WriteOnly { note: Some("unread".into()) }, Coupon { coupon: coupon.into() });
-        fleet.world.block_on(orders.ask("k", Order { count: 1, delay: None, details }, S))
-    };
-    let refused = add("spring");
-    assert!(matches!(&refused, Err(DurableError::Unavailable(words)) if words.contains("\"coupon\"")), "{refused:?}");
+    fleet.world.block_on(orders.ask("k", Order { count: 1, delay: None, details }, S))
+}
+
+fn unread() -> WriteOnly {
+    WriteOnly { note: Some("unread".into()) }
+}
+
+#[track_caller]
+fn assert_waits_for(field: &str, outcome: &Result<u32, DurableError>) {
+    let field = format!("{field:?}");
+    assert!(matches!(outcome, Err(DurableError::Unavailable(words)) if words.contains(&field)), "{outcome:?}");
+}
+
+#[test]
+fn a_field_that_is_never_read_does_not_carry_a_new_one_past_an_older_owner() {
+    let add =
+        |coupon: &str| ask_older_owner::<(WriteOnly, Nothing), _, 1>((unread(), Coupon { coupon: coupon.into() }));
+    assert_waits_for("coupon", &add("spring"));
     assert_eq!(add("").unwrap(), 1);
+}
+
+#[test]
+fn a_new_field_waits_although_one_of_its_name_is_never_read() {
+    assert_waits_for("note", &ask_older_owner::<(WriteOnly, Nothing), _, 1>((unread(), Note { note: "new".into() })));
+}
+
+#[test]
+fn a_new_field_waits_under_version_0_too_and_one_that_is_never_read_does_not() {
+    assert_waits_for("coupon", &ask_older_owner::<Nothing, _, 0>(Coupon { coupon: "spring".into() }));
+    assert_eq!(ask_older_owner::<WriteOnly, _, 0>(unread()).unwrap(), 1);
+}
+
+#[test]
+fn a_field_that_only_the_older_owner_still_reads_holds_nothing_up() {
+    let details = (unread(), RetiredCoupon { coupon: "spring".into() });
+    assert_eq!(ask_older_owner::<(WriteOnly, Coupon), _, 1>(details).unwrap(), 1);
 }
 
 #[test]
