@@ -234,6 +234,20 @@ fn a_backlog_is_counted_in_the_store_beyond_what_its_owner_has_read() {
 }
 
 #[test]
+fn scraping_asks_the_store_nothing_even_in_a_backlog() {
+    let [unwatched, scraped] = [0, 3].map(|scrapes_a_second| {
+        let mut fleet = Fleet::new();
+        fleet.send_all(vec![tell("k", &[Step::Wait(4 * S)]); 1_000], 1_000);
+        for _ in 0..20 {
+            fleet.world.run_for(S);
+            (0..scrapes_a_second).for_each(|_| assert!(fleet.metric(1, "messages_waiting") > 0.0));
+        }
+        fleet.store.usage().queries
+    });
+    assert_eq!(scraped, unwatched);
+}
+
+#[test]
 fn slow_commits_are_blamed_on_the_store_also_for_late_messages() {
     let mut fleet = Fleet::new();
     fleet.send_all(vec![tell("k", &[Step::Wait(S)]); 60], 100);

@@ -17,6 +17,8 @@ use crate::node::Node;
 /// More than one page.
 const ROWS: u32 = 2_500;
 
+const COUNT_STATES: &str = "SELECT count(*) FROM durable_states";
+
 fn command(url: &str, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_cluster-durable"));
     command.env("DATABASE_URL", url).args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -106,7 +108,23 @@ async fn a_group_goes_from_store_to_store_whole_and_leaves_its_neighbours_alone(
 #[tokio::test]
 async fn an_import_that_does_not_end_leaves_nothing_that_can_be_served() {
     let dir = tempfile::tempdir().unwrap();
-    let (from, to) = (sqlite(&dir, "a"), sqlite(&dir, "b"));
+    let states = async || {
+        let db = rusqlite::Connection::open(dir.path().join("b")).unwrap();
+        db.query_row(COUNT_STATES, [], |row| row.get(0)).unwrap()
+    };
+    break_imports(sqlite(&dir, "b"), states).await;
+}
+
+#[tokio::test]
+async fn an_import_into_postgres_that_does_not_end_leaves_nothing_either() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    break_imports(server.url(), async || server.sql(COUNT_STATES).await.unwrap().parse().unwrap()).await;
+}
+
+async fn break_imports(to: String, states: impl AsyncFn() -> u32) {
+    let dir = tempfile::tempdir().unwrap();
+    let from = sqlite(&dir, "a");
     fill(&from, "g").await;
     let export = run(&from, &["export", "g", "-"], &[]).await.unwrap();
     let (cut, mut damaged) = (&export[..export.len() - 1], export.clone());
@@ -117,26 +135,23 @@ async fn an_import_that_does_not_end_leaves_nothing_that_can_be_served() {
         assert!(run(&to, &["import", "-"], input).await.unwrap_err().contains(words), "{words}");
         assert!(contents(&to, "g").await.is_none());
     }
-    let states = || {
-        let db = rusqlite::Connection::open(dir.path().join("b")).unwrap();
-        db.query_row("SELECT count(*) FROM durable_states", [], |row| row.get::<_, u32>(0)).unwrap()
-    };
-    assert_eq!(states(), 0);
+    assert_eq!(states().await, 0);
 
     // A pipe holds less than the messages take, so each of these has written the states when it waits for its last byte.
-    let [mut killed, mut overtaken] = [(); 2].map(|()| {
+    let stalled = async || {
         let mut child = command(&to, &["import", "-"]).spawn().unwrap();
         child.stdin.as_mut().unwrap().write_all(cut).unwrap();
-        assert_eq!(states(), ROWS);
+        assert_eq!(states().await, ROWS);
         child
-    });
+    };
+    let (mut killed, mut overtaken) = (stalled().await, stalled().await);
     killed.kill().and_then(|()| killed.wait()).unwrap();
     assert!(contents(&to, "g").await.is_none());
     run(&to, &["import", "-"], &export).await.unwrap();
     overtaken.stdin.take().unwrap().write_all(&export[cut.len()..]).unwrap();
     assert!(String::from_utf8(overtaken.wait_with_output().unwrap().stderr).unwrap().contains("another import"));
     assert!(run(&to, &["import", "-", "--shards=2"], &export).await.unwrap_err().contains("has a group \"g\" already"));
-    assert!(states() == ROWS && contents(&to, "g").await == contents(&from, "g").await);
+    assert!(states().await == ROWS && contents(&to, "g").await == contents(&from, "g").await);
 }
 
 #[tokio::test]
