@@ -174,6 +174,15 @@ async fn the_page_shows_another_owners_problem_and_opens_a_key_whose_markup_stay
         wallets.try_balance(key).unwrap_err();
         has(browser.read("document.querySelector('.busiest').textContent"), key)
     });
+    let mut id = 1;
+    within(TIMEOUT, || {
+        id += 1;
+        wallets.apply("ann", &id.to_string(), &deposit(1));
+        let figures = browser.read("document.querySelector('#durable .figures').textContent");
+        let lacks_figure =
+            ["–", "NaN", "Requests a second0M", "Failing messages0"].iter().any(|gap| figures.contains(gap));
+        if lacks_figure { Err(figures) } else { has(figures, "Backlog") }
+    });
     browser.check_fit("durable");
     browser.read(&format!("document.querySelector('#durable input').value = '{key}', document.querySelector('#durable form').requestSubmit()"));
     browser.until(".detail h2", key);

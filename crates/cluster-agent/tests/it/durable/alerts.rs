@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::wallets::Wallets;
 use super::{UNDECODABLE, deposit, transfer};
-use crate::agent::{TIMEOUT, has, within};
+use crate::agent::{TIMEOUT, has, new_token, within};
 
 const RULES: &str = include_str!("../../../../../deploy/prometheus/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../../deploy/grafana/cluster.json");
@@ -27,16 +27,16 @@ struct Prometheus(String);
 
 impl Prometheus {
     /// The rules look at seconds instead of minutes.
-    fn start(wallets: &mut Wallets) -> Self {
+    fn start(wallets: &mut Wallets, rules: &str, others: &[String]) -> Self {
         let (dir, address) = (wallets.processes.dir().to_owned(), format!("127.0.0.1:{}", free_port().unwrap()));
         let shorten = |line: &str| {
             if line.starts_with("        for: ") { "        for: 1s".into() } else { line.replace("[5m]", "[8s]") }
         };
-        std::fs::write(dir.join("alerts.yml"), Vec::from_iter(RULES.lines().map(shorten)).join("\n")).unwrap();
-        let target = wallets.admin("a");
+        std::fs::write(dir.join("alerts.yml"), Vec::from_iter(rules.lines().map(shorten)).join("\n")).unwrap();
+        let targets = [&[wallets.admin("a")], others].concat();
         let settings = format!(
             "{{ global: {{ scrape_interval: 1s, evaluation_interval: 1s }}, rule_files: [alerts.yml],
-            scrape_configs: [{{ job_name: wallet, static_configs: [{{ targets: ['{target}'] }}] }}] }}"
+            scrape_configs: [{{ job_name: wallet, static_configs: [{{ targets: {targets:?} }}] }}] }}"
         );
         std::fs::write(dir.join("prometheus.yml"), settings).unwrap();
         let mut command = std::process::Command::new("prometheus");
@@ -71,11 +71,11 @@ impl Prometheus {
     }
 }
 
-async fn scraped(server: &Postgres) -> Option<(Wallets, Prometheus)> {
+async fn scraped(server: &Postgres, rules: &str) -> Option<(Wallets, Prometheus)> {
     let mut wallets = Wallets::on(&server.url())?;
     wallets.start(&["a"]).await;
     wallets.apply("ann", "1", &deposit(100));
-    let prometheus = Prometheus::start(&mut wallets);
+    let prometheus = Prometheus::start(&mut wallets, rules, &[]);
     within(TIMEOUT, || prometheus.finds("count_over_time(cluster_durable_requests_total[1m]) > 2"));
     assert_eq!(prometheus.query("ALERTS").unwrap(), [] as [Value; 0]);
     Some((wallets, prometheus))
@@ -85,7 +85,7 @@ async fn scraped(server: &Postgres) -> Option<(Wallets, Prometheus)> {
 async fn the_dashboard_has_data_and_a_bad_state_a_restore_and_an_outage_raise_their_alerts() {
     skip_without!(POSTGRES, PROMETHEUS);
     let mut server = Postgres::new().await.unwrap();
-    let Some((wallets, prometheus)) = scraped(&server).await else { return };
+    let Some((wallets, prometheus)) = scraped(&server, RULES).await else { return };
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
     let targets = dashboard["panels"].as_array().unwrap().iter().flat_map(|panel| panel["targets"].as_array().unwrap());
     let queries = targets
@@ -115,12 +115,14 @@ async fn the_dashboard_has_data_and_a_bad_state_a_restore_and_an_outage_raise_th
 async fn a_lock_on_the_messages_and_slow_commits_raise_their_alerts_and_the_runbook_finds_them() {
     skip_without!(POSTGRES, PROMETHEUS);
     let server = Postgres::new().await.unwrap();
-    let Some((mut wallets, prometheus)) = scraped(&server).await else { return };
+    let late_after_5_s = RULES.replace("lag_seconds[5m])) > 60", "lag_seconds[5m])) > 5");
+    let Some((mut wallets, prometheus)) = scraped(&server, &late_after_5_s).await else { return };
     wallets.apply("ann", "2", &serde_json::json!({ "hold": { "amount": 30, "seconds": 2 } }));
     let mut psql = server.program("psql");
     wallets.processes.spawn("lock", psql.args(["-c", "BEGIN; LOCK durable_messages; SELECT pg_sleep(90)"])).unwrap();
     within(TIMEOUT, || {
-        prometheus.fires("ClusterStoreFailing").and(prometheus.finds("cluster_durable_message_lag_seconds > 5"))
+        prometheus.fires("ClusterStoreFailing").and(prometheus.fires("ClusterStoredMessagesStuck"))?;
+        prometheus.finds("cluster_durable_message_lag_seconds > 5 and cluster_durable_messages_failed_total == 0")
     });
     let said = wallets.follow("A slow database", 0).await.unwrap();
     let holder = said.lines().find(|line| line.contains("LOCK durable_messages")).unwrap().split('|').next().unwrap();
@@ -135,4 +137,15 @@ async fn a_lock_on_the_messages_and_slow_commits_raise_their_alerts_and_the_runb
         let doctor = wallets.shell("cluster doctor").unwrap_or_else(|said| said);
         prometheus.fires("ClusterStoreSlow").and(has(doctor, "the store takes 1."))
     });
+}
+
+#[tokio::test]
+async fn a_replica_with_another_token_raises_the_alert_for_disputed_shards() {
+    skip_without!(PROMETHEUS);
+    let Some(mut wallets) = Wallets::on_sqlite() else { return };
+    wallets.start(&["a"]).await;
+    wallets.token = new_token();
+    let stranger = wallets.launch("b").await;
+    let prometheus = Prometheus::start(&mut wallets, RULES, &[stranger]);
+    within(TIMEOUT, || prometheus.fires("ClusterShardsDisputed"));
 }

@@ -60,23 +60,29 @@ impl Wallets {
         command
     }
 
+    /// Returns the address of its admin interface.
+    pub(super) async fn launch(&mut self, name: &str) -> String {
+        let mut command = self.command("wallet");
+        command.args(["serve", "--http=127.0.0.1:0"]).stdout(Stdio::piped()).env("CLUSTER_TOKEN", &self.token);
+        command.envs([("CLUSTER_NAME", name), ("CLUSTER_BIND", "127.0.0.1:0"), ("CLUSTER_ADMIN", "127.0.0.1:0")]);
+        command.env("CLUSTER_LOG", "warn,cluster::node=info");
+        if self.variables.contains_key("CLUSTER_ROSTER") {
+            command.env("CLUSTER_STATE", format!("{name}.json"));
+        }
+        self.processes.spawn(name, &mut command.into()).unwrap();
+        let routes = self.processes.first_line(name).await.unwrap().replace("http://", "");
+        within(TIMEOUT, || has(self.processes.log(name).unwrap(), "admin=[\""));
+        let log = self.processes.log(name).unwrap();
+        let admin = log.split("admin=[\"").nth(1).unwrap().split('"').next().unwrap().to_owned();
+        self.nodes.insert(name.into(), (routes, admin.clone()));
+        admin
+    }
+
     /// Waits until they are ready. The shell asks the first node.
     pub(super) async fn start(&mut self, names: &[&str]) {
         for name in names {
-            let mut command = self.command("wallet");
-            command.args(["serve", "--http=127.0.0.1:0"]).stdout(Stdio::piped()).env("CLUSTER_TOKEN", &self.token);
-            command.envs([("CLUSTER_NAME", *name), ("CLUSTER_BIND", "127.0.0.1:0"), ("CLUSTER_ADMIN", "127.0.0.1:0")]);
-            command.env("CLUSTER_LOG", "warn,cluster::node=info");
-            if self.variables.contains_key("CLUSTER_ROSTER") {
-                command.env("CLUSTER_STATE", format!("{name}.json"));
-            }
-            self.processes.spawn(name, &mut command.into()).unwrap();
-            let routes = self.processes.first_line(name).await.unwrap().replace("http://", "");
-            within(TIMEOUT, || has(self.processes.log(name).unwrap(), "admin=[\""));
-            let log = self.processes.log(name).unwrap();
-            let admin = log.split("admin=[\"").nth(1).unwrap().split('"').next().unwrap().to_owned();
+            let admin = self.launch(name).await;
             within(TIMEOUT, || has(get(&admin, "/readyz").1, "\"ready\":true"));
-            self.nodes.insert((*name).into(), (routes, admin));
         }
         let first = self.nodes.values().next().unwrap().1.clone();
         self.set("CLUSTER_ADMIN", &first);
