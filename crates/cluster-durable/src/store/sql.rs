@@ -95,10 +95,67 @@ impl Row {
     }
 }
 
-/// No index is kept for this, so it scans the group's messages unless it names a key, or shards and a time.
 pub(super) async fn select_messages(store: &impl Sql, group: Group, selection: &Selection) -> io::Result<Selected> {
-    let Selection { key, id, shards, due_by, only_failing, after, limit, wants_count } = selection.clone();
-    let mut source = Statement::new("FROM durable_messages WHERE group_id = ?", [group.id.into()]);
+    let messages = if selection.limit == 0 { Vec::new() } else { page(store, group, selection).await? };
+    let has_all = selection.after.is_none() && messages.len() < selection.limit as usize;
+    let count = match (selection.wants_count, has_all) {
+        (false, _) => None,
+        (true, true) => Some(messages.len() as u64),
+        (true, false) => {
+            read(store, Plan::Any, select("count(*)", group, selection)).await?.first().map(|row| row.number(0))
+        }
+    };
+    Ok(Selected { messages, count })
+}
+
+async fn page(store: &impl Sql, group: Group, selection: &Selection) -> io::Result<Vec<Message>> {
+    let mut rest = select("shard, due, id, key, failures, body", group, selection);
+    if let Some((due, id)) = selection.after.clone() {
+        rest = rest.then("AND (due, id) > (?, ?)", [due.into(), id.into()]);
+    }
+    let first_of = |rows: Statement| rows.then("ORDER BY due, id LIMIT ?", [selection.limit.into()]);
+    // The primary key has each shard's messages in order. A scan is faster if most of them are passed over.
+    let skips_rows = selection.key.is_some() || selection.id.is_some() || selection.only_failing;
+    let rows = if store.dialect() == Dialect::Postgres && !skips_rows {
+        let Statement { text, values } = first_of(rest.then("AND shard = each_shard", []));
+        let shards = format!("generate_series(0, {} - 1) each_shard", group.shards);
+        let heads = Statement::new(&format!("SELECT head.* FROM {shards}, LATERAL ({text}) head"), values);
+        read(store, Plan::Index, first_of(heads)).await?
+    } else {
+        read(store, Plan::Any, first_of(rest)).await?
+    };
+    let message = |row: Row| Message {
+        position: Position { shard: row.number(0) as u32, due: row.number(1), id: row.blob(2) },
+        key: row.text(3),
+        failures: row.number(4) as u32,
+        body: row.blob(5),
+    };
+    Ok(rows.into_iter().map(message).collect())
+}
+
+/// What PostgreSQL may choose. Its statistics know nothing of a sudden backlog.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Plan {
+    Any,
+    Index,
+}
+
+async fn read(store: &impl Sql, plan: Plan, statement: Statement) -> io::Result<Vec<Row>> {
+    // The server should give up first, since a call that is dropped makes its store connect anew.
+    let mut settings = Statement::new("SELECT set_config('statement_timeout', '4s', true)", []);
+    if plan == Plan::Index {
+        settings = settings
+            .then(", set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true)", []);
+    }
+    let statements = if store.dialect() == Dialect::Postgres { vec![settings, statement] } else { vec![statement] };
+    Ok(store.transact(Access::Read, statements).await?.pop().unwrap_or_default())
+}
+
+/// No index is kept for this, so it scans the group's messages unless it names a key, or shards and a time.
+fn select(columns: &str, group: Group, selection: &Selection) -> Statement {
+    let Selection { key, id, shards, due_by, only_failing, .. } = selection.clone();
+    let mut source =
+        Statement::new(&format!("SELECT {columns} FROM durable_messages WHERE group_id = ?"), [group.id.into()]);
     if let Some(key) = key {
         // The second condition lets PostgreSQL use its index by key.
         source = source.then("AND key = ? AND key >= ''", [Value::Key(key.into())]);
@@ -116,24 +173,5 @@ pub(super) async fn select_messages(store: &impl Sql, group: Group, selection: &
     if only_failing {
         source = source.then("AND failures > 0", []);
     }
-    let select = |columns| Statement::new(columns, []).then(&source.text, source.values.clone());
-    let mut page = select("SELECT shard, due, id, key, failures, body");
-    if let Some((due, id)) = after {
-        page = page.then("AND (due, id) > (?, ?)", [due.into(), id.into()]);
-    }
-    let mut statements = vec![page.then("ORDER BY due, id LIMIT ?", [limit.into()])];
-    statements.extend(wants_count.then(|| select("SELECT count(*)")));
-    // The server should give up first, since a call that is dropped makes its store connect anew.
-    let limits = store.dialect() == Dialect::Postgres;
-    let limit = limits.then(|| Statement::new("SELECT set_config('statement_timeout', '4s', true)", []));
-    let results = store.transact(Access::Read, limit.into_iter().chain(statements).collect()).await?;
-    let mut results = results.into_iter().skip(limits.into());
-    let message = |row: Row| Message {
-        position: Position { shard: row.number(0) as u32, due: row.number(1), id: row.blob(2) },
-        key: row.text(3),
-        failures: row.number(4) as u32,
-        body: row.blob(5),
-    };
-    let messages = results.next().into_iter().flatten().map(message).collect();
-    Ok(Selected { messages, count: results.flatten().next().map(|row| row.number(0)) })
+    source
 }

@@ -1,8 +1,8 @@
-//! Lists of keys, and the view of states as JSON.
+//! Lists of keys and messages, and the view of states as JSON.
 
 use std::collections::BTreeMap;
 
-use cluster_durable::store::{self, Bytes, Commit, Head};
+use cluster_durable::store::{self, Bytes, Commit, Head, Selection};
 use cluster_durable::{DurableError, Settings};
 use cluster_manager::pool::encoding::write_message_pack;
 use cluster_testkit::StaleServer;
@@ -67,6 +67,33 @@ async fn postgres_reads_only_a_pages_rows_beside_a_larger_group_and_lists_withou
     assert_eq!(node.texts.keys("", None, 9, 60 * S).await.unwrap(), ["0", "z'"]);
     server.sql("DROP INDEX durable_states_by_group").await.unwrap();
     assert_eq!(node.texts.keys("", Some("0"), 9, 60 * S).await.unwrap(), ["z'"]);
+}
+
+#[tokio::test]
+async fn postgres_pages_through_a_new_backlog_without_a_scan_and_finds_and_counts_its_few_failures_in_one() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let store = store::connect(&server.url()).await.unwrap();
+    let group = store.open("g", 4, 1).await.unwrap();
+    let backlog = "INSERT INTO durable_messages
+        SELECT 1, n % 4, n / 7, int4send(n), n::text::bytea, n / 19998, '' FROM generate_series(0, 19999) n";
+    server.sql(backlog).await.unwrap();
+    let (mut all, mut failing) = (Selection::default(), Selection::default());
+    all.limit = 10;
+    for first in [0, 10, 20] {
+        let page = store.messages(group, &all).await.unwrap().messages;
+        assert!(page.iter().map(|message| message.key.parse::<u32>().unwrap()).eq(first..first + 10), "{page:?}");
+        all.after = page.last().map(|last| (last.position.due, last.position.id.clone()));
+    }
+    (failing.only_failing, failing.wants_count, failing.limit) = (true, true, 10);
+    assert_eq!(store.messages(group, &failing).await.unwrap().count, Some(2));
+
+    // A connection reports what it has read when it ends.
+    drop(store);
+    server.until("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'", "1").await.unwrap();
+    let scans =
+        "SELECT (seq_tup_read + idx_tup_fetch) / 20000 FROM pg_stat_user_tables WHERE relname = 'durable_messages'";
+    server.until(scans, "1").await.unwrap();
 }
 
 pub(crate) fn statement_in(page: &str) -> &str {

@@ -52,7 +52,7 @@ async fn ask(admin: &str) -> Result<(), Failure> {
             http.get(&format!("http://{admin}/layers/durable{route}")).await?;
             slowest = slowest.max(began.elapsed());
         }
-        println!("  /layers/durable{route}: at most {slowest:.0?}");
+        println!("  /layers/durable{route}: at most {} ms", slowest.as_millis());
     }
     Ok(())
 }
