@@ -134,7 +134,10 @@ impl Route {
     fn parameters(&self, inputs: &mut SchemaGenerator) -> Vec<Value> {
         let mut parameters = Vec::new();
         for name in self.path.split('/').filter_map(parameter_in) {
-            let schema = json!({ "type": "string", "pattern": if name == "node" { NODE_NAME } else { "^[a-z_]+$" } });
+            let schema = match name {
+                "node" => json!({ "type": "string", "pattern": NODE_NAME }),
+                _ => json!({ "type": "string" }),
+            };
             parameters.push(json!({ "name": name, "in": "path", "required": true, "schema": schema }));
         }
         let mut query = self.query.map(|query| query(inputs)).unwrap_or_default();
