@@ -51,7 +51,7 @@ fn work(step: Step) -> Work {
         Step::Campaigns => InTurn(|root| crate::campaigns::run(root, &[])),
         Step::Examples => InTurn(tests::examples),
         Step::Stable => InTurn(|root| crate::stable::run(root, &[])),
-        Step::Defaults => InTurn(|root| type_check(root, "crates/cluster-agent")),
+        Step::Defaults => InTurn(defaults),
         Step::Bench => InTurn(benchmarks),
         Step::Fuzz => InTurn(|root| type_check(root, "fuzz")),
         Step::Restate => Apart("bench/restate/Cargo.toml"),
@@ -133,6 +133,12 @@ fn type_check(root: &Path, dir: &str) -> Outcome {
     let target = crate::target(root);
     let args = ["clippy", "--locked", "--target-dir", shell::text_of(&target)?, "--", "-Dwarnings"];
     shell::run_with(&root.join(dir), &[("CARGO_INCREMENTAL", "0")], "cargo", &args)
+}
+
+/// In one build, since durable state turns on no feature of the agent's crates. Its own tests always have both stores.
+fn defaults(root: &Path) -> Outcome {
+    let args = ["clippy", "--locked", "--package=cluster-agent", "--package=cluster-durable", "--", "-Dwarnings"];
+    shell::run_with(root, &[("CARGO_INCREMENTAL", "0")], "cargo", &args)
 }
 
 /// It has a directory of its own, because cargo locks that.

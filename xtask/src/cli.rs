@@ -169,7 +169,7 @@ pub(crate) enum Step {
     Examples,
     /// `cargo xtask stable`
     Stable,
-    /// The agent type-checks with its default features
+    /// The agent and durable state type-check with their default features
     Defaults,
     /// `bench/peers` and `counter bench` type-check
     Bench,

@@ -86,7 +86,7 @@ impl StoreError {
         Self { text: format!("{place}: {}", self.text), ..self }
     }
 
-    #[cfg(feature = "postgres")]
+    #[cfg(any(feature = "postgres", feature = "sqlite"))]
     pub(super) fn advising(self, advice: &str) -> Self {
         Self { text: format!("{}; {advice}", self.text), ..self }
     }
