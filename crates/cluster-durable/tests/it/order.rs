@@ -128,9 +128,8 @@ fn a_message_that_ends_its_process_backs_off_and_is_named() {
                 restarts.insert(i, tick + 1_000);
                 crashes += 1;
             }
-            Vec::from_iter(restarts.extract_if(.., |_, at| *at == tick))
-                .into_iter()
-                .for_each(|(i, _)| start(&mut fleet, i));
+            restarts.iter().filter(|(_, at)| **at == tick).for_each(|(i, _)| start(&mut fleet, *i));
+            restarts.retain(|_, at| *at != tick);
         }
         // The last crash is a minute ago.
         let is_named = (1..4)
