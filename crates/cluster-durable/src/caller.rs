@@ -1,6 +1,5 @@
 //! Repeats a request under one id until it is answered, or its time is up.
 
-use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -111,7 +110,7 @@ impl<E: Entity> Caller<E> {
         let last_attempt = deadline - SLACK.min((deadline - began) / 4);
         let mut may_be_applied = false;
         let mut pause = Duration::ZERO;
-        let mut owner_knows_watch = true;
+        let mut owner_is_of_0_5_0 = false;
         let error = loop {
             if let Operation::Ask { attempt: Some(attempt), .. } = &mut operation {
                 *attempt =
@@ -119,19 +118,18 @@ impl<E: Entity> Caller<E> {
             }
             // Only the last answer needs an unchanged state.
             let is_not_last = |now| now + Self::TIMEOUT_MAX.min(deadline - now) / 2 < last_attempt;
-            let is_watch = owner_knows_watch
-                && matches!(operation, Operation::Read { unless: Some(_) })
-                && is_not_last(Instant::now());
-            let reason = match self.attempt(shard, key, (&operation, is_watch), last_attempt, deadline).await {
-                Ok(record) if is_unchanged(&operation, &record) && (is_watch || Instant::now() < last_attempt) => {
+            let is_extended = !owner_is_of_0_5_0
+                && match &operation {
+                    Operation::Read { unless } => unless.is_some() && is_not_last(Instant::now()),
+                    Operation::Ask { unread, .. } => !unread.is_empty(),
+                };
+            let reason = match self.attempt(shard, key, (&operation, is_extended), last_attempt, deadline).await {
+                Ok(record) if is_unchanged(&operation, &record) && (is_extended || Instant::now() < last_attempt) => {
                     continue;
                 }
-                Err(Miss::Final(DurableError::Failed(_))) if is_watch => {
-                    owner_knows_watch = false;
+                Err(Miss::Final(DurableError::Failed(words))) if is_extended && words.starts_with(REFUSED_BY_0_5_0) => {
+                    owner_is_of_0_5_0 = true;
                     continue;
-                }
-                Err(Miss::Final(DurableError::Failed(words))) if is_refused_by_0_5_0(&operation, &words) => {
-                    "the key has just moved to a node of 0.5.0".to_owned()
                 }
                 Ok(answer) => return Ok(answer),
                 // Under an automatic id these have a receipt, which stops every other attempt.
@@ -151,9 +149,8 @@ impl<E: Entity> Caller<E> {
             if Instant::now() + pause >= last_attempt {
                 break DurableError::Unavailable(reason);
             }
-            if let Operation::Ask { request, unread, .. } = &mut operation {
-                *unread = run::unread_fields::<E>(request, &reason);
-            }
+            // The key may have moved.
+            owner_is_of_0_5_0 = false;
             if !pause.is_zero() {
                 sleep(pause).await;
             }
@@ -188,18 +185,19 @@ impl<E: Entity> Caller<E> {
 
     fn operation(&self, key: &str, question: Question<'_>) -> Result<Operation, String> {
         format::check_len("the key", key)?;
-        let (version, unread) = (E::VERSION, BTreeSet::new());
-        Ok(match question {
-            Question::Read { unless } => Operation::Read { unless },
+        let (id, attempt, request) = match question {
+            Question::Read { unless } => return Ok(Operation::Read { unless }),
             Question::Ask { id: Some(id), request } => {
                 format::check_len("the id", id)?;
-                Operation::Ask { id: format::given_id(key, id), attempt: None, version, request, unread }
+                (format::given_id(key, id), None, request)
             }
             Question::Ask { id: None, request } => {
                 let id = format::automatic_id(self.origin, REQUESTS.fetch_add(1, Ordering::Relaxed));
-                Operation::Ask { id, attempt: Some(Attempt::default()), version, request, unread }
+                (id, Some(Attempt::default()), request)
             }
-        })
+        };
+        let unread = run::unread_fields::<E>(&request);
+        Ok(Operation::Ask { id, attempt, version: E::VERSION, request, unread })
     }
 
     /// To a shard that has never answered, the attempt has expired already. The refusal tells its clock.
@@ -213,7 +211,7 @@ impl<E: Entity> Caller<E> {
         &self,
         shard: u32,
         key: &str,
-        (operation, is_watch): (&Operation, bool),
+        (operation, is_extended): (&Operation, bool),
         last_attempt: Instant,
         deadline: Instant,
     ) -> Result<Bytes, Miss> {
@@ -222,10 +220,10 @@ impl<E: Entity> Caller<E> {
         let patience = if matches!(operation, Operation::Read { .. }) { last_attempt - now } else { SLACK };
         let (key, patience_ms) = (key.to_owned(), millis(patience.min(timeout / 2)));
         let call = match operation.clone() {
-            Operation::Read { unless: Some(unless) } if is_watch => {
+            Operation::Read { unless: Some(unless) } if is_extended => {
                 Extension::Watch { key, unless }.into_call(patience_ms)
             }
-            Operation::Ask { id, attempt, version, request, unread } if !unread.is_empty() => {
+            Operation::Ask { id, attempt, version, request, unread } if is_extended => {
                 Extension::Ask { key, id, attempt, version, request, unread }.into_call(patience_ms)
             }
             operation => Call { key, patience_ms, operation, entity: PhantomData },
@@ -235,10 +233,6 @@ impl<E: Entity> Caller<E> {
         *lock(&self.heard[shard as usize]) = Some(Heard { token: answer.token, clock: answer.clock, at });
         answer.outcome.map_err(|refusal| Miss::of(refusal, deadline - at >= Self::TIMEOUT_MAX))
     }
-}
-
-fn is_refused_by_0_5_0(operation: &Operation, words: &str) -> bool {
-    matches!(operation, Operation::Ask { unread, .. } if !unread.is_empty()) && words.starts_with(REFUSED_BY_0_5_0)
 }
 
 fn is_unchanged(operation: &Operation, record: &[u8]) -> bool {

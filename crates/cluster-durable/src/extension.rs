@@ -142,7 +142,14 @@ mod tests {
                 b"\x81\xa4Mend\x84\xa3key\xa1k\xa3due\x07\xa2id\xc4\x01i\xa6remedy\xa4Drop",
             ),
             (
-                Extension::Ask { key: "k".into(), id: "i".into(), attempt: Some(Attempt { token: 5, expires: 6, is_repeat: true }), version: 2, request: "r".into(), unread: [3].into() },
+                Extension::Ask {
+                    key: "k".into(),
+                    id: "i".into(),
+                    attempt: Some(Attempt { token: 5, expires: 6, is_repeat: true }),
+                    version: 2,
+                    request: "r".into(),
+                    unread: [3].into(),
+                },
                 b"\x81\xa3Ask\x86\xa3key\xa1k\xa2id\xc4\x01i\xa7attempt\x83\xa5token\x05\xa7expires\x06\xa9is_repeat\xc3\
                   \xa7version\x02\xa7request\xc4\x01r\xa6unread\x91\x03",
             ),

@@ -24,9 +24,6 @@ const OUTBOX_WEIGHT_MAX: usize = 4 * 1024 * 1024;
 /// The most characters of an error that are passed on.
 const WORDS_MAX: usize = 1_000;
 
-/// Begins a refusal. Callers look for it, since the wire has no variant for it.
-const OWNER_IS_OLDER: &str = "the key's owner does not know";
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
     Request,
@@ -38,7 +35,7 @@ pub(crate) struct Input<'a> {
     pub(crate) id: &'a Bytes,
     pub(crate) record: Option<Bytes>,
     pub(crate) request: &'a [u8],
-    /// Whether a later release of the group's servers may read the unknown field of this number. Otherwise it is ignored.
+    /// Whether a later release of the group's servers may read the field of this number. Otherwise it need not be known.
     pub(crate) may_be_newer: &'a (dyn Fn(u32) -> bool + Sync),
     pub(crate) now: SystemTime,
     pub(crate) cause: Cause,
@@ -171,7 +168,7 @@ impl<E: Entity> Runner<'_, E> {
 
     fn request(input: &Input<'_>) -> Result<E::Request, Refusal> {
         let request = format::decode("the request", input.request).map_err(failed)?;
-        match unknown::used_fields(input.request, &request).iter().find(|(number, _)| (input.may_be_newer)(**number)) {
+        match unknown::used_fields(input.request, &request, input.may_be_newer).pop_first() {
             Some((_, name)) => Err(needs_newer_owner(&format!("the request's field {name:?}"))),
             None => Ok(request),
         }
@@ -204,19 +201,16 @@ impl<E: Entity> Runner<'_, E> {
     }
 }
 
-/// The numbers of the fields that this program writes but never reads, if an owner may have refused its request for those.
-pub(crate) fn unread_fields<E: Entity>(request: &[u8], refusal: &str) -> BTreeSet<u32> {
-    if refusal.starts_with(OWNER_IS_OLDER)
-        && let Ok(decoded) = format::decode::<E::Request>("", request)
-    {
-        return unknown::used_fields(request, &decoded).into_keys().collect();
-    }
-    BTreeSet::new()
+/// The numbers of the fields that this program writes but never reads. It is left to the owner to refuse a request that
+/// cannot be decoded.
+pub(crate) fn unread_fields<E: Entity>(request: &[u8]) -> BTreeSet<u32> {
+    let find = || Some(unknown::used_fields(request, &format::decode::<E::Request>("", request).ok()?, &|_| true));
+    std::panic::catch_unwind(find).ok().flatten().unwrap_or_default().into_keys().collect()
 }
 
 fn needs_newer_owner(what: &str) -> Refusal {
     let advice = "finish the rollout, or raise `VERSION` if the field was removed";
-    Refusal::Again(format!("{OWNER_IS_OLDER} {}: {advice}", brief(what)))
+    Refusal::Again(format!("the key's owner does not know {}: {advice}", brief(what)))
 }
 
 fn check_orders(Orders { outbox, cancelled, failure, .. }: &Orders) -> Result<(), String> {

@@ -23,14 +23,24 @@ const TRIES_MAX: usize = 64;
 type Entry = (Value, Value);
 
 /// The names of the unknown fields that are neither nil, false, zero nor empty, by their numbers among the entries of all
-/// maps in `bytes`. Unlike a name, such a number means one field to every program.
-pub(crate) fn used_fields<T: Serialize + DeserializeOwned>(bytes: &[u8], decoded: &T) -> BTreeMap<u32, String> {
+/// maps in `bytes`. Unlike a name, such a number means one field to every program. An entry that does not matter is skipped
+/// with all that it contains.
+pub(crate) fn used_fields<T: Serialize + DeserializeOwned>(
+    bytes: &[u8],
+    decoded: &T,
+    matters: &dyn Fn(u32) -> bool,
+) -> BTreeMap<u32, String> {
     let (mut used, mut number) = (BTreeMap::new(), 0);
     if let Ok(rewritten) = format::encode("", decoded, usize::MAX)
         && let Some(mut marked) = mark::<T>(bytes, &rewritten)
     {
         each_entry(&mut marked, &mut |(key, value)| {
-            used.extend(marked_name(key).filter(|_| !is_empty(value)).map(|name| (number, name)));
+            if matters(number) {
+                used.extend(marked_name(key).filter(|_| !is_empty(value)).map(|name| (number, name)));
+            } else {
+                let mut skipped = std::mem::replace(value, Value::Nil);
+                each_entry(&mut skipped, &mut |_| number += 1);
+            }
             number += 1;
         });
     }

@@ -194,7 +194,7 @@ impl<E: Entity> Turn<E> {
                 format::check_message(request, &decoded)?;
             }
             // A field that this program writes but never reads would look like one of a later release.
-            let is_all_read = unknown::used_fields(&value, &decoded).is_empty();
+            let is_all_read = unknown::used_fields(&value, &decoded, &|_| true).is_empty();
             if is_all_read { Ok(value) } else { format::encode("a message", &decoded, MESSAGE_LEN_MAX) }
         };
         let to = EntityType { id: TypeId::of::<F>(), name: std::any::type_name::<F>(), version: F::VERSION };

@@ -77,8 +77,8 @@ impl Database {
         &*self.store
     }
 
-    pub(super) fn is_server(&self, member: &NodeId) -> bool {
-        self.origin.is_announced_by(member)
+    pub(super) fn is_strict(&self, member: &NodeId) -> bool {
+        self.origin.is_strict(member)
     }
 
     pub(super) fn require_services(&self, what: &str) -> Result<(), Refusal> {

@@ -25,6 +25,7 @@ pub(super) fn announced_origins(host: &ShardHost) -> Vec<u64> {
 
 impl Origin {
     pub(super) fn announce(host: ShardHost, origin: u64) -> Self {
+        host.announce_strict();
         let own = Self { host, origin, has_served: AtomicBool::new(false) };
         own.publish(false);
         own
@@ -34,9 +35,10 @@ impl Origin {
         self.host.announce_store([&[has_served.into()][..], &self.origin.to_be_bytes()].concat());
     }
 
-    /// Whether a member has announced any store.
-    pub(super) fn is_announced_by(&self, member: &NodeId) -> bool {
-        self.host.stores().iter().any(|entry| entry.node == *member)
+    /// Whether a member's requests need an owner that knows their fields. One that only calls may have fields that no server
+    /// will ever know, and a server of 0.5.0 does not list those that it never reads.
+    pub(super) fn is_strict(&self, member: &NodeId) -> bool {
+        self.host.is_strict(member)
     }
 
     /// A store that is in use wins over one that is not, and then the older one.

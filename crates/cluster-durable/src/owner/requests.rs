@@ -103,7 +103,10 @@ impl<E: Entity> Requests<E> {
         }
         self.monitor.activity().handle_request(key);
         let work = pin!(async {
-            let len = if let Operation::Ask { request, .. } = operation { request.len() } else { 0 };
+            let len = match operation {
+                Operation::Ask { request, unread, .. } => request.len() + unread.len() * size_of::<u32>(),
+                Operation::Read { .. } => 0,
+            };
             let key_lock = &loaded.keys.get(key.as_bytes(), len).inspect_err(|_full| self.report_busy(key))?;
             let patience = Patience::new(Instant::now(), patience_ms);
             let visit = Visit { loaded, key, claim: patience.claim(), latest: Some(patience.latest), ticket: None };
@@ -202,10 +205,9 @@ impl<E: Entity> Requests<E> {
         request.admit();
         let (record, mut room) = self.states.admit(&mut request.visit, record).await?;
         let now = UNIX_EPOCH + Duration::from_millis(self.monitor.wall_clock_ms());
-        // A member that only calls may have a type with fields that no server will ever know.
-        let is_from_server = || Context::current().is_some_and(|from| self.handler.database.is_server(from.node()));
-        let is_from_server = LazyLock::new(is_from_server);
-        let may_be_newer = &|field| version >= E::VERSION && !unread.contains(&field) && *is_from_server;
+        let database = &self.handler.database;
+        let is_strict = LazyLock::new(|| Context::current().is_some_and(|from| database.is_strict(from.node())));
+        let may_be_newer = &|field| version >= E::VERSION && !unread.contains(&field) && *is_strict;
         let input = Input { key, id, record, request: body, may_be_newer, now, cause: Cause::Request };
         let (mut effects, outcome) = without_ticket_if_slow(&mut request.visit.ticket, self.handler.run(input)).await;
         let is_remembered = match attempt {

@@ -159,7 +159,7 @@ fn only_an_unknown_field_with_a_value_counts_as_used() {
         let seats = Value::Map(('a'..='z').map(|seat| (seat.to_string().into(), 1.into())).collect());
         let request =
             write(&Value::Map(vec![("kind".into(), "Buy".into()), ("seats".into(), seats), ("new".into(), value)]));
-        let used = used_fields(&request, &format::decode::<Request>("it", &request).unwrap());
+        let used = used_fields(&request, &format::decode::<Request>("it", &request).unwrap(), &|_| true);
         // Two fields and 26 seats come before it.
         assert!(used.iter().all(|(number, name)| *number == 28 && name == "new"), "{used:?}");
         !used.is_empty()

@@ -50,13 +50,39 @@ struct RetiredCoupon {
     coupon: String,
 }
 
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Gift {
+    gift: WriteOnly,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct RetiredGift {
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    gift: Option<WriteOnly>,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Panicky;
+
+impl<'de> Deserialize<'de> for Panicky {
+    fn deserialize<D: serde::Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
+        panic!("no decoder")
+    }
+}
+
 impl Added for Nothing {}
+
+impl Added for Gift {}
+
+impl Added for RetiredGift {}
+
+impl Added for Panicky {}
 
 impl Added for Note {}
 
 impl Added for RetiredCoupon {}
 
-impl<A: Added> Added for (WriteOnly, A) {}
+impl<A: Added, B: Added> Added for (A, B) {}
 
 impl Added for WriteOnly {
     fn fill_for_timer(&mut self) {
@@ -174,6 +200,21 @@ fn a_field_that_only_a_caller_knows_is_ignored() {
     assert_eq!(rollout.add("for nobody", None).unwrap(), 2);
 }
 
+/// Such a server cannot list the fields that it never reads. A caller stands in for it, with that version's announcement.
+#[test]
+fn a_field_that_only_a_server_of_0_5_0_knows_is_ignored() {
+    let mut rollout = Rollout::new();
+    rollout.release::<Nothing, 1>();
+    let cluster = rollout.fleet.world.cluster(0).clone();
+    rollout.fleet.world.block_on(async {
+        let host = cluster.shard_host("texts").unwrap();
+        host.announce_store(host.stores()[0].value.to_vec());
+    });
+    rollout.fleet.world.run_for(3 * S);
+    rollout.add("", None).unwrap();
+    assert_eq!(rollout.add("for nobody", None).unwrap(), 2);
+}
+
 #[test]
 fn an_older_owner_leaves_a_request_and_a_timer_that_use_a_new_field_to_a_newer_one() {
     let mut rollout = Rollout::new();
@@ -204,9 +245,11 @@ fn a_field_that_a_program_writes_but_never_reads_holds_up_no_request_and_no_time
     }
     fleet.world.run_for(5 * S);
     assert_eq!(fleet.world.block_on(orders.read("k", None, S)).unwrap().state.count, 2);
+    assert_eq!(fleet.problem(0, "durable_key_fails"), None);
+    assert_eq!(fleet.stats(0).requests_failed, 0);
 }
 
-/// A server without a share asks the owner, which has the release `Old`.
+/// A server without a share asks the owner, which has the release `Old`. Only a request that fails may show in its health.
 fn ask_older_owner<Old: Added, New: Added, const VERSION: u32>(details: New) -> Result<u32, DurableError> {
     let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
     let (cluster, store) = (fleet.world.cluster(0).clone(), Methods::All.of(fleet.store.pool(4)));
@@ -216,7 +259,10 @@ fn ask_older_owner<Old: Added, New: Added, const VERSION: u32>(details: New) -> 
     fleet.world.block_on(orders.serve(Orders(PhantomData), store, settings)).unwrap();
     fleet.start_with(1, Orders::<Old, VERSION>(PhantomData), SHARDS).unwrap();
     fleet.world.run_for(9 * S);
-    fleet.world.block_on(orders.ask("k", Order { count: 1, delay: None, details }, S))
+    let outcome = fleet.world.block_on(orders.ask("k", Order { count: 1, delay: None, details }, S));
+    let problem = fleet.problem(1, "durable_key_fails");
+    assert_eq!(problem.is_some(), outcome.is_err(), "{problem:?} after {outcome:?}");
+    outcome
 }
 
 fn unread() -> WriteOnly {
@@ -252,6 +298,22 @@ fn a_new_field_waits_under_version_0_too_and_one_that_is_never_read_does_not() {
 fn a_field_that_only_the_older_owner_still_reads_holds_nothing_up() {
     let details = (unread(), RetiredCoupon { coupon: "spring".into() });
     assert_eq!(ask_older_owner::<(WriteOnly, Coupon), _, 1>(details).unwrap(), 1);
+}
+
+#[test]
+fn nothing_inside_a_field_that_is_never_read_holds_a_request_up() {
+    let add = |coupon: &str| {
+        let after_it = (unread(), Coupon { coupon: coupon.into() });
+        ask_older_owner::<(Gift, (WriteOnly, Nothing)), _, 1>((RetiredGift { gift: Some(unread()) }, after_it))
+    };
+    assert_eq!(add("").unwrap(), 1);
+    assert_waits_for("coupon", &add("spring"));
+}
+
+#[test]
+fn a_decoder_that_panics_fails_the_request_and_not_its_caller() {
+    let outcome = ask_older_owner::<Panicky, _, 1>(Panicky);
+    assert!(matches!(&outcome, Err(DurableError::Failed(words)) if words.contains("no decoder")), "{outcome:?}");
 }
 
 #[test]

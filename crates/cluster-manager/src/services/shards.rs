@@ -136,6 +136,24 @@ impl ShardHost {
         format!("store/{}\0", self.group)
     }
 
+    /// Says that this node's requests to the group need an owner that knows their fields.
+    #[doc(hidden)]
+    pub fn announce_strict(&self) {
+        // It fails only once the node has stopped.
+        let _ = self.leading.directory.keys().set(&self.strict_key(), Vec::new());
+    }
+
+    /// Whether a member has said that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_strict(&self, member: &NodeId) -> bool {
+        self.leading.directory.keys().scan(&self.strict_key()).iter().any(|entry| entry.node == *member)
+    }
+
+    fn strict_key(&self) -> String {
+        format!("strict/{}\0", self.group)
+    }
+
     /// Follows the announcements of all members, this node included.
     #[must_use]
     pub fn watch(&self) -> AnnouncementWatch {

@@ -1,4 +1,4 @@
-//! A stand-in for a shard that moves to a node of 0.5.0 after its first answer. Its types follow `docs/wire.md`.
+//! A stand-in for a shard that moves between nodes of 0.5.0 and of later releases. Its types follow `docs/wire.md`.
 
 use cluster_durable::{Channel, Durable, Entity as _, HandlerError};
 use cluster_manager::TypedRequest;
@@ -11,6 +11,9 @@ use crate::wrapper::Methods;
 
 const FAILED: u8 = 1;
 const TRY_AGAIN: u8 = 6;
+
+/// In MessagePack.
+const UINT_32: u8 = 0xce;
 
 #[derive(Serialize, Deserialize)]
 struct Ask {
@@ -34,38 +37,59 @@ impl TypedRequest for Ask {
     }
 }
 
-/// It replies with the number of attempts that it has seen.
-struct Owners;
+#[derive(Clone, Copy)]
+enum Owner {
+    Old,
+    New,
+    /// One of any release, which has just lost the shard.
+    Former,
+}
+
+/// Each gets one attempt. The reply has a digit for each attempt: 1 for a plain ask, and 2 for one with a list.
+struct Owners(&'static [Owner]);
 
 impl Service for Owners {
     type Request = Ask;
-    type State = u8;
+    type State = (usize, u32);
 
-    async fn load(&self, _: &Shard, _: Option<Vec<u8>>) -> Result<u8, HandlerError> {
-        Ok(0)
+    async fn load(&self, _: &Shard, _: Option<Vec<u8>>) -> Result<Self::State, HandlerError> {
+        Ok((0, 0))
     }
 
-    async fn handle(&self, shard: &Shard, attempts: &mut u8, ask: Ask) -> Result<Answer, HandlerError> {
-        *attempts += 1;
-        let outcome = match (*attempts, ask.key.as_str()) {
-            (1, _) => Err((TRY_AGAIN, "the key's owner does not know it, in the words of a later release".into())),
-            (_, "") => Err((FAILED, "the key has 0 bytes, and must have 1 to 1024".into())),
-            _ => Ok(vec![*attempts]),
+    async fn handle(&self, shard: &Shard, (seen, digits): &mut Self::State, ask: Ask) -> Result<Answer, HandlerError> {
+        let has_list = ask.key.is_empty();
+        *digits = 10 * *digits + if has_list { 2 } else { 1 };
+        let outcome = match (self.0[*seen], has_list) {
+            (Owner::Former, _) => Err((TRY_AGAIN, "the shard has moved".into())),
+            (Owner::Old, true) => Err((FAILED, "the key has 0 bytes, and must have 1 to 1024".into())),
+            (Owner::New, false) => Err((TRY_AGAIN, "a field is unknown".into())),
+            (Owner::Old, false) | (Owner::New, true) => Ok([&[UINT_32][..], &digits.to_be_bytes()].concat()),
         };
+        *seen += 1;
         Ok((shard.token(), 0, outcome))
     }
 }
 
-#[test]
-fn a_caller_that_lists_its_unread_fields_to_a_node_of_0_5_0_asks_again_without_them() {
+fn attempts(owners: &'static [Owner], details: WriteOnly) -> u32 {
     let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
     fleet.world.start(1, &[0]);
     let [caller, server] = [0, 1].map(|node| fleet.world.cluster(node).clone());
     let orders = fleet.world.block_on(async {
-        Shards::<Ask>::new(&server, "texts", SHARDS).unwrap().serve(Owners, 1).unwrap();
+        Shards::<Ask>::new(&server, "texts", SHARDS).unwrap().serve(Owners(owners), 1).unwrap();
         Durable::<Orders<WriteOnly>>::new(&caller, "texts", SHARDS).unwrap()
     });
     fleet.world.run_for(9 * S);
-    let order = Order { count: 1, delay: None, details: unread() };
-    assert_eq!(fleet.world.block_on(orders.ask("k", order, S)).unwrap(), 3);
+    fleet.world.block_on(orders.ask("k", Order { count: 1, delay: None, details }, S)).unwrap()
+}
+
+#[test]
+fn a_caller_that_lists_its_unread_fields_to_a_node_of_0_5_0_asks_again_without_them() {
+    assert_eq!(attempts(&[Owner::Old, Owner::Old], unread()), 21);
+    assert_eq!(attempts(&[Owner::Old], WriteOnly::default()), 1);
+}
+
+#[test]
+fn unread_fields_are_listed_again_after_any_other_refusal() {
+    assert_eq!(attempts(&[Owner::Former, Owner::Former, Owner::New], unread()), 222);
+    assert_eq!(attempts(&[Owner::Old, Owner::New, Owner::New], unread()), 212);
 }
