@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use clap::builder::BoolishValueParser;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Args, FromArgMatches, ValueEnum};
+use cluster_manager::pool::input::cut;
 use cluster_manager::{NodeId, Profile, Readiness};
 
 use crate::discover::{Discover, Seed};
@@ -129,13 +130,17 @@ pub fn parse<T: FromArgMatches>(command: clap::Command, args: Vec<OsString>) -> 
     parsed.map_err(with_plain_values).map_err(variables::named_in)
 }
 
-/// Escapes the values that an error quotes: a line break in one would begin a line of its own.
+/// The most characters of a value that an error quotes.
+const QUOTED_LEN_MAX: usize = 200;
+
+/// Escapes and shortens the values that an error quotes: a line break in one would begin a line of its own.
 fn with_plain_values(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidValue, ContextKind::InvalidArg, ContextKind::InvalidSubcommand] {
         if let Some(ContextValue::String(value)) = error.get(kind)
-            && plain(value) != *value
+            && let quoted = plain(&cut(value, QUOTED_LEN_MAX))
+            && quoted != *value
         {
-            error.insert(kind, ContextValue::String(plain(value)));
+            error.insert(kind, ContextValue::String(quoted));
             // A tip repeats the value.
             error.insert(ContextKind::Suggested, ContextValue::None);
         }

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use cluster_manager::pool::input::{cut, without_tokens};
+use cluster_manager::pool::input::without_tokens;
 
 /// Escapes every control character.
 pub fn plain(text: &str) -> String {
@@ -15,19 +15,30 @@ pub fn plain_lines(text: &str) -> String {
     escaped(text, |c| c == '\n')
 }
 
-/// The most characters in an error.
-const ERROR_LEN_MAX: usize = 4_000;
+/// The characters that are shown at each end of a long error.
+const SHOWN_END_LEN: usize = 2_000;
 
 /// What is shown of an error. It may quote a value, and a key may have been given in place of the name of its file.
 pub fn shown(error: &str) -> String {
+    // Before it is abridged, which could part a token from its prefix.
+    let error = without_tokens(error);
     let shown = match error.find("PRIVATE KEY-----") {
         Some(label) => {
             let before = &error[..error[..label].rfind("-----BEGIN").unwrap_or(label)];
             format!("{before}… (a private key, which is not shown: give the path of its file)")
         }
-        None => cut(error, ERROR_LEN_MAX),
+        None => error,
     };
-    plain_lines(&without_tokens(&shown))
+    plain_lines(&abridged(shown, SHOWN_END_LEN))
+}
+
+/// Leaves out the middle of an error that quotes a long input, since its cause and its remedy may be at either end.
+pub(crate) fn abridged(mut error: String, end_len: usize) -> String {
+    let mut offsets = error.char_indices().map(|(offset, _)| offset);
+    if let Some((from, to)) = offsets.nth(end_len).zip(offsets.nth_back(end_len)) {
+        error.replace_range(from..to, "…");
+    }
+    error
 }
 
 fn escaped(text: &str, keep: impl Fn(char) -> bool) -> String {
@@ -55,5 +66,15 @@ mod tests {
         assert_eq!(plain("grüße, 世界"), "grüße, 世界");
         assert_eq!(plain("a\nn9  alive\r\u{1b}[2J\u{202e}x"), "a\\nn9  alive\\r\\u{1b}[2J\\u{202e}x");
         assert_eq!(plain_lines("a\nb\u{7}"), "a\nb\\u{7}");
+    }
+
+    #[test]
+    fn a_long_error_keeps_both_ends_and_no_part_of_a_token() {
+        let token = cluster_manager::Token::from_bytes([7; 32]).reveal();
+        for after in 1_900..2_000 {
+            let said = shown(&format!("the file {} {token} {}: too long", "ü".repeat(9_000), "-".repeat(after)));
+            assert!(said.starts_with("the file ü") && said.ends_with("-: too long"), "{said}");
+            assert!(said.chars().count() < 4_010 && !said.contains(&token[token.len() - 8..]), "{said}");
+        }
     }
 }

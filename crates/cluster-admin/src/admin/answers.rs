@@ -25,6 +25,7 @@ use super::{Leave, Shared, Visitor, process};
 use crate::calls;
 use crate::doctor::{self, Examination};
 use crate::echo::Echo;
+use crate::plain::abridged;
 use crate::spans::micros;
 use crate::texts::Text;
 
@@ -54,17 +55,8 @@ impl Refused {
 
 impl IntoResponse for Refused {
     fn into_response(self) -> Response {
-        (self.0, Json(ErrorBody { error: abridged(self.1) })).into_response()
+        (self.0, Json(ErrorBody { error: abridged(self.1, ERROR_END_LEN) })).into_response()
     }
-}
-
-/// An error may quote a whole input. Its cause is at the start, and its remedy at the end.
-fn abridged(mut error: String) -> String {
-    let mut offsets = error.char_indices().map(|(offset, _)| offset);
-    if let Some((from, to)) = offsets.nth(ERROR_END_LEN).zip(offsets.nth_back(ERROR_END_LEN)) {
-        error.replace_range(from..to, "…");
-    }
-    error
 }
 
 pub(super) fn wrong(what: impl ToString) -> Refused {

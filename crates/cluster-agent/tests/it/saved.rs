@@ -212,6 +212,21 @@ fn files_that_are_too_long_are_refused_with_their_limit() {
 }
 
 #[test]
+fn a_value_of_100_kb_does_not_hide_why_it_is_refused() {
+    let long = "x".repeat(100_000);
+    let by_variable = cluster_command().arg("agent").env("CLUSTER_NAME", &long).output().expect("it runs");
+    for (said, cause, len_max) in [
+        (said_by(&["agent", "--name", &long]), "the name is 100000 bytes long", 500),
+        (text(&by_variable.stderr), "the name is 100000 bytes long", 500),
+        (said_by(&["explain", &"x ".repeat(50_000)]), "the name is 100000 bytes long", 500),
+        (said_by(&["agent", "--metrics", &long]), "give an IP address with a port", 500),
+        (said_by(&["agent", "--config", &long]), "name too long", 5_000),
+    ] {
+        assert!(said.contains(cause) && said.len() < len_max, "{cause}: {} bytes: {said:.600}", said.len());
+    }
+}
+
+#[test]
 fn certificates_and_lists_of_no_use_are_refused_once_with_the_cause() {
     skip_without!(OPENSSL);
     let files = authority();
