@@ -129,7 +129,10 @@ impl<E: Entity> Caller<E> {
                 }
                 Err(Miss::Final(DurableError::Failed(words))) if is_extended && words.starts_with(REFUSED_BY_0_5_0) => {
                     owner_is_of_0_5_0 = true;
-                    continue;
+                    if Instant::now() < last_attempt || !can_apply(&operation) {
+                        continue;
+                    }
+                    "the key's owner has 0.5.0, and no time is left to ask it again".to_owned()
                 }
                 Ok(answer) => return Ok(answer),
                 // Under an automatic id these have a receipt, which stops every other attempt.

@@ -1,6 +1,6 @@
 //! A stand-in for a shard that moves between nodes of 0.5.0 and of later releases. Its types follow `docs/wire.md`.
 
-use cluster_durable::{Channel, Durable, Entity as _, HandlerError};
+use cluster_durable::{Channel, Durable, DurableError, Entity as _, HandlerError};
 use cluster_manager::TypedRequest;
 use cluster_shards::{Service, Shard, Shards};
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,8 @@ impl TypedRequest for Ask {
 #[derive(Clone, Copy)]
 enum Owner {
     Old,
+    /// It leaves a caller a tenth of its second.
+    OldAndSlow,
     New,
     /// One of any release, which has just lost the shard.
     Former,
@@ -59,18 +61,25 @@ impl Service for Owners {
     async fn handle(&self, shard: &Shard, (seen, digits): &mut Self::State, ask: Ask) -> Result<Answer, HandlerError> {
         let has_list = ask.key.is_empty();
         *digits = 10 * *digits + if has_list { 2 } else { 1 };
+        if matches!(self.0[*seen], Owner::OldAndSlow) {
+            tokio::time::sleep(9 * S / 10).await;
+        }
         let outcome = match (self.0[*seen], has_list) {
             (Owner::Former, _) => Err((TRY_AGAIN, "the shard has moved".into())),
-            (Owner::Old, true) => Err((FAILED, "the key has 0 bytes, and must have 1 to 1024".into())),
+            (Owner::Old | Owner::OldAndSlow, true) => {
+                Err((FAILED, "the key has 0 bytes, and must have 1 to 1024".into()))
+            }
             (Owner::New, false) => Err((TRY_AGAIN, "a field is unknown".into())),
-            (Owner::Old, false) | (Owner::New, true) => Ok([&[UINT_32][..], &digits.to_be_bytes()].concat()),
+            (Owner::Old | Owner::OldAndSlow, false) | (Owner::New, true) => {
+                Ok([&[UINT_32][..], &digits.to_be_bytes()].concat())
+            }
         };
         *seen += 1;
         Ok((shard.token(), 0, outcome))
     }
 }
 
-fn attempts(owners: &'static [Owner], details: WriteOnly) -> u32 {
+fn ask(owners: &'static [Owner], details: WriteOnly) -> Result<u32, DurableError> {
     let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
     fleet.world.start(1, &[0]);
     let [caller, server] = [0, 1].map(|node| fleet.world.cluster(node).clone());
@@ -79,7 +88,11 @@ fn attempts(owners: &'static [Owner], details: WriteOnly) -> u32 {
         Durable::<Orders<WriteOnly>>::new(&caller, "texts", SHARDS).unwrap()
     });
     fleet.world.run_for(9 * S);
-    fleet.world.block_on(orders.ask("k", Order { count: 1, delay: None, details }, S)).unwrap()
+    fleet.world.block_on(orders.ask("k", Order { count: 1, delay: None, details }, S))
+}
+
+fn attempts(owners: &'static [Owner], details: WriteOnly) -> u32 {
+    ask(owners, details).unwrap()
 }
 
 #[test]
@@ -92,4 +105,11 @@ fn a_caller_that_lists_its_unread_fields_to_a_node_of_0_5_0_asks_again_without_t
 fn unread_fields_are_listed_again_after_any_other_refusal() {
     assert_eq!(attempts(&[Owner::Former, Owner::Former, Owner::New], unread()), 222);
     assert_eq!(attempts(&[Owner::Old, Owner::New, Owner::New], unread()), 212);
+}
+
+/// The first answer tells the caller the shard's clock, without which no attempt can be applied.
+#[test]
+fn a_late_refusal_by_a_node_of_0_5_0_does_not_end_as_unknown() {
+    let outcome = ask(&[Owner::Former, Owner::OldAndSlow, Owner::OldAndSlow], unread());
+    assert!(matches!(outcome, Err(DurableError::Unavailable(_))), "{outcome:?}");
 }
