@@ -159,11 +159,13 @@ fn a_store_that_is_ahead_of_the_voters_names_the_floor_that_mends_it() {
     fleet.ask("k", &[append("kept")]).unwrap();
     let group = fleet.world.block_on(fleet.store.open("texts", SHARDS, 0)).unwrap();
     for shard in 0..SHARDS {
-        fleet.world.block_on(fleet.store.fence(group, shard, FLOOR)).unwrap();
+        let token = FLOOR - u64::from(shard.abs_diff(SHARDS / 2));
+        fleet.world.block_on(fleet.store.fence(group, shard, token)).unwrap();
     }
     fleet.world.run_for(10 * S);
     let health = fleet.health(0).to_string();
-    assert!(health.contains(&format!("--token-floor {FLOOR}")), "{health}");
+    let floors = Vec::from_iter(health.split("--token-floor ").skip(1));
+    assert!(!floors.is_empty() && floors.iter().all(|floor| floor.starts_with(&FLOOR.to_string())), "{health}");
     let voter = fleet.world.cluster(0).clone();
     fleet.world.block_on(voter.recover_roster(voter.roster().unwrap(), &[], Some(FLOOR))).unwrap();
     assert_eq!(fleet.text("k"), "kept");
