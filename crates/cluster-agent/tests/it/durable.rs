@@ -208,6 +208,22 @@ async fn the_page_turns_red_when_the_database_of_nodes_with_voters_is_down() {
     browser.check_fit("durable-outage");
 }
 
+#[tokio::test]
+async fn the_page_turns_red_when_the_database_of_replicas_is_down() {
+    skip_without!(POSTGRES, CHROMEDRIVER);
+    let mut server = Postgres::new().await.unwrap();
+    let Some(mut wallets) = Wallets::on(&server.url()) else { return };
+    wallets.start(&["a", "b"]).await;
+    let browser = Browser::start();
+    browser.open(&format!("http://{}/", wallets.admin("a")));
+    browser.until("#shards", "none without an owner");
+    server.crash();
+    browser.until(".events", "shards of accounts have no owner");
+    assert_eq!(browser.read("document.body.dataset.level"), "bad");
+    browser.until("#headline", "store");
+    browser.check_fit("durable-outage-replicas");
+}
+
 async fn back_up_and_restore(mut wallets: Wallets, title: &str) {
     wallets.start(&["a"]).await;
     let first = wallets.apply("ann", "before", &deposit(100));
