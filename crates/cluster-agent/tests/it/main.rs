@@ -5,6 +5,7 @@
 
 mod admin;
 mod agent;
+mod alerts;
 mod applications;
 mod bad_days;
 mod changes;
@@ -27,6 +28,7 @@ mod origins;
 mod output;
 mod page;
 mod programs;
+mod prometheus;
 #[cfg(target_os = "linux")]
 mod released;
 mod restarts;

@@ -1,19 +1,15 @@
 //! A real Prometheus scrapes a wallet, whose database has one trouble after another.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-use std::process::Stdio;
-
 use outside_tools::postgres::Postgres;
-use outside_tools::{free_port, skip_without};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use outside_tools::skip_without;
 use serde_json::Value;
 
 use super::wallets::Wallets;
 use super::{UNDECODABLE, deposit, transfer};
 use crate::agent::{TIMEOUT, has, new_token, within};
+use crate::prometheus::{Prometheus, RULES};
 
-const RULES: &str = include_str!("../../../../../deploy/prometheus/alerts.yml");
+const GROUP: &str = "accounts";
 const DASHBOARD: &str = include_str!("../../../../../deploy/grafana/cluster.json");
 
 /// Makes each commit take one and a half seconds.
@@ -23,59 +19,11 @@ const SLOW_COMMITS: &str = "
     END $$;
     CREATE TRIGGER nap AFTER UPDATE ON durable_shards EXECUTE FUNCTION nap()";
 
-struct Prometheus(String);
-
-impl Prometheus {
-    /// The rules look at seconds instead of minutes.
-    fn start(wallets: &mut Wallets, rules: &str, others: &[String]) -> Self {
-        let (dir, address) = (wallets.processes.dir().to_owned(), format!("127.0.0.1:{}", free_port().unwrap()));
-        let shorten = |line: &str| {
-            if line.starts_with("        for: ") { "        for: 1s".into() } else { line.replace("[5m]", "[8s]") }
-        };
-        std::fs::write(dir.join("alerts.yml"), Vec::from_iter(rules.lines().map(shorten)).join("\n")).unwrap();
-        let targets = [&[wallets.admin("a")], others].concat();
-        let settings = format!(
-            "{{ global: {{ scrape_interval: 1s, evaluation_interval: 1s }}, rule_files: [alerts.yml],
-            scrape_configs: [{{ job_name: wallet, static_configs: [{{ targets: {targets:?} }}] }}] }}"
-        );
-        std::fs::write(dir.join("prometheus.yml"), settings).unwrap();
-        let mut command = std::process::Command::new("prometheus");
-        command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address", &address]);
-        command.current_dir(dir).stdout(Stdio::null());
-        wallets.processes.spawn("prometheus", &mut command.into()).unwrap();
-        Self(address)
-    }
-
-    /// The series that an expression has now.
-    fn query(&self, expression: &str) -> Result<Vec<Value>, String> {
-        let mut stream = TcpStream::connect(&self.0).map_err(|error| error.to_string())?;
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        write!(
-            stream,
-            "GET /api/v1/query?query={} HTTP/1.0\r\n\r\n",
-            utf8_percent_encode(expression, NON_ALPHANUMERIC)
-        )
-        .unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        let body = answer.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str::<Value>(body).ok());
-        body.and_then(|body| body["data"]["result"].as_array().cloned()).ok_or(answer)
-    }
-
-    fn finds(&self, expression: &str) -> Result<(), String> {
-        if self.query(expression)?.is_empty() { Err(format!("nothing for {expression}")) } else { Ok(()) }
-    }
-
-    fn fires(&self, alert: &str) -> Result<(), String> {
-        self.finds(&format!("ALERTS{{alertname='{alert}',alertstate='firing',group='accounts'}}"))
-    }
-}
-
 async fn scraped(server: &Postgres, rules: &str) -> Option<(Wallets, Prometheus)> {
     let mut wallets = Wallets::on(&server.url())?;
     wallets.start(&["a"]).await;
     wallets.apply("ann", "1", &deposit(100));
-    let prometheus = Prometheus::start(&mut wallets, rules, &[]);
+    let prometheus = Prometheus::start(rules, &[wallets.admin("a")]);
     within(TIMEOUT, || prometheus.finds("count_over_time(cluster_durable_requests_total[1m]) > 2"));
     assert_eq!(prometheus.query("ALERTS").unwrap(), [] as [Value; 0]);
     Some((wallets, prometheus))
@@ -89,7 +37,7 @@ async fn the_dashboard_has_data_and_a_bad_state_a_restore_and_an_outage_raise_th
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
     let targets = dashboard["panels"].as_array().unwrap().iter().flat_map(|panel| panel["targets"].as_array().unwrap());
     let queries = targets
-        .map(|target| target["expr"].as_str().unwrap().replace("$job", "wallet").replace("$__rate_interval", "1m"));
+        .map(|target| target["expr"].as_str().unwrap().replace("$job", "service").replace("$__rate_interval", "1m"));
     let queries =
         Vec::from_iter(queries.filter(|query| query.contains("cluster_shard") || query.contains("cluster_durable_")));
     assert!(!queries.is_empty());
@@ -102,13 +50,17 @@ async fn the_dashboard_has_data_and_a_bad_state_a_restore_and_an_outage_raise_th
     wallets.apply("ann", "2", &transfer("bob", 10));
     within(TIMEOUT, || {
         wallets.try_balance("bob").unwrap_err();
-        prometheus.fires("ClusterDurableRequestsFailing").and(prometheus.fires("ClusterStoredMessagesStuck"))
+        prometheus
+            .fires_for(GROUP, "ClusterDurableRequestsFailing")
+            .and(prometheus.fires_for(GROUP, "ClusterStoredMessagesStuck"))
     });
     // Row by row, it could deadlock with a commit.
     server.sql("LOCK durable_shards IN EXCLUSIVE MODE; UPDATE durable_shards SET sequence = 0").await.unwrap();
-    within(TIMEOUT, || prometheus.fires("ClusterStoreWentBack"));
+    within(TIMEOUT, || prometheus.fires_for(GROUP, "ClusterStoreWentBack"));
     server.crash();
-    within(TIMEOUT, || prometheus.fires("ClusterShardsUnowned").and(prometheus.fires("ClusterStoreFailing")));
+    within(TIMEOUT, || {
+        prometheus.fires_for(GROUP, "ClusterShardsUnowned").and(prometheus.fires_for(GROUP, "ClusterStoreFailing"))
+    });
 }
 
 #[tokio::test]
@@ -121,7 +73,9 @@ async fn a_lock_on_the_messages_and_slow_commits_raise_their_alerts_and_the_runb
     let mut psql = server.program("psql");
     wallets.processes.spawn("lock", psql.args(["-c", "BEGIN; LOCK durable_messages; SELECT pg_sleep(90)"])).unwrap();
     within(TIMEOUT, || {
-        prometheus.fires("ClusterStoreFailing").and(prometheus.fires("ClusterStoredMessagesStuck"))?;
+        prometheus
+            .fires_for(GROUP, "ClusterStoreFailing")
+            .and(prometheus.fires_for(GROUP, "ClusterStoredMessagesStuck"))?;
         prometheus.finds("cluster_durable_message_lag_seconds > 5 and cluster_durable_messages_failed_total == 0")
     });
     let said = wallets.follow("A slow database", 0).await.unwrap();
@@ -135,7 +89,7 @@ async fn a_lock_on_the_messages_and_slow_commits_raise_their_alerts_and_the_runb
     within(TIMEOUT, || {
         wallets.balance("ann");
         let doctor = wallets.shell("cluster doctor").unwrap_or_else(|said| said);
-        prometheus.fires("ClusterStoreSlow").and(has(doctor, "the store takes 1."))
+        prometheus.fires_for(GROUP, "ClusterStoreSlow").and(has(doctor, "the store takes 1."))
     });
 }
 
@@ -146,6 +100,6 @@ async fn a_replica_with_another_token_raises_the_alert_for_disputed_shards() {
     wallets.start(&["a"]).await;
     wallets.token = new_token();
     let stranger = wallets.launch("b").await;
-    let prometheus = Prometheus::start(&mut wallets, RULES, &[stranger]);
-    within(TIMEOUT, || prometheus.fires("ClusterShardsDisputed"));
+    let prometheus = Prometheus::start(RULES, &[wallets.admin("a"), stranger]);
+    within(TIMEOUT, || prometheus.fires_for(GROUP, "ClusterShardsDisputed"));
 }
