@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use clap::builder::BoolishValueParser;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Args, FromArgMatches, ValueEnum};
-use cluster_manager::pool::input::cut;
+use cluster_manager::pool::input::{cut, without_tokens};
 use cluster_manager::{NodeId, Profile, Readiness};
 
 use crate::discover::{Discover, Seed};
@@ -137,7 +137,7 @@ const QUOTED_LEN_MAX: usize = 200;
 fn with_plain_values(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidValue, ContextKind::InvalidArg, ContextKind::InvalidSubcommand] {
         if let Some(ContextValue::String(value)) = error.get(kind)
-            && let quoted = plain(&cut(value, QUOTED_LEN_MAX))
+            && let quoted = plain(&cut(&without_tokens(value), QUOTED_LEN_MAX))
             && quoted != *value
         {
             error.insert(kind, ContextValue::String(quoted));

@@ -15,7 +15,7 @@ use proptest::prelude::*;
 use rustix::process::Signal;
 
 use crate::admin::get;
-use crate::agent::{Site, cluster, cluster_command, text};
+use crate::agent::{Site, cluster, cluster_command, new_token, text};
 use crate::saved::eventually;
 
 /// A key with its certificate and authority, and every eight bytes of it in the forms that Rust prints.
@@ -204,6 +204,15 @@ fn a_key_in_place_of_the_name_of_its_file_is_not_repeated() {
         let said = text(&output.stdout) + &text(&output.stderr);
         assert!(said.contains("not shown") || more == ["--help"], "{variable}: {said}");
         assert_silent(&key.pieces, &said);
+    }
+}
+
+#[test]
+fn a_value_that_is_shortened_within_a_token_shows_nothing_of_it() {
+    let token = new_token();
+    for before in 180..190 {
+        let said = text(&cluster(&["agent", "--name", &format!("{} {token}", "x".repeat(before))]).stderr);
+        assert!(said.contains("bytes long") && !said.contains(&token[..9]), "{said}");
     }
 }
 
