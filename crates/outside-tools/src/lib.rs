@@ -57,6 +57,8 @@ pub static PROMETHEUS: Tool = Tool::new("prometheus", "prometheus --version");
 pub static SQLITE: Tool = Tool::new("sqlite3", "sqlite3 --version");
 /// Gives a command a terminal.
 pub static SCRIPT: Tool = Tool::new("`script` of util-linux", "script --version");
+/// Bounds the wait for a script. macOS lacks it.
+pub static TIMEOUT: Tool = Tool::new("`timeout` of coreutils", "timeout 10 true");
 
 /// A program that may not be installed.
 #[derive(Debug)]

@@ -21,7 +21,7 @@ const GENERATE: &str =
 
 #[test]
 fn python_by_openapi_python_client() {
-    skip_without!(OPENAPI_PYTHON_CLIENT);
+    skip_without!(OPENAPI_PYTHON_CLIENT, TIMEOUT);
     // The generator's own Python has the libraries that its clients need.
     check(
         r#"echo 'post_hooks: []' >config.yml

@@ -1,6 +1,6 @@
 //! Measurements on real processes: pauses, a hang, a kill, a leave and the cost at rest, with one binary and one
 //! configuration, in one run. Ignored by default because they take long; run them with `cargo xtask integration
-//! measured`.
+//! measured`. They read the costs from Linux's `/proc`.
 
 mod readers;
 

@@ -1,5 +1,6 @@
 //! Messages between agents, renewed and revoked keys, and members found through a file.
 
+use rustix::io::Errno;
 use rustix::process::Signal;
 
 use crate::agent::{Site, cluster, text};
@@ -173,6 +174,8 @@ fn a_settings_file_is_checked_without_starting_anything() {
         told +=
             &format!("{content}\n  => {code}: {}\n", said.replace(file, "FILE").trim_end().replace('\n', "\n     "));
     }
+    // Each system has its own words and number for this error.
+    let told = told.replace(&std::io::Error::from(Errno::ADDRNOTAVAIL).to_string(), "EADDRNOTAVAIL");
     insta::assert_snapshot!(told);
     let missing = cluster(&["config", "check", "/nowhere.toml"]);
     assert!(text(&missing.stderr).contains("/nowhere.toml cannot be read"), "{}", text(&missing.stderr));

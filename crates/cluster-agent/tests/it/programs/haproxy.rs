@@ -83,7 +83,7 @@ fn served_by(front: &Path, expected: &[&str]) -> Result<(), String> {
 
 #[test]
 fn haproxy_loses_no_backend_when_agents_restart_and_drops_an_unhealthy_one() {
-    skip_without!(HAPROXY, CURL, JQ);
+    skip_without!(HAPROXY, CURL, JQ, TIMEOUT);
     let site = Site::new("prod");
     let path = |name: &str| site.dir.path().join(name).to_str().expect("a path").to_owned();
     let read = |name: &str| fs::read_to_string(path(name)).expect("it is there");
