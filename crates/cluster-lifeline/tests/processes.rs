@@ -32,7 +32,8 @@ fn child() {
     std::thread::sleep(Duration::from_secs(60 + u64::from(memory[0])));
 }
 
-/// Number of sockets in the file descriptor table that the threads of this process share.
+/// Number of sockets in the file descriptor table that the threads of this process share. Only Linux tells
+/// it, so it is 0 elsewhere.
 fn sockets() -> usize {
     let Ok(table) = std::fs::read_dir("/proc/self/fd") else { return 0 };
     let is_socket = |file: &std::path::PathBuf| file.to_string_lossy().starts_with("socket:");
@@ -58,7 +59,8 @@ impl Watched {
     }
 
     fn signal(&self, signal: &str) {
-        let sent = Command::new("kill").args([signal, &self.child.id().to_string()]).status().unwrap();
+        // The shell's own `kill`: the program of that name is in a package that small images lack.
+        let sent = Command::new("sh").args(["-c", &format!("kill {signal} {}", self.child.id())]).status().unwrap();
         assert!(sent.success());
     }
 }
