@@ -1,5 +1,5 @@
-//! `cargo xtask api`: every line of the public API that a release listed in `compat/` is still true, and
-//! rustdoc shows what users need.
+//! `cargo xtask api`: every line of the public API that a release listed in `compat/` is still true, no new
+//! method hides a released one, and rustdoc shows what users need.
 
 mod docs;
 mod examples;
@@ -7,7 +7,9 @@ mod front_page;
 mod hidden;
 mod implied;
 mod listing;
+mod methods;
 mod rustdoc;
+mod shadowing;
 #[cfg(test)]
 mod tests;
 
@@ -36,11 +38,19 @@ pub(crate) fn run(root: &Path, freeze: Option<&Path>) -> Outcome {
         Ok::<_, String>(lines)
     };
     let released = listings(root)?;
+    let new_pairs = |listings: &[(PathBuf, String)]| {
+        let listed = listings.iter().flat_map(|(_, text)| text.lines());
+        Ok::<_, String>(added(shadowing::pairs(&docs, listed, &documented.metadata)?, &frozen_pairs(root)?))
+    };
     if let Some(dir) = freeze {
+        let mut with_this = released.clone();
         for package in &libraries {
-            write(dir, package, &added(of(package, Scope::Promised(&named.items))?, &released))?;
+            let file = format!("{}.txt", package["name"].as_str().unwrap_or_default());
+            let lines = added(of(package, Scope::Promised(&named.items))?, &released);
+            write(dir, &file, &lines)?;
+            with_this.push((dir.join(file), Vec::from_iter(lines).join("\n")));
         }
-        return Ok(());
+        return write(dir, shadowing::FILE, &new_pairs(&with_this)?);
     }
     let mut now = BTreeSet::new();
     for package in &libraries {
@@ -59,7 +69,15 @@ pub(crate) fn run(root: &Path, freeze: Option<&Path>) -> Outcome {
         let faults = front_page::check(docs.root(&name).map_or("", Item::docs), features(package));
         findings.extend(faults.iter().map(|fault| format!("the front page of {name} {fault}")));
     }
-    compare(&released, &now).and(report(&findings))
+    compare(&released, &now).and(report_pairs(&new_pairs(&released)?)).and(report(&findings))
+}
+
+fn report_pairs(pairs: &BTreeSet<String>) -> Outcome {
+    pairs.iter().for_each(|pair| println!("{pair}, which is released"));
+    if pairs.is_empty() {
+        return Ok(());
+    }
+    Err("a new method breaks the calls of a released one: give it another name, or leave out the new `impl`".into())
 }
 
 fn report(findings: &BTreeSet<String>) -> Outcome {
@@ -90,24 +108,32 @@ fn added(mut lines: BTreeSet<String>, released: &[(PathBuf, String)]) -> BTreeSe
     lines
 }
 
-fn write(dir: &Path, package: &Value, lines: &BTreeSet<String>) -> Outcome {
+fn write(dir: &Path, file: &str, lines: &BTreeSet<String>) -> Outcome {
     if lines.is_empty() {
         return Ok(());
     }
-    let path = dir.join(format!("{}.txt", package["name"].as_str().unwrap_or_default()));
+    let path = dir.join(file);
     let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
     fs::create_dir_all(dir).and_then(|()| fs::write(&path, text)).map_err(|e| format!("{}: {e}", path.display()))
 }
 
-/// The files `compat/RELEASE/api/*.txt`, each with its text.
+/// The files `compat/RELEASE/api/CRATE.txt`, each with its text.
 pub(crate) fn listings(root: &Path) -> Result<Vec<(PathBuf, String)>, String> {
+    frozen(root, |path| !path.ends_with(shadowing::FILE))
+}
+
+fn frozen_pairs(root: &Path) -> Result<Vec<(PathBuf, String)>, String> {
+    frozen(root, |path| path.ends_with(shadowing::FILE))
+}
+
+fn frozen(root: &Path, is_wanted: fn(&Path) -> bool) -> Result<Vec<(PathBuf, String)>, String> {
     let within = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let files: BTreeSet<PathBuf> = within(root.join("compat")).flat_map(|dir| within(dir.join("api"))).collect();
     let read = |path: PathBuf| match fs::read_to_string(&path) {
         Ok(text) => Ok((path.strip_prefix(root).unwrap_or(&path).to_owned(), text)),
         Err(error) => Err(format!("{}: {error}", path.display())),
     };
-    files.into_iter().map(read).collect()
+    files.into_iter().filter(|path| is_wanted(path)).map(read).collect()
 }
 
 fn compare(listings: &[(PathBuf, String)], now: &BTreeSet<String>) -> Outcome {

@@ -53,6 +53,19 @@ impl Docs {
         self.0.keys().filter_map(|name| self.root(name))
     }
 
+    pub(super) fn items(&self) -> impl Iterator<Item = Item<'_>> {
+        self.0.values().flat_map(|within| {
+            within.json["index"].as_object().into_iter().flatten().map(move |(_, json)| Item { within, json })
+        })
+    }
+
+    /// What a path leads to. A module and a function may share a name.
+    pub(super) fn at(&self, path: &str) -> Vec<Item<'_>> {
+        let Some((above, name)) = path.rsplit_once("::") else { return Vec::from_iter(self.root(path)) };
+        let exports = self.at(above).into_iter().flat_map(|module| self.exports(module));
+        exports.filter(|export| export.name == name).filter_map(|export| export.item).collect()
+    }
+
     /// What a module exports, or the variants of an enum that a module imports with `*`.
     pub(super) fn exports<'a>(&'a self, module: Item<'a>) -> Vec<Export<'a>> {
         let inner = module.inner();

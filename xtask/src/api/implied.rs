@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::Outcome;
 use crate::shell::{output, text_of};
 
 /// `impl From<A> for B` is listed under both types only while they are in one crate. It holds if `B` still has it.
@@ -23,9 +24,14 @@ pub(super) fn auto_traits<'a>(
     crates: &BTreeMap<String, PathBuf>,
 ) -> Result<Vec<&'a str>, String> {
     let (lines, claims): (Vec<&str>, String) = lines.filter_map(|line| Some((line, claim(line)?))).unzip();
+    compile(&claims, crates).map(|()| lines)
+}
+
+/// Checks code that uses these crates. The error has the compiler's.
+pub(super) fn compile(code: &str, crates: &BTreeMap<String, PathBuf>) -> Outcome {
     let dir = tempfile::tempdir().map_err(|e| format!("a temporary directory: {e}"))?;
     let source = dir.path().join("claims.rs");
-    fs::write(&source, claims).map_err(|e| format!("{}: {e}", source.display()))?;
+    fs::write(&source, code).map_err(|e| format!("{}: {e}", source.display()))?;
     let mut args = vec![format!("--out-dir={}", text_of(dir.path())?)];
     for (name, file) in crates {
         args.push(format!("--extern={name}={}", text_of(file)?));
@@ -34,7 +40,7 @@ pub(super) fn auto_traits<'a>(
     let fixed = [text_of(&source)?, "--edition=2024", "--crate-type=lib", "--emit=metadata", "--cap-lints=allow"];
     // In the workspace, for its toolchain.
     output(&crate::root(), "rustc", &Vec::from_iter(fixed.into_iter().chain(args.iter().map(String::as_str))))?;
-    Ok(lines)
+    Ok(())
 }
 
 /// Code that compiles only if a line `path: impl Send for Name` holds.
