@@ -99,3 +99,7 @@ struct Released040;
 #[cfg(doctest)]
 #[doc = include_str!("../../../compat/0.5.0/programs.md")]
 struct Released050;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../compat/0.6.0/programs.md")]
+struct Released060;
