@@ -22,6 +22,7 @@ mod partitions;
 mod passwords;
 mod platforms;
 mod postgres;
+mod released;
 mod releases;
 mod replicas;
 mod stale;

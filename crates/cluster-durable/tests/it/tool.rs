@@ -26,7 +26,7 @@ fn command(url: &str, args: &[&str]) -> Command {
 }
 
 /// The nodes of a test go on meanwhile.
-async fn run(url: &str, args: &[&str], input: &[u8]) -> Result<Vec<u8>, String> {
+pub(crate) async fn run(url: &str, args: &[&str], input: &[u8]) -> Result<Vec<u8>, String> {
     let (mut child, input) = (command(url, args).spawn().unwrap(), input.to_vec());
     let ended = tokio::task::spawn_blocking(move || {
         // It may refuse before it has read all.
@@ -37,7 +37,7 @@ async fn run(url: &str, args: &[&str], input: &[u8]) -> Result<Vec<u8>, String> 
     if status.success() { Ok(stdout) } else { Err(String::from_utf8(stderr).unwrap()) }
 }
 
-fn sqlite(dir: &TempDir, name: &str) -> String {
+pub(crate) fn sqlite(dir: &TempDir, name: &str) -> String {
     format!("sqlite:{}/{name}", dir.path().display())
 }
 
