@@ -1,7 +1,7 @@
 //! An operator's work on real wallets. The runbooks of `docs/durable-data.md` are run as they are written.
 
 mod alerts;
-mod wallets;
+pub(crate) mod wallets;
 
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;

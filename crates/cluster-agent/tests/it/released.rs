@@ -1,6 +1,7 @@
 //! What the released agents offered is still there. `compat/` has it as data: see `docs/dev/compatibility.md`.
 
 mod applications;
+mod durable;
 mod help;
 mod programs;
 mod services;
@@ -17,7 +18,7 @@ use serde::Deserialize;
 use crate::shards::Ping;
 use surface::Facts;
 
-pub(crate) const RELEASES: [&str; 5] = ["0.1", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
+pub(crate) const RELEASES: [&str; 6] = ["0.1", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
 
 /// Some fields have a value only after a probe or a second comparison, so a single visit may miss them.
 const VISITS: usize = 3;
@@ -48,7 +49,10 @@ pub(crate) fn missing(program: &Path, mut facts: Facts) -> Facts {
 
 #[test]
 fn flags_variables_routes_fields_metrics_and_exit_codes_are_kept() {
-    let promised = RELEASES.iter().flat_map(|release| lines_of(&frozen(release, "agent.txt"))).collect();
+    let mut promised: Facts = RELEASES.iter().flat_map(|release| lines_of(&frozen(release, "agent.txt"))).collect();
+    if !durable::can_visit() {
+        promised.retain(|fact| !fact.contains("durable"));
+    }
     let gone = missing(&current(), promised);
     assert!(gone.is_empty(), "released, and now gone or changed: {gone:#?}");
 }
@@ -72,11 +76,16 @@ fn every_metric_and_kind_of_problem_is_kept() {
         std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)).expect(path)
     };
     let tables = read("docs/metrics.md") + &read("docs/health.md");
-    let durable = read("crates/cluster-durable/src/owner/monitor.rs");
+    let durable = ["arbiter/notice", "owner/monitor", "owner/opening"]
+        .map(|module| read(&format!("crates/cluster-durable/src/{module}.rs")))
+        .concat();
     let has_row = |cells: &str| tables.lines().any(|row| row.replace('`', "").starts_with(&format!("| {cells} |")));
-    let mut gone = lines_of(&frozen("0.5.0", "metrics.txt"));
-    gone.extend(lines_of(&frozen("0.5.0", "problems.txt")));
-    gone.retain(|line| !has_row(line) && !durable.contains(&format!("({line:?}, ")));
+    let files = RELEASES
+        .iter()
+        .skip_while(|release| **release != "0.5.0")
+        .flat_map(|release| ["metrics.txt", "problems.txt"].map(|file| frozen(release, file)));
+    let mut gone: Facts = files.flat_map(|file| lines_of(&file)).collect();
+    gone.retain(|line| !has_row(line) && !durable.contains(&format!("({line:?}")));
     assert!(gone.is_empty(), "released, and now gone or changed: {gone:#?}");
 }
 
@@ -107,6 +116,7 @@ struct KeysOfGroup {
 fn freeze() {
     let to = std::env::var_os("FREEZE_TO").expect("FREEZE_TO names the file to write");
     assert!(!Path::new(&to).exists(), "remove {to:?} first, or its lines would count as released");
+    assert!(durable::can_visit(), "the facts of durable state would be missing");
     let program = std::env::var_os("FREEZE_AGENT").map_or_else(current, PathBuf::from);
     let always = (0..2 * VISITS).map(|_| surface::of(&program)).reduce(|a, b| &a & &b).expect("visits");
     assert!(always.contains("GET /members 200"), "the agent did not answer: {always:#?}");

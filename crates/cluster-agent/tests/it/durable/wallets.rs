@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use outside_tools::postgres::Postgres;
 use outside_tools::processes::{Processes, Signal};
@@ -16,7 +16,7 @@ use crate::agent::{TIMEOUT, has, new_token, text, within};
 
 const PAGE: &str = include_str!("../../../../../docs/durable-data.md");
 
-pub(super) struct Wallets {
+pub(crate) struct Wallets {
     pub(super) processes: Processes,
     pub(super) token: String,
     /// For the shell, and for each node that starts.
@@ -29,15 +29,23 @@ fn programs() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_cluster")).parent().unwrap()
 }
 
+/// If not, the test is reported as skipped.
+pub(crate) fn are_built() -> bool {
+    let are_built = ["wallet", "cluster-durable"].iter().all(|program| programs().join(program).exists());
+    if !are_built {
+        outside_tools::report_missing("the wallet and cluster-durable, which `cargo xtask test` builds");
+    }
+    are_built
+}
+
 impl Wallets {
-    pub(super) fn on_sqlite() -> Option<Self> {
+    pub(crate) fn on_sqlite() -> Option<Self> {
         Self::on("sqlite:wallet.db")
     }
 
     /// `None` if only this package was built.
     pub(super) fn on(url: &str) -> Option<Self> {
-        if !["wallet", "cluster-durable"].iter().all(|program| programs().join(program).exists()) {
-            outside_tools::report_missing("the wallet and cluster-durable, which `cargo xtask test` builds");
+        if !are_built() {
             return None;
         }
         let postgres = Postgres::find().unwrap_or_default();
@@ -48,9 +56,14 @@ impl Wallets {
         Some(wallets)
     }
 
-    pub(super) fn set(&mut self, name: &str, value: &str) -> &mut Self {
+    pub(crate) fn set(&mut self, name: &str, value: &str) -> &mut Self {
         self.variables.insert(name.into(), value.into());
         self
+    }
+
+    /// Takes the programs that this directory has instead of this tree's.
+    pub(crate) fn prefer(&mut self, dir: &Path) -> &mut Self {
+        self.set("PATH", &format!("{}:{}", dir.display(), self.variables["PATH"]))
     }
 
     fn command(&self, program: &str) -> Command {
@@ -79,7 +92,7 @@ impl Wallets {
     }
 
     /// Waits until they are ready. The shell asks the first node.
-    pub(super) async fn start(&mut self, names: &[&str]) {
+    pub(crate) async fn start(&mut self, names: &[&str]) {
         for name in names {
             let admin = self.launch(name).await;
             within(TIMEOUT, || has(get(&admin, "/readyz").1, "\"ready\":true"));
@@ -88,14 +101,14 @@ impl Wallets {
         self.set("CLUSTER_ADMIN", &first);
     }
 
-    pub(super) async fn stop(&mut self) {
+    pub(crate) async fn stop(&mut self) {
         for name in std::mem::take(&mut self.nodes).into_keys() {
             self.processes.signal(&name, Signal::TERM).unwrap();
             assert!(self.processes.wait(&name).await.unwrap().success());
         }
     }
 
-    pub(super) fn admin(&self, name: &str) -> String {
+    pub(crate) fn admin(&self, name: &str) -> String {
         self.nodes[name].1.clone()
     }
 
@@ -103,14 +116,18 @@ impl Wallets {
         self.nodes.keys().map(|name| self.processes.log(name).unwrap()).collect()
     }
 
+    pub(crate) fn run(&self, line: &str) -> Output {
+        self.command("sh").args(["-c", line]).output().unwrap()
+    }
+
     /// Returns both outputs.
-    pub(super) fn shell(&self, line: &str) -> Result<String, String> {
-        let done = self.command("sh").args(["-c", line]).output().unwrap();
+    pub(crate) fn shell(&self, line: &str) -> Result<String, String> {
+        let done = self.run(line);
         let said = text(&done.stdout) + &text(&done.stderr);
         if done.status.success() { Ok(said) } else { Err(said) }
     }
 
-    pub(super) fn sqlite(&self, statement: &str) {
+    pub(crate) fn sqlite(&self, statement: &str) {
         let done = self.command("sqlite3").args(["-cmd", ".timeout 9000", "wallet.db", statement]).output().unwrap();
         assert!(done.status.success(), "{done:?}");
     }
@@ -129,7 +146,7 @@ impl Wallets {
         Ok(said)
     }
 
-    pub(super) fn messages(&self, key: &str) -> Value {
+    pub(crate) fn messages(&self, key: &str) -> Value {
         let listed = self.shell(&format!("cluster durable messages accounts '{key}' --json")).unwrap();
         serde_json::from_str::<Value>(&listed).unwrap()["messages"].take()
     }
@@ -146,7 +163,7 @@ impl Wallets {
         body.and_then(|body| serde_json::from_str(body).ok()).ok_or(answer)
     }
 
-    pub(super) fn apply(&self, account: &str, id: &str, command: &Value) -> Value {
+    pub(crate) fn apply(&self, account: &str, id: &str, command: &Value) -> Value {
         self.call(account, ("POST", id), &command.to_string()).unwrap()
     }
 

@@ -1,14 +1,14 @@
-//! The commands, arguments, flags and variables of an agent, read from its `--help`.
+//! The commands, arguments, flags and variables of a program, read from its `--help`.
 
 use std::path::Path;
 
 use super::surface::Facts;
 use crate::agent::{command_of, text};
 
-/// Adds the facts of a command and of all commands below it.
+/// Adds the facts of a command and of all commands below it. The first word is the name of the program.
 pub(super) fn read(program: &Path, words: &[&str], facts: &mut Facts) {
-    let help = text(&command_of(program).args(words).arg("-h").output().expect("it runs").stdout);
-    let command = [&["cluster"], words].concat().join(" ");
+    let help = text(&command_of(program).args(&words[1..]).arg("-h").output().expect("it runs").stdout);
+    let command = words.join(" ");
     facts.insert(command.clone());
     for (heading, entries) in help.split("\n\n").filter_map(|section| section.split_once(":\n")) {
         for (place, entry) in (1..).zip(entries_of(entries)) {

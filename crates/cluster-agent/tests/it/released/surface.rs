@@ -9,7 +9,7 @@ use std::path::Path;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{applications, help, programs, services};
+use super::{applications, durable, help, programs, services};
 use crate::admin::{get, http};
 use crate::agent::{Agent, Site, TIMEOUT, command_of, text};
 
@@ -66,7 +66,7 @@ const COMMANDS: [&str; 17] = [
 
 pub(super) fn of(program: &Path) -> Facts {
     let mut facts = Facts::new();
-    help::read(program, &[], &mut facts);
+    help::read(program, &["cluster"], &mut facts);
     let site = Site::of(program, "prod");
     let mut agents = site.cluster(3, &["--profile", "local", "--admin", "127.0.0.1:0", "--zone", "eu"]);
     let admin = agents[0].admin.clone().expect("an admin address");
@@ -84,16 +84,22 @@ pub(super) fn of(program: &Path) -> Facts {
     }
     facts.extend(first_streamed(&admin));
     endings(agents, &admin, &mut facts);
-    // Before 0.3.0, an agent does not start with a token or a roster.
-    if facts.contains("cluster token") {
-        services::visit(program, &mut facts);
-    }
-    if facts.contains("cluster recover") {
-        programs::visit(program, &mut facts);
-    }
-    if facts.contains("cluster drain") {
-        applications::visit(program, &mut facts);
-    }
+    std::thread::scope(|scope| {
+        // It mostly waits for the first rates.
+        let has_durable = facts.contains("cluster durable") && durable::can_visit();
+        let of_durable = has_durable.then(|| scope.spawn(|| durable::visit(program)));
+        // Before 0.3.0, an agent does not start with a token or a roster.
+        if facts.contains("cluster token") {
+            services::visit(program, &mut facts);
+        }
+        if facts.contains("cluster recover") {
+            programs::visit(program, &mut facts);
+        }
+        if facts.contains("cluster drain") {
+            applications::visit(program, &mut facts);
+        }
+        facts.extend(of_durable.into_iter().flat_map(|visit| visit.join().expect("the visit ends")));
+    });
     facts
 }
 

@@ -1,0 +1,131 @@
+//! The facts that 0.6.0 added: the routes below `/layers`, `cluster durable`, and the program `cluster-durable`.
+//!
+//! The wallet and that program are those beside the agent, or else this tree's. Each fact has the word `durable`.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::help;
+use super::surface::{Facts, answer, shape};
+use crate::admin::{get, http};
+use crate::agent::{TIMEOUT, has, within};
+use crate::durable::wallets::{self, Wallets};
+
+const ROUTES: &str = "/layers/durable";
+
+const READS: [&str; 10] = [
+    "",
+    "/keys",
+    "/keys?group=nobody",
+    "/keys?group=accounts&prefix=&after=a&limit=1",
+    "/state?group=accounts&key=ann",
+    "/state?group=accounts&key=damaged",
+    "/state?group=accounts&key=nobody",
+    "/messages?group=accounts&key=ann&limit=1",
+    "/messages?group=accounts&key=ann&only=due",
+    "/messages?group=accounts&key=damaged&only=failing",
+];
+
+/// `ID` names the next timer of `ann`.
+const COMMANDS: [&str; 10] = [
+    "groups --json",
+    "keys accounts --limit 1 --json",
+    "keys nobody",
+    "state accounts ann --json",
+    "state accounts damaged",
+    "state accounts nobody",
+    "messages accounts --failing --limit 2 --json",
+    "retry accounts ann $ID --json",
+    "drop accounts ann $ID --json",
+    "drop accounts nobody $ID",
+];
+
+/// Run in this order, once the wallet has stopped.
+const OF_TOOL: [&str; 9] = [
+    "--version",
+    "--no-such-flag",
+    "groups",
+    "export nobody file",
+    "export accounts file",
+    "import file",
+    "remove accounts",
+    "remove accounts --yes --beside-others",
+    "import - --shards 2 < file",
+];
+
+/// If not, the test is reported as skipped.
+pub(super) fn can_visit() -> bool {
+    wallets::are_built() && !outside_tools::SQLITE.is_missing()
+}
+
+#[tokio::main(flavor = "current_thread")]
+pub(super) async fn visit(agent: &Path) -> Facts {
+    let mut facts = Facts::new();
+    let mut wallets = Wallets::on_sqlite().expect("they are built");
+    wallets.prefer(agent.parent().expect("a directory")).start(&["a"]).await;
+    fill(&wallets);
+    routes(&wallets, &mut facts);
+    for line in COMMANDS {
+        wallets.set("ID", &next_id(&wallets, "ann"));
+        command(&wallets, &format!("cluster durable {line}"), &mut facts);
+    }
+    wallets.stop().await;
+    for line in OF_TOOL {
+        command(&wallets, &format!("cluster-durable {line}"), &mut facts);
+    }
+    let tool = wallets.shell("command -v cluster-durable").expect("it is built");
+    help::read(Path::new(tool.trim_end()), &["cluster-durable"], &mut facts);
+    // The fields of states and requests are the wallet's.
+    facts.retain(|fact| !fact.contains(".state.") && !fact.contains(".request."));
+    facts
+}
+
+/// Gives `ann` five timers and `damaged` a message that fails, and waits until the group has rates.
+fn fill(wallets: &Wallets) {
+    let deposit = json!({ "deposit": { "amount": 100 } });
+    wallets.apply("ann", "deposit", &deposit);
+    for hold in 0..5 {
+        wallets.apply("ann", &format!("hold {hold}"), &json!({ "hold": { "amount": 1, "seconds": 3_600 } }));
+    }
+    // Only what has failed can be retried. After a real failure, the next attempt might come before the retry.
+    wallets.sqlite("UPDATE durable_messages SET failures = 1");
+    wallets.sqlite("INSERT INTO durable_states SELECT id, 'damaged', x'00' FROM durable_groups");
+    wallets.apply("ann", "transfer", &json!({ "transfer": { "to": "damaged", "amount": 1 } }));
+    let mut id = 0;
+    within(TIMEOUT, || {
+        id += 1;
+        wallets.apply("ann", &id.to_string(), &deposit);
+        has(get(&wallets.admin("a"), ROUTES).1, r#""key":"ann""#)
+    });
+}
+
+fn next_id(wallets: &Wallets, key: &str) -> String {
+    wallets.messages(key)[0]["id"].as_str().expect("a message with an id").to_owned()
+}
+
+fn routes(wallets: &Wallets, facts: &mut Facts) {
+    let admin = &wallets.admin("a");
+    for route in READS {
+        answer(&format!("GET {ROUTES}{route}"), get(admin, &format!("{ROUTES}{route}")), facts);
+    }
+    let of_ann = format!("{ROUTES}/messages?group=accounts&key=ann");
+    let page: Value = serde_json::from_str(&get(admin, &format!("{of_ann}&limit=1")).1).unwrap_or_default();
+    for (name, value) in [("after", &page["next"]), ("id", &page["messages"][0]["id"])] {
+        let (status, _) = get(admin, &format!("{of_ann}&{name}={}", value.as_str().unwrap_or_default()));
+        facts.insert(format!("GET {of_ann}&{name}=VALUE {status}"));
+    }
+    for (verb, key, id_of) in
+        [("retry", "ann", "ann"), ("retry", "damaged", "damaged"), ("drop", "ann", "ann"), ("drop", "nobody", "ann")]
+    {
+        let body = json!({ "group": "accounts", "key": key, "id": next_id(wallets, id_of) }).to_string();
+        let route = format!("{ROUTES}/{verb}");
+        answer(&format!("POST {route} for {key}"), http(admin, "POST", &route, &body), facts);
+    }
+}
+
+fn command(wallets: &Wallets, line: &str, facts: &mut Facts) {
+    let done = wallets.run(line);
+    facts.insert(format!("{line} exits with {}", done.status.code().expect("a code")));
+    shape(&format!("{line} prints "), &serde_json::from_slice(&done.stdout).unwrap_or_default(), facts);
+}
