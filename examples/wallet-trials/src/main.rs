@@ -70,6 +70,9 @@ enum Trial {
         other: PathBuf,
         /// A database that no other cluster uses [default: a temporary SQLite file]
         url: Option<String>,
+        /// Runs replicas with generated names, instead of nodes with lasting names of which three vote
+        #[arg(long)]
+        replicas: bool,
     },
     /// Measures durable writes beside pgbench, Restate and DBOS, on a temporary PostgreSQL. Needs Linux
     Bench(bench::Options),
@@ -93,7 +96,7 @@ impl Trial {
                 Self::Platform(options) => platform::run(options).await,
                 Self::Patroni { rounds } => patroni::run(rounds).await,
                 Self::Pgpool => pgpool::run().await,
-                Self::Roll { other, url } => roll::run(&other, url).await,
+                Self::Roll { other, url, replicas } => roll::run(&other, url, replicas).await,
                 Self::Bench(options) => bench::run(options).await,
             }
         };

@@ -10,8 +10,8 @@ use crate::fleet::{Fleet, SMALL_CACHE, VOTERS};
 
 const NODES: [&str; 4] = ["a", "b", "c", "d"];
 
-pub(crate) async fn run(other: &Path, store: Option<String>) -> Result<(), Failure> {
-    let mut fleet = Fleet::new(store, &VOTERS).await?;
+pub(crate) async fn run(other: &Path, store: Option<String>, are_replicas: bool) -> Result<(), Failure> {
+    let mut fleet = Fleet::new(store, if are_replicas { &[] } else { &VOTERS }).await?;
     // Each build must read what the other has written.
     fleet.arguments.push(SMALL_CACHE.into());
     let own = std::mem::replace(&mut fleet.program, other.to_owned());
@@ -30,12 +30,14 @@ pub(crate) async fn run(other: &Path, store: Option<String>) -> Result<(), Failu
 
 async fn replace_all(fleet: &mut Fleet, customers: &Customers, way: &str, program: &Path) -> Result<(), Failure> {
     program.clone_into(&mut fleet.program);
-    for name in NODES {
+    let names = Vec::from_iter(fleet.processes.names().map(str::to_owned));
+    for (place, name) in names.iter().enumerate() {
         // When this one dies, both builds take over its shards.
-        let (signal, how) = if name == "b" { (Signal::KILL, "kill -9") } else { (Signal::TERM, "stop") };
+        let (signal, how) = if place == 1 { (Signal::KILL, "kill -9") } else { (Signal::TERM, "stop") };
         fleet.stop(name, signal).await?;
         fleet.settle().await?;
-        fleet.start(name).await?;
+        let successor = if fleet.voters.is_empty() { fleet.new_name() } else { name.clone() };
+        fleet.start(&successor).await?;
         customers.report(&format!("{way}: {how} {name}"), &fleet.settle().await?);
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! What the wallet of 0.5.0 has stored still opens, and its processes work beside this version's.
+//! What the wallet of 0.5.0 has stored still opens, and released wallets work beside this version's.
 //!
 //! It deposited 500 under the id `first`, held 200 and then 100, and was killed. In the files, the tokens and the time of
 //! the first timer were then set to 1, and that of the second to the year 5138, so that the tests do not depend on the date.
@@ -55,10 +55,11 @@ mod old_wallets {
 
     use super::Postgres;
 
-    async fn roll(store: &str, url: Option<String>) {
+    async fn roll(release: &str, flags: &[&str], url: Option<String>) {
+        let store = if url.is_some() { "PostgreSQL" } else { "SQLite" };
         let releases = std::env::var_os("INTEGRATION_RELEASES").expect("run this through `cargo xtask compat`");
         let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_wallet"));
-        command.arg("roll").arg(Path::new(&releases).join("0.5.0/wallet")).args(url);
+        command.arg("roll").arg(Path::new(&releases).join(release).join("wallet")).args(url).args(flags);
         let output = command.output().await.unwrap();
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         let audit = text.lines().find(|line| line.starts_with("audit passed"));
@@ -72,13 +73,33 @@ mod old_wallets {
     #[tokio::test]
     #[ignore = "needs the released wallet: cargo xtask compat"]
     async fn wallets_of_0_5_0_roll_forward_and_back_on_sqlite() {
-        roll("SQLite", None).await;
+        roll("0.5.0", &[], None).await;
     }
 
     #[tokio::test]
     #[ignore = "needs the released wallet: cargo xtask compat"]
     async fn wallets_of_0_5_0_roll_forward_and_back_on_postgres() {
         let server = Postgres::new().await.unwrap();
-        roll("PostgreSQL", Some(server.url())).await;
+        roll("0.5.0", &[], Some(server.url())).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the released wallet: cargo xtask compat"]
+    async fn wallets_of_0_6_0_with_voters_roll_forward_and_back_on_postgres() {
+        let server = Postgres::new().await.unwrap();
+        roll("0.6.0", &[], Some(server.url())).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the released wallet: cargo xtask compat"]
+    async fn replicas_of_0_6_0_roll_forward_and_back_on_sqlite() {
+        roll("0.6.0", &["--replicas"], None).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the released wallet: cargo xtask compat"]
+    async fn replicas_of_0_6_0_roll_forward_and_back_on_postgres() {
+        let server = Postgres::new().await.unwrap();
+        roll("0.6.0", &["--replicas"], Some(server.url())).await;
     }
 }
