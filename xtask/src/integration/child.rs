@@ -158,6 +158,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn this_process_is_found_in_its_own_group() {
         let group = rustix::process::getpgrp().as_raw_nonzero().get();
         assert!(!members_of(u32::try_from(group).unwrap()).is_empty());
