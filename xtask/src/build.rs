@@ -8,20 +8,9 @@ use serde_json::Value;
 
 use crate::shell;
 
-/// The features that are tested in addition to the defaults.
-pub(crate) const FEATURES: [&str; 2] = [
-    "--features",
-    "cluster-agent/full,cluster-testkit/mocks,cluster-testkit/planted,cluster-sim/planted,cluster-sim/mimalloc,cluster-pool/lz4,cluster-pool/zstd",
-];
-
-/// For builds of much that is then not edited. Incremental ones take a third longer at first.
-pub(crate) const AT_ONCE: [&str; 2] =
-    ["--config=profile.dev.incremental=false", "--config=profile.dev.codegen-units=1"];
-
-/// The one build that all tests and campaigns share. It optimises the whole stack, and assertions stay on.
-pub(crate) const SHARED: [&str; 3] = [AT_ONCE[0], AT_ONCE[1], OPTIMISED];
-
-pub(crate) const OPTIMISED: &str = "--config=.cargo/optimised.toml";
+/// The features that are tested in addition to the defaults and those of `crates/same-features`.
+pub(crate) const FEATURES: [&str; 2] =
+    ["--features", "cluster-agent/full,cluster-agent/process-tests,cluster-sim/planted,cluster-sim/mimalloc"];
 
 /// The variable with which long tests take their full form.
 pub(crate) const FULL_SIZE: (&str, &str) = ("CLUSTER_FULL_SIZE", "1");
@@ -29,12 +18,17 @@ pub(crate) const FULL_SIZE: (&str, &str) = ("CLUSTER_FULL_SIZE", "1");
 /// Selects the long campaigns.
 pub(crate) const CAMPAIGNS: &str = "--test=campaigns";
 
+/// The `protoc` that raft-rs brings does not run on Apple silicon.
+pub(crate) fn is_buildable(package: &str) -> bool {
+    let lacks_protoc = cfg!(all(target_os = "macos", target_arch = "aarch64")) && std::env::var_os("PROTOC").is_none();
+    !(package == "raft_rs" && lacks_protoc)
+}
+
 /// Always the same packages and features, so that nothing is built twice.
 pub(crate) fn selection() -> Vec<&'static str> {
-    // The `protoc` that raft-rs brings does not run on Apple silicon.
-    let lacks_protoc = cfg!(all(target_os = "macos", target_arch = "aarch64")) && std::env::var_os("PROTOC").is_none();
-    let packages: &[&str] = if lacks_protoc { &["--workspace", "--exclude", "raft_rs"] } else { &["--workspace"] };
-    [packages, &FEATURES, &SHARED].concat()
+    let packages: &[&str] =
+        if is_buildable("raft_rs") { &["--workspace"] } else { &["--workspace", "--exclude", "raft_rs"] };
+    [packages, &FEATURES].concat()
 }
 
 /// Some packages, with the features that they have in the [whole workspace](selection), so that the build of
@@ -44,6 +38,11 @@ pub(crate) fn selection_of(packages: &BTreeSet<&str>) -> Vec<String> {
     let features = FEATURES[1].split(',').filter(is_selected).map(|feature| format!("--features={feature}"));
     let packages = packages.iter().chain(&["same-features"]).map(|package| format!("--package={package}"));
     packages.chain(features).collect()
+}
+
+/// Builds one binary, and returns its path.
+pub(crate) fn program(root: &Path, name: &str) -> Result<String, String> {
+    Built::targets(root, &[&format!("--bin={name}")])?.program(name).map(str::to_owned)
 }
 
 /// What cargo said of every target that it built.
@@ -57,6 +56,8 @@ pub(crate) struct TestProgram<'a> {
     pub(crate) package: &'a str,
     /// The file or folder in `tests`; empty for unit tests.
     pub(crate) target: &'a str,
+    /// Its main file.
+    pub(crate) source: &'a str,
     pub(crate) path: &'a str,
 }
 
@@ -68,6 +69,12 @@ impl Built {
 
     pub(crate) fn campaigns(root: &Path) -> Result<Self, String> {
         Self::by(root, &[&["test", "--no-run", CAMPAIGNS], &selection()[..]].concat())
+    }
+
+    /// Only these targets, such as `--bin=cluster`, with the features that they have in the tests.
+    pub(crate) fn targets(root: &Path, targets: &[&str]) -> Result<Self, String> {
+        // Cargo adds the features of dev-dependencies only if it builds a test. This one of `outside-tools` is tiny.
+        Self::by(root, &[&["build", "--test=missing"], targets, &selection()[..]].concat())
     }
 
     /// Runs a command of cargo that builds.
@@ -91,7 +98,8 @@ impl Built {
         self.0.iter().filter(|line| line["profile"]["test"] == true).filter_map(|line| {
             let package = Path::new(line["manifest_path"].as_str()?).parent()?.file_name()?.to_str()?;
             let target = if line["target"]["kind"][0] == "test" { line["target"]["name"].as_str()? } else { "" };
-            Some(TestProgram { package, target, path: line["executable"].as_str()? })
+            let source = line["target"]["src_path"].as_str()?;
+            Some(TestProgram { package, target, source, path: line["executable"].as_str()? })
         })
     }
 }

@@ -1,15 +1,41 @@
-//! The long runs on the optimised stack.
+//! The long runs, most of them in simulated worlds.
 
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use crate::tests::test_with;
+use crate::suites::{self, Suite};
+use crate::tests::{self, Doctests, test_with};
 use crate::{Outcome, build, full_size};
+
+/// One campaign of each family, which the gate runs with its first seed.
+pub(crate) const SAMPLES: &[&str] = &[
+    "applications::drawn_applications_keep_every_invariant",
+    "applications::drawn_services_keep_every_invariant",
+    "backlogs::light_keys_stay_within_their_bounds_and_goodput_returns",
+    "durable::durable_state_is_linearizable_and_conserves_money",
+    "durable::money_is_conserved_across_groups",
+    "linearizable::counters_are_linearizable_under_faults_and_goodput_returns",
+    "linearizable::it_is_one_store_whatever_happens_to_its_nodes",
+    "planted::every_planted_mistake_is_found_within_three_seeds",
+    "the_demo_passes_its_audit",
+];
+
+pub(crate) fn samples(root: &Path) -> Outcome {
+    test_with(root, &[("SIMULATION_SEED", "0")], &[&[build::CAMPAIGNS, "--", "--exact"], SAMPLES].concat())
+}
+
+/// The campaigns of these suites, and the full form of their long tests.
+pub(crate) fn of_suites(root: &Path, suites: &[Suite]) -> Outcome {
+    let packages = suites::packages(suites);
+    let selection = build::selection_of(&packages);
+    let args = Vec::from_iter(selection.iter().map(String::as_str).chain([build::CAMPAIGNS]));
+    tests::run(root, &[], &args, Doctests::Skip).and(full_size::run(root, &[], |package| packages.contains(package)))
+}
 
 /// The long campaigns in simulated worlds and, without arguments, the full form of each long test.
 pub(crate) fn run(root: &Path, args: &[String]) -> Outcome {
     test_with(root, &[], &Vec::from_iter([build::CAMPAIGNS].into_iter().chain(args.iter().map(String::as_str))))?;
-    if args.is_empty() { full_size::run(root, &[]) } else { Ok(()) }
+    if args.is_empty() { full_size::run(root, &[], |_| true) } else { Ok(()) }
 }
 
 /// The scenarios, the property tests and the interleavings, with seeds from the clock. A failure names its seed.
@@ -19,6 +45,6 @@ pub(crate) fn fresh(root: &Path) -> Outcome {
     let variables = ["PROPTEST_RNG_SEED", "SHUTTLE_RANDOM_SEED"].map(|name| (name, seed.as_str()));
     test_with(root, &variables, &[])
         .and(test_with(root, &variables, &[build::CAMPAIGNS]))
-        .and(full_size::run(root, &variables))
+        .and(full_size::run(root, &variables, |_| true))
         .and(scenarios)
 }

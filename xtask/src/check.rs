@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::cli::{CiArgs, Step};
+use crate::cli::Step;
 use crate::shell::output;
 use crate::tests::Doctests;
 use crate::{Outcome, build, ci, tests, tidy};
@@ -40,7 +40,7 @@ pub(crate) fn run(root: &Path, since: Option<&str>) -> Outcome {
     if files.is_empty() && since.is_none() {
         files = changed(root, "HEAD~1")?;
     }
-    ci::run(root, &CiArgs { only: vec![Step::Format, Step::Tidy], from: None })?;
+    ci::run(root, &[Step::Format, Step::Tidy], &[])?;
     let all = Vec::from_iter(tidy::packages(root)?.iter().filter_map(|package| Package::read(root, package)));
     let tested = holding_or_reading(&files, &all);
     let is_shared = |file: &String| SHARED.iter().any(|shared| file.starts_with(shared));
@@ -53,11 +53,18 @@ pub(crate) fn run(root: &Path, since: Option<&str>) -> Outcome {
     let among =
         |names: &BTreeSet<&str>, has: fn(&Package) -> bool| all.iter().any(|it| names.contains(&*it.name) && has(it));
     let selection = build::selection_of(&linted);
-    ci::lints(root, &Vec::from_iter(selection.iter().map(String::as_str)), among(&linted, |it| it.has_campaigns))?;
+    ci::lints(root, &incremental(&selection), among(&linted, |it| it.has_campaigns))?;
     if tested.is_empty() {
         return Ok(());
     }
-    tests::of_packages(root, &tested, if among(&tested, |it| it.has_library) { Doctests::Run } else { Doctests::Skip })
+    let doctests = if among(&tested, |it| it.has_library) { Doctests::Run } else { Doctests::Skip };
+    let quiet = [("NEXTEST_NO_TESTS", "pass"), ("NEXTEST_STATUS_LEVEL", "fail")];
+    tests::run(root, &quiet, &incremental(&build::selection_of(&tested)), doctests)
+}
+
+/// The short loop builds the same crates after each edit, so there an incremental build pays.
+fn incremental(selection: &[String]) -> Vec<&str> {
+    selection.iter().map(String::as_str).chain(["--config=profile.dev.incremental=true"]).collect()
 }
 
 #[derive(Default)]

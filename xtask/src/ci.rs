@@ -1,31 +1,22 @@
-//! The gate: exactly what CI runs. No step draws a fresh seed.
+//! Runs the steps of the gate and of the suites. No step draws a fresh seed.
 
 mod background;
+mod selection;
 
-use std::collections::BTreeMap;
 use std::env;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
 use clap::ValueEnum;
 
 use crate::build::{self, Built};
-use crate::cli::{CiArgs, IntegrationArgs, Step};
+use crate::cli::{CiArgs, RandomArgs, Step};
 use crate::shell::{self, has_cargo_command};
-use crate::{Outcome, api, integration, interrupt, tests, tidy};
-use Work::{Apart, Beside, InTurn};
+use crate::suites::Suite;
+use crate::{Outcome, api, campaigns, compat, integration, interrupt, stable, tests, tidy, tiers};
 use background::Background;
-
-#[derive(Clone, Copy)]
-enum Work {
-    InTurn(fn(&Path) -> Outcome),
-    /// A program that only computes, and its arguments. It begins after the build, beside the other steps.
-    Beside(fn(&Path) -> Result<String, String>, &'static [&'static str]),
-    /// Clippy on the manifest of a package that uses none of our crates. It begins at once, beside the other steps.
-    Apart(&'static str),
-}
 
 /// Seeds of each scenario, enough to cover every site of the simulated worlds; campaigns with thousands of seeds are
 /// run by hand.
@@ -33,85 +24,142 @@ const SCENARIO_SEEDS: &str = "10";
 
 const REQUIRE_TOOLS: &str = "CLUSTER_REQUIRE_TOOLS";
 
-fn work(step: Step) -> Work {
+/// Steps with tests in real time, which leave much of the CPU idle.
+const WAITING: [Step; 2] = [Step::Tests, Step::Integration];
+
+/// Steps that only compute. They run in the background from the first of [`WAITING`] on.
+const COMPUTING: [Step; 12] = [
+    Step::Licences,
+    Step::Guide,
+    Step::Lints,
+    Step::Docs,
+    Step::Api,
+    Step::Defaults,
+    Step::Planted,
+    Step::Scenarios,
+    Step::Bench,
+    Step::Fuzz,
+    Step::Restate,
+    Step::Dbos,
+];
+
+/// Of the integration tests and the campaigns, it runs those of `suites`.
+fn run_step(root: &Path, step: Step, suites: &[Suite]) -> Outcome {
+    let agent = || build::program(root, "cluster");
+    let simulate = |args: &[&str]| shell::run(root, &build::program(root, "cluster-sim")?, args);
     match step {
-        Step::Format => InTurn(|root| shell::run(root, "cargo", &["fmt", "--all", "--check"])),
-        Step::Tidy => InTurn(|root| tidy::run(root, true)),
-        Step::Lints => InTurn(|root| lints(root, &build::selection(), true)),
-        Step::Docs => InTurn(docs),
-        Step::Api => InTurn(|root| api::run(root, None)),
-        Step::Licences => InTurn(licences),
-        Step::Guide => InTurn(guide),
-        Step::Build => InTurn(|root| Built::workspace(root).and_then(|_| Built::campaigns(root)).map(drop)),
-        Step::Guarantees => InTurn(tidy::guarantees),
-        Step::Demo => InTurn(|root| shell::run(root, &agent(root)?, &["demo", "--nodes", "16", "--json"])),
-        Step::Deploy => InTurn(|root| shell::run(root, "bash", &["deploy/check.sh", &agent(root)?])),
-        Step::Tests => InTurn(|root| tests::test(root, &[])),
-        Step::Integration => InTurn(share_of_integration),
-        Step::Campaigns => InTurn(|root| crate::campaigns::run(root, &[])),
-        Step::Examples => InTurn(tests::examples),
-        Step::Stable => InTurn(|root| crate::stable::run(root, &[])),
-        Step::Defaults => InTurn(defaults),
-        Step::Bench => InTurn(benchmarks),
-        Step::Fuzz => InTurn(|root| type_check(root, "fuzz")),
-        Step::Restate => Apart("bench/restate/Cargo.toml"),
-        Step::Dbos => Apart("bench/dbos/Cargo.toml"),
-        Step::Planted => Beside(simulator, &["planted"]),
-        Step::Scenarios => Beside(simulator, &["scenarios", "--each", SCENARIO_SEEDS]),
+        Step::Format => shell::run(root, "cargo", &["fmt", "--all", "--check"]),
+        Step::Tidy => tidy::run(root, true),
+        Step::Build => Built::workspace(root).and_then(|_| Built::campaigns(root)).map(drop),
+        Step::Tiers => tiers::check(root),
+        Step::Guarantees => tidy::guarantees(root),
+        Step::Licences => licences(root),
+        Step::Guide => guide(root),
+        Step::Lints => lints(root, &build::selection(), true),
+        Step::Docs => docs(root),
+        Step::Api => api::run(root, None),
+        Step::Defaults => defaults(root),
+        Step::Tests => tests::plain(root).and(tests::beyond_plain(root)),
+        Step::Demo => shell::run(root, &agent()?, &["demo", "--nodes", "16", "--json"]),
+        Step::Deploy => shell::run(root, "bash", &["deploy/check.sh", &agent()?]),
+        Step::Samples => {
+            integration::samples(root).and(campaigns::samples(root)).and(simulate(&["scenarios", "--each", "1"]))
+        }
+        Step::Examples => tests::examples(root),
+        Step::Integration => integration::of_suites(root, suites),
+        Step::Campaigns => campaigns::of_suites(root, suites),
+        Step::Planted => simulate(&["planted"]),
+        Step::Scenarios => simulate(&["scenarios", "--each", SCENARIO_SEEDS]),
+        Step::Stable => stable::run(root, &[]),
+        Step::Bench => benchmarks(root),
+        Step::Fuzz => type_check(root, "fuzz"),
+        Step::Restate => type_check(root, "bench/restate"),
+        Step::Dbos => type_check(root, "bench/dbos"),
+        Step::Compat => compat::run(root, Vec::new(), false, RandomArgs::default()),
     }
 }
 
-fn name(step: Step) -> String {
-    format!("{step:?}").to_lowercase()
+/// As `--only` takes them.
+fn names(steps: &[Step]) -> String {
+    Vec::from_iter(steps.iter().map(|step| format!("{step:?}").to_lowercase())).join(",")
 }
 
-fn chosen(args: &CiArgs) -> Vec<Step> {
-    let from = Step::value_variants().iter().copied().filter(|step| Some(*step) >= args.from);
-    from.filter(|step| args.only.is_empty() || args.only.contains(step)).collect()
-}
-
-/// Runs the steps with a variable that makes a test fail if it lacks an outside tool.
 pub(crate) fn gate(root: &Path, args: &CiArgs) -> Outcome {
+    require_tools()?;
+    run(root, &selection::of_args(args), Suite::value_variants())
+}
+
+pub(crate) fn suites(root: &Path, suites: &[Suite]) -> Outcome {
+    require_tools()?;
+    run(root, &selection::of_suites(suites), suites)
+}
+
+/// Sets the variable that makes a test fail if it lacks an outside tool. A program cannot safely set a variable of its
+/// own, so this one replaces itself.
+fn require_tools() -> Outcome {
     if env::var_os(REQUIRE_TOOLS).is_some() {
-        return run(root, args);
+        return Ok(());
     }
-    // Every step is to inherit it, and a program cannot safely set a variable of its own.
-    let program = env::current_exe().map_err(|e| format!("xtask cannot find its own program: {e}"))?;
+    let program = own_program()?;
     let error = Command::new(&program).args(env::args_os().skip(1)).env(REQUIRE_TOOLS, "1").exec();
     Err(format!("{} cannot be started: {error}", program.display()))
 }
 
-pub(crate) fn run(root: &Path, args: &CiArgs) -> Outcome {
-    let steps = chosen(args);
-    let mut unseen = if steps.len() > 1 { steps.clone() } else { Vec::new() };
-    let mut background = BTreeMap::new();
-    let mut table = String::new();
-    let began = Instant::now();
-    let outcome = steps.into_iter().try_for_each(|step| {
-        let started = Instant::now();
-        for later in unseen.extract_if(.., |later| step > Step::Build || matches!(work(*later), Apart(_))) {
-            let start =
-                |program: &str, args: &[&str]| interrupt::listen().map(|()| Background::start(root, program, args));
-            let started = match work(later) {
-                InTurn(_) => continue,
-                Beside(program, args) => start(&program(root)?, args)?,
-                Apart(manifest) => start("cargo", &clippy_apart(manifest))?,
-            };
-            background.insert(later, started);
+fn own_program() -> Result<PathBuf, String> {
+    env::current_exe().map_err(|e| format!("xtask cannot find its own program: {e}"))
+}
+
+/// Once the build has passed, a failure does not end the run, so that one long run shows all failures.
+pub(crate) fn run(root: &Path, steps: &[Step], suites: &[Suite]) -> Outcome {
+    let xtask = own_program()?;
+    let first_waiting = steps.iter().copied().find(|step| WAITING.contains(step));
+    let (computing, in_turn): (Vec<Step>, Vec<Step>) =
+        steps.iter().partition(|step| first_waiting.is_some() && COMPUTING.contains(step));
+    let mut summary = Summary::default();
+    let mut background = None;
+    for step in in_turn {
+        if Some(step) == first_waiting && !computing.is_empty() {
+            background = Some(Background::start(root, &xtask, &["ci", "--only", &names(&computing)])?);
         }
-        let outcome = match (background.remove(&step).flatten(), work(step)) {
-            (Some(running), _) => running.finish(),
-            (None, InTurn(run)) => run(root),
-            (None, Beside(program, args)) => program(root).and_then(|program| shell::run(root, &program, args)),
-            (None, Apart(manifest)) => shell::run(root, "cargo", &clippy_apart(manifest)),
-        };
-        let outcome = outcome.and_then(|()| interrupt::check());
+        let has_passed = summary.record(&[step], || run_step(root, step, suites));
+        interrupt::check()?;
+        if !has_passed && step <= Step::Build {
+            break;
+        }
+    }
+    if let Some(background) = background {
+        summary.record(&computing, || background.finish());
+    }
+    summary.print()
+}
+
+/// The result and the time of each step.
+#[derive(Default)]
+struct Summary {
+    table: String,
+    seconds: f64,
+    failures: Vec<String>,
+}
+
+impl Summary {
+    /// Returns whether the work has passed.
+    fn record(&mut self, steps: &[Step], work: impl FnOnce() -> Outcome) -> bool {
+        let started = Instant::now();
+        let outcome = work();
+        let seconds = started.elapsed().as_secs_f64();
+        self.seconds += seconds;
         let verdict = if outcome.is_ok() { "ok" } else { "FAILED" };
-        table += &format!("{:<11} {verdict:<6} {:>5} s\n", name(step), started.elapsed().as_secs());
-        outcome.map_err(|why| format!("{why}\nrun this step again with `cargo xtask ci --only {}`", name(step)))
-    });
-    println!("\n{table}{:<18} {:>5} s", "in all", began.elapsed().as_secs());
-    outcome
+        self.table += &format!("{verdict:<6} {seconds:>5.0} s  {}\n", names(steps));
+        if let Err(why) = &outcome {
+            self.failures.push(format!("{why}\nrun it again with `cargo xtask ci --only {}`", names(steps)));
+        }
+        outcome.is_ok()
+    }
+
+    fn print(self) -> Outcome {
+        println!("\n{}in all {:>5.0} s", self.table, self.seconds);
+        if self.failures.is_empty() { Ok(()) } else { Err(self.failures.join("\n")) }
+    }
 }
 
 pub(crate) fn lints(root: &Path, selection: &[&str], has_campaigns: bool) -> Outcome {
@@ -138,29 +186,12 @@ fn type_check(root: &Path, dir: &str) -> Outcome {
 /// In one build, since durable state turns on no feature of the agent's crates. Its own tests always have both stores.
 fn defaults(root: &Path) -> Outcome {
     let args = ["clippy", "--locked", "--package=cluster-agent", "--package=cluster-durable", "--", "-Dwarnings"];
-    shell::run_with(root, &[("CARGO_INCREMENTAL", "0")], "cargo", &args)
-}
-
-/// It has a directory of its own, because cargo locks that.
-const fn clippy_apart(manifest: &str) -> [&str; 7] {
-    ["clippy", "--locked", "--manifest-path", manifest, "--target-dir=target/apart", "--", "-Dwarnings"]
+    shell::run(root, "cargo", &args)
 }
 
 fn benchmarks(root: &Path) -> Outcome {
     type_check(root, "bench/peers")?;
     shell::run(root, "cargo", &["clippy", "--locked", "--package=counter", "--features=bench", "--", "-Dwarnings"])
-}
-
-fn agent(root: &Path) -> Result<String, String> {
-    Built::workspace(root)?.program("cluster").map(str::to_owned)
-}
-
-fn simulator(root: &Path) -> Result<String, String> {
-    Built::workspace(root)?.program("cluster-sim").map(str::to_owned)
-}
-
-fn share_of_integration(root: &Path) -> Outcome {
-    integration::run(root, &IntegrationArgs { quick: true, debug: true, ..IntegrationArgs::default() })
 }
 
 fn licences(root: &Path) -> Outcome {
@@ -180,28 +211,4 @@ fn guide(root: &Path) -> Outcome {
     }
     let book = crate::target(root).join("guide");
     shell::run(root, "mdbook", &["build", "docs", "--dest-dir", shell::text_of(&book)?])
-}
-
-#[cfg(test)]
-mod choice {
-    use clap::Parser;
-
-    use super::*;
-    use crate::cli::{Cli, Task};
-
-    fn steps(words: &str) -> Result<Vec<String>, clap::Error> {
-        let Task::Ci(args) = Cli::try_parse_from(format!("xtask ci {words}").split_whitespace())?.task else {
-            panic!("another task");
-        };
-        Ok(chosen(&args).into_iter().map(name).collect())
-    }
-
-    #[test]
-    fn steps_are_chosen_by_name_and_keep_their_order() {
-        assert_eq!(steps("").unwrap().len(), Step::value_variants().len());
-        assert_eq!(steps("--only tests,format --only api").unwrap(), ["format", "api", "tests"]);
-        assert_eq!(steps("--from fuzz").unwrap(), ["fuzz", "restate", "dbos", "planted", "scenarios"]);
-        assert!(steps("--only test").unwrap_err().to_string().contains("possible values: format, tidy"));
-        assert!(steps("--from tests --only format").is_err());
-    }
 }

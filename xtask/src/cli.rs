@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use crate::suites::Suite;
+
 /// The tasks of this project.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", arg_required_else_help = true, max_term_width = 110)]
@@ -15,12 +17,12 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
-    /// Run the tests, except the long campaigns and integration runs; ARGS go to the test runner
+    /// Run the tests of all packages, except the long campaigns and integration runs; ARGS go to the test runner
     Test {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Run the long campaigns and the full form of the long tests, in an optimised build; ARGS select campaigns
+    /// Run the long campaigns and the full form of the long tests; ARGS select campaigns
     Campaigns {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
@@ -120,13 +122,22 @@ pub(crate) enum Task {
     },
     /// Run the checks before a release; all of them by default
     Release { checks: Vec<crate::release::Check> },
-    /// Run everything that CI runs, in the same order
+    /// Run the gate, as CI does: plain `cargo test`, the lints, the other tests, and samples of the suites
     Ci(CiArgs),
+    /// Run named suites; CONTRIBUTING.md says which change calls for which
+    #[command(arg_required_else_help = true)]
+    Suite {
+        #[arg(required = true)]
+        suites: Vec<Suite>,
+    },
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct CiArgs {
-    /// Run only these steps
+    /// Also run every suite
+    #[arg(long, conflicts_with = "only")]
+    pub(crate) all: bool,
+    /// Run only these steps, of the gate or of the suites
     #[arg(long, value_name = "STEP", value_delimiter = ',')]
     pub(crate) only: Vec<Step>,
     /// Begin with this step
@@ -134,43 +145,51 @@ pub(crate) struct CiArgs {
     pub(crate) from: Option<Step>,
 }
 
-/// The steps of the gate, in their order: those that fail soonest come first.
+/// The steps of the gate and then those of the suites, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Step {
     /// rustfmt
     Format,
     /// `cargo xtask tidy`
     Tidy,
+    /// The builds of the tests and of the campaigns
+    Build,
+    /// No test is left out of all tiers
+    Tiers,
+    /// Each guarantee names a test that runs
+    Guarantees,
+    /// cargo-deny, if it is installed
+    Licences,
+    /// mdbook builds the guide, if it is installed
+    Guide,
     /// Clippy, on every target
     Lints,
     /// rustdoc has no warning
     Docs,
     /// `cargo xtask api`
     Api,
-    /// cargo-deny, if it is installed
-    Licences,
-    /// mdbook builds the guide, if it is installed
-    Guide,
-    /// The builds of the tests and of the campaigns
-    Build,
-    /// Each guarantee names a test that runs
-    Guarantees,
+    /// The agent and durable state type-check with their default features
+    Defaults,
+    /// Plain `cargo test`, and then the rest of `cargo xtask test`
+    Tests,
     /// `cluster demo` with sixteen agents
     Demo,
     /// The deployment files, as far as the tools on this machine can check them
     Deploy,
-    /// `cargo xtask test`
-    Tests,
-    /// `cargo xtask integration --quick`
+    /// A short form of each family of campaigns
+    Samples,
+    /// `cargo xtask examples`
+    Examples,
+    /// The integration tests that `cargo xtask test` leaves out, except the measurements; from here on, steps belong to suites
     Integration,
     /// `cargo xtask campaigns`
     Campaigns,
-    /// `cargo xtask examples`
-    Examples,
+    /// The simulator finds every planted bug
+    Planted,
+    /// Ten seeds of each simulated scenario
+    Scenarios,
     /// `cargo xtask stable`
     Stable,
-    /// The agent and durable state type-check with their default features
-    Defaults,
     /// `bench/peers` and `counter bench` type-check
     Bench,
     /// The targets in `fuzz` type-check
@@ -179,10 +198,8 @@ pub(crate) enum Step {
     Restate,
     /// `bench/dbos` type-checks
     Dbos,
-    /// The simulator finds every planted bug
-    Planted,
-    /// Ten seeds of each simulated scenario
-    Scenarios,
+    /// `cargo xtask compat`
+    Compat,
 }
 
 #[derive(Debug, Default, Args)]
@@ -203,7 +220,7 @@ pub(crate) struct IntegrationArgs {
     pub(crate) no_udp: bool,
     #[command(flatten)]
     pub(crate) random: RandomArgs,
-    /// Run only the share of the gate: tests that `cargo xtask test` skips, except those that take minutes
+    /// Run only the tests that `cargo xtask test` skips, except those that take minutes
     #[arg(long)]
     pub(crate) quick: bool,
     /// Build without optimisation, as `cargo xtask test` does
@@ -212,6 +229,9 @@ pub(crate) struct IntegrationArgs {
     /// Only list what would be run
     #[arg(long)]
     pub(crate) list: bool,
+    /// If not empty, runs only the tests of these suites.
+    #[arg(skip)]
+    pub(crate) suites: Vec<Suite>,
     /// Where the released agents are: runs the stage that needs them, and no other.
     #[arg(skip)]
     pub(crate) releases: Option<PathBuf>,

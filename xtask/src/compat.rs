@@ -21,15 +21,17 @@ const AGENT: (&str, &str) = ("cluster", "cluster-agent");
 /// A program of this tree. That package has the dependencies that it needs, so the release's lock file holds.
 const SHARD_SERVER: (&str, &str) = ("shard_server", "counter");
 const WALLET: (&str, &str) = ("wallet", "wallet");
+const DURABLE_TOOL: (&str, &str) = ("cluster-durable", "cluster-durable");
 
 const SHARD_SERVER_SOURCE: &str = "crates/cluster-agent/tests/programs/shard_server.rs";
 
-const RELEASES: [Release; 5] = [
+const RELEASES: [Release; 6] = [
     Release { name: "0.1", commit: "a5c2d36", programs: &[AGENT] },
     Release { name: "0.2.0", commit: "41b66869", programs: &[AGENT] },
     Release { name: "0.3.0", commit: "221c92f6", programs: &[AGENT] },
     Release { name: "0.4.0", commit: "8b53ca64", programs: &[AGENT, SHARD_SERVER] },
     Release { name: "0.5.0", commit: "11c305e6", programs: &[AGENT, SHARD_SERVER, WALLET] },
+    Release { name: "0.6.0", commit: "83466a0e", programs: &[AGENT, SHARD_SERVER, WALLET, DURABLE_TOOL] },
 ];
 
 /// Some releases optimise these for their simulations. A few real nodes do not need that.
@@ -94,8 +96,9 @@ impl Release {
         // The releases share most of their dependencies.
         let mut build = vec!["cargo", "build", "--quiet", "--locked", "--target-dir", "../target"];
         let levels = UNOPTIMISED.map(|name| format!("--config=profile.dev.package.cluster-{name}.opt-level=0"));
-        build.extend(levels.iter().map(String::as_str).chain(crate::build::AT_ONCE));
+        build.extend(levels.iter().map(String::as_str).chain(["--config=profile.dev.incremental=false"]));
         build.extend(self.programs.iter().flat_map(|(program, package)| ["--bin", program, "--package", package]));
+        build.extend(self.programs.contains(&DURABLE_TOOL).then_some("--features=cluster-durable/tool"));
         run_visibly(&source, "env", &[&["CARGO_PROFILE_DEV_DEBUG=0"], &build[..]].concat())?;
         fs::create_dir_all(&dir).map_err(failed)?;
         for (program, _) in self.programs {

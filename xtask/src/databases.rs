@@ -6,10 +6,9 @@ use std::path::Path;
 
 use clap::ValueEnum;
 
-use crate::Outcome;
-use crate::build::{self, Built};
 use crate::shell::{self, text_of};
 use crate::tests::{self, Doctests};
+use crate::{Outcome, build};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Part {
@@ -24,8 +23,7 @@ pub(crate) enum Part {
 }
 
 pub(crate) fn run(root: &Path, parts: &[Part]) -> Outcome {
-    let built = Built::workspace(root)?;
-    let wallet = built.program("wallet")?;
+    let wallet = &build::program(root, "wallet")?;
     let parts = if parts.is_empty() { Part::value_variants() } else { parts };
     parts.iter().try_for_each(|part| match part {
         Part::Patroni => shell::run(root, wallet, &["patroni"]),
@@ -49,11 +47,6 @@ fn on_version(root: &Path, wallet: &str, package: &str) -> Outcome {
     let selection = build::selection_of(&["cluster-durable"].into());
     let modules =
         ["--test=it", "--", "bad_days::", "migrations::", "passwords::", "postgres::", "standbys::", "starting::"];
-    tests::run(
-        root,
-        &variables,
-        &Vec::from_iter(selection.iter().map(String::as_str).chain(build::SHARED).chain(modules)),
-        Doctests::Skip,
-    )?;
+    tests::run(root, &variables, &Vec::from_iter(selection.iter().map(String::as_str).chain(modules)), Doctests::Skip)?;
     shell::run_with(root, &variables, wallet, &["chaos", "--minutes=1"])
 }

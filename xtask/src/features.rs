@@ -12,6 +12,11 @@ fn crates(edges: &str, selection: &[impl AsRef<str>]) -> BTreeSet<String> {
     tree.lines().filter(|line| line.contains(" with")).map(|line| line.replace(" (*)", "")).collect()
 }
 
+/// The crate's name and version.
+fn id(line: &str) -> String {
+    line.split_once(" with").unwrap().0.to_owned()
+}
+
 #[track_caller]
 fn assert_shared(part: &BTreeSet<String>, whole: &BTreeSet<String>, who: &str) {
     let name = |line: &str| line.split(' ').next().map(str::to_owned);
@@ -27,16 +32,22 @@ fn assert_shared(part: &BTreeSet<String>, whole: &BTreeSet<String>, who: &str) {
 fn the_two_demos_share_one_build() {
     let both = crates("normal,build", &["--package=cluster-agent", "--package=wallet"]);
     let mut agent = crates("normal,build", &[""; 0]);
-    agent.retain(|line| !line.starts_with("same-features "));
+    // The other default members add their features to the agent's crates, but `cargo run` does not build them.
+    let built = BTreeSet::from_iter(crates("normal,build", &["--package=cluster-agent"]).iter().map(|line| id(line)));
+    agent.retain(|line| built.contains(&id(line)));
     assert_shared(&agent, &both, "`cargo run`");
     assert_shared(&crates("normal,build", &["--package=wallet"]), &both, "the wallet");
 }
 
 #[test]
-fn the_check_of_any_package_shares_the_build_of_all_tests() {
+fn plain_cargo_test_and_the_check_of_any_package_share_the_build_of_all_tests() {
     // Among all edges, the copy of a crate that build scripts use can hide a difference in the other.
     for edges in ["normal,build,dev", "normal,dev,no-proc-macro"] {
         let all = crates(edges, &build::selection());
+        let mut plain = crates(edges, &[""; 0]);
+        // Nothing depends on the agent, whose features select its process tests.
+        plain.retain(|line| !line.starts_with("cluster-agent "));
+        assert_shared(&plain, &all, "`cargo test`");
         for package in tidy::packages(&crate::root()).unwrap() {
             let name = package["name"].as_str().unwrap();
             assert_shared(&crates(edges, &build::selection_of(&[name].into())), &all, name);

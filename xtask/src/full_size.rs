@@ -1,4 +1,4 @@
-//! Runs the full form of the tests that have a short one, on the optimised stack. See `outside_tools::sized`.
+//! Runs the full form of the tests that have a short one. See `outside_tools::sized`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,16 +18,27 @@ struct Batch {
     tests: BTreeSet<String>,
 }
 
-pub(crate) fn run(root: &Path, variables: &[(&str, &str)]) -> Outcome {
+/// Runs those of the packages that `is_selected` accepts.
+pub(crate) fn run(root: &Path, variables: &[(&str, &str)], is_selected: impl Fn(&str) -> bool) -> Outcome {
     let variables = [variables, &[build::FULL_SIZE]].concat();
-    for (target, Batch { packages, tests }) in batches(root)? {
+    let mut outcome = Ok(());
+    for (target, Batch { mut packages, tests }) in batches(root)? {
+        packages.retain(|package| is_selected(package));
+        if packages.is_empty() {
+            continue;
+        }
         let selection = build::selection_of(&packages.iter().map(String::as_str).collect());
         let mut args = Vec::from_iter(selection.iter().map(String::as_str));
-        args.extend(build::SHARED.into_iter().chain([&target, "--"]));
+        args.extend([&target, "--"]);
         args.extend(tests.iter().map(String::as_str));
-        tests::run(root, &variables, &args, Doctests::Skip)?;
+        outcome = outcome.and(tests::run(root, &variables, &args, Doctests::Skip));
     }
-    Ok(())
+    outcome
+}
+
+/// The packages that have such tests.
+pub(crate) fn packages(root: &Path) -> Result<BTreeSet<String>, String> {
+    Ok(batches(root)?.into_values().flat_map(|batch| batch.packages).collect())
 }
 
 /// By the flag that selects their target.

@@ -3,14 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::Outcome;
-use crate::build::Built;
 use crate::shell::{self, text_of};
+use crate::{Outcome, build};
 
 pub(crate) fn run(root: &Path, duration: Duration, agent: Option<PathBuf>) -> Outcome {
     let agent = match agent {
         Some(path) => path.canonicalize().map_err(|error| format!("{}: {error}", path.display()))?,
-        None => Built::workspace(root)?.program("cluster")?.into(),
+        None => build::program(root, "cluster")?.into(),
     };
     let args = [
         "-B",

@@ -16,15 +16,34 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::cli::IntegrationArgs;
+use crate::suites::Suite;
 use crate::{Outcome, interrupt, target};
 use child::Running;
-pub(crate) use plan::stage_of;
 use plan::{Stage, Test};
+pub(crate) use plan::{stage_of, suite_of};
 use report::Finished;
 pub(crate) use sandbox::obstacle;
 
 /// How often running tests are checked.
 const LOOK: Duration = Duration::from_millis(20);
+
+/// The tests that the gate runs, among them one of each stage with network namespaces.
+pub(crate) const SAMPLES: &[&str] = &[
+    // It checks the resident memory only in a process of its own, which plain `cargo test` does not give it.
+    "many::the_memory_of_two_hundred_full_queues_is_bounded",
+    "network::a_cable_that_is_pulled_costs_one_node_and_it_comes_back_by_itself",
+    "voters::work_that_ignores_sigterm_has_ended_before_another_machine_gets_the_lock",
+    "leaders_that_are_killed_cost_a_moment_and_no_write",
+];
+
+pub(crate) fn samples(root: &Path) -> Outcome {
+    let filter = SAMPLES.iter().map(ToString::to_string).collect();
+    run(root, &IntegrationArgs { filter, debug: true, ..IntegrationArgs::default() })
+}
+
+pub(crate) fn of_suites(root: &Path, suites: &[Suite]) -> Outcome {
+    run(root, &IntegrationArgs { suites: suites.to_vec(), debug: true, ..IntegrationArgs::default() })
+}
 
 pub(crate) fn run(root: &Path, args: &IntegrationArgs) -> Outcome {
     interrupt::listen()?;

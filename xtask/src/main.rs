@@ -26,8 +26,10 @@ mod release;
 mod shell;
 mod sim;
 mod stable;
+mod suites;
 mod tests;
 mod tidy;
+mod tiers;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -65,6 +67,7 @@ fn main() -> ExitCode {
         Task::Openapi => tests::openapi(&root),
         Task::Drift => drift::run(&root),
         Task::Stable { args } => stable::run(&root, &args),
+        Task::Suite { suites } => ci::suites(&root, &suites),
         Task::Ci(args) => ci::gate(&root, &args),
     };
     match outcome {

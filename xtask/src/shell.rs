@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::Outcome;
+use crate::{Outcome, interrupt};
 
 /// A command without the variables that `cargo run` has set for this package. The build script of ring watches them, so
 /// everything above ring would be rebuilt whenever `cargo xtask` and plain `cargo` take turns.
@@ -28,6 +28,8 @@ pub(crate) fn run(root: &Path, program: &str, args: &[&str]) -> Outcome {
 
 /// The same, with these variables.
 pub(crate) fn run_with(root: &Path, variables: &[(&str, &str)], program: &str, args: &[&str]) -> Outcome {
+    // After Ctrl-C, a task with several commands starts no further one.
+    interrupt::check()?;
     let settings: String = variables.iter().map(|(name, value)| format!("{name}={value} ")).collect();
     let line = format!("{settings}{program} {}", args.join(" "));
     println!("\n=== {line}");

@@ -3,25 +3,23 @@
 use std::fs;
 use std::path::Path;
 
-use crate::build::{self, Built};
-use crate::{Outcome, shell};
+use crate::{Outcome, build, shell};
 
 /// Runs clippy and the tests. With arguments, it runs only the tests that they select.
 pub(crate) fn run(root: &Path, args: &[String]) -> Outcome {
     let target = crate::target(root);
     let target = format!("--target-dir={}", shell::text_of(&target)?);
     let dir = root.join("stable");
-    let workspace = [&["--locked", "--quiet", &target], &build::AT_ONCE[..]].concat();
+    let workspace = ["--locked", "--quiet", &target];
     if args.is_empty() {
         let clippy = [&["clippy", "--lib", "--bins", "--test=*"], &workspace[..], &["--", "-Dwarnings"]].concat();
         shell::run(&dir, "cargo", &clippy)?;
         resolves_for_a_user(root)?;
     }
-    // With any test beside it, the program has the features of the main tests, and is not built a second time.
-    let built = Built::by(root, &[&["build", "--bin=raft_kv", "--test=exporters"], &build::selection()[..]].concat())?;
+    let alpha = build::program(root, "raft_kv")?;
     let args = Vec::from_iter(args.iter().map(String::as_str));
     let test = [&["test"], &workspace[..], &args].concat();
-    shell::run_with(&dir, &[("RAFT_KV_ALPHA", built.program("raft_kv")?), build::FULL_SIZE], "cargo", &test)
+    shell::run_with(&dir, &[("RAFT_KV_ALPHA", &alpha), build::FULL_SIZE], "cargo", &test)
 }
 
 /// From outside, cargo finds a package's workspace in another way, and may take the main one with its alpha.

@@ -1,11 +1,10 @@
 //! Runs the tests, with cargo-nextest if it is installed, otherwise with cargo itself.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::Outcome;
 use crate::build::{self, Built};
 use crate::shell::{self, has_cargo_command, run_with, text_of};
+use crate::{Outcome, tidy};
 
 /// Unit tests, integration tests on loopback and in simulated worlds, and doctests.
 pub(crate) fn test(root: &Path, args: &[String]) -> Outcome {
@@ -18,11 +17,19 @@ pub(crate) fn test_with(root: &Path, variables: &[(&str, &str)], args: &[&str]) 
     run(root, variables, &[&build::selection(), args].concat(), doctests)
 }
 
-/// The tests of some packages.
-pub(crate) fn of_packages(root: &Path, packages: &BTreeSet<&str>, doctests: Doctests) -> Outcome {
-    let selection = build::selection_of(packages);
-    let quiet = [("NEXTEST_NO_TESTS", "pass"), ("NEXTEST_STATUS_LEVEL", "fail")];
-    run(root, &quiet, &Vec::from_iter(selection.iter().map(String::as_str)), doctests)
+/// The README's test command, with the limit of open files that a shell on Linux begins with.
+pub(crate) fn plain(root: &Path) -> Outcome {
+    shell::run(root, "sh", &["-c", "ulimit -Sn 1024 && cargo test"])
+}
+
+/// The tests that [`plain`] leaves out.
+pub(crate) fn beyond_plain(root: &Path) -> Outcome {
+    let mut tested = tidy::default_members(root)?;
+    // The agent has its process tests only here, and `same-features` keeps the build the same.
+    tested.retain(|package| package != "cluster-agent" && package != "same-features");
+    let mut args = build::selection();
+    args.extend(tested.iter().flat_map(|package| ["--exclude", package]));
+    run(root, &[], &args, Doctests::Run)
 }
 
 /// What to do after nextest, which runs none.
@@ -65,7 +72,7 @@ const ON_CRYPTO: [&str; 5] =
 /// Runs the tests of everything that uses cryptography with another library, in a separate target directory, so that
 /// the build with ring is kept.
 pub(crate) fn crypto(root: &Path, library: &str) -> Outcome {
-    let features = ON_CRYPTO.map(|package| format!("{package}/{library}")).join(",");
+    let features = ON_CRYPTO.map(|package| format!("{package}/{library}")).join(",") + ",cluster-agent/process-tests";
     let target = crate::target(root).join("crypto").display().to_string();
     let mut args = vec!["--no-default-features", "--features", &features, "--target-dir", &target];
     args.extend(ON_CRYPTO.iter().flat_map(|package| ["-p", package]));
@@ -76,7 +83,7 @@ pub(crate) fn crypto(root: &Path, library: &str) -> Outcome {
 
 /// Runs every example of every crate to its end.
 pub(crate) fn examples(root: &Path) -> Outcome {
-    let built = Built::workspace(root)?;
+    let built = Built::targets(root, &["--examples"])?;
     let mut found = Vec::new();
     for package in std::fs::read_dir(root.join("crates")).map_err(|e| e.to_string())?.flatten() {
         let Ok(examples) = std::fs::read_dir(package.path().join("examples")) else { continue };
@@ -96,15 +103,13 @@ pub(crate) fn examples(root: &Path) -> Outcome {
 
 /// Lets schemathesis compare an agent's answers with its description.
 pub(crate) fn openapi(root: &Path) -> Outcome {
-    shell::run(
-        root,
-        "bash",
-        &["crates/cluster-agent/tests/openapi/check.sh", Built::workspace(root)?.program("cluster")?],
-    )
+    shell::run(root, "bash", &["crates/cluster-agent/tests/openapi/check.sh", &build::program(root, "cluster")?])
 }
 
 /// Calls an agent with clients that are generated from its description.
 pub(crate) fn clients(root: &Path) -> Outcome {
-    let args = ["--test", "it", "--", "generated_clients::", "--include-ignored"];
-    run_with(root, &[("CLUSTER_REQUIRE_TOOLS", "1")], "cargo", &[&["test"], &build::selection()[..], &args].concat())
+    let selection = build::selection_of(&["cluster-agent"].into());
+    let mut args = vec!["test", "--test=it"];
+    args.extend(selection.iter().map(String::as_str).chain(["--", "generated_clients::", "--include-ignored"]));
+    run_with(root, &[("CLUSTER_REQUIRE_TOOLS", "1")], "cargo", &args)
 }

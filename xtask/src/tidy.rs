@@ -22,8 +22,8 @@ use std::path::Path;
 
 use crate::Outcome;
 use crate::build::Built;
-use test_list::TestList;
-pub(crate) use workspace::packages;
+pub(crate) use test_list::{Test, TestList};
+pub(crate) use workspace::{default_members, packages};
 
 /// Runs the checks that need no build.
 pub(crate) fn run(root: &Path, table: bool) -> Outcome {
@@ -41,7 +41,7 @@ pub(crate) fn guarantees(root: &Path) -> Outcome {
 }
 
 /// Prints every finding, not only the first.
-fn report(check: &str, findings: &[String]) -> Outcome {
+pub(crate) fn report(check: &str, findings: &[String]) -> Outcome {
     if findings.is_empty() {
         println!("{check}: ok");
         return Ok(());

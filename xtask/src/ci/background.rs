@@ -1,4 +1,6 @@
 //! Steps that only compute, run at the lowest priority: they use the CPU that tests in real time leave idle.
+//!
+//! They share the target directory, and so its lock. While a test waits for that lock, they have all cores.
 
 use std::fs::File;
 use std::io::Seek;
@@ -18,13 +20,18 @@ pub(super) struct Background {
 }
 
 impl Background {
-    /// `None` if it cannot be started: the step then runs in its turn.
-    pub(super) fn start(root: &Path, program: &str, args: &[&str]) -> Option<Self> {
-        let output = tempfile::tempfile().ok()?;
-        let mut command = shell::command("nice");
-        command.args(["-n", "19", program]).args(args);
-        command.stdin(Stdio::null()).stdout(output.try_clone().ok()?).stderr(output.try_clone().ok()?);
-        Some(Self { child: command.current_dir(root).process_group(0).spawn().ok()?, output })
+    pub(super) fn start(root: &Path, program: &Path, args: &[&str]) -> Result<Self, String> {
+        // The program has a process group of its own, which Ctrl-C does not reach.
+        interrupt::listen()?;
+        println!("\n=== in the background: xtask {}", args.join(" "));
+        let spawn = || {
+            let output = tempfile::tempfile()?;
+            let mut command = shell::command("nice");
+            command.args(["-n", "19"]).arg(program).args(args);
+            command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?);
+            Ok(Self { child: command.current_dir(root).process_group(0).spawn()?, output })
+        };
+        spawn().map_err(|error: std::io::Error| format!("`nice {}` cannot be started: {error}", program.display()))
     }
 
     /// Waits for the program, and prints its output.
@@ -38,7 +45,11 @@ impl Background {
             }
         };
         self.output.rewind().and_then(|()| std::io::copy(&mut self.output, &mut std::io::stdout())).map_err(failed)?;
-        if status.success() { Ok(()) } else { Err(format!("the step in the background failed ({status})")) }
+        if status.success() {
+            Ok(())
+        } else {
+            Err(format!("a step in the background failed: see its table above ({status})"))
+        }
     }
 }
 

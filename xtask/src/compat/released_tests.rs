@@ -16,10 +16,11 @@ const LIBRARIES: [&str; 4] = ["cluster-pool", "cluster-manager", "cluster-shards
 
 /// The integration tests of `cluster-admin` are these modules of the agent's.
 const AGENT: &str = "cluster-agent";
-const OF_ADMIN: [&str; 12] = [
+const OF_ADMIN: [&str; 13] = [
     "admin::",
     "applications::",
     "doctor::",
+    "durable::",
     "kv::",
     "locks::clients::",
     "locks::requests::",
@@ -48,7 +49,7 @@ pub(super) fn run(root: &Path, release: &Release, copy: &Path) -> Outcome {
     let test = |packages: &[&str], rest: &[&str]| {
         let mut args = build::selection_of(&BTreeSet::from_iter(packages.iter().copied()));
         args.push(format!("--test={PREFIX}*"));
-        let args = Vec::from_iter(args.iter().map(String::as_str).chain(build::SHARED).chain(rest.iter().copied()));
+        let args = Vec::from_iter(args.iter().map(String::as_str).chain(rest.iter().copied()));
         tests::run(copy, &variables, &args, Doctests::Skip)
     };
     // The copy is to find all else built, and a test of admin runs an example.

@@ -5,11 +5,14 @@ use std::path::{Path, PathBuf};
 use super::sandbox;
 use crate::build::Built;
 use crate::cli::IntegrationArgs;
+use crate::suites::Suite;
 
 /// Where the tests of a stage are, and how they are run.
 #[derive(Debug)]
 struct Place {
     stage: &'static str,
+    /// The suite that runs its ignored tests.
+    suite: Suite,
     package: &'static str,
     /// The folder that contains the package.
     within: &'static str,
@@ -28,6 +31,7 @@ const COMPAT: &str = "compat";
 const PLACES: [Place; 9] = [
     Place {
         stage: COMPAT,
+        suite: Suite::Compat,
         package: "cluster-agent",
         within: "crates",
         target: "it",
@@ -37,6 +41,7 @@ const PLACES: [Place; 9] = [
     },
     Place {
         stage: COMPAT,
+        suite: Suite::Compat,
         package: "wallet-trials",
         within: "examples",
         target: "released",
@@ -46,6 +51,7 @@ const PLACES: [Place; 9] = [
     },
     Place {
         stage: "links",
+        suite: Suite::Links,
         package: "cluster-pool",
         within: "crates",
         target: "loopback",
@@ -55,6 +61,7 @@ const PLACES: [Place; 9] = [
     },
     Place {
         stage: "links",
+        suite: Suite::Links,
         package: "cluster-manager",
         within: "crates",
         target: "loopback",
@@ -64,6 +71,7 @@ const PLACES: [Place; 9] = [
     },
     Place {
         stage: "links",
+        suite: Suite::Links,
         package: "cluster-manager",
         within: "crates",
         target: "threads",
@@ -73,6 +81,7 @@ const PLACES: [Place; 9] = [
     },
     Place {
         stage: "processes",
+        suite: Suite::Processes,
         package: "cluster-agent",
         within: "crates",
         target: "it",
@@ -82,6 +91,7 @@ const PLACES: [Place; 9] = [
     },
     Place {
         stage: "network",
+        suite: Suite::Processes,
         package: "cluster-agent",
         within: "crates",
         target: "it",
@@ -91,6 +101,7 @@ const PLACES: [Place; 9] = [
     },
     Place {
         stage: "voters",
+        suite: Suite::Processes,
         package: "cluster-agent",
         within: "crates",
         target: "it",
@@ -100,6 +111,7 @@ const PLACES: [Place; 9] = [
     },
     Place {
         stage: "raft",
+        suite: Suite::Raft,
         package: "raft_kv",
         within: "examples",
         target: "processes",
@@ -109,10 +121,13 @@ const PLACES: [Place; 9] = [
     },
 ];
 
-/// Takes minutes, and is therefore not part of the gate: whole modules, and single tests.
+/// The module whose tests need an optimised agent and an idle machine, and so are in no suite.
+const MEASUREMENTS: &str = "measured";
+
+/// Takes minutes, so `--quick` leaves it out: whole modules, and single tests.
 const LONG: [&str; 6] = [
     "churn",
-    "measured",
+    MEASUREMENTS,
     "two_hundred_pods_that_came_and_went_cost_little_and_a_partition_still_heals",
     "a_full_disk_costs_one_node_until_there_is_room",
     "a_leader_that_stood_still_says_nothing_old",
@@ -150,25 +165,44 @@ impl Stage {
 
 /// The stage that runs a test of a package's target, if there is one.
 pub(crate) fn stage_of(package: &str, target: &str, test: &str) -> Option<&'static str> {
-    let has = |place: &&Place| place.package == package && place.target == target && place.has(test);
-    PLACES.iter().find(has).map(|place| place.stage)
+    place_of(package, target, test).map(|place| place.stage)
+}
+
+/// The suite that runs a test although it is ignored, if there is one.
+pub(crate) fn suite_of(package: &str, target: &str, test: &str) -> Option<Suite> {
+    place_of(package, target, test).filter(|_| module(test) != MEASUREMENTS).map(|place| place.suite)
+}
+
+fn place_of(package: &str, target: &str, test: &str) -> Option<Place> {
+    PLACES.into_iter().find(|place| place.package == package && place.target == target && place.has(test))
 }
 
 /// Builds the test binaries, and finds the requested tests.
 pub(super) fn build(root: &Path, args: &IntegrationArgs) -> Result<Vec<Stage>, String> {
+    let is_for_suites = !args.suites.is_empty();
+    let has_measurements = !args.quick && !is_for_suites;
+    // One command for all places, because each command may wait for cargo's lock.
+    let debug_build = args.debug.then(|| Built::workspace(root)).transpose()?;
     let mut stages = Vec::new();
     for place in PLACES.into_iter().filter(|place| (place.stage == COMPAT) == args.releases.is_some()) {
-        let built = place.build(root, args.debug)?;
+        let built = match &debug_build {
+            Some(built) => built,
+            None => &place.build_release(root)?,
+        };
         let program = built.test_programs().find(|it| it.package == place.package && it.target == place.target);
         let program = program.ok_or_else(|| format!("{} has no test {}", place.package, place.target))?;
         let all = program.names(&[])?;
         let ignored = program.names(&["--ignored"])?;
+        let is_in_suites = |name: &String| {
+            ignored.contains(name)
+                && suite_of(place.package, place.target, name).is_some_and(|it| args.suites.contains(&it))
+        };
         let tests = all.into_iter().filter(|name| place.has(name) && wanted(place.stage, name, &ignored, args));
+        let tests = tests.filter(|name| !is_for_suites || is_in_suites(name));
         stages.push(Stage {
             name: place.stage,
             dir: root.join(place.within).join(place.package),
-            // The gate's share of this stage has none of the measurements.
-            at_once: if args.quick && place.stage == "processes" { 2 } else { place.at_once },
+            at_once: if !has_measurements && place.stage == "processes" { 2 } else { place.at_once },
             networks: place.networks,
             tests: tests.map(|name| Test { name }).collect(),
             program: program.path.into(),
@@ -178,16 +212,14 @@ pub(super) fn build(root: &Path, args: &IntegrationArgs) -> Result<Vec<Stage>, S
 }
 
 impl Place {
-    /// Reuses the build of `cargo xtask test`, or builds the package alone, so that the agent is the one that users get.
-    fn build(&self, root: &Path, debug: bool) -> Result<Built, String> {
-        if debug {
-            return Built::workspace(root);
-        }
+    /// Builds the package alone, so that the agent is the one that users get.
+    fn build_release(&self, root: &Path) -> Result<Built, String> {
         if self.stage == "voters" {
             // Its tests also run this example.
             Built::by(root, &["build", "--release", "--package", "counter"])?;
         }
-        Built::by(root, &["test", "--no-run", "--release", "--package", self.package, "--test", self.target])
+        let features = if self.package == "cluster-agent" { "--features=process-tests" } else { "--features=" };
+        Built::by(root, &["test", "--no-run", "--release", "--package", self.package, "--test", self.target, features])
     }
 
     fn has(&self, test: &str) -> bool {
@@ -212,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_gates_share_is_what_the_tests_leave_out_and_is_not_long() {
+    fn the_quick_share_is_what_the_tests_leave_out_and_is_not_long() {
         let ignored = ["network::cut".to_owned(), "measured::sixteen".to_owned()];
         let quick = IntegrationArgs { quick: true, ..Default::default() };
         assert!(wanted("network", "network::cut", &ignored, &quick));

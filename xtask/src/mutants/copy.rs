@@ -13,8 +13,7 @@ use super::weave::{Expressions, Woven};
 use crate::shell::{command, output, text_of};
 use crate::{Outcome, interrupt};
 
-const FEATURES: &str =
-    "cluster-agent/full,cluster-testkit/mocks,cluster-testkit/planted,cluster-pool/lz4,cluster-pool/zstd";
+const FEATURES: &str = "cluster-agent/process-tests,cluster-agent/full,cluster-testkit/mocks,cluster-testkit/planted,cluster-pool/lz4,cluster-pool/zstd";
 
 /// A Rust file of the crates.
 struct Source {
@@ -103,11 +102,12 @@ fn write(path: &Path, bytes: &[u8]) -> Outcome {
 fn compile(copy: &Path) -> Result<Vec<Value>, String> {
     let mut cargo = command("cargo");
     cargo.args(["build", "--tests", "--keep-going", "--message-format=json", "--target-dir=target"]);
-    cargo.arg("--config=.cargo/optimised.toml");
+    // Each test runs for many mutants, so here the stack and its tests are worth optimising.
+    let stack = ["identity", "transport", "pool", "manager", "testkit"];
+    cargo.args(stack.map(|name| format!("--config=profile.dev.package.cluster-{name}.opt-level=2")));
     cargo.args(["--features", FEATURES, "--package", "cluster-testkit", "--package", "cluster-identity"]);
     cargo.args(packages().into_iter().flat_map(|package| ["--package", package]));
-    // The copy of the wrapper cannot be run, and here the tests are worth optimising.
-    cargo.env("RUSTC_WRAPPER", "").env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_CODEGEN_UNITS", "1");
+    cargo.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_CODEGEN_UNITS", "1");
     cargo.env("RUSTFLAGS", "--allow=warnings").env("CARGO_PROFILE_DEV_DEBUG", "0");
     let built = cargo.current_dir(copy).output().map_err(|e| format!("cargo cannot be started: {e}"))?;
     let messages: Vec<Value> = built.stdout.split(|b| *b == b'\n').flat_map(serde_json::from_slice).collect();

@@ -28,7 +28,20 @@ const EDGES: [(&str, &[&str]); 29] = [
     ("raft_kv", &["cluster-manager", "cluster-raft"]),
     ("counter", &["cluster-manager", "cluster-admin", "cluster-shards", "outside-tools"]),
     ("wallet-service", &["cluster-admin", "cluster-durable"]),
-    ("wallet", &["cluster-manager", "cluster-admin", "cluster-durable", "outside-tools", "wallet-service"]),
+    (
+        "wallet",
+        &[
+            "cluster-manager",
+            "cluster-admin",
+            "cluster-durable",
+            "outside-tools",
+            "wallet-service",
+            // Only for their features.
+            "cluster-identity",
+            "cluster-pool",
+            "cluster-transport",
+        ],
+    ),
     ("raft_rs", &["cluster-manager"]),
     ("systems", &["cluster-manager"]),
     ("traces", &["cluster-manager"]),

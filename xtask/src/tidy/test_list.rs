@@ -6,19 +6,19 @@ use crate::build::Built;
 
 /// A test function.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Test {
-    pub(super) package: String,
+pub(crate) struct Test {
+    pub(crate) package: String,
     /// The file or folder in `tests`; empty for unit tests.
-    pub(super) target: String,
+    pub(crate) target: String,
     /// Its modules and its name, as the test binary prints them.
-    pub(super) path: String,
-    pub(super) is_ignored: bool,
+    pub(crate) path: String,
+    pub(crate) is_ignored: bool,
 }
 
 impl Test {
     /// The names that can refer to it, shortest first: its own, then with its module, and so on up to its crate.
     /// Modules called `tests` are left out.
-    pub(super) fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         let package = self.package.replace('-', "_");
         let target = (!self.target.is_empty()).then_some(self.target.as_str());
         let path = self.path.split("::").filter(|part| *part != "tests");
@@ -29,14 +29,14 @@ impl Test {
 
 /// All tests.
 #[derive(Debug)]
-pub(super) struct TestList {
+pub(crate) struct TestList {
     tests: Vec<Test>,
     /// The indices of the tests with a given name.
     by_name: BTreeMap<String, Vec<usize>>,
 }
 
 impl TestList {
-    pub(super) fn of(builds: &[Built]) -> Result<Self, String> {
+    pub(crate) fn of(builds: &[Built]) -> Result<Self, String> {
         let mut tests = Vec::new();
         for program in builds.iter().flat_map(Built::test_programs) {
             let ignored = program.names(&["--ignored"])?;
@@ -50,7 +50,7 @@ impl TestList {
         Ok(Self::new(tests))
     }
 
-    pub(super) fn new(mut tests: Vec<Test>) -> Self {
+    pub(crate) fn new(mut tests: Vec<Test>) -> Self {
         tests.sort();
         let mut by_name = BTreeMap::<String, Vec<usize>>::new();
         for (at, test) in tests.iter().enumerate() {
@@ -61,17 +61,17 @@ impl TestList {
         Self { tests, by_name }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Test> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Test> {
         self.tests.iter()
     }
 
     /// The tests that a name refers to.
-    pub(super) fn named(&self, name: &str) -> Vec<&Test> {
+    pub(crate) fn named(&self, name: &str) -> Vec<&Test> {
         self.by_name.get(name).into_iter().flatten().map(|&at| &self.tests[at]).collect()
     }
 
     /// The shortest name that refers to this test only.
-    pub(super) fn name_of(&self, test: &Test) -> String {
+    pub(crate) fn name_of(&self, test: &Test) -> String {
         let names = test.names();
         names.iter().find(|name| self.named(name).len() == 1).or(names.last()).cloned().unwrap_or_default()
     }

@@ -1,0 +1,41 @@
+//! The named suites, which hold what takes too long for the gate.
+
+use std::collections::BTreeSet;
+
+use clap::ValueEnum;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Suite {
+    /// The simulator's scenarios and planted bugs, the testkit's campaigns, and the long tests of leases and the manager
+    Membership,
+    /// The testkit's campaigns, and the long tests of the pool, the manager and gRPC
+    Links,
+    /// The campaigns and long tests of shards and durable state, and the wallet's trials
+    Durable,
+    /// Agents and voters under real faults, in network namespaces
+    Processes,
+    /// Raft's campaigns, long tests and processes, and the build on stable openraft
+    Raft,
+    /// Clippy on the benchmarks and the fuzzers
+    Rivals,
+    /// `cargo xtask compat`
+    Compat,
+}
+
+impl Suite {
+    /// The packages whose campaigns and long tests it runs.
+    const fn packages(self) -> &'static [&'static str] {
+        match self {
+            Self::Membership => &["cluster-failure", "cluster-manager", "cluster-sim", "cluster-testkit"],
+            Self::Links => &["cluster-grpc", "cluster-manager", "cluster-pool", "cluster-testkit", "systems"],
+            Self::Durable => &["cluster-durable", "cluster-shards", "counter", "wallet"],
+            Self::Raft => &["cluster-raft", "raft_kv"],
+            Self::Processes | Self::Rivals | Self::Compat => &[],
+        }
+    }
+}
+
+/// The packages whose campaigns and long tests these suites run.
+pub(crate) fn packages(suites: &[Suite]) -> BTreeSet<&'static str> {
+    suites.iter().flat_map(|suite| suite.packages()).copied().collect()
+}
