@@ -10,7 +10,11 @@ use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_lifeline::{Acceptor, HoldError, Keys, Lifeline, port_probe};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::Mutex;
 use tokio::time::timeout;
+
+/// Tests with an acceptor in this process take turns, because one inspects all such threads and must not meet one that starts.
+static ACCEPTORS: Mutex<()> = Mutex::const_new(());
 
 /// If this variable is set, the process is a child, and fills this many MiB of memory.
 const CHILD: &str = "LIFELINE_CHILD_MIB";
@@ -135,6 +139,7 @@ async fn the_end_of_a_process_with_eight_gib_measured() {
 
 #[tokio::test]
 async fn only_the_process_that_is_meant_keeps_a_lifeline() {
+    let _turn = ACCEPTORS.lock().await;
     let keeper = Acceptor::listen("127.0.0.1:0".parse().unwrap()).unwrap();
     assert!(matches!(Lifeline::hold(keeper.addr(), &KEYS).await, Err(HoldError::Io { .. })), "it admits nobody");
     keeper.admit(&Keys { answer: [5; 32], ..KEYS });
@@ -150,6 +155,7 @@ async fn only_the_process_that_is_meant_keeps_a_lifeline() {
 /// alongside.
 #[tokio::test]
 async fn visitors_are_handed_on_as_they_came() {
+    let _turn = ACCEPTORS.lock().await;
     let (keeper, visitors) = Acceptor::listen_with_visitors("127.0.0.1:0".parse().unwrap(), *b"visitor!").unwrap();
     keeper.admit(&KEYS);
     let mut lifeline = Lifeline::hold(keeper.addr(), &KEYS).await.unwrap();
@@ -179,6 +185,7 @@ async fn visitors_are_handed_on_as_they_came() {
 #[cfg(target_os = "linux")]
 #[test]
 fn threads_of_lifelines_leave_signals_to_the_others() {
+    let _turn = ACCEPTORS.blocking_lock();
     let _acceptor = Acceptor::listen("127.0.0.1:0".parse().unwrap()).unwrap();
     let field = |status: &str, name: &str| status.lines().find_map(|line| line.strip_prefix(name).map(str::to_owned));
     let threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();

@@ -56,12 +56,20 @@ impl Log {
             .with_ansi(false)
             .with_writer(move || writer.clone())
             .finish();
-        (log, tracing::subscriber::set_default(subscriber))
+        (log, subscribe(subscriber))
     }
 
     pub(crate) fn text(&self) -> String {
         String::from_utf8_lossy(&self.0.lock().unwrap()).into_owned()
     }
+}
+
+/// Sets the subscriber of this thread.
+pub(crate) fn subscribe(subscriber: impl tracing::Subscriber + Send + Sync) -> DefaultGuard {
+    // With only one dispatcher, tracing disables a callsite for good if another test's thread reaches it first.
+    static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
+    SECOND.get_or_init(|| tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new()));
+    tracing::subscriber::set_default(subscriber)
 }
 
 impl std::io::Write for Log {

@@ -26,7 +26,7 @@ fn a_trace_crosses_groups_timers_and_a_restart_and_a_repeat_in_another_trace_is_
     let provider = SdkTracerProvider::builder().with_simple_exporter(exporter.clone()).build();
     let wanted = Targets::new().with_targets([("it", LevelFilter::INFO), ("cluster_durable", LevelFilter::INFO)]);
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test")).with_filter(wanted);
-    let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
+    let _guard = crate::node::subscribe(tracing_subscriber::registry().with(layer));
 
     let mut fleet = Fleet::new();
     fleet.serve_copies(1, Arc::new(fleet.store.pool(4)));

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::DefaultGuard;
-use tracing::{Event, Level, Metadata, Subscriber};
+use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
 use crate::node::until;
 
@@ -16,13 +16,16 @@ use crate::node::until;
 pub(crate) struct Warnings {
     lines: Arc<Mutex<Vec<String>>>,
     _listening: DefaultGuard,
+    /// With only one dispatcher, tracing disables a callsite for good if another test's thread reaches it first.
+    _second: Dispatch,
 }
 
 impl Warnings {
     /// Captures the warnings of everything that runs on this thread from now on.
     pub(crate) fn listen() -> Self {
         let lines = Lines::default();
-        Self { lines: Arc::clone(&lines.0), _listening: tracing::subscriber::set_default(lines) }
+        let _second = Dispatch::new(Lines::default());
+        Self { lines: Arc::clone(&lines.0), _listening: tracing::subscriber::set_default(lines), _second }
     }
 
     /// How many contain these words.

@@ -40,6 +40,7 @@ async fn ask(spoke: &TestNode, hub_name: NodeId, hub: std::net::SocketAddr, body
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_hundred_connections_at_once() {
     const SPOKES: usize = 500;
+    let _alone = crate::MACHINE.write().await;
     let mut cluster = TestCluster::new(Wire::Loopback);
     let hub = cluster.node("hub", echo(), PoolConfig::new().with_max_total(600));
     let mut work = JoinSet::new();
@@ -84,6 +85,7 @@ async fn five_hundred_connections_at_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_come_and_go_by_the_hundred_and_leave_nothing() {
     const ROUNDS: usize = 5;
+    let _shared = crate::MACHINE.read().await;
     let spokes = nodes_or(40);
     let mut cluster = TestCluster::new(Wire::Loopback);
     // A node that disappears without closing its connection keeps its place for a while.
@@ -121,6 +123,7 @@ async fn the_memory_of_two_hundred_full_queues_is_bounded() {
     const BYTES: usize = 256 * 1_024;
     const BODY: usize = 32 * 1_024;
     const EACH: usize = 5 * BYTES / BODY;
+    let _shared = crate::MACHINE.read().await;
     let mut cluster = TestCluster::new(Wire::Loopback);
     let a = cluster.node("a", Router::new(), PoolConfig::default());
     // Receives packets and never answers.

@@ -32,11 +32,13 @@ fn read(body: &[u8]) -> (u64, u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn sixty_four_senders_and_a_flapping_link() {
+    let _shared = crate::MACHINE.read().await;
     flapping(Wire::Loopback).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn sixty_four_senders_and_a_flapping_link_over_tcp() {
+    let _shared = crate::MACHINE.read().await;
     flapping(Wire::Tcp).await;
 }
 
@@ -140,11 +142,13 @@ async fn flapping(wire: Wire) {
 /// Connects and closes as fast as possible: no place and no link is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_storm_of_connecting_and_closing_leaves_nothing() {
+    let _shared = crate::MACHINE.read().await;
     connecting(Wire::Loopback).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_storm_of_connecting_and_closing_over_tcp_leaves_nothing() {
+    let _shared = crate::MACHINE.read().await;
     connecting(Wire::Tcp).await;
 }
 
