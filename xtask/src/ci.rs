@@ -122,15 +122,14 @@ pub(crate) fn run(root: &Path, steps: &[Step], suites: &[Suite]) -> Outcome {
             background = Some(Background::start(root, &xtask, &["ci", "--only", &names(&computing)])?);
         }
         let has_passed = summary.record(&[step], || run_step(root, step, suites));
-        interrupt::check()?;
-        if !has_passed && step <= Step::Build {
+        if interrupt::asked() || !has_passed && step <= Step::Build {
             break;
         }
     }
     if let Some(background) = background {
         summary.record(&computing, || background.finish());
     }
-    summary.print()
+    summary.print().and(interrupt::check())
 }
 
 /// The result and the time of each step.

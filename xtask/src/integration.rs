@@ -42,6 +42,11 @@ pub(crate) fn samples(root: &Path) -> Outcome {
 }
 
 pub(crate) fn of_suites(root: &Path, suites: &[Suite]) -> Outcome {
+    // Nearly all integration tests of these would be skipped, and a suite that is skipped must not pass.
+    let needs_networks = suites.contains(&Suite::Processes) || suites.contains(&Suite::Raft);
+    if needs_networks && let Some(obstacle) = obstacle() {
+        return Err(obstacle);
+    }
     run(root, &IntegrationArgs { suites: suites.to_vec(), debug: true, ..IntegrationArgs::default() })
 }
 

@@ -22,6 +22,7 @@ mod idle;
 mod integration;
 mod interrupt;
 mod mutants;
+mod process_group;
 mod release;
 mod shell;
 mod sim;

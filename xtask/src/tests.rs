@@ -1,8 +1,10 @@
 //! Runs the tests, with cargo-nextest if it is installed, otherwise with cargo itself.
 
 use std::path::Path;
+use std::time::Duration;
 
 use crate::build::{self, Built};
+use crate::process_group::ProcessGroup;
 use crate::shell::{self, has_cargo_command, run_with, text_of};
 use crate::{Outcome, tidy};
 
@@ -19,7 +21,12 @@ pub(crate) fn test_with(root: &Path, variables: &[(&str, &str)], args: &[&str]) 
 
 /// The README's test command, with the limit of open files that a shell on Linux begins with.
 pub(crate) fn plain(root: &Path) -> Outcome {
-    shell::run(root, "sh", &["-c", "ulimit -Sn 1024 && cargo test"])
+    const COMMAND: &str = "ulimit -Sn 1024 && cargo test --no-fail-fast";
+    /// Unlike nextest, cargo ends no test that hangs. It names one after a minute. This leaves time for a first build.
+    const LIMIT: Duration = Duration::from_secs(45 * 60);
+    println!("\n=== {COMMAND}");
+    let running = ProcessGroup::spawn(shell::command("sh").args(["-c", COMMAND]).current_dir(root))?;
+    running.wait(LIMIT).map_err(|why| format!("`cargo test` failed ({why})"))
 }
 
 /// The tests that [`plain`] leaves out.

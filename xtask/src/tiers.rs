@@ -44,14 +44,17 @@ fn unbuilt_programs(packages: &[Value], built: &BTreeSet<&str>) -> Vec<String> {
     let is_selected = |package: &&Value| {
         package["name"].as_str().is_some_and(|name| name != "same-features" && crate::build::is_buildable(name))
     };
-    let holds_tests =
-        |target: &&Value| target["kind"][0] == "test" || target["kind"][0] == "lib" || target["test"] == true;
+    let holds_tests = |target: &&Value| {
+        let main_file = fs::read_to_string(target["src_path"].as_str().unwrap_or_default()).unwrap_or_default();
+        let has_test_code = ["#[test]", "#[tokio::test", "#[cfg(test)]"].iter().any(|it| main_file.contains(it));
+        matches!(target["kind"][0].as_str(), Some("test" | "lib")) || target["test"] == true || has_test_code
+    };
     let sources = packages.iter().filter(is_selected).flat_map(targets).filter(holds_tests);
     let unbuilt = sources.filter_map(|target| target["src_path"].as_str()).filter(|source| !built.contains(source));
     unbuilt
         .map(|source| {
             format!(
-                "no tier builds the tests of {source}: remove `test = false`, or add its features in xtask/src/build.rs"
+                "no tier builds the tests of {source}: set `test = true`, or add its features in xtask/src/build.rs"
             )
         })
         .collect()
