@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_testkit::StoreCosts;
-use outside_tools::sized;
+use outside_tools::{first_of, sized};
 
 use crate::fleet::{Fleet, LATENCY, MS, S, Step, append, tell};
 use crate::load::{offer, probe};
@@ -160,7 +160,7 @@ fn an_unreadable_state_is_named_and_all_that_are_read_with_it_are_served() {
 
 #[test]
 fn keys_whose_messages_hang_are_hardly_noticed_by_others() {
-    for methods in Methods::BOTH {
+    for methods in first_of(1, Methods::BOTH) {
         let mut fleet = Fleet::without_servers(32, 2 * MS, methods).served();
         fleet.send_all((0..sized(9_000, 20_000)).map(|n| tell(n, &[HANG])), 1_000);
         fleet.world.run_for(100 * MS);
@@ -172,7 +172,7 @@ fn keys_whose_messages_hang_are_hardly_noticed_by_others() {
 
 #[test]
 fn a_burst_of_timers_for_cold_keys_is_hardly_noticed_by_others() {
-    for methods in Methods::BOTH {
+    for methods in first_of(1, Methods::BOTH) {
         let mut fleet = Fleet::without_servers(32, 40 * MS, methods).served();
         let rounds = sized(3, 10) as u32;
         for round in 0..rounds {

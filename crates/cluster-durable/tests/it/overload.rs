@@ -26,7 +26,7 @@ fn disturbed(fleet: &mut Fleet, load: impl Future<Output = Outcomes>, fault: Sto
 fn look_ups_recover_from_a_stall_while_the_load_goes_on() {
     // That is 60 % of what 128 look-ups in a call allow.
     for (latency, rate) in first_of(1, [(200 * MS, 192), (50 * MS, 768)]) {
-        for methods in Methods::BOTH {
+        for methods in first_of(1, Methods::BOTH) {
             let mut fleet = Fleet::on(latency, methods);
             let load = offer_writes(fleet.caller.clone(), rate, 25, 20 * S);
             let outcomes = disturbed(&mut fleet, load, StoreFault::Slow(60 * S), S);

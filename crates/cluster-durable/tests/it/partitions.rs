@@ -3,6 +3,7 @@
 use cluster_durable::Bug;
 use cluster_durable::store::Tables;
 use cluster_testkit::StoreFault;
+use outside_tools::first_of;
 
 use crate::fleet::{MS, S};
 use crate::replicas::{P, Replicas};
@@ -51,7 +52,7 @@ fn heals(mut replicas: Replicas) {
 #[test]
 fn in_a_partition_the_larger_side_serves_and_of_equal_halves_one() {
     let sides: [(&[usize], &[usize]); 4] = [(&[1, 2], &[0]), (&[0], &[1]), (&[1, 2], &[0, 3]), (&[2, 3, 4], &[0, 1])];
-    for (winners, losers) in sides {
+    for (winners, losers) in first_of(2, sides) {
         let mut replicas = started_in_order(winners.len() + losers.len(), None);
         replicas.world.partition(winners, losers);
         assert_eq!(one_side_serves(&mut replicas, winners, losers), Ok(()));
@@ -79,7 +80,7 @@ fn of_two_nodes_with_a_broken_path_the_younger_gives_way() {
 
 #[test]
 fn a_path_that_has_healed_is_soon_used_again() {
-    for seconds in [12, 20] {
+    for seconds in first_of(1, [12, 20]) {
         let mut replicas = started_in_order(3, None);
         replicas.world.partition(&[1], &[2]);
         replicas.world.run_for(seconds * S);
@@ -130,7 +131,7 @@ fn nodes_that_never_reach_each_other_name_the_port() {
 
 #[test]
 fn a_node_that_loses_only_the_store_gives_way_and_is_unready() {
-    for fault in [StoreFault::Down, StoreFault::ReadOnly, StoreFault::Slow(30 * S)] {
+    for fault in first_of(1, [StoreFault::Down, StoreFault::ReadOnly, StoreFault::Slow(30 * S)]) {
         let mut replicas = started_in_order(3, None);
         replicas.pools[&0].set_pool_fault(Some(fault));
         replicas.until(P + 2 * S, "the others serve", |replicas| replicas.serve_all(&[1, 2]));
@@ -193,7 +194,7 @@ fn assert_goodput_is_back_within_5_s(replicas: &mut Replicas) {
 #[test]
 fn goodput_is_back_within_5_s_after_any_outage_of_the_store() {
     let mut replicas = Replicas::of(3, None);
-    for fault in [StoreFault::Down, StoreFault::ReadOnly] {
+    for fault in first_of(1, [StoreFault::Down, StoreFault::ReadOnly]) {
         for outage in [3 * S, 5_500 * MS, 7 * S, 60 * S] {
             replicas.store.set_fault(Some(fault));
             replicas.world.run_for(outage);
@@ -205,7 +206,7 @@ fn goodput_is_back_within_5_s_after_any_outage_of_the_store() {
 
 #[test]
 fn after_an_outage_also_the_replicas_without_a_share_are_ready_at_once() {
-    for outage in [20, 35, 50] {
+    for outage in first_of(1, [20, 35, 50]) {
         let mut replicas = Replicas::empty(None);
         replicas.shards = 1;
         replicas.start(3);

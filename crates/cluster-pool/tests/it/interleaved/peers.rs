@@ -6,6 +6,7 @@ use cluster_pool::planted::Bug;
 use cluster_pool::{
     Channel, LinkClass, Message, Outcome, Peer, PeerConfig, PeerEvent, PeerEvents, Router, Serving, message_fn,
 };
+use outside_tools::sized;
 use shuttle::future::spawn;
 
 use super::{Node, Stage, dawdle, fails_in_some_order, in_any_order};
@@ -144,12 +145,12 @@ async fn a_peer_in_trouble(stage: Stage, closes: bool, bug: Option<Bug>) {
 
 #[test]
 fn a_peer_loses_doubles_and_reorders_nothing_in_any_order() {
-    in_any_order(400, |stage| a_peer_in_trouble(stage, false, None));
+    in_any_order(sized(100, 400), |stage| a_peer_in_trouble(stage, false, None));
 }
 
 #[test]
 fn a_peer_that_is_closed_while_it_connects_ends_everything_in_any_order() {
-    in_any_order(400, |stage| a_peer_in_trouble(stage, true, None));
+    in_any_order(sized(100, 400), |stage| a_peer_in_trouble(stage, true, None));
 }
 
 #[test]

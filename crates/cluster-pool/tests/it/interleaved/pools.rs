@@ -8,7 +8,7 @@ use cluster_pool::link::LinkStream;
 use cluster_pool::planted::Bug;
 use cluster_pool::{CloseCode, DialError, Link, LinkClass, PoolError, Serving, StreamServer};
 use cluster_types::NodeId;
-use outside_tools::first_of;
+use outside_tools::{first_of, sized};
 use shuttle::future::spawn;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -97,7 +97,7 @@ async fn everything_at_once(stage: Stage, bug: Option<Bug>) {
 
 #[test]
 fn totals_of_links_and_dials_are_right_in_any_order() {
-    in_any_order(400, |stage| everything_at_once(stage, None));
+    in_any_order(sized(100, 400), |stage| everything_at_once(stage, None));
 }
 
 /// The same steps with a planted bug: it shows in some order.
