@@ -12,6 +12,9 @@ use crate::shell;
 pub(crate) const FEATURES: [&str; 2] =
     ["--features", "cluster-agent/full,cluster-agent/process-tests,cluster-sim/planted,cluster-sim/mimalloc"];
 
+/// Builds the stack a second time, optimised. That pays only for the long simulations. Assertions stay on.
+pub(crate) const OPTIMISED: &str = "--config=.cargo/optimised.toml";
+
 /// The variable with which long tests take their full form.
 pub(crate) const FULL_SIZE: (&str, &str) = ("CLUSTER_FULL_SIZE", "1");
 

@@ -27,16 +27,14 @@ const REQUIRE_TOOLS: &str = "CLUSTER_REQUIRE_TOOLS";
 /// Steps with tests in real time, which leave much of the CPU idle.
 const WAITING: [Step; 2] = [Step::Tests, Step::Integration];
 
-/// Steps that only compute. They run in the background from the first of [`WAITING`] on.
-const COMPUTING: [Step; 12] = [
+/// Steps that only compute, and replace no program that a test runs. They run in the background from the first of [`WAITING`] on.
+const COMPUTING: [Step; 10] = [
     Step::Licences,
     Step::Guide,
     Step::Lints,
     Step::Docs,
     Step::Api,
     Step::Defaults,
-    Step::Planted,
-    Step::Scenarios,
     Step::Bench,
     Step::Fuzz,
     Step::Restate,
@@ -46,7 +44,6 @@ const COMPUTING: [Step; 12] = [
 /// Of the integration tests and the campaigns, it runs those of `suites`.
 fn run_step(root: &Path, step: Step, suites: &[Suite]) -> Outcome {
     let agent = || build::program(root, "cluster");
-    let simulate = |args: &[&str]| shell::run(root, &build::program(root, "cluster-sim")?, args);
     match step {
         Step::Format => shell::run(root, "cargo", &["fmt", "--all", "--check"]),
         Step::Tidy => tidy::run(root, true),
@@ -62,14 +59,12 @@ fn run_step(root: &Path, step: Step, suites: &[Suite]) -> Outcome {
         Step::Tests => tests::plain(root).and(tests::beyond_plain(root)),
         Step::Demo => shell::run(root, &agent()?, &["demo", "--nodes", "16", "--json"]),
         Step::Deploy => shell::run(root, "bash", &["deploy/check.sh", &agent()?]),
-        Step::Samples => {
-            integration::samples(root).and(campaigns::samples(root)).and(simulate(&["scenarios", "--each", "1"]))
-        }
+        Step::Samples => integration::samples(root).and(campaigns::samples(root)).and(sample_of_scenarios(root)),
         Step::Examples => tests::examples(root),
         Step::Integration => integration::of_suites(root, suites),
         Step::Campaigns => campaigns::of_suites(root, suites),
-        Step::Planted => simulate(&["planted"]),
-        Step::Scenarios => simulate(&["scenarios", "--each", SCENARIO_SEEDS]),
+        Step::Planted => simulate(root, &["planted"]),
+        Step::Scenarios => simulate(root, &["scenarios", "--each", SCENARIO_SEEDS]),
         Step::Stable => stable::run(root, &[]),
         Step::Bench => benchmarks(root),
         Step::Fuzz => type_check(root, "fuzz"),
@@ -191,6 +186,15 @@ fn defaults(root: &Path) -> Outcome {
 fn benchmarks(root: &Path) -> Outcome {
     type_check(root, "bench/peers")?;
     shell::run(root, "cargo", &["clippy", "--locked", "--package=counter", "--features=bench", "--", "-Dwarnings"])
+}
+
+/// `swarm` draws its faults from all families.
+fn sample_of_scenarios(root: &Path) -> Outcome {
+    shell::run(root, &build::program(root, "cluster-sim")?, &["swarm", "--seeds", "4"])
+}
+
+fn simulate(root: &Path, args: &[&str]) -> Outcome {
+    shell::run(root, Built::targets(root, &[build::OPTIMISED, "--bin=cluster-sim"])?.program("cluster-sim")?, args)
 }
 
 fn licences(root: &Path) -> Outcome {

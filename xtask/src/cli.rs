@@ -22,7 +22,7 @@ pub(crate) enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Run the long campaigns and the full form of the long tests; ARGS select campaigns
+    /// Run the long campaigns and the full form of the long tests, in an optimised build; ARGS select campaigns
     Campaigns {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,

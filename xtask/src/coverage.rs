@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::Outcome;
-use crate::build::{CAMPAIGNS, FEATURES};
+use crate::build::{CAMPAIGNS, FEATURES, OPTIMISED};
 use crate::shell::{has_cargo_command, run, run_with};
 
 /// Files of tests, and all packages but those of [`LINKS`].
@@ -31,7 +31,7 @@ pub(crate) fn run_all(root: &Path, only_links: bool) -> Outcome {
     let tests: &[&str] = if only_links { &OF_LINKS } else { &["--workspace", FEATURES[0], FEATURES[1]] };
     run_with(root, &[crate::build::FULL_SIZE], "cargo", &[&["llvm-cov", "nextest", "--no-report"], tests].concat())?;
     if !only_links {
-        run(root, "cargo", &[&["llvm-cov", "nextest", "--no-report"], tests, &[CAMPAIGNS]].concat())?;
+        run(root, "cargo", &[&["llvm-cov", "nextest", "--no-report"], tests, &[OPTIMISED, CAMPAIGNS]].concat())?;
     }
     let report = |args: &[&str]| run(root, "cargo", &[&["llvm-cov", "report", "--summary-only"], args].concat());
     report(&[&LINKS[..], &["--ignore-filename-regex", NOT_LINKS, "--fail-under-lines", "90"]].concat())?;

@@ -1,4 +1,4 @@
-//! Runs the full form of the tests that have a short one. See `outside_tools::sized`.
+//! Runs the full form of the tests that have a short one, on the optimised stack. See `outside_tools::sized`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -29,7 +29,7 @@ pub(crate) fn run(root: &Path, variables: &[(&str, &str)], is_selected: impl Fn(
         }
         let selection = build::selection_of(&packages.iter().map(String::as_str).collect());
         let mut args = Vec::from_iter(selection.iter().map(String::as_str));
-        args.extend([&target, "--"]);
+        args.extend([build::OPTIMISED, &target, "--"]);
         args.extend(tests.iter().map(String::as_str));
         outcome = outcome.and(tests::run(root, &variables, &args, Doctests::Skip));
     }
