@@ -178,12 +178,12 @@ pub(crate) enum Step {
     Deploy,
     /// A short form of each family of campaigns
     Samples,
-    /// `cargo xtask examples`
-    Examples,
     /// The integration tests that `cargo xtask test` leaves out, except the measurements; from here on, steps belong to suites
     Integration,
     /// `cargo xtask campaigns`
     Campaigns,
+    /// `cargo xtask examples`
+    Examples,
     /// The simulator finds every planted bug
     Planted,
     /// Ten seeds of each simulated scenario

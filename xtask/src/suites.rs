@@ -6,9 +6,9 @@ use clap::ValueEnum;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Suite {
-    /// The simulator's scenarios and planted bugs, the testkit's campaigns, and the long tests of leases and the manager
+    /// The simulator's scenarios and planted bugs, the testkit's campaigns, the crates' examples, and the long tests of leases and the manager
     Membership,
-    /// The testkit's campaigns, and the long tests of the pool, the manager and gRPC
+    /// The testkit's campaigns, the crates' examples, and the long tests of the pool, the manager and gRPC
     Links,
     /// The campaigns and long tests of shards and durable state, and the wallet's trials
     Durable,

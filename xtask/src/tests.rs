@@ -88,9 +88,9 @@ pub(crate) fn crypto(root: &Path, library: &str) -> Outcome {
     run_with(root, &[build::FULL_SIZE], "cargo", &[runner, &args[..]].concat())
 }
 
-/// Runs every example of every crate to its end.
+/// Runs every example of every crate to its end. Those of the testkit are long simulations.
 pub(crate) fn examples(root: &Path) -> Outcome {
-    let built = Built::targets(root, &["--examples"])?;
+    let built = Built::targets(root, &[build::OPTIMISED, "--examples"])?;
     let mut found = Vec::new();
     for package in std::fs::read_dir(root.join("crates")).map_err(|e| e.to_string())?.flatten() {
         let Ok(examples) = std::fs::read_dir(package.path().join("examples")) else { continue };

@@ -6,12 +6,12 @@ use crate::cli::{CiArgs, Step};
 use crate::suites::Suite;
 
 /// The steps after this one belong to suites.
-const LAST_OF_GATE: Step = Step::Examples;
+const LAST_OF_GATE: Step = Step::Samples;
 
 const fn of_suite(suite: Suite) -> &'static [Step] {
     match suite {
-        Suite::Membership => &[Step::Campaigns, Step::Planted, Step::Scenarios],
-        Suite::Links => &[Step::Integration, Step::Campaigns],
+        Suite::Membership => &[Step::Examples, Step::Campaigns, Step::Planted, Step::Scenarios],
+        Suite::Links => &[Step::Examples, Step::Integration, Step::Campaigns],
         Suite::Durable => &[Step::Campaigns],
         Suite::Processes => &[Step::Integration],
         Suite::Raft => &[Step::Integration, Step::Campaigns, Step::Stable],
@@ -54,9 +54,9 @@ mod tests {
     #[test]
     fn steps_are_chosen_by_name_and_keep_their_order() {
         assert_eq!(steps("ci --only fuzz,format --only api").unwrap(), [Step::Format, Step::Api, Step::Fuzz]);
-        assert_eq!(steps("ci --from samples").unwrap(), [Step::Samples, Step::Examples]);
+        assert_eq!(steps("ci --from deploy").unwrap(), [Step::Deploy, Step::Samples]);
         assert_eq!(steps("ci --from restate").unwrap(), [Step::Restate, Step::Dbos, Step::Compat]);
-        assert_eq!(steps("suite durable links processes").unwrap(), [Step::Integration, Step::Campaigns]);
+        assert_eq!(steps("suite durable processes").unwrap(), [Step::Integration, Step::Campaigns]);
         assert!(steps("ci --only test").unwrap_err().to_string().contains("possible values: format, tidy"));
         assert!(steps("ci --from tests --only format").is_err());
         assert!(steps("suite").is_err());
