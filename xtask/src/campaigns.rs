@@ -14,9 +14,13 @@ pub(crate) const SAMPLES: &[&str] = &[
     "backlogs::light_keys_stay_within_their_bounds_and_goodput_returns",
     "durable::durable_state_is_linearizable_and_conserves_money",
     "durable::money_is_conserved_across_groups",
+    "enumeration::no_schedule_gives_the_expected_members_two_views",
+    "liars::each_mistake_that_believes_a_liar_is_found",
     "linearizable::counters_are_linearizable_under_faults_and_goodput_returns",
     "linearizable::it_is_one_store_whatever_happens_to_its_nodes",
     "planted::every_planted_mistake_is_found_within_three_seeds",
+    "planted_stack::every_loss_between_living_processes_is_found_within_three_seeds",
+    "standings::a_formerly_isolated_node_causes_no_wrong_verdict_later",
     "the_demo_passes_its_audit",
 ];
 
