@@ -190,7 +190,7 @@ fn benchmarks(root: &Path) -> Outcome {
 
 /// `swarm` draws its faults from all families.
 fn sample_of_scenarios(root: &Path) -> Outcome {
-    shell::run(root, &build::program(root, "cluster-sim")?, &["swarm", "--seeds", "4"])
+    shell::run(root, &build::program(root, "cluster-sim")?, &["scenarios", "swarm", "--seeds", "4"])
 }
 
 fn simulate(root: &Path, args: &[&str]) -> Outcome {
