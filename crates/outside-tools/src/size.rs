@@ -1,5 +1,5 @@
 //! The two sizes of a long test. `cargo xtask test` runs its short form. `cargo xtask campaigns` looks for the tests that
-//! call these functions, and runs their full form. So call them in the test's own body.
+//! call these functions, and runs their full form on the optimised stack. So call them in the test's own body.
 
 /// `short`, or `full` if `CLUSTER_FULL_SIZE` is set.
 pub fn sized<T>(short: T, full: T) -> T {
