@@ -1,7 +1,10 @@
 //! Runs the last release's integration tests, unchanged, on today's crates.
 //!
 //! They run in a copy of the release, whose documents and data they read. Its packages are replaced by links to today's,
-//! so the build of today's tests is reused. The release's `tests` become `released`, under names of their own.
+//! so the build of today's tests is reused. The release's `tests` become `released`.
+//!
+//! Each test program keeps its name, which shows in type names, log targets and snapshots. It is declared as a `[[bench]]`,
+//! which cargo tests in the same way, and keeps apart from today's test of that name.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::symlink;
@@ -32,9 +35,6 @@ const OF_ADMIN: [&str; 13] = [
     "ways::",
 ];
 
-/// Begins the name of each test program, which today's may have too.
-const PREFIX: &str = "released_";
-
 pub(super) fn run(root: &Path, release: &Release, copy: &Path) -> Outcome {
     release.extract(root, copy)?;
     let excepted = exceptions::read(root)?;
@@ -48,7 +48,11 @@ pub(super) fn run(root: &Path, release: &Release, copy: &Path) -> Outcome {
         [("CARGO_TARGET_DIR", shell::text_of(&target)?), ("INSTA_UPDATE", "no"), ("CLUSTER_REQUIRE_TOOLS", "1")];
     let test = |packages: &[&str], rest: &[&str]| {
         let mut args = build::selection_of(&BTreeSet::from_iter(packages.iter().copied()));
-        args.push(format!("--test={PREFIX}*"));
+        for package in packages {
+            let released = copy.join("crates").join(package).join("released");
+            let programs = test_programs(&released).map_err(|error| format!("{}: {error}", released.display()))?;
+            args.extend(programs.iter().map(|(name, _)| format!("--bench={name}")));
+        }
         let args = Vec::from_iter(args.iter().map(String::as_str).chain(rest.iter().copied()));
         tests::run(copy, &variables, &args, Doctests::Skip)
     };
@@ -107,23 +111,21 @@ fn link_beside_tests(package: &Path, today: &Path) -> io::Result<()> {
         symlink(&released, package.join("tests"))?;
     }
     let mut manifest = fs::read_to_string(today.join("Cargo.toml"))?;
-    for entry in fs::read_dir(&released)? {
-        let entry = entry?.path();
-        let main = if entry.is_dir() { entry.join("main.rs") } else { entry.clone() };
-        if main.extension().is_some_and(|extension| extension == "rs") && main.exists() {
-            let name = entry.file_stem().unwrap_or_default().display();
-            manifest += &format!("\n[[test]]\nname = \"{PREFIX}{name}\"\npath = {main:?}\n");
-            rename_snapshots(&entry.join("snapshots"))?;
-        }
+    for (name, main) in test_programs(&released)? {
+        manifest += &format!("\n[[bench]]\nname = {name:?}\npath = {main:?}\n");
     }
     fs::write(package.join("Cargo.toml"), manifest)
 }
 
-/// insta names them after their test program.
-fn rename_snapshots(dir: &Path) -> io::Result<()> {
-    for file in Vec::from_iter(fs::read_dir(dir).into_iter().flatten()) {
-        let file = file?;
-        fs::rename(file.path(), dir.join(format!("{PREFIX}{}", file.file_name().display())))?;
+/// The name and the main file of each program in a folder of tests.
+fn test_programs(dir: &Path) -> io::Result<Vec<(String, PathBuf)>> {
+    let mut programs = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?.path();
+        let main = if entry.is_dir() { entry.join("main.rs") } else { entry.clone() };
+        if main.extension().is_some_and(|extension| extension == "rs") && main.exists() {
+            programs.push((entry.file_stem().unwrap_or_default().display().to_string(), main));
+        }
     }
-    Ok(())
+    Ok(programs)
 }
