@@ -10,6 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
+use crate::limits::EVENT_RING_LEN;
+
 /// What a subscriber receives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Delivery<S, E> {
@@ -101,7 +103,7 @@ impl<S: Clone, E> EventBus<S, E> {
     #[must_use]
     pub fn new(state: S, capacity: usize) -> Self {
         let capacity = capacity.max(1);
-        let ring = VecDeque::with_capacity(capacity);
+        let ring = VecDeque::with_capacity(capacity.min(EVENT_RING_LEN));
         let inner = Inner { state, ring, capacity, last_seq: 0, dropped: 0, closed: false };
         Self(Arc::new(Shared { inner: Mutex::new(inner), changed: Notify::new() }))
     }
