@@ -28,11 +28,14 @@ pub struct ArrivalWindow {
 /// holds 9.2e18.
 const LATENESS_MAX_US: i64 = 31_557_600_000_000;
 
+/// The most heartbeats in a window.
+pub(crate) const WINDOW_MAX: usize = 65_536;
+
 impl ArrivalWindow {
-    /// A window of `capacity` heartbeats. The minimum is 2, as a deviation needs two.
+    /// A window of `capacity` heartbeats. The minimum is 2, as a deviation needs two, and the maximum 65,536.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
-        let samples = vec![0; capacity.max(2)].into_boxed_slice();
+        let samples = vec![0; capacity.clamp(2, WINDOW_MAX)].into_boxed_slice();
         Self { samples, len: 0, next: 0, sum: 0, sum_of_squares: 0 }
     }
 

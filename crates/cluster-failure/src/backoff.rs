@@ -71,7 +71,7 @@ impl BackoffConfig {
 ///
 /// ```
 /// use cluster_failure::{Backoff, BackoffConfig, Jitter};
-/// use cluster_types::{Instant, Seed};
+/// use cluster_failure::types::{Instant, Seed};
 /// use std::time::Duration;
 ///
 /// // 100 ms, doubling up to 1 s. Equal jitter draws each delay between half of the nominal value and all of it.

@@ -166,7 +166,7 @@ impl Last {
 /// ```
 /// use cluster_failure::breaker::Outcome;
 /// use cluster_failure::{BreakerConfig, BreakerState, CircuitBreaker};
-/// use cluster_types::Instant;
+/// use cluster_failure::types::Instant;
 /// use std::time::Duration;
 ///
 /// // Opens after two failures in a row, stays open for 10 s, then lets one trial through.

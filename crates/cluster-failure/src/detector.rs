@@ -16,7 +16,7 @@ pub use crate::compat::DeathWatch;
 ///
 /// ```
 /// use cluster_failure::{FailureDetector, FixedTimeout, PhiAccrualDetector};
-/// use cluster_types::Instant;
+/// use cluster_failure::types::Instant;
 /// use std::time::Duration;
 ///
 /// // Two detectors monitor the same node, which sends a heartbeat every second.

@@ -56,7 +56,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(1);
 ///
 /// ```
 /// use cluster_failure::{ExitCheck, PortProbe, LifelineEnd};
-/// use cluster_types::{Finding, Instant};
+/// use cluster_failure::types::{Finding, Instant};
 /// use std::time::Duration;
 ///
 /// let (now, timeout) = (Instant::ORIGIN, Duration::from_millis(300));

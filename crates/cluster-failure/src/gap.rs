@@ -15,7 +15,7 @@ pub const GAP_MIN: Duration = Duration::from_millis(250);
 ///
 /// ```
 /// use cluster_failure::GapRule;
-/// use cluster_types::Instant;
+/// use cluster_failure::types::Instant;
 /// use std::time::Duration;
 ///
 /// let mut rule = GapRule::new(Instant::ORIGIN);

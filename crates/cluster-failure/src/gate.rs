@@ -15,7 +15,7 @@ use crate::breaker::{BreakerConfig, BreakerState, CircuitBreaker, Outcome, Permi
 /// ```
 /// use cluster_failure::breaker::Outcome;
 /// use cluster_failure::{BackoffConfig, BreakerConfig, DialGate};
-/// use cluster_types::{Instant, Seed};
+/// use cluster_failure::types::{Instant, Seed};
 ///
 /// let now = Instant::ORIGIN;
 /// let mut gate = DialGate::new(BackoffConfig::reconnect(), BreakerConfig::dialling(), Seed::new(1));

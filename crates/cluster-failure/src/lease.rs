@@ -58,7 +58,7 @@ pub const NAME_LEN_MAX: usize = 128;
 ///
 /// ```
 /// use cluster_failure::lease::{Lease, LeaseConfig, Record};
-/// use cluster_types::{Instant, Life};
+/// use cluster_failure::types::{Instant, Life};
 /// use std::time::Duration;
 ///
 /// let (term, mut now) = (Duration::from_secs(5), Instant::START);
@@ -93,6 +93,7 @@ impl Lease {
     /// The lease of a process that starts now. `saved` is what its former process last saved.
     #[must_use]
     pub fn new(own: NodeId, life: Life, config: LeaseConfig, saved: Record, now: Instant) -> Self {
+        let config = config.bounded();
         let mut voter = Voter::new(life, config);
         voter.floors.note(if config.has(Bug::ForgetsTokens) { 0 } else { saved.ceiling });
         voter.floors.bind();

@@ -6,6 +6,7 @@
 //! - [`PauseBudget`] turns the votes and the silence in a [`Case`] into a [`Verdict`].
 //! - [`ExitCheck`] decides whether a closed connection means that a process has ended.
 //! - [`Backoff`] spaces out retries, and [`CircuitBreaker`] stops calls to a peer that keeps failing.
+//! - The re-export `types` has the other types that these signatures name, such as `Instant` and `Seed`.
 //!
 #![doc = include_str!("../README.md")]
 
@@ -39,6 +40,8 @@ pub mod rtt;
 pub mod standing;
 #[doc(hidden)]
 pub mod suspicion;
+#[cfg(test)]
+mod tests;
 
 #[doc(hidden)]
 pub use arrival::ArrivalWindow;
@@ -62,3 +65,6 @@ pub use phi::PhiAccrualDetector;
 pub use rtt::RttEstimator;
 pub use standing::{Electorate, STANDING_MARGIN};
 pub use suspicion::{Case, PauseBudget, Verdict, VoteRule, Votes};
+
+/// The crate below, re-exported as a whole, so that a user needs no other dependency.
+pub use cluster_types as types;

@@ -15,20 +15,22 @@ use std::time::Duration;
 
 use cluster_types::Instant;
 
-use crate::arrival::ArrivalWindow;
+use crate::arrival::{ArrivalWindow, WINDOW_MAX};
 use crate::config::ConfigError;
 use crate::detector::FailureDetector;
 use crate::normal::tail_log10;
 
 /// The phi accrual detector of one node. Each heartbeat and each query takes constant time and allocates nothing.
 ///
+/// If the node can return after an outage, use [`ignoring_outages`](Self::ignoring_outages).
+///
 /// ```
 /// use cluster_failure::{FailureDetector, PhiAccrualDetector};
-/// use cluster_types::Instant;
+/// use cluster_failure::types::Instant;
 /// use std::time::Duration;
 ///
 /// // Overdue at phi 8. Learns from the last 100 heartbeats, and uses them once it has five.
-/// let mut detector = PhiAccrualDetector::new(8.0, 100, 5)?;
+/// let mut detector = PhiAccrualDetector::new(8.0, 100, 5)?.ignoring_outages();
 /// let (mut now, second) = (Instant::ORIGIN, Duration::from_secs(1));
 /// for _ in 0..20 {
 ///     now += second;
@@ -50,6 +52,8 @@ pub struct PhiAccrualDetector {
     window: ArrivalWindow,
     last_beat: Option<Instant>,
     last_heard: Instant,
+    /// If outages are ignored: the last two intervals, with zero for one that was not overdue.
+    overdue: Option<[Duration; 2]>,
 }
 
 /// Lower bound of the deviation: a node that was punctual a hundred times may still be late once.
@@ -68,7 +72,6 @@ impl PhiAccrualDetector {
     /// If `threshold` is not a positive number, `window` is not 2 to 65,536, or `min_samples` is below 2 or above
     /// `window`.
     pub fn new(threshold: f64, window: usize, min_samples: usize) -> Result<Self, ConfigError> {
-        const WINDOW_MAX: usize = 65_536;
         if !(threshold.is_finite() && threshold > 0.0) {
             return Err(ConfigError::new("threshold", threshold, "it must be a positive number; 8 is customary"));
         }
@@ -86,6 +89,7 @@ impl PhiAccrualDetector {
             window: ArrivalWindow::new(window),
             last_beat: None,
             last_heard: Instant::ORIGIN,
+            overdue: None,
         })
     }
 
@@ -108,6 +112,16 @@ impl PhiAccrualDetector {
         self
     }
 
+    /// Does not learn from an interval that is long enough for phi to reach the threshold. By default every interval
+    /// is learnt unless it is [skipped](Self::skip_interval), so after a long outage a crash takes minutes to notice.
+    ///
+    /// Three such intervals in a row mean that the sender has slowed down, and the shortest of them is learnt.
+    #[must_use]
+    pub const fn ignoring_outages(mut self) -> Self {
+        self.overdue = Some([Duration::ZERO; 2]);
+        self
+    }
+
     /// Sets the lower bound of the deviation: the larger of `least` and `of_mean` times the mean. Zero for both removes
     /// it.
     ///
@@ -126,6 +140,7 @@ impl PhiAccrualDetector {
         if period != self.period && !period.is_zero() {
             self.period = period;
             self.window.clear();
+            self.overdue = self.overdue.map(|_| [Duration::ZERO; 2]);
             self.last_beat = None;
         }
     }
@@ -151,8 +166,7 @@ impl PhiAccrualDetector {
     /// The suspicion level at `now`. It is always finite, and never decreases while the silence lasts.
     #[must_use]
     pub fn phi(&self, now: Instant) -> f64 {
-        let (mean, deviation) = self.expectation();
-        tail_log10((seconds(now.since(self.last_heard)) - mean) / deviation)
+        self.phi_after(now.since(self.last_heard))
     }
 
     /// The node is certainly not overdue before this time, so a caller that monitors many nodes need not check it
@@ -164,6 +178,23 @@ impl PhiAccrualDetector {
         let silence = if self.threshold >= CUSTOMARY { mean + CUSTOMARY_DEVIATIONS * deviation } else { 0.0 };
         // Every expectation fits into a `Duration`; a negative one counts as zero.
         self.last_heard + Duration::try_from_secs_f64(silence).unwrap_or_default()
+    }
+
+    fn phi_after(&self, silence: Duration) -> f64 {
+        let (mean, deviation) = self.expectation();
+        tail_log10((seconds(silence) - mean) / deviation)
+    }
+
+    /// What to learn from an interval between heartbeats. The interval is judged, not the silence, because the first
+    /// packet after an outage need not be a heartbeat.
+    fn sample(&mut self, interval: Duration) -> Option<Duration> {
+        let Some([older, newer]) = self.overdue else { return Some(interval) };
+        if self.phi_after(interval) < self.threshold {
+            self.overdue = Some([newer, Duration::ZERO]);
+            return Some(interval);
+        }
+        self.overdue = Some([newer, interval]);
+        Some(interval.min(older).min(newer)).filter(|shortest| !shortest.is_zero())
     }
 
     /// Mean and deviation of the heartbeat interval, in seconds.
@@ -194,9 +225,9 @@ impl FailureDetector for PhiAccrualDetector {
         if self.last_beat.is_some_and(|last| now < last) {
             return;
         }
-        if let Some(last) = self.last_beat {
+        if let Some(interval) = self.last_beat.and_then(|last| self.sample(now.since(last))) {
             let micros = |span: Duration| i64::try_from(span.as_micros()).unwrap_or(i64::MAX);
-            self.window.push(micros(now.since(last)).saturating_sub(micros(self.period)));
+            self.window.push(micros(interval).saturating_sub(micros(self.period)));
         }
         self.last_beat = Some(now);
         self.handle_sign(now);

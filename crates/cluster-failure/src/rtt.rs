@@ -35,8 +35,8 @@ impl RttEstimator {
             self.variation = rtt / 2;
             return;
         };
-        self.variation = self.variation.mul_f64(0.75) + smoothed.abs_diff(rtt).mul_f64(0.25);
-        self.smoothed = Some(smoothed.mul_f64(0.875) + rtt.mul_f64(0.125));
+        self.variation = self.variation.mul_f64(0.75).saturating_add(smoothed.abs_diff(rtt).mul_f64(0.25));
+        self.smoothed = Some(smoothed.mul_f64(0.875).saturating_add(rtt.mul_f64(0.125)));
     }
 
     /// The smoothed round trip, `None` before the first sample.

@@ -26,7 +26,7 @@ const DRIFT_PER_MILLE: u32 = 1;
 ///
 /// ```
 /// use cluster_failure::{Electorate, PauseBudget, STANDING_MARGIN};
-/// use cluster_types::Instant;
+/// use cluster_failure::types::Instant;
 /// use std::time::Duration;
 ///
 /// // Two other nodes observe this one. One of them has answered a question that was sent a second ago.
@@ -67,7 +67,12 @@ impl Electorate {
     /// all others observe it, and of the observers otherwise.
     #[must_use]
     pub const fn needed(&self) -> usize {
-        if self.is_whole() { (1 + self.others + self.missing) / 2 } else { self.answered.len() / 2 + 1 }
+        if self.is_whole() { self.members() / 2 } else { self.answered.len() / 2 + 1 }
+    }
+
+    /// The size of the cluster, with this node and the missing members.
+    const fn members(&self) -> usize {
+        self.others.saturating_add(self.missing).saturating_add(1)
     }
 
     /// Whether every other member observes this node, so that its majority is one of all members.
@@ -79,9 +84,13 @@ impl Electorate {
     /// judge this by the number of members in doubt, and learns of them one by one. So at first more than a third is
     /// too many; once there has been time to learn of all of them, half is.
     fn is_torn(&self, settled_after: Duration) -> bool {
-        let all = 1 + self.others + self.missing;
+        let all = self.members();
         let is_settled = self.suspected == 0 && self.quiet_for >= settled_after;
-        if is_settled { 2 * self.missing >= all } else { 3 * (self.suspected + self.missing) > all }
+        if is_settled {
+            self.missing.saturating_mul(2) >= all
+        } else {
+            self.suspected.saturating_add(self.missing) > all / 3
+        }
     }
 }
 

@@ -34,7 +34,7 @@ pub struct Case {
 ///
 /// ```
 /// use cluster_failure::{Case, PauseBudget, VoteRule};
-/// use cluster_types::Instant;
+/// use cluster_failure::types::Instant;
 ///
 /// // One of ten observers accuses a node that has been silent since the origin.
 /// let case = Case {
@@ -89,7 +89,7 @@ impl Votes {
     #[must_use]
     pub const fn needed(observers: usize) -> Self {
         let observers = if observers == 0 { 1 } else { observers };
-        Self { short: (2 * observers).div_ceil(3), medium: if observers < 3 { observers } else { 3 } }
+        Self { short: observers - observers / 3, medium: if observers < 3 { observers } else { 3 } }
     }
 }
 
@@ -237,7 +237,7 @@ impl PauseBudget {
 fn multiple(rule: VoteRule, case: &Case) -> u32 {
     let needed = rule.needed(case.observers);
     let impaired = if case.explicit_votes >= 2 { case.impaired_observers } else { 0 };
-    let votes = case.explicit_votes + impaired;
+    let votes = case.explicit_votes.saturating_add(impaired);
     if case.alone || votes >= needed.short {
         1
     } else if votes >= needed.medium {

@@ -169,7 +169,7 @@ impl Candidate {
     fn give_up(&mut self, name: &Name) {
         let Some(campaign) = self.campaigns.get_mut(name) else { return };
         if campaign.is_held() {
-            self.ticket_min = self.floor.max(campaign.token) + 1;
+            self.ticket_min = self.floor.max(campaign.token).saturating_add(1);
             self.changes.note(name);
         }
         self.lapses.remove(name);
@@ -352,7 +352,7 @@ impl Candidate {
         }
         // Longer than the rival waits before it asks again. It may have a longer term than this node.
         let longest = self.quorum.era().map_or(self.config.term, |era| era.longest);
-        campaign.backoff.put_off(now, self.config.retry * 4, longest / self.config.renewals * 2);
+        campaign.backoff.put_off(now, self.config.retry * 4, (longest / self.config.renewals).saturating_mul(2));
         campaign.awaited = refusals.queued & !campaign.backers;
         let must_poll = campaign.inquiry == Inquiry::Open || self.quorum.those(Line::has_queues) & self.granting == 0;
         self.give_up(name);
@@ -369,7 +369,9 @@ impl Candidate {
         while let Some(name) = self.starts.pop(now) {
             let Some(campaign) = self.campaigns.get_mut(&name).filter(|_| self.granting != 0) else { continue };
             assert!(!campaign.is_held(), "a term keeps its token");
-            self.last_token = self.last_token.max(floor).saturating_add(1);
+            // Without a higher token, the claim would be refused as stale and begun again without end.
+            let Some(token) = self.last_token.max(floor).checked_add(1) else { continue };
+            self.last_token = token;
             campaign.phase = Phase::Claiming;
             campaign.token = self.last_token;
             if campaign.ticket == 0 {
@@ -383,7 +385,8 @@ impl Candidate {
 
     /// Passes the questions that are due to `send`, and returns when the next one is.
     pub(super) fn ask(&mut self, now: Instant, mut send: impl FnMut(&NodeId, Packet)) -> Instant {
-        let Some(era) = self.quorum.era().cloned() else { return Instant::END };
+        // At the end of the clock, the next question would always be due.
+        let Some(era) = self.quorum.era().filter(|_| now < Instant::END).cloned() else { return Instant::END };
         let term = self.config.term;
         let granted = LeaseConfig { term: term.min(era.longest), ..self.config };
         let leaves_out = self.quorum.leaves_out();

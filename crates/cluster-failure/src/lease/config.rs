@@ -7,7 +7,16 @@ use cluster_types::Instant;
 use super::roster::Roster;
 use crate::planted::Bug;
 
+/// The shortest time between renewals: less would keep the driver busy.
+const RENEWAL_MIN: Duration = Duration::from_millis(1);
+
+/// The longest duration in the settings. Its multiples still fit on the clock.
+const SPAN_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
+
 /// The settings of one node's lease. Nodes may differ in them.
+///
+/// A lease takes a count of zero as one, and a duration of zero as a millisecond. It limits durations to ten years, and
+/// renews at most once a millisecond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct LeaseConfig {
@@ -29,6 +38,19 @@ impl LeaseConfig {
     #[must_use]
     pub fn new(term: Duration) -> Self {
         Self { term, renewals: 8, retry: (term / 1_000).max(Duration::from_millis(2)), drift_one_in: 100, bug: None }
+    }
+
+    /// The nearest settings with which a lease neither overflows, divides by zero nor repeats a step without a pause.
+    pub(super) fn bounded(self) -> Self {
+        let term = self.term.clamp(RENEWAL_MIN, SPAN_MAX);
+        let renewals_max = u32::try_from(term.as_nanos() / RENEWAL_MIN.as_nanos()).unwrap_or(u32::MAX);
+        Self {
+            term,
+            renewals: self.renewals.clamp(1, renewals_max),
+            retry: if self.retry.is_zero() { RENEWAL_MIN } else { self.retry.min(SPAN_MAX) },
+            drift_one_in: self.drift_one_in.max(1),
+            ..self
+        }
     }
 
     pub(super) fn has(&self, bug: Bug) -> bool {

@@ -1,5 +1,7 @@
 //! Compares phi with an independent tool, with its documented properties, and with theory over a million heartbeats.
 
+mod outages;
+
 use std::time::Duration;
 
 use cluster_types::{Instant, Seed};
