@@ -1,14 +1,16 @@
 //! Phi accrual for many members: reports a member that is overdue by its own rhythm, once until it recovers.
 //!
 //! Inside the core, an overdue member is probed first, and suspected only if it does not answer. Used alone, the
-//! [`HealthChecker`] suspects it directly, in the registry it is given.
+//! [`HealthChecker`] suspects it directly, in the registry it is given, and withdraws that when it hears the member
+//! again.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_failure::{ConfigError, FailureDetector, PhiAccrualDetector};
-use cluster_types::{Accusation, Claim, EventKind, Evidence, HealthFault, Instant, Life, NodeId, State};
+use cluster_types::{Accusation, EventKind, Evidence, HealthFault, Incarnation, Instant, Life, Member, NodeId, State};
 
 use crate::registry::{SharedNodeRegistry, Statement};
 
@@ -23,6 +25,8 @@ const MIN_SAMPLES: usize = 5;
 pub(crate) struct Heartbeat<D = PhiAccrualDetector> {
     detector: D,
     tripped: bool,
+    /// Whether the detector tells an outage from a slower rhythm by itself, for which it must see every interval.
+    knows_outages: bool,
 }
 
 impl Heartbeat {
@@ -47,7 +51,7 @@ impl Heartbeat {
 
 impl<D: FailureDetector> Heartbeat<D> {
     const fn of(detector: D) -> Self {
-        Self { detector, tripped: false }
+        Self { detector, tripped: false, knows_outages: false }
     }
 
     /// A scheduled beat arrived.
@@ -68,6 +72,11 @@ impl<D: FailureDetector> Heartbeat<D> {
         self.detector.skip_interval();
     }
 
+    /// Whether the member was heard since it became overdue, and is not overdue again.
+    fn has_recovered(&mut self, now: Instant) -> bool {
+        !self.tripped && self.crossing(now).is_none()
+    }
+
     /// Phi in thousandths. It saturates instead of becoming infinite.
     pub(crate) fn phi_milli(&self, now: Instant) -> u64 {
         (self.detector.level(now) * 1_000.0) as u64
@@ -79,8 +88,10 @@ impl<D: FailureDetector> Heartbeat<D> {
             return None;
         }
         self.tripped = true;
-        // The outage is not part of the rhythm. If it counted, it would hide the next one.
-        self.detector.skip_interval();
+        if !self.knows_outages {
+            // The outage is not part of the rhythm. If it counted, it would hide the next one.
+            self.detector.skip_interval();
+        }
         Some(self.phi_milli(now))
     }
 }
@@ -108,10 +119,12 @@ impl Default for HealthConfig {
 struct Watched<D> {
     life: Life,
     beats: Heartbeat<D>,
+    /// The incarnation that this checker has suspected, while that suspicion stands.
+    suspected: Option<Incarnation>,
 }
 
 /// Creates the detector of a member when the member starts being watched.
-struct Fresh<D>(Box<dyn Fn(Instant) -> D + Send + Sync>);
+struct Fresh<D>(Box<dyn Fn(Instant) -> Heartbeat<D> + Send + Sync>);
 
 impl<D> fmt::Debug for Fresh<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -122,11 +135,11 @@ impl<D> fmt::Debug for Fresh<D> {
 /// A phi accrual detector for each member of a registry, for users that have heartbeats but no [`Swim`](crate::Swim).
 ///
 /// The caller reports the beats that arrive ([`note_beat`](Self::note_beat)) and calls [`check`](Self::check) at
-/// regular intervals.
+/// regular intervals. An overdue member is suspected until it is heard again. The checker never declares it failed.
 ///
 /// ```
 /// use cluster_gossip::{HealthChecker, HealthConfig, SharedNodeRegistry, Statement};
-/// use cluster_types::{Claim, EventKind, Incarnation, Instant, Life, NodeId, State};
+/// use cluster_gossip::types::{Claim, EventKind, Incarnation, Instant, Life, NodeId, State};
 /// use std::time::Duration;
 ///
 /// let (own, other): (NodeId, NodeId) = ("a".parse()?, "b".parse()?);
@@ -143,9 +156,18 @@ impl<D> fmt::Debug for Fresh<D> {
 /// }
 ///
 /// // Then the beats stop.
-/// let events = checker.check(now + period * 2, &registry);
+/// now += period * 2;
+/// let events = checker.check(now, &registry);
 /// assert_eq!(events.iter().map(EventKind::as_str).collect::<Vec<_>>(), ["health_check_failed", "suspected"]);
 /// assert_eq!(registry.snapshot().member("b").map(|member| member.state()), Some(State::Suspect));
+///
+/// // The member is back ten minutes later.
+/// now += period * 600;
+/// checker.note_beat(now, &other);
+/// assert!(matches!(checker.check(now, &registry)[..], [EventKind::Alive(_)]));
+///
+/// // Its next failure is noticed as quickly as the first.
+/// assert!(matches!(checker.check(now + period * 3, &registry)[..], [_, EventKind::Suspected(..)]));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug)]
@@ -156,14 +178,16 @@ pub struct HealthChecker<D = PhiAccrualDetector> {
 }
 
 impl HealthChecker {
-    /// Creates a checker for node `own`, which it never suspects.
+    /// Creates a checker for node `own`, which it never suspects. Its detectors
+    /// [ignore outages](PhiAccrualDetector::ignoring_outages).
     ///
     /// # Errors
     /// See [`PhiAccrualDetector::new`] and [`PhiAccrualDetector::with_period`].
     pub fn new(own: NodeId, config: &HealthConfig) -> Result<Self, ConfigError> {
         let HealthConfig { threshold, window, min_samples, period } = *config;
-        let fresh = PhiAccrualDetector::new(threshold, window, min_samples)?.with_period(period)?;
-        Ok(Self::with_detector(own, move |now| fresh.clone().started_at(now)))
+        let fresh = PhiAccrualDetector::new(threshold, window, min_samples)?.with_period(period)?.ignoring_outages();
+        let fresh = move |now| Heartbeat { knows_outages: true, ..Heartbeat::of(fresh.clone().started_at(now)) };
+        Ok(Self { own, fresh: Fresh(Box::new(fresh)), watched: BTreeMap::new() })
     }
 
     /// The current phi of a member, if the member is watched.
@@ -175,9 +199,10 @@ impl HealthChecker {
 
 impl<D: FailureDetector> HealthChecker<D> {
     /// As [`new`](HealthChecker::new), with custom detectors: `fresh` creates one for each life of a member when it
-    /// starts being watched. The detector's level is reported as phi.
+    /// starts being watched. The detector's level is reported as phi. It is told to skip each interval in which a
+    /// check finds the member overdue, so it does not learn a rhythm that is as slow as that.
     pub fn with_detector(own: NodeId, fresh: impl Fn(Instant) -> D + Send + Sync + 'static) -> Self {
-        Self { own, fresh: Fresh(Box::new(fresh)), watched: BTreeMap::new() }
+        Self { own, fresh: Fresh(Box::new(move |now| Heartbeat::of(fresh(now)))), watched: BTreeMap::new() }
     }
 
     /// Records a scheduled beat of a member. Ignored until a [`check`](Self::check) has seen the member.
@@ -197,7 +222,8 @@ impl<D: FailureDetector> HealthChecker<D> {
     /// Checks every live member of the registry. An overdue member is reported (`health_check_failed`, once until it
     /// recovers) and suspected. Returns the events that were published.
     ///
-    /// Members that are suspected already, for example by another checker, are skipped.
+    /// Once the member is heard again, the checker withdraws its suspicion (`alive`). Members that others have
+    /// suspected, for example another checker, are skipped.
     pub fn check(&mut self, now: Instant, registry: &SharedNodeRegistry) -> Vec<EventKind> {
         let table = registry.snapshot();
         let live = |node: &NodeId| table.member(node.as_str()).is_some_and(|member| member.state().is_live());
@@ -205,23 +231,29 @@ impl<D: FailureDetector> HealthChecker<D> {
         let mut published = Vec::new();
         for member in table.iter().filter(|member| *member.node() != self.own && member.state().is_live()) {
             let life = member.claim.life;
-            let fresh = || Watched { life, beats: Heartbeat::of((self.fresh.0)(now)) };
+            let fresh = || Watched { life, beats: (self.fresh.0)(now), suspected: None };
             let watched = self.watched.entry(member.node().clone()).or_insert_with(fresh);
             if watched.life != life {
                 // What was learnt about the former process says nothing about this one.
                 *watched = fresh();
             }
             if member.state() == State::Suspect {
+                if watched.suspected == Some(member.claim.incarnation) && watched.beats.has_recovered(now) {
+                    watched.suspected = None;
+                    published.extend(withdraw(now, member, registry));
+                }
                 continue;
             }
+            watched.suspected = None;
             let Some(phi_milli) = watched.beats.crossing(now) else { continue };
+            watched.suspected = Some(member.claim.incarnation);
             let fault = HealthFault::Overdue { phi_milli };
-            let failed = EventKind::HealthCheckFailed { member: std::sync::Arc::clone(member), fault };
+            let failed = EventKind::HealthCheckFailed { member: Arc::clone(member), fault };
             registry.note(now, failed.clone());
             published.push(failed);
-            let claim = Claim { state: State::Suspect, ..member.claim.clone() };
             let evidence = Some(self.evidence(now, member.node()));
-            published.extend(registry.apply(now, Statement::about(claim, now, evidence)));
+            let suspicion = Statement { member: with_state(member, State::Suspect), evidence, withdraws: false };
+            published.extend(registry.apply(now, suspicion));
         }
         published
     }
@@ -232,10 +264,25 @@ impl<D: FailureDetector> HealthChecker<D> {
     }
 }
 
+/// Makes a suspect alive again, in the same incarnation, because only the member may raise that.
+fn withdraw(now: Instant, suspect: &Member, registry: &SharedNodeRegistry) -> Vec<EventKind> {
+    let alive = Statement { member: with_state(suspect, State::Alive), evidence: None, withdraws: true };
+    // A withdrawal would also undo a verdict or a leave that another thread has applied since the snapshot.
+    registry.apply_if(now, alive, |table| {
+        table.member(suspect.node().as_str()).is_some_and(|held| held.claim == suspect.claim)
+    })
+}
+
+fn with_state(member: &Member, state: State) -> Arc<Member> {
+    let mut member = member.clone();
+    member.claim.state = state;
+    Arc::new(member)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_types::{Claim, Incarnation};
+    use cluster_types::Claim;
 
     fn at(ms: u64) -> Instant {
         Instant::after_origin(Duration::from_millis(ms))

@@ -8,6 +8,7 @@
 //! - After each call, carry out every [`Output`] of [`Swim::poll_output`].
 //! - A [`Seal`] signs and verifies gossip. Without one, the core believes every member.
 //! - A [`ProbePlan`] chooses who probes whom, and a [`SharedNodeRegistry`] shares the members with other threads.
+//! - A [`HealthChecker`] monitors the members of a registry by your own heartbeats, without a [`Swim`].
 //! - The re-exports `types` and `failure` have the other types that these signatures name.
 //!
 #![doc = include_str!("../README.md")]

@@ -47,7 +47,7 @@ impl Statement {
 ///
 /// ```
 /// use cluster_gossip::{MemberTable, SharedNodeRegistry, Statement};
-/// use cluster_types::{Claim, EventKind, Incarnation, Instant, Life, State};
+/// use cluster_gossip::types::{Claim, EventKind, Incarnation, Instant, Life, State};
 ///
 /// let now = Instant::ORIGIN;
 /// let registry = SharedNodeRegistry::new("a".parse()?);
@@ -116,9 +116,21 @@ impl SharedNodeRegistry {
 
     /// Merges one statement, then publishes and returns the events that it causes.
     pub fn apply(&self, now: Instant, statement: Statement) -> Vec<EventKind> {
+        self.apply_if(now, statement, |_| true)
+    }
+
+    /// As [`apply`](Self::apply), if `holds` is true of the table. No other statement comes between the two.
+    pub(crate) fn apply_if(
+        &self,
+        now: Instant,
+        statement: Statement,
+        holds: impl FnOnce(&MemberTable) -> bool,
+    ) -> Vec<EventKind> {
         let mut published = Vec::new();
         self.bus.publish(|table| {
-            published = merge(&self.own, table, now, statement);
+            if holds(table) {
+                published = merge(&self.own, table, now, statement);
+            }
             if self.loses_events() {
                 published.retain(|kind| !matches!(kind, EventKind::Updated(_) | EventKind::Left(_)));
             }
