@@ -1,4 +1,5 @@
-//! Drives two membership cores over UDP: `b` joins through `a` and broadcasts, then crashes, and `a` declares it failed.
+//! Drives two membership cores over UDP: `b` joins through `a` and broadcasts. A partition separates the two, and
+//! heals. Then `b` crashes, and `a` declares it failed.
 //!
 //! `cargo run -p cluster-gossip --example udp`
 //!
@@ -20,14 +21,15 @@ use tokio::time::{self, timeout};
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const DIAL_INTERVAL: Duration = Duration::from_secs(1);
 const EXAMPLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result {
-    timeout(EXAMPLE_TIMEOUT, join_and_crash()).await?
+    timeout(EXAMPLE_TIMEOUT, run()).await?
 }
 
-async fn join_and_crash() -> Result {
+async fn run() -> Result {
     let mut a = Node::bind("a").await?;
     let mut b = Node::bind("b").await?;
     let a_name = a.swim.own().node.clone();
@@ -52,6 +54,14 @@ async fn join_and_crash() -> Result {
     }
     assert_eq!(a.broadcasts, [(b_name.clone(), b"hello".to_vec())]);
 
+    println!("the network is partitioned");
+    (a.is_cut_off, b.is_cut_off) = (true, true);
+    step_until_both_see(State::Failed, &mut a, &mut b).await?;
+
+    println!("the network is whole again");
+    (a.is_cut_off, b.is_cut_off) = (false, false);
+    step_until_both_see(State::Alive, &mut a, &mut b).await?;
+
     println!("b crashes");
     drop(b);
     while a.state_of(&b_name) != Some(State::Failed) {
@@ -60,6 +70,13 @@ async fn join_and_crash() -> Result {
     }
     assert!(a.states.ends_with(&[State::Alive, State::Suspect, State::Failed]), "{:?}", a.states);
     assert_eq!(a.swim.live_others(), 0);
+    Ok(())
+}
+
+async fn step_until_both_see(state: State, a: &mut Node, b: &mut Node) -> Result {
+    while a.state_of(&b.swim.own().node) != Some(state) || b.state_of(&a.swim.own().node) != Some(state) {
+        step_both(a, b).await?;
+    }
     Ok(())
 }
 
@@ -102,6 +119,11 @@ struct Node {
     /// The requests in flight by their ids, each with its deadline.
     requests: BTreeMap<u64, (RequestToken, Instant)>,
     last_request: u64,
+    /// When missing links are dialled next, and the members that were dialled the last time and have not answered.
+    dial_at: Instant,
+    dialled: Vec<NodeId>,
+    /// Drops all that this node sends, to show a partition.
+    is_cut_off: bool,
 
     // What the application has been told.
     has_joined: bool,
@@ -128,6 +150,9 @@ impl Node {
             outbox: Vec::new(),
             requests: BTreeMap::new(),
             last_request: 0,
+            dial_at: Instant::ORIGIN,
+            dialled: Vec::new(),
+            is_cut_off: false,
             has_joined: false,
             states: Vec::new(),
             broadcasts: Vec::new(),
@@ -144,7 +169,8 @@ impl Node {
 
     /// Waits for a packet or the next deadline, and passes it to the core. Nothing is lost if this is cancelled.
     async fn handle_input(&mut self) {
-        let deadline = self.requests.values().map(|(_, due)| *due).fold(self.swim.next_deadline(), Instant::min);
+        let timer = self.swim.next_deadline().min(self.dial_at);
+        let deadline = self.requests.values().map(|(_, due)| *due).fold(timer, Instant::min);
         let mut buffer = vec![0; 65_536];
         // Windows reports here that an earlier packet found no socket. To the core, that is silence.
         if let Ok(Ok((len, addr))) = timeout(deadline.since(self.now()), self.socket.recv_from(&mut buffer)).await
@@ -159,6 +185,23 @@ impl Node {
         if self.swim.next_deadline() <= now {
             self.swim.handle_timeout(now);
         }
+        if self.dial_at <= now {
+            self.redial(now);
+        }
+    }
+
+    /// Gives up the last dials, and begins new ones. Without those to the lost members, a partition would never heal.
+    fn redial(&mut self, now: Instant) {
+        self.dial_at = now + DIAL_INTERVAL;
+        for node in self.dialled.drain(..) {
+            self.swim.handle_unreachable(now, &node);
+        }
+        for (node, addr) in [self.swim.wanted_links(), self.swim.lost_members()].concat() {
+            if !self.links.contains_key(&node) {
+                self.outbox.push((addr, Message::Hello));
+                self.dialled.push(node);
+            }
+        }
     }
 
     fn handle_packet(&mut self, addr: SocketAddr, packet: Packet) {
@@ -167,6 +210,7 @@ impl Node {
         let claim = Claim::alive(node, Life::from_raw(packet.life), Incarnation::from_raw(packet.incarnation), addr);
         let peer = PeerInfo::from(&claim);
         if self.links.insert(peer.node.clone(), peer.clone()).is_none_or(|former| former.life != peer.life) {
+            self.dialled.retain(|node| *node != peer.node);
             self.swim.handle_link_up(now, peer.clone());
         }
         match packet.message {
@@ -239,6 +283,9 @@ impl Node {
     }
 
     async fn send(&self, to: SocketAddr, message: Message) -> Result {
+        if self.is_cut_off {
+            return Ok(());
+        }
         let Claim { node, life, incarnation, .. } = self.swim.own();
         let packet = Packet { node: node.to_string(), life: life.get(), incarnation: incarnation.get(), message };
         self.socket.send_to(&postcard::to_stdvec(&packet)?, to).await?;

@@ -9,7 +9,11 @@ use crate::planted::Bug;
 /// How many observers each member has, and about how many members each node observes: the monitoring graph's K.
 pub const OBSERVERS: usize = 10;
 
-/// Validated settings of [`Swim`](crate::Swim).
+/// The settings of [`Swim`](crate::Swim).
+///
+/// Call [`check`](Self::check) after changing a field. A core accepts unchecked settings, but may not detect failures
+/// with them. It limits `observers` to 4,096, and `probe_timeout` and the intervals to ten years, with 10 ms in
+/// place of zero.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct SwimConfig {
@@ -77,7 +81,7 @@ pub struct SwimConfig {
 /// config.plan = PlanKind::RoundRobin;
 /// let config = config.check()?;
 /// assert_eq!(config.plan, PlanKind::RoundRobin);
-/// # Ok::<(), cluster_failure::ConfigError>(())
+/// # Ok::<(), cluster_gossip::failure::ConfigError>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PlanKind {
@@ -97,7 +101,26 @@ const COUNT_MAX: usize = 256;
 /// The shortest timer: anything less would keep the loop busy.
 const TIMER_MIN: Duration = Duration::from_millis(10);
 
+/// The most observers that unchecked settings get: a plan allocates a ring for each.
+pub(crate) const RINGS_MAX: usize = 4_096;
+
+/// The nearest interval at which a timer can repeat: zero would always be due, and multiples must not overflow.
+pub(crate) fn bounded_interval(interval: Duration) -> Duration {
+    if interval.is_zero() { TIMER_MIN } else { interval.min(SPAN_MAX) }
+}
+
 impl SwimConfig {
+    /// The nearest settings with which a core can run. Those that pass [`check`](Self::check) stay as they are.
+    pub(crate) fn bounded(self) -> Self {
+        Self {
+            probe_timeout: bounded_interval(self.probe_timeout),
+            gossip_interval: bounded_interval(self.gossip_interval),
+            sync_interval: bounded_interval(self.sync_interval),
+            observers: self.observers.min(RINGS_MAX),
+            ..self
+        }
+    }
+
     /// Whether a bug is planted.
     #[cfg(feature = "planted")]
     pub(crate) fn has(&self, bug: Bug) -> bool {

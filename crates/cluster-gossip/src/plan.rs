@@ -23,7 +23,7 @@ pub use round_robin::RoundRobinPlan;
 ///
 /// ```
 /// use cluster_gossip::{ProbePlan, RingPlan, RoundRobinPlan};
-/// use cluster_types::{Instant, NodeId, Seed};
+/// use cluster_gossip::types::{Instant, NodeId, Seed};
 /// use std::time::Duration;
 ///
 /// let (now, period) = (Instant::ORIGIN, Duration::from_secs(1));
@@ -48,7 +48,7 @@ pub use round_robin::RoundRobinPlan;
 ///     let subject = plan.take_turn(due).expect("it is time");
 ///     assert!(plan.is_neighbour(&subject));
 /// }
-/// # Ok::<(), cluster_types::IdError>(())
+/// # Ok::<(), cluster_gossip::types::IdError>(())
 /// ```
 #[cfg_attr(feature = "mock", mockall::automock)]
 pub trait ProbePlan: fmt::Debug + Send {

@@ -37,7 +37,7 @@ pub enum Checked {
 ///
 /// ```
 /// use cluster_gossip::{CertificateTag, Checked, NoSeal, Proof, Seal};
-/// use cluster_types::NodeId;
+/// use cluster_gossip::types::NodeId;
 /// use std::hash::{DefaultHasher, Hash, Hasher};
 ///
 /// /// For tests: a hash over the signer's name and the statement stands in for a signature.
@@ -76,7 +76,7 @@ pub enum Checked {
 ///
 /// // Without authentication, every statement is believed.
 /// assert_eq!(NoSeal.check(&b, b"c is silent", &proof), Checked::Proven);
-/// # Ok::<(), cluster_types::IdError>(())
+/// # Ok::<(), cluster_gossip::types::IdError>(())
 /// ```
 #[doc(alias = "signer")]
 pub trait Seal: fmt::Debug + Send + Sync {

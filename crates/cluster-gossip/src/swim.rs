@@ -92,9 +92,25 @@ use trust::rivals::Rivals;
 /// The same inputs always give the same outputs.
 ///
 /// The core talks over *control links*, which the driver provides. A link tells who the peer is ([`PeerInfo`]), and
-/// carries datagrams, which may be lost, and requests, each of which ends in an answer or an error. Keep a link to each
-/// of the [`wanted_links`](Self::wanted_links). To enter a cluster, report a link to any member with
-/// [`handle_link_up`](Self::handle_link_up), and call [`join`](Self::join).
+/// carries datagrams, which may be lost, and requests, each of which ends in an answer or an error. To enter a
+/// cluster, report a link to any member, and call [`join`](Self::join).
+///
+/// # The driver's duties
+///
+/// 1. After each input, carry out every [`Output`]. End each request with [`handle_answer`](Self::handle_answer),
+///    with an error if there is no link or no answer in time.
+/// 2. Pass what arrives to [`handle_datagram`](Self::handle_datagram) and [`handle_request`](Self::handle_request).
+/// 3. Call [`handle_timeout`](Self::handle_timeout) at [`next_deadline`](Self::next_deadline), which any input can move.
+///    If the process was paused, call [`handle_gap`](Self::handle_gap) first, so that no member is blamed for that.
+/// 4. Report each link at both ends, with [`handle_link_up`](Self::handle_link_up) and
+///    [`handle_link_down`](Self::handle_link_down). A node introduces itself with its current
+///    [`as_peer`](Self::as_peer).
+/// 5. Keep a link to each of the [`wanted_links`](Self::wanted_links). Report a failed dial with
+///    [`handle_unreachable`](Self::handle_unreachable), and try again.
+/// 6. Dial the [`lost_members`](Self::lost_members) every few seconds. **Otherwise a partition never heals**, because
+///    neither side wants a link to a failed member.
+///
+/// [The crate's example](crate#example) has a driver.
 #[derive(Debug)]
 pub struct Swim {
     // This node.
@@ -184,6 +200,7 @@ impl Swim {
         seed: Seed,
         now: Instant,
     ) -> Self {
+        let config = config.bounded();
         plan.insert(now, &own.node, metadata.value(ZONE_KEY).unwrap_or_default());
         let own = Claim { meta_version: u32::from(!metadata.is_empty()), ..own };
         let mut draws = seed.derive("swim", 0).stream();

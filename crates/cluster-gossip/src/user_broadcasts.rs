@@ -39,7 +39,7 @@ pub struct BroadcastId {
 /// use cluster_gossip::swim::Prejoined;
 /// use cluster_gossip::wire::Datagram;
 /// use cluster_gossip::{Broadcast, Output, PeerInfo, SwimConfig};
-/// use cluster_types::{Claim, Incarnation, Instant, Life, Seed};
+/// use cluster_gossip::types::{Claim, Incarnation, Instant, Life, Seed};
 ///
 /// let (boot_ms, now) = (1_795_000_000_000, Instant::ORIGIN);
 /// let alive = |name: &str, port| {
@@ -78,7 +78,7 @@ pub struct Broadcast {
 /// ```
 /// use cluster_gossip::BROADCAST_LEN_MAX;
 /// use cluster_gossip::{BroadcastError, Swim, SwimConfig};
-/// use cluster_types::{Claim, Incarnation, Instant, Life, Metadata, Seed};
+/// use cluster_gossip::types::{Claim, Incarnation, Instant, Life, Metadata, Seed};
 ///
 /// let (boot_ms, now) = (1_795_000_000_000, Instant::ORIGIN);
 /// let (life, incarnation) = (Life::new(boot_ms, 1), Incarnation::from_unix_ms(boot_ms));

@@ -22,6 +22,7 @@ use super::ProbePlan;
 use super::ring::{Place, Ring, rings_of};
 use super::turns::{Turns, slot_in};
 use super::walks::Walks;
+use crate::config::{RINGS_MAX, bounded_interval};
 use crate::slots::Slots;
 
 /// In large clusters, changes that happen together are applied together: a node that joins a thousand others does not
@@ -65,15 +66,17 @@ pub struct RingPlan {
 impl RingPlan {
     /// Creates a plan for node `own` with `observers` rings, which are the same on every node of the cluster. `seed`
     /// only decides when this node first probes a new subject.
+    ///
+    /// There are at most 4,096 rings. `period` is limited to ten years, and zero counts as 10 ms.
     #[must_use]
     pub fn new(cluster: &ClusterName, own: NodeId, observers: usize, period: Duration, seed: Seed) -> Self {
         let cluster = Seed::new(0).derive(cluster.as_str(), 0);
         let mut plan = Self {
             own: own.clone(),
-            period,
+            period: bounded_interval(period),
             cluster,
             members: Slots::new(seed),
-            rings: rings_of(cluster, observers),
+            rings: rings_of(cluster, observers.min(RINGS_MAX)),
             zones: BTreeMap::new(),
             impaired: 0,
             walks: Walks::default(),

@@ -8,6 +8,7 @@ use cluster_types::seed::Draws;
 use cluster_types::{Instant, NodeId, Seed};
 
 use super::ProbePlan;
+use crate::config::bounded_interval;
 
 /// How many members are asked when a probe stays unanswered: the paper's k.
 const HELPERS: usize = 3;
@@ -26,9 +27,11 @@ pub struct RoundRobinPlan {
 }
 
 impl RoundRobinPlan {
-    /// Creates a plan for node `own`; `seed` shuffles its rounds.
+    /// Creates a plan for node `own`; `seed` shuffles its rounds. `period` is limited to ten years, and zero counts as
+    /// 10 ms.
     #[must_use]
     pub fn new(own: NodeId, period: Duration, seed: Seed, now: Instant) -> Self {
+        let period = bounded_interval(period);
         let mut draws = seed.derive("probe order", 0).stream();
         let next = now + period.mul_f64(draws.fraction());
         let members = BTreeSet::from([own.clone()]);
@@ -82,7 +85,8 @@ impl ProbePlan for RoundRobinPlan {
 
     /// A member that joins during a round waits for the next one. Members that are gone are skipped.
     fn take_turn(&mut self, now: Instant) -> Option<NodeId> {
-        if now < self.next {
+        // A turn at the end of the clock never comes: no later one could follow it.
+        if now < self.next || self.next == Instant::END {
             return None;
         }
         self.next = now + self.period;

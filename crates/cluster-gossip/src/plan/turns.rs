@@ -65,7 +65,8 @@ impl Turns {
 
     /// The subject whose turn it is. Its next turn is one spacing later, unless it says otherwise.
     pub(super) fn take(&mut self, now: Instant) -> Option<NodeId> {
-        let due = self.next.filter(|due| *due <= now)?;
+        // A turn at the end of the clock never comes: no later one could follow it.
+        let due = self.next.filter(|due| *due <= now && *due < Instant::END)?;
         // If several are due at the same time, the first by name.
         let at = self.turns.iter().position(|turn| turn.next == due)?;
         let spacing = self.turns[at].spacing;

@@ -18,7 +18,7 @@ use crate::wire::Vote;
 /// ```
 /// use cluster_gossip::Prejoined;
 /// use cluster_gossip::{Grounds, PeerInfo, Probing, SwimConfig};
-/// use cluster_types::{Claim, Incarnation, Instant, Life, NodeId, Seed, State};
+/// use cluster_gossip::types::{Claim, Incarnation, Instant, Life, NodeId, Seed, State};
 /// use std::collections::BTreeSet;
 ///
 /// let (boot_ms, mut now) = (1_795_000_000_000, Instant::ORIGIN);
@@ -49,7 +49,7 @@ use crate::wire::Vote;
 /// assert_eq!(probed, BTreeSet::from([Probing::Direct, Probing::Indirect]));
 /// assert_eq!(grounds.votes[0].accuser, a);
 /// assert!(grounds.fails_in.is_some(), "it has time left to refute");
-/// # Ok::<(), cluster_types::IdError>(())
+/// # Ok::<(), cluster_gossip::types::IdError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]

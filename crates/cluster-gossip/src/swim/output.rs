@@ -48,7 +48,7 @@ impl From<&Claim> for PeerInfo {
 ///
 /// ```
 /// use cluster_gossip::{Output, RequestToken, Swim, SwimConfig};
-/// use cluster_types::{Claim, Incarnation, Instant, Life, Metadata, NodeId, Seed};
+/// use cluster_gossip::types::{Claim, Incarnation, Instant, Life, Metadata, NodeId, Seed};
 /// use std::collections::BTreeMap;
 ///
 /// let (boot_ms, now) = (1_795_000_000_000, Instant::ORIGIN);
@@ -176,7 +176,7 @@ pub enum Output {
 ///
 /// ```
 /// use cluster_gossip::{Swim, SwimConfig, SwimStats};
-/// use cluster_types::{Claim, Incarnation, Instant, Life, Metadata, Seed};
+/// use cluster_gossip::types::{Claim, Incarnation, Instant, Life, Metadata, Seed};
 ///
 /// let (boot_ms, now) = (1_795_000_000_000, Instant::ORIGIN);
 /// let (life, incarnation) = (Life::new(boot_ms, 1), Incarnation::from_unix_ms(boot_ms));

@@ -25,7 +25,7 @@ const MERGE_WINDOW: Duration = Duration::from_secs(1);
 /// ```
 /// use cluster_gossip::Prejoined;
 /// use cluster_gossip::{ForgetError, SwimConfig};
-/// use cluster_types::{Claim, Incarnation, Instant, Life, Seed, State};
+/// use cluster_gossip::types::{Claim, Incarnation, Instant, Life, Seed, State};
 ///
 /// let (boot_ms, now) = (1_795_000_000_000, Instant::ORIGIN);
 /// let alive = |name: &str, port| {
@@ -41,7 +41,7 @@ const MERGE_WINDOW: Duration = Duration::from_secs(1);
 /// assert!(matches!(swim.forget(now, &b), Err(ForgetError::StillThere { state: State::Alive, .. })));
 /// assert_eq!(swim.forget(now, &c), Ok(()));
 /// assert!(matches!(swim.forget(now, &c), Err(ForgetError::Unknown { .. })));
-/// # Ok::<(), cluster_types::IdError>(())
+/// # Ok::<(), cluster_gossip::types::IdError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -151,8 +151,9 @@ impl Swim {
         }
     }
 
-    /// The failed members that this node would observe if they were alive. A few nodes try to reconnect to each of
-    /// them, not all nodes.
+    /// The failed members that this node would observe if they were alive. The driver must keep dialling them, every
+    /// few seconds, or a partition never heals: no [`Output`] asks for these dials. Only a member's observers list it,
+    /// so a large cluster does not flood it.
     #[must_use]
     pub fn lost_members(&self) -> Vec<(NodeId, std::net::SocketAddr)> {
         let failed = self.view.gone().keys().filter_map(|node| self.view.claim(node));

@@ -27,7 +27,7 @@ impl Swim {
             self.ping(now, node);
             // The kernel's answer counts once the ping could have been answered.
             let rtt = self.view.contact(node).and_then(|contact| contact.rtt.shortest()).unwrap_or(rtt);
-            self.check_exit(now, node, (self.config.death_grace / 2).max(rtt * 2));
+            self.check_exit(now, node, (self.config.death_grace / 2).max(rtt.saturating_mul(2)));
             if let Some(check) = self.exits.check_of(node) {
                 check.handle_end(now, end);
                 if self.config.has(Bug::EndConvicts) {
