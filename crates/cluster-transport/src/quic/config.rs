@@ -15,6 +15,7 @@ use quinn_proto::congestion::{BbrConfig, ControllerFactory};
 
 use super::connection_ids::{Announced, ConnectionIds, first_of_dial};
 use super::headroom::CompoundConfig;
+use super::offload::ObservedConfig;
 use super::packet_len::{self, ETHERNET};
 use super::tls::Tls;
 use super::window::{DATAGRAMS_WAITING, FlooredConfig};
@@ -122,7 +123,7 @@ pub struct QuicConfig {
     /// Default: `16000`. Range: `1200` to `65527`.
     pub mtu_max: u16,
     /// Whether the system splits large sends into packets (GSO), which saves CPU time. A few network cards and tunnels
-    /// do it wrong.
+    /// drop such sends. A link then falls back to single packets, and `false` saves it the losses by which it finds out.
     /// Default: `true`. Range: `true` or `false`.
     pub segmentation_offload: bool,
     /// Whether to write TLS session keys to the file that the variable `SSLKEYLOGFILE` names, for tools such as
@@ -344,10 +345,11 @@ impl QuicConfig {
         config.send_fairness(true);
         // On a control link, a peer that comes back is heard at once, whatever was lost before. An inbound connection
         // counts as a control link until its hello.
-        config.congestion_controller_factory(match class {
+        let inner: Arc<dyn ControllerFactory + Send + Sync> = match class {
             LinkClass::Control => Arc::new(FlooredConfig::over(self.congestion.factory())),
             LinkClass::Data | LinkClass::Private | LinkClass::Bulk => self.congestion.factory(),
-        });
+        };
+        config.congestion_controller_factory(Arc::new(ObservedConfig { inner, initial_rtt: self.initial_rtt }));
         if announced == Announced::Data {
             config.packet_threshold(OVERTAKEN_MAX);
             config.time_threshold(LATE_BY);

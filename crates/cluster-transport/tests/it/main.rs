@@ -1,3 +1,5 @@
 //! What every transport promises to the pool above it.
 
+#[cfg(target_os = "linux")]
+mod batches;
 mod transports;

@@ -6,14 +6,18 @@ use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
+use crate::quic::offload;
+
 /// The most bytes that the system splits into packets in one call: one IP packet less its headers.
 const AT_ONCE: usize = 65_000;
 
-/// Sends packets in as few calls as the system accepts. If the buffer fills between two of them, quinn sends all again,
-/// and the peer drops those that it has.
+/// Sends packets in as few calls as the system and the path accept. If the buffer fills between two of them, quinn
+/// sends all again, and the peer drops those that it has.
 pub(super) fn send(state: &UdpSocketState, io: &UdpSocket, transmit: &Transmit<'_>) -> io::Result<()> {
     let Some(each) = transmit.segment_size else { return state.try_send(io.into(), transmit) };
-    let mut batches = transmit.contents.chunks(each * (AT_ONCE / each).max(1));
+    // quinn-udp asks for no offload if a call has only one packet.
+    let per_call = if offload::must_split(transmit.contents.len()) { 1 } else { (AT_ONCE / each).max(1) };
+    let mut batches = transmit.contents.chunks(each * per_call);
     batches.try_for_each(|contents| state.try_send(io.into(), &Transmit { contents, ..transmit.clone() }))
 }
 
