@@ -60,6 +60,8 @@ enum Route {
     Translated(IpAddr),
     /// A name, not `localhost`, for loopback or an own bridge: machines resolve their own name so, and others do not.
     OwnName,
+    /// From the address of a Kubernetes service, which every machine has under IPVS.
+    Service,
     Unresolved,
     Unreachable,
 }
@@ -141,11 +143,16 @@ impl AddressSearch {
         let route = |place: SocketAddr| match source_towards(place) {
             Some(ip) if is_shared_name && (ip.is_loopback() || is_bridge(place.ip())) => Some(Route::OwnName),
             Some(ip) if is_private(ip) && !is_private(place.ip()) => Some(Route::Translated(ip)),
-            Some(ip) => self.serves(ip).then(|| Route::From(interfaces::lasting(addresses, ip, place.ip()))),
+            Some(ip) => self.serves(ip).then(|| route_from(addresses, ip, place.ip())),
             None => Some(Route::Unreachable),
         };
         places.map_or_else(|| vec![Route::Unresolved], |places| places.into_iter().filter_map(route).collect())
     }
+}
+
+fn route_from(addresses: &[Address], source: IpAddr, seed: IpAddr) -> Route {
+    let ip = interfaces::lasting(addresses, source, seed);
+    if interfaces::is_service(addresses, ip) { Route::Service } else { Route::From(ip) }
 }
 
 /// Connecting a UDP socket only looks up the route.
@@ -223,6 +230,29 @@ mod tests {
             let pairs = has.split_whitespace().map(|pair| pair.split_once('=').unwrap());
             let interfaces = Vec::from_iter(pairs.map(|(name, addr)| (name.to_owned(), ip(addr))));
             assert_eq!(choose(routes, Some(&interfaces)), meant, "{routes:?} | {has}");
+        }
+    }
+
+    #[test]
+    fn a_seed_that_the_machine_has_never_makes_it_advertise_a_service() {
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+        let own = ip("10.0.0.1");
+        for (also_has, seed, meant) in [
+            ("kube-ipvs0=10.96.0.1/32 kube-ipvs0=10.96.7.7/32", "10.96.7.7", Only(own)),
+            ("kube-ipvs0=10.96.0.1/32 kube-ipvs0=192.0.2.7/32", "192.0.2.7", Only(own)),
+            ("kube-ipvs0=fd96::1/128 kube-ipvs0=fd96::7/128", "fd96::7", Only(own)),
+            ("kube-dummy-if=10.96.7.7/32", "10.96.7.7", Only(own)),
+            ("eth1=10.1.0.1/24 kube-ipvs0=10.96.7.7/32", "10.96.7.7", Ambiguous),
+            ("eth1=10.1.0.1/24 kube-ipvs0=10.0.0.9/32", "10.0.0.9", Routed(own.into())),
+            ("eth1=10.1.0.1/24 kube-ipvs0=10.0.0.1/32", "10.0.0.1", Routed(own.into())),
+            ("docker0=172.17.0.1/16", "172.17.0.1", Routed(ip("172.17.0.1").into())),
+            ("flannel.1=10.244.1.0/32", "10.244.1.0", Routed(ip("10.244.1.0").into())),
+            ("kube-bridge=10.244.1.1/24", "10.244.1.1", Routed(ip("10.244.1.1").into())),
+        ] {
+            let has = format!("eth0={own}/24 {also_has}");
+            let addresses = Vec::from_iter(has.split(' ').map(interfaces::tests::address));
+            let candidates = Vec::from_iter(addresses.iter().map(|at| (at.interface.clone(), at.ip)));
+            assert_eq!(choose(&[route_from(&addresses, ip(seed), ip(seed))], Some(&candidates)), meant, "{has}");
         }
     }
 

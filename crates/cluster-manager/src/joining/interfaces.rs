@@ -9,6 +9,9 @@ use if_addrs::IfAddr;
 /// Linux's `IFA_F_TEMPORARY` and `IFA_F_DEPRECATED`.
 const EXPIRING: u32 = 0x01 | 0x20;
 
+/// Where kube-proxy and kube-router put the address of every service, on every machine, for IPVS.
+const SERVICE_INTERFACES: [&str; 2] = ["kube-ipvs0", "kube-dummy-if"];
+
 #[derive(Debug)]
 pub(super) struct Address {
     pub(super) interface: String,
@@ -60,6 +63,12 @@ pub(super) fn lasting(addresses: &[Address], source: IpAddr, seed: IpAddr) -> Ip
     on_network.or(beside).map_or(source, |own| own.ip)
 }
 
+/// Whether the machine has `ip` only as the address of a service, which may lead to any machine.
+pub(super) fn is_service(addresses: &[Address], ip: IpAddr) -> bool {
+    let mut holders = addresses.iter().filter(|own| own.ip == ip).peekable();
+    holders.peek().is_some() && holders.all(|own| SERVICE_INTERFACES.contains(&own.device()))
+}
+
 pub(super) const fn is_private(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V4(ip) if ip.is_private())
 }
@@ -86,11 +95,11 @@ impl Address {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     /// `INTERFACE=IP/LENGTH`, with a `~` if it expires.
-    fn address(text: &str) -> Address {
+    pub(in crate::joining) fn address(text: &str) -> Address {
         let (interface, network) = text.trim_end_matches('~').split_once('=').unwrap();
         let (ip, len) = network.split_once('/').unwrap();
         Address {
