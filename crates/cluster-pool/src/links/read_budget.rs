@@ -51,7 +51,7 @@ const UNIT: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadLimits {
-    /// The longest message, request or reply that is read, in bytes, up to 1 GiB. Default 64 MiB.
+    /// The longest message, request or reply that is read, in bytes. More than 1 GiB counts as 1 GiB. Default 64 MiB.
     pub message_len_max: usize,
     /// Bytes per sender that may be read but not handled yet, counting those above 4 KiB: so much in messages, in items
     /// with a key, and in requests. A longer one is read alone. Default 32 MiB, but 128 MiB for the requests of a
@@ -195,7 +195,8 @@ impl Default for ReadBudget {
 }
 
 impl ReadBudget {
-    pub(crate) fn new(limits: ReadLimits) -> Self {
+    pub(crate) fn new(mut limits: ReadLimits) -> Self {
+        limits.message_len_max = limits.message_len_max.min(MESSAGE_LEN_LIMIT);
         let units_max = units(limits.bytes_max);
         let overdraft = Arc::new(Semaphore::new(1));
         let all = Arc::new(Common { units_max, free: AtomicU32::new(units_max), freed: Notify::new(), overdraft });

@@ -97,7 +97,8 @@ pub fn write_message_pack(value: &impl Serialize, mut bytes: Vec<u8>) -> Result<
 pub fn take_message_pack<T: DeserializeOwned>(bytes: &mut &[u8], depth_max: usize) -> Result<T, String> {
     // The reader does not count the depth of enums, so a first pass sees them as the maps that they are.
     let mut probe = rmp_serde::Deserializer::from_read_ref(*bytes);
-    probe.set_max_depth(depth_max);
+    // The reader subtracts before it compares, so 0 would overflow.
+    probe.set_max_depth(depth_max.max(1));
     <IgnoredAny as serde::Deserialize>::deserialize(&mut probe).map_err(|error| error.to_string())?;
     T::deserialize(&mut rmp_serde::Deserializer::new(bytes).with_human_readable()).map_err(|error| error.to_string())
 }

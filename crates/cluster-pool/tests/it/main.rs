@@ -8,6 +8,7 @@ mod clients;
 mod compressed;
 mod contexts;
 mod corpus;
+mod extremes;
 mod greeting;
 mod hostile;
 mod hosts;
