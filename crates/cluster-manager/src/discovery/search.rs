@@ -145,7 +145,7 @@ impl Search {
             Err(error) => return self.note_failure(&error),
         };
         let Places { places, left_out, doubt } = self.context.places(seeds).await;
-        let left_out = left_out + self.discovery.take_left_out() as u64;
+        let left_out = left_out.saturating_add(self.discovery.take_left_out() as u64);
         let now = self.context.clock.now();
         let unknown = self.context.unknown(&places);
         let offered = self.strangers.pick(now, &unknown);

@@ -17,6 +17,9 @@ use cluster_types::{NodeId, Seed};
 
 /// The members among which keys are distributed, at one moment.
 ///
+/// Keep weights small. Each lookup draws as many numbers as the sum of all weights, so a weight near `u32::MAX` blocks
+/// its thread for seconds or longer.
+///
 /// ```
 /// use cluster_manager::{NodeId, Placement};
 ///

@@ -9,6 +9,7 @@ mod clocks;
 mod discovery;
 mod engine;
 mod events;
+mod extremes;
 mod first_join;
 mod handle;
 mod isolation;

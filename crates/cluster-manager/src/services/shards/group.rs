@@ -51,8 +51,7 @@ impl ShardGroup {
     /// The shard of a key.
     #[must_use]
     pub fn shard_of(&self, key: impl AsRef<[u8]>) -> u32 {
-        // The count is another member's word.
-        shard_of(key.as_ref(), (self.count as u32).max(1))
+        shard_of(key.as_ref(), self.count as u32)
     }
 
     fn unserved(Followed { name, count }: &Followed) -> Self {

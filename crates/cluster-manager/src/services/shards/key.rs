@@ -9,8 +9,8 @@ pub fn hash(bytes: &[u8]) -> u64 {
     Seed::new(bytes.iter().fold(0xcbf2_9ce4_8422_2325, fold)).draw(0)
 }
 
-/// The shard of a key, among `count` shards.
+/// The shard of a key, among `count` shards. 0 counts as 1.
 #[must_use]
 pub fn shard_of(key: &[u8], count: u32) -> u32 {
-    (hash(key) % u64::from(count)) as u32
+    (hash(key) % u64::from(count.max(1))) as u32
 }
