@@ -3,6 +3,7 @@
 mod ending;
 mod itself;
 mod jams;
+mod like_tasks;
 mod limits;
 mod order;
 mod parallel;

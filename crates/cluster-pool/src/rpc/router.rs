@@ -375,7 +375,9 @@ impl Router {
         placement: Option<&Placement>,
         handler: impl Future<Output = T>,
     ) -> Result<T, String> {
+        let mut longest_poll = Duration::ZERO;
         let note_held = |held: Duration| {
+            longest_poll = longest_poll.max(held);
             if let Some(placement) = placement {
                 placement.note_poll(held);
             }
@@ -397,7 +399,12 @@ impl Router {
             let trace_id = format_args!("{:032x}", trace.trace_id);
             tracing::info_span!(target: "cluster_pool::router", "handle", %peer, %channel, %trace_id)
         });
-        guarded::guarded(spans::follow(context.clone().run(handler), span, context.headers()), note_held).await
+        let handled =
+            guarded::guarded(spans::follow(context.clone().run(handler), span, context.headers()), note_held).await;
+        if let Some(placement) = placement {
+            placement.note_return(longest_poll);
+        }
+        handled
     }
 
     fn note_violation(&self, link: &Link, what: &dyn fmt::Display) {

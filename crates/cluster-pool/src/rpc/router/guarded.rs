@@ -14,7 +14,10 @@ pub(super) const HELD_MAX: Duration = Duration::from_millis(100);
 /// Runs a handler. If it panics, returns `Err` with the panic's message. State that it shares with others is the
 /// handler's own responsibility: a lock that it held is poisoned, as usual. `note_held` is called with the time
 /// that each poll has held its thread.
-pub(super) async fn guarded<T>(handler: impl Future<Output = T>, note_held: impl Fn(Duration)) -> Result<T, String> {
+pub(super) async fn guarded<T>(
+    handler: impl Future<Output = T>,
+    mut note_held: impl FnMut(Duration),
+) -> Result<T, String> {
     let mut handler = std::pin::pin!(handler);
     std::future::poll_fn(|cx| {
         let began = Instant::now();

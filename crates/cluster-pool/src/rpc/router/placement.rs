@@ -3,19 +3,19 @@
 //! A task costs more than a handler that answers from memory. But the handlers within a lane's task share one thread.
 //! So a channel begins with tasks, and does without them only while its handlers yield promptly.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::unconstrained;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
-use super::threads::Threads;
+use super::threads::{LONG_POLL, Threads};
 
 /// A poll that takes this long is worth another thread.
 const SLOW_POLL: Duration = Duration::from_micros(100);
@@ -47,9 +47,17 @@ impl Placement {
     }
 
     pub(super) fn note_poll(&self, took: Duration) {
-        self.threads.note_poll(took);
+        if took >= LONG_POLL {
+            self.threads.note_long_poll();
+        }
         if took >= SLOW_POLL {
             self.tasks.fetch_max(took.div_duration_f32(TASK_COST) as u32, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn note_return(&self, longest_poll: Duration) {
+        if longest_poll < LONG_POLL {
+            self.threads.note_quick_handler();
         }
     }
 
@@ -62,43 +70,60 @@ impl Placement {
     }
 }
 
-/// Whether another task could run at the same time as this one.
+/// Whether another task could run at the same time as this one. With one worker, it does during `block_in_place`.
 pub(crate) fn has_threads() -> bool {
-    Handle::current().metrics().num_workers() > 1
+    Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread
 }
 
 /// Runs a future in a task, which is aborted if the result is dropped. Returns `None` if the runtime ends first.
 ///
-/// `start` is held until the future first waits, or else until the caller has its result. With `threads`, the
-/// runtime must have [several](has_threads).
+/// `start` is held until the future first waits, or else until the caller has its result.
 pub(crate) async fn in_task<T: Send + 'static>(
-    mut start: Option<OwnedSemaphorePermit>,
+    start: Option<OwnedSemaphorePermit>,
     threads: Option<Arc<Threads>>,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {
     let task = async move {
         let mut work = pin!(work);
-        // For a single new task, tokio wakes no other worker, so none might read the sockets while it blocks. For one
-        // that wakes itself, it does.
-        with_context(|cx| cx.waker().wake_by_ref()).await;
+        if let Poll::Ready(result) = begin(work.as_mut(), threads.as_deref()).await {
+            return (result, start);
+        }
+        drop(start);
         loop {
             until_woken().await;
-            let thread = match &threads {
-                Some(threads) => threads.take().await,
-                None => None,
-            };
-            let start = start.take();
-            let polled = with_context(|cx| match thread {
-                Some(thread) => thread.run(|| work.as_mut().poll(cx)),
-                None => work.as_mut().poll(cx),
-            });
-            if let Poll::Ready(result) = polled.await {
-                return (result, start);
+            if let Poll::Ready(result) = resume(work.as_mut(), threads.as_deref()).await {
+                return (result, None);
             }
         }
     };
     let task = AbortOnDropHandle::new(Handle::current().spawn(task.in_current_span()));
     unconstrained(task).await.ok().map(|(result, _start)| result)
+}
+
+/// Makes a handler's first poll, the only one that may wait for a permit.
+async fn begin<F: Future>(work: Pin<&mut F>, threads: Option<&Threads>) -> Poll<F::Output> {
+    wake_another_worker().await;
+    let Some(threads) = threads.filter(|threads| threads.must_leave_worker()) else {
+        return with_context(|cx| work.poll(cx)).await;
+    };
+    let _permit = threads.permit().await;
+    with_context(|cx| threads.run(|| work.poll(cx))).await
+}
+
+/// Makes a later poll.
+async fn resume<F: Future>(work: Pin<&mut F>, threads: Option<&Threads>) -> Poll<F::Output> {
+    let Some(threads) = threads.filter(|threads| threads.must_leave_worker()) else {
+        return with_context(|cx| work.poll(cx)).await;
+    };
+    wake_another_worker().await;
+    with_context(|cx| threads.run(|| work.poll(cx))).await
+}
+
+/// For a single task that is ready, tokio wakes no other worker, so none might read the sockets while it blocks. For one
+/// that wakes itself, it does.
+async fn wake_another_worker() {
+    with_context(|cx| cx.waker().wake_by_ref()).await;
+    until_woken().await;
 }
 
 async fn with_context<T>(act: impl FnOnce(&mut Context<'_>) -> T) -> T {
@@ -121,15 +146,17 @@ mod tests {
     async fn a_channel_gets_tasks_at_first_and_after_a_slow_poll() {
         let placement = Placement::new();
         let tasks = || (0..10_000).take_while(|_| placement.takes_task()).count();
-        let yield_promptly = || (0..64).for_each(|_| placement.note_poll(Duration::from_micros(1)));
-        yield_promptly();
+        let return_promptly = || (0..64).for_each(|_| placement.note_return(Duration::from_micros(1)));
+        return_promptly();
         assert_eq!(tasks(), 256);
         placement.note_poll(Duration::from_micros(99));
         assert_eq!(tasks(), 0);
         placement.note_poll(Duration::from_millis(2));
-        yield_promptly();
+        return_promptly();
         assert_eq!(tasks(), 500);
         placement.note_poll(Duration::from_millis(2));
-        assert_eq!(tasks(), 10_000, "until its polls are short again");
+        (0..64).for_each(|_| placement.note_poll(Duration::from_micros(1)));
+        (0..64).for_each(|_| placement.note_return(Duration::from_millis(2)));
+        assert_eq!(tasks(), 10_000, "until whole handlers are quick again");
     }
 }
