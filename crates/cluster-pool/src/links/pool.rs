@@ -404,7 +404,7 @@ impl ConnectionPool {
 
     /// Drains, waits up to `timeout` for open streams and for the data of finished ones, then closes every link and the
     /// transport. Returns whether everything ended by itself in time, and no finished stream was cut. A second call does
-    /// nothing.
+    /// nothing. Telling the peers may take 0.2 s beyond `timeout`.
     ///
     /// # Cancel safety
     /// Safe, but what is still open stays open until the next call.
@@ -412,16 +412,17 @@ impl ConnectionPool {
         let cut_before = self.cut_streams();
         self.drain();
         let shared = &self.0;
-        let deadline = tokio::time::Instant::now() + timeout;
+        // tokio's timer takes a timeout that would overflow the clock.
+        let deadline = tokio::time::sleep(timeout).deadline();
         let drained = tokio::time::timeout_at(deadline, shared.users_are_done()).await.is_ok();
         let leaves = shared.leaves();
         shared.stop.cancel();
         shared.transport.close(CloseCode::SHUTDOWN);
         shared.tasks.close();
         let ended = tokio::time::timeout_at(deadline, shared.tasks.wait()).await.is_ok();
-        // Allows a little extra if the given time is already up.
+        // Without the close frames, callers would wait for their idle timeout.
         let left = deadline.saturating_duration_since(tokio::time::Instant::now()) + CLOSE_WAIT_LATE;
-        let _ = tokio::time::timeout(timeout.min(leaves).min(left), shared.transport.wait_idle()).await;
+        let _ = tokio::time::timeout(leaves.min(left), shared.transport.wait_idle()).await;
         shared.transport.release();
         drained && ended && self.cut_streams() == cut_before
     }

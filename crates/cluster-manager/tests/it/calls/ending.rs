@@ -240,3 +240,34 @@ fn a_stream_that_is_reset_after_its_finish_holds_up_no_shutdown() {
     });
     assert!(report.is_clean(), "{report}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn callers_learn_at_once_of_a_shutdown_that_runs_out_of_time() {
+    for (timeout, is_restart) in [(2 * S, false), (std::time::Duration::ZERO, false), (300 * MS, false), (2 * S, true)]
+    {
+        let net = cluster_testkit::TestNet::new();
+        let a = net.start("a", |node| node).unwrap();
+        let b = net.start("b", |node| node.seeds(["a"])).unwrap();
+        b.ready().await.unwrap();
+        a.router().on_request(WORK, Count::default().answering_after(60 * S)).unwrap();
+        let hold = stream_fn(|_, stream| async move {
+            let _open = stream;
+            std::future::pending().await
+        });
+        a.router().on_stream(WORK, hold).unwrap();
+        let mut stream = b.open_stream(a.node(), WORK, S).await.unwrap();
+        let mut transfer = b.open_bulk(a.node(), WORK, S).await.unwrap();
+        let stop = async {
+            tokio::time::sleep(S).await;
+            let report =
+                if is_restart { a.shutdown_to_restart(60 * S, timeout).await } else { a.shutdown(timeout).await };
+            assert!(!report.is_clean());
+            tokio::time::Instant::now()
+        };
+        let (reply, of_stream, of_transfer, stopped) =
+            tokio::join!(b.request(a.node(), WORK, "", 30 * S), stream.read_u8(), transfer.read_u8(), stop);
+        assert!(stopped.elapsed() < 10 * MS, "{:?} after a shutdown with {timeout:?}", stopped.elapsed());
+        assert_eq!(reply.unwrap_err().fate(), Fate::MaybeDelivered);
+        assert!(of_stream.is_err() && of_transfer.is_err());
+    }
+}
