@@ -6,7 +6,7 @@
 //! ```
 //! prints
 //! ```text
-//! b has taken: good morning
+//! b received: good morning
 //! the message was delivered
 //! the answer is 42
 //! no peer is left: no reply, and the request was certainly not handled
@@ -16,13 +16,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use cluster_pool::identity::Validity;
+use cluster_pool::types::{Incarnation, Life};
 use cluster_pool::{
-    Authority, Channel, ConnectionPool, Fate, Hello, Message, Peer, PeerConfig, PoolConfig, QuicConfig, QuicTransport,
-    Received, Router, Serving, Transport, message_fn, request_fn,
+    Authority, Bytes, Channel, ConnectionPool, Fate, Hello, Message, Peer, PeerConfig, PoolConfig, QuicConfig,
+    QuicTransport, Received, Router, Serving, Transport, message_fn, request_fn,
 };
-use cluster_types::{Incarnation, Life};
 use tokio::task::JoinSet;
 
 const GREETINGS: Channel = Channel(1);

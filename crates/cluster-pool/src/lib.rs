@@ -34,7 +34,10 @@ use rpc::{deadline, own, spans};
 
 #[doc(hidden)]
 pub use cluster_identity::{in_words, input};
+pub use bytes::Bytes;
+pub use cluster_failure as failure;
 pub use cluster_transport::{quic, spawn, transport};
+pub use cluster_types as types;
 
 /// Who a node is: all of `cluster-identity`, and the task that renews credentials.
 pub mod identity {

@@ -9,6 +9,7 @@
 //! ```
 
 mod error;
+mod unary;
 
 use std::future::{Future, poll_fn};
 use std::io;

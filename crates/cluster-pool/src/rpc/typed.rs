@@ -196,6 +196,14 @@ pub fn request_body<R: TypedRequest>(request: &R) -> Result<Bytes, TypedError> {
 }
 
 impl Reply {
+    /// The reply to a typed request, which [`read`](Self::read) decodes, for a mock to return.
+    ///
+    /// # Errors
+    /// The value cannot be encoded.
+    pub fn of<R: TypedRequest>(life: cluster_types::Life, reply: &R::Reply) -> Result<Self, TypedError> {
+        Ok(Self { life, body: encode(R::ENCODING, reply)? })
+    }
+
     /// Decodes the reply from [postcard](Encoding::Postcard).
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! Peers over loopback: messages arrive in order, or their sender knows that they may not have arrived.
 
+mod alone;
 mod reconnecting;
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Why a streaming call failed.
+//! Why a typed or streaming call failed.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use cluster_types::{Blame, Blamed};
 
 use super::ITEM_LEN_MAX;
 use crate::client::MaybeUnsent;
-use crate::peer::{Fate, PeerError};
+use crate::peer::{Fate, PeerError, Rejected};
 use crate::router::HandlerError;
 use crate::transport::{CloseCode, stream_code};
 use crate::typed::TypedError;
@@ -15,7 +15,7 @@ use crate::typed::TypedError;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// No stream could be opened. Nothing was sent.
+    /// A request failed, or no stream could be opened.
     #[error(transparent)]
     Peer(#[from] PeerError),
     /// The other side rejected the call before doing anything.
@@ -39,6 +39,9 @@ pub enum CallError {
         /// Its length in bytes.
         len: usize,
     },
+    /// A message was not queued, and is handed back.
+    #[error(transparent)]
+    NotQueued(Box<Rejected>),
 }
 
 impl CallError {
@@ -47,7 +50,7 @@ impl CallError {
     pub const fn fate(&self) -> Fate {
         match self {
             Self::Peer(error) => error.fate(),
-            Self::Refused(_) => Fate::NotSent,
+            Self::Refused(_) | Self::NotQueued(_) => Fate::NotSent,
             _ => Fate::MaybeDelivered,
         }
     }
@@ -58,6 +61,7 @@ impl Blamed for CallError {
         match self {
             Self::Peer(error) => error.blame(),
             Self::Typed(error) => error.blame(),
+            Self::NotQueued(rejected) => rejected.blame(),
             Self::TooLong { .. } => Blame::CallerMisused,
             Self::Failed(_) => Blame::PeerMisbehaved,
             Self::Refused(_) | Self::CutShort(_) | Self::Late => Blame::EnvironmentFailed,

@@ -56,7 +56,8 @@ pub struct PeerConfig {
     pub request_bytes_max: usize,
     /// Delays between attempts to connect. Default 100 ms to 30 s.
     pub backoff: BackoffConfig,
-    /// When to stop connecting for a while. Default: after five failures in a row, for 30 s or more.
+    /// When to stop connecting for a while. Default: after five failures in a row, for 30 s. In a cluster, which tells
+    /// its peers when a member is back, that time grows to 5 min.
     pub breaker: BreakerConfig,
     /// The streams that carry messages are closed after this long without one, so that the pool can count the link as
     /// idle.
@@ -80,12 +81,15 @@ impl Default for PeerConfig {
             requests_max: COUNT_MAX,
             request_bytes_max: 32 * 1024 * 1024,
             backoff: BackoffConfig::reconnect(),
-            breaker: BreakerConfig::dialling(),
+            breaker: BreakerConfig::new(5, 0.5, COOL_DOWN, COOL_DOWN, 1).expect("these settings are valid"),
             rest_after: Duration::from_secs(10),
             seed: 0,
         }
     }
 }
+
+/// The breaker's cool-down does not grow, because a peer without membership learns only by dialling that its node is back.
+const COOL_DOWN: Duration = Duration::from_secs(30);
 
 /// An upper limit for durations: a year.
 const SPAN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
