@@ -22,6 +22,10 @@ const WITH_SQLITE: [&str; 3] = [
     "sea-orm --features sqlx-postgres,runtime-tokio",
 ];
 
+/// The crates whose first example must run in a project that has no other crate of ours.
+const USED_ALONE: [&str; 6] =
+    ["cluster-types", "cluster-failure", "cluster-gossip", "cluster-pool", "cluster-manager", "cluster-testkit"];
+
 struct Page {
     path: PathBuf,
     text: String,
@@ -35,7 +39,12 @@ pub(crate) fn run(root: &Path) -> Outcome {
     shell::run(dir.path(), "cargo", &["new", "--lib", "--vcs=none", "hello"])?;
     let project = dir.path().join("hello");
     let beside = |(number, library)| follow_beside(root, &dir.path().join(format!("beside-{number}")), library, &pages);
-    let outcome = (1..).zip(WITH_SQLITE).try_for_each(beside).and_then(|()| follow(root, &project, &pages));
+    let alone = |name| follow_alone(root, &dir.path().join(format!("only-{name}")), name);
+    let outcome = USED_ALONE
+        .into_iter()
+        .try_for_each(alone)
+        .and_then(|()| (1..).zip(WITH_SQLITE).try_for_each(beside))
+        .and_then(|()| follow(root, &project, &pages));
     outcome.map_err(|why| format!("{why}\nthe project is kept in {}", dir.keep().display()))
 }
 
@@ -50,6 +59,53 @@ fn follow(root: &Path, project: &Path, pages: &[Page]) -> Outcome {
     let target = crate::target(root).join("drift");
     let test = ["test", "--doc", "--config=profile.dev.debug=false", "--target-dir", text_of(&target)?];
     shell::run(project, "cargo", &test)
+}
+
+/// Runs the first example of a crate's README as a new program.
+fn follow_alone(root: &Path, project: &Path, name: &str) -> Outcome {
+    let example = FirstExample::of(root, name)?;
+    shell::run(root, "cargo", &["new", "--quiet", "--vcs=none", text_of(project)?])?;
+    for line in &example.additions {
+        shell::run_with(project, &[("CARGO_TERM_QUIET", "true")], "sh", &["-c", line])?;
+    }
+    use_working_tree(root, project)?;
+    // An example also has what was added with `--dev`.
+    fs::create_dir(project.join("examples"))
+        .and_then(|()| fs::write(project.join("examples/first.rs"), example.program))
+        .map_err(|e| format!("examples/first.rs: {e}"))?;
+    let target = crate::target(root).join("drift");
+    let run =
+        ["run", "--quiet", "--example=first", "--config=profile.dev.debug=false", "--target-dir", text_of(&target)?];
+    shell::run(project, "cargo", &run)
+}
+
+/// The first program of a README, and the `cargo add` commands before it.
+#[derive(Debug)]
+struct FirstExample {
+    additions: Vec<String>,
+    program: String,
+}
+
+impl FirstExample {
+    fn of(root: &Path, name: &str) -> Result<Self, String> {
+        let path = format!("crates/{name}/README.md");
+        let readme = fs::read_to_string(root.join(&path)).map_err(|e| format!("{path}: {e}"))?;
+        Self::parse(&readme, name).map_err(|why| format!("{path}: {why}"))
+    }
+
+    fn parse(readme: &str, name: &str) -> Result<Self, String> {
+        let (before, rest) = readme.split_once("```rust\n").ok_or("it has no example")?;
+        let (program, _) = rest.split_once("```").ok_or("its first example does not end")?;
+        let additions = additions(before);
+        let words = additions.iter().flat_map(|line| line.split_whitespace());
+        let ours = Vec::from_iter(words.filter(|word| word.starts_with("cluster-")));
+        if ours != [name] {
+            return Err(format!(
+                "before its first example, it must add {name} and no other crate of ours, but adds {ours:?}"
+            ));
+        }
+        Ok(Self { additions, program: program.to_owned() })
+    }
 }
 
 /// Adds durable state as the guide does, to a program that has this library already.
@@ -127,6 +183,17 @@ fn build_script(page: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_first_example_adds_its_own_crate_and_no_other_of_ours() {
+        let parse = |added| {
+            FirstExample::parse(&format!("`cargo add {added}`\n```rust\none\n```\n```rust\ntwo\n```"), "cluster-a")
+        };
+        assert_eq!(parse("cluster-a tokio").unwrap().program, "one\n");
+        for added in ["cluster-a cluster-b", "cluster-b", "tokio"] {
+            assert!(parse(added).is_err(), "{added}");
+        }
+    }
 
     #[test]
     fn commands_are_found_in_blocks_and_in_sentences_and_lose_their_versions() {
