@@ -12,7 +12,7 @@ use super::seats::by_place;
 use super::{Cluster, Events, MemberInfo};
 use crate::placement::Placement;
 
-/// A change of the live set.
+/// A change of the live set. A test makes one from [`MemberInfo::new`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     /// A member has appeared, or is back as another process.

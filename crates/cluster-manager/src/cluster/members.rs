@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_pool::LinkClass;
-use cluster_types::{Claim, Features, Incarnation, Life, Member, Metadata, NodeId, State};
+use cluster_types::{Claim, Features, Incarnation, Instant, Life, Member, Metadata, NodeId, State};
 
 use super::Cluster;
 use crate::engine::reported_features;
@@ -44,6 +44,14 @@ pub struct MemberInfo {
 }
 
 impl MemberInfo {
+    /// A member that is alive and has empty metadata, for a mock to return or for a [`Change`](crate::Change). Assign to
+    /// the fields that the test is about.
+    #[must_use]
+    pub fn new(node: NodeId, addr: SocketAddr) -> Self {
+        let claim = Claim::alive(node, Life::new(1, 0), Incarnation::from_raw(1), addr);
+        Self { metadata_arrived: true, ..Self::of(&Member::new(claim, Instant::ORIGIN)) }
+    }
+
     pub(super) fn of(member: &Member) -> Self {
         let Claim { node, life, addr, state, incarnation, facts, meta_version } = member.claim.clone();
         Self {

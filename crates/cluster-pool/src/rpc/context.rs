@@ -3,6 +3,8 @@
 //! Calls that the handler makes pick the context up by themselves: a request made while another one is handled has no
 //! later deadline than that one, and belongs to the same trace.
 
+mod for_tests;
+
 use std::any::Any;
 use std::fmt;
 use std::future::Future;
