@@ -40,7 +40,7 @@ impl SimWallClock {
     }
 
     pub(crate) fn step(&self, by_ms: i64) {
-        self.set_by_ms.fetch_add(by_ms, Ordering::Relaxed);
+        self.set_by_ms.store(self.set_by_ms.load(Ordering::Relaxed).saturating_add(by_ms), Ordering::Relaxed);
     }
 
     /// Sets by how many parts per million the clock runs fast. The time it currently shows does not jump.
@@ -64,7 +64,7 @@ impl SimWallClock {
 
 impl WallClock for SimWallClock {
     fn unix_ms(&self) -> u64 {
-        let wrong_by = self.set_by_ms.load(Ordering::Relaxed) + self.gained_ms();
+        let wrong_by = self.set_by_ms.load(Ordering::Relaxed).saturating_add(self.gained_ms());
         (ORIGIN_UNIX_MS + self.passed_ms()).saturating_add_signed(wrong_by)
     }
 }

@@ -5,12 +5,13 @@
 //! - A [`Simulation`] runs your program on each [`SimNode`] and your workload on a [`SimClient`], while a [`Nemesis`]
 //!   injects faults.
 //! - [`StackWorld`] and [`EngineWorld`] are clusters that a test drives step by step.
-//! - [`TestNet`] starts whole nodes inside an ordinary `#[tokio::test]` with paused time.
+//! - [`TestNet`] starts whole nodes and clients inside an ordinary `#[tokio::test]` with paused time.
 //! - [`TestCluster`] and [`TestServer`] give you links without membership.
 //!
 #![doc = include_str!("../README.md")]
 
 pub mod assertions;
+mod bounds;
 mod campaigns;
 mod compat;
 mod fixtures;
@@ -56,6 +57,9 @@ use fixtures::killable;
 pub use fixtures::mocks;
 pub use fixtures::{conformance, links, memory};
 pub use real::{lan, paths, relay};
+
+/// The crates under test, so that a test needs no further dependency to name their types.
+pub use {cluster_manager as manager, cluster_pool as pool, cluster_types as types};
 
 /// Used by this crate's macros.
 #[doc(hidden)]

@@ -23,6 +23,7 @@ pub use limits::Limits;
 pub(crate) use outline::Effect;
 pub use saved::Saved;
 
+use crate::bounds::NODES_MAX;
 use crate::net::LinkModel;
 pub use crate::net::PathFault;
 pub use act::{Act, DiskFault, Load, NameFault};
@@ -159,7 +160,8 @@ impl Scenario {
     /// Starts `count` nodes at time zero. They join through the first.
     #[must_use]
     pub fn cluster(mut self, count: usize) -> Self {
-        for node in 0..count {
+        // One node too many is enough for `check` to refuse the scenario.
+        for node in 0..count.min(NODES_MAX + 1) {
             let seeds = if node == 0 { vec![] } else { vec![0] };
             self = self.at(Duration::ZERO, Act::Start { node, seeds });
         }
@@ -176,7 +178,7 @@ impl Scenario {
     /// Extends the scenario by this much time after the last act.
     #[must_use]
     pub const fn then_quiet(mut self, span: Duration) -> Self {
-        self.until_ms += millis(span);
+        self.until_ms = self.until_ms.saturating_add(millis(span));
         self
     }
 
@@ -206,5 +208,5 @@ impl Scenario {
 }
 
 const fn millis(span: Duration) -> u64 {
-    span.as_secs() * 1_000 + span.subsec_millis() as u64
+    span.as_secs().saturating_mul(1_000).saturating_add(span.subsec_millis() as u64)
 }

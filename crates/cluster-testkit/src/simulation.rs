@@ -179,6 +179,9 @@ impl Simulation {
     }
 
     /// The seeds to run, each in a world of its own. Several run in parallel.
+    ///
+    /// # Panics
+    /// The list of seeds does not fit into memory, as with `0..u64::MAX`.
     #[must_use]
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = u64>) -> Self {
         self.seeds = seeds.into_iter().collect();

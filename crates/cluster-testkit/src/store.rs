@@ -9,6 +9,7 @@ use std::{fmt, io};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
+use crate::bounds::SPAN_MAX;
 use server::{Access, Server};
 
 /// A simulated database that holds a `T`. Cheap to clone; clones share the data and the pool.
@@ -80,11 +81,16 @@ pub struct Volume {
 impl Volume {
     /// That of rows with these lengths.
     pub fn of(lengths: impl IntoIterator<Item = usize>) -> Self {
-        lengths.into_iter().fold(Self::default(), |sum, len| Self { rows: sum.rows + 1, bytes: sum.bytes + len })
+        lengths
+            .into_iter()
+            .fold(Self::default(), |sum, len| Self { rows: sum.rows + 1, bytes: sum.bytes.saturating_add(len) })
     }
 
     fn cost(self, row: Duration, megabyte: Duration) -> Duration {
-        row.mul_f64(self.rows as f64) + megabyte.mul_f64(self.bytes as f64 / 1e6)
+        let times = |each: Duration, count: f64| {
+            Duration::from_secs_f64((each.as_secs_f64() * count).min(SPAN_MAX.as_secs_f64()))
+        };
+        times(row, self.rows as f64) + times(megabyte, self.bytes as f64 / 1e6)
     }
 }
 

@@ -15,6 +15,7 @@ use super::reach::Reach;
 use super::truth::Truth;
 use super::verdicts::Verdicts;
 use super::{deliveries, merges, views};
+use crate::bounds::SPAN_MAX;
 use crate::scenario::{Act, Expect, Scenario};
 use crate::world::{Reported, World};
 
@@ -105,13 +106,15 @@ pub(crate) fn check(
     if no_failures {
         findings.never(unexpected(), "nobody is declared failed", &["failed"]);
     }
-    if let Some(within) = crash_known_within_ms {
+    // No run is longer, and sums with a longer time would overflow.
+    let bounded = |ms: u64| ms.min(SPAN_MAX.as_secs() * 1_000);
+    if let Some(within) = crash_known_within_ms.map(bounded) {
         findings.ends_are_known(&truth, &by_pair, within, "a crash is known to all", false);
     }
-    if let Some(within) = leave_known_within_ms {
+    if let Some(within) = leave_known_within_ms.map(bounded) {
         findings.ends_are_known(&truth, &by_pair, within, "a leave is known to all", true);
     }
-    if let Some(within) = met_within_ms {
+    if let Some(within) = met_within_ms.map(bounded) {
         findings.all_meet(&truth, &by_pair, within);
     }
     if let Some(max) = bytes_per_s_max {

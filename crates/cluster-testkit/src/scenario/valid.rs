@@ -4,10 +4,8 @@
 use std::time::Duration;
 
 use super::{Act, Effect, PathFault, Scenario};
+use crate::bounds::{BURST_MAX, NODES_MAX, SPAN_MAX};
 use crate::net::{Latency, LinkModel};
-
-/// The highest number of nodes. Seeds may also refer to numbers that never have a node.
-const NODES_MAX: usize = 100_000;
 
 /// The maximum size of a broadcast in bytes.
 const BROADCAST_MAX: usize = 200;
@@ -78,6 +76,11 @@ impl Scenario {
             {
                 return failed(format!("a load has at most {LOAD_COUNT_MAX} items of at most 64 MiB"));
             }
+            if let Act::Burst { messages, .. } = step.act
+                && messages > BURST_MAX
+            {
+                return failed(format!("a burst has at most {BURST_MAX} messages"));
+            }
             let model = match &step.act {
                 Act::Links(model) | Act::Fault { fault: PathFault::Like(model), .. } => links(model),
                 _ => Ok(()),
@@ -93,6 +96,9 @@ impl Scenario {
         }
         if nodes.is_empty() {
             return Err("no node is started".into());
+        }
+        if Duration::from_millis(self.until_ms) > SPAN_MAX {
+            return Err(format!("it ends at {} ms: the limit is thirty years", self.until_ms));
         }
         if self.until_ms < before {
             return Err(format!("it ends at {} ms, before its last step at {before} ms", self.until_ms));

@@ -197,7 +197,7 @@ impl Nemesis {
 /// The act that boots a machine again and lets its node join through the node with the next number.
 pub(super) fn start_again(node: usize, size: usize) -> Act {
     // A cluster of one has no other node to join through.
-    Act::Start { node, seeds: if size > 1 { vec![(node + 1) % size] } else { Vec::new() } }
+    Act::Start { node, seeds: if size > 1 { vec![node.saturating_add(1) % size] } else { Vec::new() } }
 }
 
 /// A running nemesis.

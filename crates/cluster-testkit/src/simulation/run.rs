@@ -11,6 +11,7 @@ use super::failure::{Failure, LIVELOCKED};
 use super::seed_run::{Plan, Ran};
 use super::{Simulation, verify};
 use crate::assertions::{Seen, catalogue};
+use crate::bounds::SPAN_MAX;
 use crate::judge::Finding;
 use crate::panics::words;
 use crate::play::Outcome;
@@ -110,6 +111,9 @@ impl Simulation {
         for (who, during) in spans {
             if let Some(Range { start, end }) = during.filter(|during| during.is_empty()) {
                 return Err(cannot(format!("{who} has an empty time span, {start:?} to {end:?}")));
+            }
+            if let Some(Range { end, .. }) = during.filter(|during| during.end > SPAN_MAX) {
+                return Err(cannot(format!("{who} ends at {end:?}: the limit is thirty years")));
             }
         }
         let Some(wanted) = self.wanted(environment).map_err(cannot)? else { return Ok(()) };

@@ -12,6 +12,7 @@ use cluster_types::Seed;
 use tokio::time::Instant;
 
 use super::{StaleServer, StoreCosts, StoreFault, StoreServer, StoreUsage, Volume};
+use crate::bounds::SPAN_MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
@@ -65,9 +66,10 @@ impl<T> Server<T> {
         effect: Effect<T>,
     ) -> (Instant, io::Result<StoreServer>) {
         let StoreCosts { there, back, row_written, megabyte, .. } = self.costs;
-        let arrives = Instant::now() + there;
+        let arrives = after(Instant::now(), there);
         let fault = pool_fault.or(self.fault);
-        let refusal = |kind, words| (arrives + self.latency + back, Err(io::Error::new(kind, words)));
+        let refusal =
+            |kind, words| (after(arrives, self.latency.saturating_add(back)), Err(io::Error::new(kind, words)));
         let latency = match fault {
             Some(StoreFault::Down) => return refusal(io::ErrorKind::ConnectionRefused, "the store is down"),
             Some(StoreFault::ReadOnly) if access == Access::Write => {
@@ -76,7 +78,7 @@ impl<T> Server<T> {
             Some(StoreFault::Slow(latency)) => latency,
             _ => self.latency,
         };
-        let ends = self.occupy_worker(arrives, latency + written.cost(row_written, megabyte));
+        let ends = self.occupy_worker(arrives, latency.saturating_add(written.cost(row_written, megabyte)));
         self.queries += 1;
         let silence = || Err(io::Error::new(io::ErrorKind::TimedOut, "the store did not answer"));
         if let Some((server, data)) = self.stale_server(access) {
@@ -86,7 +88,7 @@ impl<T> Server<T> {
         let (applies, outcome) = match fault {
             Some(StoreFault::LostReplies { one_in }) if self.queries.is_multiple_of(one_in) => (ends, silence()),
             Some(StoreFault::LateWrites { one_in, by }) if self.queries.is_multiple_of(one_in) => {
-                (ends + by, silence())
+                (after(ends, by), silence())
             }
             _ => (ends, Ok(StoreServer::Primary)),
         };
@@ -101,16 +103,17 @@ impl<T> Server<T> {
         {
             begins = begins.max(free);
         }
-        self.busy_until.push(Reverse(begins + work));
-        begins + work
+        let ends = after(begins, work);
+        self.busy_until.push(Reverse(ends));
+        ends
     }
 
     /// Returns when the sender has what a query has read.
     pub(super) fn answer(&mut self, read: Volume) -> Instant {
-        self.rows_read += read.rows as u64;
+        self.rows_read = self.rows_read.saturating_add(read.rows as u64);
         let work = read.cost(self.costs.row_read, self.costs.megabyte);
         let sent = if work.is_zero() { Instant::now() } else { self.occupy_worker(Instant::now(), work) };
-        sent + self.costs.back
+        after(sent, self.costs.back)
     }
 
     /// The one that the last query reaches. It is drawn, because a fixed rhythm would never hit two queries in a row.
@@ -130,4 +133,8 @@ impl<T> Server<T> {
             due.remove()(&mut self.data);
         }
     }
+}
+
+fn after(at: Instant, span: Duration) -> Instant {
+    at + span.min(SPAN_MAX)
 }

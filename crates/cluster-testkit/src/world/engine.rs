@@ -162,6 +162,9 @@ type LinkKey = (u64, u64);
 /// world.run_for(Duration::from_secs(60));
 /// assert_eq!(world.count("failed"), 0, "nobody is taken for dead because packets are lost");
 /// ```
+///
+/// # Panics
+/// A method that takes the number of a node may panic if that node was never started.
 #[derive(Debug)]
 pub struct EngineWorld {
     config: WorldConfig,
@@ -249,7 +252,7 @@ impl EngineWorld {
         swim.member(&self.nodes[j].name).cloned()
     }
 
-    /// Advances virtual time by `span`.
+    /// Advances virtual time by `span`. All of it is simulated, so `Duration::MAX` does not return while a node runs.
     pub fn run_for(&mut self, span: Duration) {
         let until = self.now + span;
         while self.run_one(until) {}

@@ -35,6 +35,7 @@ use cluster_types::Seed;
 use tokio::runtime::Runtime;
 use tokio::time::Instant as Moment;
 
+use crate::bounds::assert_size;
 use crate::host::gate::Gate;
 use crate::host::machine::{Reports, Starts};
 use crate::host::tap::Packets;
@@ -123,6 +124,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A cluster of complete nodes in virtual time. It belongs to the thread that created it, which must not be in another
 /// runtime.
+///
+/// # Panics
+/// A method that takes the number of a node may panic if that node was never started.
 pub struct StackWorld {
     config: StackConfig,
     seed: Seed,
@@ -234,7 +238,11 @@ impl StackWorld {
     }
 
     /// Starts `count` nodes. All but the first join through the first.
+    ///
+    /// # Panics
+    /// If `count` is over 100,000.
     pub fn start_cluster(&mut self, count: usize) {
+        assert_size(count);
         for i in 0..count {
             self.start(i, if i == 0 { &[] } else { &[0] });
         }
@@ -269,7 +277,7 @@ impl StackWorld {
         &self.net
     }
 
-    /// Advances virtual time by `span`.
+    /// Advances virtual time by `span`. All of it is simulated, so `Duration::MAX` does not return while a node runs.
     pub fn run_for(&mut self, span: Duration) {
         self.runtime.block_on(async { tokio::time::sleep(span).await });
     }

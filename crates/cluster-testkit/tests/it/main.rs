@@ -1,10 +1,13 @@
 //! Tests of the testkit itself.
 
+mod extremes;
 mod mocks;
 mod recovery;
+mod restarts;
 mod simulation;
 mod systems;
 mod test_net;
+mod values;
 
 /// Simulated worlds run faster with it.
 #[global_allocator]

@@ -58,6 +58,12 @@ struct File {
 }
 
 impl File {
+    /// Reserves the memory for a file of this length. The disk is full if there is none.
+    fn reserve(&mut self, length: usize) -> io::Result<()> {
+        let more = length.saturating_sub(self.now.len());
+        self.now.try_reserve(more).map_err(|e| io::Error::new(io::ErrorKind::StorageFull, e))
+    }
+
     fn change(&mut self, change: Change) {
         change.apply(&mut self.now);
         self.unsafe_yet.push(change);
@@ -214,6 +220,7 @@ impl Files {
     pub(super) fn write(&mut self, file: FileId, at: Option<usize>, bytes: &[u8]) -> io::Result<()> {
         let file = self.file(file)?;
         let at = at.unwrap_or(file.now.len());
+        file.reserve(at.saturating_add(bytes.len()))?;
         file.change(Change::Write { at, bytes: bytes.to_vec() });
         Ok(())
     }
@@ -221,7 +228,9 @@ impl Files {
     /// # Errors
     /// Like [`contents`](Self::contents).
     pub(super) fn set_len(&mut self, file: FileId, length: usize) -> io::Result<()> {
-        self.file(file)?.change(Change::Length(length));
+        let file = self.file(file)?;
+        file.reserve(length)?;
+        file.change(Change::Length(length));
         Ok(())
     }
 

@@ -39,8 +39,10 @@ impl Work {
     /// for a byte.
     #[must_use]
     pub const fn cpu_time(&self) -> Duration {
-        let cryptography = self.handshakes * HANDSHAKE_NS + self.signatures * SIGNATURE_NS;
-        Duration::from_nanos(cryptography + self.packets * PACKET_NS + self.bytes * BYTE_NS)
+        let cryptography =
+            self.handshakes.saturating_mul(HANDSHAKE_NS).saturating_add(self.signatures.saturating_mul(SIGNATURE_NS));
+        let traffic = self.packets.saturating_mul(PACKET_NS).saturating_add(self.bytes.saturating_mul(BYTE_NS));
+        Duration::from_nanos(cryptography.saturating_add(traffic))
     }
 
     pub(super) const fn count_packet(&mut self, len: usize) {
@@ -52,11 +54,11 @@ impl Work {
 impl std::iter::Sum for Work {
     fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
         all.fold(Self::default(), |sum, work| Self {
-            handshakes: sum.handshakes + work.handshakes,
-            signatures: sum.signatures + work.signatures,
-            packets: sum.packets + work.packets,
-            bytes: sum.bytes + work.bytes,
-            failures: sum.failures + work.failures,
+            handshakes: sum.handshakes.saturating_add(work.handshakes),
+            signatures: sum.signatures.saturating_add(work.signatures),
+            packets: sum.packets.saturating_add(work.packets),
+            bytes: sum.bytes.saturating_add(work.bytes),
+            failures: sum.failures.saturating_add(work.failures),
         })
     }
 }

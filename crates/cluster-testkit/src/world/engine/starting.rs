@@ -15,11 +15,16 @@ use super::node::Node;
 use super::seal::WorldSeal;
 use super::seed_watch::SeedWatch;
 use super::{EngineWorld, claim_of};
+use crate::bounds::assert_size;
 use crate::world::{ORIGIN_UNIX_MS, addr_of, cluster_name, name_of};
 
 impl EngineWorld {
     /// Starts `count` nodes. All but the first join through the first.
+    ///
+    /// # Panics
+    /// If `count` is over 100,000.
     pub fn start_cluster(&mut self, count: usize) {
+        assert_size(count);
         for i in 0..count {
             self.start(i, if i == 0 { &[] } else { &[0] });
         }
@@ -98,9 +103,10 @@ impl EngineWorld {
     /// as the cores state them.
     ///
     /// # Panics
-    /// If the world already has nodes.
+    /// If the world already has nodes, or `count` is over 100,000.
     pub fn start_joined(&mut self, count: usize) {
         assert!(self.nodes.is_empty(), "a joined cluster needs an empty world");
+        assert_size(count);
         let boot_ms = self.boot_ms();
         let claim = |i| Claim { facts: self.versions.facts_of(i), ..claim_of(i, name_of(i), boot_ms, self.seed_of(i)) };
         let claims: Vec<Claim> = (0..count).map(claim).collect();

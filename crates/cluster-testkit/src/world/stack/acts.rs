@@ -9,6 +9,7 @@ use cluster_pool::identity::Validity;
 
 use super::game::Game;
 use super::{SHUTDOWN_TIMEOUT, StackWorld};
+use crate::bounds::SPAN_MAX;
 use crate::host::Process;
 use crate::host::gate::Gate;
 use crate::net::LinkModel;
@@ -66,14 +67,16 @@ impl StackWorld {
         self.hosts[i].disk.set_fault(fault);
     }
 
-    /// Gives a node a new certificate that is valid for `valid_s` seconds from now. The node presents it at once.
+    /// Gives a node a new certificate that is valid for `valid_s` seconds from now, at most for thirty years. The node
+    /// presents it at once.
     ///
     /// # Panics
     /// If the system provides no randomness for keys.
     pub fn rotate(&mut self, i: usize, valid_s: u64) {
         self.note(&format!("rotate the certificate of {i}, valid for {valid_s} s"));
         let now = self.hosts[i].wall_clock.unix_ms() / 1_000;
-        let validity = Validity { from_unix_s: now.saturating_sub(86_400), until_unix_s: now + valid_s };
+        let validity =
+            Validity { from_unix_s: now.saturating_sub(86_400), until_unix_s: now + valid_s.min(SPAN_MAX.as_secs()) };
         let credentials = self.issue(&self.hosts[i].name, validity);
         let running = self.hosts[i].running().and_then(Process::cluster);
         let taken = running.map(|cluster| cluster.reload(&credentials));

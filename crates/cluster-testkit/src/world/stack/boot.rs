@@ -12,6 +12,7 @@ use cluster_types::{NodeId, Seed};
 use super::traffic::{self, Talker};
 use super::transfer::CountingSink;
 use super::{StackWorld, load};
+use crate::bounds::SPAN_MAX;
 use crate::host::disk::SimDisk;
 use crate::host::gate::Gate;
 use crate::host::machine::{Machine, Witness, quic_seed};
@@ -107,7 +108,7 @@ impl StackWorld {
             run,
             draws: self.seed.derive("traffic", i as u64).derive("boot", run.1).stream(),
             tasks: process.workload.clone(),
-            until: self.origin + until,
+            until: self.origin + until.min(SPAN_MAX),
         });
         process.application.spawn_here(async move {
             if !seeds.is_empty() {

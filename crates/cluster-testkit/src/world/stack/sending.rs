@@ -4,6 +4,7 @@ use super::game::{Game, give_back};
 use super::load::Loader;
 use super::transfer::Transfer;
 use super::{StackWorld, traffic};
+use crate::bounds::BURST_MAX;
 use crate::scenario::Load;
 
 impl StackWorld {
@@ -18,7 +19,11 @@ impl StackWorld {
     }
 
     /// Sends `messages` messages from one node to another at once. The ledger records their outcomes.
+    ///
+    /// # Panics
+    /// If `messages` is over ten million.
     pub fn burst(&mut self, from: usize, to: usize, messages: u64) {
+        assert!(messages <= BURST_MAX, "a burst of {messages} messages: the limit is {BURST_MAX}");
         self.note(&format!("burst of {messages} {from} -> {to}"));
         if let Some((process, cluster)) = self.started(from).filter(|_| !self.hosts[from].stopping) {
             let (to, run) = (self.hosts[to].name.clone(), (from, self.hosts[from].boots));
