@@ -69,6 +69,10 @@ struct TheBadDay;
 struct RollingUpgrades;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/testing.md")]
+struct Testing;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/simulated-world.md")]
 struct SimulatedWorld;
 
