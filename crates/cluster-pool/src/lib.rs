@@ -32,10 +32,10 @@ pub use rpc::{anywhere, limiter};
 pub use rpc::{calls, client, context, encoding, peer, router, service, typed};
 use rpc::{deadline, own, spans};
 
-#[doc(hidden)]
-pub use cluster_identity::{in_words, input};
 pub use bytes::Bytes;
 pub use cluster_failure as failure;
+#[doc(hidden)]
+pub use cluster_identity::{in_words, input};
 pub use cluster_transport::{quic, spawn, transport};
 pub use cluster_types as types;
 
@@ -56,7 +56,7 @@ pub mod identity {
 }
 
 pub use calls::{CallError, ItemReceiver, ItemSender, StreamingCall, streaming_fn};
-pub use client::{ClientError, ConnectionConfig, ConnectionManager, ManagedConnection, Policy, Retry};
+pub use client::{ClientError, ConnectionConfig, ConnectionManager, ManagedConnection, Policy, Retry, RetryBudget};
 pub use context::Context;
 pub use encoding::Encoding;
 pub use hello::{Admission, AdmitAll, Hello, HelloError, Refusal};

@@ -62,11 +62,21 @@ pub enum Loss {
     WritesStopHandlers,
     /// A shutdown neither waits for the data of finished streams nor reports its loss.
     CutsFinishedStreams,
+    /// A client holds every failed call against its host, and gives all its load to the first host that recovers.
+    ClientLoadsOneHost,
+    /// A client forgets that a dial has failed, and its calls wait a second for the next one.
+    ClientAwaitsDeadHost,
+    /// A client avoids a host for a minute after one outage, although it is back.
+    ClientAvoidsRestartedHost,
 }
 
 impl Loss {
     /// Those that a scenario of the testkit's catalogue finds. The others need its drawn applications.
     pub const ALL: &[Self] = &[Self::KeepsLinkToDeadLife, Self::StreamsShareCredit];
+
+    /// Those that the campaign of clients finds.
+    pub const OF_CLIENTS: &[Self] =
+        &[Self::ClientLoadsOneHost, Self::ClientAwaitsDeadHost, Self::ClientAvoidsRestartedHost];
 
     /// Whether this is the planted bug. Never true without the feature.
     pub(crate) fn is(self, planted: Option<Self>) -> bool {

@@ -300,7 +300,8 @@ impl ManagedConnection {
 
 impl ConnectionManager {
     /// Sends a typed request to any of the nodes, and to another one if that fails; see
-    /// [`execute_with_retry`](Self::execute_with_retry). `timeout` applies to each attempt.
+    /// [`execute_with_retry`](Self::execute_with_retry). `timeout` applies to each attempt, once it has a connection.
+    /// The [deadline](crate::ConnectionConfig::deadline) limits the whole call.
     ///
     /// ```
     /// use cluster_pool::{CallError, Channel, ConnectionManager, Retry, TypedRequest};

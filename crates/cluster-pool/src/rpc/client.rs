@@ -3,42 +3,51 @@
 //!
 //! A client is not a member. It knows hosts by name or address, and learns from their certificates which nodes answer
 //! there. A host that fails is avoided for a while. It is tried again after that, or when no other host is left.
+//!
+//! The pure `table` decides, with the `health` of each host. The `driver` runs its dials and look-ups, and `attempts` retries a call.
 
 mod attempts;
+mod budget;
 mod config;
 mod connection;
+mod driver;
 mod error;
-mod hosts;
+mod health;
+mod report;
 mod retry;
+mod table;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use cluster_types::{Incarnation, Life, NodeId, Seed};
-use tokio::sync::Mutex as AsyncMutex;
+use futures_util::stream::{Stream, StreamExt};
 use tokio::time::Instant as Moment;
+use tokio_util::sync::DropGuard;
 
+pub use budget::RetryBudget;
 pub use config::{ConnectionConfig, Policy};
+pub use connection::{ManagedConnection, TrackedCall};
 pub use error::{ClientError, HostFailure, RetryError};
-pub use hosts::HostHealth;
+pub use health::CallOutcome;
+pub use report::{AvoidReason, ClientMetrics, HostHealth};
 pub use retry::{MaybeUnsent, Retry};
+pub use table::MemberHost;
 
 use crate::deadline::after;
 use crate::hello::Hello;
 use crate::identity::{Credentials, CredentialsSource, Renewal, Role};
-use crate::pool::{ConnectionPool, NoStreams, PoolError, PoolStats, Serving};
+use crate::pool::{ConnectionPool, NoStreams, PoolStats, Serving};
 use crate::quic::{QuicConfig, QuicTransport};
 use crate::resolver::{Resolver, SystemResolver};
 use crate::spawn::{RuntimeSpawner, Spawner};
 use crate::transport::Transport;
 use attempts::Attempts;
-pub use connection::ManagedConnection;
-use hosts::{Host, Hosts};
-
-/// A failed name lookup is not repeated for this long.
-const LOOK_UP_AGAIN: Duration = Duration::from_secs(1);
+use budget::RetryAccount;
+use driver::{Driver, passing};
+use table::HostId;
 
 /// The environment that a client runs in.
 #[derive(Debug, Clone)]
@@ -57,16 +66,11 @@ pub struct ClientHost {
 struct Inner {
     pool: ConnectionPool,
     config: ConnectionConfig,
-    hosts: Hosts,
-    resolver: Arc<dyn Resolver>,
-    /// How long the last name lookup is valid. Locked during a lookup.
-    looked_up: AsyncMutex<Option<Moment>>,
+    driver: Arc<Driver>,
     seed: Seed,
-    /// Numbers the random draws, so that no two callers get the same one.
-    draws: AtomicU64,
-    /// Numbers the retried operations, so that each has its own delays.
-    operations: AtomicU64,
-    /// Memory for replies.
+    /// Locked to count.
+    account: Mutex<RetryAccount>,
+    is_following: AtomicBool,
     /// Set if the credentials come from a source.
     renewal: OnceLock<Renewal>,
 }
@@ -75,10 +79,12 @@ struct Inner {
 ///
 /// ```no_run
 /// # async fn example(credentials: cluster_pool::Credentials) -> Result<(), Box<dyn std::error::Error>> {
-/// use cluster_pool::{Channel, ConnectionConfig, ConnectionManager, Retry};
+/// use cluster_pool::{Channel, ConnectionConfig, ConnectionManager, Retry, RetryBudget};
 /// use std::time::Duration;
 ///
-/// let config = ConnectionConfig::new(["db-1.example:7946", "db-2.example:7946"]);
+/// let config = ConnectionConfig::new(["db-1.example:7946", "db-2.example:7946"])
+///     .with_deadline(Duration::from_secs(5))
+///     .with_retry_budget(RetryBudget::default());
 /// let manager = ConnectionManager::start(&credentials, config).await?;
 /// let reply = manager
 ///     .execute_with_retry(Retry::WhenUnsent, |connection| async move {
@@ -88,7 +94,11 @@ struct Inner {
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-pub struct ConnectionManager(Arc<Inner>);
+pub struct ConnectionManager {
+    inner: Arc<Inner>,
+    /// Ends the tasks when the last handle is dropped. The handle that such a task holds has none.
+    _owner: Option<Arc<DropGuard>>,
+}
 
 impl ConnectionManager {
     /// Starts a manager on a free local port and the current tokio runtime. Looks up the hosts but connects to none of
@@ -126,11 +136,11 @@ impl ConnectionManager {
             (source.credentials(unix_s()).await.map_err(none)?, source.revocations().await.map_err(none)?);
         revoked.check(&credentials).map_err(none)?;
         let manager = Self::start(&credentials, config).await?;
-        manager.0.pool.revoke(revoked.clone());
-        let user = Arc::new(manager.0.pool.downgrade());
+        manager.inner.pool.revoke(revoked.clone());
+        let user = Arc::new(manager.inner.pool.downgrade());
         let renewal = Renewal::start(source, (credentials, revoked), &RuntimeSpawner::current(), unix_s, user);
         // This is the only place that sets it.
-        let _ = manager.0.renewal.set(renewal);
+        let _ = manager.inner.renewal.set(renewal);
         Ok(manager)
     }
 
@@ -157,26 +167,24 @@ impl ConnectionManager {
         let serving = Serving { streams: Arc::new(NoStreams), ..Serving::default() };
         // Events come from control links, which a client does not have.
         let (pool, _events) =
-            ConnectionPool::start_on(host.spawner, host.transport, hello, config.pool.clone(), serving);
+            ConnectionPool::start_on(Arc::clone(&host.spawner), host.transport, hello, config.pool.clone(), serving);
+        let driver = Driver::start(&pool, &config, host.resolver, host.spawner, seed.derive("choices", 0)).await?;
+        let owner = Arc::new(driver.closed.clone().drop_guard());
         let inner = Inner {
             pool,
-            hosts: Hosts::default(),
-            resolver: host.resolver,
-            looked_up: AsyncMutex::new(None),
-            seed: seed.derive("choices", 0),
-            draws: AtomicU64::new(0),
-            operations: AtomicU64::new(0),
+            driver,
+            seed,
+            account: Mutex::new(RetryAccount::new(config.retry_budget)),
+            is_following: AtomicBool::new(false),
             renewal: OnceLock::new(),
             config,
         };
-        let manager = Self(Arc::new(inner));
-        manager.look_up().await?;
-        Ok(manager)
+        Ok(Self { inner: Arc::new(inner), _owner: Some(owner) })
     }
 
-    /// A connection to one of the nodes, chosen by the policy, which avoids unhealthy hosts. Each host is tried once,
-    /// the unhealthy ones last. If a host has not answered after a second, the next one is tried in parallel. Dropping
-    /// the connection returns it.
+    /// A connection to one of the nodes, chosen by the policy, which avoids unhealthy hosts. The call waits at most
+    /// 250 ms for a dial if another host has a link. If none has, each host is tried once, the unhealthy ones too.
+    /// Dropping the connection returns it.
     ///
     /// # Errors
     /// No host could be reached. The error lists each host and its failure.
@@ -184,12 +192,12 @@ impl ConnectionManager {
     /// # Cancel safety
     /// Safe.
     pub async fn get_connection(&self) -> Result<ManagedConnection, ClientError> {
-        self.connect(None).await
+        self.inner.connect(None, &[], self.inner.deadline()).await
     }
 
     /// Like [`get_connection`](Self::get_connection), but prefers this node if it answers: for requests that every
     /// other node would have to forward, such as those to the leader of a group. Hosts whose node is not known yet are
-    /// tried before those of other nodes.
+    /// tried before those of other nodes. The call waits up to a second for such a dial.
     ///
     /// # Errors
     /// As for [`get_connection`](Self::get_connection).
@@ -197,47 +205,30 @@ impl ConnectionManager {
     /// # Cancel safety
     /// Safe.
     pub async fn get_connection_preferring(&self, node: &NodeId) -> Result<ManagedConnection, ClientError> {
-        self.connect(Some(node)).await
+        self.inner.connect(Some(node), &[], self.inner.deadline()).await
     }
 
-    async fn connect(&self, preferred: Option<&NodeId>) -> Result<ManagedConnection, ClientError> {
-        let inner = &self.0;
-        // If the names cannot be looked up now, the addresses found earlier still serve.
-        if let Err(error) = self.look_up().await
-            && inner.hosts.is_empty()
-        {
-            return Err(error);
+    /// Takes the hosts from a stream, each item of which lists all servers that calls should go to. `cluster-manager`
+    /// builds on this to follow a cluster's members. `source` gets a handle that does not keep the client open, and the
+    /// stream is read until the client is closed or dropped.
+    ///
+    /// The configured hosts, and the last 16 that have left the list, remain the last resort. When a process leaves the
+    /// list, its calls with [`Retry::Always`] are repeated elsewhere at once, if they have a retry left. All others go on.
+    ///
+    /// # Errors
+    /// The client already follows a stream.
+    pub fn follow_hosts<S>(&self, source: impl FnOnce(Self) -> S) -> Result<(), ClientError>
+    where
+        S: Stream<Item = Vec<MemberHost>> + Send + 'static,
+    {
+        if self.inner.is_following.swap(true, Ordering::Relaxed) {
+            let reason = "the client already follows a list of hosts: start another client for another list".to_owned();
+            return Err(ClientError::Config { reason });
         }
-        let mut failures = Vec::new();
-        let draw = inner.draws.fetch_add(1, Ordering::Relaxed);
-        let order = inner.hosts.in_order(inner.config.policy, inner.seed, draw, preferred);
-        let mut attempts = Attempts::new(order, |host: &Arc<Host>| {
-            let (pool, addr) = (inner.pool.clone(), host.addr());
-            async move { pool.get_or_create_at(addr).await }
-        });
-        while let Some((host, outcome)) = attempts.next().await {
-            match outcome {
-                Ok(lease) => {
-                    return Ok(ManagedConnection::new(lease, host, inner.config.avoid));
-                }
-                Err(PoolError::Closing) => return Err(ClientError::Closed),
-                Err(error) => {
-                    // A full pool is this side's limit, not the host's fault.
-                    if !matches!(error, PoolError::PoolFull { .. }) {
-                        host.note_failure(inner.config.avoid);
-                    }
-                    failures.push(HostFailure { host: host.name().to_owned(), addr: host.addr(), source: error });
-                }
-            }
-        }
-        // All hosts failed, so their addresses may have changed: look them up again next time, unless a lookup is
-        // running or has just failed.
-        if let Ok(mut good_until) = inner.looked_up.try_lock()
-            && good_until.is_some_and(|until| until > Moment::now() + LOOK_UP_AGAIN)
-        {
-            *good_until = None;
-        }
-        Err(ClientError::AllFailed { failures })
+        let lists = source(Self { inner: Arc::clone(&self.inner), _owner: None });
+        let driver = Arc::clone(&self.inner.driver);
+        self.inner.driver.spawn(lists.map(move |members| driver.set_members(&members)).collect());
+        Ok(())
     }
 
     /// Returns a connection, as dropping it does.
@@ -248,14 +239,13 @@ impl ConnectionManager {
     /// Avoids a node for a while, for callers that know more about its health than the connection does. Returns whether
     /// the node is known here.
     pub fn mark_node_unhealthy(&self, node: &NodeId) -> bool {
-        let hosts = self.0.hosts.of_node(node);
-        hosts.iter().for_each(|host| host.note_failure(self.0.config.avoid));
-        !hosts.is_empty()
+        self.inner.driver.update(|table, now| table.handle_marked(now, node))
     }
 
     /// Runs an operation with a connection. If it fails, runs it again with another one, after 100, 200, 400 ms and so
     /// on, each multiplied by a random factor of 1 to 1.5. An operation that may already have taken effect is repeated
-    /// only with [`Retry::Always`].
+    /// only with [`Retry::Always`]. The [deadline](ConnectionConfig::deadline) and the
+    /// [budget](ConnectionConfig::retry_budget) end the retries earlier, if they are set.
     ///
     /// # Errors
     /// The last failure, and the number of attempts.
@@ -265,60 +255,30 @@ impl ConnectionManager {
     pub async fn execute_with_retry<T, E: MaybeUnsent, D>(
         &self,
         retry: Retry,
-        mut operation: impl FnMut(Arc<ManagedConnection>) -> D,
+        operation: impl FnMut(Arc<ManagedConnection>) -> D,
     ) -> Result<T, RetryError<E>>
     where
         D: Future<Output = Result<T, E>>,
     {
-        let entity = self.0.operations.fetch_add(1, Ordering::Relaxed);
-        let mut delays = self.0.config.delays(self.0.seed.derive("retries", entity));
-        let mut attempts = 0;
-        loop {
-            attempts += 1;
-            let failed = match self.get_connection().await {
-                Ok(connection) => {
-                    let connection = Arc::new(connection);
-                    match operation(Arc::clone(&connection)).await {
-                        Ok(done) => {
-                            connection.host.note_success();
-                            return Ok(done);
-                        }
-                        Err(source) if source.is_callers_fault() => {
-                            return Err(RetryError::Operation { attempts, source });
-                        }
-                        Err(source) => {
-                            connection.note_failure();
-                            let again = retry == Retry::Always || source.is_unsent();
-                            let error = RetryError::Operation { attempts, source };
-                            if !again {
-                                return Err(error);
-                            }
-                            error
-                        }
-                    }
-                }
-                Err(ClientError::Closed) => {
-                    return Err(RetryError::NoConnection { attempts, source: ClientError::Closed });
-                }
-                Err(source) => RetryError::NoConnection { attempts, source },
-            };
-            if attempts > self.0.config.max_retries {
-                return Err(failed);
-            }
-            tokio::time::sleep(delays.note_failure(cluster_types::Instant::ORIGIN)).await;
-        }
+        Attempts::new(&self.inner, retry).run(operation).await.inspect_err(|_| self.inner.account().metrics.failed += 1)
     }
 
     /// Every host, with the node that answers there and its health.
     #[must_use]
     pub fn hosts(&self) -> Vec<HostHealth> {
-        self.0.hosts.all().iter().map(|host| host.health()).collect()
+        self.inner.driver.update(|table, now| table.report(now))
+    }
+
+    /// Counts of the calls and their retries.
+    #[must_use]
+    pub fn metrics(&self) -> ClientMetrics {
+        self.inner.account().metrics
     }
 
     /// Statistics of the connections.
     #[must_use]
     pub fn stats(&self) -> PoolStats {
-        self.0.pool.stats()
+        self.inner.pool.stats()
     }
 
     /// Uses other credentials from now on; see [`Transport::reload`].
@@ -326,7 +286,7 @@ impl ConnectionManager {
     /// # Errors
     /// The credentials are for another identity or cannot be used. The old ones stay in use.
     pub fn reload(&self, credentials: &Credentials) -> Result<(), crate::identity::ReloadError> {
-        self.0.pool.reload(credentials)
+        self.inner.pool.reload(credentials)
     }
 
     /// Waits up to `timeout` for work in progress, then closes every connection. Returns whether everything ended by
@@ -335,46 +295,34 @@ impl ConnectionManager {
     /// # Cancel safety
     /// Safe, but connections that are still open stay open until the next call.
     pub async fn close(&self, timeout: Duration) -> bool {
-        self.0.pool.close(timeout).await
+        self.inner.pool.drain();
+        self.inner.driver.closed.cancel();
+        self.inner.pool.close(timeout).await
+    }
+}
+
+impl Inner {
+    fn account(&self) -> MutexGuard<'_, RetryAccount> {
+        self.account.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Looks up the names if the last lookup has expired.
-    async fn look_up(&self) -> Result<(), ClientError> {
-        let inner = &self.0;
-        let mut looked_up = match inner.looked_up.try_lock() {
-            Ok(looked_up) => looked_up,
-            // A lookup is already running. With known hosts there is no need to wait for it.
-            Err(_held) if !inner.hosts.is_empty() => return Ok(()),
-            Err(_held) => inner.looked_up.lock().await,
-        };
-        if looked_up.is_some_and(|until| Moment::now() < until) {
-            return Ok(());
-        }
-        let (mut found, mut failures, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
-        for name in &inner.config.hosts {
-            let answer = match name.parse() {
-                Ok(addr) => Ok(vec![addr]),
-                Err(_no_address) => inner.resolver.resolve(name).await,
-            };
-            match answer {
-                Ok(addrs) if addrs.is_empty() => failures.push(format!("{name}: it has no address")),
-                Ok(addrs) => found.extend(addrs.into_iter().map(|addr| (name.clone(), addr))),
-                Err(reason) => {
-                    failures.push(format!("{name}: {reason}"));
-                    unknown.push(name.as_str());
-                }
+    /// That of a call which begins now.
+    fn deadline(&self) -> Option<Moment> {
+        self.config.deadline.map(|deadline| after(Moment::now(), deadline))
+    }
+
+    async fn connect(
+        &self,
+        preferred: Option<&NodeId>,
+        tried: &[HostId],
+        deadline: Option<Moment>,
+    ) -> Result<ManagedConnection, ClientError> {
+        tokio::select! {
+            biased;
+            connected = self.driver.connect(&self.pool, preferred, tried) => {
+                connected.map(|(lease, chosen, host)| ManagedConnection::new(lease, &chosen, host))
             }
+            () = passing(deadline) => Err(ClientError::Deadline { failures: self.driver.update(|table, _| table.failures()) }),
         }
-        if found.is_empty() {
-            // Callers must not take turns asking a name server that does not answer.
-            *looked_up = Some(Moment::now() + LOOK_UP_AGAIN);
-            return Err(ClientError::NothingFound { failures });
-        }
-        for failure in &failures {
-            tracing::warn!(target: "cluster_pool::client", %failure, "a host cannot be looked up");
-        }
-        inner.hosts.replace(found, &unknown);
-        *looked_up = Some(after(Moment::now(), inner.config.resolve_interval));
-        Ok(())
     }
 }

@@ -1,102 +1,117 @@
-//! Attempts one after the other, and in parallel if one is slow, as with the addresses of a name (RFC 8305).
+//! The attempts of one call: when another follows, and when the call ends.
 
-use std::future::Future;
-use std::pin::Pin;
-use std::task::Poll;
-use std::time::Duration;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use tokio::time::Instant;
+use cluster_failure::Backoff;
+use cluster_types::Instant;
+use tokio::time::Instant as Moment;
 
-/// The next attempt starts in parallel if none has ended for this long.
-const HEDGE_AFTER: Duration = Duration::from_secs(1);
+use super::Inner;
+use super::connection::ManagedConnection;
+use super::driver::passing;
+use super::error::{ClientError, RetryError};
+use super::health::CallOutcome;
+use super::retry::{MaybeUnsent, Retry};
+use super::table::HostId;
 
-type Attempt<'a, T, O> = Pin<Box<dyn Future<Output = (T, O)> + Send + 'a>>;
+/// Bounds the memory of a call that is retried without end.
+const TRIED_MAX: usize = 64;
 
-/// Tries each candidate once and yields the outcomes in the order in which the attempts end. Dropping it cancels those
-/// in flight.
-pub(super) struct Attempts<'a, T, O> {
-    /// Candidates not tried yet.
-    rest: std::vec::IntoIter<T>,
-    attempt: Box<dyn Fn(T) -> Attempt<'a, T, O> + Send + 'a>,
-    in_flight: Vec<Attempt<'a, T, O>>,
-    next_at: Instant,
+pub(super) struct Attempts<'a> {
+    client: &'a Inner,
+    retry: Retry,
+    deadline: Option<Moment>,
+    delays: Backoff,
+    count: u32,
+    tried: Vec<HostId>,
 }
 
-impl<'a, T: Send + 'a, O> Attempts<'a, T, O> {
-    pub(super) fn new<F>(all: Vec<T>, attempt: impl Fn(&T) -> F + Send + 'a) -> Self
-    where
-        F: Future<Output = O> + Send + 'a,
-    {
-        let attempt = move |one: T| -> Attempt<'a, T, O> {
-            let outcome = attempt(&one);
-            Box::pin(async move { (one, outcome.await) })
-        };
-        Self { rest: all.into_iter(), attempt: Box::new(attempt), in_flight: Vec::new(), next_at: Instant::now() }
+impl<'a> Attempts<'a> {
+    pub(super) fn new(client: &'a Inner, retry: Retry) -> Self {
+        let number = client.account().begin_call();
+        let delays = client.config.delays(client.seed.derive("retries", number));
+        Self { client, retry, deadline: client.deadline(), delays, count: 0, tried: Vec::new() }
     }
 
-    fn begin_next(&mut self) {
-        self.next_at = Instant::now() + HEDGE_AFTER;
-        if let Some(next) = self.rest.next() {
-            self.in_flight.push((self.attempt)(next));
-        }
-    }
-
-    /// The next attempt to end, or `None` when all have ended.
-    pub(super) async fn next(&mut self) -> Option<(T, O)> {
+    pub(super) async fn run<T, E: MaybeUnsent, D: Future<Output = Result<T, E>>>(
+        mut self,
+        mut operation: impl FnMut(Arc<ManagedConnection>) -> D,
+    ) -> Result<T, RetryError<E>> {
         loop {
-            if self.in_flight.is_empty() {
-                self.begin_next();
-            }
-            if self.in_flight.is_empty() {
-                return None;
-            }
-            let (in_flight, next_at) = (&mut self.in_flight, self.next_at);
-            let any = std::future::poll_fn(|cx| {
-                let ended =
-                    in_flight.iter_mut().enumerate().find_map(|(at, attempt)| match attempt.as_mut().poll(cx) {
-                        Poll::Ready(outcome) => Some((at, outcome)),
-                        Poll::Pending => None,
-                    });
-                ended.map_or(Poll::Pending, Poll::Ready)
-            });
-            let ended = tokio::select! {
-                biased;
-                ended = any => Some(ended),
-                () = tokio::time::sleep_until(next_at), if self.rest.len() > 0 => None,
+            self.count = self.count.saturating_add(1);
+            let attempts = self.count;
+            let retry_at = match self.client.connect(None, &self.tried, self.deadline).await {
+                Ok(connection) => match self.attempt(connection, &mut operation).await? {
+                    ControlFlow::Break(done) => return Ok(done),
+                    ControlFlow::Continue(retry_at) => retry_at,
+                },
+                Err(source @ ClientError::Closed) => return Err(RetryError::NoConnection { attempts, source }),
+                Err(source) => self.next_retry().ok_or(RetryError::NoConnection { attempts, source })?,
             };
-            match ended {
-                Some((at, outcome)) => {
-                    drop(self.in_flight.remove(at));
-                    return Some(outcome);
-                }
-                None => self.begin_next(),
-            }
+            self.client.driver.closed.run_until_cancelled(tokio::time::sleep_until(retry_at)).await;
+            self.client.account().metrics.retries += 1;
         }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The first answers after four seconds, the second never, the third fails at once, the fourth answers within one
-    /// second.
-    #[tokio::test(start_paused = true)]
-    async fn a_slow_one_is_not_waited_for_alone() {
-        let began = Instant::now();
-        let mut attempts = Attempts::new(vec![4_000u64, 1_000_000, 0, 500], |ms| {
-            let ms = *ms;
-            async move { tokio::time::sleep(Duration::from_millis(ms)).await }
-        });
-        let mut ended = Vec::new();
-        for _ in 0..3 {
-            let (which, ()) = attempts.next().await.unwrap();
-            ended.push((which, began.elapsed().as_millis() as u64));
+    /// Continues with the time of the next attempt.
+    async fn attempt<T, E: MaybeUnsent, D: Future<Output = Result<T, E>>>(
+        &mut self,
+        connection: ManagedConnection,
+        operation: &mut impl FnMut(Arc<ManagedConnection>) -> D,
+    ) -> Result<ControlFlow<T, Moment>, RetryError<E>> {
+        let attempts = self.count;
+        let host = connection.host.id;
+        let connection = Arc::new(connection);
+        let judged = connection.judge_as_one();
+        let result = tokio::select! {
+            biased;
+            result = operation(Arc::clone(&connection)) => result,
+            () = passing(self.deadline) => return Err(RetryError::Deadline { attempts }),
+            () = self.moving_from(&connection) => return Ok(ControlFlow::Continue(Moment::now())),
+        };
+        let source = match result {
+            Ok(done) => {
+                judged.finish(CallOutcome::Succeeded);
+                return Ok(ControlFlow::Break(done));
+            }
+            Err(source) => source,
+        };
+        let is_callers_fault = source.is_callers_fault();
+        judged.finish(if is_callers_fault { CallOutcome::Inconclusive } else { CallOutcome::Failed });
+        if self.tried.len() == TRIED_MAX {
+            self.tried.clear();
         }
-        // Started after 0, 1, 2 and 3 s.
-        assert_eq!(ended, [(0, 2_000), (500, 3_500), (4_000, 4_000)]);
-        drop(attempts);
-        let mut none = Attempts::new(Vec::<u64>::new(), |_| async {});
-        assert!(none.next().await.is_none());
+        self.tried.push(host);
+        let may_repeat = !is_callers_fault && (self.retry == Retry::Always || source.is_unsent());
+        let retry_at = self.next_retry().filter(|_| may_repeat && self.try_spend());
+        retry_at.map(ControlFlow::Continue).ok_or(RetryError::Operation { attempts, source })
+    }
+
+    /// Returns when the attempt is to be given up for one on another host. Its host may only be draining, so an attempt
+    /// that cannot be repeated goes on.
+    async fn moving_from(&self, connection: &ManagedConnection) {
+        let is_following = self.client.is_following.load(Ordering::Relaxed);
+        if is_following && self.retry == Retry::Always && self.has_retry() && !connection.had_departed {
+            self.client.driver.departure(connection.host.id).await;
+            if self.try_spend() {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
+    const fn has_retry(&self) -> bool {
+        self.count <= self.client.config.max_retries
+    }
+
+    fn next_retry(&mut self) -> Option<Moment> {
+        let at = Moment::now() + self.delays.note_failure(Instant::ORIGIN);
+        (self.has_retry() && self.deadline.is_none_or(|deadline| at < deadline)).then_some(at)
+    }
+
+    fn try_spend(&self) -> bool {
+        self.client.account().try_spend(self.client.driver.now())
     }
 }

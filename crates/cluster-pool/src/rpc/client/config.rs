@@ -5,7 +5,9 @@ use std::time::Duration;
 use cluster_failure::{Backoff, BackoffConfig, Jitter};
 use cluster_types::Seed;
 
+use super::budget::RetryBudget;
 use super::error::ClientError;
+use crate::planted::Loss;
 use crate::pool::PoolConfig;
 
 /// How the next host is chosen.
@@ -14,7 +16,7 @@ use crate::pool::PoolConfig;
 pub enum Policy {
     /// Each host in turn.
     RoundRobin,
-    /// Of two hosts drawn at random, the one with less load; failures count as load. Balances slow and fast hosts
+    /// Of two different hosts drawn at random, the one with less load; failures count as load. Balances slow and fast hosts
     /// (Mitzenmacher, "The power of two choices in randomized load balancing", 2001).
     #[default]
     PowerOfTwoChoices,
@@ -39,7 +41,30 @@ pub struct ConnectionConfig {
     /// How long a name lookup is valid. Default 30 s.
     pub resolve_interval: Duration,
     /// Settings of the underlying pool: how many connections, and how long they may be idle.
+    /// With more hosts than `max_total`, each client keeps to a subset of its own.
     pub pool: PoolConfig,
+    /// The longest time for a whole call of `ask`, `execute_with_retry` or `get_connection`, with its dials and retries.
+    /// Default: none.
+    pub deadline: Option<Duration>,
+    /// Limits the retries of all calls together. Default: none.
+    pub retry_budget: Option<RetryBudget>,
+}
+
+/// The settings that the table of hosts needs.
+#[derive(Debug)]
+pub(super) struct Rules {
+    pub(super) policy: Policy,
+    pub(super) avoid: Duration,
+    pub(super) resolve_interval: Duration,
+    pub(super) idle_timeout: Duration,
+    pub(super) places: usize,
+    planted: Option<Loss>,
+}
+
+impl Rules {
+    pub(super) fn has(&self, loss: Loss) -> bool {
+        loss.is(self.planted)
+    }
 }
 
 /// The longest delay between two attempts.
@@ -59,6 +84,8 @@ impl ConnectionConfig {
             avoid: Duration::from_secs(1),
             resolve_interval: Duration::from_secs(30),
             pool: PoolConfig::default(),
+            deadline: None,
+            retry_budget: None,
         }
     }
 
@@ -76,9 +103,39 @@ impl ConnectionConfig {
         self
     }
 
+    /// Sets the longest time for a whole call, with its dials and retries.
+    #[must_use]
+    pub const fn with_deadline(mut self, deadline: Duration) -> Self {
+        self.deadline = Some(deadline);
+        self
+    }
+
+    /// Limits the retries of all calls together.
+    #[must_use]
+    pub const fn with_retry_budget(mut self, budget: RetryBudget) -> Self {
+        self.retry_budget = Some(budget);
+        self
+    }
+
+    pub(super) fn rules(&self) -> Rules {
+        Rules {
+            policy: self.policy,
+            avoid: self.avoid.min(AVOID_MAX),
+            resolve_interval: self.resolve_interval,
+            idle_timeout: self.pool.idle_timeout,
+            places: self.pool.max_total,
+            planted: Loss::OF_CLIENTS.iter().copied().find(|loss| self.pool.has_loss(*loss)),
+        }
+    }
+
     pub(super) fn check(&self) -> Result<(), ClientError> {
         if self.hosts.is_empty() {
             return Err(ClientError::NoHosts);
+        }
+        if self.deadline == Some(Duration::ZERO) {
+            return Err(ClientError::Config {
+                reason: "deadline: it must be above zero, or every call fails".to_owned(),
+            });
         }
         self.pool.check().map_err(|e| ClientError::Config { reason: format!("pool: {e}") })?;
         self.retry_config().map(drop)

@@ -2,47 +2,43 @@
 
 use std::net::SocketAddr;
 use std::ops::Deref;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_types::NodeId;
 use tokio::time::Instant as Moment;
 
-use super::hosts::Host;
+use super::driver::{Driver, HostUse};
+use super::health::{CallOutcome, CallStart};
+use super::table::{Chosen, HostId};
 use crate::deadline::after;
 use crate::link::LinkStream;
 use crate::messaging::{Channel, Headers, Request};
 use crate::peer::streams::Wanted;
-use crate::peer::{PeerError, Reply, exchange};
+use crate::peer::{PeerConfigError, PeerError, Reply, exchange};
 use crate::pool::Lease;
 use crate::read_budget::MESSAGE_LEN_MAX;
-
-/// If a request with at least this timeout gets no reply, its host is avoided for a while by all callers.
-const AVOID_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+use crate::transport::CloseCode;
 
 /// A connection to one node, in use until it is dropped.
 #[derive(Debug)]
 #[must_use = "dropping it gives the connection back"]
 pub struct ManagedConnection {
-    pub(super) lease: Lease,
-    pub(super) host: Arc<Host>,
-    pub(super) avoid: Duration,
-    /// A failure has been recorded for the host: each use of a connection counts as one failure at most.
-    pub(super) failed: AtomicBool,
+    lease: Lease,
+    addr: SocketAddr,
+    pub(super) host: HostUse,
+    pub(super) had_departed: bool,
+    /// Set while an operation is judged as one call, and then has the outcome of its last request. Locked to read or set it.
+    operation: Mutex<Option<CallOutcome>>,
 }
 
 impl ManagedConnection {
-    pub(super) fn new(lease: Lease, host: Arc<Host>, avoid: Duration) -> Self {
-        host.note_connected(lease.node());
-        Self { lease, host, avoid, failed: AtomicBool::new(false) }
-    }
-
-    pub(super) fn note_failure(&self) {
-        if !self.failed.swap(true, Ordering::AcqRel) {
-            self.host.note_failure(self.avoid);
+    pub(super) fn new(lease: Lease, chosen: &Chosen, host: HostUse) -> Self {
+        if chosen.is_reused {
+            lease.note_reused();
         }
+        Self { lease, addr: chosen.addr, host, had_departed: chosen.had_departed, operation: Mutex::new(None) }
     }
 
     /// The node on the other side.
@@ -54,7 +50,7 @@ impl ManagedConnection {
     /// The address that was dialled.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
-        self.host.addr()
+        self.addr
     }
 
     /// Sends a request and waits for the reply; see [`Peer::request`](crate::Peer::request).
@@ -70,27 +66,57 @@ impl ManagedConnection {
         body: impl Into<Bytes>,
         timeout: Duration,
     ) -> Result<Reply, PeerError> {
-        let deadline = after(Moment::now(), timeout);
-        let request = Request::new(channel, body, timeout);
-        let asking = self.host.ask();
-        let reply = exchange::exchange(&self.lease, &request, deadline, MESSAGE_LEN_MAX).await;
-        if !matches!(reply, Err(PeerError::Timeout { .. })) {
-            asking.note_answer();
+        self.call(Request::new(channel, body, timeout)).await
+    }
+
+    /// Like [`request`](Self::request), with headers or compression.
+    ///
+    /// # Errors
+    /// See [`PeerError`]. A request with an order key is refused, because a client's requests have no order.
+    ///
+    /// # Cancel safety
+    /// As for [`request`](Self::request).
+    pub async fn call(&self, request: Request) -> Result<Reply, PeerError> {
+        if request.order_key.is_some() {
+            let reason = "a client's requests have no order: leave the key out, and await each reply";
+            return Err(PeerConfigError { field: "order_key", value: "set".to_owned(), reason }.into());
         }
-        match &reply {
-            Ok(_) => self.host.note_success(),
-            // A caller with a short timeout proves little about the host.
-            Err(PeerError::Timeout { .. }) if timeout < AVOID_TIMEOUT_MIN => {}
-            Err(PeerError::Timeout { .. } | PeerError::LinkLost { .. } | PeerError::Unwritten { .. }) => {
-                self.note_failure()
-            }
-            Err(_) => {}
+        let deadline = after(Moment::now(), request.timeout);
+        let is_alone = self.operation().is_none();
+        let tracked = is_alone.then(|| self.track());
+        let reply = exchange::exchange(&self.lease, &request, deadline, MESSAGE_LEN_MAX).await;
+        let outcome = reply.as_ref().map_or_else(CallOutcome::of_error, |_| CallOutcome::Succeeded);
+        match tracked {
+            Some(tracked) => tracked.finish(outcome),
+            None => self.note_in_operation(outcome),
         }
         reply
     }
-}
 
-impl ManagedConnection {
+    /// Lets a call over a [stream](Self::open_stream) count towards the host's load and health. Requests do so by
+    /// themselves, and so does an operation of [`execute_with_retry`](super::ConnectionManager::execute_with_retry).
+    pub fn track(&self) -> TrackedCall {
+        let HostUse { driver, id } = &self.host;
+        let start = driver.update(|table, now| table.begin_call(now, *id));
+        TrackedCall { driver: Arc::clone(driver), host: *id, start, outcome: CallOutcome::Abandoned }
+    }
+
+    /// Until the result is dropped, all that happens on this connection counts as one call.
+    pub(super) fn judge_as_one(&self) -> Operation<'_> {
+        *self.operation() = Some(CallOutcome::Succeeded);
+        Operation { connection: self, tracked: self.track() }
+    }
+
+    fn operation(&self) -> MutexGuard<'_, Option<CallOutcome>> {
+        self.operation.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_in_operation(&self, outcome: CallOutcome) {
+        if let Some(last) = &mut *self.operation() {
+            *last = outcome;
+        }
+    }
+
     /// Opens a stream to the handler of a channel; see [`Peer::open_stream_with`](crate::Peer::open_stream_with).
     ///
     /// # Errors
@@ -117,8 +143,62 @@ impl Deref for ManagedConnection {
     }
 }
 
-impl Drop for ManagedConnection {
+/// A call that counts towards the load of its host. Dropped before it is finished, it was [abandoned](CallOutcome::Abandoned).
+#[derive(Debug)]
+#[must_use = "dropping it reports that the call was abandoned"]
+pub struct TrackedCall {
+    driver: Arc<Driver>,
+    host: HostId,
+    start: Option<CallStart>,
+    outcome: CallOutcome,
+}
+
+impl TrackedCall {
+    /// Reports how the call has ended.
+    pub fn finish(mut self, outcome: CallOutcome) {
+        self.outcome = outcome;
+    }
+}
+
+impl Drop for TrackedCall {
     fn drop(&mut self) {
-        self.host.note_returned();
+        if let Some(start) = self.start {
+            self.driver.update(|table, now| table.handle_outcome(now, self.host, start, self.outcome));
+        }
+    }
+}
+
+/// An operation of the application, which may find a reply wrong although its request has succeeded.
+pub(super) struct Operation<'a> {
+    connection: &'a ManagedConnection,
+    tracked: TrackedCall,
+}
+
+impl Operation<'_> {
+    /// If the last request has failed too, its outcome says more.
+    pub(super) fn finish(mut self, outcome: CallOutcome) {
+        let has_failed = |last: &CallOutcome| outcome != CallOutcome::Succeeded && *last != CallOutcome::Succeeded;
+        self.tracked.outcome = self.connection.operation().filter(has_failed).unwrap_or(outcome);
+    }
+}
+
+impl Drop for Operation<'_> {
+    fn drop(&mut self) {
+        *self.connection.operation() = None;
+    }
+}
+
+impl CallOutcome {
+    /// What the failure of a request, or of opening a stream, shows about the host.
+    #[must_use]
+    pub const fn of_error(error: &PeerError) -> Self {
+        match error {
+            PeerError::Timeout { timeout, .. } => Self::TimedOut(*timeout),
+            PeerError::LinkLost { .. } | PeerError::Unwritten { .. } => Self::LinkLost,
+            // The end of its link steers the calls away.
+            PeerError::Refused { code: CloseCode::DRAINING, .. } => Self::Inconclusive,
+            PeerError::Refused { .. } | PeerError::HandlerFailed { .. } | PeerError::Malformed { .. } => Self::Failed,
+            _ => Self::Inconclusive,
+        }
     }
 }

@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 
 use cluster_types::{Blame, Blamed};
 
+use super::retry::MaybeUnsent;
 use crate::identity::PkiError;
+use crate::peer::Fate;
 use crate::pool::PoolError;
 use crate::quic::BindError;
 
@@ -21,7 +23,7 @@ pub struct HostFailure {
 }
 
 impl HostFailure {
-    fn words(&self) -> String {
+    pub(super) fn words(&self) -> String {
         let (PoolError::Dial { source, .. } | PoolError::DialAt { source, .. }) = &self.source else {
             return self.source.to_string();
         };
@@ -111,6 +113,12 @@ pub enum ClientError {
     /// The manager was closed.
     #[error("the manager was closed")]
     Closed,
+    /// The [deadline](super::ConnectionConfig::deadline) passed before any host was reached. Safe to retry.
+    #[error("no host was reached before the deadline: {}", all_of(failures))]
+    Deadline {
+        /// Each host and its last failure.
+        failures: Vec<HostFailure>,
+    },
 }
 
 fn all_of(failures: &[HostFailure]) -> String {
@@ -122,9 +130,11 @@ impl Blamed for ClientError {
         match self {
             Self::Credentials { source } => source.blame(),
             Self::NoHosts | Self::NotAClient { .. } | Self::Config { .. } | Self::Closed => Blame::CallerMisused,
-            Self::NothingFound { .. } | Self::Bind(_) | Self::Randomness { .. } | Self::AllFailed { .. } => {
-                Blame::EnvironmentFailed
-            }
+            Self::NothingFound { .. }
+            | Self::Bind(_)
+            | Self::Randomness { .. }
+            | Self::AllFailed { .. }
+            | Self::Deadline { .. } => Blame::EnvironmentFailed,
         }
     }
 }
@@ -149,4 +159,21 @@ pub enum RetryError<E> {
         /// The error of the last attempt.
         source: E,
     },
+    /// The [deadline](super::ConnectionConfig::deadline) passed during an attempt, which was cancelled and may have had an effect.
+    #[error("the deadline passed during attempt {attempts}")]
+    Deadline {
+        /// Attempts made.
+        attempts: u32,
+    },
+}
+
+impl<E: MaybeUnsent> RetryError<E> {
+    /// Whether the last attempt may have had an effect. With [`Retry::WhenUnsent`](super::Retry::WhenUnsent), no earlier one had any.
+    pub fn fate(&self) -> Fate {
+        match self {
+            Self::NoConnection { .. } => Fate::NotSent,
+            Self::Operation { source, .. } if source.is_unsent() => Fate::NotSent,
+            Self::Operation { .. } | Self::Deadline { .. } => Fate::MaybeDelivered,
+        }
+    }
 }

@@ -1,0 +1,184 @@
+//! What the outcomes of its calls say about one host (failure accrual). Pure: time is an argument.
+//!
+//! ```text
+//! sound --failure--> avoided --time--> on trial --success--> sound
+//!                       ^-----failure, for twice as long--'
+//! ```
+
+use std::time::Duration;
+
+use cluster_types::Instant;
+
+use super::config::{AVOID_MAX, Rules};
+use super::report::AvoidReason;
+use crate::planted::Loss;
+
+/// One error may be the request's fault, so a host is avoided only after this many in a row.
+const ERRORS_MAX: u32 = 5;
+
+/// A caller with a shorter timeout proves little about the host.
+const LONG_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Calls that are given up count only against a host that has owed an answer for this long.
+const SILENCE_MIN: Duration = Duration::from_millis(250);
+
+/// What a call has shown about its host; see [`ManagedConnection::track`](super::ManagedConnection::track).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CallOutcome {
+    /// The host has served the call. It is no longer avoided.
+    Succeeded,
+    /// The host has failed or refused the call. The fifth in a row makes the client avoid it.
+    Failed,
+    /// No answer came within this timeout. Unless the host has served another call meanwhile, a timeout of a second or
+    /// more makes the client avoid it, and a shorter one counts as [`Abandoned`](Self::Abandoned).
+    TimedOut(Duration),
+    /// The caller gave up. If the host has served no call meanwhile, and has owed an answer for 250 ms, this counts as
+    /// [`Failed`](Self::Failed).
+    Abandoned,
+    /// The link ended under the call. The client avoids the host.
+    LinkLost,
+    /// The call says nothing about the host, as after the caller's own mistake.
+    Inconclusive,
+}
+
+/// The state of a host when a call began, by which a stale outcome is recognised.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CallStart {
+    generation: u64,
+    successes: u64,
+    was_avoided: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Avoidance {
+    reason: AvoidReason,
+    since: Instant,
+    until: Instant,
+    /// While a trial is under way, no other begins before this.
+    next_trial: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    /// Stays after its time is over, until a call succeeds.
+    avoidance: Option<Avoidance>,
+    /// Avoidances since the last success.
+    failures: u32,
+    errors_in_a_row: u32,
+    /// Rises when an avoidance begins or is lifted, so that one event counts once however many calls it ends.
+    generation: u64,
+    successes: u64,
+    unanswered_since: Option<Instant>,
+}
+
+impl Health {
+    pub(super) const fn failures(&self) -> u32 {
+        self.failures
+    }
+
+    pub(super) const fn errors_in_a_row(&self) -> u32 {
+        self.errors_in_a_row
+    }
+
+    pub(super) fn reason(&self) -> Option<AvoidReason> {
+        self.avoidance.map(|avoidance| avoidance.reason)
+    }
+
+    pub(super) fn avoided_for(&self, now: Instant) -> Option<Duration> {
+        self.avoidance.filter(|avoidance| now < avoidance.until).map(|avoidance| avoidance.until.since(now))
+    }
+
+    pub(super) fn admits_call(&self, now: Instant) -> bool {
+        self.avoidance.is_none_or(|avoidance| now >= avoidance.until.max(avoidance.next_trial))
+    }
+
+    pub(super) fn begin_call(&mut self, now: Instant, rules: &Rules) -> CallStart {
+        let was_avoided = self.avoided_for(now).is_some();
+        if let Some(avoidance) = self.avoidance.as_mut().filter(|_| !was_avoided) {
+            avoidance.next_trial = now + rules.avoid;
+        }
+        self.unanswered_since.get_or_insert(now);
+        CallStart { generation: self.generation, successes: self.successes, was_avoided }
+    }
+
+    pub(super) fn handle_outcome(&mut self, now: Instant, start: CallStart, outcome: CallOutcome, rules: &Rules) {
+        let is_stale = start.generation != self.generation;
+        let has_served_others = start.successes != self.successes;
+        let is_silent = self.unanswered_since.is_some_and(|since| now.since(since) >= SILENCE_MIN);
+        match outcome {
+            CallOutcome::Succeeded => {
+                self.successes += 1;
+                self.unanswered_since = None;
+                // Errors can overtake slower successes, and then only seem to have come in a row.
+                if !is_stale || self.reason() == Some(AvoidReason::Errors) {
+                    self.restore();
+                }
+            }
+            CallOutcome::Inconclusive => {}
+            _ if rules.has(Loss::ClientLoadsOneHost) => self.avoid(now, AvoidReason::Errors, rules),
+            _ if is_stale || start.was_avoided => {}
+            CallOutcome::LinkLost => self.avoid(now, AvoidReason::LinkLost, rules),
+            CallOutcome::Failed => self.count_error(now, AvoidReason::Errors, rules),
+            CallOutcome::TimedOut(_) | CallOutcome::Abandoned if has_served_others => {}
+            CallOutcome::TimedOut(timeout) if timeout >= LONG_TIMEOUT => self.avoid(now, AvoidReason::NoAnswer, rules),
+            CallOutcome::TimedOut(_) | CallOutcome::Abandoned if is_silent => {
+                self.count_error(now, AvoidReason::NoAnswer, rules)
+            }
+            CallOutcome::TimedOut(_) | CallOutcome::Abandoned => {}
+        }
+    }
+
+    pub(super) fn handle_failed_dial(&mut self, now: Instant, rules: &Rules) {
+        if rules.has(Loss::ClientAvoidsRestartedHost) {
+            self.failures = u32::BITS;
+        }
+        if self.avoided_for(now).is_none() {
+            self.avoid(now, AvoidReason::Unreachable, rules);
+        }
+    }
+
+    /// A stuck server completes handshakes too, so one proves only that the host is reachable, or has a new process.
+    pub(super) fn handle_connected(&mut self, is_new_process: bool, rules: &Rules) {
+        match &mut self.avoidance {
+            _ if rules.has(Loss::ClientAvoidsRestartedHost) => {}
+            Some(Avoidance { reason: AvoidReason::Marked, .. }) => {}
+            _ if is_new_process => *self = Self { generation: self.generation + 1, ..Self::default() },
+            Some(avoidance @ Avoidance { reason: AvoidReason::Unreachable, .. }) => {
+                avoidance.until = avoidance.until.min(avoidance.since + rules.avoid);
+                self.failures = 1;
+            }
+            _ => {}
+        }
+    }
+
+    /// Cuts an avoidance short, unless the application has asked for it.
+    pub(super) fn allow_trial(&mut self, now: Instant) {
+        if let Some(avoidance) = self.avoidance.as_mut().filter(|avoidance| avoidance.reason != AvoidReason::Marked) {
+            avoidance.until = avoidance.until.min(now);
+            self.failures = 1;
+        }
+    }
+
+    pub(super) fn avoid(&mut self, now: Instant, reason: AvoidReason, rules: &Rules) {
+        let factor = 1u32.checked_shl(self.failures).unwrap_or(u32::MAX);
+        let until = now + rules.avoid.saturating_mul(factor).min(AVOID_MAX);
+        self.avoidance = Some(Avoidance { reason, since: now, until, next_trial: now });
+        self.failures = self.failures.saturating_add(1);
+        self.generation += 1;
+    }
+
+    fn count_error(&mut self, now: Instant, reason: AvoidReason, rules: &Rules) {
+        self.errors_in_a_row = ERRORS_MAX.min(self.errors_in_a_row + 1);
+        let is_on_trial = self.avoidance.is_some();
+        if is_on_trial || self.errors_in_a_row == ERRORS_MAX {
+            self.avoid(now, reason, rules);
+        }
+    }
+
+    fn restore(&mut self) {
+        self.generation += u64::from(self.avoidance.take().is_some());
+        self.failures = 0;
+        self.errors_in_a_row = 0;
+    }
+}

@@ -1,0 +1,87 @@
+//! What a client shows of its hosts and its efforts.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cluster_types::NodeId;
+
+/// The health of a host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HostHealth {
+    /// The host as given in the configuration, or the name of a member that the client has learnt of.
+    pub host: String,
+    /// Its address.
+    pub addr: SocketAddr,
+    /// The node that last answered there.
+    pub node: Option<NodeId>,
+    /// Connections in use.
+    pub in_use: usize,
+    /// Failures since the last success. One that ends many calls counts once, and so do five errors in a row.
+    pub failures: u32,
+    /// How much longer it is avoided. After that it gets one call at a time until one succeeds, if it can be reached.
+    pub avoided_for: Option<Duration>,
+    /// Why other hosts are preferred to it. A failure shows here until a call succeeds, or a new process answers.
+    pub avoided_because: Option<AvoidReason>,
+    /// Why its last dial failed, if it did.
+    pub dial_error: Option<String>,
+    /// Whether there is a link to it.
+    pub is_connected: bool,
+}
+
+/// Why a client prefers other hosts to this one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum AvoidReason {
+    /// A dial failed or was refused.
+    Unreachable,
+    /// Its link ended under a call.
+    LinkLost,
+    /// Calls have timed out or were given up, while it served no other.
+    NoAnswer,
+    /// It has failed or refused five calls in a row.
+    Errors,
+    /// The application has called [`mark_node_unhealthy`](super::ConnectionManager::mark_node_unhealthy).
+    Marked,
+    /// It is no longer among the members that the client follows.
+    Departed,
+    /// It is a configured address that none of the followed members advertises.
+    Unlisted,
+}
+
+impl AvoidReason {
+    /// The reason's name in logs and metrics.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Unreachable => "unreachable",
+            Self::LinkLost => "link_lost",
+            Self::NoAnswer => "no_answer",
+            Self::Errors => "errors",
+            Self::Marked => "marked",
+            Self::Departed => "departed",
+            Self::Unlisted => "unlisted",
+        }
+    }
+}
+
+impl fmt::Display for AvoidReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// What `ask` and `execute_with_retry` have done since the client started.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClientMetrics {
+    /// Calls begun.
+    pub calls: u64,
+    /// Calls that have returned an error.
+    pub failed: u64,
+    /// Attempts after a call's first.
+    pub retries: u64,
+    /// Retries that the budget did not allow.
+    pub retries_denied: u64,
+}

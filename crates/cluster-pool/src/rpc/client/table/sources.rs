@@ -1,0 +1,169 @@
+//! Where hosts come from: the configured names, and the members of a cluster that the client follows.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cluster_types::{Instant, Life, NodeId};
+
+use super::host::{Host, HostId, LinkState, Listing};
+use super::{HostTable, Output, news_of};
+
+/// The pause between look-ups while they fail, or no host is usable.
+const LOOK_UP_PAUSE: Duration = Duration::from_secs(1);
+
+/// How many departed hosts are kept as the last resort.
+const DEPARTED_MAX: usize = 16;
+
+/// A live server, for [`ConnectionManager::follow_hosts`](crate::ConnectionManager::follow_hosts).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberHost {
+    /// Its name.
+    pub node: NodeId,
+    /// The life of its process.
+    pub life: Life,
+    /// The address to dial.
+    pub addr: SocketAddr,
+}
+
+impl MemberHost {
+    /// This process of a node, at that address.
+    #[must_use]
+    pub const fn new(node: NodeId, life: Life, addr: SocketAddr) -> Self {
+        Self { node, life, addr }
+    }
+}
+
+/// The result of looking up all configured names.
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    pub(crate) addrs: Vec<(String, SocketAddr)>,
+    /// The names whose look-ups have failed. They keep their addresses.
+    pub(crate) unanswered: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LookUp {
+    Running,
+    Succeeded {
+        at: Instant,
+    },
+    /// All hosts have failed since, so their addresses may have changed.
+    Outdated,
+    Failed {
+        at: Instant,
+    },
+}
+
+impl HostTable {
+    /// Returns whether it has begun one.
+    pub(super) fn look_up_if_due(&mut self, now: Instant, has_usable_host: bool) -> bool {
+        let is_due = match self.look_up {
+            LookUp::Running => false,
+            LookUp::Outdated => true,
+            LookUp::Succeeded { at } if has_usable_host => now.since(at) >= self.rules.resolve_interval,
+            LookUp::Succeeded { at } | LookUp::Failed { at } => now.since(at) >= LOOK_UP_PAUSE,
+        };
+        if is_due {
+            self.look_up = LookUp::Running;
+            self.outputs.push(Output::LookUp);
+        }
+        is_due
+    }
+
+    pub(crate) fn handle_looked_up(&mut self, now: Instant, found: Found) {
+        if found.addrs.is_empty() {
+            self.look_up = LookUp::Failed { at: now };
+            return;
+        }
+        self.look_up = LookUp::Succeeded { at: now };
+        let is_following = self.members.is_some();
+        for host in &mut self.hosts {
+            host.is_configured &= found.unanswered.contains(&host.name);
+        }
+        for (name, addr) in found.addrs {
+            let listing = if is_following { Listing::Unlisted } else { Listing::Listed };
+            let host = self.host_at(addr, &name, listing, LinkState::Idle);
+            if !std::mem::replace(&mut host.is_configured, true) {
+                host.name = name;
+            }
+        }
+        self.hosts.retain(|host| host.is_configured || is_following && host.listing != Listing::Unlisted);
+        self.readmit_to_subset();
+        self.note_new_hosts(now);
+    }
+
+    pub(crate) fn handle_members(&mut self, now: Instant, members: &[MemberHost]) {
+        let present = BTreeSet::from_iter(members.iter().map(|member| (member.node.clone(), member.life)));
+        let before = self.members.take();
+        for host in &mut self.hosts {
+            if host.listing == Listing::Listed {
+                host.listing = if before.is_some() { Listing::Departed } else { Listing::Unlisted };
+            }
+            if let Some((process, before)) = host.process.as_ref().zip(before.as_ref()) {
+                host.is_process_gone = (host.is_process_gone || before.contains(process)) && !present.contains(process);
+            }
+        }
+        for MemberHost { node, life, addr } in members {
+            let host = self.host_at(*addr, node.as_str(), Listing::Listed, LinkState::Down);
+            host.listing = Listing::Listed;
+            let is_newcomer = before.as_ref().is_none_or(|before| !before.contains(&(node.clone(), *life)));
+            if is_newcomer {
+                host.backoff.reset();
+            }
+            host.process.get_or_insert_with(|| (node.clone(), *life));
+        }
+        self.members = Some(present);
+        self.forget_departed();
+        self.note_new_hosts(now);
+    }
+
+    /// Whether a call on this host would be better off at another.
+    pub(crate) fn should_leave(&self, now: Instant, id: HostId) -> bool {
+        let can_take_over = |host: &Host| {
+            host.listing() != Listing::Departed && host.dial_error.is_none() && host.health.admits_call(now)
+        };
+        self.host(id).is_some_and(|host| host.is_process_gone) && self.hosts.iter().any(can_take_over)
+    }
+
+    /// The host at an address. The other arguments are for a new one.
+    fn host_at(&mut self, addr: SocketAddr, name: &str, listing: Listing, link: LinkState) -> &mut Host {
+        let index = self.hosts.iter().position(|host| host.addr == addr).unwrap_or(self.hosts.len());
+        if index == self.hosts.len() {
+            self.hosts_added += 1;
+            let mut host = Host::new(HostId(self.hosts_added), name.to_owned(), addr, self.seed);
+            host.listing = listing;
+            host.link = link;
+            self.hosts.push(host);
+        }
+        &mut self.hosts[index]
+    }
+
+    /// Lets one host that has lost its place try again. Otherwise the last ones of a rolling restart would stay unused.
+    fn readmit_to_subset(&mut self) {
+        // Its dial takes a place for some seconds.
+        if self.rules.places == 1 {
+            return;
+        }
+        let is_displaced =
+            |host: &&mut Host| !host.is_in_subset && host.is_unreachable() && host.link == LinkState::Down;
+        if let Some(host) = self.hosts.iter_mut().filter(is_displaced).min_by_key(|host| host.backoff.ready_at()) {
+            host.dial_error = None;
+        }
+    }
+
+    fn forget_departed(&mut self) {
+        let is_spare = |host: &&Host| host.listing == Listing::Departed && !host.is_configured && host.users == 0;
+        let mut spare = Vec::from_iter(self.hosts.iter().filter(is_spare));
+        spare.sort_by_key(|host| Reverse((host.last_used, host.id.0)));
+        let forgotten = Vec::from_iter(spare.iter().skip(DEPARTED_MAX).map(|host| host.id));
+        self.hosts.retain(|host| !forgotten.contains(&host.id));
+    }
+
+    fn note_new_hosts(&mut self, now: Instant) {
+        self.choose_subset();
+        self.outputs.extend(self.hosts.iter_mut().filter_map(|host| news_of(host, now)));
+    }
+}
