@@ -123,7 +123,7 @@ impl QuicTransport {
                 .map_err(|source| BindError::Socket { addr, source })?
                 .with_packets_of(config.mtu_max),
         );
-        let threads = (config.threads > 0).then(|| Threads::start(config.threads)).transpose();
+        let threads = (config.threads > 0).then(|| Threads::start(config.threads.min(config::THREADS_MAX))).transpose();
         let threads = threads.map_err(|source| BindError::Threads { source })?;
         let runtime = Arc::new(tasks::At::current());
         let tunnels = Some(socket.tunnels().clone());
@@ -153,6 +153,8 @@ impl QuicTransport {
         config: QuicConfig,
         credentials: &Credentials,
     ) -> Result<(Self, Option<Mover>), BindError> {
+        // The caller may not have checked the settings, and an overflow in quinn's timers aborts the process.
+        let config = QuicConfig { initial_rtt: config.initial_rtt.min(config::INITIAL_RTT_MAX), ..config };
         let unspecified = SocketAddr::from(([0, 0, 0, 0], 0));
         let failed = |source| BindError::Socket { addr: unspecified, source };
         let tls = tls::Tls::new(credentials, config.unix_time.clone(), config.key_log)

@@ -216,6 +216,7 @@ impl Cluster {
     /// proportion to the weight of each (0 for none). A member's zone is the value of `zone` in its metadata; a member
     /// with `place` in its metadata takes the place of another one ([`PLACE_KEY`](crate::PLACE_KEY)). All nodes that
     /// know the same members agree. A node that other members only tell of owns no key until there is proof of it.
+    /// Keep weights small: a lookup takes time in proportion to their sum.
     ///
     /// A node that has yet to join knows only itself, and so owns every key: wait until it is [`ready`](Self::ready).
     #[must_use]

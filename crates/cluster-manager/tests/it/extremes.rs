@@ -63,6 +63,7 @@ fn extremes() {
         async { shard_of(b"key", x.u32) };
 
         build(|node| node.discover(Source(x)));
+        build(|node| node.discover(Source(x)).discover(Source(x)));
         set(|c| c.expect = Some(x.usize));
         set(|c| (c.expect, c.readiness) = (Some(x.usize), Readiness::Majority));
         set(|c| c.swim.probe_timeout = x.span);

@@ -92,10 +92,11 @@ fn extremes() {
         set(|s| nearest_valid_counts(s, x));
         set(|s| nearest_valid_spans(s, x));
 
+        set(|s| s.quic.initial_rtt = x.span);
         set(|s| s.quic.stream_window = x.u32);
         set(|s| s.quic.bulk_window = x.u32);
         set(|s| s.quic.mtu_max = x.u16);
-        async { bind(QuicConfig { mtu_max: x.u16, ..QuicConfig::default() }) };
+        async { bind(QuicConfig { threads: x.usize, ..QuicConfig::default() }) };
 
         frame::read_frame(&mut &[0xff_u8; 16][..], x.usize);
         async { encoding::take_message_pack::<Vec<u8>>(&mut &[0x91, 1][..], x.usize) };

@@ -185,6 +185,9 @@ impl Default for QuicConfig {
 const WINDOW_MIN: u32 = 64 * 1024;
 const WINDOW_MAX: u32 = 1024 * 1024 * 1024;
 
+pub(super) const INITIAL_RTT_MAX: Duration = Duration::from_secs(10);
+pub(super) const THREADS_MAX: usize = 256;
+
 /// On a data link, a packet counts as lost when a later one has arrived and it is half a round trip late: by time and
 /// not by count, as in RACK (RFC 8985). Being overtaken by three packets means little if several paths share the
 /// traffic, and each false loss halves the speed.
@@ -214,7 +217,7 @@ impl QuicConfig {
     /// # Errors
     /// The first setting that cannot work, and why.
     pub fn check(&self) -> Result<(), ConfigError> {
-        if !(Duration::from_millis(1)..=Duration::from_secs(10)).contains(&self.initial_rtt) {
+        if !(Duration::from_millis(1)..=INITIAL_RTT_MAX).contains(&self.initial_rtt) {
             let rule =
                 "it must be 1 ms to 10 s: shorter repeats every first packet, longer waits for those that are lost";
             return Err(ConfigError { field: "initial_rtt", given: format!("{:?}", self.initial_rtt), rule });
@@ -236,7 +239,7 @@ impl QuicConfig {
             let rule = "this build cannot write qlog traces: build it with feature `qlog`";
             return Err(ConfigError { field: "qlog", given: dir.display().to_string(), rule });
         }
-        if self.threads > 256 {
+        if self.threads > THREADS_MAX {
             let rule = "it must be 0 to 256: more threads than cores wait for each other";
             return Err(ConfigError { field: "threads", given: self.threads.to_string(), rule });
         }

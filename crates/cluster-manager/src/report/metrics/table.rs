@@ -175,7 +175,7 @@ limits! { |m|
     "certificates" "signed updates dropped because 512, or 256 from one sender, were already waiting for a certificate" => m.of_loop()?.stats.parked_over_limit;
     "tombstones" "records of removed members evicted early because 65,536 were kept" => m.of_loop()?.stats.tombstones_over_limit;
     "join_places" "seed addresses ignored beyond 4,096 in total, or 256 for one name" => m.of_loop()?.places_left_out;
-    "discovery" "discovery results ignored beyond 256 names or 4,096 addresses" => m.health.discoveries.iter().map(|discovery| discovery.left_out).sum();
+    "discovery" "discovery results ignored beyond 256 names or 4,096 addresses" => m.health.discoveries.iter().map(|discovery| discovery.left_out).fold(0, u64::saturating_add);
     "pool_callers" "outgoing data connections refused because the pool was full" => m.pool.limits.callers;
     "pool_peers" "incoming data connections refused because the pool was full" => m.pool.limits.peers;
     "pool_addresses" "peer addresses forgotten because the pool already remembered 4,096" => m.pool.limits.addresses;
