@@ -201,7 +201,7 @@ impl ClusterConfig {
             quic: profile.quic(),
             // A member may talk to every other one; unused connections are closed anyway.
             pool: PoolConfig::new().with_max_total(1_024),
-            peers: peers_of_members(),
+            peers: PeerConfig::new(),
             metadata: Metadata::default(),
             facts: Facts::NONE,
             #[cfg(feature = "planted")]
@@ -257,11 +257,4 @@ impl ClusterConfig {
         self.metadata = Metadata::new(pairs)?;
         Ok(())
     }
-}
-
-/// Membership closes a peer's breaker when its member is back, so the cool-down may grow.
-fn peers_of_members() -> PeerConfig {
-    let mut config = PeerConfig::new();
-    config.breaker = cluster_failure::BreakerConfig::dialling();
-    config
 }

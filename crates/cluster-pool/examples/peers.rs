@@ -57,7 +57,7 @@ async fn main() -> Result<(), Failure> {
     let serving = Router::builder().on_message(GREETINGS, greet).on_request(QUESTIONS, answer).build()?;
     let (a, b) = (node(&authority, "a", now, &Router::new())?, node(&authority, "b", now, &serving)?);
 
-    let (peer, driver) = Peer::new(&a, &Router::new(), "b".parse()?, b.local_addr(), PeerConfig::new())?;
+    let (peer, driver) = Peer::new(&a, &Router::new(), "b".parse()?, b.local_addr(), PeerConfig::standalone())?;
     let mut tasks = JoinSet::new();
     tasks.spawn(driver.drive());
 

@@ -94,7 +94,7 @@ impl Drop for Handle {
 /// use cluster_pool::{Channel, Message, Overflow, OwnedPeer, Peer, PeerConfig, PeerDriver, Priority, Router};
 ///
 /// // Old readings make room for new ones.
-/// let config = PeerConfig::new().with_overflow(Overflow::DropOldest);
+/// let config = PeerConfig::standalone().with_overflow(Overflow::DropOldest);
 /// let addr = std::net::SocketAddr::from(([10, 0, 0, 2], 7946));
 /// let (peer, driver): (OwnedPeer, PeerDriver) = Peer::new(&pool, &Router::new(), "b".parse()?, addr, config)?;
 /// let mut tasks = tokio::task::JoinSet::new();

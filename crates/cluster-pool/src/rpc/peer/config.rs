@@ -56,8 +56,7 @@ pub struct PeerConfig {
     pub request_bytes_max: usize,
     /// Delays between attempts to connect. Default 100 ms to 30 s.
     pub backoff: BackoffConfig,
-    /// When to stop connecting for a while. Default: after five failures in a row, for 30 s. In a cluster, which tells
-    /// its peers when a member is back, that time grows to 5 min.
+    /// When to stop connecting for a while. Default: after five failures in a row, for 30 s or more.
     pub breaker: BreakerConfig,
     /// The streams that carry messages are closed after this long without one, so that the pool can count the link as
     /// idle.
@@ -81,15 +80,12 @@ impl Default for PeerConfig {
             requests_max: COUNT_MAX,
             request_bytes_max: 32 * 1024 * 1024,
             backoff: BackoffConfig::reconnect(),
-            breaker: BreakerConfig::new(5, 0.5, COOL_DOWN, COOL_DOWN, 1).expect("these settings are valid"),
+            breaker: BreakerConfig::dialling(),
             rest_after: Duration::from_secs(10),
             seed: 0,
         }
     }
 }
-
-/// The breaker's cool-down does not grow, because a peer without membership learns only by dialling that its node is back.
-const COOL_DOWN: Duration = Duration::from_secs(30);
 
 /// An upper limit for durations: a year.
 const SPAN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -110,10 +106,19 @@ pub struct PeerConfigError {
 }
 
 impl PeerConfig {
-    /// The defaults.
+    /// The defaults, which suit a cluster. Without membership, use [`standalone`](Self::standalone).
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// For a peer without membership, which learns only by dialling that its node is back: the breaker stays open for
+    /// 30 s at a time. By default that grows to 5 min, unless [`note_alive`](super::Peer::note_alive) ends it.
+    #[must_use]
+    pub fn standalone() -> Self {
+        let cool_down = Duration::from_secs(30);
+        let breaker = BreakerConfig::new(5, 0.5, cool_down, cool_down, 1).expect("these settings are valid");
+        Self { breaker, ..Self::default() }
     }
 
     /// For heavy traffic: the queue holds 64 MiB.

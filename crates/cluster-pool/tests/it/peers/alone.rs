@@ -25,11 +25,9 @@ fn pair(router: Router) -> (TestCluster, TestNode, TestNode) {
 #[tokio::test(start_paused = true)]
 async fn a_lone_peer_finds_its_node_within_one_cool_down_after_any_outage() {
     let router = || Router::builder().on_message(WORK, message_fn(|_, _| async { Ok(()) })).build().unwrap();
-    for (seconds_down, config) in
-        [(300, PeerConfig::new()), (75, PeerConfig::new()), (320, PeerConfig::bulk()), (1_800, PeerConfig::new())]
-    {
+    for seconds_down in [300, 75, 320, 1_800] {
         let (cluster, a, b) = pair(router());
-        let peer = a.peer(&b, config);
+        let peer = a.peer(&b, PeerConfig::standalone());
         let send_and_wait = async || {
             drop(peer.send(Message::new(WORK, "")).await.unwrap());
             sleep(S).await;
