@@ -85,6 +85,13 @@ pub struct KeyEntry {
     pub value: Bytes,
 }
 
+impl KeyEntry {
+    /// An entry, for a mock to return.
+    pub fn new(node: NodeId, life: Life, key: impl Into<String>, value: impl Into<Bytes>) -> Self {
+        Self { node, life, key: key.into(), value: value.into() }
+    }
+}
+
 impl Keys {
     pub(crate) fn new(context: KeyContext) -> Self {
         Self(Arc::new(Shared::new(context)))

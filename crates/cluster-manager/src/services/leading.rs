@@ -49,6 +49,14 @@ pub struct Leader {
     pub token: u64,
 }
 
+impl Leader {
+    /// A leader, for a mock to return.
+    #[must_use]
+    pub const fn new(node: NodeId, token: u64) -> Self {
+        Self { node, token }
+    }
+}
+
 /// The meeting place of the callers and the loop.
 #[derive(Debug)]
 pub(crate) struct Leading {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use cluster_types::Seed;
 use serde::{Deserialize, Serialize};
 
+use crate::bounds::SPAN_MAX;
 use crate::{reachable, sometimes};
 
 /// The one-way latency of a packet, in whole milliseconds: the runtime's timers are no finer.
@@ -168,7 +169,7 @@ impl Latency {
     /// The highest latency. For an exponential tail, one packet in a hundred and fifty exceeds it.
     #[must_use]
     pub fn highest(self) -> Duration {
-        match self {
+        match self.bounded() {
             Self::Constant(latency) => latency,
             Self::Uniform(_, high) | Self::PerPair(_, high) => high,
             Self::Exponential(least, mean) => least + mean * 5,
@@ -176,9 +177,21 @@ impl Latency {
         }
     }
 
+    /// Cuts each span to one that can be added to a clock.
+    fn bounded(self) -> Self {
+        let cut = |span: Duration| span.min(SPAN_MAX);
+        match self {
+            Self::Constant(latency) => Self::Constant(cut(latency)),
+            Self::Uniform(low, high) => Self::Uniform(cut(low), cut(high)),
+            Self::Exponential(least, mean) => Self::Exponential(cut(least), cut(mean)),
+            Self::Bimodal(usual, slow, share) => Self::Bimodal(cut(usual), cut(slow), share),
+            Self::PerPair(low, high) => Self::PerPair(cut(low), cut(high)),
+        }
+    }
+
     fn draw(self, path: &PathState, fraction: f64) -> Duration {
         let between = |low: Duration, high: Duration, f: f64| low + high.saturating_sub(low).mul_f64(f);
-        match self {
+        match self.bounded() {
             Self::Constant(latency) => latency,
             Self::Uniform(low, high) => between(low, high, fraction),
             Self::Exponential(least, mean) => least + mean.mul_f64(exponential(fraction)),

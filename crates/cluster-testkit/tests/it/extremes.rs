@@ -5,7 +5,7 @@ use std::panic::catch_unwind;
 use std::time::Duration;
 
 use cluster_pool::{PoolConfig, Router};
-use cluster_testkit::net::Bandwidth;
+use cluster_testkit::net::{Bandwidth, Latency};
 use cluster_testkit::{
     Act, EngineWorld, Level, LinkModel, Scenario, SimStore, Simulation, StackConfig, StackWorld, StaleServer,
     StoreCosts, StoreFault, TestCluster, TestServer, Volume, Wire, Work, WorldConfig, play,
@@ -48,6 +48,8 @@ const ROWS: &[Row] = &[
     ("Act::Disk", |x| act(Act::Disk { node: 1, slow_by_ms: x.count, full: false })),
     ("Act::Rotate", |x| act(Act::Rotate { node: 1, valid_s: x.count })),
     ("Act::Start", |x| act(Act::Start { node: 2, seeds: vec![x.size] })),
+    ("Latency::Constant", |x| act(Act::Links(LinkModel::lan().with_latency(Latency::Constant(x.span))))),
+    ("Latency::Exponential", |x| act(Act::Links(LinkModel::lan().with_latency(Latency::Exponential(x.span, x.span))))),
     ("Bandwidth", |x| {
         let bandwidth = Some(Bandwidth { bytes_per_s: x.count, queue_bytes: x.count });
         act(Act::Links(LinkModel { bandwidth, mtu: x.size, ..LinkModel::lan() }));
