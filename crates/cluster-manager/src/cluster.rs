@@ -45,7 +45,7 @@ pub use leaders::LeaderWatch;
 pub use live::{Change, Watch};
 pub use members::MemberInfo;
 pub use messages::Outcomes;
-pub use observer::Observer;
+pub use observer::{Observer, follow_members};
 pub use seats::PLACE_KEY;
 pub use service::MemberService;
 pub use views::{View, ViewChanges};

@@ -7,6 +7,7 @@
 //! - [`Cluster::join`] or a [`Discovery`] finds the other members.
 //! - [`Cluster::ask`] sends a [`TypedRequest`], which the [`Router`] of the receiver answers.
 //! - [`Cluster::hold`] elects a leader, [`Keys`] gossips small values, and [`Placement`] assigns keys to members.
+//! - [`ConnectionManager`] is a client that is no member, and [`follow_members`] keeps its hosts up to date.
 //! - The crate `cluster-shards` builds on this one, and gives each shard of your state exactly one owner.
 //! - [`prelude`] has the imports that most programs need.
 //!
@@ -52,7 +53,7 @@ use state::{absentees, peer_cache};
 
 pub use cluster::{
     Change, Cluster, ClusterBuilder, Events, LeaderWatch, MemberInfo, MemberService, Observer, Outcomes, PLACE_KEY,
-    Replies, View, ViewChanges, Watch, WeakCluster,
+    Replies, View, ViewChanges, Watch, WeakCluster, follow_members,
 };
 pub use config::{ClusterConfig, InvalidConfig, Profile};
 #[cfg(feature = "dns")]

@@ -3,14 +3,16 @@
 //! An observer connects to any node, receives the live members and then every change, and switches to another node when
 //! that one ends. It then reports the changes that it missed in between as differences.
 
+mod follow;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_pool::{
-    Channel, ConnectionManager, Context, HandlerError, Headers, ItemReceiver, ItemSender, Router, StreamingCall,
-    stream_fn, streaming_fn,
+    CallError, Channel, ConnectionManager, Context, HandlerError, Headers, ItemReceiver, ItemSender, ManagedConnection,
+    Router, StreamingCall, stream_fn, streaming_fn,
 };
 use cluster_types::{Facts, Incarnation, Life, Metadata, NodeId, State};
 use futures_util::FutureExt;
@@ -20,12 +22,16 @@ use tokio::time::Instant;
 use super::live::{Change, LiveSet};
 use super::{Cluster, MemberInfo};
 use crate::keys::{ObserveKeys, PREFIX_HEADER, send_changes};
+pub use follow::follow_members;
 
 /// The channel that serves observers; the application cannot use it.
 const OBSERVE: Channel = ObserveKeys::CHANNEL;
 
 /// The time between two attempts to reach a node.
 const AGAIN: Duration = Duration::from_secs(1);
+
+/// The pause after the second stream in a row that ends early. It doubles with each further one, up to [`AGAIN`].
+const PAUSE_MIN: Duration = Duration::from_millis(20);
 
 /// How long a newly connected node may take to learn of the latest members: gossip takes a few tenths of a second.
 const CATCHES_UP: Duration = Duration::from_secs(1);
@@ -176,7 +182,10 @@ async fn send(updates: &mut ItemSender<(u64, Update)>, number: u64, news: Update
 #[must_use = "nothing happens unless it is read"]
 pub struct Observer {
     connections: ConnectionManager,
-    heard: Option<ItemReceiver<(u64, Update)>>,
+    observed: Option<Observed>,
+    /// The pause after the present stream. Without it, a server that refuses observers would be asked in a loop.
+    pause: Duration,
+    paused_until: Option<Instant>,
     known: Known,
     /// The number of changes returned to the application.
     taken: u64,
@@ -185,7 +194,14 @@ pub struct Observer {
 impl Observer {
     /// Observes through the nodes that `connections` leads to.
     pub fn new(connections: ConnectionManager) -> Self {
-        Self { connections, heard: None, known: Known::default(), taken: 0 }
+        Self {
+            connections,
+            observed: None,
+            pause: Duration::ZERO,
+            paused_until: None,
+            known: Known::default(),
+            taken: 0,
+        }
     }
 
     /// All members. The first call waits until a node has sent everything it knows, for as long as no node can be
@@ -199,7 +215,7 @@ impl Observer {
             self.hear().await;
         }
         // Only what is here already: without a connection, a new one is `next`'s work.
-        while self.heard.is_some() && self.hear().now_or_never().is_some() {}
+        while self.observed.is_some() && self.hear().now_or_never().is_some() {}
         while self.take_change().is_some() {}
         self.members().cloned().collect()
     }
@@ -233,17 +249,22 @@ impl Observer {
 
     /// Listens until there may be something new.
     async fn hear(&mut self) {
-        let Some(heard) = &mut self.heard else { return self.connect().await };
+        let Some(Observed { updates, .. }) = &mut self.observed else { return self.connect().await };
         let next = match self.known.named_by {
-            Some(at) => tokio::time::timeout_at(at, heard.next()).await.ok(),
-            None => Some(heard.next().await),
+            Some(at) => tokio::time::timeout_at(at, updates.next()).await.ok(),
+            None => Some(updates.next().await),
         };
         match next {
-            None => self.known.lose_unnamed(),
+            None => {
+                self.known.lose_unnamed();
+                self.pause = Duration::ZERO;
+            }
             Some(Ok(Some((_, update)))) => self.known.take(Instant::now(), update),
             Some(ended) => {
                 tracing::debug!(?ended, "the observed node stopped, or its link closed");
-                self.heard = None;
+                self.observed = None;
+                self.paused_until = (!self.pause.is_zero()).then(|| Instant::now() + self.pause);
+                self.pause = (2 * self.pause).clamp(PAUSE_MIN, AGAIN);
             }
         }
     }
@@ -254,22 +275,40 @@ impl Observer {
     }
 
     async fn connect(&mut self) {
+        if let Some(until) = self.paused_until {
+            tokio::time::sleep_until(until).await;
+        }
         let called = async {
             let connection = self.connections.get_connection().await.map_err(|e| e.to_string())?;
-            let call = connection.open_call::<Observe>(Headers::new(), None, CONNECT_TIMEOUT).await;
-            call.map_err(|e| e.to_string())
+            Observed::open(connection).await.map_err(|e| e.to_string())
         };
         match called.await {
-            Ok((asked, heard)) => {
-                asked.finish();
-                self.heard = Some(heard);
-                self.known.begin_anew();
-            }
+            Ok(observed) => self.switch_to(observed),
             Err(error) => {
                 tracing::debug!(%error, "no node can be observed; retrying");
-                tokio::time::sleep(AGAIN).await;
+                self.paused_until = Some(Instant::now() + AGAIN);
             }
         }
+    }
+
+    fn switch_to(&mut self, observed: Observed) {
+        self.observed = Some(observed);
+        self.known.begin_anew();
+    }
+}
+
+/// The node that reports at present.
+#[derive(Debug)]
+struct Observed {
+    node: NodeId,
+    updates: ItemReceiver<(u64, Update)>,
+}
+
+impl Observed {
+    async fn open(connection: ManagedConnection) -> Result<Self, CallError> {
+        let (asked, updates) = connection.open_call::<Observe>(Headers::new(), None, CONNECT_TIMEOUT).await?;
+        asked.finish();
+        Ok(Self { node: connection.node().clone(), updates })
     }
 }
 

@@ -3,11 +3,13 @@
 //! [`TABLE`] lists all metrics with their meaning. They are read on scrape, all at once, so they cost nothing while
 //! packets are handled.
 
+mod client;
 mod recorders;
 mod sources;
 mod table;
 mod value;
 
+pub use client::CLIENT_TABLE;
 pub(crate) use sources::Sources;
 pub use table::{LIMITS, TABLE};
 
@@ -54,7 +56,7 @@ impl Definition {
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Sample {
-    /// A name from [`TABLE`]; for a histogram, with the suffix of its part.
+    /// A name from [`TABLE`] or [`CLIENT_TABLE`]; for a histogram, with the suffix of its part.
     pub name: &'static str,
     /// The value of its label, if it has one.
     pub label: Option<String>,
@@ -62,7 +64,7 @@ pub struct Sample {
     pub value: f64,
 }
 
-/// All metrics of a node at one moment.
+/// All metrics of a node, or [of a client](Self::of_client), at one moment.
 ///
 /// ```
 /// use cluster_manager::{Cluster, Metrics};
@@ -82,13 +84,15 @@ pub struct Sample {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Metrics {
     node: String,
+    table: &'static [Definition],
     samples: Vec<Sample>,
     /// Their samples come last.
     of_layers: Vec<Definition>,
 }
 
 impl Metrics {
-    /// Every sample of [`TABLE`], in its order. What other crates add, as `cluster-durable` does, is on the [page](Self::page).
+    /// Every sample of [`TABLE`] or [`CLIENT_TABLE`], in its order. What other crates add, as `cluster-durable` does,
+    /// is on the [page](Self::page).
     #[must_use]
     pub fn samples(&self) -> &[Sample] {
         let is_of_table = |sample: &Sample| self.of_layers.iter().all(|definition| definition.name != sample.name);
@@ -109,7 +113,7 @@ impl Metrics {
     }
 
     pub(crate) fn from_sources(sources: Sources) -> Self {
-        Self { samples: table::samples(&sources), node: sources.node, of_layers: Vec::new() }
+        Self { samples: table::samples(&sources), node: sources.node, table: TABLE, of_layers: Vec::new() }
     }
 
     /// Adds what a layer reports of one group.
@@ -123,7 +127,7 @@ impl Metrics {
     }
 
     fn definitions(&self) -> impl Iterator<Item = &Definition> {
-        TABLE.iter().chain(&self.of_layers)
+        self.table.iter().chain(&self.of_layers)
     }
 }
 

@@ -1,0 +1,204 @@
+//! Makes the members that an [`Observer`] reports the hosts of its client.
+//!
+//! A node cannot report its own crash, and its link looks sound for some seconds after it. The client's calls notice
+//! sooner, so the observer moves away from a host that the client avoids.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cluster_pool::client::{HostHealth, MemberHost};
+use cluster_pool::{ClientError, ConnectionManager};
+use cluster_types::NodeId;
+use futures_util::future::{BoxFuture, OptionFuture};
+use futures_util::stream;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::{AGAIN, CONNECT_TIMEOUT, Observed, Observer, Update};
+use crate::MemberInfo;
+
+/// How long [`follow_members`] waits for the first list.
+const FIRST_LIST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often the health of the client's hosts is read. That sends nothing.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Lets a client use the live members that `filter` admits, until the client is closed or dropped. One configured address
+/// is enough to find them. The filter sees a member once its metadata has arrived, and again when that changes.
+///
+/// Returns when the client has the first list, or after 5 s without one. Following goes on in both cases, and calls go to
+/// the configured hosts until a node answers.
+///
+/// The list is one node's view. So configured hosts and departed members remain the last resort, even if the filter does
+/// not admit them, and only calls with [`Retry::Always`](crate::Retry::Always) are taken from a member that has gone.
+///
+/// ```no_run
+/// use cluster_manager::{ConnectionConfig, ConnectionManager, Credentials, follow_members};
+///
+/// # async fn example(credentials: Credentials) -> Result<(), Box<dyn std::error::Error>> {
+/// let client = ConnectionManager::start(&credentials, ConnectionConfig::new(["db.internal:7946"])).await?;
+/// follow_members(&client, |member| member.metadata.value("role") == Some("store")).await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+/// The client is closed, or already follows a list of hosts.
+///
+/// # Cancel safety
+/// Safe: after the first poll, dropping the future ends only the wait.
+pub async fn follow_members(
+    client: &ConnectionManager,
+    filter: impl Fn(&MemberInfo) -> bool + Send + 'static,
+) -> Result<(), ClientError> {
+    let (started, has_started) = oneshot::channel();
+    client.follow_hosts(|client| {
+        let follower = Follower {
+            observer: Observer::new(client),
+            filter: Box::new(filter),
+            admitted: Vec::new(),
+            listed: None,
+            started: Some(started),
+            review_at: Instant::now(),
+            successor: None,
+        };
+        stream::unfold(follower, |mut follower| async move { Some((follower.next_list().await, follower)) })
+    })?;
+    match timeout(FIRST_LIST_TIMEOUT, has_started).await {
+        Ok(started) => started.map_err(|_ended| ClientError::Closed),
+        Err(_elapsed) => {
+            tracing::warn!("no node has listed the members yet: the client uses its configured hosts until one does");
+            Ok(())
+        }
+    }
+}
+
+struct Follower {
+    observer: Observer,
+    filter: Box<dyn Fn(&MemberInfo) -> bool + Send>,
+    admitted: Vec<MemberInfo>,
+    /// The last list that the client was given.
+    listed: Option<Vec<MemberHost>>,
+    started: Option<oneshot::Sender<()>>,
+    review_at: Instant,
+    /// The attempt to observe another node. The present one is heard until that one answers.
+    successor: Option<BoxFuture<'static, Option<(Observed, Update)>>>,
+}
+
+impl Follower {
+    async fn next_list(&mut self) -> Vec<MemberHost> {
+        // The client has taken a list in when it asks for the next.
+        if let Some(started) = self.started.take_if(|_| self.listed.is_some()) {
+            let _ = started.send(());
+        }
+        loop {
+            self.hear().await;
+            if !self.observer.known.is_complete {
+                continue;
+            }
+            if self.observer.known.set.pending() > 0 {
+                let members = self.observer.snapshot().await;
+                self.admitted = admit(members, &self.admitted, &self.filter);
+            }
+            let list = hosts_of(&self.admitted, &self.observer.connections.hosts());
+            if self.listed.as_ref() != Some(&list) {
+                return self.listed.insert(list).clone();
+            }
+        }
+    }
+
+    /// Returns when the members or the health of the hosts may have changed.
+    async fn hear(&mut self) {
+        if self.observer.observed.is_none() {
+            self.successor = None;
+            return self.observer.hear().await;
+        }
+        tokio::select! {
+            biased;
+            () = self.observer.hear() => {}
+            Some(answered) = OptionFuture::from(self.successor.as_mut()) => {
+                self.successor = None;
+                if let Some((observed, first)) = answered {
+                    self.observer.switch_to(observed);
+                    self.observer.known.take(Instant::now(), first);
+                }
+            }
+            () = sleep_until(self.review_at) => self.review(),
+        }
+    }
+
+    fn review(&mut self) {
+        self.review_at = Instant::now() + REVIEW_INTERVAL;
+        let Observer { connections, observed, known, .. } = &self.observer;
+        // A move restarts the wait for members that a node has not named, so constant moves would never remove one.
+        if self.successor.is_none()
+            && known.named_by.is_none()
+            && let Some(observed) = observed
+            && let Some(node) = better_than(&observed.node, &connections.hosts())
+        {
+            self.successor = Some(Box::pin(try_observing(connections.clone(), node.clone())));
+        }
+    }
+}
+
+/// Without its metadata a process cannot be judged, so it stays in or out as it was.
+fn admit(mut members: Vec<MemberInfo>, before: &[MemberInfo], filter: impl Fn(&MemberInfo) -> bool) -> Vec<MemberInfo> {
+    let was_admitted =
+        |member: &MemberInfo| before.iter().any(|old| old.life == member.life && old.node == member.node);
+    members.retain(|member| if member.metadata_arrived { filter(member) } else { was_admitted(member) });
+    members
+}
+
+/// A second address is listed only while the first cannot be dialled. Otherwise its member would get a double share.
+fn hosts_of(members: &[MemberInfo], hosts: &[HostHealth]) -> Vec<MemberHost> {
+    let failed: BTreeSet<SocketAddr> =
+        hosts.iter().filter(|host| host.dial_error.is_some()).map(|host| host.addr).collect();
+    let mut list = Vec::new();
+    for member in members {
+        let addrs = std::iter::once(member.addr).chain(member.also_at.filter(|_| failed.contains(&member.addr)));
+        list.extend(addrs.map(|addr| MemberHost::new(member.node.clone(), member.life, addr)));
+    }
+    list
+}
+
+/// A connected node that the client would rather call than this one.
+fn better_than<'a>(observed: &NodeId, hosts: &'a [HostHealth]) -> Option<&'a NodeId> {
+    let is_other = |host: &HostHealth| host.node.as_ref() != Some(observed);
+    let connected = hosts.iter().filter(|host| host.is_connected);
+    let best = connected.min_by_key(|host| (host.failures > 0, host.avoided_because.is_some(), is_other(host)))?;
+    best.node.as_ref().filter(|node| *node != observed)
+}
+
+/// Returns a node's stream with its first update. A failure returns only after a pause, which paces the attempts.
+async fn try_observing(client: ConnectionManager, node: NodeId) -> Option<(Observed, Update)> {
+    let answered = async {
+        let connection = client.get_connection_preferring(&node).await.ok().filter(|got| *got.node() == node)?;
+        let mut observed = Observed::open(connection).await.ok()?;
+        let (_, first) = observed.updates.next().await.ok()??;
+        Some((observed, first))
+    };
+    let answered = timeout(CONNECT_TIMEOUT, answered).await.ok().flatten();
+    if answered.is_none() {
+        sleep(AGAIN).await;
+    }
+    answered
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Life;
+
+    #[test]
+    fn a_process_without_its_metadata_stays_in_or_out() {
+        let known = MemberInfo::new("a".parse().unwrap(), ([127, 0, 0, 1], 1).into());
+        let bare = MemberInfo { metadata_arrived: false, ..known.clone() };
+        let restarted = MemberInfo { life: Life::new(2, 0), ..bare.clone() };
+        let before = [known];
+        assert_eq!(admit(vec![bare.clone()], &[], |_| true), []);
+        assert_eq!(admit(vec![restarted], &before, |_| true), []);
+        assert_eq!(admit(vec![bare.clone()], &before, |_| false), [bare]);
+        assert_eq!(admit(before.to_vec(), &before, |_| false), []);
+    }
+}
