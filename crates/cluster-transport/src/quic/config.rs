@@ -15,7 +15,7 @@ use quinn_proto::congestion::{BbrConfig, ControllerFactory};
 
 use super::connection_ids::{Announced, ConnectionIds, first_of_dial};
 use super::headroom::CompoundConfig;
-use super::offload::ObservedConfig;
+use super::observed::ObservedConfig;
 use super::packet_len::{self, ETHERNET};
 use super::tls::Tls;
 use super::window::{DATAGRAMS_WAITING, FlooredConfig};

@@ -273,7 +273,7 @@ impl Connection for QuicConnection {
 
     fn set_class(&self, class: LinkClass) {
         if class != LinkClass::Control {
-            window::lift(self.connection.congestion_state());
+            super::observed::inner_of(&self.connection).into_iter().for_each(window::lift);
         }
         if class == LinkClass::Bulk {
             self.connection.set_send_window(self.common.config.bulk_send_window(self.rtt()));
@@ -299,6 +299,7 @@ impl Connection for QuicConnection {
     fn close(&self, code: CloseCode) {
         // The first code counts, as in quinn.
         let _ = self.closed_with.set(code);
+        super::observed::note_closing(&self.connection);
         self.connection.close(VarInt::from_u32(code.0), b"");
     }
 

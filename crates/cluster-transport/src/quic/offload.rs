@@ -7,13 +7,8 @@
 //! Splitting changes only the number of system calls. The packets are the same, so the peer plays no part, and if the
 //! sample was lost for another reason, that costs only CPU time until the next one.
 
-use std::any::Any;
 use std::cell::Cell;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-use quinn_proto::RttEstimator;
-use quinn_proto::congestion::{Controller, ControllerFactory, ControllerMetrics};
 
 use super::packet_len::ETHERNET;
 
@@ -46,8 +41,8 @@ fn is_short(bytes: u64) -> bool {
 
 /// Decides which batches of one connection are split.
 #[derive(Clone)]
-struct Offload {
-    rtt: Duration,
+pub(super) struct Offload {
+    pub(super) rtt: Duration,
     sample: Option<Sample>,
     /// The pause after the last sample, if that was lost.
     pause: Option<Duration>,
@@ -74,8 +69,13 @@ impl Sample {
 }
 
 impl Offload {
-    const fn new(now: Instant, rtt: Duration) -> Self {
+    pub(super) const fn new(now: Instant, rtt: Duration) -> Self {
         Self { rtt, sample: None, pause: None, singles: (now, 0) }
+    }
+
+    /// Decides for the packets that quinn is about to send, and tells the socket.
+    pub(super) fn prepare_send(&mut self, now: Instant, bytes: u64, has_several: bool) {
+        SPLITS.set(self.handle_send(now, bytes, has_several && !is_short(bytes)));
     }
 
     /// Returns whether the send is a batch that must be split.
@@ -101,7 +101,7 @@ impl Offload {
         false
     }
 
-    fn handle_ack(&mut self, now: Instant, sent: Instant, bytes: u64) {
+    pub(super) fn handle_ack(&mut self, now: Instant, sent: Instant, bytes: u64) {
         let Some(sample) = &mut self.sample else { return };
         if sent == sample.sent {
             sample.acked_bytes += bytes;
@@ -113,76 +113,6 @@ impl Offload {
             (sample.retry_at, self.pause) = (Some(now + pause), Some(pause));
             tracing::debug!(target: "cluster_pool::quic::offload", ?pause, "a batch was lost: `segmentation_offload` pauses on its connection");
         }
-    }
-}
-
-/// Wraps congestion controllers, because quinn reports sends and acknowledgements only to them. They decide as before.
-pub(super) struct ObservedConfig {
-    pub(super) inner: Arc<dyn ControllerFactory + Send + Sync>,
-    pub(super) initial_rtt: Duration,
-}
-
-impl ControllerFactory for ObservedConfig {
-    fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
-        let (inner, offload) = (Arc::clone(&self.inner).build(now, mtu), Offload::new(now, self.initial_rtt));
-        Box::new(Observed { inner, offload, mtu, last_packet_number: 0 })
-    }
-}
-
-struct Observed {
-    inner: Box<dyn Controller>,
-    offload: Offload,
-    mtu: u16,
-    last_packet_number: u64,
-}
-
-impl Controller for Observed {
-    fn on_sent(&mut self, now: Instant, bytes: u64, last_packet_number: u64) {
-        // Two loss probes are shorter than one jumbo frame, so the length alone does not show every batch.
-        let has_several = bytes > u64::from(self.mtu) || last_packet_number > self.last_packet_number + 1;
-        self.last_packet_number = last_packet_number;
-        SPLITS.set(self.offload.handle_send(now, bytes, has_several && !is_short(bytes)));
-        self.inner.on_sent(now, bytes, last_packet_number);
-    }
-
-    fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
-        self.offload.rtt = rtt.get();
-        self.offload.handle_ack(now, sent, bytes);
-        self.inner.on_ack(now, sent, bytes, app_limited, rtt);
-    }
-
-    fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest_acked: Option<u64>) {
-        self.inner.on_end_acks(now, in_flight, app_limited, largest_acked);
-    }
-
-    fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent_congestion: bool, lost_bytes: u64) {
-        self.inner.on_congestion_event(now, sent, is_persistent_congestion, lost_bytes);
-    }
-
-    fn on_mtu_update(&mut self, new_mtu: u16) {
-        self.mtu = new_mtu;
-        self.inner.on_mtu_update(new_mtu);
-    }
-
-    fn window(&self) -> u64 {
-        self.inner.window()
-    }
-
-    fn metrics(&self) -> ControllerMetrics {
-        self.inner.metrics()
-    }
-
-    fn clone_box(&self) -> Box<dyn Controller> {
-        Box::new(Self { inner: self.inner.clone_box(), offload: self.offload.clone(), ..*self })
-    }
-
-    fn initial_window(&self) -> u64 {
-        self.inner.initial_window()
-    }
-
-    /// The wrapped controller, which `window::lift` looks for.
-    fn into_any(self: Box<Self>) -> Box<dyn Any> {
-        self.inner.into_any()
     }
 }
 

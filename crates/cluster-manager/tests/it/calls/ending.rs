@@ -271,3 +271,23 @@ async fn callers_learn_at_once_of_a_shutdown_that_runs_out_of_time() {
         assert!(of_stream.is_err() && of_transfer.is_err());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_learns_at_once_of_a_shutdown_while_the_congestion_window_is_full() {
+    for timeout_ms in [0, 7, 20] {
+        let net = cluster_testkit::TestNet::new();
+        let a = net.start("a", |node| node).unwrap();
+        let b = net.start("b", |node| node.seeds(["a"])).unwrap();
+        b.ready().await.unwrap();
+        let flood = stream_fn(|_, mut stream| async move { while stream.write_all(&[7; 1 << 16]).await.is_ok() {} });
+        a.router().on_stream(WORK, flood).unwrap();
+        let mut stream = b.open_stream(a.node(), WORK, S).await.unwrap();
+        stream.read_u8().await.unwrap();
+        let mut sink = tokio::io::sink();
+        let (read, stopped) = tokio::join!(tokio::io::copy(&mut stream, &mut sink), async {
+            a.shutdown(timeout_ms * MS).await;
+            tokio::time::Instant::now()
+        });
+        assert!(read.is_err() && stopped.elapsed() < 10 * MS, "{read:?} after {:?}", stopped.elapsed());
+    }
+}
