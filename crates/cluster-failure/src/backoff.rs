@@ -33,6 +33,8 @@ pub struct BackoffConfig {
 impl BackoffConfig {
     /// `initial` is the first nominal delay; it doubles after each failure, up to `max`.
     ///
+    /// With [`Jitter::Additive`], a delay can exceed `max` by half.
+    ///
     /// # Errors
     /// If `initial` is zero (doubling it changes nothing), or `max` is below `initial` or above a day.
     pub fn new(initial: Duration, max: Duration, jitter: Jitter) -> Result<Self, ConfigError> {

@@ -32,6 +32,8 @@ impl BreakerConfig {
     /// failed. It stays open for `cool_down`, which doubles up to `cool_down_max` while trials fail. When half open, it
     /// admits `trials` at a time.
     ///
+    /// The rate counts only once there have been 20 attempts.
+    ///
     /// # Errors
     /// Names the field whose value is not allowed.
     pub fn new(

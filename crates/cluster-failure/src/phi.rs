@@ -24,6 +24,9 @@ use crate::normal::tail_log10;
 ///
 /// If the node can return after an outage, use [`ignoring_outages`](Self::ignoring_outages).
 ///
+/// With steady heartbeats every second, phi reaches 8 after 2.4 s of silence. Thresholds from Akka or Cassandra are not
+/// comparable.
+///
 /// ```
 /// use cluster_failure::{FailureDetector, PhiAccrualDetector};
 /// use cluster_failure::types::Instant;
@@ -67,6 +70,9 @@ impl PhiAccrualDetector {
     /// A detector that reports a node as overdue at `threshold`. It learns from the last `window` heartbeat intervals,
     /// and uses them once it has `min_samples`. Heartbeats are expected every second, unless
     /// [`with_period`](Self::with_period) says otherwise.
+    ///
+    /// Silence counts from [`Instant::ORIGIN`], so a detector that is created later needs
+    /// [`started_at`](Self::started_at).
     ///
     /// # Errors
     /// If `threshold` is not a positive number, `window` is not 2 to 65,536, or `min_samples` is below 2 or above
@@ -116,6 +122,9 @@ impl PhiAccrualDetector {
     /// is learnt unless it is [skipped](Self::skip_interval), so after a long outage a crash takes minutes to notice.
     ///
     /// Three such intervals in a row mean that the sender has slowed down, and the shortest of them is learnt.
+    ///
+    /// A crash loop with one heartbeat per start looks the same, and the next crash can take minutes to notice. If the
+    /// period is fixed, call [`skip_interval`](Self::skip_interval) whenever the node is overdue.
     #[must_use]
     pub const fn ignoring_outages(mut self) -> Self {
         self.overdue = Some([Duration::ZERO; 2]);

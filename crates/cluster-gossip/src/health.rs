@@ -137,6 +137,9 @@ impl<D> fmt::Debug for Fresh<D> {
 /// The caller reports the beats that arrive ([`note_beat`](Self::note_beat)) and calls [`check`](Self::check) at
 /// regular intervals. An overdue member is suspected until it is heard again. The checker never declares it failed.
 ///
+/// To declare it failed, apply a claim with `State::Failed` to the registry. Beats do not undo that: it takes an alive
+/// claim with a higher incarnation. After a pause of your own process, report the waiting beats before you check.
+///
 /// ```
 /// use cluster_gossip::{HealthChecker, HealthConfig, SharedNodeRegistry, Statement};
 /// use cluster_gossip::types::{Claim, EventKind, Incarnation, Instant, Life, NodeId, State};

@@ -95,6 +95,9 @@ use trust::rivals::Rivals;
 /// carries datagrams, which may be lost, and requests, each of which ends in an answer or an error. To enter a
 /// cluster, report a link to any member, and call [`join`](Self::join).
 ///
+/// To restart a node, create a new core with the same name and a later life and incarnation, and join again. To list
+/// the members, apply each [`Output::Publish`] to a [`SharedNodeRegistry`](crate::SharedNodeRegistry).
+///
 /// # The driver's duties
 ///
 /// 1. After each input, carry out every [`Output`]. End each request with [`handle_answer`](Self::handle_answer),

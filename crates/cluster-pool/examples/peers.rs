@@ -32,8 +32,9 @@ type Failure = Box<dyn std::error::Error>;
 fn node(authority: &Authority, name: &str, now: u64, router: &Router) -> Result<ConnectionPool, Failure> {
     let credentials = authority.issue(&name.parse()?, Validity::days(now, 1))?;
     let transport = QuicTransport::bind("127.0.0.1:0".parse()?, QuicConfig::default(), &credentials)?;
-    let hello =
-        Hello::of(credentials.identity(), Life::new(now, 1), Incarnation::from_unix_ms(now), transport.local_addr());
+    let unix_ms = now * 1_000;
+    let life = Life::new(unix_ms, std::process::id());
+    let hello = Hello::of(credentials.identity(), life, Incarnation::from_unix_ms(unix_ms), transport.local_addr());
     let serving = Serving { streams: Arc::new(router.clone()), ..Serving::default() };
     // Without membership, nothing arrives on control links, which is what the event receiver is for.
     let (pool, _events) = ConnectionPool::start(Arc::new(transport), hello, PoolConfig::new(), serving);
@@ -55,9 +56,10 @@ async fn main() -> Result<(), Failure> {
     });
     let answer = request_fn(|_, question: Bytes| async move { Ok(Bytes::from((question.len() * 3).to_string())) });
     let serving = Router::builder().on_message(GREETINGS, greet).on_request(QUESTIONS, answer).build()?;
-    let (a, b) = (node(&authority, "a", now, &Router::new())?, node(&authority, "b", now, &serving)?);
+    let router_of_a = Router::new();
+    let (a, b) = (node(&authority, "a", now, &router_of_a)?, node(&authority, "b", now, &serving)?);
 
-    let (peer, driver) = Peer::new(&a, &Router::new(), "b".parse()?, b.local_addr(), PeerConfig::standalone())?;
+    let (peer, driver) = Peer::new(&a, &router_of_a, "b".parse()?, b.local_addr(), PeerConfig::standalone())?;
     let mut tasks = JoinSet::new();
     tasks.spawn(driver.drive());
 

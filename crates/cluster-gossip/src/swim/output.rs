@@ -113,8 +113,12 @@ pub enum Output {
         node: NodeId,
     },
     /// Write a statement to the registry.
+    ///
+    /// Pass it to [`SharedNodeRegistry::apply`](crate::SharedNodeRegistry::apply).
     Publish(Statement),
     /// Publish an event that changes no member.
+    ///
+    /// Pass it to [`SharedNodeRegistry::note`](crate::SharedNodeRegistry::note).
     Event(EventKind),
     /// Deliver a broadcast that a member sent to all others.
     Broadcast {
@@ -124,6 +128,8 @@ pub enum Output {
         payload: Arc<[u8]>,
     },
     /// Remove a member from the registry: it has been gone for long enough, or was forgotten on request.
+    ///
+    /// Pass it to [`SharedNodeRegistry::forget`](crate::SharedNodeRegistry::forget).
     Forget {
         /// The member.
         node: NodeId,

@@ -99,8 +99,8 @@ impl CredentialsUser for WeakPool {
 impl ConnectionPool {
     /// Starts accepting and dialling over `transport`, on the current tokio runtime.
     ///
-    /// The receiver must be read: events of control links are not dropped, but wait. Only datagrams are dropped, and
-    /// counted.
+    /// Without membership, drop the receiver. Otherwise it must be read: events of control links are not dropped, but
+    /// wait. Only datagrams are dropped, and counted.
     ///
     /// # Panics
     /// Outside a tokio runtime, or if [`PoolConfig::check`] rejects the settings.

@@ -32,7 +32,7 @@ const UNIT: usize = 1024;
 ///
 /// ```
 /// use cluster_pool::{Channel, MESSAGE_LEN_MAX, Own, PeerError, ReadLimits, Request, Router};
-/// use cluster_types::Life;
+/// use cluster_pool::types::Life;
 /// use std::time::Duration;
 ///
 /// # #[tokio::main(flavor = "current_thread")]

@@ -146,6 +146,8 @@ impl Context {
     /// Cancelled as soon as the handler is no longer wanted: the caller has given up, the deadline has passed, the link
     /// has ended, or the handler has returned. The handler itself is dropped then; the token is for tasks that it has
     /// spawned.
+    ///
+    /// To name its type, depend on `tokio-util`.
     #[must_use]
     pub fn cancellation(&self) -> CancellationToken {
         match &mut *self.0.end.lock().unwrap_or_else(PoisonError::into_inner) {

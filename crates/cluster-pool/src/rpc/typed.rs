@@ -359,6 +359,9 @@ impl Router {
 
     /// Like [`answer`](Self::answer), with up to `at_once` requests at a time. More wait, and so do their requesters.
     ///
+    /// Work in `spawn_blocking` outlives a request that times out, and then no longer counts. To limit that work, move
+    /// a semaphore's permit into its closure.
+    ///
     /// # Errors
     /// The channel already has a handler for requests.
     pub fn answer_limited<R, F, D>(&self, at_once: usize, handle: F) -> Result<(), ChannelTaken>

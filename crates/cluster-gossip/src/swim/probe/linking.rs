@@ -43,6 +43,8 @@ impl Swim {
     }
 
     /// Handles the end of the control link to a peer's process.
+    ///
+    /// Pass the `life` with which the link came up. With another one, the core keeps the link.
     pub fn handle_link_down(&mut self, now: Instant, node: &NodeId, life: Life) {
         if !self.links.remove(node, life) {
             return;

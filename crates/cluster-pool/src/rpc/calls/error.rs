@@ -19,6 +19,8 @@ pub enum CallError {
     #[error(transparent)]
     Peer(#[from] PeerError),
     /// The other side rejected the call before doing anything.
+    ///
+    /// [`Peer::ask`](crate::Peer::ask) reports a rejection as [`PeerError::Refused`] inside [`Self::Peer`] instead.
     #[error("the call was rejected: {0}")]
     Refused(String),
     /// The handler failed part-way through.

@@ -27,6 +27,8 @@ impl Peer {
 
     /// Queues a typed message, which [`Router::on`](crate::Router::on) serves; see [`send`](Self::send).
     ///
+    /// A later request can overtake it, unless you await the ticket or both have the same [key](crate::OrderKey).
+    ///
     /// # Errors
     /// [`CallError::NotQueued`] where `send` fails, and [`CallError::Typed`] if the message cannot be encoded.
     ///

@@ -27,6 +27,9 @@ impl Peer {
     /// requests in flight, and for the reply. If the request times out or the future is dropped, it is cancelled on the
     /// other side, too.
     ///
+    /// After a long outage it can fail at once with [`PeerError::BreakerOpen`], whatever the timeout, even if the node
+    /// is back. Wait for that error's `retry_in`, or call [`note_alive`](Self::note_alive).
+    ///
     /// # Errors
     /// See [`PeerError`]; its [`fate`](PeerError::fate) says whether the other side may have handled it.
     ///

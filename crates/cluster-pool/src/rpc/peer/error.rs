@@ -24,7 +24,7 @@ pub enum Fate {
 ///
 /// ```
 /// use cluster_pool::{Channel, CloseCode, Fate, Own, PeerError, Request, Router};
-/// use cluster_types::Life;
+/// use cluster_pool::types::Life;
 /// use std::time::Duration;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
@@ -251,7 +251,7 @@ impl Blamed for PeerError {
 /// ```
 /// use cluster_pool::peer::RejectReason;
 /// use cluster_pool::{Channel, Message, Own, ReadLimits, Rejected, Router};
-/// use cluster_types::Life;
+/// use cluster_pool::types::Life;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {

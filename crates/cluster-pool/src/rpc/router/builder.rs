@@ -20,6 +20,9 @@ pub struct RouterBuilder {
 impl RouterBuilder {
     /// Runs the handlers on this spawner instead of in the links' own tasks, so that a handler that blocks its thread
     /// delays no packets.
+    ///
+    /// For another runtime, call [`RuntimeSpawner::current`](crate::RuntimeSpawner::current) while holding the guard of
+    /// its `Handle::enter`.
     #[must_use]
     pub fn run_on(mut self, spawner: Arc<dyn Spawner>) -> Self {
         self.elsewhere = Some(spawner);

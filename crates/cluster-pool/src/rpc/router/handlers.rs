@@ -74,9 +74,11 @@ pub type Handled = Result<Bytes, HandlerError>;
 
 /// Handles the messages of a channel.
 ///
+/// Implement it with the `async-trait` crate, or use [`message_fn`].
+///
 /// ```
 /// use cluster_pool::{Channel, Context, HandlerError, Message, MessageHandler, Outcome, Own, Received, Router};
-/// use cluster_types::Life;
+/// use cluster_pool::types::Life;
 /// use std::sync::{Arc, Mutex};
 ///
 /// const LINES: Channel = Channel(1);
@@ -118,11 +120,13 @@ pub trait MessageHandler: Send + Sync + fmt::Debug {
 
 /// Handles the requests of a channel.
 ///
+/// Implement it with the `async-trait` crate, or use [`request_fn`].
+///
 /// ```
-/// use bytes::Bytes;
+/// use cluster_pool::Bytes;
 /// use cluster_pool::router::Handled;
 /// use cluster_pool::{Channel, Context, Fate, HandlerError, Own, Request, RequestHandler, Router};
-/// use cluster_types::Life;
+/// use cluster_pool::types::Life;
 /// use std::{sync::Arc, time::Duration};
 ///
 /// /// Divides 100 by the number that it is given.
@@ -158,10 +162,12 @@ pub trait RequestHandler: Send + Sync + fmt::Debug {
 
 /// Handles the streams of a channel.
 ///
+/// Implement it with the `async-trait` crate, or use [`stream_fn`].
+///
 /// ```
 /// use cluster_pool::link::LinkStream;
 /// use cluster_pool::{Channel, Context, Headers, Own, Router, StreamHandler, StreamPriority};
-/// use cluster_types::Life;
+/// use cluster_pool::types::Life;
 /// use std::{sync::Arc, time::Duration};
 /// use tokio::io::{AsyncReadExt, AsyncWriteExt};
 ///
