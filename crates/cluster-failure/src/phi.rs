@@ -55,8 +55,7 @@ pub struct PhiAccrualDetector {
     window: ArrivalWindow,
     last_beat: Option<Instant>,
     last_heard: Instant,
-    /// If outages are ignored: the last two intervals, with zero for one that was not overdue.
-    overdue: Option<[Duration; 2]>,
+    ignores_outages: bool,
 }
 
 /// Lower bound of the deviation: a node that was punctual a hundred times may still be late once.
@@ -95,7 +94,7 @@ impl PhiAccrualDetector {
             window: ArrivalWindow::new(window),
             last_beat: None,
             last_heard: Instant::ORIGIN,
-            overdue: None,
+            ignores_outages: false,
         })
     }
 
@@ -121,13 +120,11 @@ impl PhiAccrualDetector {
     /// Does not learn from an interval that is long enough for phi to reach the threshold. By default every interval
     /// is learnt unless it is [skipped](Self::skip_interval), so after a long outage a crash takes minutes to notice.
     ///
-    /// Three such intervals in a row mean that the sender has slowed down, and the shortest of them is learnt.
-    ///
-    /// A crash loop with one heartbeat per start looks the same, and the next crash can take minutes to notice. If the
-    /// period is fixed, call [`skip_interval`](Self::skip_interval) whenever the node is overdue.
+    /// Timings cannot tell a sender that has slowed down that much from one in a crash loop. So give the expected
+    /// [period](Self::with_period), and call [`set_period`](Self::set_period) when it changes.
     #[must_use]
     pub const fn ignoring_outages(mut self) -> Self {
-        self.overdue = Some([Duration::ZERO; 2]);
+        self.ignores_outages = true;
         self
     }
 
@@ -149,7 +146,6 @@ impl PhiAccrualDetector {
         if period != self.period && !period.is_zero() {
             self.period = period;
             self.window.clear();
-            self.overdue = self.overdue.map(|_| [Duration::ZERO; 2]);
             self.last_beat = None;
         }
     }
@@ -194,16 +190,9 @@ impl PhiAccrualDetector {
         tail_log10((seconds(silence) - mean) / deviation)
     }
 
-    /// What to learn from an interval between heartbeats. The interval is judged, not the silence, because the first
-    /// packet after an outage need not be a heartbeat.
-    fn sample(&mut self, interval: Duration) -> Option<Duration> {
-        let Some([older, newer]) = self.overdue else { return Some(interval) };
-        if self.phi_after(interval) < self.threshold {
-            self.overdue = Some([newer, Duration::ZERO]);
-            return Some(interval);
-        }
-        self.overdue = Some([newer, interval]);
-        Some(interval.min(older).min(newer)).filter(|shortest| !shortest.is_zero())
+    /// The interval is judged, not the silence, because the first packet after an outage need not be a heartbeat.
+    fn learns_from(&self, interval: Duration) -> bool {
+        !self.ignores_outages || self.phi_after(interval) < self.threshold
     }
 
     /// Mean and deviation of the heartbeat interval, in seconds.
@@ -234,7 +223,7 @@ impl FailureDetector for PhiAccrualDetector {
         if self.last_beat.is_some_and(|last| now < last) {
             return;
         }
-        if let Some(interval) = self.last_beat.and_then(|last| self.sample(now.since(last))) {
+        if let Some(interval) = self.last_beat.map(|last| now.since(last)).filter(|it| self.learns_from(*it)) {
             let micros = |span: Duration| i64::try_from(span.as_micros()).unwrap_or(i64::MAX);
             self.window.push(micros(interval).saturating_sub(micros(self.period)));
         }

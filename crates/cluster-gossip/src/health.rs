@@ -25,8 +25,6 @@ const MIN_SAMPLES: usize = 5;
 pub(crate) struct Heartbeat<D = PhiAccrualDetector> {
     detector: D,
     tripped: bool,
-    /// Whether the detector tells an outage from a slower rhythm by itself, for which it must see every interval.
-    knows_outages: bool,
 }
 
 impl Heartbeat {
@@ -51,7 +49,7 @@ impl Heartbeat {
 
 impl<D: FailureDetector> Heartbeat<D> {
     const fn of(detector: D) -> Self {
-        Self { detector, tripped: false, knows_outages: false }
+        Self { detector, tripped: false }
     }
 
     /// A scheduled beat arrived.
@@ -88,10 +86,8 @@ impl<D: FailureDetector> Heartbeat<D> {
             return None;
         }
         self.tripped = true;
-        if !self.knows_outages {
-            // The outage is not part of the rhythm. If it counted, it would hide the next one.
-            self.detector.skip_interval();
-        }
+        // The outage is not part of the rhythm. If it counted, it would hide the next one.
+        self.detector.skip_interval();
         Some(self.phi_milli(now))
     }
 }
@@ -124,7 +120,7 @@ struct Watched<D> {
 }
 
 /// Creates the detector of a member when the member starts being watched.
-struct Fresh<D>(Box<dyn Fn(Instant) -> Heartbeat<D> + Send + Sync>);
+struct Fresh<D>(Box<dyn Fn(Instant) -> D + Send + Sync>);
 
 impl<D> fmt::Debug for Fresh<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -136,6 +132,7 @@ impl<D> fmt::Debug for Fresh<D> {
 ///
 /// The caller reports the beats that arrive ([`note_beat`](Self::note_beat)) and calls [`check`](Self::check) at
 /// regular intervals. An overdue member is suspected until it is heard again. The checker never declares it failed.
+/// It does not learn from such a silence, so the configured period must be about right.
 ///
 /// To declare it failed, apply a claim with `State::Failed` to the registry. Beats do not undo that: it takes an alive
 /// claim with a higher incarnation. After a pause of your own process, report the waiting beats before you check.
@@ -181,16 +178,14 @@ pub struct HealthChecker<D = PhiAccrualDetector> {
 }
 
 impl HealthChecker {
-    /// Creates a checker for node `own`, which it never suspects. Its detectors
-    /// [ignore outages](PhiAccrualDetector::ignoring_outages).
+    /// Creates a checker for node `own`, which it never suspects.
     ///
     /// # Errors
     /// See [`PhiAccrualDetector::new`] and [`PhiAccrualDetector::with_period`].
     pub fn new(own: NodeId, config: &HealthConfig) -> Result<Self, ConfigError> {
         let HealthConfig { threshold, window, min_samples, period } = *config;
-        let fresh = PhiAccrualDetector::new(threshold, window, min_samples)?.with_period(period)?.ignoring_outages();
-        let fresh = move |now| Heartbeat { knows_outages: true, ..Heartbeat::of(fresh.clone().started_at(now)) };
-        Ok(Self { own, fresh: Fresh(Box::new(fresh)), watched: BTreeMap::new() })
+        let fresh = PhiAccrualDetector::new(threshold, window, min_samples)?.with_period(period)?;
+        Ok(Self::with_detector(own, move |now| fresh.clone().started_at(now)))
     }
 
     /// The current phi of a member, if the member is watched.
@@ -202,10 +197,9 @@ impl HealthChecker {
 
 impl<D: FailureDetector> HealthChecker<D> {
     /// As [`new`](HealthChecker::new), with custom detectors: `fresh` creates one for each life of a member when it
-    /// starts being watched. The detector's level is reported as phi. It is told to skip each interval in which a
-    /// check finds the member overdue, so it does not learn a rhythm that is as slow as that.
+    /// starts being watched. The detector's level is reported as phi.
     pub fn with_detector(own: NodeId, fresh: impl Fn(Instant) -> D + Send + Sync + 'static) -> Self {
-        Self { own, fresh: Fresh(Box::new(move |now| Heartbeat::of(fresh(now)))), watched: BTreeMap::new() }
+        Self { own, fresh: Fresh(Box::new(fresh)), watched: BTreeMap::new() }
     }
 
     /// Records a scheduled beat of a member. Ignored until a [`check`](Self::check) has seen the member.
@@ -234,7 +228,7 @@ impl<D: FailureDetector> HealthChecker<D> {
         let mut published = Vec::new();
         for member in table.iter().filter(|member| *member.node() != self.own && member.state().is_live()) {
             let life = member.claim.life;
-            let fresh = || Watched { life, beats: (self.fresh.0)(now), suspected: None };
+            let fresh = || Watched { life, beats: Heartbeat::of((self.fresh.0)(now)), suspected: None };
             let watched = self.watched.entry(member.node().clone()).or_insert_with(fresh);
             if watched.life != life {
                 // What was learnt about the former process says nothing about this one.

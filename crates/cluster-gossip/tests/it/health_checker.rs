@@ -78,11 +78,11 @@ fn any_recent_sign_of_life_restores_the_member_as_it_was() {
 }
 
 #[test]
-fn a_member_that_slows_down_for_good_does_not_flap_for_ever() {
+fn a_crash_loop_does_not_hide_the_next_failure() {
     let mut monitor = Monitor::steady();
-    assert_eq!(monitor.beat(8, 10).last(), Some(&"alive"));
-    assert!(monitor.beat(200, 10).is_empty());
-    assert_eq!(monitor.wait(15), FAILURE);
+    assert_eq!(monitor.beat(5, 300).iter().filter(|event| **event == "suspected").count(), 5);
+    assert_eq!(monitor.beat(30, 1), ["alive"]);
+    assert_eq!(monitor.wait(2), FAILURE);
 }
 
 #[test]

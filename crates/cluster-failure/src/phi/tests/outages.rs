@@ -1,4 +1,4 @@
-//! A detector that ignores outages stays quick after them, and still learns a slower rhythm.
+//! A detector that ignores outages stays quick after them.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ impl Sender {
 #[test]
 fn a_crash_after_an_outage_is_seen_as_soon_as_ever() {
     for before in [1, 3, 200] {
-        for outages in [&[60][..], &[600], &[600, 600], &[600, 1, 600, 1, 600, 1, 600]] {
+        for outages in [&[60][..], &[600], &[300; 5], &[600, 1, 600, 1, 600, 1, 600]] {
             let mut sender = Sender::steady(before);
             sender.beat(outages);
             assert_eq!(sender.beat(&[1; 30]), 0);
@@ -57,11 +57,13 @@ fn late_beats_before_an_outage_do_not_make_it_a_rhythm() {
 }
 
 #[test]
-fn a_sender_that_slows_down_for_good_is_learnt() {
+fn a_sender_that_slows_down_for_good_is_overdue_until_its_period_is_set() {
     for before in [0, 10, 200] {
         for interval in [3, 10, 600] {
             let mut sender = Sender::steady(before);
-            sender.beat(&[interval; 8]);
+            sender.beat(&[1; 10]);
+            assert_eq!(sender.beat(&[interval; 8]), 8);
+            sender.detector.set_period(Duration::from_secs(interval));
             assert_eq!(sender.beat(&[interval; 200]), 0, "{interval} s after {before} beats");
             assert!(sender.crash_is_seen_within(interval * 2_500));
         }
