@@ -11,6 +11,7 @@ mod engine;
 mod events;
 mod extremes;
 mod first_join;
+mod following;
 mod handle;
 mod isolation;
 mod kernels;

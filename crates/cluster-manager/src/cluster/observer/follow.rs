@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_pool::client::{HostHealth, MemberHost};
+use cluster_pool::client::{AvoidReason, HostHealth, MemberHost};
 use cluster_pool::{ClientError, ConnectionManager};
 use cluster_types::NodeId;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -152,8 +152,8 @@ fn admit(mut members: Vec<MemberInfo>, before: &[MemberInfo], filter: impl Fn(&M
 
 /// A second address is listed only while the first cannot be dialled. Otherwise its member would get a double share.
 fn hosts_of(members: &[MemberInfo], hosts: &[HostHealth]) -> Vec<MemberHost> {
-    let failed: BTreeSet<SocketAddr> =
-        hosts.iter().filter(|host| host.dial_error.is_some()).map(|host| host.addr).collect();
+    let is_unreachable = |host: &&HostHealth| host.avoided_because == Some(AvoidReason::Unreachable);
+    let failed: BTreeSet<SocketAddr> = hosts.iter().filter(is_unreachable).map(|host| host.addr).collect();
     let mut list = Vec::new();
     for member in members {
         let addrs = std::iter::once(member.addr).chain(member.also_at.filter(|_| failed.contains(&member.addr)));
