@@ -61,6 +61,10 @@ struct TowerAndGrpc;
 struct Certificates;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/driver.md")]
+struct Driver;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/the-bad-day.md")]
 struct TheBadDay;
 
