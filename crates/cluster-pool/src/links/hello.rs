@@ -15,6 +15,7 @@
 //! the back-off reset, only after the welcome.
 
 mod fields;
+mod limit;
 mod wire;
 
 use std::net::SocketAddr;
@@ -27,6 +28,7 @@ use crate::frame::{Frame, FrameError, note_end, read_frame, write_frame};
 use crate::identity::Role;
 use crate::transport::{CloseCode, Connection, ConnectionError, LinkClass, RecvHalf, SendHalf};
 pub use fields::Hello;
+pub(crate) use limit::{ConnectionLimit, LimitReached};
 
 #[doc(hidden)]
 pub use read_hello as hear_hello;
@@ -258,7 +260,18 @@ pub async fn greet_as_client(
     class: LinkClass,
     wanted: Option<&NodeId>,
 ) -> Result<Hello, HelloError> {
-    let greeted = client_part(connection, own, class, wanted).await;
+    greet_noting_limit(connection, own, class, wanted, &mut None).await
+}
+
+/// As [`greet_as_client`]. Sets `limit` if a refusal names one.
+pub(crate) async fn greet_noting_limit(
+    connection: &dyn Connection,
+    own: &Hello,
+    class: LinkClass,
+    wanted: Option<&NodeId>,
+    limit: &mut Option<ConnectionLimit>,
+) -> Result<Hello, HelloError> {
+    let greeted = client_part(connection, own, class, wanted, limit).await;
     if let Err(error) = &greeted {
         connection.close(code_for(error));
     }
@@ -280,6 +293,7 @@ async fn client_part(
     own: &Hello,
     class: LinkClass,
     wanted: Option<&NodeId>,
+    limit: &mut Option<ConnectionLimit>,
 ) -> Result<Hello, HelloError> {
     let (mut send, mut recv) = in_time(connection.accept_bi()).await?;
     let frame = in_time(read_known(&mut *recv)).await?;
@@ -296,7 +310,10 @@ async fn client_part(
     note_end(&mut *recv).await;
     match answer.kind {
         KIND_WELCOME => Ok(remote),
-        KIND_REFUSAL => Err(HelloError::from(Refusal::decode(&answer.body)?)),
+        KIND_REFUSAL => {
+            *limit = ConnectionLimit::decode(&answer.body);
+            Err(HelloError::from(Refusal::decode(&answer.body)?))
+        }
         found => Err(FrameError::Unexpected { found, wanted: "a welcome or a refusal" }.into()),
     }
 }
@@ -310,6 +327,16 @@ pub async fn greet_as_server(
     own: &Hello,
     admission: &dyn Admission,
 ) -> Result<(Hello, LinkClass), HelloError> {
+    greet_naming_limit(connection, own, admission, &LimitReached::new()).await
+}
+
+/// As [`greet_as_server`]. A refusal names `limit` if `admission` has set it.
+pub(crate) async fn greet_naming_limit(
+    connection: &dyn Connection,
+    own: &Hello,
+    admission: &dyn Admission,
+    limit: &LimitReached,
+) -> Result<(Hello, LinkClass), HelloError> {
     let (mut send, mut recv) = in_time(connection.open_bi()).await?;
     let judged = match server_part(connection, own, &mut *send, &mut *recv).await {
         Ok((hello, class)) => match in_time(admission.admit(&hello, class)).await {
@@ -320,7 +347,7 @@ pub async fn greet_as_server(
     };
     match &judged {
         Ok(_) => in_time(async { write_frame(&mut send, KIND_WELCOME, &[]).await.map_err(FrameError::from) }).await?,
-        Err(error) => refuse(connection, &mut *send, &mut *recv, error).await,
+        Err(error) => refuse(connection, &mut *send, &mut *recv, error, limit).await,
     }
     send.finish();
     judged
@@ -358,8 +385,14 @@ fn decode_hello(kind: u16, body: &[u8], connection: &dyn Connection) -> Result<(
 }
 
 /// Tells the peer the reason, gives it a moment to read it (closing at once could overtake it), and closes.
-async fn refuse(connection: &dyn Connection, send: &mut dyn SendHalf, recv: &mut dyn RecvHalf, error: &HelloError) {
-    let words = Refusal::from(error).encode();
+async fn refuse(
+    connection: &dyn Connection,
+    send: &mut dyn SendHalf,
+    recv: &mut dyn RecvHalf,
+    error: &HelloError,
+    limit: &LimitReached,
+) {
+    let words = limit.get().map_or_else(|| Refusal::from(error).encode(), |limit| limit.encode());
     let refusal_sent = async {
         write_frame(send, KIND_REFUSAL, &words).await?;
         send.finish();

@@ -1,10 +1,13 @@
-//! Certificates that are refused, at either end of a dial: both sides report the same reason.
+//! Dials that are refused for a certificate or at a limit: both sides report the same reason.
 
 use cluster_pool::Pki;
 use cluster_pool::identity::Validity;
 use cluster_pool::{Authority, CertificateFault, Credentials, DialTarget, Identity, LinkClass, Revocations};
+use cluster_pool::{
+    ClientError, ConnectionConfig, ConnectionManager, DialError, HelloError, PoolConfig, PoolError, Role,
+};
 
-use crate::node::{Node, authority, credentials, echo, unix_s};
+use crate::node::{Node, authority, credentials, echo, unix_s, until};
 use crate::warnings::Warnings;
 
 /// What the refusing side reports.
@@ -246,4 +249,49 @@ async fn nobody_is_dialled_who_has_no_certificate() {
     let told = told.expect_err("no link without a certificate");
     assert!(told.contains(&refuses(CertificateFault::Missing)), "{told}");
     assert!(member.pool.is_empty(LinkClass::Control));
+}
+
+#[tokio::test]
+async fn both_sides_name_the_limit_that_refuses_a_client() {
+    let prod = authority("prod");
+    let identity = Identity { cluster: prod.cluster().clone(), role: Role::Client("app".parse().unwrap()) };
+    let app = prod.issue_identity(identity, Validity::days(unix_s(), 1)).unwrap();
+    for (total, per_client, limit) in [(8, 1, "limit `[pool] max_per_client`"), (0, 1, "limit `[pool] max_total`")] {
+        let said = Warnings::listen();
+        let mut config = PoolConfig::new().with_max_total(total);
+        config.max_per_client = per_client;
+        let member = Node::with(&credentials(&prod, "member"), config);
+        let start = || ConnectionManager::start(&app, ConnectionConfig::new([member.addr.to_string()]));
+        let (first, second) = (start().await.unwrap(), start().await.unwrap());
+        let _held = first.get_connection().await;
+        let error = second.get_connection().await.unwrap_err();
+        assert!(error.to_string().contains(limit), "{error}");
+        assert!(second.hosts()[0].dial_error.as_ref().unwrap().contains(limit));
+        let ClientError::AllFailed { failures } = &error else { panic!("{error}") };
+        let PoolError::DialAt { source, .. } = &failures[0].source else { panic!("{error}") };
+        assert!(matches!(**source, DialError::Hello(HelloError::Full)));
+        let line = format!("client/app is refused at this node's connection {limit}");
+        until("the server logs the limit", || said.count(&line) > 0).await;
+    }
+}
+
+#[tokio::test]
+async fn a_server_logs_the_limit_that_refuses_a_member() {
+    let prod = authority("prod");
+    for limit in ["max_per_peer", "max_bulk_per_peer"] {
+        let said = Warnings::listen();
+        let [server, caller] = [("server", 1), ("caller", 2)].map(|(name, max)| {
+            let mut config = PoolConfig::new();
+            (config.max_per_peer, config.max_bulk_per_peer) = (max, max);
+            Node::with(&credentials(&prod, name), config)
+        });
+        let open = async || match limit {
+            "max_per_peer" => caller.pool.open_new(&server.name, server.addr).await,
+            _ => caller.pool.open_bulk(&server.name, server.addr).await,
+        };
+        let _held = open().await.unwrap();
+        open().await.unwrap_err();
+        let line = said.why_rejected(caller.addr).await;
+        assert!(line.contains(limit), "{line}");
+    }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 
-use super::{Hello, HelloError, PROTOCOL_MAX, PROTOCOL_MIN, Refusal};
+use super::{ConnectionLimit, Hello, HelloError, PROTOCOL_MAX, PROTOCOL_MIN, Refusal};
 use crate::frame::{FrameError, decode_body, decode_front, encode_body};
 use crate::transport::{CloseCode, Connection, ConnectionError, LinkClass};
 
@@ -114,6 +114,18 @@ struct WireRefusal {
     reason: String,
     /// The address of the node that holds the name.
     holder: Option<SocketAddr>,
+}
+
+impl ConnectionLimit {
+    /// A refusal as full that names this limit.
+    pub(super) fn encode(self) -> Vec<u8> {
+        encode_body(&WireRefusal { code: 3, reason: self.setting().to_owned(), holder: None })
+    }
+
+    pub(super) fn decode(body: &[u8]) -> Option<Self> {
+        let wire: WireRefusal = decode_body("refusal", body).ok()?;
+        Self::of_setting(&wire.reason).filter(|_| wire.code == 3)
+    }
 }
 
 impl Refusal {

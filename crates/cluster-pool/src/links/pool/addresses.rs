@@ -11,6 +11,7 @@ use super::lease::Lease;
 use super::limits::{Full, Holder, Limits, Permit};
 use super::reached::{Limit, Reached};
 use super::slots::{Dial, Slots};
+use crate::hello::ConnectionLimit;
 
 /// Addresses remembered. Any other address is dialled again, and its node is then found to be linked already.
 const ADDRESSES_MAX: usize = 4_096;
@@ -20,6 +21,8 @@ struct Entry {
     /// The node that answered there.
     node: Option<NodeId>,
     dial: Option<Arc<Dial>>,
+    /// The limit at which the latest dial was refused.
+    limit: Option<ConnectionLimit>,
 }
 
 /// What a caller that wants a link to an address gets.
@@ -55,6 +58,7 @@ impl Addresses {
         }
         let place = limits.reserve(Holder::At(addr))?;
         let dial = Arc::new(Dial::default());
+        entry.limit = None;
         entry.dial = Some(Arc::clone(&dial));
         Ok(AddressLookup::Dial(dial, Some(place)))
     }
@@ -74,10 +78,22 @@ impl Addresses {
 
     /// Ends a dial; `found` is the node that answered, if any.
     pub(super) fn end_dial(&self, addr: SocketAddr, found: Option<NodeId>) {
+        let limit = self.limit(addr);
         match found {
-            Some(node) => drop(self.0.insert(addr, Entry { node: Some(node), dial: None })),
+            Some(node) => drop(self.0.insert(addr, Entry { node: Some(node), ..Entry::default() })),
+            None if limit.is_some() => drop(self.0.insert(addr, Entry { limit, ..Entry::default() })),
             None => drop(self.0.remove(&addr)),
         }
+    }
+
+    pub(super) fn note_limit(&self, addr: SocketAddr, limit: ConnectionLimit) {
+        if let Some(mut entry) = self.0.get_mut(&addr) {
+            entry.limit = Some(limit);
+        }
+    }
+
+    pub(super) fn limit(&self, addr: SocketAddr) -> Option<ConnectionLimit> {
+        self.0.get(&addr)?.limit
     }
 }
 

@@ -13,7 +13,7 @@ use super::limits::Permit;
 use super::serve::install;
 use super::slots::{Arriving, Dial};
 use super::stats::Counted;
-use crate::hello::{Hello, HelloError, greet_as_client};
+use crate::hello::{Hello, HelloError, greet_noting_limit};
 use crate::link::Link;
 use crate::planted::Bug;
 use crate::transport::{CloseCode, ConnectError, Connection, LinkClass, Silence};
@@ -127,8 +127,12 @@ async fn greet(
     // The number is assigned just before the hello: both sides use it to choose between two links.
     let id = shared.new_link_id();
     let own = Hello { dial: id.0, ..shared.hello() };
-    let remote = greet_as_client(&*connection, &own, class, target.node.as_ref()).await?;
-    Ok(Link::new(id, connection, remote, class, true, shared.for_a_link(true)))
+    let mut limit = None;
+    let greeted = greet_noting_limit(&*connection, &own, class, target.node.as_ref(), &mut limit).await;
+    if let Some(limit) = limit {
+        shared.addresses.note_limit(target.addr, limit);
+    }
+    Ok(Link::new(id, connection, greeted?, class, true, shared.for_a_link(true)))
 }
 
 /// Like [`run`], when it is not yet known which node will answer.

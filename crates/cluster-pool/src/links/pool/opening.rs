@@ -14,10 +14,16 @@ use super::limits::Holder;
 use super::slots::Wanted;
 use super::stats::Counted;
 use super::{ConnectionPool, dial};
+use crate::hello::ConnectionLimit;
 use crate::link::Kept;
 use crate::transport::LinkClass;
 
 impl ConnectionPool {
+    /// The limit at which the latest dial of [`get_or_create_at`](Self::get_or_create_at) was refused, if the server named it.
+    pub(crate) fn limit_reached_at(&self, addr: SocketAddr) -> Option<ConnectionLimit> {
+        self.0.addresses.limit(addr)
+    }
+
     /// Lets all other tasks run between two of many inbound handshakes. This is for a pool with a runtime of its own: a
     /// busy application's runtime would hardly get to them.
     #[doc(hidden)]

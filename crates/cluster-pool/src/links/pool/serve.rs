@@ -17,7 +17,7 @@ use super::limits::{Holder, Permit};
 use super::reached::Limit;
 use super::slots::Arriving;
 use super::{Shared, drain};
-use crate::hello::{Admission, Hello, HelloError, Refusal, greet_as_server};
+use crate::hello::{Admission, ConnectionLimit, Hello, HelloError, LimitReached, Refusal, greet_naming_limit};
 use crate::identity::Fingerprint;
 use crate::link::credit::STREAMS_AT_FIRST;
 use crate::link::{Kept, Link};
@@ -128,8 +128,14 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
         let connected = incoming.handshake.await.map_err(super::DialError::from);
         let connection = connected.inspect_err(|error| shared.note_failure(error)).map_err(|error| error.chain())?;
         let certificate = connection.remote_fingerprint();
-        let gate = Gate { shared: Arc::clone(&shared), certificate, place: Mutex::default() };
-        let (remote, class) = match greet_as_server(&*connection, &shared.hello_to_dialler(), &gate).await {
+        let gate =
+            Gate { shared: Arc::clone(&shared), certificate, place: Mutex::default(), limit: LimitReached::new() };
+        let greeted = greet_naming_limit(&*connection, &shared.hello_to_dialler(), &gate, &gate.limit).await;
+        if let Some(limit) = gate.limit.get() {
+            let peer = connection.remote_identity().uri();
+            return Err(Some(format!("{peer} is refused at this node's connection limit `{}`", limit.setting())));
+        }
+        let (remote, class) = match greeted {
             Ok(greeted) => greeted,
             Err(HelloError::Connection(ConnectionError::ClosedByPeer {
                 code: CloseCode::DONE | CloseCode::REFUSED,
@@ -180,6 +186,7 @@ struct Gate {
     certificate: Fingerprint,
     /// The place taken by the admitted connection.
     place: Mutex<Option<Place>>,
+    limit: LimitReached,
 }
 
 /// Where an inbound data connection belongs.
@@ -215,7 +222,13 @@ impl Admission for Gate {
             }
         };
         sometimes!(sites::REFUSED_FULL, place.is_err());
-        let place = place.map_err(|_full| {
+        let place = place.map_err(|full| {
+            self.limit.get_or_init(|| match class {
+                _ if !full.of_peer => ConnectionLimit::Total,
+                _ if hello.client => ConnectionLimit::PerClient,
+                LinkClass::Bulk => ConnectionLimit::BulkPerPeer,
+                _ => ConnectionLimit::PerPeer,
+            });
             shared.reached.note(Limit::Peers);
             Refusal::Full
         })?;
