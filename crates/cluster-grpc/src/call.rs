@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cluster_manager::pool::Spawner;
+use cluster_manager::pool::client::CallOutcome;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::transport::{CloseCode, SendHalf};
 use http_body::Frame;
@@ -17,9 +18,9 @@ use tokio::time::{Instant, Sleep};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::metadata;
 use crate::receiving::{Received, Receiving};
 use crate::sending::{self, Unsent};
+use crate::{metadata, status};
 
 /// How long the last requests of a call whose response was dropped may take to arrive, before the call is cancelled.
 const LINGER: Duration = Duration::from_secs(1);
@@ -29,6 +30,8 @@ pub(crate) struct Unanswered {
     pub(crate) status: Status,
     /// The member has not looked at the call.
     pub(crate) refused: bool,
+    /// What this shows about the host. A timeout is among the failures.
+    pub(crate) outcome: CallOutcome,
 }
 
 /// Sends a request, and waits for the headers of its response. Dropping the future cancels the call.
@@ -57,7 +60,8 @@ pub(crate) async fn call(
         Err(status) => status,
     };
     let refused = reading.lock().receiving.as_ref().is_ok_and(Receiving::was_refused);
-    Err(Unanswered { status, refused })
+    let outcome = reading.lock().receiving.as_ref().map_or(CallOutcome::Inconclusive, Receiving::failure);
+    Err(Unanswered { status, refused, outcome })
 }
 
 /// A request that is being sent. Returns its stream if all of it was.
@@ -147,7 +151,7 @@ impl Reading {
         self.reader = Some(cx.waker().clone());
         let Some(ends) = &mut self.ends else { return Poll::Pending };
         ready!(ends.as_mut().poll(cx));
-        Poll::Ready(Err(Status::deadline_exceeded("there was no answer by the deadline of the call")))
+        Poll::Ready(Err(status::late()))
     }
 
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {

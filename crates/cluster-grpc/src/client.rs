@@ -83,10 +83,7 @@ impl MemberChannel {
     async fn call(self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
         let (parts, body) = request.into_parts();
         let ends = timeout(&parts.headers)?.map(|span| Instant::now() + span);
-        let mut headers = Headers::new();
-        let path = headers.append(metadata::PATH, parts.uri.path());
-        path.map_err(|e| Status::resource_exhausted(format!("the name of the method cannot be sent: {e}")))?;
-        metadata::write(&mut headers, &parts.headers)?;
+        let headers = head(&parts)?;
         let mut members = self.members()?;
         let (mut body, replay) = match members.len() {
             1 => (Some(body), None),
@@ -99,7 +96,7 @@ impl MemberChannel {
         while let Some(request) = body.filter(|_| !members.is_empty()) {
             let stream = open(&self.cluster, &mut members, &headers, ends).await?;
             match call(&*self.cluster.spawner(), stream, request, ends).await {
-                Err(Unanswered { status, refused: true }) => last = status,
+                Err(Unanswered { status, refused: true, .. }) => last = status,
                 answered => return answered.map_err(|unanswered| unanswered.status),
             }
             body = replay.as_ref().and_then(Replay::again);
@@ -122,8 +119,17 @@ impl Service<http::Request<Body>> for MemberChannel {
     }
 }
 
+/// The headers of a call's stream.
+pub(crate) fn head(parts: &http::request::Parts) -> Result<Headers, Status> {
+    let mut headers = Headers::new();
+    let path = headers.append(metadata::PATH, parts.uri.path());
+    path.map_err(|e| Status::resource_exhausted(format!("the name of the method cannot be sent: {e}")))?;
+    metadata::write(&mut headers, &parts.headers)?;
+    Ok(headers)
+}
+
 /// Reads the header `grpc-timeout`: at most eight digits and a unit.
-fn timeout(headers: &http::HeaderMap) -> Result<Option<Duration>, Status> {
+pub(crate) fn timeout(headers: &http::HeaderMap) -> Result<Option<Duration>, Status> {
     let Some(value) = headers.get("grpc-timeout") else { return Ok(None) };
     let span = value.to_str().ok().and_then(|text| {
         let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

@@ -15,7 +15,7 @@ use tonic::Status;
 use crate::{CHANNEL, status};
 
 /// How long a call without a deadline waits for a link.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The longest head start. Most dials take less, so most calls go to the member whose turn it is.
 const HEAD_START_MAX: Duration = Duration::from_secs(1);

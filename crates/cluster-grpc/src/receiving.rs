@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
+use cluster_manager::pool::client::CallOutcome;
 use cluster_manager::pool::transport::{CloseCode, RecvHalf, stream_code};
 use http::HeaderMap;
 use tokio_util::io::poll_read_buf;
@@ -37,16 +38,22 @@ pub(crate) struct Receiving {
     /// Buffer space to reserve for the next read. Small at first, as most calls are short; it grows for longer ones.
     chunk: usize,
     refused: bool,
+    failure: CallOutcome,
 }
 
 impl Receiving {
     pub(crate) fn new(recv: Box<dyn RecvHalf>) -> Self {
-        Self { recv, read: BytesMut::new(), left: 0, chunk: 1_024, refused: false }
+        Self { recv, read: BytesMut::new(), left: 0, chunk: 1_024, refused: false, failure: CallOutcome::Failed }
     }
 
     /// Whether the stream has ended because the peer did not pass it to a service.
     pub(crate) const fn was_refused(&self) -> bool {
         self.refused
+    }
+
+    /// What it shows about the peer if the stream brings no response.
+    pub(crate) const fn failure(&self) -> CallOutcome {
+        self.failure
     }
 
     /// The next bytes, whatever they are; `None` at the end of the stream.
@@ -90,6 +97,7 @@ impl Receiving {
                     return Poll::Ready(Err(Status::internal(words)));
                 }
                 Err(error) => {
+                    self.failure = status::outcome_of_end(&error);
                     self.refused = matches!(stream_code(&error), Some(CloseCode::UNSUPPORTED | CloseCode::DRAINING));
                     return Poll::Ready(Err(status::cut_short(&error)));
                 }

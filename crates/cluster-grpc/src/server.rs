@@ -1,7 +1,7 @@
 //! The serving side: runs the services that tonic generates on a node's links.
 
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::panic::AssertUnwindSafe;
@@ -37,15 +37,18 @@ type Serve = Arc<dyn Fn(http::Request<Body>) -> Answering + Send + Sync>;
 /// Each request has its [`Context`] among its extensions, with the name of the caller. [`Cluster::of`] returns the
 /// cluster itself.
 #[derive(Clone, Default)]
-pub struct Services(BTreeMap<&'static str, Serve>);
+pub struct Services {
+    by_name: BTreeMap<&'static str, Serve>,
+    open_to_clients: BTreeSet<String>,
+}
 
 impl fmt::Debug for Services {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.0.keys()).finish()
+        f.debug_set().entries(self.by_name.keys()).finish()
     }
 }
 
-/// Starts serving gRPC calls from other members.
+/// Starts serving gRPC calls from other members, and from clients where a service is [open to them](Services::open_to_clients).
 ///
 /// # Errors
 /// If the node already serves gRPC.
@@ -93,7 +96,17 @@ impl Services {
             Box::pin(answer.map(|answer| answer.map_or_else(Status::into_http, |response| response.map(Body::new))))
                 as Answering
         };
-        self.0.insert(S::NAME, Arc::new(serve));
+        self.by_name.insert(S::NAME, Arc::new(serve));
+        self
+    }
+
+    /// Lets every client of the cluster call the service of this name, such as `greeter_server::SERVICE_NAME`. For any
+    /// other service, a client gets `PERMISSION_DENIED`, and no layer or interceptor runs.
+    ///
+    /// A client may have the name of a member. To tell callers apart, use [`Link::remote_identity`] of [`Context::link`].
+    #[must_use]
+    pub fn open_to_clients(mut self, service: &str) -> Self {
+        self.open_to_clients.insert(service.to_owned());
         self
     }
 
@@ -107,7 +120,12 @@ impl Services {
     async fn answer(&self, context: &Context, receiving: Receiving) -> http::Response<Body> {
         let path = context.headers().text(metadata::PATH).unwrap_or_default();
         let name = path.trim_start_matches('/').split('/').next().unwrap_or_default();
-        let Some(serve) = self.0.get(name) else {
+        // Before the look-up, so that a client does not learn which services the members have.
+        if context.link().is_some_and(|link| link.remote().client) && !self.open_to_clients.contains(name) {
+            let words = format!("only members may call this: the server needs `Services::open_to_clients({name:?})`");
+            return Status::permission_denied(words).into_http();
+        }
+        let Some(serve) = self.by_name.get(name) else {
             return Status::unimplemented(format!("unknown service {name:?}")).into_http();
         };
         match request(context, path, receiving) {

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use cluster_manager::pool::client::CallOutcome;
 use cluster_manager::pool::{CloseCode, PeerError, transport};
 use cluster_manager::{Fate, MessageError};
 use tonic::{Code, Status};
@@ -73,6 +74,34 @@ pub(crate) fn cut_short(error: &io::Error) -> Status {
         _ => return Status::internal(format!("the stream of the call was ended: {code}")),
     };
     Status::new(status, words)
+}
+
+pub(crate) fn late() -> Status {
+    Status::deadline_exceeded("there was no answer by the deadline of the call")
+}
+
+/// What a service's status shows about its host. The other codes are about the request, which was served.
+pub(crate) const fn outcome_of_answer(code: Code) -> CallOutcome {
+    match code {
+        Code::Unknown
+        | Code::DeadlineExceeded
+        | Code::ResourceExhausted
+        | Code::Unimplemented
+        | Code::Internal
+        | Code::Unavailable
+        | Code::DataLoss => CallOutcome::Failed,
+        _ => CallOutcome::Succeeded,
+    }
+}
+
+/// What a stream that was cut short shows about its host. A local limit and a drain show nothing, as for a request.
+pub(crate) fn outcome_of_end(error: &io::Error) -> CallOutcome {
+    match transport::stream_code(error) {
+        _ if error.kind() == io::ErrorKind::QuotaExceeded => CallOutcome::Inconclusive,
+        Some(CloseCode::DRAINING) => CallOutcome::Inconclusive,
+        Some(_) => CallOutcome::Failed,
+        None => CallOutcome::LinkLost,
+    }
 }
 
 #[cfg(test)]

@@ -3,17 +3,20 @@
 
 mod cases;
 mod rig;
-mod service;
+pub(crate) mod service;
 
 use crate::waits::in_time;
 use rig::{Rig, Transport};
 
 const GUIDE: &str = include_str!("../../../../docs/guide/from-tonic.md");
 
-/// What a case observes over tonic's transport, and over links.
+/// What a case observes over tonic's transport, and over links, where members and clients must see the same.
 async fn observe(case: impl AsyncFn(Rig) -> String) -> (String, String) {
     let over = async |transport| in_time(&format!("an end over {transport:?}"), case(Rig::over(transport).await)).await;
-    tokio::join!(over(Transport::Tonic), over(Transport::Links))
+    let (tonic, member, client) =
+        tokio::join!(over(Transport::Tonic), over(Transport::Links), Box::pin(over(Transport::Client)));
+    assert_eq!(client, member, "a client differs from a member");
+    (tonic, member)
 }
 
 macro_rules! same {

@@ -1,6 +1,8 @@
 //! The services of `examples/services` between members: every kind of call, and every way to end.
 
+mod access;
 mod calls;
+mod clients;
 mod conformance;
 mod ends;
 mod many;

@@ -2,7 +2,9 @@
 
 use std::any::Any;
 
-use cluster_grpc::{Services, channel};
+use cluster_grpc::{Services, channel, client_channel};
+use cluster_manager::ConnectionConfig;
+use cluster_testkit::TestNet;
 use services::proto::DESCRIPTORS;
 use services::proto::interop::Nothing;
 use services::proto::interop::interop_client::InteropClient;
@@ -27,6 +29,7 @@ pub(super) type Channel = BoxCloneService<http::Request<Body>, http::Response<Bo
 pub(super) enum Transport {
     Tonic,
     Links,
+    Client,
 }
 
 pub(super) struct Rig {
@@ -60,6 +63,17 @@ impl Rig {
                 let services = Services::new().with_layer(layer_fn(Gate), interop).with(checks).with(reflection);
                 let (a, b) = pair(services).await;
                 (BoxCloneService::new(channel(&a, b.node()).map_err(BoxError::from)), Box::new((a, b)))
+            }
+            Transport::Client => {
+                let services = Services::new().with_layer(layer_fn(Gate), interop).with(checks).with(reflection);
+                // The last one is not served.
+                let names =
+                    ["interop.Interop", "grpc.health.v1.Health", "grpc.reflection.v1.ServerReflection", "interop.Missing"];
+                let net = TestNet::new();
+                let node = net.start("a", |node| node).expect("it starts");
+                cluster_grpc::serve(&node, names.into_iter().fold(services, Services::open_to_clients)).expect("free");
+                let client = net.client("app", ConnectionConfig::new(["a:7946"])).await.expect("it starts");
+                (BoxCloneService::new(client_channel(&client).map_err(BoxError::from)), Box::new((net, node)))
             }
         };
         let mut client = InteropClient::new(channel.clone());

@@ -24,7 +24,7 @@ pub(super) const TRAILING: &str = "echo-trailing-bin";
 type Replies = BoxStream<'static, Result<Payload, Status>>;
 
 #[derive(Clone)]
-pub(super) struct Obedient {
+pub(crate) struct Obedient {
     notes: mpsc::Sender<String>,
     readers: Arc<Mutex<JoinSet<()>>>,
 }
@@ -39,7 +39,7 @@ impl Drop for Running {
 }
 
 impl Obedient {
-    pub(super) fn new(notes: mpsc::Sender<String>) -> Self {
+    pub(crate) fn new(notes: mpsc::Sender<String>) -> Self {
         Self { notes, readers: Arc::default() }
     }
 
