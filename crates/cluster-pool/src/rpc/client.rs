@@ -275,6 +275,13 @@ impl ConnectionManager {
         self.inner.account().metrics
     }
 
+    /// Runs the client's tasks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spawner(&self) -> &dyn Spawner {
+        &*self.inner.driver.spawner
+    }
+
     /// Statistics of the connections.
     #[must_use]
     pub fn stats(&self) -> PoolStats {

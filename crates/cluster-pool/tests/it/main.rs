@@ -1,6 +1,7 @@
 //! Links over real QUIC on loopback, over simulated paths and with mocks: what holds between two pools, and what a
 //! stranger can and cannot do.
 
+mod balancing;
 mod bystanders;
 mod calls;
 mod client_servers;

@@ -88,7 +88,7 @@ impl ManagedConnection {
         let outcome = reply.as_ref().map_or_else(CallOutcome::of_error, |_| CallOutcome::Succeeded);
         match tracked {
             Some(tracked) => tracked.finish(outcome),
-            None => self.note_in_operation(outcome),
+            None => self.note_outcome(outcome),
         }
         reply
     }
@@ -111,7 +111,9 @@ impl ManagedConnection {
         self.operation.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note_in_operation(&self, outcome: CallOutcome) {
+    /// Says how a call over a [stream](Self::open_stream) has ended, inside an operation of
+    /// [`execute_with_retry`](super::ConnectionManager::execute_with_retry). If the operation fails, its host is judged by this.
+    pub fn note_outcome(&self, outcome: CallOutcome) {
         if let Some(last) = &mut *self.operation() {
             *last = outcome;
         }

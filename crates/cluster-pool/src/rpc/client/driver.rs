@@ -31,7 +31,7 @@ pub(super) struct Driver {
     names: Vec<String>,
     pool: WeakPool,
     resolver: Arc<dyn Resolver>,
-    spawner: Arc<dyn Spawner>,
+    pub(super) spawner: Arc<dyn Spawner>,
     /// Notified when a dial or a look-up has ended, or the members have changed.
     changed: Notify,
     /// Ends all tasks and waits.
@@ -164,20 +164,29 @@ impl Driver {
         }
     }
 
-    /// Dials a host, and then waits for the end of its link.
+    /// Dials a host, and then waits for the end of its link, or until it leaves the table.
     async fn dial(self: Arc<Self>, id: HostId, addr: SocketAddr) {
         let Some(pool) = self.pool.upgrade() else { return };
         let result = pool.get_or_create_at(addr).await.map(|lease| (lease.node().clone(), lease.life()));
+        let limit = pool.limit_reached_at(addr);
         drop(pool);
-        self.update(|table, now| table.handle_dialled(now, id, result.clone()));
+        self.update(|table, now| {
+            table.note_limit(id, limit);
+            table.handle_dialled(now, id, result.clone());
+        });
         self.changed.notify_waiters();
         let Ok((node, life)) = result else { return };
         // A dial of the node's other address may replace the link.
         while let Some(link) = self.link_to(&node).filter(|link| link.life() == life) {
+            let changed = self.changed.notified();
+            if !self.update(|table, _| table.contains(id)) {
+                return;
+            }
             tokio::select! {
                 biased;
                 _error = link.closed() => {}
                 () = link.winding_down() => {}
+                () = changed => {}
             }
         }
         self.update(|table, now| table.handle_link_end(now, id));

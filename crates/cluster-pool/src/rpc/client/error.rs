@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use cluster_types::{Blame, Blamed};
 
 use super::retry::MaybeUnsent;
+use crate::hello::{ConnectionLimit, HelloError};
 use crate::identity::PkiError;
 use crate::peer::Fate;
-use crate::pool::PoolError;
+use crate::pool::{DialError, PoolError};
 use crate::quic::BindError;
 
 /// Why a host could not be reached.
@@ -20,6 +21,8 @@ pub struct HostFailure {
     pub addr: SocketAddr,
     /// The cause.
     pub source: PoolError,
+    /// The limit that a full server has named.
+    pub(super) limit: Option<ConnectionLimit>,
 }
 
 impl HostFailure {
@@ -27,7 +30,17 @@ impl HostFailure {
         let (PoolError::Dial { source, .. } | PoolError::DialAt { source, .. }) = &self.source else {
             return self.source.to_string();
         };
-        source.chain()
+        if !matches!(**source, DialError::Hello(HelloError::Full)) {
+            return source.chain();
+        }
+        match self.limit {
+            Some(limit @ ConnectionLimit::PerClient) => {
+                format!("{source} `{}`, which counts all processes with this certificate", limit.setting())
+            }
+            Some(limit) => format!("{source} `{}`", limit.setting()),
+            // The server runs 0.6 or earlier, or its application has refused.
+            None => format!("{source}: check its `[pool] max_per_client` and `max_total`"),
+        }
     }
 
     /// Includes the host if the reason does not name it.

@@ -22,6 +22,9 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(1);
 /// Calls that are given up count only against a host that has owed an answer for this long.
 const SILENCE_MIN: Duration = Duration::from_millis(250);
 
+/// The time between two calls to a host that [looks stuck](Health::is_stalled).
+const STALLED_CALL_PAUSE: Duration = Duration::from_secs(1);
+
 /// What a call has shown about its host; see [`ManagedConnection::track`](super::ManagedConnection::track).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -59,6 +62,14 @@ struct Avoidance {
     next_trial: Instant,
 }
 
+/// The calls that a host has been given since it last answered, or had no work.
+#[derive(Debug, Clone, Copy)]
+struct Backlog {
+    calls: usize,
+    first_at: Instant,
+    last_at: Instant,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Health {
     /// Stays after its time is over, until a call succeeds.
@@ -70,6 +81,7 @@ pub(super) struct Health {
     generation: u64,
     successes: u64,
     unanswered_since: Option<Instant>,
+    backlog: Option<Backlog>,
 }
 
 impl Health {
@@ -93,7 +105,23 @@ impl Health {
         self.avoidance.is_none_or(|avoidance| now >= avoidance.until.max(avoidance.next_trial))
     }
 
-    pub(super) fn begin_call(&mut self, now: Instant, rules: &Rules) -> CallStart {
+    /// Whether the host looks stuck although no call has timed out yet. Its calls may only be long, so it still gets one
+    /// now and then, which can clear it.
+    pub(super) fn is_stalled(&self, now: Instant, calls_open: usize) -> bool {
+        self.backlog.is_some_and(|Backlog { calls, first_at, last_at }| {
+            calls.min(calls_open) >= ERRORS_MAX as usize
+                && now.since(first_at) >= SILENCE_MIN
+                && now.since(last_at) < STALLED_CALL_PAUSE
+        })
+    }
+
+    pub(super) fn begin_call(&mut self, now: Instant, calls_open: usize, rules: &Rules) -> CallStart {
+        self.backlog = Some(match self.backlog {
+            Some(backlog) if calls_open > 0 => {
+                Backlog { calls: backlog.calls.saturating_add(1), last_at: now, ..backlog }
+            }
+            _ => Backlog { calls: 1, first_at: now, last_at: now },
+        });
         let was_avoided = self.avoided_for(now).is_some();
         if let Some(avoidance) = self.avoidance.as_mut().filter(|_| !was_avoided) {
             avoidance.next_trial = now + rules.avoid;
@@ -106,6 +134,9 @@ impl Health {
         let is_stale = start.generation != self.generation;
         let has_served_others = start.successes != self.successes;
         let is_silent = self.unanswered_since.is_some_and(|since| now.since(since) >= SILENCE_MIN);
+        if matches!(outcome, CallOutcome::Succeeded | CallOutcome::Failed) {
+            self.backlog = None;
+        }
         match outcome {
             CallOutcome::Succeeded => {
                 self.successes += 1;
@@ -116,7 +147,9 @@ impl Health {
                 }
             }
             CallOutcome::Inconclusive => {}
-            _ if rules.has(Loss::ClientLoadsOneHost) => self.avoid(now, AvoidReason::Errors, rules),
+            _ if rules.has(Loss::ClientLoadsOneHost) && outcome != CallOutcome::Abandoned => {
+                self.avoid(now, AvoidReason::Errors, rules)
+            }
             _ if is_stale || start.was_avoided => {}
             CallOutcome::LinkLost => self.avoid(now, AvoidReason::LinkLost, rules),
             CallOutcome::Failed => self.count_error(now, AvoidReason::Errors, rules),

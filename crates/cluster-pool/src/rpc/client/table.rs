@@ -18,6 +18,7 @@ use super::config::Rules;
 use super::error::HostFailure;
 use super::health::{CallOutcome, CallStart};
 use super::report::{AvoidReason, HostHealth};
+use crate::hello::ConnectionLimit;
 use crate::planted::Loss;
 use crate::pool::PoolError;
 pub(super) use choice::{Choice, Chosen};
@@ -81,6 +82,12 @@ impl HostTable {
         self.hosts.iter().filter(|host| host.dial_error.is_some() || host.is_in_subset).map(Host::failure).collect()
     }
 
+    pub(super) fn note_limit(&mut self, id: HostId, limit: Option<ConnectionLimit>) {
+        if let Some(host) = self.hosts.iter_mut().find(|host| host.id == id) {
+            host.limit = limit;
+        }
+    }
+
     pub(super) fn handle_dialled(&mut self, now: Instant, id: HostId, result: Result<(NodeId, Life), PoolError>) {
         self.dials_ended += 1;
         let dial = self.dials_ended;
@@ -100,8 +107,9 @@ impl HostTable {
     /// Returns `None` if the host has left the table. Otherwise the caller must report the outcome.
     pub(super) fn begin_call(&mut self, now: Instant, id: HostId) -> Option<CallStart> {
         self.change(now, id, |host, rules| {
+            let start = host.health.begin_call(now, host.calls, rules);
             host.calls += 1;
-            host.health.begin_call(now, rules)
+            start
         })
     }
 
@@ -131,6 +139,10 @@ impl HostTable {
             self.change(now, *id, |host, rules| host.health.avoid(now, AvoidReason::Marked, rules));
         }
         !ids.is_empty()
+    }
+
+    pub(super) fn contains(&self, id: HostId) -> bool {
+        self.host(id).is_some()
     }
 
     fn host(&self, id: HostId) -> Option<&Host> {

@@ -25,6 +25,8 @@ pub(crate) struct Search<'a> {
     preferred: Option<&'a NodeId>,
     /// The hosts of the call's earlier attempts.
     tried: &'a [HostId],
+    /// From its second retry on, or in its last, a call tries an avoided host rather than one that has failed it.
+    needs_untried_host: bool,
     began: Instant,
     wait_max: Duration,
     /// Dials that end after this one count as this call's tries.
@@ -65,6 +67,7 @@ struct Rank {
     is_avoided: bool,
     listing: Listing,
     tries: usize,
+    is_stalled: bool,
     preference: Preference,
     is_outside_subset: bool,
     is_reconnecting: bool,
@@ -82,15 +85,15 @@ enum Preference {
 impl Search<'_> {
     /// `None` if the call cannot use the host now.
     fn rank(&self, now: Instant, host: &Host) -> Option<Rank> {
-        let may_wait = now < self.began + self.wait_max;
+        let may_wait = now < self.began + self.wait_max && !host.has_failed_after(self.dials_before);
         let is_usable = host.link == LinkState::Connected || may_wait && host.is_usable(now, self.wait_max);
         let tries = self.tried.iter().filter(|id| **id == host.id).count();
-        // A call that a host has failed twice turns to the last resorts, which it has not tried.
-        let is_spent = tries >= 2;
+        let is_spent = tries > 0 && self.needs_untried_host;
         is_usable.then(|| Rank {
             is_avoided: is_spent || !host.health.admits_call(now),
             listing: if is_spent { Listing::Departed } else { host.listing() },
             tries,
+            is_stalled: host.health.is_stalled(now, host.calls),
             preference: match (self.preferred, host.node()) {
                 (Some(_), None) => Preference::UnknownNode,
                 (Some(preferred), Some(node)) if preferred != node => Preference::OtherNode,
@@ -112,10 +115,17 @@ impl HostTable {
     ) -> Search<'a> {
         let has_look_up_failed = matches!(self.look_up, LookUp::Failed { .. });
         let has_begun_look_up = self.look_up_if_due(now, self.hosts.iter().any(|host| host.is_usable(now, WAIT_MAX)));
+        for host in &mut self.hosts {
+            let may_be_preferred = preferred.is_some_and(|preferred| host.node().is_none_or(|node| node == preferred));
+            if may_be_preferred || !tried.is_empty() && !host.is_in_subset {
+                host.forget_old_dial_error(now);
+            }
+        }
         let is_patient = preferred.is_some() || self.rules.has(Loss::ClientAwaitsDeadHost);
         Search {
             preferred,
             tried,
+            needs_untried_host: tried.len() >= self.rules.max_retries.min(2) as usize,
             began: now,
             wait_max: if is_patient { PREFERRED_WAIT_MAX } else { WAIT_MAX },
             dials_before: self.dials_ended,

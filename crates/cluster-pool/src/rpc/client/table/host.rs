@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster_failure::{Backoff, BackoffConfig};
 use cluster_types::{Instant, Life, NodeId, Seed};
 
+use crate::hello::ConnectionLimit;
 use crate::planted::Loss;
 use crate::pool::{DialError, PoolError};
 use crate::rpc::client::config::Rules;
@@ -18,13 +19,16 @@ use crate::transport::ConnectError;
 /// The longest pause between two dials of a host for calls that have no other.
 const URGENT_DIAL_PAUSE: Duration = Duration::from_millis(250);
 
+/// How long the failure of a dial counts after the next one was due.
+const DIAL_OVERDUE: Duration = Duration::from_secs(1);
+
 /// Names a row. An address that leaves the table and returns gets another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct HostId(pub(super) u64);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LinkState {
-    /// There is no link because none was needed. The call that chooses the host dials it.
+    /// There is no link because none was needed, or the pool was full. The call that chooses the host dials it.
     Idle,
     /// There is no link although there should be one. Any call begins a dial, and goes elsewhere.
     Down,
@@ -61,6 +65,8 @@ pub(super) struct Host {
     pub(super) is_process_gone: bool,
     pub(super) link: LinkState,
     pub(super) dial_error: Option<PoolError>,
+    /// The limit at which the last dial was refused.
+    pub(super) limit: Option<ConnectionLimit>,
     pub(super) backoff: Backoff,
     dial_ended_at: Instant,
     /// The numbers of the last two dials that have ended, the later one first.
@@ -88,6 +94,7 @@ impl Host {
             is_process_gone: false,
             link: LinkState::Idle,
             dial_error: None,
+            limit: None,
             backoff: Backoff::new(BackoffConfig::heal(), seed),
             dial_ended_at: Instant::ORIGIN,
             ended_dials: [0; 2],
@@ -117,8 +124,8 @@ impl Host {
     pub(super) fn is_usable(&self, now: Instant, wait_max: Duration) -> bool {
         match self.link {
             LinkState::Connected | LinkState::Idle => true,
-            LinkState::Down => self.dial_error.is_none() && now >= self.backoff.ready_at(),
-            LinkState::Dialling { since, .. } => self.dial_error.is_none() && now < since + wait_max,
+            LinkState::Down => !self.is_unreachable() && now >= self.backoff.ready_at(),
+            LinkState::Dialling { since, .. } => !self.is_unreachable() && now < since + wait_max,
         }
     }
 
@@ -142,6 +149,13 @@ impl Host {
     pub(super) const fn has_failed_after(&self, dial: u64) -> bool {
         let [last, previous] = self.ended_dials;
         self.dial_error.is_some() && last > dial || previous > dial
+    }
+
+    /// A failed dial that no call has repeated in time says little about the present.
+    pub(super) fn forget_old_dial_error(&mut self, now: Instant) {
+        if self.link == LinkState::Down && now >= self.backoff.ready_at() + DIAL_OVERDUE {
+            self.dial_error = None;
+        }
     }
 
     pub(super) fn begin_dial(&mut self, now: Instant) -> (HostId, SocketAddr) {
@@ -172,8 +186,8 @@ impl Host {
             }
             Err(_) if rules.has(Loss::ClientAwaitsDeadHost) => self.link = LinkState::Idle,
             Err(error) => {
-                self.link = LinkState::Down;
                 self.dial_error = Some(error);
+                self.link = if self.is_unreachable() { LinkState::Down } else { LinkState::Idle };
                 if self.is_unreachable() {
                     self.health.handle_failed_dial(now, rules);
                 }
@@ -206,7 +220,12 @@ impl Host {
         let addr = self.addr;
         let silent =
             || PoolError::DialAt { addr, source: Arc::new(DialError::Connect(ConnectError::NoAnswer { addr })) };
-        HostFailure { host: self.name.clone(), addr, source: self.dial_error.clone().unwrap_or_else(silent) }
+        HostFailure {
+            limit: self.limit,
+            host: self.name.clone(),
+            addr,
+            source: self.dial_error.clone().unwrap_or_else(silent),
+        }
     }
 
     pub(super) fn report(&self, now: Instant) -> HostHealth {

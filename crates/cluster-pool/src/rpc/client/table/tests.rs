@@ -186,7 +186,7 @@ fn retries_go_to_untried_hosts_without_errors_and_at_last_to_avoided_ones() {
     rig.call(4, CallOutcome::LinkLost);
     assert_eq!(rig.in_use_after(&[1].map(HostId)), [3]);
     assert_eq!(rig.in_use_after(&[1, 3].map(HostId)), [2]);
-    assert_eq!(rig.in_use_after(&[1, 3, 2, 1, 3, 2].map(HostId)), [4]);
+    assert_eq!(rig.in_use_after(&[1, 3, 2].map(HostId)), [4]);
 }
 
 #[test]
