@@ -142,7 +142,7 @@ impl Cli {
             Command::Put { key, value, client } => ask::put(&client.open().await?, key, value).await,
             Command::Get { key, stale, client } => ask::get(&client.open().await?, key, stale).await,
             Command::Del { key, client } => ask::del(&client.open().await?, key).await,
-            Command::Watch { prefix, client } => ask::watch(&client.open().await?, prefix).await,
+            Command::Watch { prefix, client } => ask::watch(&client.follow().await?, prefix).await,
             Command::Status { client } => ask::status(&client.open().await?).await,
             Command::Bench { clients, time, size, client } => {
                 bench::run(client.open().await?, clients, time, size as usize).await.map(|()| true)

@@ -9,7 +9,7 @@ use cluster_manager::pool::typed::request_body;
 use cluster_manager::pool::{ConnectionManager, ManagedConnection};
 use cluster_manager::{Headers, ItemReceiver, NodeId, TypedRequest};
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::Failure;
 use crate::change::{Change, Outcome, Ticket, Write};
@@ -259,16 +259,18 @@ impl Client {
         let body = request_body(&asked).map_err(|error| given_up(error.to_string(), false))?;
         let mut maybe_done = false;
         loop {
-            let left = ends.saturating_duration_since(Instant::now()).min(ATTEMPT);
+            let attempt_ends = ends.min(Instant::now() + ATTEMPT);
             let attempt = async {
                 // Operations that any node can answer need not go to the leader.
                 let leader = self.leader().clone().filter(|_| asked.operation.is_for_the_leader());
                 let connection = match &leader {
-                    Some(leader) => self.connections.get_connection_preferring(leader).await,
-                    None => self.connections.get_connection().await,
+                    Some(leader) => timeout_at(attempt_ends, self.connections.get_connection_preferring(leader)).await,
+                    None => timeout_at(attempt_ends, self.connections.get_connection()).await,
                 };
+                let connection = connection.map_err(|_late| ("no node answers".to_owned(), false))?;
                 let connection = connection.map_err(|error| (error.to_string(), false))?;
-                let answer = self.attempt(&connection, body.clone(), left);
+                // The request ends by its own timeout, which makes the client avoid the node. Dropping it would not.
+                let answer = self.attempt(&connection, body.clone(), attempt_ends - Instant::now());
                 tokio::select! {
                     biased;
                     answer = answer => answer,
@@ -277,8 +279,7 @@ impl Client {
                     }
                 }
             };
-            let late = || Err(("no node answers".to_owned(), true));
-            let (last, maybe) = match tokio::time::timeout(left, attempt).await.unwrap_or_else(|_late| late()) {
+            let (last, maybe) = match attempt.await {
                 Ok(answer) => return Ok(answer),
                 Err(failed) => failed,
             };

@@ -3,9 +3,9 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use cluster_manager::Pki;
 use cluster_manager::pool::identity::Role;
 use cluster_manager::pool::{ConnectionConfig, ConnectionManager};
+use cluster_manager::{Pki, follow_members};
 use raft_kv::Failure;
 use raft_kv::change::{Change, Outcome};
 use raft_kv::client::Client;
@@ -21,12 +21,23 @@ fn draw() -> u64 {
 }
 
 impl Connect {
-    /// Opens a client, with a client certificate from the directory.
+    /// Opens a client that asks only the given hosts.
     pub(super) async fn open(&self) -> Result<Client, Failure> {
+        Ok(Client::new(self.connections().await?, self.timeout, draw))
+    }
+
+    /// Opens a client that follows the members, for a command that may outlast the given hosts.
+    pub(super) async fn follow(&self) -> Result<Client, Failure> {
+        let connections = self.connections().await?;
+        follow_members(&connections, |_| true).await?;
+        Ok(Client::new(connections, self.timeout, draw))
+    }
+
+    /// Uses a client certificate from the directory.
+    async fn connections(&self) -> Result<ConnectionManager, Failure> {
         let role = Role::Client("raft-kv".parse()?);
         let credentials = Pki::new(&self.pki).load_or_issue(role, UNIX_EPOCH.elapsed()?.as_secs())?;
-        let connections = ConnectionManager::start(&credentials, ConnectionConfig::new(self.hosts.clone())).await?;
-        Ok(Client::new(connections, self.timeout, draw))
+        Ok(ConnectionManager::start(&credentials, ConnectionConfig::new(self.hosts.clone())).await?)
     }
 }
 
