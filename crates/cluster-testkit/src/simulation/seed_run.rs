@@ -131,7 +131,7 @@ impl Run<'_> {
 
     fn can(&self, act: &Act) -> Result<(), String> {
         let mut tried = self.played.clone();
-        tried.until_ms = u64::MAX;
+        tried.until_ms = millis(crate::bounds::SPAN_MAX);
         tried.steps.push(Step { at_ms: millis(self.world.now().since_origin()), act: act.clone() });
         // The step's number means nothing to the nemesis.
         tried.check().map_err(|why| why.split_once(" ms: ").map_or(why.clone(), |(_, why)| why.to_owned()))?;
