@@ -138,9 +138,11 @@ impl Call {
             Ok(attempt) => attempt,
             Err(_elapsed) if uploading.strong_count() == 0 => exchange.await,
             Err(_elapsed) => {
-                tracked.finish(CallOutcome::Inconclusive);
+                let note_success = tracked.set_aside();
                 drop(connection);
-                return exchange.await.result;
+                let attempt = exchange.await;
+                (attempt.outcome == CallOutcome::Succeeded).then(note_success);
+                return attempt.result;
             }
         };
         tracked.finish(attempt.outcome);

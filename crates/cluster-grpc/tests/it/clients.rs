@@ -205,3 +205,15 @@ async fn the_earlier_deadline_covers_connecting() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_long_upload_that_succeeds_restores_its_host() {
+    let mut rig = Rig::serving(in_turns).await;
+    assert_eq!(rig.send(Then::Hang, false, S).await, Code::DeadlineExceeded);
+    sleep(2 * S).await;
+    assert_eq!(rig.avoided(), [AvoidReason::NoAnswer]);
+    for _ in NAMES {
+        rig.client.upload(stream::once(sleep(S)).map(|()| Order::default())).await.unwrap();
+    }
+    assert_eq!(rig.avoided(), []);
+}

@@ -103,6 +103,9 @@ impl Follower {
             }
             let list = hosts_of(&self.admitted, &self.observer.connections.hosts());
             if self.listed.as_ref() != Some(&list) {
+                if list.is_empty() {
+                    tracing::warn!("the filter admits no live member: calls go to configured and departed hosts");
+                }
                 return self.listed.insert(list).clone();
             }
         }

@@ -96,9 +96,7 @@ impl ManagedConnection {
     /// Lets a call over a [stream](Self::open_stream) count towards the host's load and health. Requests do so by
     /// themselves, and so does an operation of [`execute_with_retry`](super::ConnectionManager::execute_with_retry).
     pub fn track(&self) -> TrackedCall {
-        let HostUse { driver, id } = &self.host;
-        let start = driver.update(|table, now| table.begin_call(now, *id));
-        TrackedCall { driver: Arc::clone(driver), host: *id, start, outcome: CallOutcome::Abandoned }
+        TrackedCall::begin(Arc::clone(&self.host.driver), self.host.id)
     }
 
     /// Until the result is dropped, all that happens on this connection counts as one call.
@@ -159,6 +157,19 @@ impl TrackedCall {
     /// Reports how the call has ended.
     pub fn finish(mut self, outcome: CallOutcome) {
         self.outcome = outcome;
+    }
+
+    /// Stops counting a call whose host owes no answer yet, such as a long upload. Call the result if it succeeds in
+    /// the end, which restores a host that was avoided.
+    pub fn set_aside(self) -> impl FnOnce() + Send + 'static {
+        let (driver, host) = (Arc::clone(&self.driver), self.host);
+        self.finish(CallOutcome::Inconclusive);
+        move || Self::begin(driver, host).finish(CallOutcome::Succeeded)
+    }
+
+    fn begin(driver: Arc<Driver>, host: HostId) -> Self {
+        let start = driver.update(|table, now| table.begin_call(now, host));
+        Self { driver, host, start, outcome: CallOutcome::Abandoned }
     }
 }
 
