@@ -25,7 +25,7 @@ const READ_BY: [(&str, &[&str]); 16] = [
     ("docs/durable-data.md", &["cluster-agent"]),
     ("docs/health.md", &["cluster-agent"]),
     ("docs/identity.md", &["cluster-agent"]),
-    ("docs/metrics.md", &["cluster-agent", "cluster-durable"]),
+    ("docs/metrics.md", &["cluster-agent", "cluster-durable", "cluster-manager"]),
     ("docs/replicas.md", &["cluster-durable", "wallet"]),
     ("docs/settings.md", &["cluster-agent"]),
     ("fuzz/corpus/", &["cluster-gossip", "cluster-pool"]),
