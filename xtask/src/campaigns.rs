@@ -12,6 +12,7 @@ pub(crate) const SAMPLES: &[&str] = &[
     "applications::drawn_applications_keep_every_invariant",
     "applications::drawn_services_keep_every_invariant",
     "backlogs::light_keys_stay_within_their_bounds_and_goodput_returns",
+    "clients::drawn_clients_keep_every_invariant",
     "durable::durable_state_is_linearizable_and_conserves_money",
     "durable::money_is_conserved_across_groups",
     "enumeration::no_schedule_gives_the_expected_members_two_views",

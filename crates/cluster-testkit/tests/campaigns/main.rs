@@ -1,6 +1,8 @@
 //! Campaigns on whole clusters in simulated worlds: `cargo xtask campaigns`.
 
 mod applications;
+mod clients;
+mod drawing;
 mod enumeration;
 mod levels;
 mod liars;

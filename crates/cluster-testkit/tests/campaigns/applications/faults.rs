@@ -7,7 +7,8 @@ use cluster_testkit::net::PathFault;
 use cluster_testkit::{Act, LinkModel};
 use cluster_types::seed::Draws;
 
-use super::model::{SECOND, pick, up_to};
+use super::model::SECOND;
+use crate::drawing::{pick, up_to};
 
 pub(super) fn draw(draws: &mut Draws, nodes: usize, start: Duration) -> Vec<(Duration, Act)> {
     let all: Vec<usize> = (0..nodes).collect();

@@ -13,6 +13,7 @@ use cluster_types::Seed;
 use cluster_types::seed::Draws;
 
 use super::faults;
+use crate::drawing::{pick, up_to};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
@@ -289,13 +290,4 @@ impl Flow {
 
 pub(super) const fn channel(flow: usize, depth: usize) -> Channel {
     Channel((1 + flow * DEPTH_MAX + depth) as u16)
-}
-
-pub(super) fn pick<T: Copy>(draws: &mut Draws, among: &[T]) -> T {
-    among[draws.below(among.len() as u64) as usize]
-}
-
-/// In whole milliseconds, as schedules are.
-pub(super) fn up_to(draws: &mut Draws, max: Duration) -> Duration {
-    Duration::from_millis(draws.below(max.as_millis() as u64))
 }

@@ -18,8 +18,9 @@ use futures_util::future::{FutureExt, join_all};
 use tokio::time::{sleep, sleep_until, timeout_at};
 
 use super::ledger::{Ledger, ORDER, OUTCOME};
-use super::model::{Ending, Flow, Hop, Kind, LOAD_START, SECOND, Target, channel, up_to};
+use super::model::{Ending, Flow, Hop, Kind, LOAD_START, SECOND, Target, channel};
 use super::{isolation, stalls};
+use crate::drawing::up_to;
 
 const KEYS: u64 = 8;
 const LONG_POLL: Duration = Duration::from_secs(3);

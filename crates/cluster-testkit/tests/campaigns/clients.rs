@@ -1,0 +1,61 @@
+//! Clients drawn from a seed, which call whole nodes in an open loop under drawn faults.
+//!
+//! `SIMULATION_SEED=A..B cargo xtask campaigns drawn_clients` runs other seeds.
+
+mod ledger;
+mod plan;
+mod programs;
+
+use cluster_pool::planted::Loss;
+use cluster_testkit::Simulation;
+
+use ledger::{GOODPUT, INVARIANTS, Ledger, SHARE, UPKEEP};
+use plan::{CALL_MAX, Plan};
+
+/// The seeds within which a planted bug must be found.
+const SEARCH: std::ops::Range<u64> = 0..40;
+
+fn simulation(seed: u64, loss: Option<Loss>) -> Simulation {
+    let plan = Plan::draw(seed);
+    let mut simulation = Simulation::new(plan.servers).at_least(plan.servers).system(programs::serve);
+    let mut last_act = std::time::Duration::ZERO;
+    for (at, act) in plan.acts() {
+        simulation = simulation.at(at, act);
+        last_act = at;
+    }
+    for _ in &plan.clients {
+        simulation = simulation.client(move |client| programs::drive(client, loss));
+    }
+    for (name, check) in INVARIANTS {
+        simulation = simulation.at_the_end(name, move |end| end.shared::<Ledger>().check(check));
+    }
+    simulation.then_quiet(plan.judged().end + CALL_MAX - last_act).sharing(move || Ledger::new(plan.clone()))
+}
+
+#[test]
+fn drawn_clients_keep_every_invariant() {
+    Simulation::drawn(|seed| simulation(seed, None)).seeds(0..40).run();
+}
+
+#[test]
+fn a_seed_of_clients_repeats() {
+    Simulation::drawn(|seed| simulation(seed, None))
+        .seeds(0..3)
+        .try_run_twice()
+        .unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+fn each_mistake_of_a_client_is_found() {
+    for &loss in Loss::OF_CLIENTS {
+        let invariant = match loss {
+            Loss::ClientLoadsOneHost => GOODPUT,
+            Loss::ClientAwaitsDeadHost => UPKEEP,
+            Loss::ClientAvoidsRestartedHost => SHARE,
+            _ => panic!("no invariant is named for {loss:?}"),
+        };
+        let planted = Simulation::drawn(move |seed| simulation(seed, Some(loss)));
+        let mut failures = SEARCH.filter_map(|seed| planted.clone().seeds([seed]).try_run().err());
+        assert!(failures.any(|failure| failure.to_string().contains(invariant)), "{loss:?} is not found");
+    }
+}
