@@ -83,6 +83,13 @@ pub struct Inbound {
     pub body: Bytes,
 }
 
+impl Inbound {
+    /// A request, for a test of a service.
+    pub fn new(context: Context, body: impl Into<Bytes>) -> Self {
+        Self { context, body: body.into() }
+    }
+}
+
 /// Serves a channel's requests with a service. Each request uses a clone of it and waits until that is ready. If the
 /// clone fails to become ready, the request is answered with [`HandlerError::Rejected`].
 ///

@@ -8,9 +8,8 @@ use tokio::time::Instant as Moment;
 use tokio_util::sync::CancellationToken;
 
 use super::{Context, Origin};
+use crate::messaging::{Channel, Headers, Outcome, Priority, Receipt, Received};
 use crate::rpc::deadline::after;
-use crate::rpc::service::Inbound;
-use crate::{Channel, Headers, Outcome, Priority, Receipt, Received, Reply};
 
 impl Context {
     /// A context for a test that calls a handler directly, as if `from` had called and waited for `timeout`.
@@ -28,20 +27,6 @@ impl Received {
     /// A message from this life of a peer, without headers and of the default priority, for a test of a handler.
     pub fn new(life: Life, channel: Channel, body: impl Into<Bytes>) -> Self {
         Self { channel, headers: Headers::new(), body: body.into(), priority: Priority::default(), life }
-    }
-}
-
-impl Inbound {
-    /// A request, for a test of a service.
-    pub fn new(context: Context, body: impl Into<Bytes>) -> Self {
-        Self { context, body: body.into() }
-    }
-}
-
-impl Reply {
-    /// A reply from this life of a peer, for a mock to return.
-    pub fn new(life: Life, body: impl Into<Bytes>) -> Self {
-        Self { life, body: body.into() }
     }
 }
 

@@ -25,6 +25,13 @@ pub struct Reply {
     pub body: Bytes,
 }
 
+impl Reply {
+    /// A reply from this life of a peer, for a mock to return.
+    pub fn new(life: Life, body: impl Into<Bytes>) -> Self {
+        Self { life, body: body.into() }
+    }
+}
+
 /// Sends a request on a link. If the future is dropped early, the request is cancelled and the other side stops.
 pub(crate) async fn exchange(
     link: &Link,
