@@ -15,7 +15,7 @@ pub(crate) struct Bench {
     measure: fn(&Path, Option<&str>) -> Outcome,
 }
 
-static BENCHES: [Bench; 8] = [
+static BENCHES: [Bench; 9] = [
     Bench { name: "layer1", parts: &["heartbeat", "phi", "merge_rule", "publish"], measure: layer1 },
     Bench {
         name: "links",
@@ -30,6 +30,11 @@ static BENCHES: [Bench; 8] = [
         measure: |root, part| peers(root, &["keys"], part),
     },
     Bench { name: "manager", parts: &WHOLE_NODES, measure: manager },
+    Bench {
+        name: "client",
+        parts: &["restart", "kill", "faults", "cpu"],
+        measure: |root, part| peers(root, &["client"], part),
+    },
     Bench { name: "membership", parts: &[], measure: membership },
     Bench { name: "peers", parts: &OTHERS, measure: others },
     Bench {
@@ -141,9 +146,8 @@ mod tests {
     /// The program in bench/peers chooses parts by name, from tables whose rows begin with the name.
     #[test]
     fn parts_are_those_that_the_program_knows() {
-        for (name, file) in [("keys", "keys.rs"), ("links", "links.rs"), ("manager", "manager.rs"), ("raft", "raft.rs")]
-        {
-            let path = crate::root().join("bench/peers/src").join(file);
+        for name in ["client", "keys", "links", "manager", "raft"] {
+            let path = crate::root().join(format!("bench/peers/src/{name}.rs"));
             let text = std::fs::read_to_string(&path).unwrap();
             let rows = text.lines().filter_map(|line| line.trim_start().strip_prefix("(\""));
             let known: Vec<&str> = rows.filter_map(|row| row.split('"').next()).collect();

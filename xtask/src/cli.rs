@@ -80,8 +80,8 @@ pub(crate) enum Task {
     },
     /// Run benchmarks, each next to a baseline
     Bench {
-        /// layer1 (the default), links, keys, manager, membership, raft, sim, or peers (other people's crates), optionally
-        /// followed by one part of it
+        /// layer1 (the default), links, keys, manager, client, membership, raft, sim, or peers (other people's crates),
+        /// optionally followed by one part of it
         what: Vec<String>,
     },
     /// Run simulated clusters: `sim list` names the scenarios, `sim --help` shows all options

@@ -1,6 +1,7 @@
 //! Compares other people's crates with ours in the same simulated world. `cargo run --release` lists the comparisons.
 
 mod agents;
+mod client;
 mod contender;
 mod foca_node;
 mod keys;
@@ -27,6 +28,14 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum What {
+    /// A client of three servers that restart, die and misbehave, compared with tonic's balanced channel.
+    Client {
+        /// Only one part: restart, kill, faults or cpu.
+        part: Option<String>,
+    },
+    /// Runs one of those servers.
+    #[command(hide = true)]
+    Server(raft::node::Settings),
     /// Real agents beside serf's: joining, CPU and memory at rest, a kill.
     Agents {
         /// The agent's binary.
@@ -99,6 +108,8 @@ enum What {
 
 fn main() {
     match Cli::parse().what {
+        What::Client { part } => client::compare(part.as_deref()),
+        What::Server(settings) => client::server::run(&settings),
         What::Agents { agent, sizes } => agents::compare(&agent, &sizes),
         What::Lifeguard { blocked, choice } => trials::lifeguard::print(&blocked, &choice),
         What::Crash(choice) => trials::crash::print(&choice),

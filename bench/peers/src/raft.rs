@@ -4,11 +4,11 @@
 //!
 //! `RAFT_OTHER` may name another build of this program. Its nodes, over links, then take the place of those over tonic.
 
-mod clients;
+pub(crate) mod clients;
 mod death;
-mod group;
+pub(crate) mod group;
 pub(crate) mod node;
-mod over_tonic;
+pub(crate) mod over_tonic;
 pub(crate) mod path;
 mod snapshot;
 mod writes;

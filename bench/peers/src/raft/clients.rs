@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster_manager::Pki;
 use cluster_manager::pool::identity::Role;
 use cluster_manager::pool::{ConnectionConfig, ConnectionManager};
+use cluster_manager::{Credentials, Pki};
 use raft_kv::change::{Change, Ticket, Write};
 use raft_kv::client::Client;
 use tokio::task::JoinSet;
@@ -92,12 +92,15 @@ impl Clients {
 }
 
 /// A client of the store itself.
-pub(super) async fn client(dir: &std::path::Path, addrs: &[std::net::SocketAddr]) -> Client {
+pub(crate) fn credentials(dir: &std::path::Path) -> Credentials {
     let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
     let role = Role::Client("bench".parse().expect("a name"));
-    let credentials = Pki::new(dir.join("pki")).load_or_issue(role, now).expect("credentials");
+    Pki::new(dir.join("pki")).load_or_issue(role, now).expect("credentials")
+}
+
+pub(super) async fn client(dir: &std::path::Path, addrs: &[std::net::SocketAddr]) -> Client {
     let config = ConnectionConfig::new(addrs.iter().map(ToString::to_string));
-    let connections = ConnectionManager::start(&credentials, config).await.expect("a client");
+    let connections = ConnectionManager::start(&credentials(dir), config).await.expect("a client");
     let drawn = AtomicU64::new(1);
     Client::new(connections, TIMEOUT, move || drawn.fetch_add(1, Ordering::Relaxed))
 }

@@ -1,4 +1,4 @@
-//! The processes that form one store.
+//! Three server processes, by default those of one store.
 
 use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -15,11 +15,12 @@ pub(crate) enum Between {
     Tonic,
 }
 
-pub(super) struct Group {
-    pub(super) between: Between,
-    pub(super) addrs: Vec<SocketAddr>,
-    pub(super) dir: tempfile::TempDir,
+pub(crate) struct Group {
+    pub(crate) between: Between,
+    pub(crate) addrs: Vec<SocketAddr>,
+    pub(crate) dir: tempfile::TempDir,
     program: PathBuf,
+    subcommand: &'static str,
     nodes: Vec<Child>,
 }
 
@@ -30,16 +31,20 @@ fn free(ips: [Ipv4Addr; 3]) -> Vec<SocketAddr> {
 }
 
 impl Group {
-    pub(super) fn start(between: Between, ips: [Ipv4Addr; 3]) -> Self {
+    pub(crate) fn start(between: Between, ips: [Ipv4Addr; 3]) -> Self {
         Self::of(std::env::current_exe().expect("this program"), between, ips)
     }
 
-    pub(super) fn of(program: PathBuf, between: Between, ips: [Ipv4Addr; 3]) -> Self {
+    pub(crate) fn of(program: PathBuf, between: Between, ips: [Ipv4Addr; 3]) -> Self {
+        Self::running(program, "raft-node", between, ips)
+    }
+
+    pub(crate) fn running(program: PathBuf, subcommand: &'static str, between: Between, ips: [Ipv4Addr; 3]) -> Self {
         let (dir, addrs) = (tempfile::tempdir().expect("a directory"), free(ips));
         let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
         Pki::new(dir.path().join("pki")).init("bench".parse().expect("a name"), now).expect("an authority");
         super::over_tonic::write_certificate(dir.path());
-        let mut group = Self { between, addrs, dir, program, nodes: Vec::new() };
+        let mut group = Self { between, addrs, dir, program, subcommand, nodes: Vec::new() };
         for place in 0..ips.len() {
             let node = group.run(place);
             group.nodes.push(node);
@@ -50,7 +55,7 @@ impl Group {
     fn run(&self, place: usize) -> Child {
         let mut command = Command::new(&self.program);
         let between = self.between.to_possible_value().expect("it has a name");
-        command.args(["raft-node", between.get_name(), "--place", &place.to_string()]);
+        command.args([self.subcommand, between.get_name(), "--place", &place.to_string()]);
         command.arg("--dir").arg(self.dir.path()).args(self.addrs.iter().map(ToString::to_string));
         let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
         let mut output = BufReader::new(child.stdout.take().expect("piped"));
@@ -60,20 +65,20 @@ impl Group {
         child
     }
 
-    pub(super) fn signal(&self, place: usize, signal: libc::c_int) {
+    pub(crate) fn signal(&self, place: usize, signal: libc::c_int) {
         let child = self.nodes[place].id().try_into().expect("a process id");
         // SAFETY: the call takes no pointer, and the child has not been waited for, so the id is still its own.
         assert_eq!(unsafe { libc::kill(child, signal) }, 0);
     }
 
     /// Starts a node again, once it has ended.
-    pub(super) fn restart(&mut self, place: usize) {
+    pub(crate) fn restart(&mut self, place: usize) {
         self.nodes[place].wait().expect("it is a child");
         self.nodes[place] = self.run(place);
     }
 
     /// The CPU time of all nodes so far, in seconds.
-    pub(super) fn cpu(&self) -> f64 {
+    pub(crate) fn cpu(&self) -> f64 {
         self.nodes.iter().map(|node| crate::manager::agents::cpu_of(node.id())).sum()
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use cluster_manager::{Cluster, NodeId, Pki, Profile};
+use cluster_manager::{Cluster, ClusterBuilder, NodeId, Pki, Profile};
 use raft_kv::node::Replica;
 use raft_kv::store::Store;
 use tokio::signal::unix::{SignalKind, signal};
@@ -16,15 +16,15 @@ use super::over_tonic;
 #[derive(Debug, Args)]
 pub(crate) struct Settings {
     /// The transport between the nodes.
-    between: Between,
+    pub(crate) between: Between,
     /// The number of this node, starting at 0.
     #[arg(long)]
-    place: usize,
+    pub(crate) place: usize,
     /// The directory with the store and the certificates.
     #[arg(long)]
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// The addresses of all nodes.
-    addrs: Vec<SocketAddr>,
+    pub(crate) addrs: Vec<SocketAddr>,
 }
 
 pub(super) fn name(place: usize) -> NodeId {
@@ -45,11 +45,15 @@ pub(crate) fn run(settings: Settings) {
     });
 }
 
-async fn serve(settings: &Settings, store: &Store) {
-    let Settings { place, dir, addrs, .. } = settings;
+pub(crate) fn builder(Settings { place, dir, addrs, .. }: &Settings) -> ClusterBuilder {
     let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
     let credentials = Pki::new(dir.join("pki")).load_or_issue(&name(*place), now).expect("credentials");
-    let cluster = Cluster::builder(credentials, Profile::Lan).bind(addrs[*place]).start().await.expect("it starts");
+    Cluster::builder(credentials, Profile::Lan).bind(addrs[*place])
+}
+
+async fn serve(settings: &Settings, store: &Store) {
+    let Settings { place, addrs, .. } = settings;
+    let cluster = builder(settings).start().await.expect("it starts");
     let node = Replica::start(&cluster, store).await.expect("it takes part");
     let mut terminate = signal(SignalKind::terminate()).expect("a handler");
     println!("ready");

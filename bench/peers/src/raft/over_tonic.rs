@@ -29,7 +29,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::body::Body;
 use tonic::server::{Grpc, NamedService};
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity, Server, ServerTlsConfig};
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity, Server, ServerTlsConfig};
 use tonic::{Request, Response, Status};
 use tower_service::Service;
 
@@ -48,10 +48,20 @@ pub(super) fn write_certificate(dir: &Path) {
 
 /// A channel that connects when it is first used.
 pub(super) fn channel(dir: &Path, from: IpAddr, addr: SocketAddr) -> Channel {
+    endpoint(dir, addr).local_address(Some(from)).connect_lazy()
+}
+
+pub(crate) fn endpoint(dir: &Path, addr: SocketAddr) -> Endpoint {
     let certificate = Certificate::from_pem(std::fs::read(dir.join("tonic.pem")).expect("a certificate"));
     let tls = ClientTlsConfig::new().ca_certificate(certificate).domain_name("localhost");
     let endpoint = Channel::from_shared(format!("https://{addr}")).expect("an address").tcp_nodelay(true);
-    endpoint.local_address(Some(from)).tls_config(tls).expect("a config").connect_lazy()
+    endpoint.tls_config(tls).expect("a config")
+}
+
+pub(crate) fn server(dir: &Path) -> Server {
+    let [certificate, key] = ["tonic.pem", "tonic.key"].map(|file| std::fs::read(dir.join(file)).expect("it is there"));
+    let tls = ServerTlsConfig::new().identity(Identity::from_pem(certificate, key));
+    Server::builder().tcp_nodelay(true).tls_config(tls).expect("a config")
 }
 
 /// A node that does not lead returns the leader, if it knows it.
@@ -186,11 +196,7 @@ pub(super) async fn serve(dir: &Path, place: usize, ids: &[RaftId], addrs: &[Soc
     let raft = Raft::new(ids[place], config, network, log, machine).await.expect("it starts");
     let (spawner, writing) = (Arc::new(RuntimeSpawner::current()) as _, raft.clone());
     let writes = Writes::written_by(&spawner, IN_FLIGHT, move |batch| consensus::write(writing.clone(), batch));
-    let [certificate, key] = ["tonic.pem", "tonic.key"].map(|file| std::fs::read(dir.join(file)).expect("it is there"));
-    let tls = ServerTlsConfig::new().identity(Identity::from_pem(certificate, key));
-    let server = Server::builder().tcp_nodelay(true).tls_config(tls).expect("a config");
-    let mut server = server;
-    let serving = server.add_service(Serving { raft: raft.clone(), writes }).serve(addrs[place]);
+    let serving = server(dir).add_service(Serving { raft: raft.clone(), writes }).serve(addrs[place]);
     println!("ready");
     let found = async {
         // Fails if the group exists already, or another node has just formed it.
