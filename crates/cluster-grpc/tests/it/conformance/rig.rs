@@ -67,8 +67,12 @@ impl Rig {
             Transport::Client => {
                 let services = Services::new().with_layer(layer_fn(Gate), interop).with(checks).with(reflection);
                 // The last one is not served.
-                let names =
-                    ["interop.Interop", "grpc.health.v1.Health", "grpc.reflection.v1.ServerReflection", "interop.Missing"];
+                let names = [
+                    "interop.Interop",
+                    "grpc.health.v1.Health",
+                    "grpc.reflection.v1.ServerReflection",
+                    "interop.Missing",
+                ];
                 let net = TestNet::new();
                 let node = net.start("a", |node| node).expect("it starts");
                 cluster_grpc::serve(&node, names.into_iter().fold(services, Services::open_to_clients)).expect("free");

@@ -78,7 +78,7 @@ async fn the_slower_of_two_servers_gets_under_a_quarter_of_the_calls() {
                     way.call(&client, PLAIN, 2 * S).await.unwrap();
                 }
             };
-            load(10, 0 * S, caller).await;
+            load(10, std::time::Duration::ZERO, caller).await;
             let slow = rig.server(0).messages() - before;
             assert!(slow < 25, "{way:?}: {slow}");
         }
@@ -106,7 +106,9 @@ async fn long_queries_do_not_hide_the_preferred_node() {
     for (queries, diverted_max) in [(1, 0), (10, 1)] {
         let mut rig = Rig::in_memory(3);
         let client = rig.connected(|_| {}).await;
-        let long = load(queries, 0 * S, async |_| rig.prefer(&client, 0, Query(Some(Work::Takes(20 * S))), HOUR).await);
+        let long = load(queries, std::time::Duration::ZERO, async |_| {
+            rig.prefer(&client, 0, Query(Some(Work::Takes(20 * S))), HOUR).await
+        });
         let short = async {
             sleep(500 * MS).await;
             load(30, 500 * MS, async |_| rig.prefer(&client, 0, PLAIN, S).await).await

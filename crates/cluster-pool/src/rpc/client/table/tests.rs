@@ -36,7 +36,7 @@ impl Rig {
     }
 
     fn pass(&mut self, time: Duration) {
-        self.now = self.now + time;
+        self.now += time;
     }
 
     fn connect(&mut self, number: u16, life: u64) {
