@@ -37,14 +37,17 @@ type Serve = Arc<dyn Fn(http::Request<Body>) -> Answering + Send + Sync>;
 /// Each request has its [`Context`] among its extensions, with the name of the caller. [`Cluster::of`] returns the
 /// cluster itself.
 #[derive(Clone, Default)]
-pub struct Services {
+pub struct Services(Table);
+
+#[derive(Clone, Default)]
+struct Table {
     by_name: BTreeMap<&'static str, Serve>,
     open_to_clients: BTreeSet<String>,
 }
 
 impl fmt::Debug for Services {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.by_name.keys()).finish()
+        f.debug_set().entries(self.0.by_name.keys()).finish()
     }
 }
 
@@ -96,7 +99,7 @@ impl Services {
             Box::pin(answer.map(|answer| answer.map_or_else(Status::into_http, |response| response.map(Body::new))))
                 as Answering
         };
-        self.by_name.insert(S::NAME, Arc::new(serve));
+        self.0.by_name.insert(S::NAME, Arc::new(serve));
         self
     }
 
@@ -106,7 +109,7 @@ impl Services {
     /// A client may have the name of a member. To tell callers apart, use [`Link::remote_identity`] of [`Context::link`].
     #[must_use]
     pub fn open_to_clients(mut self, service: &str) -> Self {
-        self.open_to_clients.insert(service.to_owned());
+        self.0.open_to_clients.insert(service.to_owned());
         self
     }
 
@@ -121,11 +124,11 @@ impl Services {
         let path = context.headers().text(metadata::PATH).unwrap_or_default();
         let name = path.trim_start_matches('/').split('/').next().unwrap_or_default();
         // Before the look-up, so that a client does not learn which services the members have.
-        if context.link().is_some_and(|link| link.remote().client) && !self.open_to_clients.contains(name) {
+        if context.link().is_some_and(|link| link.remote().client) && !self.0.open_to_clients.contains(name) {
             let words = format!("only members may call this: the server needs `Services::open_to_clients({name:?})`");
             return Status::permission_denied(words).into_http();
         }
-        let Some(serve) = self.by_name.get(name) else {
+        let Some(serve) = self.0.by_name.get(name) else {
             return Status::unimplemented(format!("unknown service {name:?}")).into_http();
         };
         match request(context, path, receiving) {

@@ -94,7 +94,10 @@ struct Inner {
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-pub struct ConnectionManager {
+pub struct ConnectionManager(Handle);
+
+#[derive(Debug, Clone)]
+struct Handle {
     inner: Arc<Inner>,
     /// Ends the tasks when the last handle is dropped. The handle that such a task holds has none.
     _owner: Option<Arc<DropGuard>>,
@@ -136,11 +139,11 @@ impl ConnectionManager {
             (source.credentials(unix_s()).await.map_err(none)?, source.revocations().await.map_err(none)?);
         revoked.check(&credentials).map_err(none)?;
         let manager = Self::start(&credentials, config).await?;
-        manager.inner.pool.revoke(revoked.clone());
-        let user = Arc::new(manager.inner.pool.downgrade());
+        manager.0.inner.pool.revoke(revoked.clone());
+        let user = Arc::new(manager.0.inner.pool.downgrade());
         let renewal = Renewal::start(source, (credentials, revoked), &RuntimeSpawner::current(), unix_s, user);
         // This is the only place that sets it.
-        let _ = manager.inner.renewal.set(renewal);
+        let _ = manager.0.inner.renewal.set(renewal);
         Ok(manager)
     }
 
@@ -179,7 +182,7 @@ impl ConnectionManager {
             renewal: OnceLock::new(),
             config,
         };
-        Ok(Self { inner: Arc::new(inner), _owner: Some(owner) })
+        Ok(Self(Handle { inner: Arc::new(inner), _owner: Some(owner) }))
     }
 
     /// A connection to one of the nodes, chosen by the policy, which avoids unhealthy hosts. The call waits at most
@@ -192,7 +195,7 @@ impl ConnectionManager {
     /// # Cancel safety
     /// Safe.
     pub async fn get_connection(&self) -> Result<ManagedConnection, ClientError> {
-        self.inner.connect(None, &[], self.inner.deadline()).await
+        self.0.inner.connect(None, &[], self.0.inner.deadline()).await
     }
 
     /// Like [`get_connection`](Self::get_connection), but prefers this node if it answers: for requests that every
@@ -205,7 +208,7 @@ impl ConnectionManager {
     /// # Cancel safety
     /// Safe.
     pub async fn get_connection_preferring(&self, node: &NodeId) -> Result<ManagedConnection, ClientError> {
-        self.inner.connect(Some(node), &[], self.inner.deadline()).await
+        self.0.inner.connect(Some(node), &[], self.0.inner.deadline()).await
     }
 
     /// Takes the hosts from a stream, each item of which lists all servers that calls should go to. `cluster-manager`
@@ -221,13 +224,13 @@ impl ConnectionManager {
     where
         S: Stream<Item = Vec<MemberHost>> + Send + 'static,
     {
-        if self.inner.is_following.swap(true, Ordering::Relaxed) {
+        if self.0.inner.is_following.swap(true, Ordering::Relaxed) {
             let reason = "the client already follows a list of hosts: start another client for another list".to_owned();
             return Err(ClientError::Config { reason });
         }
-        let lists = source(Self { inner: Arc::clone(&self.inner), _owner: None });
-        let driver = Arc::clone(&self.inner.driver);
-        self.inner.driver.spawn(lists.map(move |members| driver.set_members(&members)).collect());
+        let lists = source(Self(Handle { inner: Arc::clone(&self.0.inner), _owner: None }));
+        let driver = Arc::clone(&self.0.inner.driver);
+        self.0.inner.driver.spawn(lists.map(move |members| driver.set_members(&members)).collect());
         Ok(())
     }
 
@@ -239,7 +242,7 @@ impl ConnectionManager {
     /// Avoids a node for a while, for callers that know more about its health than the connection does. Returns whether
     /// the node is known here.
     pub fn mark_node_unhealthy(&self, node: &NodeId) -> bool {
-        self.inner.driver.update(|table, now| table.handle_marked(now, node))
+        self.0.inner.driver.update(|table, now| table.handle_marked(now, node))
     }
 
     /// Runs an operation with a connection. If it fails, runs it again with another one, after 100, 200, 400 ms and so
@@ -260,32 +263,35 @@ impl ConnectionManager {
     where
         D: Future<Output = Result<T, E>>,
     {
-        Attempts::new(&self.inner, retry).run(operation).await.inspect_err(|_| self.inner.account().metrics.failed += 1)
+        Attempts::new(&self.0.inner, retry)
+            .run(operation)
+            .await
+            .inspect_err(|_| self.0.inner.account().metrics.failed += 1)
     }
 
     /// Every host, with the node that answers there and its health.
     #[must_use]
     pub fn hosts(&self) -> Vec<HostHealth> {
-        self.inner.driver.update(|table, now| table.report(now))
+        self.0.inner.driver.update(|table, now| table.report(now))
     }
 
     /// Counts of the calls and their retries.
     #[must_use]
     pub fn metrics(&self) -> ClientMetrics {
-        self.inner.account().metrics
+        self.0.inner.account().metrics
     }
 
     /// Runs the client's tasks.
     #[doc(hidden)]
     #[must_use]
     pub fn spawner(&self) -> &dyn Spawner {
-        &*self.inner.driver.spawner
+        &*self.0.inner.driver.spawner
     }
 
     /// Statistics of the connections.
     #[must_use]
     pub fn stats(&self) -> PoolStats {
-        self.inner.pool.stats()
+        self.0.inner.pool.stats()
     }
 
     /// Uses other credentials from now on; see [`Transport::reload`].
@@ -293,7 +299,7 @@ impl ConnectionManager {
     /// # Errors
     /// The credentials are for another identity or cannot be used. The old ones stay in use.
     pub fn reload(&self, credentials: &Credentials) -> Result<(), crate::identity::ReloadError> {
-        self.inner.pool.reload(credentials)
+        self.0.inner.pool.reload(credentials)
     }
 
     /// Waits up to `timeout` for work in progress, then closes every connection. Returns whether everything ended by
@@ -302,9 +308,9 @@ impl ConnectionManager {
     /// # Cancel safety
     /// Safe, but connections that are still open stay open until the next call.
     pub async fn close(&self, timeout: Duration) -> bool {
-        self.inner.pool.drain();
-        self.inner.driver.closed.cancel();
-        self.inner.pool.close(timeout).await
+        self.0.inner.pool.drain();
+        self.0.inner.driver.closed.cancel();
+        self.0.inner.pool.close(timeout).await
     }
 }
 
@@ -327,7 +333,7 @@ impl Inner {
         tokio::select! {
             biased;
             connected = self.driver.connect(&self.pool, preferred, tried) => {
-                connected.map(|(lease, chosen, host)| ManagedConnection::new(lease, &chosen, host))
+                connected.map(|(lease, chosen)| ManagedConnection::new(lease, &chosen, Arc::clone(&self.driver)))
             }
             () = passing(deadline) => Err(ClientError::Deadline { failures: self.driver.update(|table, _| table.failures()) }),
         }

@@ -62,7 +62,7 @@ impl<'a> Attempts<'a> {
         operation: &mut impl FnMut(Arc<ManagedConnection>) -> D,
     ) -> Result<ControlFlow<T, Moment>, RetryError<E>> {
         let attempts = self.count;
-        let host = connection.host.id;
+        let host = connection.host;
         let connection = Arc::new(connection);
         let judged = connection.judge_as_one();
         let result = tokio::select! {
@@ -94,7 +94,7 @@ impl<'a> Attempts<'a> {
     async fn moving_from(&self, connection: &ManagedConnection) {
         let is_following = self.client.is_following.load(Ordering::Relaxed);
         if is_following && self.retry == Retry::Always && self.has_retry() && !connection.had_departed {
-            self.client.driver.departure(connection.host.id).await;
+            self.client.driver.departure(connection.host).await;
             if self.try_spend() {
                 return;
             }

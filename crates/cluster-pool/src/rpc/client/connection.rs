@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cluster_types::NodeId;
 use tokio::time::Instant as Moment;
 
-use super::driver::{Driver, HostUse};
+use super::driver::Driver;
 use super::health::{CallOutcome, CallStart};
 use super::table::{Chosen, HostId};
 use crate::deadline::after;
@@ -27,18 +27,26 @@ use crate::transport::CloseCode;
 pub struct ManagedConnection {
     lease: Lease,
     addr: SocketAddr,
-    pub(super) host: HostUse,
+    driver: Arc<Driver>,
+    pub(super) host: HostId,
     pub(super) had_departed: bool,
     /// Set while an operation is judged as one call, and then has the outcome of its last request. Locked to read or set it.
     operation: Mutex<Option<CallOutcome>>,
 }
 
 impl ManagedConnection {
-    pub(super) fn new(lease: Lease, chosen: &Chosen, host: HostUse) -> Self {
+    pub(super) fn new(lease: Lease, chosen: &Chosen, driver: Arc<Driver>) -> Self {
         if chosen.is_reused {
             lease.note_reused();
         }
-        Self { lease, addr: chosen.addr, host, had_departed: chosen.had_departed, operation: Mutex::new(None) }
+        Self {
+            lease,
+            addr: chosen.addr,
+            driver,
+            host: chosen.host,
+            had_departed: chosen.had_departed,
+            operation: Mutex::new(None),
+        }
     }
 
     /// The node on the other side.
@@ -96,7 +104,7 @@ impl ManagedConnection {
     /// Lets a call over a [stream](Self::open_stream) count towards the host's load and health. Requests do so by
     /// themselves, and so does an operation of [`execute_with_retry`](super::ConnectionManager::execute_with_retry).
     pub fn track(&self) -> TrackedCall {
-        TrackedCall::begin(Arc::clone(&self.host.driver), self.host.id)
+        TrackedCall::begin(Arc::clone(&self.driver), self.host)
     }
 
     /// Until the result is dropped, all that happens on this connection counts as one call.
@@ -140,6 +148,12 @@ impl Deref for ManagedConnection {
 
     fn deref(&self) -> &Lease {
         &self.lease
+    }
+}
+
+impl Drop for ManagedConnection {
+    fn drop(&mut self) {
+        self.driver.update(|table, now| table.handle_returned(now, self.host));
     }
 }
 

@@ -39,13 +39,12 @@ pub(super) struct Driver {
 }
 
 /// Counts a caller towards the load of a host until it is dropped.
-#[derive(Debug)]
-pub(super) struct HostUse {
-    pub(super) driver: Arc<Driver>,
-    pub(super) id: HostId,
+struct HostUse<'a> {
+    driver: &'a Arc<Driver>,
+    id: HostId,
 }
 
-impl Drop for HostUse {
+impl Drop for HostUse<'_> {
     fn drop(&mut self) {
         self.driver.update(|table, now| table.handle_returned(now, self.id));
     }
@@ -107,15 +106,16 @@ impl Driver {
         }));
     }
 
+    /// The caller must return the chosen host to the table.
     pub(super) async fn connect(
         self: &Arc<Self>,
         pool: &ConnectionPool,
         preferred: Option<&NodeId>,
         tried: &[HostId],
-    ) -> Result<(Lease, Chosen, HostUse), ClientError> {
+    ) -> Result<(Lease, Chosen), ClientError> {
         // A caller that asks in a loop must let the dials run.
         tokio::task::coop::consume_budget().await;
-        let used = |id| HostUse { driver: Arc::clone(self), id };
+        let used = |id| HostUse { driver: self, id };
         let mut search = None;
         while !pool.is_draining() {
             let changed = self.changed.notified();
@@ -125,10 +125,10 @@ impl Driver {
             });
             match choice {
                 Choice::Use(chosen) => {
-                    let host = used(chosen.host);
                     if let Some(lease) = pool.lease(&chosen.node) {
-                        return Ok((lease, chosen, host));
+                        return Ok((lease, chosen));
                     }
+                    let host = used(chosen.host);
                     self.update(|table, now| table.handle_link_end(now, host.id));
                 }
                 Choice::Wait { host, until } => {
