@@ -25,7 +25,12 @@ pub(crate) async fn run(other: &Path, store: Option<String>, are_replicas: bool)
         replace_all(&mut fleet, &customers, "forward", &own).await?;
         replace_all(&mut fleet, &customers, "back", other).await
     };
-    customers.endure(there_and_back).await
+    customers.endure(there_and_back).await?;
+    // Dropping the fleet does not wait, so on a busy machine its nodes could outlive this program.
+    for name in Vec::from_iter(fleet.processes.names().map(str::to_owned)) {
+        fleet.stop(&name, Signal::KILL).await?;
+    }
+    Ok(())
 }
 
 async fn replace_all(fleet: &mut Fleet, customers: &Customers, way: &str, program: &Path) -> Result<(), Failure> {
