@@ -1,6 +1,7 @@
 //! The seam through which a layer above this crate adds metrics, and routes of the admin interface. Neither this crate nor
 //! that interface knows what they mean.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -62,7 +63,11 @@ pub const fn metric(name: &'static str, kind: Kind, meaning: &'static str) -> De
 
 /// The layers of a node.
 #[derive(Debug, Default)]
-pub struct Layers(Mutex<Vec<Weak<dyn Layer>>>);
+pub struct Layers {
+    groups: Mutex<Vec<Weak<dyn Layer>>>,
+    /// At most one value of each type.
+    states: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
+}
 
 impl Layers {
     /// Those of this node.
@@ -72,7 +77,19 @@ impl Layers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Weak<dyn Layer>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The node's one value of this type, in which a layer keeps what its groups share. The node owns it, so it must
+    /// not hold a [`Cluster`].
+    #[must_use]
+    pub fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        states.iter().find_map(|state| Arc::clone(state).downcast().ok()).unwrap_or_else(|| {
+            let state = Arc::<T>::default();
+            states.push(Arc::clone(&state) as _);
+            state
+        })
     }
 
     /// It counts until it is dropped.
