@@ -135,8 +135,7 @@ impl Backoff {
     }
 
     fn nominal(&self) -> Duration {
-        let factor = 1u32.checked_shl(self.failures).unwrap_or(u32::MAX);
-        self.config.initial.saturating_mul(factor).min(self.config.max)
+        Doubling::new(self.config.initial, self.config.max).nth(self.failures)
     }
 
     fn jittered(&mut self, nominal: Duration) -> Duration {
@@ -149,6 +148,35 @@ impl Backoff {
     }
 }
 
+/// The nominal delays of a [`Backoff`], for the sibling crates' pauses that have no jitter, or one of their own.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct Doubling {
+    initial: Duration,
+    max: Duration,
+}
+
+impl Doubling {
+    /// No delay exceeds `max`, even if `initial` does.
+    #[must_use]
+    pub const fn new(initial: Duration, max: Duration) -> Self {
+        Self { initial, max }
+    }
+
+    /// The delay after this many doublings.
+    #[must_use]
+    pub fn nth(self, doublings: u32) -> Duration {
+        let factor = 1u32.checked_shl(doublings).unwrap_or(u32::MAX);
+        self.initial.saturating_mul(factor).min(self.max)
+    }
+
+    /// The delay that follows `previous`. The initial one follows zero.
+    #[must_use]
+    pub fn after(self, previous: Duration) -> Duration {
+        previous.saturating_mul(2).max(self.initial).min(self.max)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -156,6 +184,13 @@ mod tests {
 
     fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn counting_the_doublings_and_following_the_last_delay_agree() {
+        let doubling = Doubling::new(ms(100), ms(500));
+        assert_eq!([0, 1, 2, 3, 40].map(|count| doubling.nth(count)), [100, 200, 400, 500, 500].map(ms));
+        assert_eq!([0, 100, 200, 400, 500].map(|last| doubling.after(ms(last))), [100, 200, 400, 500, 500].map(ms));
     }
 
     fn delays(jitter: Jitter, seed: u64, n: usize) -> Vec<Duration> {

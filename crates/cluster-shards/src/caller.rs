@@ -9,7 +9,7 @@ use std::time::Duration;
 use cluster_manager::pool::CloseCode;
 use cluster_manager::pool::context::deadline_after;
 use cluster_manager::pool::limiter::{Limiter, Permit};
-use cluster_manager::{Channel, Fate, MessageError, NodeId, PeerError, Request, TypedRequest};
+use cluster_manager::{Fate, MessageError, NodeId, PeerError, Request, TypedRequest};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -43,10 +43,10 @@ struct Queue {
 
 impl Caller {
     /// The future looks for the owners of shards that requests wait for.
-    pub(crate) fn new(group: Arc<Group>, channel: Channel) -> (Self, impl Future<Output = ()>) {
+    pub(crate) fn new(group: Arc<Group>) -> (Self, impl Future<Output = ()>) {
         // Never full: a shard has one search at a time.
         let (searches, requested) = mpsc::channel(group.count as usize);
-        let searching = search::run_all(Arc::clone(&group), channel, requested);
+        let searching = search::run_all(Arc::clone(&group), requested);
         let queues = (0..group.count).map(|_| OnceLock::new()).collect();
         (Self { group, queues, searches }, searching)
     }
@@ -136,7 +136,8 @@ impl Caller {
             // It does not wait here, where no search for a cycle would find it.
             let id = handler.next_id(group);
             request.headers = wire::header(&id);
-            _edge = handler.waits.add_outgoing(Edge { id, node: route.to.to_string(), channel: R::CHANNEL.0, shard });
+            _edge =
+                handler.waits.add_outgoing(Edge { id, node: route.to.to_string(), channel: group.channel.0, shard });
         } else if let Some(permit) = in_flight.try_acquire(weight) {
             _permit = permit;
         } else {
@@ -149,6 +150,7 @@ impl Caller {
         if let Some(suspect) = suspect {
             suspect.mark(&mut request.headers);
         }
+        request.channel = group.channel;
         let error = match cluster.call(&route.to, request).await {
             Err(error) => error,
             Ok(reply) => {

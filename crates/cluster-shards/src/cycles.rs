@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_manager::Channel;
+use cluster_manager::failure::backoff::Doubling;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::Notify;
 
@@ -94,7 +95,7 @@ impl Waits {
         let mut pause = PAUSE_MIN;
         while !leads_to(group, self.ahead_of(id), id).await {
             tokio::time::sleep(pause).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            pause = Doubling::new(PAUSE_MIN, PAUSE_MAX).after(pause);
         }
     }
 }

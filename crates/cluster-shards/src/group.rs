@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use cluster_manager::shards::{Announced, ShardHost};
-use cluster_manager::{Cluster, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
+use cluster_manager::{Channel, Cluster, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
 use futures_util::FutureExt as _;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -23,6 +23,7 @@ const REASSIGN_PAUSE: Duration = Duration::from_micros(50);
 pub(crate) struct Group {
     pub(crate) name: String,
     pub(crate) count: u32,
+    pub(crate) channel: Channel,
     /// Stands for the name, the count and the version in each request.
     pub(crate) fingerprint: [u8; 8],
     pub(crate) own: NodeId,
@@ -44,11 +45,12 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    pub(crate) fn new(cluster: &Cluster, host: ShardHost, name: &str, count: u32) -> Self {
+    pub(crate) fn new(cluster: &Cluster, host: ShardHost, name: &str, count: u32, channel: Channel) -> Self {
         host.expect_servers(count);
         Self {
             name: name.to_owned(),
             count,
+            channel,
             fingerprint: hash(format!("{VERSION} {count} {name}").as_bytes()).to_le_bytes(),
             own: cluster.node().clone(),
             pause_budget: cluster.config().swim.budget.total(),

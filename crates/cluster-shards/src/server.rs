@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cluster_manager::shards::Arbiter;
-use cluster_manager::{ChannelTaken, Cluster, Context, HandlerError, LinkStream, TypedRequest, stream_fn};
+use cluster_manager::{ChannelTaken, Cluster, Context, HandlerError, LinkStream, stream_fn};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::DropGuard;
 
@@ -47,8 +47,8 @@ pub(crate) fn start<S: Service>(
     service: S,
     weight: u32,
 ) -> Result<(), ChannelTaken> {
-    if cluster.router().handles_streams(S::Request::CHANNEL) {
-        return Err(ChannelTaken { channel: S::Request::CHANNEL });
+    if cluster.router().handles_streams(group.channel) {
+        return Err(ChannelTaken { channel: group.channel });
     }
     let slots = Arc::new(Slots::<S>::new(Arc::clone(&group), arbiter));
     let streamed = Arc::clone(&slots);
@@ -64,8 +64,10 @@ pub(crate) fn start<S: Service>(
             }
         }
     });
-    cluster.router().answer(move |from: Context, routed| answer(Arc::clone(&asked), from, routed))?;
-    cluster.router().on_stream(S::Request::CHANNEL, take_stream)?;
+    cluster
+        .router()
+        .answer_on_channel(group.channel, move |from: Context, routed| answer(Arc::clone(&asked), from, routed))?;
+    cluster.router().on_stream(group.channel, take_stream)?;
     group.weight.store(weight, Ordering::Relaxed);
     group.host.set_fast_failover(S::FAST_FAILOVER);
     let work = group.host.delay_shutdown(Supervisor::new(slots).run(Arc::new(service)));

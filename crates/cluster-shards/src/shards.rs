@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_manager::shards::{Arbiter, SHARDS_MAX};
-use cluster_manager::{Cluster, MessageError, NodeId, TypedRequest};
+use cluster_manager::{Channel, Cluster, MessageError, NodeId, TypedRequest};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::assignment::{hash, shard_of};
@@ -70,15 +70,21 @@ impl<R: TypedRequest + Sync> Shards<R> {
     /// # Errors
     /// The name or the count is invalid.
     pub fn new(cluster: &Cluster, name: &str, count: u32) -> Result<Self, ShardError> {
+        Self::on_channel(cluster, name, count, R::CHANNEL)
+    }
+
+    /// Like [`new`](Self::new), for a request type that several groups share, each on a channel of its own.
+    #[doc(hidden)]
+    pub fn on_channel(cluster: &Cluster, name: &str, count: u32, channel: Channel) -> Result<Self, ShardError> {
         let host = cluster.shard_host(name).map_err(|_invalid| ShardError::Name(name.chars().take(80).collect()))?;
         if !(1..=SHARDS_MAX).contains(&count) {
             return Err(ShardError::Count(count));
         }
-        let group = Arc::new(Group::new(cluster, host, name, count));
+        let group = Arc::new(Group::new(cluster, host, name, count, channel));
         let dropped = CancellationToken::new();
         let following = Arc::new(dropped.clone().drop_guard());
         let followed = Arc::clone(&group);
-        let (caller, searches) = Caller::new(Arc::clone(&group), R::CHANNEL);
+        let (caller, searches) = Caller::new(Arc::clone(&group));
         cluster.spawner().spawn(Box::pin(async move {
             tokio::select! {
                 biased;

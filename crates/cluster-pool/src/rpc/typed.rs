@@ -357,6 +357,17 @@ impl Router {
         self.on_request(R::CHANNEL, answerer(handle))
     }
 
+    /// Like [`answer`](Self::answer), on another channel than that of the request's type.
+    #[doc(hidden)]
+    pub fn answer_on_channel<R, F, D>(&self, channel: Channel, handle: F) -> Result<(), ChannelTaken>
+    where
+        R: TypedRequest,
+        F: Fn(Context, R) -> D + Send + Sync + 'static,
+        D: Future<Output = Result<R::Reply, HandlerError>> + Send + 'static,
+    {
+        self.on_request(channel, answerer(handle))
+    }
+
     /// Like [`answer`](Self::answer), with up to `at_once` requests at a time. More wait, and so do their requesters.
     ///
     /// Work in `spawn_blocking` outlives a request that times out, and then no longer counts. To limit that work, move

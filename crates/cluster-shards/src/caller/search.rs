@@ -4,8 +4,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::pool::CloseCode;
-use cluster_manager::{Channel, MessageError, NodeId, PeerError};
+use cluster_manager::{MessageError, NodeId, PeerError};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -21,7 +22,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(64);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 pub(super) fn next_pause(pause: Duration) -> Duration {
-    (pause * 2).clamp(Duration::from_millis(1), PAUSE_MAX)
+    Doubling::new(Duration::from_millis(1), PAUSE_MAX).after(pause)
 }
 
 /// The time for which requests to a shard are held back.
@@ -53,13 +54,13 @@ pub(super) struct Search {
     _end: DropGuard,
 }
 
-pub(super) async fn run_all(group: Arc<Group>, channel: Channel, mut requested: mpsc::Receiver<Search>) {
+pub(super) async fn run_all(group: Arc<Group>, mut requested: mpsc::Receiver<Search>) {
     let mut running = FuturesUnordered::new();
     loop {
         tokio::select! {
             biased;
             Some(()) = running.next() => {}
-            Some(search) = requested.recv() => running.push(search.run(&group, channel)),
+            Some(search) = requested.recv() => running.push(search.run(&group)),
             // The handles are gone, but a server may still follow the group.
             else => std::future::pending().await,
         }
@@ -72,12 +73,12 @@ impl Search {
         (Self { shard, reason: Arc::clone(&outage.reason), _end: outage.end.clone().drop_guard() }, outage)
     }
 
-    async fn run(self, group: &Group, channel: Channel) {
+    async fn run(self, group: &Group) {
         let mut pause = Duration::ZERO;
         loop {
             let missed = tokio::select! {
                 biased;
-                missed = self.probe(group, channel) => missed,
+                missed = self.probe(group) => missed,
                 () = self.rerouted(group) => continue,
             };
             let Some(missed) = missed else { return };
@@ -104,12 +105,12 @@ impl Search {
     }
 
     /// Why the shard is not served; `None` if it is, or if only the requests themselves can find out.
-    async fn probe(&self, group: &Group, channel: Channel) -> Option<String> {
+    async fn probe(&self, group: &Group) -> Option<String> {
         let shard = self.shard;
         let cluster = group.cluster.upgrade()?;
         let Some(route) = group.table().route(shard) else { return Some("no owner is known".into()) };
         let routed = Routed { fingerprint: group.fingerprint, shard, is_rescue: route.is_rescue, request: () };
-        match wire::probe(&cluster, &route.to, channel, &Purpose::Locate(routed), PROBE_TIMEOUT).await {
+        match wire::probe(&cluster, &route.to, group.channel, &Purpose::Locate(routed), PROBE_TIMEOUT).await {
             Ok(Answer::Done(())) => {
                 group.table().handle_owner(shard, &route.to);
                 None

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::shards::Access;
-use cluster_manager::{LinkStream, NodeId, TypedRequest};
+use cluster_manager::{LinkStream, NodeId};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
@@ -92,7 +93,7 @@ impl<'a, S: Service> Handover<'a, S> {
             }
             self.slot.state().refused_since.get_or_insert_with(Instant::now);
             sleep(pause).await;
-            pause = group.pause_budget.min(pause * 2);
+            pause = Doubling::new(PAUSE_MIN, group.pause_budget).after(pause);
         }
     }
 
@@ -101,7 +102,7 @@ impl<'a, S: Service> Handover<'a, S> {
         let limit = group.pause_budget / 4;
         let cluster = group.cluster.upgrade().ok_or(Refusal::Other)?;
         let header = wire::header(&purpose);
-        let opened = cluster.open_stream_with(member, S::Request::CHANNEL, header, None, limit).await;
+        let opened = cluster.open_stream_with(member, group.channel, header, None, limit).await;
         let mut stream = opened.map_err(|_unreachable| Refusal::Other)?;
         let offer = Offer { fingerprint: group.fingerprint, shard: self.slot.shard, token: self.token };
         let began = Instant::now();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::shards::ShardHost;
 use cluster_manager::types::Seed;
 use cluster_manager::{HandlerError, LeadError, NodeId, StopReason, Term};
@@ -125,7 +126,7 @@ impl<S: Service> Keeper<'_, S> {
         let pause = self.slot.update(|state| {
             // A shard that loads may fail for one key only, and its other keys should not wait long.
             let longest = self.slots.group.pause_budget / if state.load_failed_at.is_some() { 1 } else { 16 };
-            state.pause = (2 * state.pause).max(PAUSE_MIN).min(longest);
+            state.pause = Doubling::new(PAUSE_MIN, longest).after(state.pause);
             state.pause
         });
         // Shards that failed together try at different times, and the first to succeed wakes the others.
