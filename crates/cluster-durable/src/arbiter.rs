@@ -6,15 +6,15 @@
 
 mod admission;
 mod claims;
+mod context;
 mod description;
 mod group;
-mod heart;
+mod health;
+mod heartbeat_loop;
 mod joining;
-mod notice;
 mod paths;
 mod peers;
 mod registration;
-mod shared;
 mod sides;
 mod timing;
 
@@ -24,12 +24,12 @@ use std::sync::Arc;
 use cluster_manager::Cluster;
 use cluster_manager::shards::{Arbiter, ArbiterHost};
 
-use crate::per_store::PerStore;
+use crate::node::per_store::PerStore;
 use crate::planted::Bug;
 use crate::store::{Group, Heartbeat, Store};
+use context::Shared;
 use group::GroupArbiter;
-use heart::Heart;
-use shared::Shared;
+use heartbeat_loop::Heart;
 
 static ALL: PerStore<Shared> = PerStore::new();
 

@@ -1,5 +1,7 @@
 //! Repeats a request under one id until it is answered, or its time is up.
 
+pub(crate) mod address;
+
 use std::marker::PhantomData;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,12 +15,13 @@ use cluster_shards::{ShardError, Shards};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::encoding::format::{self, Record, millis};
 use crate::entity::Entity;
+use crate::entity::runner;
 use crate::error::DurableError;
-use crate::extension::{Extension, KeyRange, REFUSED_BY_0_5_0};
-use crate::format::{self, Record, millis};
+use crate::sync::lock;
+use crate::wire::extension::{Extension, KeyRange, REFUSED_BY_0_5_0};
 use crate::wire::{Attempt, Call, Operation, Refusal};
-use crate::{lock, run};
 
 /// Beside its handler's time, an attempt gets this much for its turn, and again for its commit.
 const SLACK: Duration = Duration::from_secs(2);
@@ -199,7 +202,7 @@ impl<E: Entity> Caller<E> {
                 (id, Some(Attempt::default()), request)
             }
         };
-        let unread = run::unread_fields::<E>(&request);
+        let unread = runner::unread_fields::<E>(&request);
         Ok(Operation::Ask { id, attempt, version: E::VERSION, request, unread })
     }
 

@@ -7,16 +7,16 @@ use std::time::Duration;
 use cluster_manager::{Cluster, MessageError, NodeId, WeakCluster};
 use cluster_shards::ShardError;
 
-use crate::address::Address;
+use crate::caller::address::Address;
 use crate::caller::{Caller, Question};
+use crate::encoding::format::{self, Record, VALUE_LEN_MAX};
 use crate::entity::Entity;
 use crate::error::DurableError;
-use crate::extension::KeyRange;
-use crate::format::{self, Record, VALUE_LEN_MAX};
-use crate::owner::Opening;
-use crate::replicas;
+use crate::node::opening::Opening;
+use crate::node::replicas;
 use crate::settings::Settings;
 use crate::store::{Arbiter, Store};
+use crate::wire::extension::KeyRange;
 
 /// A named group of keys, each with a state of `E`. Cheap to clone. It does not keep the node alive.
 ///

@@ -1,5 +1,6 @@
 //! What the user writes: a state, and a handler for it.
 
+pub(crate) mod runner;
 pub(crate) mod turn;
 
 use std::time::Duration;

@@ -10,56 +10,31 @@
 //!
 #![cfg_attr(feature = "sqlite", doc = include_str!("../README.md"))]
 
-mod activity;
-mod address;
 mod arbiter;
-mod attempts;
-mod cache;
 mod caller;
-mod calls;
-mod clock;
 mod durable;
+mod encoding;
 mod entity;
 mod error;
-mod extension;
-mod format;
-mod journal;
-mod json;
-mod line;
-mod message_id;
+mod node;
 mod owner;
-mod pace;
-mod per_store;
 mod planted;
-mod receipt;
-mod replicas;
-mod run;
-mod scheduler;
 mod settings;
-#[cfg(feature = "node")]
-mod start;
 pub mod store;
+mod sync;
 pub mod testing;
 #[cfg(feature = "tool")]
 #[doc(hidden)]
 pub mod tool;
-mod trace;
-mod unknown;
 mod wire;
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use cluster_manager::{Channel, HandlerError};
 pub use durable::{Durable, Snapshot};
 pub use entity::{Entity, Turn};
 pub use error::DurableError;
+#[cfg(feature = "node")]
+pub use node::start::{start, start_with};
 #[cfg(feature = "planted")]
 #[doc(hidden)]
 pub use planted::Bug;
 pub use settings::Settings;
-#[cfg(feature = "node")]
-pub use start::{start, start_with};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -5,33 +5,15 @@
 //! the commit. Each of these loops makes one call to the store at a time, for all shards: `commits`, each `reader`, the `pager`
 //! of messages, the `sweeper`, and the `poller`, which serves all groups. The `inspector` answers operators.
 
-mod census;
-mod commits;
-mod committer;
-mod database;
-mod delivery;
-mod handler;
-mod hints;
-mod inbox;
-mod inspector;
-mod lister;
-mod loaded;
-mod locks;
-mod mender;
-mod monitor;
-mod opening;
-mod origin;
-mod pager;
-mod patience;
-mod poller;
-mod proof;
-mod reader;
-mod requests;
-mod room;
-mod routes;
-mod states;
-mod sweeper;
-mod timekeeper;
+pub(crate) mod admission;
+pub(crate) mod commit;
+pub(crate) mod database;
+pub(crate) mod health;
+pub(crate) mod messages;
+pub(crate) mod operator;
+pub(crate) mod scheduler;
+pub(crate) mod shard;
+pub(crate) mod turn;
 
 use std::sync::Arc;
 
@@ -44,30 +26,29 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::address::Address;
+use crate::caller::address::Address;
 use crate::entity::Entity;
-use crate::extension::Extension;
-use crate::scheduler::{Scheduler, Term};
 use crate::settings::Settings;
+use crate::wire::extension::Extension;
 use crate::wire::{Answer, Call, Operation};
-use commits::Commits;
-use committer::Committer;
-use database::Database;
-use delivery::Delivery;
-use handler::Handler;
-use hints::Hints;
-use inbox::Inbox;
-use inspector::Inspector;
-use lister::Lister;
-use loaded::{Loaded, Registry};
-use mender::Mender;
-pub(crate) use opening::Opening;
-use poller::Poller;
-use requests::{IfUnchanged, Requests};
-use routes::Routes;
-use states::States;
+use commit::hints::Hints;
 #[cfg(feature = "tool")]
-pub(crate) use sweeper::INTERVAL as SWEEP_INTERVAL;
+pub(crate) use commit::sweeper::INTERVAL as SWEEP_INTERVAL;
+use commit::writer::Commits;
+use database::Database;
+use database::routes::Routes;
+use messages::delivery::Delivery;
+use messages::poller::Poller;
+use operator::inspector::Inspector;
+use operator::retry_or_drop::Mender;
+use scheduler::handle::Inbox;
+use scheduler::{Scheduler, Term};
+use shard::commit_queue::Committer;
+use shard::loaded::{Loaded, Registry};
+use turn::handler::Handler;
+use turn::key_access::States;
+use turn::list_keys::Lister;
+use turn::request::{IfUnchanged, Requests};
 
 struct Owner<E> {
     inbox: Arc<Inbox>,
@@ -78,7 +59,7 @@ struct Owner<E> {
     _loops: DropGuard,
 }
 
-fn start<E: Entity>(
+pub(crate) fn start<E: Entity>(
     cluster: &Cluster,
     (shards, arbiter): (&Shards<Call<E>>, Option<Arc<dyn Arbiter>>),
     (entity, address): (E, Arc<Address>),
@@ -95,7 +76,7 @@ fn start<E: Entity>(
     let committer = Committer::new(Arc::clone(&database));
     let commits =
         Commits::new(Arc::clone(&committer), Arc::clone(&inbox), Arc::clone(&hints), Arc::clone(&routes), bug);
-    let is_decodable = |record: Option<&[u8]>| crate::run::check_state::<E>(record).is_ok();
+    let is_decodable = |record: Option<&[u8]>| crate::entity::runner::check_state::<E>(record).is_ok();
     let states = Arc::new(States::new(&inbox, Arc::clone(&committer), is_decodable, &settings));
     let handler = Arc::new(Handler { entity, routes, database: Arc::clone(&database), bug });
     let requests = Requests::new(
@@ -124,8 +105,8 @@ fn start<E: Entity>(
         Box::pin(commits.run()),
         Box::pin(hints.run()),
         Box::pin(delivery.run(Arc::clone(&registry), cluster.spawner())),
-        Box::pin(pager::run(Arc::clone(&inbox), Arc::clone(&registry), settings.messages_per_second)),
-        Box::pin(sweeper::run(database, registry, committer, (poller, place))),
+        Box::pin(messages::fetcher::run(Arc::clone(&inbox), Arc::clone(&registry), settings.messages_per_second)),
+        Box::pin(commit::sweeper::run(database, registry, committer, (poller, place))),
         Box::pin(inbox.stop_when_draining()),
         Box::pin(monitor.run(move || states.cache_bytes())),
         Box::pin(async move { inspector.census.run().await }),

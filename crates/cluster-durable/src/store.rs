@@ -1,5 +1,6 @@
 //! Where the state is kept. Most programs need only [`connect`]; the rest is for those who bring another database.
 
+pub(crate) mod calls;
 mod conformance;
 mod error;
 mod heartbeat;
@@ -344,7 +345,7 @@ impl Position {
     /// Whether its message was left with [`Turn::send`](crate::Turn::send), and is no timer. Its id then begins with a 3.
     #[must_use]
     pub fn is_plain(&self) -> bool {
-        self.id.first() == Some(&crate::message_id::PLAIN_MESSAGE)
+        self.id.first() == Some(&crate::encoding::message_id::PLAIN_MESSAGE)
     }
 
     /// What lies before all messages of a shard that are due at this time or later.

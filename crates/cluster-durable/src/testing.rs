@@ -42,11 +42,11 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::encoding::format::{self, HOW_VALUES_CHANGE, MESSAGE_LEN_MAX, Record, VALUE_LEN_MAX};
 use crate::entity::Entity;
+use crate::entity::runner::{Cause, Changes, Input, Runner};
 use crate::entity::turn::{Mode, Outgoing, Removal};
 use crate::error::DurableError;
-use crate::format::{self, HOW_VALUES_CHANGE, MESSAGE_LEN_MAX, Record, VALUE_LEN_MAX};
-use crate::run::{Cause, Changes, Input, Runner};
 use crate::wire::Refusal;
 
 /// A map of two entries has the same order this often in a row only by a chance of one in billions.

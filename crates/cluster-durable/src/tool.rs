@@ -4,7 +4,7 @@ mod archive;
 mod file;
 mod group;
 mod progress;
-mod rest;
+mod quiescence;
 mod rows;
 
 use std::fs::{self, File};
@@ -168,7 +168,7 @@ async fn export(archive: &Archive, source: &Source, path: &Path) -> io::Result<(
 }
 
 async fn write_group(archive: &Archive, (source, group): (&Source, &Stored), output: impl Write) -> io::Result<Counts> {
-    let shards = rest::wait_for_rest(archive, group, source.beside_others).await?;
+    let shards = quiescence::wait_for_rest(archive, group, source.beside_others).await?;
     let counts = archive.count(group.id).await?;
     let header = Header::new(group, &shards, counts);
     let mut writer = Writer::create(BufWriter::new(output), &header)?;
@@ -234,7 +234,7 @@ async fn remove(archive: &Archive, source: &Source, is_confirmed: bool) -> io::R
     if !is_confirmed {
         return Err(failed(format!("the group {:?} has {counts}: add --yes to delete them for good", group.name)));
     }
-    rest::wait_for_rest(archive, &group, source.beside_others).await?;
+    quiescence::wait_for_rest(archive, &group, source.beside_others).await?;
     archive.hide(group.id).await?;
     archive.sweep().await?;
     say(&format!("removed {}: {counts}", group.name));

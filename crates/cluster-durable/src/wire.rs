@@ -1,5 +1,7 @@
 //! What a caller and an owner say to each other. `docs/wire.md` has the bytes.
 
+pub(crate) mod extension;
+
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
 

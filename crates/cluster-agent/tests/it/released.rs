@@ -76,7 +76,7 @@ fn every_metric_and_kind_of_problem_is_kept() {
         std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)).expect(path)
     };
     let tables = read("docs/metrics.md") + &read("docs/health.md");
-    let durable = ["arbiter/notice", "owner/monitor", "owner/opening"]
+    let durable = ["arbiter/health", "owner/health/monitor", "node/opening"]
         .map(|module| read(&format!("crates/cluster-durable/src/{module}.rs")))
         .concat();
     let has_row = |cells: &str| tables.lines().any(|row| row.replace('`', "").starts_with(&format!("| {cells} |")));

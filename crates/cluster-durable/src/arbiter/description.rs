@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::format;
+use crate::encoding::format;
 
 /// Stored as MessagePack with the names of its fields, so later versions can add some.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

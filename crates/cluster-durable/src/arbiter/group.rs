@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::claims::Key;
-use super::notice::{Cause, why_silent};
-use super::shared::{Shared, Told};
+use super::context::{Shared, Told};
+use super::health::{Cause, why_silent};
 use crate::store::Group;
 
 pub(super) struct GroupArbiter {

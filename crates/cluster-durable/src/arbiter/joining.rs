@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_manager::{JoinError, SeedOutcome};
 use tokio::time::sleep;
 
-use super::shared::Shared;
+use super::context::Shared;
 
 pub(super) async fn run(shared: &Shared) {
     let mut pause = Duration::ZERO;

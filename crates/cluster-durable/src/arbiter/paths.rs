@@ -12,8 +12,8 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::admission::Path;
+use super::context::{Doubt, Doubts, Shared};
 use super::description::Description;
-use super::shared::{Doubt, Doubts, Shared};
 use crate::planted::Bug;
 
 /// Applications cannot use it, and it takes no requests. So every member refuses a probe at once.

@@ -10,9 +10,9 @@ use std::time::SystemTime;
 use bytes::Bytes;
 
 use super::Entity;
-use crate::format::{self, MESSAGE_LEN_MAX};
+use crate::encoding::format::{self, MESSAGE_LEN_MAX};
+use crate::encoding::unknown_fields;
 use crate::planted::Bug;
-use crate::unknown;
 
 /// One run of a handler. What it is told to do is committed together with the state.
 ///
@@ -194,7 +194,7 @@ impl<E: Entity> Turn<E> {
                 format::check_message(request, &decoded)?;
             }
             // A field that this program writes but never reads would look like one of a later release.
-            let is_all_read = unknown::used_fields(&value, &decoded, &|_| true).is_empty();
+            let is_all_read = unknown_fields::used_fields(&value, &decoded, &|_| true).is_empty();
             if is_all_read { Ok(value) } else { format::encode("a message", &decoded, MESSAGE_LEN_MAX) }
         };
         let to = EntityType { id: TypeId::of::<F>(), name: std::any::type_name::<F>(), version: F::VERSION };

@@ -1,5 +1,12 @@
 //! One group's use of a store. Every call ends, and every failure is reported.
 
+pub(crate) mod clock;
+pub(crate) mod clock_sync;
+pub(crate) mod freshness;
+pub(crate) mod identity;
+pub(crate) mod reader;
+pub(crate) mod routes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -10,19 +17,19 @@ use cluster_manager::pool::in_words;
 use cluster_manager::{Cluster, NodeId};
 use tokio::time::Instant;
 
-use super::monitor::{Monitor, Trouble};
-use super::origin::Origin;
-use super::proof::{Freshness, Known};
-use super::timekeeper::Timekeeper;
-use crate::calls::{bounded, check_count};
-use crate::format::millis;
+use super::database::clock_sync::Timekeeper;
+use super::database::freshness::{Freshness, Known};
+use super::database::identity::Origin;
+use super::health::monitor::{Monitor, Trouble};
+use super::scheduler::Time;
+use crate::encoding::format::millis;
 use crate::planted::Bug;
-use crate::scheduler::Time;
 use crate::settings::Settings;
+use crate::store::calls::{bounded, check_count};
 use crate::store::{Arbiter, Commit, Found, Group, Head, Lookup, Now, Page, Position, Proven, Scans, Store};
 use crate::wire::Refusal;
 
-pub(super) struct Database {
+pub(crate) struct Database {
     store: Arc<dyn Store>,
     group: Group,
     origin: Origin,
@@ -35,7 +42,7 @@ pub(super) struct Database {
     latency_ms: AtomicU64,
     gives_proofs: AtomicBool,
     timekeeper: Arc<Timekeeper>,
-    pub(super) monitor: Arc<Monitor>,
+    pub(crate) monitor: Arc<Monitor>,
 }
 
 /// The heads by their shards. There are none if the store gives no proof.
@@ -46,7 +53,7 @@ fn heads_of<T>(answer: &Proven<T>, shards: &[u32]) -> io::Result<BTreeMap<u32, H
 }
 
 impl Database {
-    pub(super) fn new(
+    pub(crate) fn new(
         cluster: &Cluster,
         timekeeper: Arc<Timekeeper>,
         name: &str,
@@ -68,40 +75,40 @@ impl Database {
         }
     }
 
-    pub(super) const fn group(&self) -> Group {
+    pub(crate) const fn group(&self) -> Group {
         self.group
     }
 
     /// For an operator's calls, whose failures and time say nothing of the group's health.
-    pub(super) fn store(&self) -> &dyn Store {
+    pub(crate) fn store(&self) -> &dyn Store {
         &*self.store
     }
 
-    pub(super) fn is_strict(&self, member: &NodeId) -> bool {
+    pub(crate) fn is_strict(&self, member: &NodeId) -> bool {
         self.origin.is_strict(member)
     }
 
-    pub(super) fn require_services(&self, what: &str) -> Result<(), Refusal> {
+    pub(crate) fn require_services(&self, what: &str) -> Result<(), Refusal> {
         let lack = || format!("this store has no {what}: implement `Store::find` and `Store::list`, or pass them on");
         if self.has_services { Ok(()) } else { Err(Refusal::Failed(lack())) }
     }
 
     /// How many calls have succeeded. If that rises between two failures, those are no outage.
-    pub(super) fn answers(&self) -> u64 {
+    pub(crate) fn answers(&self) -> u64 {
         self.answers.load(Ordering::Relaxed)
     }
 
     /// A store that gives proofs has implemented the method that can.
-    pub(super) fn leaves_out_long_bodies(&self) -> bool {
+    pub(crate) fn leaves_out_long_bodies(&self) -> bool {
         self.gives_proofs.load(Ordering::Relaxed)
     }
 
-    pub(super) fn now(&self) -> Now {
+    pub(crate) fn now(&self) -> Now {
         let timers = self.monitor.wall_clock_ms();
         Now { timers, plain: self.timekeeper.read().unwrap_or(timers) }
     }
 
-    pub(super) fn time(&self) -> Time {
+    pub(crate) fn time(&self) -> Time {
         let latency = Duration::from_millis(self.latency_ms.load(Ordering::Relaxed));
         Time { instant: Instant::now(), now: self.now(), latency }
     }
@@ -114,7 +121,7 @@ impl Database {
     }
 
     /// Takes the end of a call, and returns its failure in words.
-    pub(super) fn note(&self, what: &str, began: Instant, error: Option<&io::Error>) -> Option<String> {
+    pub(crate) fn note(&self, what: &str, began: Instant, error: Option<&io::Error>) -> Option<String> {
         self.latency_ms.store(millis(began.elapsed()), Ordering::Relaxed);
         let Some(error) = error else {
             self.answers.fetch_add(1, Ordering::Relaxed);
@@ -126,7 +133,7 @@ impl Database {
     }
 
     /// For a request that has waited too long for the store, which fails in these words or is only busy.
-    pub(super) fn refusal(&self, outage: Option<String>) -> Refusal {
+    pub(crate) fn refusal(&self, outage: Option<String>) -> Refusal {
         outage.map(Refusal::Again).unwrap_or_else(|| {
             let problem = "requests are refused, because more arrive than the store takes: see its load and its locks";
             self.monitor.report(Trouble::Overloaded, problem);
@@ -134,7 +141,7 @@ impl Database {
         })
     }
 
-    pub(super) fn report_lost_commits(&self) {
+    pub(crate) fn report_lost_commits(&self) {
         let problem = "the store has lost commits that it had acknowledged, as after a restore or a fail-over to a lagging \
                        replica: check your data against the callers' records";
         self.monitor.report(Trouble::StoreWentBack, problem);
@@ -149,7 +156,7 @@ impl Database {
     }
 
     /// Returns the head as the last term has left it.
-    pub(super) async fn fence(&self, shard: u32, token: u64) -> Result<Head, String> {
+    pub(crate) async fn fence(&self, shard: u32, token: u64) -> Result<Head, String> {
         if i64::try_from(token).is_err() {
             return Err(format!("the token {token} is too large for a store: the voters were given too high a floor"));
         }
@@ -196,7 +203,7 @@ impl Database {
     }
 
     /// Takes what is known of each look-up's shard. An answer that is out of date is `None`.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         known: &[Known],
         lookups: &[Lookup],
@@ -214,7 +221,7 @@ impl Database {
         Ok(rows.into_iter().zip(are_current).map(|(row, is_current)| is_current.then_some(row)).collect())
     }
 
-    pub(super) async fn commit(&self, commits: &[Arc<Commit>]) -> Result<Vec<Head>, String> {
+    pub(crate) async fn commit(&self, commits: &[Arc<Commit>]) -> Result<Vec<Head>, String> {
         let commit = async {
             let heads = self.store.commit(self.group, commits).await?;
             check_count(&heads, commits.len()).map(|()| heads)
@@ -223,7 +230,7 @@ impl Database {
     }
 
     /// Takes what is known of each scan's shard. A page that is out of date is `None`.
-    pub(super) async fn due(&self, known: &[Known], scans: &Scans) -> Result<Vec<Option<Page>>, String> {
+    pub(crate) async fn due(&self, known: &[Known], scans: &Scans) -> Result<Vec<Option<Page>>, String> {
         let read = async {
             let answer = self.store.due_proven(self.group, scans).await?;
             check_count(&answer.rows, known.len())?;
@@ -235,16 +242,16 @@ impl Database {
     }
 
     /// The position and key of the next message that is due, if the store can tell.
-    pub(super) async fn first(&self, after: &Position) -> Option<(Position, String)> {
+    pub(crate) async fn first(&self, after: &Position) -> Option<(Position, String)> {
         self.timekeeper.poll(&[(self.group, after.clone())], self.now()).await.ok()?.first.pop()?
     }
 
-    pub(super) async fn find(&self, name: &str) -> Result<Option<Group>, String> {
+    pub(crate) async fn find(&self, name: &str) -> Result<Option<Group>, String> {
         Ok(self.call("find a group", self.store.find(name)).await?.map(|(group, _)| group))
     }
 
     /// An answer that is out of date is `None`.
-    pub(super) async fn list(&self, known: Known, from: &str, limit: u32) -> Result<Option<Vec<String>>, String> {
+    pub(crate) async fn list(&self, known: Known, from: &str, limit: u32) -> Result<Option<Vec<String>>, String> {
         let list = async {
             let answer = self.store.list(self.group, known.shard, from, limit).await?;
             Ok((heads_of(&answer, &[known.shard])?, answer.rows))
@@ -253,7 +260,7 @@ impl Database {
         Ok(self.are_current(&[known], &heads, Bug::TrustsStaleStates)[0].then_some(keys))
     }
 
-    pub(super) async fn expire(&self, shards: &[u32], limit: u32) -> Result<u32, String> {
+    pub(crate) async fn expire(&self, shards: &[u32], limit: u32) -> Result<u32, String> {
         self.call("delete old ids", self.store.expire(self.group, shards, limit)).await
     }
 }

@@ -11,7 +11,7 @@ use futures_util::future::{try_join, try_join_all};
 use super::{
     Bytes, Commit, Found, Group, Head, Lookup, Message, Now, Page, Position, Proven, Receipt, Scan, Scans, Store,
 };
-use crate::format::{KEY_LEN_MAX, VALUE_LEN_MAX};
+use crate::encoding::format::{KEY_LEN_MAX, VALUE_LEN_MAX};
 pub use arbitration::check_arbitration;
 pub use services::check_services;
 

@@ -31,7 +31,7 @@ use super::{
     Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Options, Page, Polled, Position, Proven,
     Ruling, Scans, Selected, Selection, Store, StoreError, StoreErrorKind, async_trait,
 };
-use crate::lock;
+use crate::sync::lock;
 use answers::{column, heads};
 use arguments::Arguments;
 use connector::{Canceller, Connector};

@@ -14,7 +14,7 @@ use cluster_manager::pool::in_words;
 use super::failed;
 use super::group::{Counts, Header, ShardRow, Stored};
 use super::rows::Table;
-use crate::calls::bounded_by;
+use crate::store::calls::bounded_by;
 use crate::store::sql::{Access, Dialect, Row, Sql, Statement, Value};
 use crate::store::{self, Head, Options, StoreError, StoreErrorKind};
 

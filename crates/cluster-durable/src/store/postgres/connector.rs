@@ -25,8 +25,8 @@ use super::errors::{describe, is_refused_by_rule};
 use super::schema::texts;
 use super::server::Server;
 use super::target::Target;
-use crate::lock;
 use crate::store::{StoreError, StoreErrorKind};
+use crate::sync::lock;
 
 /// The first with `vacuum_truncate` and `plan_cache_mode`.
 const VERSION_MIN: u32 = 12;

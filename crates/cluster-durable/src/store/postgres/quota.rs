@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use crate::lock;
+use crate::sync::lock;
 
 pub(super) const CONNECTIONS: usize = 4;
 

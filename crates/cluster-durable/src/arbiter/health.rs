@@ -1,0 +1,141 @@
+//! Tells health and the log why this node does not serve.
+
+use std::time::Duration;
+
+use cluster_manager::{Cluster, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
+use tokio::time::Instant;
+
+use super::description::Description;
+use super::registration::Obstacle;
+use super::timing::Timing;
+
+const AWAITED: ProblemKind = ProblemKind::new("durable_store_awaited");
+const STORE_LOST: ProblemKind = ProblemKind::new("durable_store_lost");
+const APART: ProblemKind = ProblemKind::new("durable_nodes_apart");
+const GROUP_SHARED: ProblemKind = ProblemKind::new("durable_group_shared");
+const OTHER_ARBITER: ProblemKind = ProblemKind::new("durable_other_arbiter");
+
+pub(super) struct Cause {
+    kind: ProblemKind,
+    pub(super) text: String,
+}
+
+pub(super) fn why_silent(failure: Option<&str>) -> String {
+    let failure = failure.unwrap_or("the process was paused");
+    format!("the store has not renewed this node's terms, so it serves no shard: {failure}")
+}
+
+fn place(description: &Description) -> String {
+    format!("{} at {}", description.name, description.addresses.first().map_or("no address", String::as_str))
+}
+
+fn how_to_connect(description: &Description) -> String {
+    let port = description.seeds().next().map_or(0, |address| address.port());
+    format!("let the nodes reach each other on UDP and TCP port {port}, and check the addresses that they advertise")
+}
+
+impl Cause {
+    pub(super) fn starting(group: &str) -> Self {
+        Self { kind: AWAITED, text: format!("the store has not admitted this node to the group {group:?} yet") }
+    }
+
+    pub(super) fn silent(failure: Option<&str>) -> Self {
+        Self { kind: STORE_LOST, text: why_silent(failure) }
+    }
+
+    pub(super) fn of(obstacle: &Obstacle, group: &str, join_failure: Option<&str>) -> Self {
+        let (kind, text) = match obstacle {
+            Obstacle::Starting => return Self::starting(group),
+            Obstacle::Orphaned(peer) => (
+                AWAITED,
+                format!("this node waits until the heartbeat of {} has stood still for long enough", place(peer)),
+            ),
+            Obstacle::Apart(servers) => {
+                let more = if servers.len() > 1 { format!(" and {} more", servers.len() - 1) } else { String::new() };
+                let failure = join_failure.map(|failure| format!("; {failure}")).unwrap_or_default();
+                let (server, advice) = (place(&servers[0]), how_to_connect(&servers[0]));
+                (
+                    APART,
+                    format!(
+                        "this node stays out, because it reaches the store but not {server}{more}: {advice}{failure}"
+                    ),
+                )
+            }
+            Obstacle::OtherCluster(peer) => (
+                GROUP_SHARED,
+                format!(
+                    "this node stays out of the group {group:?}, because {} has another token or cluster name, and was there \
+                     first: give this cluster a database or a `schema` of its own, or stop that one and restart this node",
+                    place(peer)
+                ),
+            ),
+            Obstacle::Voters => (
+                OTHER_ARBITER,
+                format!(
+                    "this node stays out of the group {group:?}, because voters are its arbiter: see \"Changing the arbiter\" \
+                     in docs/replicas.md"
+                ),
+            ),
+        };
+        Self { kind, text }
+    }
+}
+
+pub(super) struct Notice {
+    cluster: WeakCluster,
+    node: NodeId,
+    /// Every start meets obstacles for a moment, which are not worth a line.
+    log_after: Duration,
+    obstacle: Option<Shown>,
+    outsider: ProblemSlot,
+}
+
+struct Shown {
+    kind: ProblemKind,
+    slot: ProblemSlot,
+    since: Instant,
+    logged: Option<String>,
+}
+
+impl Notice {
+    pub(super) fn new(cluster: &Cluster, timing: Timing) -> Self {
+        Self {
+            cluster: cluster.downgrade(),
+            node: cluster.node().clone(),
+            log_after: timing.interval(),
+            obstacle: None,
+            outsider: cluster.problem_slot(APART),
+        }
+    }
+
+    /// Keeps the node unready while there is one.
+    pub(super) fn show_obstacle(&mut self, cause: Option<Cause>) {
+        let Some((Cause { kind, text }, cluster)) = cause.zip(self.cluster.upgrade()) else {
+            if self.obstacle.take().is_some_and(|shown| shown.logged.is_some()) {
+                // The default filter lets this target through.
+                tracing::info!(target: "cluster::node", node = %self.node, "the store now admits this node");
+            }
+            return;
+        };
+        // It is dropped last, so that no probe finds the node ready in between.
+        let _former = self.obstacle.take_if(|shown| shown.kind != kind);
+        let new = || Shown { kind, slot: cluster.problem_slot(kind), since: Instant::now(), logged: None };
+        let shown = self.obstacle.get_or_insert_with(new);
+        shown.slot.set(Severity::Unready, &*text);
+        if shown.since.elapsed() >= self.log_after && shown.logged.as_ref() != Some(&text) {
+            tracing::warn!(target: "cluster_durable::arbiter::notice", node = %self.node, kind = kind.as_str(), problem = text, "this node serves no durable state");
+            shown.logged = Some(text);
+        }
+    }
+
+    /// A process that stays out is no member here, so no tool would find it.
+    pub(super) fn show_outsider(&self, outsider: Option<&Description>, own: &Description) {
+        let Some(outsider) = outsider else { return self.outsider.clear() };
+        let text = format!(
+            "{} stays out, because it reaches the store but not this node: {}",
+            place(outsider),
+            how_to_connect(own)
+        );
+        self.outsider.set(Severity::Warning, text);
+    }
+}

@@ -1,0 +1,71 @@
+//! The id of a message. It also carries what 0.5.0 must not find in a body: a timer's name, and the trace.
+
+use bytes::Bytes;
+
+use super::trace::Trace;
+
+/// The first byte keeps the kinds apart, also from the ids of requests.
+pub(crate) const OF_0_5_0: u8 = 2;
+pub(crate) const PLAIN_MESSAGE: u8 = 3;
+pub(crate) const TIMER: u8 = 4;
+const NAMED_TIMER: u8 = 5;
+
+const NAME_LEN: usize = 17;
+
+/// An id has 23 to 33 bytes before its trace, so its length tells whether it has one.
+const UNTRACED_LEN_MAX: usize = NAME_LEN + 16;
+
+/// The token keeps ids apart even after a store has gone back.
+pub(crate) fn numbered(kind: u8, shard: u32, token: u64, turn: u64, index: u16) -> Vec<u8> {
+    [&[kind][..], &shard.to_be_bytes(), &token.to_be_bytes(), &turn.to_be_bytes(), &index.to_be_bytes()].concat()
+}
+
+/// What the ids of all settings of a timer begin with.
+pub(crate) fn timer_name(key: &str, name: &str) -> Bytes {
+    let hash = blake3::hash(&[&(key.len() as u32).to_be_bytes(), key.as_bytes(), name.as_bytes()].concat());
+    [&[NAMED_TIMER], &hash.as_bytes()[..NAME_LEN - 1]].concat().into()
+}
+
+pub(crate) fn named(name: &[u8], token: u64, turn: u64) -> Vec<u8> {
+    [name, &token.to_be_bytes(), &turn.to_be_bytes()].concat()
+}
+
+/// Whether an id is that of the same timer as a [`named`] one, and of an earlier turn.
+pub(crate) fn is_earlier_setting(id: &[u8], named: &[u8]) -> bool {
+    id.starts_with(&named[..NAME_LEN]) && id < named
+}
+
+pub(crate) fn with_trace(mut id: Vec<u8>, trace: Option<Trace>) -> Bytes {
+    id.extend(trace.iter().flat_map(|trace| trace.0));
+    id.into()
+}
+
+pub(crate) fn trace_in(id: &[u8]) -> Option<Trace> {
+    id.last_chunk().filter(|_| id.len() > UNTRACED_LEN_MAX).copied().map(Trace)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_keep_their_form_and_each_kind_gives_its_trace_back() {
+        let own = numbered(OF_0_5_0, 3, 4, 5, 6);
+        assert_eq!(hex::encode(&own), ["02", "00000003", "0000000000000004", "0000000000000005", "0006"].concat());
+        let name = timer_name("ab", "c");
+        assert_eq!(name, [&[5], &blake3::hash(b"\0\0\0\x02abc").as_bytes()[..16]].concat());
+        for id in [[&own[..], &[0; 4]].concat(), own, named(&name, 4, 5)] {
+            for trace in [None, Some(Trace([7; 25]))] {
+                assert_eq!(trace_in(&with_trace(id.clone(), trace)), trace);
+            }
+        }
+    }
+
+    #[test]
+    fn a_setting_replaces_only_the_earlier_ones_of_its_name() {
+        let setting = |name, token, turn| with_trace(named(&timer_name("k", name), token, turn), Some(Trace([0; 25])));
+        let now = named(&timer_name("k", "a"), 4, 5);
+        let ids = [setting("a", 4, 4), setting("a", 3, 9), setting("a", 4, 5), setting("a", 4, 6), setting("b", 1, 1)];
+        assert_eq!(ids.map(|id| is_earlier_setting(&id, &now)), [true, true, false, false, false]);
+    }
+}

@@ -1,0 +1,216 @@
+//! A bound on bytes that requests and messages share.
+//!
+//! Small and large ones of each kind wait apart, and each of the four can always take an eighth. Beyond that, messages take only
+//! what leaves half of the room free. So neither a backlog nor large states keep a small request waiting.
+
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use super::fair_queue::{Arrival, Line};
+use crate::sync::lock;
+
+pub(crate) const SMALL: usize = 16 * 1024;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Request,
+    Message,
+}
+
+/// Who waits for room or for a look-up.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Claim {
+    pub(crate) kind: Kind,
+    /// The oldest claim and the highest are served in turns.
+    pub(crate) rank: u64,
+    pub(crate) until: Option<Instant>,
+}
+
+impl Claim {
+    pub(crate) const fn of_message(due: u64) -> Self {
+        Self { kind: Kind::Message, rank: due, until: None }
+    }
+
+    /// `None` if its time is up first.
+    pub(crate) async fn wait<T>(self, work: impl Future<Output = T>) -> Option<T> {
+        match self.until {
+            Some(until) => timeout_at(until, work).await.ok(),
+            None => Some(work.await),
+        }
+    }
+}
+
+/// Small requests, large requests, small messages and large messages.
+#[derive(Clone, Copy)]
+struct Class(usize);
+
+impl Class {
+    const ALL: [Self; 4] = [Self(0), Self(1), Self(2), Self(3)];
+
+    fn of(kind: Kind, weight: usize) -> Self {
+        Self(2 * kind as usize + usize::from(weight > SMALL))
+    }
+
+    const fn is_of_requests(self) -> bool {
+        self.0 < 2
+    }
+}
+
+pub(crate) struct Room(Mutex<State>);
+
+struct State {
+    capacity: usize,
+    /// By class.
+    used: [usize; 4],
+    waiting: [Line<(usize, oneshot::Sender<Permit>)>; 4],
+    has_been_full: bool,
+}
+
+/// Gives its bytes back when it is dropped.
+pub(crate) struct Permit {
+    room: Arc<Room>,
+    class: Class,
+    weight: usize,
+}
+
+/// Leaves the line when it is dropped.
+struct Queued<'a>(&'a Room, Class, Arrival);
+
+impl State {
+    /// The last one in may pass the capacity, so that a heavy one needs no empty room.
+    fn admits(&self, class: Class) -> bool {
+        let ceiling = if class.is_of_requests() { self.capacity } else { self.capacity / 2 };
+        self.used[class.0] <= self.capacity / 8 || self.used.iter().sum::<usize>() < ceiling
+    }
+}
+
+impl Room {
+    pub(crate) fn new(capacity: usize) -> Arc<Self> {
+        Arc::new(Self(Mutex::new(State { capacity, used: [0; 4], waiting: Default::default(), has_been_full: false })))
+    }
+
+    pub(crate) fn try_acquire(self: &Arc<Self>, kind: Kind, weight: usize) -> Option<Permit> {
+        let class = Class::of(kind, weight);
+        let mut state = lock(&self.0);
+        (state.waiting[class.0].is_empty() && state.admits(class)).then(|| self.permit(&mut state, class, weight))
+    }
+
+    /// For the few turns that must not wait.
+    pub(crate) fn force(self: &Arc<Self>, weight: usize) -> Permit {
+        self.permit(&mut lock(&self.0), Class::of(Kind::Request, weight), weight)
+    }
+
+    /// `None` if the claim's time is up. Cancel safe.
+    pub(crate) async fn acquire(self: &Arc<Self>, claim: Claim, weight: usize) -> Option<Permit> {
+        match self.try_acquire(claim.kind, weight) {
+            Some(permit) => Some(permit),
+            // Boxed, so that the usual request carries no timer.
+            None => Box::pin(self.wait(claim, weight)).await,
+        }
+    }
+
+    async fn wait(self: &Arc<Self>, claim: Claim, weight: usize) -> Option<Permit> {
+        let class = Class::of(claim.kind, weight);
+        let (sender, granted) = oneshot::channel();
+        let _queued = self.update(|state| {
+            state.has_been_full = true;
+            Queued(self, class, state.waiting[class.0].push(claim.rank, (weight, sender)))
+        });
+        claim.wait(granted).await?.ok()
+    }
+
+    pub(crate) fn resize(self: &Arc<Self>, capacity: usize) {
+        self.update(|state| state.capacity = capacity);
+    }
+
+    /// Whether anything has waited since the last call.
+    pub(crate) fn take_has_been_full(&self) -> bool {
+        let state = &mut *lock(&self.0);
+        std::mem::replace(&mut state.has_been_full, state.waiting.iter().any(|line| !line.is_empty()))
+    }
+
+    fn permit(self: &Arc<Self>, state: &mut State, class: Class, weight: usize) -> Permit {
+        state.used[class.0] += weight;
+        Permit { room: Arc::clone(self), class, weight }
+    }
+
+    /// Then lets in what fits, beginning with the class that has least.
+    fn update<T>(self: &Arc<Self>, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = lock(&self.0);
+        let result = change(&mut state);
+        let mut granted = Vec::new();
+        while let Some(class) = Class::ALL
+            .into_iter()
+            .filter(|class| !state.waiting[class.0].is_empty() && state.admits(*class))
+            .min_by_key(|class| state.used[class.0])
+        {
+            let (weight, sender) = state.waiting[class.0].pop().expect("it is not empty");
+            granted.push((sender, self.permit(&mut state, class, weight)));
+        }
+        // A permit that nobody takes locks the room again.
+        drop(state);
+        granted.into_iter().for_each(|(sender, permit)| drop(sender.send(permit)));
+        result
+    }
+}
+
+impl Permit {
+    pub(crate) const fn weight(&self) -> usize {
+        self.weight
+    }
+
+    /// It does not wait, so use it only for bytes that are in memory already.
+    pub(crate) fn resize(&mut self, weight: usize) {
+        let former = std::mem::replace(&mut self.weight, weight);
+        if former != weight {
+            self.room.update(|state| state.used[self.class.0] = state.used[self.class.0] - former + weight);
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.0).waiting[self.1.0].remove(self.2);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    fn fill(room: &Arc<Room>, kind: Kind, weight: usize) -> Vec<Permit> {
+        std::iter::from_fn(|| room.try_acquire(kind, weight)).collect()
+    }
+
+    #[test]
+    fn messages_take_half_and_each_class_has_an_eighth_whatever_the_others_hold() {
+        let room = Room::new(80 * SMALL);
+        let held =
+            [(Kind::Message, 2 * SMALL), (Kind::Request, 2 * SMALL), (Kind::Request, SMALL), (Kind::Message, SMALL)]
+                .map(|(kind, weight)| fill(&room, kind, weight));
+        assert_eq!(held.each_ref().map(Vec::len), [20, 20, 11, 11]);
+    }
+
+    #[test]
+    fn a_claim_that_is_given_up_takes_nothing_with_it() {
+        let room = Room::new(0);
+        let held = fill(&room, Kind::Message, 1);
+        let mut claims = [1, 2].map(|due| Box::pin(room.acquire(Claim::of_message(due), 1)));
+        assert!(claims.iter_mut().all(|claim| claim.now_or_never().is_none()));
+        drop(held);
+        let [granted, next] = claims;
+        drop(granted);
+        assert!(next.now_or_never().is_some_and(|permit| permit.is_some()));
+        assert_eq!(lock(&room.0).used, [0; 4]);
+    }
+}

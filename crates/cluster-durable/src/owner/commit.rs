@@ -1,0 +1,8 @@
+//! The loops that write to the store.
+//!
+//! The `writer` commits what the turns have staged, and then `hints` tells the receivers of new messages. The `sweeper`
+//! deletes expired receipts. `owner::start` runs each as a task.
+
+pub(crate) mod hints;
+pub(crate) mod sweeper;
+pub(crate) mod writer;

@@ -1,0 +1,113 @@
+//! Tells the owners of shards that a commit has left messages for them. A hint that is lost only delays those until a poll.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cluster_manager::NodeId;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::Notify;
+
+use crate::caller::address::Address;
+use crate::owner::database::routes::Routes;
+use crate::owner::scheduler::handle::Inbox;
+use crate::owner::scheduler::retries::Mark;
+use crate::owner::shard::loaded::Registry;
+use crate::store::{Commit, Message, Now};
+use crate::sync::lock;
+use crate::wire::extension::{Extension, Hint};
+
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) struct Hints {
+    inbox: Arc<Inbox>,
+    registry: Arc<Registry>,
+    routes: Arc<Routes>,
+    pending: Mutex<ByShard>,
+    wake: Notify,
+}
+
+/// By the id of the group, and the shard.
+type ByShard = BTreeMap<(u32, u32), Pending>;
+
+struct Pending {
+    hint: Hint,
+    /// One of the shard's keys, by which its owner is found.
+    key: String,
+    address: Arc<Address>,
+}
+
+/// The cursors are still before a timer that is not due, and its own owner knows a message that it has marked.
+fn needs_hint(message: &Message, now: Now) -> bool {
+    (now.lets_run(message) || message.position.due <= now.latest())
+        && !matches!(Mark::of(message), Some(Mark::Running(_)))
+}
+
+fn merge(into: &mut Hint, hint: Hint) {
+    into.earliest = into.earliest.min(hint.earliest);
+    into.latest = into.latest.max(hint.latest);
+}
+
+impl Hints {
+    pub(crate) fn new(inbox: Arc<Inbox>, registry: Arc<Registry>, routes: Arc<Routes>) -> Arc<Self> {
+        Arc::new(Self { inbox, registry, routes, pending: Mutex::default(), wake: Notify::new() })
+    }
+
+    pub(crate) fn handle_commits(&self, commits: &[Arc<Commit>]) {
+        let own = self.inbox.database.group();
+        let mut sent = commits.iter().flat_map(|commit| commit.messages(own)).peekable();
+        if sent.peek().is_none() {
+            return;
+        }
+        let now = self.inbox.database.now();
+        let mut hints = ByShard::new();
+        for (group, Message { position, key, .. }) in sent.filter(|(_, message)| needs_hint(message, now)) {
+            let latest = if position.is_plain() { position.due } else { 0 };
+            let hint = Hint { shard: position.shard, earliest: position.due, latest };
+            if let Some(pending) = hints.get_mut(&(group.id, hint.shard)) {
+                merge(&mut pending.hint, hint);
+            } else if let Some(address) = self.routes.address_of(group) {
+                hints.insert((group.id, hint.shard), Pending { hint, key: key.clone(), address });
+            }
+        }
+        for (place @ (group, shard), pending @ Pending { hint, .. }) in hints {
+            if group == own.id && self.registry.has(shard) {
+                self.inbox.update(|scheduler| scheduler.handle_hint(hint));
+            } else {
+                merge(&mut lock(&self.pending).entry(place).or_insert(pending).hint, hint);
+                self.wake.notify_one();
+            }
+        }
+    }
+
+    /// Each owner gets one call at a time for a group, so one that is slow delays no other.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut calls = FuturesUnordered::new();
+        let mut called = BTreeSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(receiver) = calls.next() => drop(called.remove(&receiver)),
+                () = self.wake.notified() => {}
+            }
+            let mut by_receiver = BTreeMap::<(u32, NodeId), (Arc<Address>, Vec<Hint>)>::new();
+            lock(&self.pending).retain(|(group, _), Pending { hint, key, address }| {
+                // Its next owner reads all its messages.
+                let Some(owner) = address.owners.owner(key) else { return false };
+                let receiver = (*group, owner);
+                let has_to_wait = called.contains(&receiver);
+                if !has_to_wait {
+                    by_receiver.entry(receiver).or_insert_with(|| (Arc::clone(address), Vec::new())).1.push(*hint);
+                }
+                has_to_wait
+            });
+            for (receiver, (address, hints)) in by_receiver {
+                called.insert(receiver.clone());
+                calls.push(async move {
+                    drop(address.owners.ask(hints[0].shard, Extension::Hints(hints), TIMEOUT).await);
+                    receiver
+                });
+            }
+        }
+    }
+}

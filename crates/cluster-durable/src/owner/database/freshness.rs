@@ -1,0 +1,56 @@
+//! Judges whether the store's answer is current. A replica or a former primary could bring back an old state, miss an id,
+//! or return a message that has been applied.
+
+use crate::owner::scheduler::Term;
+use crate::store::Head;
+
+/// What a shard's owner knows of its head before a read begins.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Known {
+    pub(crate) shard: u32,
+    pub(crate) token: u64,
+    /// That of the last commit that was acknowledged. The journal has all later ones.
+    pub(crate) sequence: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    Current,
+    /// The server lacks the fence or a commit.
+    Stale,
+    /// It has a later owner, as it does for a moment after each fail-over of a node.
+    Superseded,
+}
+
+impl Known {
+    /// For a term that has just ended, whose answer nobody takes.
+    pub(crate) const fn nothing(Term { shard, token }: Term) -> Self {
+        Self { shard, token, sequence: 0 }
+    }
+
+    pub(crate) const fn judge(self, head: Head) -> Freshness {
+        if head.token < self.token || head.sequence < self.sequence {
+            Freshness::Stale
+        } else if head.token > self.token {
+            Freshness::Superseded
+        } else {
+            Freshness::Current
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Freshness::{Current, Stale, Superseded};
+    use super::*;
+
+    #[test]
+    fn an_answer_needs_this_term_and_each_acknowledged_commit() {
+        let known = Known { shard: 0, token: 7, sequence: 10 };
+        for (token, sequence, freshness) in
+            [(7, 10, Current), (7, 11, Current), (7, 9, Stale), (6, 10, Stale), (8, 9, Stale), (8, 10, Superseded)]
+        {
+            assert_eq!(known.judge(Head { token, sequence, clock: 0 }), freshness, "{token} {sequence}");
+        }
+    }
+}

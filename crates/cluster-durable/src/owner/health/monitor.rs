@@ -1,0 +1,183 @@
+//! Shows trouble in health, the metrics and the log. Each kind keeps only its latest case, so a flood costs no memory.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use cluster_manager::shards::{DurableStats, ShardHost};
+use cluster_manager::{Cluster, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
+use tokio::time::{Instant, sleep};
+
+use super::activity::Activity;
+use crate::sync::lock;
+
+/// Users' log filters name this target, so it does not follow the module's path.
+const LOG_TARGET: &str = "cluster_durable::owner::monitor";
+
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// In seconds. Rates are those of the last window.
+const WINDOW: u64 = 5;
+
+/// Health names a key with this many requests a second.
+const HOT: f64 = 1_000.0;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Trouble {
+    StoreFails,
+    StoreSlow,
+    StoreStale,
+    StoreHindered,
+    StoreWentBack,
+    GroupShared,
+    KeyFails,
+    KeyHot,
+    KeyOverloaded,
+    Overloaded,
+    MessageFails,
+    /// With the seconds until its next attempt.
+    MessageCrashes(u64),
+    MessagesLate,
+}
+
+impl Trouble {
+    /// Its kind in health, and for how many seconds it stays there. That is longer than it takes to recur.
+    const fn shown(self) -> (&'static str, u64) {
+        match self {
+            Self::StoreFails => ("durable_store_fails", 15),
+            Self::StoreSlow => ("durable_store_slow", 15),
+            Self::StoreStale => ("durable_store_stale", 90),
+            Self::StoreHindered => ("durable_store_hindered", 15),
+            Self::Overloaded => ("durable_overloaded", 15),
+            Self::GroupShared => ("durable_group_shared", 90),
+            Self::StoreWentBack => ("durable_store_went_back", 3600),
+            Self::KeyFails => ("durable_key_fails", 60),
+            Self::KeyHot => ("durable_key_hot", 15),
+            Self::KeyOverloaded => ("durable_key_overloaded", 15),
+            Self::MessageFails => ("durable_message_fails", 90),
+            Self::MessageCrashes(pause) => ("durable_message_crashes", pause + 30),
+            Self::MessagesLate => ("durable_messages_late", 15),
+        }
+    }
+}
+
+pub(crate) struct Monitor {
+    cluster: WeakCluster,
+    pub(crate) node: NodeId,
+    pub(crate) group: String,
+    host: ShardHost,
+    activity: Mutex<Activity>,
+    /// By kind.
+    shown: Mutex<BTreeMap<&'static str, Shown>>,
+}
+
+struct Shown {
+    slot: ProblemSlot,
+    until: Instant,
+    log_from: Instant,
+}
+
+impl Monitor {
+    pub(crate) fn new(cluster: &Cluster, group: &str) -> Self {
+        Self {
+            cluster: cluster.downgrade(),
+            node: cluster.node().clone(),
+            group: group.to_owned(),
+            host: cluster.shard_host(group).expect("the shards have checked the name"),
+            activity: Mutex::new(Activity::new(Instant::now())),
+            shown: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn wall_clock_ms(&self) -> u64 {
+        self.host.wall_clock_ms()
+    }
+
+    pub(crate) fn log_cut_messages(&self, shard: u32, count: usize) {
+        tracing::warn!(target: LOG_TARGET, node = %self.node, group = self.group, shard, count, "running messages are cut short, and run again");
+    }
+
+    pub(crate) async fn draining(&self) {
+        self.host.draining().await;
+    }
+
+    pub(crate) fn activity(&self) -> MutexGuard<'_, Activity> {
+        lock(&self.activity)
+    }
+
+    pub(crate) fn count(&self, change: impl FnOnce(&mut DurableStats)) {
+        self.host.update_stats(|stats| change(stats.durable.get_or_insert_default()));
+    }
+
+    /// One has been applied.
+    pub(crate) fn count_message(&self) {
+        self.count(|stats| stats.messages += 1);
+        self.activity().totals.messages += 1;
+    }
+
+    pub(crate) fn report(&self, trouble: Trouble, problem: &str) {
+        self.host.update_stats(|stats| {
+            let durable = stats.durable.get_or_insert_default();
+            match trouble {
+                Trouble::StoreFails | Trouble::StoreStale | Trouble::GroupShared => durable.store_errors += 1,
+                Trouble::StoreWentBack => durable.store_regressions += 1,
+                Trouble::KeyFails => durable.requests_failed += 1,
+                Trouble::KeyOverloaded | Trouble::Overloaded => stats.requests_refused += 1,
+                Trouble::MessageFails | Trouble::MessageCrashes(_) => durable.messages_failed += 1,
+                Trouble::MessagesLate | Trouble::StoreHindered | Trouble::StoreSlow | Trouble::KeyHot => {}
+            }
+        });
+        let Some(cluster) = self.cluster.upgrade() else { return };
+        let (kind, seconds) = trouble.shown();
+        let now = Instant::now();
+        let mut all = lock(&self.shown);
+        let new = || Shown { slot: cluster.problem_slot(ProblemKind::new(kind)), until: now, log_from: now };
+        let shown = all.entry(kind).or_insert_with(new);
+        shown.until = shown.until.max(now + Duration::from_secs(seconds));
+        shown.slot.set(Severity::Warning, format!("in the group {:?}, {problem}", self.group));
+        if now >= shown.log_from {
+            shown.log_from = now + LOG_INTERVAL;
+            tracing::warn!(target: LOG_TARGET, node = %self.node, group = self.group, kind, problem, "durable state has a problem");
+        }
+    }
+
+    fn end_window(&self) {
+        let (rates, is_store_slow) = {
+            let mut activity = self.activity();
+            activity.end_window(Instant::now());
+            (activity.rates().clone(), activity.is_store_slow())
+        };
+        if let Some(time) = rates.commit_time.filter(|_| is_store_slow) {
+            let problem = format!(
+                "the store takes {time:.1?} for a commit, and every request waits for one: see its load, its locks, its disk and \
+                 any standby"
+            );
+            self.report(Trouble::StoreSlow, &problem);
+        }
+        if let Some((key, rate)) = rates.keys.first().filter(|(_, rate)| *rate >= HOT) {
+            let problem = format!(
+                "the key {key:?} gets {rate:.0} requests a second, and no other node can take any of them: find their caller, or \
+                 split the key"
+            );
+            self.report(Trouble::KeyHot, &problem);
+        }
+    }
+
+    pub(crate) async fn run(self: Arc<Self>, cache_bytes: impl Fn() -> usize) {
+        for second in 0.. {
+            if second > 0 && second % WINDOW == 0 {
+                self.end_window();
+            }
+            let bytes = cache_bytes();
+            self.count(|stats| stats.cache_bytes = bytes);
+            lock(&self.shown).retain(|kind, shown| {
+                let lasts = Instant::now() < shown.until;
+                if !lasts {
+                    tracing::info!(target: LOG_TARGET, node = %self.node, group = self.group, kind, "a problem has not recurred");
+                }
+                lasts
+            });
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+}

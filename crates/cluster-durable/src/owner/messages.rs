@@ -1,0 +1,8 @@
+//! The loops that bring stored messages to their handlers: the relay of a transactional outbox.
+//!
+//! The `poller` asks which shards have due messages, the `fetcher` reads them, and `delivery` runs them. These loops only
+//! do the I/O. What to read or run next is decided by the `scheduler`, so change a policy there.
+
+pub(crate) mod delivery;
+pub(crate) mod fetcher;
+pub(crate) mod poller;

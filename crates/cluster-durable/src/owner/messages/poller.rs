@@ -1,0 +1,184 @@
+//! Asks a store which shards have messages that are due, once for all groups that a node serves from it.
+//!
+//! That finds timers, and the messages whose hint was lost. It also tells the store's clock, and how late messages are.
+
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use cluster_manager::Cluster;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::node::per_store::PerStore;
+use crate::owner::database::clock_sync::Timekeeper;
+use crate::owner::health::monitor::Trouble;
+use crate::owner::scheduler::handle::Inbox;
+use crate::owner::scheduler::{Term, Time};
+use crate::store::{Now, Position, Store};
+use crate::sync::lock;
+
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// The time between two polls that begin at the start of each shard. Deleted rows may fill that part of the store's index,
+/// so it grows until those polls take a five-hundredth of the time.
+const LOOK_BACK_MIN: Duration = Duration::from_secs(2);
+const LOOK_BACK_MAX: Duration = Duration::from_secs(600);
+const LOOK_BACK_SHARE: u32 = 500;
+
+/// Health shows messages that are later than this.
+const LATE: Duration = Duration::from_secs(30);
+
+static POLLERS: PerStore<Poller> = PerStore::new();
+
+pub(crate) struct Poller {
+    shared: Arc<Shared>,
+    _task: DropGuard,
+}
+
+struct Shared {
+    timekeeper: Arc<Timekeeper>,
+    inboxes: Mutex<Vec<Weak<Inbox>>>,
+}
+
+/// One group's part of a poll.
+struct Asked {
+    inbox: Weak<Inbox>,
+    shards: Vec<(Term, Position)>,
+}
+
+/// When a poll next begins at the start of each shard.
+struct LookBack {
+    at: Instant,
+    interval: Duration,
+    /// The time of the last poll, unless that has failed or looked back.
+    usual: Option<Duration>,
+}
+
+impl Poller {
+    pub(crate) fn of(cluster: &Cluster, store: &Arc<dyn Store>) -> Arc<Self> {
+        POLLERS.get(cluster, store, |_| Self::start(cluster, store))
+    }
+
+    fn start(cluster: &Cluster, store: &Arc<dyn Store>) -> Arc<Self> {
+        let shared = Arc::new(Shared { timekeeper: Timekeeper::new(Arc::clone(store)), inboxes: Mutex::default() });
+        let dropped = CancellationToken::new();
+        let poller = Arc::new(Self { shared: Arc::clone(&shared), _task: dropped.clone().drop_guard() });
+        cluster.spawner().spawn(Box::pin(async move {
+            dropped.run_until_cancelled(shared.run()).await;
+        }));
+        poller
+    }
+
+    /// Returns how many groups have come before.
+    pub(crate) fn add(&self, inbox: &Arc<Inbox>) -> usize {
+        let mut inboxes = lock(&self.shared.inboxes);
+        inboxes.push(Arc::downgrade(inbox));
+        inboxes.len() - 1
+    }
+
+    pub(crate) fn groups(&self) -> usize {
+        lock(&self.shared.inboxes).len()
+    }
+
+    pub(crate) fn timekeeper(&self) -> Arc<Timekeeper> {
+        Arc::clone(&self.shared.timekeeper)
+    }
+}
+
+impl Shared {
+    async fn run(&self) {
+        let mut look_back = LookBack { at: Instant::now(), interval: LOOK_BACK_MIN, usual: None };
+        loop {
+            let began = Instant::now();
+            let looks_back = look_back.usual.is_some() && began >= look_back.at;
+            if let Some(has_succeeded) = self.poll(looks_back).await {
+                look_back.handle_poll(looks_back, began.elapsed(), has_succeeded);
+            }
+            sleep_until(began + INTERVAL).await;
+        }
+    }
+
+    /// Returns whether the call has succeeded. A node without shards makes none.
+    async fn poll(&self, looks_back: bool) -> Option<bool> {
+        let inboxes = Vec::from_iter(lock(&self.inboxes).iter().filter_map(Weak::upgrade));
+        let began = inboxes.iter().map(|inbox| inbox.database.time()).max_by_key(|time| time.latency)?;
+        let mut after = Vec::new();
+        let mut groups = Vec::new();
+        for inbox in inboxes {
+            let shards = inbox.update(|scheduler| scheduler.poll_from(began));
+            let start = |from: &Position| if looks_back { Position::before(from.shard, 0) } else { from.clone() };
+            after.extend(shards.iter().map(|(_, from)| (inbox.database.group(), start(from))));
+            if shards.is_empty() {
+                inbox.set_polled_lag(Duration::ZERO);
+            }
+            groups.push(Asked { inbox: Arc::downgrade(&inbox), shards });
+        }
+        if after.is_empty() {
+            return None;
+        }
+        let polled = self.timekeeper.poll(&after, began.now).await;
+        let mut first = polled.as_ref().map_or(&[][..], |polled| &polled.first);
+        for Asked { inbox, shards } in groups {
+            let own = first.split_off(..shards.len()).unwrap_or_default();
+            let Some(inbox) = inbox.upgrade() else { continue };
+            inbox.database.note("read messages", began.instant, polled.as_ref().err());
+            match &polled {
+                Ok(polled) => hand_over(&inbox, &shards, own, began, looks_back, polled.hindrance.as_deref()),
+                Err(_) => {
+                    inbox.update(|scheduler| scheduler.handle_poll_failure());
+                    // A message may have become due at any time since the last poll.
+                    inbox.set_polled_lag(inbox.polled_lag() + INTERVAL.max(began.instant.elapsed()));
+                }
+            }
+        }
+        Some(polled.is_ok())
+    }
+}
+
+fn hand_over(
+    inbox: &Inbox,
+    shards: &[(Term, Position)],
+    first: &[Option<(Position, String)>],
+    began: Time,
+    looks_back: bool,
+    hindrance: Option<&str>,
+) {
+    inbox.update(|scheduler| {
+        shards
+            .iter()
+            .zip(first)
+            .for_each(|((term, from), first)| scheduler.handle_poll(*term, from, first.as_ref(), began));
+    });
+    let monitor = &inbox.database.monitor;
+    if let Some(hindrance) = hindrance {
+        monitor.report(Trouble::StoreHindered, hindrance);
+    }
+    let (lag, key) =
+        first.iter().flatten().map(|(at, key)| (lateness(at, began.now), &**key)).max().unwrap_or_default();
+    // Only a look back sees the oldest message.
+    inbox.set_polled_lag(if looks_back { lag } else { lag.max(inbox.polled_lag()) });
+    if lag > LATE {
+        let advice = match monitor.activity().is_store_slow() {
+            true => "the store's commits are slow, so mend that first",
+            false => "if that does not fall, look for a slow handler, or raise messages_at_once or messages_per_second",
+        };
+        let problem = format!("a message for the key {key:?} is {} s late: {advice}", lag.as_secs());
+        monitor.report(Trouble::MessagesLate, &problem);
+    }
+}
+
+fn lateness(position: &Position, now: Now) -> Duration {
+    Duration::from_millis(now.of(position).saturating_sub(position.due))
+}
+
+impl LookBack {
+    fn handle_poll(&mut self, has_looked_back: bool, took: Duration, has_succeeded: bool) {
+        if has_looked_back {
+            let extra = took.saturating_sub(self.usual.unwrap_or_default());
+            // One slow call may be chance.
+            self.interval = (LOOK_BACK_SHARE * extra).clamp(LOOK_BACK_MIN, LOOK_BACK_MAX.min(2 * self.interval));
+            self.at = Instant::now() + self.interval;
+        }
+        self.usual = (has_succeeded && !has_looked_back).then_some(took);
+    }
+}

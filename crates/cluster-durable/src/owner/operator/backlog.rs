@@ -1,0 +1,75 @@
+//! Counts this node's backlog in the store. It does that only while somebody looks, and takes little of the store's time.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::owner::scheduler::handle::Inbox;
+use crate::owner::shard::loaded::Registry;
+use crate::store::Selection;
+use crate::store::calls::bounded;
+use crate::sync::lock;
+
+/// While the oldest message is no later than this, the node has read nearly all that are due.
+const LAG_MIN: Duration = Duration::from_secs(1);
+
+/// A count is kept for this many times as long as it took.
+const SHARE: u32 = 50;
+const KEPT_MIN: Duration = Duration::from_secs(2);
+
+const WAIT_MAX: Duration = Duration::from_millis(500);
+
+pub(crate) struct Census {
+    inbox: Arc<Inbox>,
+    registry: Arc<Registry>,
+    count: Mutex<Option<u64>>,
+    is_wanted: Notify,
+    has_counted: Notify,
+}
+
+/// The messages that are due, and have not been applied.
+pub(crate) enum Backlog {
+    Counted(u64),
+    AtLeast(u64),
+}
+
+impl Census {
+    pub(crate) fn new(inbox: Arc<Inbox>, registry: Arc<Registry>) -> Self {
+        Self { inbox, registry, count: Mutex::default(), is_wanted: Notify::new(), has_counted: Notify::new() }
+    }
+
+    pub(crate) async fn backlog(&self) -> Backlog {
+        let read = self.inbox.scheduler().waiting() as u64;
+        if self.inbox.polled_lag() <= LAG_MIN {
+            return Backlog::Counted(read);
+        }
+        let counted = self.has_counted.notified();
+        if lock(&self.count).is_none() {
+            self.is_wanted.notify_one();
+            let _in_time = timeout(WAIT_MAX, counted).await;
+        }
+        lock(&self.count).map_or(Backlog::AtLeast(read), Backlog::Counted)
+    }
+
+    pub(crate) async fn run(&self) {
+        let database = &self.inbox.database;
+        loop {
+            self.is_wanted.notified().await;
+            let shards = Vec::from_iter(self.registry.all().iter().map(|loaded| loaded.index()));
+            // An empty list would stand for all shards.
+            if shards.is_empty() {
+                continue;
+            }
+            let due_by = Some(database.now().latest());
+            let selection = Selection { shards, due_by, wants_count: true, ..Selection::default() };
+            let began = Instant::now();
+            let selected = bounded(database.store().messages(database.group(), &selection)).await;
+            *lock(&self.count) = selected.ok().and_then(|selected| selected.count);
+            self.has_counted.notify_waiters();
+            sleep(KEPT_MIN.max(SHARE * began.elapsed())).await;
+            *lock(&self.count) = None;
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! What operators see of a group, through the admin interface. `docs/durable-data.md` has the routes.
+//!
+//! Data is read straight from the store, so it can be seen while its shard has no owner. Changes go to the owner's `mender`.
+
+mod messages;
+mod parameters;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use cluster_manager::layers::{Layer, LayerError, LayerRequest, metric};
+use cluster_manager::metrics::{Definition, Kind};
+use cluster_manager::pool::in_words;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::backlog::{Backlog, Census};
+use crate::caller::address::Address;
+use crate::encoding::format::{Record, millis};
+use crate::encoding::json;
+use crate::entity::Entity;
+use crate::entity::runner;
+use crate::owner::health::activity::Rates;
+use crate::owner::scheduler::handle::Inbox;
+use crate::owner::shard::loaded::Registry;
+use crate::store::Lookup;
+use crate::store::calls::bounded;
+use crate::wire::Refusal;
+use crate::wire::extension::{KeyRange, Remedy};
+use messages::Messages;
+use parameters::Parameters;
+
+const KEYS_BY_DEFAULT: u32 = 100;
+
+const REQUESTS: Definition =
+    metric("cluster_durable_requests_total", Kind::Counter, "requests and reads that have reached this owner");
+const RUNS: Definition =
+    metric("cluster_durable_handler_runs_total", Kind::Counter, "runs of the handler, for requests and messages");
+const RUN_TIME: Definition =
+    metric("cluster_durable_handler_seconds_total", Kind::Counter, "time that those runs took");
+const WAITING: Definition = metric(
+    "cluster_durable_messages_waiting",
+    Kind::Gauge,
+    "due messages that this owner has read and not applied; the store has more if they are late",
+);
+const FAILING: Definition = metric(
+    "cluster_durable_messages_failing",
+    Kind::Gauge,
+    "messages whose last attempt on this owner has failed, up to 10,000",
+);
+const BUSIEST: Definition = metric(
+    "cluster_durable_busiest_key_requests_per_second",
+    Kind::Gauge,
+    "the rate of this owner's busiest key in the last five seconds",
+);
+
+pub(crate) struct Inspector {
+    address: Arc<Address>,
+    inbox: Arc<Inbox>,
+    registry: Arc<Registry>,
+    pub(crate) census: Census,
+    messages: Messages,
+    check_state: fn(Option<&[u8]>) -> Result<(), Refusal>,
+}
+
+async fn from_store<T>(call: impl Future<Output = io::Result<T>>) -> Result<T, LayerError> {
+    bounded(call).await.map_err(|error| {
+        let words = format!("the store cannot be read: {}", in_words(&error));
+        if error.kind() == io::ErrorKind::Unsupported {
+            LayerError::Conflict(words)
+        } else {
+            LayerError::Unavailable(words)
+        }
+    })
+}
+
+/// Adds a record's value to an object under this name, or its bytes if it is damaged.
+fn show_record(object: &mut Value, name: &str, record: &[u8]) {
+    match json::of_record(record) {
+        Ok((version, value)) => (object["version"], object[name]) = (version.into(), value),
+        Err(problem) => (object["problem"], object["hex"]) = (problem.into(), hex::encode(record).into()),
+    }
+}
+
+impl Inspector {
+    pub(crate) fn new<E: Entity>(address: Arc<Address>, inbox: Arc<Inbox>, registry: Arc<Registry>) -> Arc<Self> {
+        Arc::new(Self {
+            census: Census::new(Arc::clone(&inbox), Arc::clone(&registry)),
+            messages: Messages::new(Arc::clone(&address), Arc::clone(&inbox.database), E::MESSAGE_TIMEOUT),
+            check_state: runner::check_state::<E>,
+            address,
+            inbox,
+            registry,
+        })
+    }
+
+    async fn keys(&self, mut parameters: Parameters) -> Result<Value, LayerError> {
+        let (prefix, after) = (parameters.take("prefix").unwrap_or_default(), parameters.take("after"));
+        let range = KeyRange { prefix, after, limit: parameters.limit(KEYS_BY_DEFAULT, KeyRange::LIMIT_MAX)? };
+        parameters.finish()?;
+        range.check().map_err(LayerError::Invalid)?;
+        let database = &self.inbox.database;
+        let mut keys =
+            from_store(database.store().list(database.group(), 0, &range.first(), range.limit + 1)).await?.rows;
+        keys.retain(|key| key.starts_with(&range.prefix));
+        let has_more = keys.len() > range.limit as usize;
+        keys.truncate(range.limit as usize);
+        Ok(json!({ "keys": keys, "next": keys.last().filter(|_| has_more) }))
+    }
+
+    async fn state(&self, mut parameters: Parameters) -> Result<Value, LayerError> {
+        let key = parameters.key()?;
+        parameters.finish()?;
+        let (database, owners) = (&self.inbox.database, &self.address.owners);
+        let record =
+            from_store(database.store().read(database.group(), &[Lookup::State(key.clone())])).await?.pop().flatten();
+        let mut shown = json!({
+            "key": key,
+            "shard": owners.shard_of(&key),
+            "owner": owners.owner(&key).map(|owner| owner.to_string()),
+            "is_stored": record.is_some(),
+            "revision": Record::revision_of(record.as_deref().unwrap_or_default()),
+            "state": null,
+            "problem": (self.check_state)(record.as_deref()).err().map(Refusal::into_words),
+        });
+        record.iter().for_each(|record| show_record(&mut shown, "state", record));
+        Ok(shown)
+    }
+
+    fn failing(&self) -> usize {
+        self.inbox.scheduler().failures(Instant::now()).count()
+    }
+}
+
+#[async_trait]
+impl Layer for Inspector {
+    fn name(&self) -> &'static str {
+        "durable"
+    }
+
+    fn group(&self) -> &str {
+        &self.address.name
+    }
+
+    fn metrics(&self) -> Vec<(Definition, f64)> {
+        let (totals, busiest) = {
+            let activity = self.inbox.database.monitor.activity();
+            (activity.totals, activity.rates().keys.first().map_or(0.0, |(_, rate)| *rate))
+        };
+        let waiting = self.inbox.scheduler().waiting();
+        vec![
+            (REQUESTS, totals.requests as f64),
+            (RUNS, totals.runs.count as f64),
+            (RUN_TIME, totals.runs.time.as_secs_f64()),
+            (WAITING, waiting as f64),
+            (FAILING, self.failing() as f64),
+            (BUSIEST, busiest),
+        ]
+    }
+
+    async fn status(&self) -> Value {
+        let (backlog, is_counted) = match self.census.backlog().await {
+            Backlog::Counted(count) => (count, true),
+            Backlog::AtLeast(count) => (count, false),
+        };
+        let rates = self.inbox.database.monitor.activity().rates().clone();
+        let Rates { requests, messages, runs, commits, run_time, commit_time, keys } = rates;
+        let in_ms = |time: Option<Duration>| time.map(|time| 1_000.0 * time.as_secs_f64());
+        let key = |(key, rate)| json!({ "key": key, "requests_per_second": rate });
+        json!({
+            "group": self.group(),
+            "shards": self.address.count,
+            "shards_owned": self.registry.all().len(),
+            "requests_per_second": requests,
+            "messages_per_second": messages,
+            "handler_runs_per_second": runs,
+            "commits_per_second": commits,
+            "handler_ms": in_ms(run_time),
+            "commit_ms": in_ms(commit_time),
+            "backlog": backlog,
+            "is_backlog_counted": is_counted,
+            "failing": self.failing(),
+            "lag_ms": millis(self.inbox.lag()),
+            "busiest_keys": Vec::from_iter(keys.into_iter().map(key)),
+        })
+    }
+
+    async fn answer(&self, LayerRequest { may_change, route, parameters }: LayerRequest) -> Result<Value, LayerError> {
+        let parameters = Parameters::new(parameters);
+        match (may_change, &*route) {
+            (false, "keys") => self.keys(parameters).await,
+            (false, "state") => self.state(parameters).await,
+            (false, "messages") => self.messages.list(parameters).await,
+            (true, "retry") => self.messages.mend(parameters, Remedy::Retry).await,
+            (true, "drop") => self.messages.mend(parameters, Remedy::Drop).await,
+            _ => Err(LayerError::NotFound(
+                "durable state has GET keys, state and messages, and POST retry and drop".into(),
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_has_each_metric() {
+        for Definition { name, kind, meaning, .. } in [REQUESTS, RUNS, RUN_TIME, WAITING, FAILING, BUSIEST] {
+            let row = format!("| `{name}` | {} | `group` | {meaning} |", format!("{kind:?}").to_lowercase());
+            assert!(include_str!("../../../../../docs/metrics.md").contains(&row), "docs/metrics.md lacks {row}");
+        }
+    }
+}

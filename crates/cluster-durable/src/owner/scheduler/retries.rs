@@ -1,0 +1,189 @@
+//! What becomes of a message whose run has failed, or has never ended.
+//!
+//! A run that ends its process leaves no trace. So a new owner *marks* a message as running, and commits that, before it
+//! runs one that its predecessor may have died of. Whoever finds the mark knows that the run has not ended.
+
+use std::time::Duration;
+
+use cluster_manager::types::Seed;
+
+use crate::encoding::format::{Record, millis};
+use crate::store::{Message, Now};
+
+/// The pause after a failure doubles between these.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The pause after a crash triples between these. The first lets the process start again.
+const CRASH_PAUSE_MIN: Duration = Duration::from_secs(10);
+const CRASH_PAUSE_MAX: Duration = Duration::from_secs(600);
+
+/// A mark replaces the revision in the message's record, which is below 2<sup>53</sup> and which nobody reads.
+const RUNNING: u64 = 3 << 62;
+const PAUSED: u64 = 2 << 62;
+const UNMARKED: u64 = 1 << 62;
+
+/// With any of these three, the next 22 bits count the failures that were no attempts of the handler. Then 8 count the
+/// crashes, and 32 have the second in which a message that has failed was first due.
+const WAITS_MAX: u64 = (1 << 22) - 1;
+const WAITS_SHIFT: u32 = 40;
+const CRASHES_MAX: u32 = 255;
+const CRASHES_SHIFT: u32 = 32;
+const FIRST_DUE_MAX: u64 = (1 << 32) - 1;
+
+/// Each counts the marked runs in a row that have not ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mark {
+    Running(u32),
+    Paused(u32),
+}
+
+impl Mark {
+    pub(crate) fn of(message: &Message) -> Option<Self> {
+        let revision = Record::revision_of(&message.body);
+        let crashes = (revision >> CRASHES_SHIFT) as u32 & CRASHES_MAX;
+        match revision & RUNNING {
+            RUNNING => Some(Self::Running(crashes)),
+            PAUSED => Some(Self::Paused(crashes)),
+            _ => None,
+        }
+    }
+}
+
+fn waits(message: &Message) -> u64 {
+    let revision = Record::revision_of(&message.body);
+    if revision < UNMARKED { 0 } else { revision >> WAITS_SHIFT & WAITS_MAX }
+}
+
+/// In milliseconds since 1970. Each failure moves its position.
+pub(crate) fn first_due(message: &Message) -> u64 {
+    let revision = Record::revision_of(&message.body);
+    if revision < UNMARKED || message.failures == 0 { message.position.due } else { 1_000 * (revision & FIRST_DUE_MAX) }
+}
+
+/// What its handler is told, counted from 1.
+pub(crate) fn attempt(message: &Message) -> u32 {
+    message.failures.saturating_sub(waits(message) as u32).saturating_add(1)
+}
+
+fn with_mark(message: &Message, mark: u64, crashes: u32) -> Message {
+    with_counts(message, mark | u64::from(crashes.min(CRASHES_MAX)) << CRASHES_SHIFT, waits(message))
+}
+
+fn with_counts(message: &Message, mark: u64, waits: u64) -> Message {
+    let revision = mark | waits.min(WAITS_MAX) << WAITS_SHIFT | FIRST_DUE_MAX.min(first_due(message) / 1_000);
+    let body = Record::read(&message.body).map(|record| Record { revision, ..record }.to_bytes());
+    Message { body: body.unwrap_or_else(|_damaged| message.body.clone()), ..message.clone() }
+}
+
+/// The message as it is stored while it runs. A commit cannot replace a row in place, so it moves by a millisecond: a plain
+/// message stays ahead of its successors, and a timer does not become early.
+pub(crate) fn marked(message: &Message) -> Message {
+    let runs = match Mark::of(message) {
+        Some(Mark::Paused(crashes)) => crashes.saturating_add(1),
+        // A reload has cut it short.
+        Some(Mark::Running(runs)) => runs,
+        None => 1,
+    };
+    let mut marked = with_mark(message, RUNNING, runs);
+    let due = message.position.due;
+    marked.position.due = if message.position.is_plain() && due > 0 { due - 1 } else { due + 1 };
+    marked
+}
+
+/// For a message that this node could not give to its handler, as one of a newer program.
+pub(crate) fn after_wait(message: &Message, now: Now) -> Message {
+    after_failure(&with_counts(message, UNMARKED, waits(message) + 1), now)
+}
+
+pub(crate) fn after_failure(message: &Message, now: Now) -> Message {
+    let pause = PAUSE_MAX.min(PAUSE_MIN * (1 << message.failures.min(16)));
+    postponed(with_mark(message, UNMARKED, 0), now, pause.mul_f64(1.0 - jitter(message) / 5.0))
+}
+
+/// The wide jitter parts a message that ends its process from those that only ran beside it.
+pub(crate) fn after_crash(message: &Message, crashes: u32, now: Now) -> Message {
+    let pause = CRASH_PAUSE_MAX.min(CRASH_PAUSE_MIN * 3_u32.pow(crashes.clamp(1, 8) - 1));
+    postponed(with_mark(message, PAUSED, crashes), now, pause.mul_f64(1.0 + jitter(message) / 2.0))
+}
+
+fn postponed(mut message: Message, now: Now, pause: Duration) -> Message {
+    // A plain message may have been dated by a sender's clock that was ahead. A timer must not become early.
+    let earliest = if message.position.is_plain() { now.plain } else { now.timers.max(message.position.due) };
+    message.position.due = earliest + millis(pause);
+    message.failures = message.failures.saturating_add(1);
+    message
+}
+
+/// From 0 to 1.
+fn jitter(message: &Message) -> f64 {
+    let hash = blake3::hash(&message.position.id);
+    Seed::new(u64::from_be_bytes(*hash.as_bytes().first_chunk().expect("it has 32 bytes")))
+        .fraction(message.failures.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::encoding::message_id::{PLAIN_MESSAGE, TIMER, numbered};
+    use crate::store::Position;
+
+    fn message(kind: u8, turn: u64) -> Message {
+        let position = Position { shard: 0, due: 1_000, id: numbered(kind, 0, 1, turn, 0).into() };
+        Message {
+            position,
+            key: "k".into(),
+            failures: 0,
+            body: Record { version: 2, revision: turn, value: b"v" }.to_bytes(),
+        }
+    }
+
+    #[test]
+    fn crashes_in_a_row_triple_the_pause_and_a_run_that_ends_clears_them() {
+        let mut stored = message(PLAIN_MESSAGE, 7);
+        assert_eq!(Mark::of(&stored), None);
+        for (crashes, pause) in (1..).zip([10_000, 30_000, 90_000, 270_000, 600_000, 600_000]) {
+            let running = marked(&stored);
+            assert_eq!(Mark::of(&running), Some(Mark::Running(crashes)));
+            stored = after_crash(&running, crashes, Now::at(0));
+            assert!((pause..=pause * 3 / 2).contains(&stored.position.due) && stored.failures == crashes, "{stored:?}");
+        }
+        let failed = after_failure(&stored, Now::at(0));
+        let record = Record::read(&failed.body).unwrap();
+        assert_eq!((Mark::of(&failed), record.version, record.value), (None, 2, &b"v"[..]));
+    }
+
+    #[test]
+    fn a_wait_lengthens_the_pause_but_is_no_attempt_whatever_marks_follow() {
+        let now = Now::at(0);
+        let waited = after_wait(&after_wait(&after_failure(&message(TIMER, 1 << 52), now), now), now);
+        assert_eq!((waited.failures, attempt(&waited)), (3, 2));
+        assert_eq!(attempt(&after_failure(&marked(&after_crash(&marked(&waited), 1, now)), now)), 4);
+    }
+
+    #[test]
+    fn a_message_keeps_the_second_in_which_it_was_first_due() {
+        let (mut stored, now) = (message(TIMER, 1 << 52), Now::at(90_000));
+        stored.position.due = 7_500;
+        assert_eq!([first_due(&stored), first_due(&marked(&stored))], [7_500, 7_501]);
+        let stored = marked(&after_crash(&marked(&after_failure(&after_wait(&stored, now), now)), 300, now));
+        assert_eq!(first_due(&stored), 7_000);
+        // Running, with one wait, 255 crashes and the seventh second.
+        assert_eq!(hex::encode(&stored.body[4..12]), "c00001ff00000007");
+    }
+
+    #[test]
+    fn a_mark_moves_its_row_without_losing_a_messages_place_or_making_a_timer_early() {
+        assert_eq!([PLAIN_MESSAGE, TIMER].map(|kind| marked(&message(kind, 1)).position.due), [999, 1_001]);
+    }
+
+    #[test]
+    fn repeats_are_spread_and_come_at_least_once_a_minute_on_their_own_clock() {
+        let now = Now { timers: 0, plain: 500_000 };
+        let due = |kind, turn| after_failure(&Message { failures: 99, ..message(kind, turn) }, now).position.due;
+        let seconds =
+            std::collections::BTreeSet::from_iter((0..500).map(|turn| (due(PLAIN_MESSAGE, turn) - 1) / 1_000));
+        assert_eq!(Vec::from_iter(seconds), Vec::from_iter(548..560));
+        assert!((49_000..=61_000).contains(&due(TIMER, 1)));
+    }
+}

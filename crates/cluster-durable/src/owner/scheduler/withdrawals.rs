@@ -1,0 +1,81 @@
+//! Keeps messages from running that a turn has cancelled or erased, although a read has found them or still may.
+
+use std::collections::{BTreeMap, HashSet};
+
+use bytes::Bytes;
+
+use crate::encoding::message_id;
+use crate::owner::shard::journal::Withdrawal;
+
+/// The messages that one withdrawal takes back.
+#[derive(Debug, Clone)]
+pub(super) enum Scope {
+    /// The earlier settings of a timer, with the id that this turn's would have.
+    Before(Vec<u8>),
+    Only(Bytes),
+    All,
+}
+
+/// What to do with a message that a read has found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Status {
+    Valid,
+    Withdrawn,
+    /// Its key is being erased, and only a later read can tell whether the message came before that.
+    Uncertain,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Withdrawals {
+    /// By key, with their turns. Each stays until no read can return its messages.
+    pending: BTreeMap<String, Vec<(u64, Scope)>>,
+    /// The ids of withdrawn messages that are in a mailbox.
+    void: HashSet<Bytes>,
+}
+
+impl Scope {
+    pub(super) fn of(withdrawal: &Withdrawal, token: u64, turn: u64) -> Self {
+        match withdrawal {
+            Withdrawal::Timer(name) => Self::Before(message_id::named(name, token, turn)),
+            Withdrawal::Message(id) => Self::Only(id.clone()),
+            Withdrawal::All => Self::All,
+        }
+    }
+
+    pub(super) fn covers(&self, id: &[u8]) -> bool {
+        match self {
+            Self::Before(setting) => message_id::is_earlier_setting(id, setting),
+            Self::Only(own) => own == id,
+            Self::All => true,
+        }
+    }
+}
+
+impl Withdrawals {
+    /// `waiting` are the ids in the key's mailbox, which were all in the store before this turn.
+    pub(super) fn add<'a>(&mut self, key: &str, turn: u64, scope: Scope, waiting: impl Iterator<Item = &'a Bytes>) {
+        self.void.extend(waiting.filter(|id| scope.covers(id)).cloned());
+        self.pending.entry(key.to_owned()).or_default().push((turn, scope));
+    }
+
+    /// The store has all turns up to this one, and no earlier read is under way.
+    pub(super) fn release(&mut self, committed: u64) {
+        self.pending.retain(|_, of_key| {
+            of_key.retain(|(turn, _)| *turn > committed);
+            !of_key.is_empty()
+        });
+    }
+
+    pub(super) fn judge(&self, key: &str, id: &[u8]) -> Status {
+        match self.pending.get(key).into_iter().flatten().find(|(_, scope)| scope.covers(id)) {
+            None => Status::Valid,
+            Some((_, Scope::Before(_) | Scope::Only(_))) => Status::Withdrawn,
+            Some((_, Scope::All)) => Status::Uncertain,
+        }
+    }
+
+    /// A message leaves its mailbox. Returns whether it has been withdrawn.
+    pub(super) fn take(&mut self, id: &[u8]) -> bool {
+        self.void.remove(id)
+    }
+}

@@ -1,0 +1,162 @@
+//! What callers and owners say to each other since 0.6. `docs/wire.md` has the bytes.
+
+use std::collections::BTreeSet;
+use std::marker::PhantomData;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Attempt, Call, Operation};
+use crate::encoding::format::{self, KEY_LEN_MAX};
+
+/// Begins the words with which 0.5.0 refuses any extension.
+pub(crate) const REFUSED_BY_0_5_0: &str = "the key has 0 bytes";
+
+/// What 0.5.0 does not know. It travels as the request for an empty key, which that version refuses without complaint.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Extension {
+    /// A read that gets a record without a value if the key still has the revision.
+    Watch {
+        key: String,
+        unless: u64,
+    },
+    Hints(Vec<Hint>),
+    Keys(KeyRange),
+    /// Asks for the last errors of messages, by their keys and ids.
+    Errors(Vec<(String, Bytes)>),
+    Mend(Mend),
+    /// An ask with the fields that its owner need not know, because its caller never reads them either.
+    Ask {
+        key: String,
+        id: Bytes,
+        attempt: Option<Attempt>,
+        version: u32,
+        request: Bytes,
+        unread: BTreeSet<u32>,
+    },
+}
+
+/// What an operator wants done with a message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Mend {
+    pub(crate) key: String,
+    pub(crate) due: u64,
+    pub(crate) id: Bytes,
+    pub(crate) remedy: Remedy,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Remedy {
+    Retry,
+    Drop,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Mended {
+    Done,
+    /// It is gone, or has another time by now.
+    NotThere,
+    /// With the handler's error. Nothing has changed.
+    Failed(String),
+}
+
+/// A page of the keys that have a state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyRange {
+    pub(crate) prefix: String,
+    pub(crate) after: Option<String>,
+    pub(crate) limit: u32,
+}
+
+impl KeyRange {
+    /// The longest keys then take about as much as the longest reply.
+    pub(crate) const LIMIT_MAX: u32 = 1_000;
+
+    pub(crate) fn check(&self) -> Result<(), String> {
+        format::check_size("the prefix", self.prefix.as_bytes(), KEY_LEN_MAX)?;
+        format::check_size(
+            "the key to begin after",
+            self.after.as_deref().unwrap_or_default().as_bytes(),
+            KEY_LEN_MAX,
+        )?;
+        if !(1..=Self::LIMIT_MAX).contains(&self.limit) {
+            return Err(format!("the limit is {}, and must be 1 to {}", self.limit, Self::LIMIT_MAX));
+        }
+        Ok(())
+    }
+
+    /// The least key that the page could have.
+    pub(crate) fn first(&self) -> String {
+        self.after.as_ref().map(|after| format!("{after}\0")).unwrap_or_default().max(self.prefix.clone())
+    }
+}
+
+/// Says that a shard has new messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Hint {
+    pub(crate) shard: u32,
+    /// When the first of them is due.
+    pub(crate) earliest: u64,
+    /// When the last plain one is, or 0.
+    pub(crate) latest: u64,
+}
+
+impl Extension {
+    pub(crate) fn into_call<E>(self, patience_ms: u64) -> Call<E> {
+        let request = format::encode("it", &self, usize::MAX).expect("it is made of text and numbers");
+        let operation =
+            Operation::Ask { id: Bytes::new(), attempt: None, version: 0, request, unread: BTreeSet::new() };
+        Call { key: String::new(), patience_ms, operation, entity: PhantomData }
+    }
+
+    /// One that this version does not know is refused for its empty key too.
+    pub(crate) fn of<E>(call: &Call<E>) -> Option<Self> {
+        match &call.operation {
+            Operation::Ask { request, .. } if call.key.is_empty() => format::decode("it", request).ok(),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// In MessagePack, `81` and `82` begin maps of one and two entries, `91` a list of one, `a0` plus its length a text,
+    /// and `c4` bytes.
+    #[test]
+    fn extensions_keep_their_bytes() {
+        for (extension, bytes) in [
+            (Extension::Watch { key: "k".into(), unless: 7 }, &b"\x81\xa5Watch\x82\xa3key\xa1k\xa6unless\x07"[..]),
+            (
+                Extension::Hints(vec![Hint { shard: 1, earliest: 2, latest: 3 }]),
+                b"\x81\xa5Hints\x91\x83\xa5shard\x01\xa8earliest\x02\xa6latest\x03",
+            ),
+            (
+                Extension::Keys(KeyRange { prefix: "p".into(), after: None, limit: 9 }),
+                b"\x81\xa4Keys\x83\xa6prefix\xa1p\xa5after\xc0\xa5limit\x09",
+            ),
+            (Extension::Errors(vec![("k".into(), "i".into())]), b"\x81\xa6Errors\x91\x92\xa1k\xc4\x01i"),
+            (
+                Extension::Mend(Mend { key: "k".into(), due: 7, id: "i".into(), remedy: Remedy::Drop }),
+                b"\x81\xa4Mend\x84\xa3key\xa1k\xa3due\x07\xa2id\xc4\x01i\xa6remedy\xa4Drop",
+            ),
+            (
+                Extension::Ask {
+                    key: "k".into(),
+                    id: "i".into(),
+                    attempt: Some(Attempt { token: 5, expires: 6, is_repeat: true }),
+                    version: 2,
+                    request: "r".into(),
+                    unread: [3].into(),
+                },
+                b"\x81\xa3Ask\x86\xa3key\xa1k\xa2id\xc4\x01i\xa7attempt\x83\xa5token\x05\xa7expires\x06\xa9is_repeat\xc3\
+                  \xa7version\x02\xa7request\xc4\x01r\xa6unread\x91\x03",
+            ),
+        ] {
+            let sent = postcard::to_stdvec(&extension.into_call::<()>(5)).unwrap();
+            assert_eq!(sent, [&[0, 5, 0, 0, 0, 0, bytes.len() as u8], bytes].concat());
+            assert!(Extension::of(&postcard::from_bytes::<Call<()>>(&sent).unwrap()).is_some());
+        }
+    }
+}
