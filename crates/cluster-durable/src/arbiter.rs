@@ -27,11 +27,11 @@ use cluster_manager::shards::{Arbiter, ArbiterHost};
 use crate::node::per_store::PerStore;
 use crate::planted::Bug;
 use crate::store::{Group, Heartbeat, Store};
-use context::Shared;
+use context::ArbiterContext;
 use group::GroupArbiter;
-use heartbeat_loop::Heart;
+use heartbeat_loop::HeartbeatLoop;
 
-static ALL: PerStore<Shared> = PerStore::new();
+static ALL: PerStore<ArbiterContext> = PerStore::new();
 
 /// Fails unless the store can be an arbiter, and this user may use it so. It changes nothing.
 pub(crate) async fn check(store: &dyn Store) -> io::Result<()> {
@@ -48,22 +48,22 @@ pub(crate) fn of_group(
     let host = cluster.shard_host(name).expect("the shards have checked the name");
     let arbiter_host = ArbiterHost::replace_voters(&host);
     let mut is_first = false;
-    let shared = ALL.get(cluster, store, |handle| {
+    let context = ALL.get(cluster, store, |handle| {
         is_first = true;
-        Arc::new(Shared::new(cluster, arbiter_host, handle, bug))
+        Arc::new(ArbiterContext::new(cluster, arbiter_host, handle, bug))
     });
-    let arbiter = GroupArbiter::new(Arc::clone(&shared), name, group);
+    let arbiter = GroupArbiter::new(Arc::clone(&context), name, group);
     if is_first {
         let host = Arc::new(host);
-        let heart = Heart::new(Arc::clone(&shared), Arc::clone(store), Arc::clone(&host));
+        let heartbeats = HeartbeatLoop::new(Arc::clone(&context), Arc::clone(store), Arc::clone(&host));
         let events = cluster.subscribe();
         cluster.spawner().spawn(Box::pin(host.delay_shutdown(async move {
             tokio::select! {
                 biased;
-                () = paths::follow(&shared, events, bug) => {}
-                () = heart.run() => {}
-                () = paths::probe(&shared) => {}
-                () = joining::run(&shared) => {}
+                () = paths::follow(&context, events, bug) => {}
+                () = heartbeats.run() => {}
+                () = paths::probe(&context) => {}
+                () = joining::run(&context) => {}
             }
         })));
     }

@@ -130,7 +130,9 @@ impl<E: Entity> Caller<E> {
                 Ok(record) if is_unchanged(&operation, &record) && (is_extended || Instant::now() < last_attempt) => {
                     continue;
                 }
-                Err(Miss::Final(DurableError::Failed(words))) if is_extended && words.starts_with(REFUSED_BY_0_5_0) => {
+                Err(Miss::Final(DurableError::Failed(reason)))
+                    if is_extended && reason.starts_with(REFUSED_BY_0_5_0) =>
+                {
                     owner_is_of_0_5_0 = true;
                     if Instant::now() < last_attempt || !can_apply(&operation) {
                         continue;
@@ -175,9 +177,9 @@ impl<E: Entity> Caller<E> {
             let answer = self.shards.ask_shard(shard, Extension::Keys(range.clone()).into_call(0), timeout).await;
             let reason = match answer.map(|answer| answer.outcome).map_err(Miss::from) {
                 Ok(Ok(keys)) => return Ok(keys),
-                Ok(Err(Refusal::Rejected(words))) => return Err(DurableError::Failed(words)),
+                Ok(Err(Refusal::Rejected(reason))) => return Err(DurableError::Failed(reason)),
                 Ok(Err(Refusal::Failed(_))) => "a node of 0.5.0 was asked, which cannot list keys".to_owned(),
-                Ok(Err(refusal)) => refusal.into_words(),
+                Ok(Err(refusal)) => refusal.into_reason(),
                 Err(Miss::Final(error)) => return Err(error),
                 Err(Miss::NotApplied(reason) | Miss::MaybeApplied(reason)) => reason,
             };
@@ -254,15 +256,15 @@ impl Miss {
     fn of(refusal: Refusal, has_time: bool) -> Self {
         let busy = || "the key or the store has more requests than it can answer in time".to_owned();
         match refusal {
-            Refusal::Rejected(words) => Self::Final(DurableError::Rejected(words)),
-            Refusal::Failed(words) => Self::Final(DurableError::Failed(words)),
+            Refusal::Rejected(reason) => Self::Final(DurableError::Rejected(reason)),
+            Refusal::Failed(reason) => Self::Final(DurableError::Failed(reason)),
             Refusal::IdReused => Self::Final(DurableError::IdReused),
-            Refusal::Full(words) => Self::Final(DurableError::Overloaded(words)),
+            Refusal::Full(reason) => Self::Final(DurableError::Overloaded(reason)),
             Refusal::Busy if has_time => Self::NotApplied(busy()),
             Refusal::Busy => Self::Final(DurableError::Overloaded(busy())),
             Refusal::Expired => Self::NotApplied("the request reached its owner too late".into()),
-            Refusal::Again(words) => Self::NotApplied(words),
-            Refusal::Unknown(words) => Self::MaybeApplied(words),
+            Refusal::Again(reason) => Self::NotApplied(reason),
+            Refusal::Unknown(reason) => Self::MaybeApplied(reason),
         }
     }
 }

@@ -34,28 +34,28 @@ use crate::wire::{Answer, Call, Operation};
 use commit::hints::Hints;
 #[cfg(feature = "tool")]
 pub(crate) use commit::sweeper::INTERVAL as SWEEP_INTERVAL;
-use commit::writer::Commits;
+use commit::writer::CommitWriter;
 use database::Database;
 use database::routes::Routes;
 use messages::delivery::Delivery;
 use messages::poller::Poller;
 use operator::inspector::Inspector;
-use operator::retry_or_drop::Mender;
-use scheduler::handle::Inbox;
+use operator::retry_or_drop::MessageAdmin;
+use scheduler::handle::SchedulerHandle;
 use scheduler::{Scheduler, Term};
-use shard::commit_queue::Committer;
-use shard::loaded::{Loaded, Registry};
+use shard::commit_queue::CommitQueue;
+use shard::loaded::{LoadedShard, LoadedShards};
 use turn::handler::Handler;
 use turn::key_access::States;
 use turn::list_keys::Lister;
 use turn::request::{IfUnchanged, Requests};
 
 struct Owner<E> {
-    inbox: Arc<Inbox>,
-    registry: Arc<Registry>,
+    inbox: Arc<SchedulerHandle>,
+    registry: Arc<LoadedShards>,
     requests: Requests<E>,
     lister: Lister,
-    mender: Mender<E>,
+    mender: MessageAdmin<E>,
     _loops: DropGuard,
 }
 
@@ -68,14 +68,14 @@ pub(crate) fn start<E: Entity>(
 ) -> Result<(), ShardError> {
     let (bug, monitor, database) = (settings.bug, Arc::clone(&database.monitor), Arc::new(database));
     let scheduler = Scheduler::new(settings.messages_at_once as usize, E::MESSAGE_TIMEOUT, Instant::now(), bug);
-    let inbox = Inbox::new(Arc::clone(&database), scheduler);
-    let registry = Registry::new(Arc::clone(&inbox));
+    let inbox = SchedulerHandle::new(Arc::clone(&database), scheduler);
+    let registry = LoadedShards::new(Arc::clone(&inbox));
     let inspector = Inspector::new::<E>(Arc::clone(&address), Arc::clone(&inbox), Arc::clone(&registry));
     let routes = Routes::new(address, Arc::clone(&database));
     let hints = Hints::new(Arc::clone(&inbox), Arc::clone(&registry), Arc::clone(&routes));
-    let committer = Committer::new(Arc::clone(&database));
+    let committer = CommitQueue::new(Arc::clone(&database));
     let commits =
-        Commits::new(Arc::clone(&committer), Arc::clone(&inbox), Arc::clone(&hints), Arc::clone(&routes), bug);
+        CommitWriter::new(Arc::clone(&committer), Arc::clone(&inbox), Arc::clone(&hints), Arc::clone(&routes), bug);
     let is_decodable = |record: Option<&[u8]>| crate::entity::runner::check_state::<E>(record).is_ok();
     let states = Arc::new(States::new(&inbox, Arc::clone(&committer), is_decodable, &settings));
     let handler = Arc::new(Handler { entity, routes, database: Arc::clone(&database), bug });
@@ -93,7 +93,7 @@ pub(crate) fn start<E: Entity>(
         registry: Arc::clone(&registry),
         requests,
         lister: Lister::new(Arc::clone(&database), Arc::clone(&committer)),
-        mender: Mender { delivery: Arc::clone(&delivery), committer: Arc::clone(&committer) },
+        mender: MessageAdmin { delivery: Arc::clone(&delivery), committer: Arc::clone(&committer) },
         _loops: ended.clone().drop_guard(),
     };
     shards.serve_under(arbiter, owner, settings.weight)?;
@@ -122,21 +122,26 @@ pub(crate) fn start<E: Entity>(
 
 impl<E: Entity> Service for Owner<E> {
     type Request = Call<E>;
-    type State = Arc<Loaded>;
+    type State = Arc<LoadedShard>;
 
     /// Every answer waits until the store has confirmed the token.
     const FAST_FAILOVER: bool = true;
 
-    async fn load(&self, shard: &Shard, _passed: Option<Vec<u8>>) -> Result<Arc<Loaded>, HandlerError> {
+    async fn load(&self, shard: &Shard, _passed: Option<Vec<u8>>) -> Result<Arc<LoadedShard>, HandlerError> {
         let found = self.inbox.database.fence(shard.index(), shard.token()).await.map_err(HandlerError::failed)?;
         Ok(self.registry.open(shard, found))
     }
 
-    fn share(&self, loaded: &Arc<Loaded>, _: &Call<E>) -> Option<Arc<Loaded>> {
+    fn share(&self, loaded: &Arc<LoadedShard>, _: &Call<E>) -> Option<Arc<LoadedShard>> {
         Some(Arc::clone(loaded))
     }
 
-    async fn handle(&self, _: &Shard, loaded: &mut Arc<Loaded>, mut call: Call<E>) -> Result<Answer, HandlerError> {
+    async fn handle(
+        &self,
+        _: &Shard,
+        loaded: &mut Arc<LoadedShard>,
+        mut call: Call<E>,
+    ) -> Result<Answer, HandlerError> {
         let answer = |outcome| Answer { token: loaded.token(), clock: loaded.clock(), outcome };
         let mut if_unchanged = IfUnchanged::Record;
         match Extension::of(&call) {

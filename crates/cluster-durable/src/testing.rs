@@ -154,20 +154,20 @@ async fn handle<E: Entity<State: PartialEq + Debug>, R>(
     let inspect =
         |state: &E::State, reply: &E::Reply| encode("the new state", state, usize::MAX).and(check_reply(reply));
     let runner = Runner { entity, group: &"testing".into(), mode: Mode::Test };
-    let (Changes { state, orders }, outcome) = runner.run(input, inspect).await;
+    let (Changes { state, actions }, outcome) = runner.run(input, inspect).await;
     let reply = outcome.map_err(|refusal| match refusal {
-        Refusal::Rejected(words) => DurableError::Rejected(words),
-        Refusal::Full(words) => DurableError::Overloaded(words),
-        other => DurableError::Failed(other.into_words()),
+        Refusal::Rejected(reason) => DurableError::Rejected(reason),
+        Refusal::Full(reason) => DurableError::Overloaded(reason),
+        other => DurableError::Failed(other.into_reason()),
     })?;
     let state = state.unwrap_or(Some(stored)).map(|bytes| format::decode("the new state", &bytes));
-    let is_set = |name: &String| orders.outbox.iter().any(|message| message.name.as_ref() == Some(name));
+    let is_set = |name: &String| actions.outbox.iter().any(|message| message.name.as_ref() == Some(name));
     Ok(Handled {
         reply: decode_reply(&reply).map_err(DurableError::Failed)?,
         state: state.transpose().map_err(DurableError::Failed)?.unwrap_or_default(),
-        cancelled: orders.cancelled.into_iter().filter(|name| !is_set(name)).collect(),
-        is_erased: orders.removal == Some(Removal::All),
-        outbox: orders.outbox,
+        cancelled: actions.cancelled.into_iter().filter(|name| !is_set(name)).collect(),
+        is_erased: actions.removal == Some(Removal::All),
+        outbox: actions.outbox,
     })
 }
 

@@ -82,13 +82,13 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn into_words(self) -> String {
+    pub(crate) fn into_reason(self) -> String {
         match self {
-            Self::Rejected(words)
-            | Self::Failed(words)
-            | Self::Full(words)
-            | Self::Again(words)
-            | Self::Unknown(words) => words,
+            Self::Rejected(reason)
+            | Self::Failed(reason)
+            | Self::Full(reason)
+            | Self::Again(reason)
+            | Self::Unknown(reason) => reason,
             other => format!("{other:?}"),
         }
     }

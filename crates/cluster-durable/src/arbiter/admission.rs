@@ -38,13 +38,13 @@ pub(super) struct View<'a> {
 
 impl<'a> View<'a> {
     /// The other processes of this cluster.
-    pub(super) fn kin(&self) -> impl Iterator<Item = &'a Peer> + Clone + use<'a> {
+    pub(super) fn own_cluster(&self) -> impl Iterator<Item = &'a Peer> + Clone + use<'a> {
         let own = self.own;
         self.peers.running().filter(move |peer| peer.description.is_same_cluster(own))
     }
 
     fn live_servers(&self) -> impl Iterator<Item = &'a Peer> + Clone + use<'a> {
-        self.kin().filter(|peer| peer.description.is_server && !peer.is_late)
+        self.own_cluster().filter(|peer| peer.description.is_server && !peer.is_late)
     }
 
     pub(super) fn admission(&self) -> Admission<'a> {
@@ -57,10 +57,10 @@ impl<'a> View<'a> {
         if self.live_servers().next().is_some() {
             return Admission::Admitted;
         }
-        if let Some(server) = self.kin().find(|peer| peer.description.is_server) {
+        if let Some(server) = self.own_cluster().find(|peer| peer.description.is_server) {
             return Admission::Orphaned(server);
         }
-        let has_elder = self.kin().any(|peer| peer.since < self.since && !peer.is_late);
+        let has_elder = self.own_cluster().any(|peer| peer.since < self.since && !peer.is_late);
         if has_elder { Admission::Behind } else { Admission::Admitted }
     }
 
@@ -71,7 +71,7 @@ impl<'a> View<'a> {
             Path::Broken => true,
             Path::Unknown => peer.description.is_server,
         };
-        self.kin().filter(|peer| !peer.is_late).filter(is_unreached).map(|peer| peer.description.life).collect()
+        self.own_cluster().filter(|peer| !peer.is_late).filter(is_unreached).map(|peer| peer.description.life).collect()
     }
 
     pub(super) fn is_on_losing_side(&self) -> bool {

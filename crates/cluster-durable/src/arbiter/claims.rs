@@ -19,7 +19,7 @@ pub(super) type Key = (u32, u32);
 pub(super) struct Claims<T>(BTreeMap<Key, Entry<T>>);
 
 struct Entry<T> {
-    wish: Wish<T>,
+    state: ClaimState<T>,
     /// Whether the store may name this process as the owner.
     may_be_owner: bool,
     /// While there are any, the shard is not released between two terms.
@@ -28,7 +28,7 @@ struct Entry<T> {
     after: Option<u64>,
 }
 
-enum Wish<T> {
+enum ClaimState<T> {
     Nothing,
     Waiting { answer: oneshot::Sender<T>, retry_at: Instant, pause: Duration },
     Holding,
@@ -36,11 +36,11 @@ enum Wish<T> {
 
 impl<T> Entry<T> {
     const fn is_in_use(&self) -> bool {
-        !matches!(self.wish, Wish::Nothing) || self.successions > 0
+        !matches!(self.state, ClaimState::Nothing) || self.successions > 0
     }
 
     fn retry(&mut self, now: Instant) {
-        if let Wish::Waiting { retry_at, pause, .. } = &mut self.wish {
+        if let ClaimState::Waiting { retry_at, pause, .. } = &mut self.state {
             (*retry_at, *pause) = (now, Duration::ZERO);
         }
     }
@@ -52,18 +52,23 @@ impl<T> Claims<T> {
     }
 
     fn entry(&mut self, key: Key) -> &mut Entry<T> {
-        self.0.entry(key).or_insert(Entry { wish: Wish::Nothing, may_be_owner: false, successions: 0, after: None })
+        self.0.entry(key).or_insert(Entry {
+            state: ClaimState::Nothing,
+            may_be_owner: false,
+            successions: 0,
+            after: None,
+        })
     }
 
     pub(super) fn claim(&mut self, now: Instant, key: Key) -> oneshot::Receiver<T> {
         let (answer, granted) = oneshot::channel();
-        self.entry(key).wish = Wish::Waiting { answer, retry_at: now, pause: Duration::ZERO };
+        self.entry(key).state = ClaimState::Waiting { answer, retry_at: now, pause: Duration::ZERO };
         granted
     }
 
     /// Ends a claim, or the term that it has brought.
     pub(super) fn withdraw(&mut self, key: Key) {
-        self.entry(key).wish = Wish::Nothing;
+        self.entry(key).state = ClaimState::Nothing;
     }
 
     pub(super) fn begin_succession(&mut self, key: Key) {
@@ -101,8 +106,8 @@ impl<T> Claims<T> {
 
     /// The claims to send, with the tokens that they follow.
     pub(super) fn send_due(&mut self, now: Instant, may_claim: impl Fn(Key) -> bool) -> Vec<(Key, Option<u64>)> {
-        let due = self.0.iter().filter_map(|(key, entry)| match entry.wish {
-            Wish::Waiting { retry_at, pause, .. } if retry_at <= now && may_claim(*key) => {
+        let due = self.0.iter().filter_map(|(key, entry)| match entry.state {
+            ClaimState::Waiting { retry_at, pause, .. } if retry_at <= now && may_claim(*key) => {
                 Some((!pause.is_zero(), retry_at, *key))
             }
             _ => None,
@@ -120,8 +125,8 @@ impl<T> Claims<T> {
 
     /// When a claim is next worth a call of its own.
     pub(super) fn next_retry(&self, interval: Duration, may_claim: impl Fn(Key) -> bool) -> Option<Instant> {
-        let retries = self.0.iter().filter(|(key, _)| may_claim(**key)).filter_map(|(_, entry)| match entry.wish {
-            Wish::Waiting { retry_at, pause, .. } if pause < interval / 2 => Some(retry_at),
+        let retries = self.0.iter().filter(|(key, _)| may_claim(**key)).filter_map(|(_, entry)| match entry.state {
+            ClaimState::Waiting { retry_at, pause, .. } if pause < interval / 2 => Some(retry_at),
             _ => None,
         });
         retries.min()
@@ -137,8 +142,10 @@ impl<T> Claims<T> {
     pub(super) fn handle_grant(&mut self, key: Key, grant: T) {
         let entry = self.entry(key);
         entry.after = None;
-        entry.wish = match std::mem::replace(&mut entry.wish, Wish::Nothing) {
-            Wish::Waiting { answer, .. } => answer.send(grant).map_or(Wish::Nothing, |()| Wish::Holding),
+        entry.state = match std::mem::replace(&mut entry.state, ClaimState::Nothing) {
+            ClaimState::Waiting { answer, .. } => {
+                answer.send(grant).map_or(ClaimState::Nothing, |()| ClaimState::Holding)
+            }
             other => other,
         };
     }
@@ -147,7 +154,7 @@ impl<T> Claims<T> {
     pub(super) fn handle_refusal(&mut self, now: Instant, key: Key, after: Option<u64>, interval: Duration) {
         let entry = self.entry(key);
         let was_handed_over_meanwhile = entry.after != after;
-        if let Wish::Waiting { retry_at, pause, .. } = &mut entry.wish
+        if let ClaimState::Waiting { retry_at, pause, .. } = &mut entry.state
             && !was_handed_over_meanwhile
         {
             *pause = (2 * *pause).max(PAUSE_MIN).min(interval / 2);

@@ -10,14 +10,14 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::description::Description;
-use super::health::Notice;
+use super::health::HealthReport;
 use super::registration::Registration;
 use super::timing::Timing;
 use crate::encoding::format::millis;
 use crate::planted::Bug;
 use crate::sync::lock;
 
-pub(super) struct Shared {
+pub(super) struct ArbiterContext {
     pub(super) cluster: WeakCluster,
     pub(super) node: NodeId,
     pub(super) host: ArbiterHost,
@@ -35,14 +35,14 @@ pub(super) struct State {
     /// The terms of the present row.
     pub(super) session: Arc<Session>,
     /// By their ids.
-    pub(super) groups: BTreeMap<u32, Told>,
+    pub(super) groups: BTreeMap<u32, GroupStatus>,
     pub(super) doubts: Doubts,
     pub(super) seeds: Vec<SocketAddr>,
     /// Why the last attempt to join has failed.
     pub(super) join_failure: Option<String>,
     /// Why the last heartbeat has.
     pub(super) store_failure: Option<String>,
-    pub(super) notice: Notice,
+    pub(super) health: HealthReport,
 }
 
 /// The members to which a link has failed.
@@ -56,7 +56,7 @@ pub(super) enum Doubt {
 }
 
 /// What a group was last told.
-pub(super) struct Told {
+pub(super) struct GroupStatus {
     pub(super) name: String,
     /// Why this node may not serve it.
     pub(super) refusal: Option<String>,
@@ -64,7 +64,7 @@ pub(super) struct Told {
     pub(super) changed: Arc<Notify>,
 }
 
-impl Shared {
+impl ArbiterContext {
     pub(super) fn new(cluster: &Cluster, host: ArbiterHost, handle: u32, bug: Option<Bug>) -> Self {
         let timing = Timing { budget: cluster.config().swim.budget.total() };
         let second = cluster.member(cluster.node().as_str()).and_then(|own| own.also_at);
@@ -85,7 +85,7 @@ impl Shared {
             seeds: Vec::new(),
             join_failure: None,
             store_failure: None,
-            notice: Notice::new(cluster, timing),
+            health: HealthReport::new(cluster, timing),
         };
         Self {
             cluster: cluster.downgrade(),

@@ -11,51 +11,55 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::claims::Key;
-use super::context::{Shared, Told};
+use super::context::{ArbiterContext, GroupStatus};
 use super::health::{Cause, why_silent};
 use crate::store::Group;
 
 pub(super) struct GroupArbiter {
-    shared: Arc<Shared>,
+    context: Arc<ArbiterContext>,
     group: u32,
     changed: Arc<Notify>,
 }
 
 /// Lives from a claim to the end of its term.
 struct Hold {
-    shared: Arc<Shared>,
+    context: Arc<ArbiterContext>,
     key: Key,
 }
 
-struct Heir {
-    shared: Arc<Shared>,
+struct Successor {
+    context: Arc<ArbiterContext>,
     key: Key,
     token: u64,
 }
 
 impl GroupArbiter {
-    pub(super) fn new(shared: Arc<Shared>, name: &str, group: Group) -> Self {
+    pub(super) fn new(context: Arc<ArbiterContext>, name: &str, group: Group) -> Self {
         let changed = Arc::new(Notify::new());
         let cause = Cause::starting(name);
-        let told =
-            Told { name: name.into(), refusal: Some(cause.text.clone()), servers: None, changed: Arc::clone(&changed) };
-        shared.update(|state| {
+        let status = GroupStatus {
+            name: name.into(),
+            refusal: Some(cause.text.clone()),
+            servers: None,
+            changed: Arc::clone(&changed),
+        };
+        context.update(|state| {
             state.registration.add(group);
-            state.groups.entry(group.id).or_insert(told);
-            state.notice.show_obstacle(Some(cause));
+            state.groups.entry(group.id).or_insert(status);
+            state.health.show_obstacle(Some(cause));
         });
-        Self { shared, group: group.id, changed }
+        Self { context, group: group.id, changed }
     }
 }
 
 impl Arbiter for GroupArbiter {
     fn claim(&self, shard: u32) -> BoxFuture<'_, Option<Grant>> {
         Box::pin(async move {
-            let hold = Hold { shared: Arc::clone(&self.shared), key: (self.group, shard) };
-            let granted = self.shared.update(|state| state.registration.claims.claim(Instant::now(), hold.key));
+            let hold = Hold { context: Arc::clone(&self.context), key: (self.group, shard) };
+            let granted = self.context.update(|state| state.registration.claims.claim(Instant::now(), hold.key));
             let (session, token) = tokio::select! {
                 biased;
-                () = self.shared.host.stopped() => return None,
+                () = self.context.host.stopped() => return None,
                 granted = granted => granted.ok()?,
             };
             Some(Grant { session, token, hold: Box::new(hold) })
@@ -64,12 +68,12 @@ impl Arbiter for GroupArbiter {
 
     fn precedence(&self, shard: u32, token: u64) -> Box<dyn Succession> {
         let key = (self.group, shard);
-        self.shared.state().registration.claims.begin_succession(key);
-        Box::new(Heir { shared: Arc::clone(&self.shared), key, token })
+        self.context.state().registration.claims.begin_succession(key);
+        Box::new(Successor { context: Arc::clone(&self.context), key, token })
     }
 
     fn access(&self) -> Access {
-        let state = self.shared.state();
+        let state = self.context.state();
         match &state.groups[&self.group].refusal {
             Some(why) => Access::Refused(why.clone()),
             None if state.session.is_valid() => Access::Granted,
@@ -78,7 +82,7 @@ impl Arbiter for GroupArbiter {
     }
 
     fn servers(&self) -> Option<BTreeSet<NodeId>> {
-        self.shared.state().groups[&self.group].servers.clone()
+        self.context.state().groups[&self.group].servers.clone()
     }
 
     fn changed(&self) -> &Notify {
@@ -86,23 +90,23 @@ impl Arbiter for GroupArbiter {
     }
 }
 
-impl Succession for Heir {
+impl Succession for Successor {
     fn secure(&self) -> BoxFuture<'_, ()> {
         // The claim need not wait for the owner's release, so others have little time to come between.
-        self.shared.update(|state| state.registration.claims.take_over(Instant::now(), self.key, self.token));
+        self.context.update(|state| state.registration.claims.take_over(Instant::now(), self.key, self.token));
         Box::pin(async {})
     }
 }
 
-impl Drop for Heir {
+impl Drop for Successor {
     fn drop(&mut self) {
-        self.shared.update(|state| state.registration.claims.end_succession(self.key));
+        self.context.update(|state| state.registration.claims.end_succession(self.key));
     }
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        self.shared.update(|state| state.registration.claims.withdraw(self.key));
+        self.context.update(|state| state.registration.claims.withdraw(self.key));
     }
 }
 

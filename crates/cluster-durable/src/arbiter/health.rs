@@ -81,7 +81,7 @@ impl Cause {
     }
 }
 
-pub(super) struct Notice {
+pub(super) struct HealthReport {
     cluster: WeakCluster,
     node: NodeId,
     /// Every start meets obstacles for a moment, which are not worth a line.
@@ -97,7 +97,7 @@ struct Shown {
     logged: Option<String>,
 }
 
-impl Notice {
+impl HealthReport {
     pub(super) fn new(cluster: &Cluster, timing: Timing) -> Self {
         Self {
             cluster: cluster.downgrade(),

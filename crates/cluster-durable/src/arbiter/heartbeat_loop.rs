@@ -12,7 +12,7 @@ use cluster_manager::{Cluster, NodeId};
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::context::{Shared, State};
+use super::context::{ArbiterContext, State};
 use super::description::Description;
 use super::health::Cause;
 use super::paths::Paths;
@@ -29,8 +29,8 @@ const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A generated name never returns. So a failed member is forgotten this many pause budgets after its row has gone.
 const BUDGETS_TO_FORGET: u32 = 10;
 
-pub(super) struct Heart {
-    shared: Arc<Shared>,
+pub(super) struct HeartbeatLoop {
+    context: Arc<ArbiterContext>,
     store: Arc<dyn Store>,
     /// That of any group.
     host: Arc<ShardHost>,
@@ -43,10 +43,10 @@ pub(super) struct Heart {
     departed: VecDeque<(Instant, Description)>,
 }
 
-impl Heart {
-    pub(super) fn new(shared: Arc<Shared>, store: Arc<dyn Store>, host: Arc<ShardHost>) -> Self {
+impl HeartbeatLoop {
+    pub(super) fn new(context: Arc<ArbiterContext>, store: Arc<dyn Store>, host: Arc<ShardHost>) -> Self {
         let now = Instant::now();
-        Self { shared, store, host, outage: None, terms_end: now, tokens_due: now, departed: VecDeque::new() }
+        Self { context, store, host, outage: None, terms_end: now, tokens_due: now, departed: VecDeque::new() }
     }
 
     /// Runs until a shutdown has moved all shards.
@@ -58,12 +58,12 @@ impl Heart {
             }
         }
         let farewell = {
-            let state = self.shared.state();
+            let state = self.context.state();
             state.session.end();
             state.registration.farewell()
         };
         if let Err(error) = bounded_by(FAREWELL_TIMEOUT, self.store.arbitrate(&farewell)).await {
-            tracing::warn!(target: LOG_TARGET, node = %self.shared.node, problem = in_words(&error), "this node's row stays in the store");
+            tracing::warn!(target: LOG_TARGET, node = %self.context.node, problem = in_words(&error), "this node's row stays in the store");
         }
     }
 
@@ -72,7 +72,7 @@ impl Heart {
         loop {
             let is_draining = self.host.draining().now_or_never().is_some();
             let (due, is_idle) = {
-                let registration = &self.shared.state().registration;
+                let registration = &self.context.state().registration;
                 let due = self.outage.map_or_else(|| registration.next_heartbeat(), |(since, pause)| since + pause);
                 (due, registration.claims.is_idle())
             };
@@ -87,7 +87,7 @@ impl Heart {
                 biased;
                 () = self.host.draining(), if !is_draining => {}
                 () = sleep_until(due) => return true,
-                () = self.shared.has_work.notified() => self.take_news(),
+                () = self.context.has_work.notified() => self.take_news(),
                 never = self.show_lapse() => never,
             }
         }
@@ -95,8 +95,8 @@ impl Heart {
 
     /// Follows membership between two heartbeats, so that the shards of a process that has ended are claimed with its eviction.
     fn take_news(&self) {
-        if let Some(cluster) = self.shared.cluster.upgrade() {
-            self.conclude(&cluster, &mut self.shared.state());
+        if let Some(cluster) = self.context.cluster.upgrade() {
+            self.conclude(&cluster, &mut self.context.state());
         }
     }
 
@@ -104,28 +104,28 @@ impl Heart {
     async fn show_lapse<T>(&self) -> T {
         sleep_until(self.terms_end).await;
         loop {
-            let has_lapsed = !self.shared.state().session.is_valid();
+            let has_lapsed = !self.context.state().session.is_valid();
             if has_lapsed {
                 self.take_news();
             }
-            sleep(self.shared.timing.short_interval()).await;
+            sleep(self.context.timing.short_interval()).await;
         }
     }
 
     /// What needs no store, and is seldom due.
     async fn tidy(&mut self) {
-        let Some(cluster) = self.shared.cluster.upgrade() else { return };
+        let Some(cluster) = self.context.cluster.upgrade() else { return };
         let now = Instant::now();
         // They change when a token is rotated.
         if now >= self.tokens_due {
-            self.tokens_due = now + self.shared.timing.budget;
+            self.tokens_due = now + self.context.timing.budget;
             let tokens = cluster.health().await.tokens;
-            self.shared.state().registration.description.tokens = tokens;
+            self.context.state().registration.description.tokens = tokens;
         }
         let due = self.departed.partition_point(|(due, _)| *due <= now);
         for (_, Description { name, life, .. }) in Vec::from_iter(self.departed.drain(..due)) {
             let is_failed = |it: &cluster_manager::MemberInfo| it.life.get() == life && it.state == MemberState::Failed;
-            let has_row = self.shared.state().registration.peers.running().any(|peer| peer.description.life == life);
+            let has_row = self.context.state().registration.peers.running().any(|peer| peer.description.life == life);
             if let Some(member) = cluster.member(&name).filter(|member| is_failed(member) && !has_row) {
                 // It may just have come back.
                 let _ = cluster.forget(&member.node).await;
@@ -136,7 +136,7 @@ impl Heart {
     /// `None` if the node is gone.
     async fn beat(&mut self) -> Option<()> {
         let (heartbeat, start) = {
-            let (cluster, state) = (self.shared.cluster.upgrade()?, &mut *self.shared.state());
+            let (cluster, state) = (self.context.cluster.upgrade()?, &mut *self.context.state());
             let paths = Paths::now(&cluster, &state.doubts);
             (state.registration.heartbeat(Instant::now(), &|process| paths.to(process)), state.session.begin_renewal())
         };
@@ -144,14 +144,14 @@ impl Heart {
         let sent = Instant::now();
         let outcome = tokio::select! {
             biased;
-            outcome = bounded_by(self.shared.timing.call_timeout(), call) => outcome,
+            outcome = bounded_by(self.context.timing.call_timeout(), call) => outcome,
             never = self.show_lapse() => never,
         };
         if outcome.is_ok() {
-            self.terms_end = sent + self.shared.timing.budget;
+            self.terms_end = sent + self.context.timing.budget;
         }
-        let (shared, cluster) = (Arc::clone(&self.shared), self.shared.cluster.upgrade()?);
-        let state = &mut *shared.state();
+        let (context, cluster) = (Arc::clone(&self.context), self.context.cluster.upgrade()?);
+        let state = &mut *context.state();
         match outcome {
             Ok(ruling) => self.handle_ruling(state, (&heartbeat, &ruling), start),
             Err(error) => self.handle_failure(state, &error),
@@ -170,9 +170,9 @@ impl Heart {
         }
         match state.registration.handle_ruling(now, (sent, ruling), |token| (Arc::clone(&session), token)) {
             Ok(gone) => {
-                let due = now + BUDGETS_TO_FORGET * self.shared.timing.budget;
+                let due = now + BUDGETS_TO_FORGET * self.context.timing.budget;
                 for description in gone {
-                    tracing::info!(target: LOG_TARGET, node = %self.shared.node, member = description.name, "a node has left the store's rows");
+                    tracing::info!(target: LOG_TARGET, node = %self.context.node, member = description.name, "a node has left the store's rows");
                     self.departed.push_back((due, description));
                 }
             }
@@ -181,14 +181,14 @@ impl Heart {
     }
 
     fn handle_failure(&mut self, state: &mut State, error: &io::Error) {
-        let timing = self.shared.timing;
+        let timing = self.context.timing;
         // The first failure may be that of one connection.
         let longer = |(_, pause): (Instant, Duration)| (2 * pause).min(timing.interval());
         self.outage = Some((Instant::now(), self.outage.map_or(timing.least_interval(), longer)));
         state.registration.handle_failure();
         let problem = in_words(error);
         if state.store_failure.replace(problem.clone()).is_none() {
-            tracing::warn!(target: LOG_TARGET, node = %self.shared.node, problem, "a heartbeat has failed");
+            tracing::warn!(target: LOG_TARGET, node = %self.context.node, problem, "a heartbeat has failed");
         }
     }
 
@@ -199,8 +199,8 @@ impl Heart {
             Loss::Partition => "it does not reach all other servers, and they go on without it",
             Loss::GroupTaken => "one of its groups has gone to voters or to another cluster",
         };
-        tracing::warn!(target: LOG_TARGET, node = %self.shared.node, cause, "this node gives up all its shards, and applies anew");
-        std::mem::replace(&mut state.session, Arc::new(self.shared.host.session())).end();
+        tracing::warn!(target: LOG_TARGET, node = %self.context.node, cause, "this node gives up all its shards, and applies anew");
+        std::mem::replace(&mut state.session, Arc::new(self.context.host.session())).end();
         state.registration.begin_anew(Instant::now());
     }
 
@@ -227,11 +227,11 @@ impl Heart {
                 group.changed.notify_one();
             }
         }
-        state.notice.show_obstacle(cause);
-        state.notice.show_outsider(state.registration.outsider(now, &path), &state.registration.description);
+        state.health.show_obstacle(cause);
+        state.health.show_outsider(state.registration.outsider(now, &path), &state.registration.description);
         state.seeds = if are_rows_current { state.registration.seeds(&path) } else { Vec::new() };
         if !state.seeds.is_empty() {
-            self.shared.has_seeds.notify_one();
+            self.context.has_seeds.notify_one();
         }
     }
 }

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::admission::Path;
-use super::context::{Doubt, Doubts, Shared};
+use super::context::{ArbiterContext, Doubt, Doubts};
 use super::description::Description;
 use crate::planted::Bug;
 
@@ -37,22 +37,22 @@ impl Paths {
 }
 
 /// Runs until the node has stopped, and then waits for the heart.
-pub(super) async fn follow(shared: &Shared, mut events: Events, bug: Option<Bug>) {
+pub(super) async fn follow(context: &ArbiterContext, mut events: Events, bug: Option<Bug>) {
     while let Some(delivery) = events.recv().await {
         let Delivery::Event { event, .. } = delivery else { continue };
         match &event.kind {
             EventKind::Failed(member, evidence)
                 if evidence.finding == Some(Finding::ProcessEnded) || Bug::TrustsSilence.is(bug) =>
             {
-                handle_end(shared, &member.claim);
+                handle_end(context, &member.claim);
             }
-            EventKind::Left(member) | EventKind::Away(member) => handle_end(shared, &member.claim),
+            EventKind::Left(member) | EventKind::Away(member) => handle_end(context, &member.claim),
             EventKind::Joined(_) | EventKind::Alive(_) => {
-                shared.update(|state| state.registration.hurry(Instant::now()))
+                context.update(|state| state.registration.hurry(Instant::now()))
             }
             EventKind::LinkDown { node, .. } | EventKind::BreakerOpen(node) => {
-                shared.state().doubts.entry(node.clone()).or_insert(Doubt::Raised);
-                shared.has_doubts.notify_one();
+                context.state().doubts.entry(node.clone()).or_insert(Doubt::Raised);
+                context.has_doubts.notify_one();
             }
             _ => {}
         }
@@ -60,24 +60,24 @@ pub(super) async fn follow(shared: &Shared, mut events: Events, bug: Option<Bug>
     std::future::pending().await
 }
 
-fn handle_end(shared: &Shared, ended: &Claim) {
+fn handle_end(context: &ArbiterContext, ended: &Claim) {
     let is_it =
         |description: &Description| description.life == ended.life.get() && description.name == ended.node.as_str();
-    shared.update(|state| state.registration.peers.handle_end(|peer| is_it(&peer.description)));
+    context.update(|state| state.registration.peers.handle_end(|peer| is_it(&peer.description)));
 }
 
-pub(super) async fn probe(shared: &Shared) {
+pub(super) async fn probe(context: &ArbiterContext) {
     loop {
-        let Some(cluster) = shared.cluster.upgrade() else { return std::future::pending().await };
-        let doubted = doubted(shared, &cluster);
+        let Some(cluster) = context.cluster.upgrade() else { return std::future::pending().await };
+        let doubted = doubted(context, &cluster);
         let probe = async |node: &NodeId| {
-            let outcome = cluster.call(node, Request::new(PROBE, "", shared.timing.late())).await;
+            let outcome = cluster.call(node, Request::new(PROBE, "", context.timing.late())).await;
             matches!(outcome, Ok(_) | Err(MessageError::Peer(PeerError::Refused { .. })))
         };
         let outcomes = join_all(doubted.iter().map(probe)).await;
         drop(cluster);
         for (node, was_reached) in doubted.iter().zip(outcomes) {
-            let doubts = &mut shared.state().doubts;
+            let doubts = &mut context.state().doubts;
             if was_reached {
                 doubts.remove(node)
             } else {
@@ -85,16 +85,16 @@ pub(super) async fn probe(shared: &Shared) {
             };
         }
         if doubted.is_empty() {
-            shared.has_doubts.notified().await;
+            context.has_doubts.notified().await;
         }
         // Also lets membership explain a link that has just ended.
-        sleep(shared.timing.interval()).await;
+        sleep(context.timing.interval()).await;
     }
 }
 
 /// Drops the doubts about members that have no row, or that membership itself has given up.
-fn doubted(shared: &Shared, cluster: &Cluster) -> Vec<NodeId> {
-    let state = &mut *shared.state();
+fn doubted(context: &ArbiterContext, cluster: &Cluster) -> Vec<NodeId> {
+    let state = &mut *context.state();
     let has_row = |node: &NodeId| state.registration.peers.running().any(|peer| peer.description.name == node.as_str());
     let is_live = |node: &NodeId| cluster.member(node.as_str()).is_some_and(|member| member.state.is_live());
     state.doubts.retain(|node, _| has_row(node) && is_live(node));

@@ -36,13 +36,13 @@ struct Row {
     id: u64,
     beat: u64,
     /// What the store has confirmed.
-    stored: Option<Stored>,
+    stored: Option<ConfirmedRow>,
     /// Whether it may have a body that it has not confirmed.
     is_body_in_doubt: bool,
     losing_since: Option<Instant>,
 }
 
-struct Stored {
+struct ConfirmedRow {
     since: u64,
     beat: u64,
     description: Description,
@@ -54,10 +54,10 @@ struct Served {
     arbiter: Option<Option<Arbiter>>,
     /// A process of another cluster that has the group. It stays if that one was seen running, since its successor may be
     /// about to start.
-    stranger: Option<Stranger>,
+    foreign: Option<ForeignNode>,
 }
 
-struct Stranger {
+struct ForeignNode {
     description: Description,
     was_running: bool,
 }
@@ -100,7 +100,7 @@ impl<T> Registration<T> {
     }
 
     pub(super) fn add(&mut self, group: Group) {
-        self.groups.entry(group.id).or_insert(Served { group, arbiter: None, stranger: None });
+        self.groups.entry(group.id).or_insert(Served { group, arbiter: None, foreign: None });
     }
 
     pub(super) fn hurry(&mut self, now: Instant) {
@@ -250,7 +250,7 @@ impl<T> Registration<T> {
     pub(super) fn decide(&mut self, now: Instant, path: &dyn Fn(&Description) -> Path) -> Result<(), Loss> {
         let Some(stored) = &self.row.stored else { return Ok(()) };
         let view = View { own: &stored.description, since: stored.since, peers: &self.peers, path };
-        self.groups.values_mut().for_each(|served| served.look_for_stranger(&view));
+        self.groups.values_mut().for_each(|served| served.look_for_foreign_node(&view));
         let usable = self.groups.values().filter(|served| served.obstacle().is_none());
         let usable = BTreeSet::from_iter(usable.map(|served| served.group.id));
         if !self.description.groups.is_subset(&usable) {
@@ -321,7 +321,7 @@ impl<T> Registration<T> {
         path: &'a dyn Fn(&Description) -> Path,
     ) -> Option<&'a Description> {
         let has_waited = |peer: &&Peer| !peer.description.is_server && now - peer.first_seen >= self.timing.budget;
-        let mut waiting = self.view(path).filter(|_| self.description.is_server)?.kin().filter(has_waited);
+        let mut waiting = self.view(path).filter(|_| self.description.is_server)?.own_cluster().filter(has_waited);
         waiting.find(|peer| !peer.is_late && path(&peer.description) != Path::Works).map(|peer| &peer.description)
     }
 
@@ -349,7 +349,7 @@ impl Row {
 
     fn confirm(&mut self, sent: &Heartbeat, ruling: &Ruling) {
         if let Some(own) = ruling.rows.as_ref().and_then(|rows| rows.get(&self.id)) {
-            self.stored = Some(Stored { since: own.since, beat: 0, description: Description::decode(&own.body) });
+            self.stored = Some(ConfirmedRow { since: own.since, beat: 0, description: Description::decode(&own.body) });
         }
         self.stored.iter_mut().for_each(|stored| stored.beat = sent.beat);
         self.is_body_in_doubt = false;
@@ -357,22 +357,24 @@ impl Row {
 }
 
 impl Served {
-    fn look_for_stranger(&mut self, view: &View<'_>) {
+    fn look_for_foreign_node(&mut self, view: &View<'_>) {
         match view.first_user(self.group.id) {
-            Some(user) if user.description.is_same_cluster(view.own) => self.stranger = None,
+            Some(user) if user.description.is_same_cluster(view.own) => self.foreign = None,
             Some(user) => {
-                let was_running = user.has_beaten || self.stranger.as_ref().is_some_and(|it| it.was_running);
-                self.stranger = Some(Stranger { description: user.description.clone(), was_running });
+                let was_running = user.has_beaten || self.foreign.as_ref().is_some_and(|it| it.was_running);
+                self.foreign = Some(ForeignNode { description: user.description.clone(), was_running });
             }
-            None => drop(self.stranger.take_if(|stranger| !stranger.was_running)),
+            None => drop(self.foreign.take_if(|foreign| !foreign.was_running)),
         }
     }
 
     fn obstacle(&self) -> Option<Obstacle> {
-        match (&self.stranger, self.arbiter) {
+        match (&self.foreign, self.arbiter) {
             (_, Some(Some(Arbiter::Voters))) => Some(Obstacle::Voters),
-            (Some(Stranger { description, was_running: true }), _) => Some(Obstacle::OtherCluster(description.clone())),
-            (Some(Stranger { description, .. }), _) => Some(Obstacle::Orphaned(description.clone())),
+            (Some(ForeignNode { description, was_running: true }), _) => {
+                Some(Obstacle::OtherCluster(description.clone()))
+            }
+            (Some(ForeignNode { description, .. }), _) => Some(Obstacle::Orphaned(description.clone())),
             (None, Some(Some(Arbiter::Store))) => None,
             (None, _) => Some(Obstacle::Starting),
         }

@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use tokio::time::timeout;
 
 use super::Entity;
-use super::turn::{Mode, Orders, Turn};
+use super::turn::{Mode, Turn, TurnActions};
 use crate::encoding::format::{self, ROW_OVERHEAD, Record, VALUE_LEN_MAX};
 use crate::encoding::unknown_fields;
 use crate::planted::Bug;
@@ -22,7 +22,7 @@ use crate::wire::Refusal;
 const OUTBOX_WEIGHT_MAX: usize = 4 * 1024 * 1024;
 
 /// The most characters of an error that are passed on.
-const WORDS_MAX: usize = 1_000;
+const REASON_LEN_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
@@ -46,7 +46,7 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Changes {
     /// The new value, or `None` to delete it.
     pub(crate) state: Option<Option<Bytes>>,
-    pub(crate) orders: Orders,
+    pub(crate) actions: TurnActions,
 }
 
 pub(crate) struct Runner<'a, E> {
@@ -55,25 +55,25 @@ pub(crate) struct Runner<'a, E> {
     pub(crate) mode: Mode,
 }
 
-fn brief(words: &str) -> String {
-    words.chars().take(WORDS_MAX).collect()
+fn brief(reason: &str) -> String {
+    reason.chars().take(REASON_LEN_MAX).collect()
 }
 
-fn failed(words: String) -> Refusal {
-    Refusal::Failed(brief(&words))
+fn failed(reason: String) -> Refusal {
+    Refusal::Failed(brief(&reason))
 }
 
 fn panicked(payload: Box<dyn Any + Send>) -> Refusal {
-    let words =
+    let reason =
         payload.downcast_ref::<&str>().copied().or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    failed(format!("the handler panicked: {}", words.unwrap_or("no message")))
+    failed(format!("the handler panicked: {}", reason.unwrap_or("no message")))
 }
 
 fn refusal(error: HandlerError) -> Refusal {
     match error {
-        HandlerError::Rejected(words) => Refusal::Rejected(brief(&words)),
-        HandlerError::Overloaded(words) => Refusal::Full(brief(&words)),
-        HandlerError::Failed(words) => failed(format!("the handler failed: {words}")),
+        HandlerError::Rejected(reason) => Refusal::Rejected(brief(&reason)),
+        HandlerError::Overloaded(reason) => Refusal::Full(brief(&reason)),
+        HandlerError::Failed(reason) => failed(format!("the handler failed: {reason}")),
         other => failed(format!("the handler failed: {other}")),
     }
 }
@@ -127,7 +127,7 @@ impl<E: Entity> Runner<'_, E> {
     ) -> Result<Bytes, Refusal> {
         // A newer program may be able to read them, so a message does not use up an attempt.
         let unread = |refusal: Refusal| {
-            if input.cause == Cause::Request { refusal } else { Refusal::Again(refusal.into_words()) }
+            if input.cause == Cause::Request { refusal } else { Refusal::Again(refusal.into_reason()) }
         };
         let request = Self::request(&input).map_err(unread)?;
         let mut state = state_in::<E>(input.record.as_deref()).map_err(unread)?;
@@ -144,7 +144,7 @@ impl<E: Entity> Runner<'_, E> {
             id: input.id.clone(),
             now: input.now,
             mode: self.mode,
-            orders: Orders::default(),
+            actions: TurnActions::default(),
             requests: PhantomData,
         };
         let outcome = match timeout(time, self.entity.handle(&mut turn, &mut state, request)).await {
@@ -157,12 +157,12 @@ impl<E: Entity> Runner<'_, E> {
         if outcome.is_err() && !matches!(self.mode, Mode::Serve(bug) if Bug::KeepsFailedChanges.is(bug)) {
             return outcome;
         }
-        check_orders(&turn.orders).map_err(failed)?;
-        changes.state = match turn.orders.removal {
+        check_actions(&turn.actions).map_err(failed)?;
+        changes.state = match turn.actions.removal {
             Some(_) => input.record.is_some().then_some(None),
             None => Self::new_state(input.record.as_deref(), &before, &state)?.map(Some),
         };
-        changes.orders = turn.orders;
+        changes.actions = turn.actions;
         outcome
     }
 
@@ -214,7 +214,7 @@ fn needs_newer_owner(what: &str) -> Refusal {
     Refusal::Again(format!("the key's owner does not know {}: {advice}", brief(what)))
 }
 
-fn check_orders(Orders { outbox, cancelled, failure, .. }: &Orders) -> Result<(), String> {
+fn check_actions(TurnActions { outbox, cancelled, failure, .. }: &TurnActions) -> Result<(), String> {
     failure.clone().map_or(Ok(()), Err)?;
     cancelled.iter().try_for_each(|name| format::check_len("a timer's name", name))?;
     let bytes: usize = outbox.iter().map(|message| message.value.len()).sum();

@@ -56,7 +56,7 @@ pub struct Turn<E: Entity> {
     pub(crate) now: SystemTime,
     pub(crate) attempt: u32,
     pub(crate) mode: Mode,
-    pub(crate) orders: Orders,
+    pub(crate) actions: TurnActions,
     pub(crate) requests: PhantomData<E::Request>,
 }
 
@@ -68,7 +68,7 @@ pub(crate) enum Mode {
 
 /// What a handler has told its turn to do.
 #[derive(Debug, Default)]
-pub(crate) struct Orders {
+pub(crate) struct TurnActions {
     pub(crate) outbox: Vec<Outgoing>,
     /// The names of the timers that were cancelled or set anew.
     pub(crate) cancelled: BTreeSet<String>,
@@ -163,16 +163,16 @@ impl<E: Entity> Turn<E> {
     /// Takes back this key's timer of this name, if it has one. Once this run is committed, that timer never runs, even if it
     /// is due already, or has failed before.
     pub fn cancel_timer(&mut self, name: impl Into<String>) {
-        if let Some(name) = self.orders.cancelled.replace(name.into()) {
-            self.orders.outbox.retain(|message| message.name.as_ref() != Some(&name));
+        if let Some(name) = self.actions.cancelled.replace(name.into()) {
+            self.actions.outbox.retain(|message| message.name.as_ref() != Some(&name));
         }
     }
 
     /// Removes the state from the store, so that the next request finds the default. The key's ids and the messages for
     /// it remain, unless you [erase](Self::erase) it.
     pub const fn delete(&mut self) {
-        if self.orders.removal.is_none() {
-            self.orders.removal = Some(Removal::State);
+        if self.actions.removal.is_none() {
+            self.actions.removal = Some(Removal::State);
         }
     }
 
@@ -182,7 +182,7 @@ impl<E: Entity> Turn<E> {
     /// This run's own reply and messages remain, and so do the messages that the key has sent to others. Replies under automatic
     /// ids, and those that 0.5.0 has stored, expire as usual. A later request or message brings the key back.
     pub const fn erase(&mut self) {
-        self.orders.removal = Some(Removal::All);
+        self.actions.removal = Some(Removal::All);
     }
 
     fn leave<F: Entity>(&mut self, key: String, request: &F::Request, at: Option<SystemTime>, name: Option<String>) {
@@ -199,8 +199,8 @@ impl<E: Entity> Turn<E> {
         };
         let to = EntityType { id: TypeId::of::<F>(), name: std::any::type_name::<F>(), version: F::VERSION };
         match encode() {
-            Ok(value) => self.orders.outbox.push(Outgoing { to, key, value, at, name }),
-            Err(words) => drop(self.orders.failure.get_or_insert(words)),
+            Ok(value) => self.actions.outbox.push(Outgoing { to, key, value, at, name }),
+            Err(reason) => drop(self.actions.failure.get_or_insert(reason)),
         }
     }
 }
@@ -238,7 +238,7 @@ mod tests {
             now: SystemTime::UNIX_EPOCH,
             attempt: 1,
             mode: Mode::Test,
-            orders: Orders::default(),
+            actions: TurnActions::default(),
             requests: PhantomData,
         };
         assert_eq!(turn.id(), blake3::hash(b"g\0i").to_hex()[..32]);

@@ -123,7 +123,7 @@ impl<E: Entity> Opening<E> {
             tracing::warn!(target: LOG_TARGET, node = %cluster.node(), group = &*name, shards = count, "created an empty group in the store");
         }
         let poller = Poller::of(cluster, &store);
-        let database = Database::new(cluster, poller.timekeeper(), &name, (group, version.is_some()), &settings);
+        let database = Database::new(cluster, poller.clock(), &name, (group, version.is_some()), &settings);
         let arbiter = (settings.arbiter == Some(Arbiter::Store))
             .then(|| arbiter::of_group(cluster, &store, (&name, group), settings.bug));
         Ok(crate::owner::start(cluster, (&shards, arbiter), (entity, address), (database, poller), settings)?)

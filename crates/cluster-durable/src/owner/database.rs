@@ -17,10 +17,10 @@ use cluster_manager::pool::in_words;
 use cluster_manager::{Cluster, NodeId};
 use tokio::time::Instant;
 
-use super::database::clock_sync::Timekeeper;
-use super::database::freshness::{Freshness, Known};
-use super::database::identity::Origin;
-use super::health::monitor::{Monitor, Trouble};
+use super::database::clock_sync::ClockSync;
+use super::database::freshness::{Freshness, KnownHead};
+use super::database::identity::StoreIdentity;
+use super::health::monitor::{Monitor, Problem};
 use super::scheduler::Time;
 use crate::encoding::format::millis;
 use crate::planted::Bug;
@@ -32,7 +32,7 @@ use crate::wire::Refusal;
 pub(crate) struct Database {
     store: Arc<dyn Store>,
     group: Group,
-    origin: Origin,
+    origin: StoreIdentity,
     has_voters: bool,
     /// Whether the store implements `find`, and with it all fields of a commit.
     has_services: bool,
@@ -41,7 +41,7 @@ pub(crate) struct Database {
     /// That of the last call.
     latency_ms: AtomicU64,
     gives_proofs: AtomicBool,
-    timekeeper: Arc<Timekeeper>,
+    clock: Arc<ClockSync>,
     pub(crate) monitor: Arc<Monitor>,
 }
 
@@ -55,16 +55,19 @@ fn heads_of<T>(answer: &Proven<T>, shards: &[u32]) -> io::Result<BTreeMap<u32, H
 impl Database {
     pub(crate) fn new(
         cluster: &Cluster,
-        timekeeper: Arc<Timekeeper>,
+        clock: Arc<ClockSync>,
         name: &str,
         (group, has_services): (Group, bool),
         settings: &Settings,
     ) -> Self {
         Self {
-            store: Arc::clone(timekeeper.store()),
-            timekeeper,
+            store: Arc::clone(clock.store()),
+            clock,
             group,
-            origin: Origin::announce(cluster.shard_host(name).expect("the shards have checked the name"), group.origin),
+            origin: StoreIdentity::announce(
+                cluster.shard_host(name).expect("the shards have checked the name"),
+                group.origin,
+            ),
             has_voters: settings.arbiter != Some(Arbiter::Store),
             has_services,
             bug: settings.bug,
@@ -105,7 +108,7 @@ impl Database {
 
     pub(crate) fn now(&self) -> Now {
         let timers = self.monitor.wall_clock_ms();
-        Now { timers, plain: self.timekeeper.read().unwrap_or(timers) }
+        Now { timers, plain: self.clock.read().unwrap_or(timers) }
     }
 
     pub(crate) fn time(&self) -> Time {
@@ -128,7 +131,7 @@ impl Database {
             return None;
         };
         let problem = format!("the store cannot {what}: {}", in_words(error));
-        self.monitor.report(Trouble::StoreFails, &problem);
+        self.monitor.report(Problem::StoreFails, &problem);
         Some(problem)
     }
 
@@ -136,7 +139,7 @@ impl Database {
     pub(crate) fn refusal(&self, outage: Option<String>) -> Refusal {
         outage.map(Refusal::Again).unwrap_or_else(|| {
             let problem = "requests are refused, because more arrive than the store takes: see its load and its locks";
-            self.monitor.report(Trouble::Overloaded, problem);
+            self.monitor.report(Problem::Overloaded, problem);
             Refusal::Busy
         })
     }
@@ -144,13 +147,13 @@ impl Database {
     pub(crate) fn report_lost_commits(&self) {
         let problem = "the store has lost commits that it had acknowledged, as after a restore or a fail-over to a lagging \
                        replica: check your data against the callers' records";
-        self.monitor.report(Trouble::StoreWentBack, problem);
+        self.monitor.report(Problem::StoreWentBack, problem);
     }
 
     /// A node must not date one message by its own clock and the next by the store's.
     async fn learn_clock(&self) -> Result<(), String> {
-        if self.timekeeper.read().is_none() {
-            self.call("tell its time", self.timekeeper.poll(&[], self.now())).await?;
+        if self.clock.read().is_none() {
+            self.call("tell its time", self.clock.poll(&[], self.now())).await?;
         }
         Ok(())
     }
@@ -177,7 +180,7 @@ impl Database {
                 self.highest_token().await.max(found.token)
             ));
         }
-        self.origin.claim()?;
+        self.origin.priority()?;
         Ok(found)
     }
 
@@ -189,14 +192,14 @@ impl Database {
     }
 
     /// Whether each is answered by a server that has all that its owner knows.
-    fn are_current(&self, known: &[Known], heads: &BTreeMap<u32, Head>, unless: Bug) -> Vec<bool> {
-        let head = |known: &Known| heads.get(&known.shard).copied().filter(|_| !unless.is(self.bug));
+    fn are_current(&self, known: &[KnownHead], heads: &BTreeMap<u32, Head>, unless: Bug) -> Vec<bool> {
+        let head = |known: &KnownHead| heads.get(&known.shard).copied().filter(|_| !unless.is(self.bug));
         let all =
             Vec::from_iter(known.iter().map(|known| head(known).map_or(Freshness::Current, |head| known.judge(head))));
         if all.contains(&Freshness::Stale) {
             let problem = "a read was answered by a server that lacks acknowledged commits, and is repeated: look for a former \
                            primary that still runs, unless you have restored a backup";
-            self.monitor.report(Trouble::StoreStale, problem);
+            self.monitor.report(Problem::StoreStale, problem);
             self.store.reconnect();
         }
         all.into_iter().map(|freshness| freshness == Freshness::Current).collect()
@@ -205,7 +208,7 @@ impl Database {
     /// Takes what is known of each look-up's shard. An answer that is out of date is `None`.
     pub(crate) async fn read(
         &self,
-        known: &[Known],
+        known: &[KnownHead],
         lookups: &[Lookup],
         len_max: usize,
     ) -> Result<Vec<Option<Found>>, String> {
@@ -230,7 +233,7 @@ impl Database {
     }
 
     /// Takes what is known of each scan's shard. A page that is out of date is `None`.
-    pub(crate) async fn due(&self, known: &[Known], scans: &Scans) -> Result<Vec<Option<Page>>, String> {
+    pub(crate) async fn due(&self, known: &[KnownHead], scans: &Scans) -> Result<Vec<Option<Page>>, String> {
         let read = async {
             let answer = self.store.due_proven(self.group, scans).await?;
             check_count(&answer.rows, known.len())?;
@@ -243,7 +246,7 @@ impl Database {
 
     /// The position and key of the next message that is due, if the store can tell.
     pub(crate) async fn first(&self, after: &Position) -> Option<(Position, String)> {
-        self.timekeeper.poll(&[(self.group, after.clone())], self.now()).await.ok()?.first.pop()?
+        self.clock.poll(&[(self.group, after.clone())], self.now()).await.ok()?.first.pop()?
     }
 
     pub(crate) async fn find(&self, name: &str) -> Result<Option<Group>, String> {
@@ -251,7 +254,7 @@ impl Database {
     }
 
     /// An answer that is out of date is `None`.
-    pub(crate) async fn list(&self, known: Known, from: &str, limit: u32) -> Result<Option<Vec<String>>, String> {
+    pub(crate) async fn list(&self, known: KnownHead, from: &str, limit: u32) -> Result<Option<Vec<String>>, String> {
         let list = async {
             let answer = self.store.list(self.group, known.shard, from, limit).await?;
             Ok((heads_of(&answer, &[known.shard])?, answer.rows))

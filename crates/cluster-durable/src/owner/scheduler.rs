@@ -31,8 +31,8 @@ use crate::store::{Message, Now, Page, Position, Scans};
 use crate::wire::extension::Hint;
 pub(crate) use failures::{Failure, Failures};
 use mailbox::Memory;
-use run_slots::{Place, Places};
-use shard_mailboxes::{Post, Shared};
+use run_slots::{RunSlots, Slot};
+use shard_mailboxes::{Resources, ShardMailboxes};
 use sources::{Kind, ROWS_MIN, Source, Sources};
 use withdrawals::Scope;
 
@@ -55,7 +55,7 @@ pub(crate) enum Predecessor {
 
 /// What to do about a message that may have ended a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Caution {
+pub(crate) enum CrashCheck {
     None,
     /// Commit a mark before it runs.
     Mark,
@@ -118,7 +118,7 @@ pub(crate) enum Unreadable {
 #[derive(Debug)]
 pub(crate) struct Run {
     pub(crate) message: Message,
-    pub(crate) caution: Caution,
+    pub(crate) crash_check: CrashCheck,
     pub(crate) ticket: Ticket,
 }
 
@@ -129,7 +129,7 @@ pub(crate) struct Ticket {
     key: Arc<str>,
     id: Bytes,
     weight: usize,
-    place: Place,
+    slot: Slot,
 }
 
 /// A message that has left its mailbox, and may still wait for its key's turn.
@@ -139,10 +139,10 @@ struct Started {
 }
 
 pub(crate) struct Scheduler {
-    posts: BTreeMap<u32, Post>,
+    shards: BTreeMap<u32, ShardMailboxes>,
     /// By key. They outlast their post, because a move lets them end while requests go on.
     started: BTreeMap<(Term, Arc<str>), Started>,
-    shared: Shared,
+    resources: Resources,
     failures: Failures,
     is_draining: bool,
     /// The messages that have been committed while a read runs, which may still return them.
@@ -153,13 +153,13 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
-    pub(crate) fn new(places: usize, timeout: Duration, now: Instant, bug: Option<Bug>) -> Self {
-        let places = Places::new(places, timeout, now, bug);
-        let shared = Shared { places, sources: Sources::default(), memory: Memory::default(), is_by_key: false };
+    pub(crate) fn new(slots: usize, timeout: Duration, now: Instant, bug: Option<Bug>) -> Self {
+        let slots = RunSlots::new(slots, timeout, now, bug);
+        let resources = Resources { slots, sources: Sources::default(), memory: Memory::default(), is_by_key: false };
         Self {
-            posts: BTreeMap::new(),
+            shards: BTreeMap::new(),
             started: BTreeMap::new(),
-            shared,
+            resources,
             failures: Failures::default(),
             is_draining: false,
             ended: None,
@@ -169,14 +169,14 @@ impl Scheduler {
     }
 
     pub(crate) fn open(&mut self, term: Term, follows: Predecessor, time: Time) {
-        let post = Post::open(term, follows, time, &mut self.shared);
-        assert!(self.posts.insert(term.shard, post).is_none(), "the terms of a shard follow each other");
+        let post = ShardMailboxes::open(term, follows, time, &mut self.resources);
+        assert!(self.shards.insert(term.shard, post).is_none(), "the terms of a shard follow each other");
     }
 
     /// Starts no further message of this term.
     pub(crate) fn close(&mut self, term: Term) {
         if self.post(term).is_some() {
-            self.posts.remove(&term.shard).expect("it was found").close(&mut self.shared);
+            self.shards.remove(&term.shard).expect("it was found").close(&mut self.resources);
             self.failures.close(term.shard);
         }
     }
@@ -186,13 +186,13 @@ impl Scheduler {
         self.is_draining = true;
     }
 
-    fn post(&mut self, term: Term) -> Option<(&mut Post, &mut Shared)> {
-        Some((self.posts.get_mut(&term.shard).filter(|post| post.term() == term)?, &mut self.shared))
+    fn post(&mut self, term: Term) -> Option<(&mut ShardMailboxes, &mut Resources)> {
+        Some((self.shards.get_mut(&term.shard).filter(|post| post.term() == term)?, &mut self.resources))
     }
 
     pub(crate) fn handle_hint(&mut self, hint: Hint) {
-        if let Some(post) = self.posts.get_mut(&hint.shard) {
-            post.handle_hint(hint, &mut self.shared);
+        if let Some(post) = self.shards.get_mut(&hint.shard) {
+            post.handle_hint(hint, &mut self.resources);
         }
     }
 
@@ -224,19 +224,19 @@ impl Scheduler {
 
     /// For each shard, the position before which it has no unknown message.
     pub(crate) fn poll_from(&mut self, time: Time) -> Vec<(Term, Position)> {
-        self.posts.values_mut().map(|post| (post.term(), post.poll_from(time))).collect()
+        self.shards.values_mut().map(|post| (post.term(), post.poll_from(time))).collect()
     }
 
     /// Takes the first message that is due behind `from`, or in the whole shard.
     pub(crate) fn handle_poll(&mut self, term: Term, from: &Position, first: Option<&(Position, String)>, began: Time) {
-        if let Some((post, shared)) = self.post(term) {
-            post.handle_poll(from, first, began, shared);
+        if let Some((post, resources)) = self.post(term) {
+            post.handle_poll(from, first, began, resources);
         }
     }
 
     /// One bad row can fail a poll, so each shard has to look for itself.
     pub(crate) fn handle_poll_failure(&mut self) {
-        self.posts.values_mut().for_each(|post| post.want_all(&mut self.shared));
+        self.shards.values_mut().for_each(|post| post.want_all(&mut self.resources));
     }
 
     /// The next call, of about this many rows at most. Its outcome must be handled before another is made.
@@ -244,14 +244,14 @@ impl Scheduler {
         if self.is_draining {
             return None;
         }
-        let Shared { sources, memory, is_by_key, .. } = &mut self.shared;
+        let Resources { sources, memory, is_by_key, .. } = &mut self.resources;
         let (kind, sources, limit) =
             sources.take(time.instant, rows, *is_by_key, |kind| memory.has_room_to_read(kind))?;
         let now = if kind == Kind::Back { Now::at(time.settled()) } else { time.now };
         let mut scans = Scans { now, ..Scans::default() };
         for source in &sources {
-            let post = self.posts.get_mut(&source.term.shard).expect("a closed term has no sources");
-            post.plan(kind, source, limit, time, self.shared.is_by_key, &mut scans);
+            let post = self.shards.get_mut(&source.term.shard).expect("a closed term has no sources");
+            post.plan(kind, source, limit, time, self.resources.is_by_key, &mut scans);
             if kind != Kind::Key {
                 scans.skipped.extend(post.overflowed().take(SKIPPED_MAX - scans.skipped.len()).map(str::to_owned));
             }
@@ -267,13 +267,13 @@ impl Scheduler {
         }
         let Read { scans, kind, sources, began } = read;
         for ((source, scan), page) in sources.into_iter().zip(&scans.scans).zip(pages) {
-            let Some((post, shared)) = self.post(source.term) else { continue };
+            let Some((post, resources)) = self.post(source.term) else { continue };
             match page {
                 Some(page) => {
-                    shared.is_by_key = page.is_by_key;
-                    post.handle_page(kind, &source, scan, page, Time { instant: now, ..began }, shared);
+                    resources.is_by_key = page.is_by_key;
+                    post.handle_page(kind, &source, scan, page, Time { instant: now, ..began }, resources);
                 }
-                None => shared.sources.defer(kind, source, now),
+                None => resources.sources.defer(kind, source, now),
             }
         }
         self.end_read();
@@ -284,10 +284,10 @@ impl Scheduler {
         self.end_read();
         let mut unreadable = None;
         for (source, scan) in read.sources.into_iter().zip(read.scans.scans) {
-            let Some((post, shared)) = self.post(source.term) else { continue };
+            let Some((post, resources)) = self.post(source.term) else { continue };
             post.handle_failure(read.kind);
             let culprit = source.key.clone().map_or(Unreadable::After(source.term, scan.after), Unreadable::Key);
-            if shared.sources.repeat(read.kind, source, answers, now) {
+            if resources.sources.repeat(read.kind, source, answers, now) {
                 unreadable = Some(culprit);
             }
         }
@@ -296,8 +296,8 @@ impl Scheduler {
 
     /// Lets the scans pass a message that cannot be read. Its key waits for it.
     pub(crate) fn handle_unreadable(&mut self, term: Term, after: &Position, (position, key): (Position, String)) {
-        if let Some((post, shared)) = self.post(term) {
-            post.handle_unreadable(after, position, &key, shared);
+        if let Some((post, resources)) = self.post(term) {
+            post.handle_unreadable(after, position, &key, resources);
         }
     }
 
@@ -323,7 +323,7 @@ impl Scheduler {
 
     /// When [`next_read`](Self::next_read) has something, unless another event comes first.
     pub(crate) fn next_read_at(&self, now: Instant) -> Option<Instant> {
-        let Shared { sources, memory, .. } = &self.shared;
+        let Resources { sources, memory, .. } = &self.resources;
         sources.next_at(now, |kind| !self.is_draining && memory.has_room_to_read(kind))
     }
 
@@ -331,26 +331,26 @@ impl Scheduler {
         if self.is_draining {
             return None;
         }
-        let ((shard, key), place) = self.shared.places.take(now)?;
-        let post = self.posts.get_mut(&shard).expect("the keys of a closed term have left the line");
-        let (message, weight) = post.start(&key, &mut self.shared);
-        let ticket = Ticket { term: post.term(), key, id: message.position.id.clone(), weight, place };
+        let ((shard, key), slot) = self.resources.slots.take(now)?;
+        let post = self.shards.get_mut(&shard).expect("the keys of a closed term have left the line");
+        let (message, weight) = post.start(&key, &mut self.resources);
+        let ticket = Ticket { term: post.term(), key, id: message.position.id.clone(), weight, slot };
         let started = Started { id: ticket.id.clone(), is_withdrawn: post.withdrawals.take(&ticket.id) };
         self.started.insert((ticket.term, Arc::clone(&ticket.key)), started);
-        Some(Run { caution: post.caution(&message, now), message, ticket })
+        Some(Run { crash_check: post.crash_check(&message, now), message, ticket })
     }
 
     /// When [`next_run`](Self::next_run) has something, unless another event comes first.
     pub(crate) fn next_run_at(&self) -> Option<Instant> {
-        self.shared.places.next_at().filter(|_| !self.is_draining)
+        self.resources.slots.next_at().filter(|_| !self.is_draining)
     }
 
     /// The run has ended, and its key's next message may begin.
     pub(crate) fn handle_staged(&mut self, ticket: &Ticket, now: Instant) {
-        self.shared.places.release(ticket.place);
+        self.resources.slots.release(ticket.slot);
         self.started.remove(&(ticket.term, Arc::clone(&ticket.key)));
-        if let Some((post, shared)) = self.post(ticket.term) {
-            post.handle_staged(&ticket.key, now, shared);
+        if let Some((post, resources)) = self.post(ticket.term) {
+            post.handle_staged(&ticket.key, now, resources);
         }
     }
 
@@ -370,14 +370,14 @@ impl Scheduler {
 
     /// The due messages that have been read and not applied. The store may have more.
     pub(crate) fn waiting(&self) -> usize {
-        self.posts.values().map(Post::messages).sum()
+        self.shards.values().map(ShardMailboxes::messages).sum()
     }
 
     /// The store has the outcome, or the term is over.
     pub(crate) fn handle_settled(&mut self, ticket: Ticket) {
-        self.shared.memory.release(ticket.weight);
-        if let Some((post, shared)) = self.post(ticket.term) {
-            post.handle_settled(&ticket.key, shared);
+        self.resources.memory.release(ticket.weight);
+        if let Some((post, resources)) = self.post(ticket.term) {
+            post.handle_settled(&ticket.key, resources);
         }
         match &mut self.ended {
             Some(ended) => ended.push(ticket),

@@ -24,7 +24,7 @@ pub(crate) struct Size {
 }
 
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct BatchSizer {
     limit: usize,
     limit_max: usize,
     /// The shorter time of the last two small calls, or that of a quicker call since.
@@ -32,7 +32,7 @@ pub(crate) struct Pace {
     last_small: Option<Duration>,
 }
 
-impl Pace {
+impl BatchSizer {
     pub(crate) const fn new(limit: usize, limit_max: usize) -> Self {
         Self { limit, limit_max, base: BASE_COUNTED_MAX, last_small: None }
     }
@@ -88,25 +88,25 @@ mod tests {
     }
 
     /// Sends full calls, and returns the time of the last one.
-    fn saturate(pace: &mut Pace, base_ms: u32, row_us: u32, calls: usize) -> Duration {
+    fn saturate(sizer: &mut BatchSizer, base_ms: u32, row_us: u32, calls: usize) -> Duration {
         let mut took = Duration::ZERO;
         for _ in 0..calls {
-            took = base_ms * MS + row_us * pace.limit() as u32 * MS / 1_000;
-            pace.handle_success(rows(pace.limit()), took, true);
+            took = base_ms * MS + row_us * sizer.limit() as u32 * MS / 1_000;
+            sizer.handle_success(rows(sizer.limit()), took, true);
         }
         took
     }
 
     #[test]
     fn the_work_of_a_call_settles_at_its_budget_whatever_the_store_was_like_before() {
-        let mut pace = Pace::new(256, 1 << 20);
-        pace.handle_success(rows(1), 2 * MS, false);
+        let mut sizer = BatchSizer::new(256, 1 << 20);
+        sizer.handle_success(rows(1), 2 * MS, false);
         // One slow call is no new base.
-        pace.handle_success(rows(1), 2_000 * MS, false);
+        sizer.handle_success(rows(1), 2_000 * MS, false);
         for (base_ms, row_us, budget_ms) in
             [(2, 10, 302), (2, 8_000, 302), (500, 100, 800), (3_000, 1_000, 1_000), (2, 8_000, 302)]
         {
-            let work = saturate(&mut pace, base_ms, row_us, 60) - base_ms * MS;
+            let work = saturate(&mut sizer, base_ms, row_us, 60) - base_ms * MS;
             assert!(
                 (budget_ms * MS * 9 / 10..budget_ms * MS * 5 / 4).contains(&work),
                 "{work:?} on a base of {base_ms} ms"
@@ -116,22 +116,22 @@ mod tests {
 
     #[test]
     fn a_small_call_between_full_ones_is_no_reason_to_grow() {
-        let mut pace = Pace::new(20, 4_096);
-        pace.handle_success(rows(1), 3 * MS, false);
+        let mut sizer = BatchSizer::new(20, 4_096);
+        sizer.handle_success(rows(1), 3 * MS, false);
         for weight in [0, 1, 2] {
-            pace.handle_success(rows(weight), 3 * MS, true);
-            assert_eq!(pace.limit(), 20, "{weight}");
+            sizer.handle_success(rows(weight), 3 * MS, true);
+            assert_eq!(sizer.limit(), 20, "{weight}");
         }
     }
 
     #[test]
     fn it_grows_only_on_demand_and_shrinks_only_for_slow_failures() {
-        let mut pace = Pace::new(100, 1_000);
-        pace.handle_success(rows(1), Duration::ZERO, false);
-        pace.handle_failure(100, MS);
-        assert_eq!(pace.limit(), 100);
-        pace.handle_failure(100, 5_000 * MS);
-        assert_eq!(pace.limit(), 6);
-        assert_eq!([24, 96, 384, 1_000], [(); 4].map(|()| (saturate(&mut pace, 0, 0, 1), pace.limit()).1));
+        let mut sizer = BatchSizer::new(100, 1_000);
+        sizer.handle_success(rows(1), Duration::ZERO, false);
+        sizer.handle_failure(100, MS);
+        assert_eq!(sizer.limit(), 100);
+        sizer.handle_failure(100, 5_000 * MS);
+        assert_eq!(sizer.limit(), 6);
+        assert_eq!([24, 96, 384, 1_000], [(); 4].map(|()| (saturate(&mut sizer, 0, 0, 1), sizer.limit()).1));
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::fair_queue::{Arrival, Line};
+use super::fair_queue::{Arrival, FairQueue};
 use crate::sync::lock;
 
 pub(crate) const SMALL: usize = 16 * 1024;
@@ -21,14 +21,14 @@ pub(crate) enum Kind {
 
 /// Who waits for room or for a look-up.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Claim {
+pub(crate) struct Priority {
     pub(crate) kind: Kind,
     /// The oldest claim and the highest are served in turns.
     pub(crate) rank: u64,
     pub(crate) until: Option<Instant>,
 }
 
-impl Claim {
+impl Priority {
     pub(crate) const fn of_message(due: u64) -> Self {
         Self { kind: Kind::Message, rank: due, until: None }
     }
@@ -58,25 +58,25 @@ impl Class {
     }
 }
 
-pub(crate) struct Room(Mutex<State>);
+pub(crate) struct ByteBudget(Mutex<State>);
 
 struct State {
     capacity: usize,
     /// By class.
     used: [usize; 4],
-    waiting: [Line<(usize, oneshot::Sender<Permit>)>; 4],
+    waiting: [FairQueue<(usize, oneshot::Sender<Permit>)>; 4],
     has_been_full: bool,
 }
 
 /// Gives its bytes back when it is dropped.
 pub(crate) struct Permit {
-    room: Arc<Room>,
+    room: Arc<ByteBudget>,
     class: Class,
     weight: usize,
 }
 
 /// Leaves the line when it is dropped.
-struct Queued<'a>(&'a Room, Class, Arrival);
+struct Queued<'a>(&'a ByteBudget, Class, Arrival);
 
 impl State {
     /// The last one in may pass the capacity, so that a heavy one needs no empty room.
@@ -86,7 +86,7 @@ impl State {
     }
 }
 
-impl Room {
+impl ByteBudget {
     pub(crate) fn new(capacity: usize) -> Arc<Self> {
         Arc::new(Self(Mutex::new(State { capacity, used: [0; 4], waiting: Default::default(), has_been_full: false })))
     }
@@ -103,22 +103,22 @@ impl Room {
     }
 
     /// `None` if the claim's time is up. Cancel safe.
-    pub(crate) async fn acquire(self: &Arc<Self>, claim: Claim, weight: usize) -> Option<Permit> {
-        match self.try_acquire(claim.kind, weight) {
+    pub(crate) async fn acquire(self: &Arc<Self>, priority: Priority, weight: usize) -> Option<Permit> {
+        match self.try_acquire(priority.kind, weight) {
             Some(permit) => Some(permit),
             // Boxed, so that the usual request carries no timer.
-            None => Box::pin(self.wait(claim, weight)).await,
+            None => Box::pin(self.wait(priority, weight)).await,
         }
     }
 
-    async fn wait(self: &Arc<Self>, claim: Claim, weight: usize) -> Option<Permit> {
-        let class = Class::of(claim.kind, weight);
+    async fn wait(self: &Arc<Self>, priority: Priority, weight: usize) -> Option<Permit> {
+        let class = Class::of(priority.kind, weight);
         let (sender, granted) = oneshot::channel();
         let _queued = self.update(|state| {
             state.has_been_full = true;
-            Queued(self, class, state.waiting[class.0].push(claim.rank, (weight, sender)))
+            Queued(self, class, state.waiting[class.0].push(priority.rank, (weight, sender)))
         });
-        claim.wait(granted).await?.ok()
+        priority.wait(granted).await?.ok()
     }
 
     pub(crate) fn resize(self: &Arc<Self>, capacity: usize) {
@@ -128,7 +128,7 @@ impl Room {
     /// Whether anything has waited since the last call.
     pub(crate) fn take_has_been_full(&self) -> bool {
         let state = &mut *lock(&self.0);
-        std::mem::replace(&mut state.has_been_full, state.waiting.iter().any(|line| !line.is_empty()))
+        std::mem::replace(&mut state.has_been_full, state.waiting.iter().any(|queue| !queue.is_empty()))
     }
 
     fn permit(self: &Arc<Self>, state: &mut State, class: Class, weight: usize) -> Permit {
@@ -188,13 +188,13 @@ mod tests {
 
     use super::*;
 
-    fn fill(room: &Arc<Room>, kind: Kind, weight: usize) -> Vec<Permit> {
+    fn fill(room: &Arc<ByteBudget>, kind: Kind, weight: usize) -> Vec<Permit> {
         std::iter::from_fn(|| room.try_acquire(kind, weight)).collect()
     }
 
     #[test]
     fn messages_take_half_and_each_class_has_an_eighth_whatever_the_others_hold() {
-        let room = Room::new(80 * SMALL);
+        let room = ByteBudget::new(80 * SMALL);
         let held =
             [(Kind::Message, 2 * SMALL), (Kind::Request, 2 * SMALL), (Kind::Request, SMALL), (Kind::Message, SMALL)]
                 .map(|(kind, weight)| fill(&room, kind, weight));
@@ -203,10 +203,10 @@ mod tests {
 
     #[test]
     fn a_claim_that_is_given_up_takes_nothing_with_it() {
-        let room = Room::new(0);
+        let room = ByteBudget::new(0);
         let held = fill(&room, Kind::Message, 1);
-        let mut claims = [1, 2].map(|due| Box::pin(room.acquire(Claim::of_message(due), 1)));
-        assert!(claims.iter_mut().all(|claim| claim.now_or_never().is_none()));
+        let mut claims = [1, 2].map(|due| Box::pin(room.acquire(Priority::of_message(due), 1)));
+        assert!(claims.iter_mut().all(|priority| priority.now_or_never().is_none()));
         drop(held);
         let [granted, next] = claims;
         drop(granted);

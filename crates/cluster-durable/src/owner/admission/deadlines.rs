@@ -9,17 +9,17 @@ use std::time::Duration;
 use cluster_manager::Context;
 use tokio::time::Instant;
 
-use super::byte_budget::{Claim, Kind};
+use super::byte_budget::{Kind, Priority};
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Patience {
+pub(crate) struct Deadlines {
     pub(crate) until: Instant,
     /// Leaves a quarter of the caller's time for the commit and the answer.
     pub(crate) latest: Instant,
     is_admitted: bool,
 }
 
-impl Patience {
+impl Deadlines {
     pub(crate) fn new(now: Instant, patience_ms: u64) -> Self {
         let until = now + Duration::from_millis(patience_ms.min(u32::MAX.into()));
         let deadline = Context::current().and_then(|context| context.deadline()).unwrap_or(now);
@@ -30,9 +30,9 @@ impl Patience {
         self.is_admitted = true;
     }
 
-    pub(crate) const fn claim(self) -> Claim {
+    pub(crate) const fn priority(self) -> Priority {
         // Above every message, whose rank is its time.
         let (rank, until) = if self.is_admitted { (u64::MAX, self.latest) } else { (u64::MAX - 1, self.until) };
-        Claim { kind: Kind::Request, rank, until: Some(until) }
+        Priority { kind: Kind::Request, rank, until: Some(until) }
     }
 }

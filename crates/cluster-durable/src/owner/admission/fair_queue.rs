@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Arrival(u64);
 
 #[derive(Debug)]
-pub(crate) struct Line<T> {
+pub(crate) struct FairQueue<T> {
     /// With their ranks.
     by_arrival: BTreeMap<Arrival, (u64, T)>,
     by_rank: BTreeSet<(u64, Arrival)>,
@@ -15,13 +15,13 @@ pub(crate) struct Line<T> {
     is_highest_next: bool,
 }
 
-impl<T> Default for Line<T> {
+impl<T> Default for FairQueue<T> {
     fn default() -> Self {
         Self { by_arrival: BTreeMap::new(), by_rank: BTreeSet::new(), arrivals: 0, is_highest_next: false }
     }
 }
 
-impl<T> Line<T> {
+impl<T> FairQueue<T> {
     pub(crate) fn is_empty(&self) -> bool {
         self.by_arrival.is_empty()
     }
@@ -66,10 +66,10 @@ mod tests {
 
     #[test]
     fn the_oldest_and_the_highest_take_turns() {
-        let mut line = Line::default();
+        let mut queue = FairQueue::default();
         let arrivals =
-            [(1, 'a'), (9, 'b'), (5, 'c'), (5, 'd'), (7, 'e'), (2, 'f')].map(|(rank, item)| line.push(rank, item));
-        assert_eq!((line.remove(arrivals[4]), line.remove(arrivals[4])), (Some('e'), None));
-        assert_eq!(String::from_iter(std::iter::from_fn(|| line.pop())), "abcdf");
+            [(1, 'a'), (9, 'b'), (5, 'c'), (5, 'd'), (7, 'e'), (2, 'f')].map(|(rank, item)| queue.push(rank, item));
+        assert_eq!((queue.remove(arrivals[4]), queue.remove(arrivals[4])), (Some('e'), None));
+        assert_eq!(String::from_iter(std::iter::from_fn(|| queue.pop())), "abcdf");
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::deadlines::Patience;
+use super::deadlines::Deadlines;
 use crate::encoding::format::ROW_OVERHEAD;
 use crate::sync::lock;
 use crate::wire::Refusal;
@@ -34,15 +34,15 @@ const LONG_MESSAGE: Duration = Duration::from_secs(1);
 const REPEAT_TIME: Duration = Duration::from_millis(600);
 
 #[derive(Default)]
-pub(crate) struct Locks(Mutex<HashMap<Box<[u8]>, Entry>>);
+pub(crate) struct KeyLocks(Mutex<HashMap<Box<[u8]>, Entry>>);
 
 struct Entry {
-    shared: Arc<Shared>,
+    state: Arc<LockState>,
     users: usize,
     bytes: usize,
 }
 
-struct Shared {
+struct LockState {
     turn: Semaphore,
     changed: Notify,
     messages: Mutex<MessageTime>,
@@ -58,10 +58,10 @@ struct MessageTime {
 }
 
 /// Keeps a name's lock in the table.
-pub(crate) struct Lock<'a> {
-    locks: &'a Locks,
+pub(crate) struct KeyLock<'a> {
+    locks: &'a KeyLocks,
     name: &'a [u8],
-    shared: Arc<Shared>,
+    state: Arc<LockState>,
     bytes: usize,
     is_crowded: bool,
     has_waited_for_message: AtomicBool,
@@ -77,34 +77,34 @@ pub(crate) enum Obstacle {
 
 /// A message's turn.
 pub(crate) struct MessageTurn<'a> {
-    shared: &'a Shared,
+    state: &'a LockState,
     _turn: SemaphorePermit<'a>,
 }
 
-impl Locks {
+impl KeyLocks {
     /// `bytes` is the length of a request that will wait for the lock.
-    pub(crate) fn get<'a>(&'a self, name: &'a [u8], bytes: usize) -> Result<Lock<'a>, Refusal> {
+    pub(crate) fn get<'a>(&'a self, name: &'a [u8], bytes: usize) -> Result<KeyLock<'a>, Refusal> {
         let (lock, users) = self.enter(name, bytes);
         if users > USERS_MAX { Err(Refusal::Full(format!("{USERS_MAX} requests wait for the key"))) } else { Ok(lock) }
     }
 
-    pub(crate) fn get_for_message<'a>(&'a self, name: &'a [u8]) -> Lock<'a> {
+    pub(crate) fn get_for_message<'a>(&'a self, name: &'a [u8]) -> KeyLock<'a> {
         self.enter(name, 0).0
     }
 
-    fn enter<'a>(&'a self, name: &'a [u8], bytes: usize) -> (Lock<'a>, usize) {
+    fn enter<'a>(&'a self, name: &'a [u8], bytes: usize) -> (KeyLock<'a>, usize) {
         let mut entries = lock(&self.0);
-        let shared = || Shared { turn: Semaphore::new(1), changed: Notify::new(), messages: Mutex::default() };
+        let state = || LockState { turn: Semaphore::new(1), changed: Notify::new(), messages: Mutex::default() };
         let entry =
-            entries.entry(name.into()).or_insert_with(|| Entry { shared: Arc::new(shared()), users: 0, bytes: 0 });
+            entries.entry(name.into()).or_insert_with(|| Entry { state: Arc::new(state()), users: 0, bytes: 0 });
         entry.users += 1;
         entry.bytes += bytes;
         let is_crowded = entry.bytes > BYTES_MAX;
         (
-            Lock {
+            KeyLock {
                 locks: self,
                 name,
-                shared: Arc::clone(&entry.shared),
+                state: Arc::clone(&entry.state),
                 bytes,
                 is_crowded,
                 has_waited_for_message: false.into(),
@@ -114,12 +114,12 @@ impl Locks {
     }
 }
 
-impl Lock<'_> {
+impl KeyLock<'_> {
     pub(crate) fn try_acquire(&self) -> Option<SemaphorePermit<'_>> {
-        self.shared.turn.try_acquire().ok()
+        self.state.turn.try_acquire().ok()
     }
 
-    pub(crate) async fn acquire(&self, patience: &mut Patience) -> Result<SemaphorePermit<'_>, Obstacle> {
+    pub(crate) async fn acquire(&self, patience: &mut Deadlines) -> Result<SemaphorePermit<'_>, Obstacle> {
         match self.try_acquire() {
             Some(turn) => Ok(turn),
             // Boxed, so that the usual request carries no timer.
@@ -127,8 +127,8 @@ impl Lock<'_> {
         }
     }
 
-    async fn wait(&self, patience: &mut Patience) -> Result<SemaphorePermit<'_>, Obstacle> {
-        let mut turn = pin!(async { self.shared.turn.acquire().await.expect("nobody closes it") });
+    async fn wait(&self, patience: &mut Deadlines) -> Result<SemaphorePermit<'_>, Obstacle> {
+        let mut turn = pin!(async { self.state.turn.acquire().await.expect("nobody closes it") });
         if self.is_crowded {
             let until = patience.until.min(Instant::now() + CROWDED_WAIT);
             return timeout_at(until, turn).await.map_err(|_elapsed| Obstacle::LongRequests);
@@ -153,7 +153,7 @@ impl Lock<'_> {
 
     /// The total, and whether a message has the lock now.
     fn message_time(&self) -> (Duration, bool) {
-        let MessageTime { ended, running_since, .. } = *lock(&self.shared.messages);
+        let MessageTime { ended, running_since, .. } = *lock(&self.state.messages);
         (ended + running_since.map_or(Duration::ZERO, |since| since.elapsed()), running_since.is_some())
     }
 
@@ -163,36 +163,36 @@ impl Lock<'_> {
 
     pub(crate) fn note_refusal(&self) {
         if self.has_waited_for_message.load(Ordering::Relaxed) {
-            lock(&self.shared.messages).yields_until = Some(Instant::now() + REPEAT_TIME);
+            lock(&self.state.messages).yields_until = Some(Instant::now() + REPEAT_TIME);
         }
     }
 
     pub(crate) async fn acquire_for_message(&self) -> MessageTurn<'_> {
-        let acquire = async || self.shared.turn.acquire().await.expect("nobody closes it");
+        let acquire = async || self.state.turn.acquire().await.expect("nobody closes it");
         let mut _turn = acquire().await;
-        let yields_until = lock(&self.shared.messages).yields_until.take();
+        let yields_until = lock(&self.state.messages).yields_until.take();
         if let Some(until) = yields_until.filter(|until| *until > Instant::now()) {
             drop(_turn);
             sleep_until(until).await;
             _turn = acquire().await;
         }
-        lock(&self.shared.messages).running_since = Some(Instant::now());
-        MessageTurn { shared: &self.shared, _turn }
+        lock(&self.state.messages).running_since = Some(Instant::now());
+        MessageTurn { state: &self.state, _turn }
     }
 
     pub(crate) fn changed(&self) -> &Notify {
-        &self.shared.changed
+        &self.state.changed
     }
 }
 
 impl Drop for MessageTurn<'_> {
     fn drop(&mut self) {
-        let time = &mut *lock(&self.shared.messages);
+        let time = &mut *lock(&self.state.messages);
         time.ended += time.running_since.take().map_or(Duration::ZERO, |since| since.elapsed());
     }
 }
 
-impl Drop for Lock<'_> {
+impl Drop for KeyLock<'_> {
     fn drop(&mut self) {
         let mut entries = lock(&self.locks.0);
         let entry = entries.get_mut(self.name).expect("it has a user");

@@ -10,9 +10,9 @@ use tokio::sync::Notify;
 
 use crate::caller::address::Address;
 use crate::owner::database::routes::Routes;
-use crate::owner::scheduler::handle::Inbox;
+use crate::owner::scheduler::handle::SchedulerHandle;
 use crate::owner::scheduler::retries::Mark;
-use crate::owner::shard::loaded::Registry;
+use crate::owner::shard::loaded::LoadedShards;
 use crate::store::{Commit, Message, Now};
 use crate::sync::lock;
 use crate::wire::extension::{Extension, Hint};
@@ -20,8 +20,8 @@ use crate::wire::extension::{Extension, Hint};
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Hints {
-    inbox: Arc<Inbox>,
-    registry: Arc<Registry>,
+    inbox: Arc<SchedulerHandle>,
+    registry: Arc<LoadedShards>,
     routes: Arc<Routes>,
     pending: Mutex<ByShard>,
     wake: Notify,
@@ -49,7 +49,7 @@ fn merge(into: &mut Hint, hint: Hint) {
 }
 
 impl Hints {
-    pub(crate) fn new(inbox: Arc<Inbox>, registry: Arc<Registry>, routes: Arc<Routes>) -> Arc<Self> {
+    pub(crate) fn new(inbox: Arc<SchedulerHandle>, registry: Arc<LoadedShards>, routes: Arc<Routes>) -> Arc<Self> {
         Arc::new(Self { inbox, registry, routes, pending: Mutex::default(), wake: Notify::new() })
     }
 

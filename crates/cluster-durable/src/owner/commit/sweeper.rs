@@ -7,8 +7,8 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::owner::database::Database;
 use crate::owner::messages::poller::Poller;
-use crate::owner::shard::commit_queue::Committer;
-use crate::owner::shard::loaded::Registry;
+use crate::owner::shard::commit_queue::CommitQueue;
+use crate::owner::shard::loaded::LoadedShards;
 
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -19,8 +19,8 @@ const SHARDS_MAX: usize = 256;
 /// The idle groups of a store take turns, and `place` is that of this one.
 pub(crate) async fn run(
     database: Arc<Database>,
-    registry: Arc<Registry>,
-    committer: Arc<Committer>,
+    registry: Arc<LoadedShards>,
+    committer: Arc<CommitQueue>,
     (poller, place): (Arc<Poller>, usize),
 ) {
     let mut next = Instant::now() + INTERVAL;

@@ -10,14 +10,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::hints::Hints;
-use crate::owner::admission::batch_size::{Pace, Size};
+use crate::owner::admission::batch_size::{BatchSizer, Size};
 use crate::owner::database::Database;
 use crate::owner::database::routes::Routes;
-use crate::owner::health::monitor::Trouble;
-use crate::owner::scheduler::handle::Inbox;
-use crate::owner::shard::commit_queue::Committer;
+use crate::owner::health::monitor::Problem;
+use crate::owner::scheduler::handle::SchedulerHandle;
+use crate::owner::shard::commit_queue::CommitQueue;
 use crate::owner::shard::journal::Conflict;
-use crate::owner::shard::loaded::Loaded;
+use crate::owner::shard::loaded::LoadedShard;
 use crate::planted::Bug;
 use crate::store::calls::{TIMEOUT, pause_after};
 use crate::store::{Commit, Head};
@@ -36,13 +36,13 @@ const FAILURES_TO_BLAME: u32 = 3;
 const PATIENCE_MIN: Duration = TIMEOUT;
 const PATIENCE_MAX: Duration = Duration::from_secs(60);
 
-pub(crate) struct Commits {
-    committer: Arc<Committer>,
+pub(crate) struct CommitWriter {
+    committer: Arc<CommitQueue>,
     database: Arc<Database>,
-    inbox: Arc<Inbox>,
+    inbox: Arc<SchedulerHandle>,
     hints: Arc<Hints>,
     routes: Arc<Routes>,
-    pace: Pace,
+    sizer: BatchSizer,
     failed: VecDeque<Batch>,
     successes: u64,
     /// When the calls began to fail, and how many have.
@@ -60,31 +60,42 @@ struct Batch {
 }
 
 struct Pending {
-    loaded: Arc<Loaded>,
+    loaded: Arc<LoadedShard>,
     commit: Arc<Commit>,
     /// In bytes and turns.
     size: Size,
 }
 
-impl Commits {
+impl CommitWriter {
     pub(crate) fn new(
-        committer: Arc<Committer>,
-        inbox: Arc<Inbox>,
+        committer: Arc<CommitQueue>,
+        inbox: Arc<SchedulerHandle>,
         hints: Arc<Hints>,
         routes: Arc<Routes>,
         bug: Option<Bug>,
     ) -> Self {
-        let pace = Pace::new(SIZE_FIRST, SIZE_MAX);
+        let sizer = BatchSizer::new(SIZE_FIRST, SIZE_MAX);
         let (failed, patience) = (VecDeque::new(), PATIENCE_MIN);
         let database = Arc::clone(&inbox.database);
-        let commits =
-            Self { committer, database, inbox, hints, routes, pace, failed, successes: 0, outage: None, patience, bug };
+        let commits = Self {
+            committer,
+            database,
+            inbox,
+            hints,
+            routes,
+            sizer,
+            failed,
+            successes: 0,
+            outage: None,
+            patience,
+            bug,
+        };
         commits.resize_room();
         commits
     }
 
     fn resize_room(&self) {
-        let size = if Bug::CommitsGrow.is(self.bug) { SIZE_MAX } else { self.pace.limit() };
+        let size = if Bug::CommitsGrow.is(self.bug) { SIZE_MAX } else { self.sizer.limit() };
         self.committer.room.resize(2 * size * 1024);
     }
 
@@ -105,7 +116,7 @@ impl Commits {
         while shards.is_empty() {
             let dirty = Some(self.committer.take_dirty(SHARDS_MAX)).filter(|dirty| !dirty.is_empty())?;
             let begin =
-                |loaded: Arc<Loaded>| loaded.begin_commit().map(|(commit, size)| Pending { loaded, commit, size });
+                |loaded: Arc<LoadedShard>| loaded.begin_commit().map(|(commit, size)| Pending { loaded, commit, size });
             shards.extend(dirty.into_iter().filter_map(begin));
         }
         shards.sort_by_key(|pending| pending.commit.shard);
@@ -125,7 +136,7 @@ impl Commits {
         let took = began.elapsed();
         match outcome {
             Ok(heads) => {
-                self.pace.handle_success(Size { weight, items }, took, self.committer.room.take_has_been_full());
+                self.sizer.handle_success(Size { weight, items }, took, self.committer.room.take_has_been_full());
                 self.resize_room();
                 (self.successes, self.outage, self.patience) = (self.successes + 1, None, PATIENCE_MIN);
                 self.database.monitor.count(|stats| {
@@ -138,7 +149,7 @@ impl Commits {
             }
             Err(problem) => {
                 self.routes.forget_all();
-                self.pace.handle_failure(weight, took);
+                self.sizer.handle_failure(weight, took);
                 self.resize_room();
                 let (since, failures) = self.outage.map_or((began, 1), |(since, failures)| (since, failures + 1));
                 self.outage = Some((since, failures));
@@ -182,7 +193,7 @@ impl Commits {
         failed.chain(self.committer.take_dirty(usize::MAX)).for_each(|loaded| self.fail(&loaded, problem));
     }
 
-    fn fail(&self, loaded: &Loaded, problem: &str) {
+    fn fail(&self, loaded: &LoadedShard, problem: &str) {
         let refusal = if Bug::AssumesCommitFailed.is(self.bug) { Refusal::Failed } else { Refusal::Unknown };
         loaded.fail(problem, &refusal(problem.into()));
     }
@@ -198,7 +209,7 @@ impl Commits {
             Err(Conflict::Fenced) if loaded.has_lease() => {
                 let problem = "another cluster uses this group in the same database, and the two take its shards from each \
                                other: stop one, and give it a database or a `schema` of its own";
-                self.database.monitor.report(Trouble::GroupShared, problem);
+                self.database.monitor.report(Problem::GroupShared, problem);
                 "the store knows an owner in another cluster"
             }
             Err(Conflict::Fenced) => "the store knows a later owner",

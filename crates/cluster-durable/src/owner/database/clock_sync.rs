@@ -10,12 +10,12 @@ use crate::store::calls::{bounded, check_count};
 use crate::store::{Group, Now, Polled, Position, Store};
 use crate::sync::lock;
 
-pub(crate) struct Timekeeper {
+pub(crate) struct ClockSync {
     store: Arc<dyn Store>,
     clock: Mutex<StoreClock>,
 }
 
-impl Timekeeper {
+impl ClockSync {
     pub(crate) fn new(store: Arc<dyn Store>) -> Arc<Self> {
         Arc::new(Self { store, clock: Mutex::default() })
     }

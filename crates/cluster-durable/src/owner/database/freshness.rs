@@ -6,7 +6,7 @@ use crate::store::Head;
 
 /// What a shard's owner knows of its head before a read begins.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Known {
+pub(crate) struct KnownHead {
     pub(crate) shard: u32,
     pub(crate) token: u64,
     /// That of the last commit that was acknowledged. The journal has all later ones.
@@ -22,7 +22,7 @@ pub(crate) enum Freshness {
     Superseded,
 }
 
-impl Known {
+impl KnownHead {
     /// For a term that has just ended, whose answer nobody takes.
     pub(crate) const fn nothing(Term { shard, token }: Term) -> Self {
         Self { shard, token, sequence: 0 }
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn an_answer_needs_this_term_and_each_acknowledged_commit() {
-        let known = Known { shard: 0, token: 7, sequence: 10 };
+        let known = KnownHead { shard: 0, token: 7, sequence: 10 };
         for (token, sequence, freshness) in
             [(7, 10, Current), (7, 11, Current), (7, 9, Stale), (6, 10, Stale), (8, 9, Stale), (8, 10, Superseded)]
         {

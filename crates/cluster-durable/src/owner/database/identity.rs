@@ -6,7 +6,7 @@ use cluster_manager::NodeId;
 use cluster_manager::shards::ShardHost;
 
 /// This node's announcement of its store.
-pub(crate) struct Origin {
+pub(crate) struct StoreIdentity {
     host: ShardHost,
     origin: u64,
     has_served: AtomicBool,
@@ -23,7 +23,7 @@ pub(crate) fn announced_origins(host: &ShardHost) -> Vec<u64> {
     host.stores().iter().filter_map(|entry| Some(parse(&entry.value)?.1)).collect()
 }
 
-impl Origin {
+impl StoreIdentity {
     pub(crate) fn announce(host: ShardHost, origin: u64) -> Self {
         host.announce_strict();
         let own = Self { host, origin, has_served: AtomicBool::new(false) };
@@ -58,7 +58,7 @@ impl Origin {
     }
 
     /// Call it before a shard is served.
-    pub(crate) fn claim(&self) -> Result<(), String> {
+    pub(crate) fn priority(&self) -> Result<(), String> {
         self.check()?;
         if !self.has_served.swap(true, Ordering::Relaxed) {
             self.publish(true);

@@ -12,12 +12,12 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::Database;
-use super::freshness::Known;
-use crate::owner::admission::batch_size::{Pace, Size};
-use crate::owner::admission::byte_budget::{Claim, Kind};
-use crate::owner::admission::fair_queue::{Arrival, Line};
-use crate::owner::health::monitor::Trouble;
-use crate::owner::shard::loaded::{Loaded, moved};
+use super::freshness::KnownHead;
+use crate::owner::admission::batch_size::{BatchSizer, Size};
+use crate::owner::admission::byte_budget::{Kind, Priority};
+use crate::owner::admission::fair_queue::{Arrival, FairQueue};
+use crate::owner::health::monitor::Problem;
+use crate::owner::shard::loaded::{LoadedShard, moved};
 use crate::planted::Bug;
 use crate::store::calls::pause_after;
 use crate::store::{Found, Lookup};
@@ -66,21 +66,21 @@ pub(crate) struct Reader {
 }
 
 struct State {
-    waiting: Line<Entry>,
+    waiting: FairQueue<Entry>,
     /// What is read apart from new look-ups.
     apart: VecDeque<Batch>,
     blamed: LruCache<String, ()>,
     /// Set while the store answers nothing.
     outage: Option<String>,
-    pace: Pace,
+    sizer: BatchSizer,
 }
 
 struct Entry {
     key: String,
-    known: Known,
+    known: KnownHead,
     lookups: Vec<Lookup>,
     size: usize,
-    claim: Claim,
+    priority: Priority,
     answer: oneshot::Sender<Result<Vec<Found>, Refusal>>,
 }
 
@@ -111,12 +111,12 @@ impl Drop for Queued<'_> {
 
 impl Reader {
     pub(crate) fn new(database: Arc<Database>, bodies: Bodies, bug: Option<Bug>) -> Arc<Self> {
-        let pace = match bodies {
-            Bodies::Short => Pace::new(ROWS_MAX, ROWS_WITH_BOUND_MAX),
-            Bodies::Long => Pace::new(LONG_FIRST, LONG_MAX),
+        let sizer = match bodies {
+            Bodies::Short => BatchSizer::new(ROWS_MAX, ROWS_WITH_BOUND_MAX),
+            Bodies::Long => BatchSizer::new(LONG_FIRST, LONG_MAX),
         };
-        let (waiting, blamed) = (Line::default(), LruCache::new(BLAMED_MAX));
-        let state = State { waiting, apart: VecDeque::new(), blamed, outage: None, pace };
+        let (waiting, blamed) = (FairQueue::default(), LruCache::new(BLAMED_MAX));
+        let state = State { waiting, apart: VecDeque::new(), blamed, outage: None, sizer };
         Arc::new(Self { database, bodies, state: Mutex::new(state), wake: Default::default(), bug })
     }
 
@@ -124,18 +124,18 @@ impl Reader {
     /// ended by `latest`. A message gets [`Refusal::Failed`] for a row that cannot be read.
     pub(crate) async fn read(
         &self,
-        (loaded, key): (&Loaded, &str),
+        (loaded, key): (&LoadedShard, &str),
         lookups: Vec<Lookup>,
         size: usize,
-        claim: Claim,
+        priority: Priority,
         latest: Option<Instant>,
     ) -> Result<Vec<Found>, Refusal> {
         let (answer, mut answered) = oneshot::channel();
         let mut queued =
-            self.enqueue(Entry { key: key.to_owned(), known: loaded.known(), lookups, size, claim, answer });
-        let mut outcome = claim.wait(&mut answered).await;
+            self.enqueue(Entry { key: key.to_owned(), known: loaded.known(), lookups, size, priority, answer });
+        let mut outcome = priority.wait(&mut answered).await;
         if outcome.is_none() && !queued.leave() {
-            outcome = Claim { until: latest, ..claim }.wait(answered).await;
+            outcome = Priority { until: latest, ..priority }.wait(answered).await;
         }
         outcome.ok_or_else(|| self.refusal())?.map_err(|_stopped| moved())?
     }
@@ -148,7 +148,7 @@ impl Reader {
             return Queued(self, None);
         }
         self.wake(Lane::New);
-        Queued(self, Some(state.waiting.push(entry.claim.rank, entry)))
+        Queued(self, Some(state.waiting.push(entry.priority.rank, entry)))
     }
 
     fn refusal(&self) -> Refusal {
@@ -180,12 +180,12 @@ impl Reader {
             match self.call(&batch).await {
                 Ok(found) => {
                     let size = Size { weight, items: batch.entries.len() };
-                    lock(&self.state).pace.handle_success(size, began.elapsed(), weight >= limit / 2);
+                    lock(&self.state).sizer.handle_success(size, began.elapsed(), weight >= limit / 2);
                     failures = 0;
                     self.answer(batch, found);
                 }
                 Err(problem) => {
-                    lock(&self.state).pace.handle_failure(weight, began.elapsed());
+                    lock(&self.state).sizer.handle_failure(weight, began.elapsed());
                     failures = if self.handle_failure(batch, problem) { 0 } else { failures + 1 };
                 }
             }
@@ -198,7 +198,7 @@ impl Reader {
     }
 
     fn limit(&self) -> usize {
-        let limit = lock(&self.state).pace.limit();
+        let limit = lock(&self.state).sizer.limit();
         let has_bound = self.bodies == Bodies::Long || self.database.leaves_out_long_bodies();
         if has_bound { limit } else { limit.min(ROWS_MAX) }
     }
@@ -295,11 +295,14 @@ impl Reader {
         is_store_up
     }
 
-    fn blame(&self, Entry { key, claim, answer, .. }: Entry, problem: &str) {
-        let words = format!("the row of the key {key:?} is unreadable: {problem}");
-        self.database.monitor.report(Trouble::KeyFails, &words);
+    fn blame(&self, Entry { key, priority, answer, .. }: Entry, problem: &str) {
+        let reason = format!("the row of the key {key:?} is unreadable: {problem}");
+        self.database.monitor.report(Problem::KeyFails, &reason);
         // To a caller, only an outcome with a receipt is final.
-        let _ =
-            answer.send(Err(if claim.kind == Kind::Request { Refusal::Again(words) } else { Refusal::Failed(words) }));
+        let _ = answer.send(Err(if priority.kind == Kind::Request {
+            Refusal::Again(reason)
+        } else {
+            Refusal::Failed(reason)
+        }));
     }
 }

@@ -23,7 +23,7 @@ const WINDOW: u64 = 5;
 const HOT: f64 = 1_000.0;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub(crate) enum Problem {
     StoreFails,
     StoreSlow,
     StoreStale,
@@ -40,7 +40,7 @@ pub(crate) enum Trouble {
     MessagesLate,
 }
 
-impl Trouble {
+impl Problem {
     /// Its kind in health, and for how many seconds it stays there. That is longer than it takes to recur.
     const fn shown(self) -> (&'static str, u64) {
         match self {
@@ -115,16 +115,16 @@ impl Monitor {
         self.activity().totals.messages += 1;
     }
 
-    pub(crate) fn report(&self, trouble: Trouble, problem: &str) {
+    pub(crate) fn report(&self, trouble: Problem, problem: &str) {
         self.host.update_stats(|stats| {
             let durable = stats.durable.get_or_insert_default();
             match trouble {
-                Trouble::StoreFails | Trouble::StoreStale | Trouble::GroupShared => durable.store_errors += 1,
-                Trouble::StoreWentBack => durable.store_regressions += 1,
-                Trouble::KeyFails => durable.requests_failed += 1,
-                Trouble::KeyOverloaded | Trouble::Overloaded => stats.requests_refused += 1,
-                Trouble::MessageFails | Trouble::MessageCrashes(_) => durable.messages_failed += 1,
-                Trouble::MessagesLate | Trouble::StoreHindered | Trouble::StoreSlow | Trouble::KeyHot => {}
+                Problem::StoreFails | Problem::StoreStale | Problem::GroupShared => durable.store_errors += 1,
+                Problem::StoreWentBack => durable.store_regressions += 1,
+                Problem::KeyFails => durable.requests_failed += 1,
+                Problem::KeyOverloaded | Problem::Overloaded => stats.requests_refused += 1,
+                Problem::MessageFails | Problem::MessageCrashes(_) => durable.messages_failed += 1,
+                Problem::MessagesLate | Problem::StoreHindered | Problem::StoreSlow | Problem::KeyHot => {}
             }
         });
         let Some(cluster) = self.cluster.upgrade() else { return };
@@ -152,14 +152,14 @@ impl Monitor {
                 "the store takes {time:.1?} for a commit, and every request waits for one: see its load, its locks, its disk and \
                  any standby"
             );
-            self.report(Trouble::StoreSlow, &problem);
+            self.report(Problem::StoreSlow, &problem);
         }
         if let Some((key, rate)) = rates.keys.first().filter(|(_, rate)| *rate >= HOT) {
             let problem = format!(
                 "the key {key:?} gets {rate:.0} requests a second, and no other node can take any of them: find their caller, or \
                  split the key"
             );
-            self.report(Trouble::KeyHot, &problem);
+            self.report(Problem::KeyHot, &problem);
         }
     }
 

@@ -15,16 +15,16 @@ use crate::encoding::format::Record;
 use crate::encoding::message_id::OF_0_5_0;
 use crate::entity::Entity;
 use crate::entity::runner::{Cause, Input};
-use crate::owner::admission::byte_budget::Claim;
-use crate::owner::admission::key_locks::{Lock, MessageTurn};
-use crate::owner::health::monitor::Trouble;
-use crate::owner::scheduler::handle::Inbox;
+use crate::owner::admission::byte_budget::Priority;
+use crate::owner::admission::key_locks::{KeyLock, MessageTurn};
+use crate::owner::health::monitor::Problem;
+use crate::owner::scheduler::handle::SchedulerHandle;
 use crate::owner::scheduler::retries;
-use crate::owner::scheduler::{Caution, Failure, Run, Term, Ticket};
+use crate::owner::scheduler::{CrashCheck, Failure, Run, Term, Ticket};
 use crate::owner::shard::journal::Effects;
-use crate::owner::shard::loaded::{Loaded, Registry, Staged};
+use crate::owner::shard::loaded::{LoadedShard, LoadedShards, Staged};
 use crate::owner::turn::handler::Handler;
-use crate::owner::turn::key_access::{States, Stored, Visit};
+use crate::owner::turn::key_access::{KeyAccess, States, Stored};
 use crate::planted::Bug;
 use crate::store::{Message, Position};
 use crate::wire::Refusal;
@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Delivery<E> {
     pub(crate) handler: Arc<Handler<E>>,
     pub(crate) states: Arc<States>,
-    pub(crate) inbox: Arc<Inbox>,
+    pub(crate) inbox: Arc<SchedulerHandle>,
 }
 
 /// Why a message has no outcome in this term.
@@ -64,7 +64,7 @@ enum Outcome {
 }
 
 impl<E: Entity> Delivery<E> {
-    pub(crate) async fn run(self: Arc<Self>, registry: Arc<Registry>, spawner: Arc<dyn Spawner>) {
+    pub(crate) async fn run(self: Arc<Self>, registry: Arc<LoadedShards>, spawner: Arc<dyn Spawner>) {
         loop {
             let run = self.inbox.next_run().await;
             let loaded = registry.get(run.ticket.term).map(|loaded| (loaded.messages.token(), loaded));
@@ -75,12 +75,12 @@ impl<E: Entity> Delivery<E> {
     }
 
     /// If the term ends first, the message stays in the store for the next owner.
-    async fn deliver(&self, loaded: Option<&Arc<Loaded>>, Run { message, caution, ticket }: Run) {
+    async fn deliver(&self, loaded: Option<&Arc<LoadedShard>>, Run { message, crash_check, ticket }: Run) {
         let ended = async {
             let loaded = loaded?;
             loaded
                 .stopping
-                .run_until_cancelled(Box::pin(self.consume(loaded, (&message, &ticket), caution)))
+                .run_until_cancelled(Box::pin(self.consume(loaded, (&message, &ticket), crash_check)))
                 .await?
                 .ok()
         };
@@ -108,14 +108,14 @@ impl<E: Entity> Delivery<E> {
                 monitor.count_message();
                 None
             }
-            Outcome::Failed(words) => {
+            Outcome::Failed(reason) => {
                 let attempt = u64::from(*failures) + 1;
                 let problem = format!(
-                    "a message for the key {key:?} failed in attempt {attempt}, and is tried again: {words}; \
+                    "a message for the key {key:?} failed in attempt {attempt}, and is tried again: {reason}; \
                      `cluster durable messages GROUP --failing` lists all that fail now"
                 );
-                monitor.report(Trouble::MessageFails, &problem);
-                Some(self.failure(message, retries::PAUSE_MAX, words))
+                monitor.report(Problem::MessageFails, &problem);
+                Some(self.failure(message, retries::PAUSE_MAX, reason))
             }
             Outcome::Crashed { pause_s } => {
                 const CRASHED: &str = "was running when its process ended or lost the shard";
@@ -123,7 +123,7 @@ impl<E: Entity> Delivery<E> {
                     "a message for the key {key:?} {CRASHED}, and waits {pause_s} s: if that recurs, drop it, or look for a \
                      handler that aborts, or runs out of stack or memory"
                 );
-                monitor.report(Trouble::MessageCrashes(pause_s), &problem);
+                monitor.report(Problem::MessageCrashes(pause_s), &problem);
                 Some(self.failure(message, Duration::from_secs(pause_s), format!("it {CRASHED}")))
             }
         };
@@ -141,14 +141,14 @@ impl<E: Entity> Delivery<E> {
 
     async fn consume(
         &self,
-        loaded: &Arc<Loaded>,
+        loaded: &Arc<LoadedShard>,
         (message, ticket): (&Message, &Ticket),
-        caution: Caution,
+        crash_check: CrashCheck,
     ) -> Result<Ended, Halt> {
         let key_lock = loaded.keys.get_for_message(message.key.as_bytes());
-        let claim = Claim::of_message(message.position.due);
-        let visit = &mut Visit { loaded, key: &message.key, claim, latest: None, ticket: None };
-        if let Caution::Postpone { crashes } = caution {
+        let priority = Priority::of_message(message.position.due);
+        let visit = &mut KeyAccess { loaded, key: &message.key, priority, latest: None, ticket: None };
+        if let CrashCheck::Postpone { crashes } = crash_check {
             let now = self.inbox.database.now();
             let postponed = retries::after_crash(message, crashes, now);
             let pause_s = (postponed.position.due - now.of(&postponed.position)) / 1_000;
@@ -157,7 +157,7 @@ impl<E: Entity> Delivery<E> {
             return Ok(Ended { staged, outcome: Outcome::Crashed { pause_s } });
         }
         let mut stored_at = message.position.clone();
-        if caution == Caution::Mark {
+        if crash_check == CrashCheck::Mark {
             let marked = retries::marked(message);
             stored_at.due = marked.position.due;
             let turn = self.acquire(&key_lock, ticket).await?;
@@ -174,15 +174,15 @@ impl<E: Entity> Delivery<E> {
     }
 
     /// Even a mark needs the key's turn, or it would bring back a row that has been withdrawn.
-    async fn acquire<'a>(&self, key_lock: &'a Lock<'a>, ticket: &Ticket) -> Result<MessageTurn<'a>, Halt> {
+    async fn acquire<'a>(&self, key_lock: &'a KeyLock<'a>, ticket: &Ticket) -> Result<MessageTurn<'a>, Halt> {
         let turn = key_lock.acquire_for_message().await;
         if self.inbox.is_withdrawn(ticket) { Err(Halt::Withdrawn) } else { Ok(turn) }
     }
 
     async fn take_turn<'a>(
         &self,
-        visit: &mut Visit<'_>,
-        key_lock: &'a Lock<'a>,
+        visit: &mut KeyAccess<'_>,
+        key_lock: &'a KeyLock<'a>,
         (message, ticket): (&Message, &Ticket),
         stored_at: &Position,
     ) -> Result<Ended, Halt> {
@@ -216,7 +216,7 @@ impl<E: Entity> Delivery<E> {
             Err(Refusal::Again(_)) => Some(retries::after_wait(message, self.inbox.database.now())),
             Err(_) => Some(retries::after_failure(message, self.inbox.database.now())),
         };
-        let failure = outcome.err().map(Refusal::into_words);
+        let failure = outcome.err().map(Refusal::into_reason);
         let staged = self.states.stage(visit, key_lock, effects).await?;
         Ok(Ended { staged, outcome: failure.map_or(Outcome::Applied, Outcome::Failed) })
     }
@@ -225,7 +225,7 @@ impl<E: Entity> Delivery<E> {
         let Message { position, key, body, .. } = message;
         let body = match Record::read(body).and_then(|body| body.check_version(E::VERSION).map(|()| body)) {
             Ok(body) => body,
-            Err(words) => return (Effects::default(), Err(Refusal::Again(words))),
+            Err(reason) => return (Effects::default(), Err(Refusal::Again(reason))),
         };
         // A timer's handler must see its time as reached, even if the clock has just been set back.
         let earliest = if position.is_plain() { 0 } else { position.due };

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::owner::admission::batch_size::Pace;
-use crate::owner::database::freshness::Known;
-use crate::owner::health::monitor::Trouble;
+use crate::owner::admission::batch_size::BatchSizer;
+use crate::owner::database::freshness::KnownHead;
+use crate::owner::health::monitor::Problem;
 use crate::owner::scheduler::Unreadable;
-use crate::owner::scheduler::handle::Inbox;
-use crate::owner::shard::loaded::Registry;
+use crate::owner::scheduler::handle::SchedulerHandle;
+use crate::owner::shard::loaded::LoadedShards;
 use crate::store::calls::pause_after;
 
 /// A message may take 64 KiB.
@@ -20,16 +20,17 @@ const ROWS_MAX: usize = 512;
 /// This much unused time counts towards later reads, so that those which find nothing do not lower the rate.
 const CREDIT_MAX: Duration = Duration::from_millis(100);
 
-pub(crate) async fn run(inbox: Arc<Inbox>, registry: Arc<Registry>, rate: u32) {
+pub(crate) async fn run(inbox: Arc<SchedulerHandle>, registry: Arc<LoadedShards>, rate: u32) {
     let database = &inbox.database;
-    let mut pace = Pace::new(ROWS_FIRST, ROWS_MAX);
+    let mut sizer = BatchSizer::new(ROWS_FIRST, ROWS_MAX);
     // When the rate allows the next read.
     let mut paid_off = Instant::now();
     let mut failures = 0;
     loop {
         // New messages must have their turn several times a second.
-        let read = inbox.next_read(pace.limit().min(rate as usize / 8).max(1)).await;
-        let known = read.terms().map(|term| registry.get(term).map_or(Known::nothing(term), |loaded| loaded.known()));
+        let read = inbox.next_read(sizer.limit().min(rate as usize / 8).max(1)).await;
+        let known =
+            read.terms().map(|term| registry.get(term).map_or(KnownHead::nothing(term), |loaded| loaded.known()));
         let (began, answers) = (Instant::now(), database.answers());
         match database.due(&Vec::from_iter(known), &read.scans).await {
             Ok(pages) => {
@@ -40,13 +41,13 @@ pub(crate) async fn run(inbox: Arc<Inbox>, registry: Arc<Registry>, rate: u32) {
                     scheduler.handle_pages(read, pages, now);
                     scheduler.wants_read(now)
                 });
-                pace.handle_success(size, now - began, is_cut || has_more);
+                sizer.handle_success(size, now - began, is_cut || has_more);
                 paid_off +=
                     began.saturating_duration_since(paid_off + CREDIT_MAX) + Duration::from_secs(rows as u64) / rate;
                 failures = 0;
             }
             Err(problem) => {
-                pace.handle_failure(read.scans.scans.iter().map(|scan| scan.limit as usize).sum(), began.elapsed());
+                sizer.handle_failure(read.scans.scans.iter().map(|scan| scan.limit as usize).sum(), began.elapsed());
                 if let Some(unreadable) =
                     inbox.update(|scheduler| scheduler.handle_read_failure(read, answers, Instant::now()))
                 {
@@ -63,7 +64,7 @@ pub(crate) async fn run(inbox: Arc<Inbox>, registry: Arc<Registry>, rate: u32) {
     }
 }
 
-async fn name(inbox: &Inbox, unreadable: Unreadable, problem: &str) {
+async fn name(inbox: &SchedulerHandle, unreadable: Unreadable, problem: &str) {
     let whose = match unreadable {
         Unreadable::Key(key) => format!("for the key {key:?}"),
         Unreadable::After(term, after) => match inbox.database.first(&after).await {
@@ -75,5 +76,5 @@ async fn name(inbox: &Inbox, unreadable: Unreadable, problem: &str) {
             None => format!("in shard {}, the first that is due from {} ms on,", after.shard, after.due),
         },
     };
-    inbox.database.monitor.report(Trouble::MessageFails, &format!("a message {whose} is unreadable: {problem}"));
+    inbox.database.monitor.report(Problem::MessageFails, &format!("a message {whose} is unreadable: {problem}"));
 }

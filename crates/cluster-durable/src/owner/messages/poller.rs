@@ -10,9 +10,9 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::node::per_store::PerStore;
-use crate::owner::database::clock_sync::Timekeeper;
-use crate::owner::health::monitor::Trouble;
-use crate::owner::scheduler::handle::Inbox;
+use crate::owner::database::clock_sync::ClockSync;
+use crate::owner::health::monitor::Problem;
+use crate::owner::scheduler::handle::SchedulerHandle;
 use crate::owner::scheduler::{Term, Time};
 use crate::store::{Now, Position, Store};
 use crate::sync::lock;
@@ -31,18 +31,18 @@ const LATE: Duration = Duration::from_secs(30);
 static POLLERS: PerStore<Poller> = PerStore::new();
 
 pub(crate) struct Poller {
-    shared: Arc<Shared>,
+    poll_loop: Arc<PollLoop>,
     _task: DropGuard,
 }
 
-struct Shared {
-    timekeeper: Arc<Timekeeper>,
-    inboxes: Mutex<Vec<Weak<Inbox>>>,
+struct PollLoop {
+    clock: Arc<ClockSync>,
+    inboxes: Mutex<Vec<Weak<SchedulerHandle>>>,
 }
 
 /// One group's part of a poll.
 struct Asked {
-    inbox: Weak<Inbox>,
+    inbox: Weak<SchedulerHandle>,
     shards: Vec<(Term, Position)>,
 }
 
@@ -60,32 +60,32 @@ impl Poller {
     }
 
     fn start(cluster: &Cluster, store: &Arc<dyn Store>) -> Arc<Self> {
-        let shared = Arc::new(Shared { timekeeper: Timekeeper::new(Arc::clone(store)), inboxes: Mutex::default() });
+        let poll_loop = Arc::new(PollLoop { clock: ClockSync::new(Arc::clone(store)), inboxes: Mutex::default() });
         let dropped = CancellationToken::new();
-        let poller = Arc::new(Self { shared: Arc::clone(&shared), _task: dropped.clone().drop_guard() });
+        let poller = Arc::new(Self { poll_loop: Arc::clone(&poll_loop), _task: dropped.clone().drop_guard() });
         cluster.spawner().spawn(Box::pin(async move {
-            dropped.run_until_cancelled(shared.run()).await;
+            dropped.run_until_cancelled(poll_loop.run()).await;
         }));
         poller
     }
 
     /// Returns how many groups have come before.
-    pub(crate) fn add(&self, inbox: &Arc<Inbox>) -> usize {
-        let mut inboxes = lock(&self.shared.inboxes);
+    pub(crate) fn add(&self, inbox: &Arc<SchedulerHandle>) -> usize {
+        let mut inboxes = lock(&self.poll_loop.inboxes);
         inboxes.push(Arc::downgrade(inbox));
         inboxes.len() - 1
     }
 
     pub(crate) fn groups(&self) -> usize {
-        lock(&self.shared.inboxes).len()
+        lock(&self.poll_loop.inboxes).len()
     }
 
-    pub(crate) fn timekeeper(&self) -> Arc<Timekeeper> {
-        Arc::clone(&self.shared.timekeeper)
+    pub(crate) fn clock(&self) -> Arc<ClockSync> {
+        Arc::clone(&self.poll_loop.clock)
     }
 }
 
-impl Shared {
+impl PollLoop {
     async fn run(&self) {
         let mut look_back = LookBack { at: Instant::now(), interval: LOOK_BACK_MIN, usual: None };
         loop {
@@ -116,7 +116,7 @@ impl Shared {
         if after.is_empty() {
             return None;
         }
-        let polled = self.timekeeper.poll(&after, began.now).await;
+        let polled = self.clock.poll(&after, began.now).await;
         let mut first = polled.as_ref().map_or(&[][..], |polled| &polled.first);
         for Asked { inbox, shards } in groups {
             let own = first.split_off(..shards.len()).unwrap_or_default();
@@ -136,7 +136,7 @@ impl Shared {
 }
 
 fn hand_over(
-    inbox: &Inbox,
+    inbox: &SchedulerHandle,
     shards: &[(Term, Position)],
     first: &[Option<(Position, String)>],
     began: Time,
@@ -151,7 +151,7 @@ fn hand_over(
     });
     let monitor = &inbox.database.monitor;
     if let Some(hindrance) = hindrance {
-        monitor.report(Trouble::StoreHindered, hindrance);
+        monitor.report(Problem::StoreHindered, hindrance);
     }
     let (lag, key) =
         first.iter().flatten().map(|(at, key)| (lateness(at, began.now), &**key)).max().unwrap_or_default();
@@ -163,7 +163,7 @@ fn hand_over(
             false => "if that does not fall, look for a slow handler, or raise messages_at_once or messages_per_second",
         };
         let problem = format!("a message for the key {key:?} is {} s late: {advice}", lag.as_secs());
-        monitor.report(Trouble::MessagesLate, &problem);
+        monitor.report(Problem::MessagesLate, &problem);
     }
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::owner::scheduler::handle::Inbox;
-use crate::owner::shard::loaded::Registry;
+use crate::owner::scheduler::handle::SchedulerHandle;
+use crate::owner::shard::loaded::LoadedShards;
 use crate::store::Selection;
 use crate::store::calls::bounded;
 use crate::sync::lock;
@@ -21,9 +21,9 @@ const KEPT_MIN: Duration = Duration::from_secs(2);
 
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-pub(crate) struct Census {
-    inbox: Arc<Inbox>,
-    registry: Arc<Registry>,
+pub(crate) struct BacklogCounter {
+    inbox: Arc<SchedulerHandle>,
+    registry: Arc<LoadedShards>,
     count: Mutex<Option<u64>>,
     is_wanted: Notify,
     has_counted: Notify,
@@ -35,8 +35,8 @@ pub(crate) enum Backlog {
     AtLeast(u64),
 }
 
-impl Census {
-    pub(crate) fn new(inbox: Arc<Inbox>, registry: Arc<Registry>) -> Self {
+impl BacklogCounter {
+    pub(crate) fn new(inbox: Arc<SchedulerHandle>, registry: Arc<LoadedShards>) -> Self {
         Self { inbox, registry, count: Mutex::default(), is_wanted: Notify::new(), has_counted: Notify::new() }
     }
 

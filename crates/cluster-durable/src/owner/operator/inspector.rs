@@ -16,15 +16,15 @@ use cluster_manager::pool::in_words;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::backlog::{Backlog, Census};
+use super::backlog::{Backlog, BacklogCounter};
 use crate::caller::address::Address;
 use crate::encoding::format::{Record, millis};
 use crate::encoding::json;
 use crate::entity::Entity;
 use crate::entity::runner;
 use crate::owner::health::activity::Rates;
-use crate::owner::scheduler::handle::Inbox;
-use crate::owner::shard::loaded::Registry;
+use crate::owner::scheduler::handle::SchedulerHandle;
+use crate::owner::shard::loaded::LoadedShards;
 use crate::store::Lookup;
 use crate::store::calls::bounded;
 use crate::wire::Refusal;
@@ -58,20 +58,20 @@ const BUSIEST: Definition = metric(
 
 pub(crate) struct Inspector {
     address: Arc<Address>,
-    inbox: Arc<Inbox>,
-    registry: Arc<Registry>,
-    pub(crate) census: Census,
+    inbox: Arc<SchedulerHandle>,
+    registry: Arc<LoadedShards>,
+    pub(crate) census: BacklogCounter,
     messages: Messages,
     check_state: fn(Option<&[u8]>) -> Result<(), Refusal>,
 }
 
 async fn from_store<T>(call: impl Future<Output = io::Result<T>>) -> Result<T, LayerError> {
     bounded(call).await.map_err(|error| {
-        let words = format!("the store cannot be read: {}", in_words(&error));
+        let reason = format!("the store cannot be read: {}", in_words(&error));
         if error.kind() == io::ErrorKind::Unsupported {
-            LayerError::Conflict(words)
+            LayerError::Conflict(reason)
         } else {
-            LayerError::Unavailable(words)
+            LayerError::Unavailable(reason)
         }
     })
 }
@@ -85,9 +85,13 @@ fn show_record(object: &mut Value, name: &str, record: &[u8]) {
 }
 
 impl Inspector {
-    pub(crate) fn new<E: Entity>(address: Arc<Address>, inbox: Arc<Inbox>, registry: Arc<Registry>) -> Arc<Self> {
+    pub(crate) fn new<E: Entity>(
+        address: Arc<Address>,
+        inbox: Arc<SchedulerHandle>,
+        registry: Arc<LoadedShards>,
+    ) -> Arc<Self> {
         Arc::new(Self {
-            census: Census::new(Arc::clone(&inbox), Arc::clone(&registry)),
+            census: BacklogCounter::new(Arc::clone(&inbox), Arc::clone(&registry)),
             messages: Messages::new(Arc::clone(&address), Arc::clone(&inbox.database), E::MESSAGE_TIMEOUT),
             check_state: runner::check_state::<E>,
             address,
@@ -123,7 +127,7 @@ impl Inspector {
             "is_stored": record.is_some(),
             "revision": Record::revision_of(record.as_deref().unwrap_or_default()),
             "state": null,
-            "problem": (self.check_state)(record.as_deref()).err().map(Refusal::into_words),
+            "problem": (self.check_state)(record.as_deref()).err().map(Refusal::into_reason),
         });
         record.iter().for_each(|record| show_record(&mut shown, "state", record));
         Ok(shown)

@@ -10,21 +10,21 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::encoding::format::{self, millis};
 use crate::entity::Entity;
-use crate::owner::admission::deadlines::Patience;
+use crate::owner::admission::deadlines::Deadlines;
 use crate::owner::messages::delivery::Delivery;
 use crate::owner::scheduler::retries;
-use crate::owner::shard::commit_queue::Committer;
+use crate::owner::shard::commit_queue::CommitQueue;
 use crate::owner::shard::journal::{Effects, Withdrawal};
-use crate::owner::shard::loaded::{Loaded, moved};
-use crate::owner::turn::key_access::{Stored, Visit};
+use crate::owner::shard::loaded::{LoadedShard, moved};
+use crate::owner::turn::key_access::{KeyAccess, Stored};
 use crate::store::calls::TIMEOUT;
 use crate::store::{Message, Now, Position, Scan, Scans};
 use crate::wire::Refusal;
 use crate::wire::extension::{Mend, Mended, Remedy};
 
-pub(crate) struct Mender<E> {
+pub(crate) struct MessageAdmin<E> {
     pub(crate) delivery: Arc<Delivery<E>>,
-    pub(crate) committer: Arc<Committer>,
+    pub(crate) committer: Arc<CommitQueue>,
 }
 
 /// No id of a message lies between the result and this one.
@@ -36,42 +36,43 @@ fn just_before(id: &[u8]) -> Bytes {
     }
 }
 
-impl<E: Entity> Mender<E> {
-    pub(crate) fn errors(&self, loaded: &Loaded, messages: Vec<(String, Bytes)>) -> Result<Bytes, Refusal> {
+impl<E: Entity> MessageAdmin<E> {
+    pub(crate) fn errors(&self, loaded: &LoadedShard, messages: Vec<(String, Bytes)>) -> Result<Bytes, Refusal> {
         let mut scheduler = self.delivery.inbox.scheduler();
         let failures = scheduler.failures(Instant::now());
         let errors = Vec::from_iter(messages.into_iter().map(|(key, id)| failures.error(&(loaded.index(), key, id))));
         format::encode("the errors", &errors, usize::MAX).map_err(Refusal::Rejected)
     }
 
-    pub(crate) async fn answer(&self, loaded: &Arc<Loaded>, mend: &Mend) -> Result<Bytes, Refusal> {
+    pub(crate) async fn answer(&self, loaded: &Arc<LoadedShard>, mend: &Mend) -> Result<Bytes, Refusal> {
         let mended = match loaded.stopping.run_until_cancelled(self.mend(loaded, mend)).await {
             // To the caller, `Failed` stands for an owner of 0.5.0.
-            Some(Err(Refusal::Failed(words))) => Mended::Failed(words),
+            Some(Err(Refusal::Failed(reason))) => Mended::Failed(reason),
             Some(mended) => mended?,
-            None => return Err(Refusal::Unknown(moved().into_words())),
+            None => return Err(Refusal::Unknown(moved().into_reason())),
         };
         format::encode("the outcome", &mended, usize::MAX).map_err(Refusal::Rejected)
     }
 
-    async fn mend(&self, loaded: &Arc<Loaded>, mend: &Mend) -> Result<Mended, Refusal> {
+    async fn mend(&self, loaded: &Arc<LoadedShard>, mend: &Mend) -> Result<Mended, Refusal> {
         let (Mend { key, id, remedy, .. }, Delivery { states, inbox, .. }) = (mend, &*self.delivery);
         let key_lock = loaded.keys.get(key.as_bytes(), 0)?;
-        let mut patience = Patience::new(Instant::now(), millis(TIMEOUT));
+        let mut patience = Deadlines::new(Instant::now(), millis(TIMEOUT));
         let busy = |_obstacle| Refusal::Again("the key's handler is busy".into());
         let turn = key_lock.acquire(&mut patience).await.map_err(busy)?;
         patience.admit();
         let Some(message) = self.find(loaded, mend).await? else { return Ok(Mended::NotThere) };
-        let visit = &mut Visit { loaded, key, claim: patience.claim(), latest: Some(patience.latest), ticket: None };
+        let visit =
+            &mut KeyAccess { loaded, key, priority: patience.priority(), latest: Some(patience.latest), ticket: None };
         let mut effects = Effects::default();
         if *remedy == Remedy::Retry {
             let record = states.record(visit).await?;
             let (record, _room) = states.admit(visit, record).await?;
             effects = match self.retry(&message, record, patience.latest).await {
                 Ok(effects) => effects,
-                Err(words) => {
+                Err(reason) => {
                     self.log(&message, "an operator has retried a message, which has failed again");
-                    return Ok(Mended::Failed(words));
+                    return Ok(Mended::Failed(reason));
                 }
             };
         }
@@ -98,13 +99,17 @@ impl<E: Entity> Mender<E> {
         message.position.due = retries::first_due(&message);
         let late = |_elapsed| "its handler takes longer than a retry may: leave it to its next attempt".to_owned();
         let (effects, outcome) = timeout_at(latest, self.delivery.run_handler(&message, record)).await.map_err(late)?;
-        outcome.map(|_| effects).map_err(Refusal::into_words)
+        outcome.map(|_| effects).map_err(Refusal::into_reason)
     }
 
     /// Needs the key's turn, without which no row of the key moves or goes. The caller's own read had no proof.
-    async fn find(&self, loaded: &Arc<Loaded>, Mend { key, due, id, .. }: &Mend) -> Result<Option<Message>, Refusal> {
+    async fn find(
+        &self,
+        loaded: &Arc<LoadedShard>,
+        Mend { key, due, id, .. }: &Mend,
+    ) -> Result<Option<Message>, Refusal> {
         loaded.check_commits()?;
-        self.committer.touch(loaded)?.committed().await.map_err(|refusal| Refusal::Again(refusal.into_words()))?;
+        self.committer.touch(loaded)?.committed().await.map_err(|refusal| Refusal::Again(refusal.into_reason()))?;
         let after = Position { shard: loaded.index(), due: *due, id: just_before(id) };
         let scans =
             Scans { scans: vec![Scan { after, limit: 1, ..Scan::default() }], now: Now::at(*due), ..Scans::default() };

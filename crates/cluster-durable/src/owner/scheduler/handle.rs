@@ -10,7 +10,7 @@ use super::{Read, Run, Scheduler, Ticket};
 use crate::owner::database::Database;
 use crate::sync::lock;
 
-pub(crate) struct Inbox {
+pub(crate) struct SchedulerHandle {
     pub(crate) database: Arc<Database>,
     scheduler: Mutex<Scheduler>,
     /// That of the oldest message that the polls have found.
@@ -26,7 +26,7 @@ async fn wait(signal: &Notify, until: Option<Instant>) {
     }
 }
 
-impl Inbox {
+impl SchedulerHandle {
     pub(crate) fn new(database: Arc<Database>, scheduler: Scheduler) -> Arc<Self> {
         let (scheduler, polled_lag) = (Mutex::new(scheduler), Mutex::default());
         Arc::new(Self { database, scheduler, polled_lag, may_read: Notify::new(), may_run: Notify::new() })

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::owner::admission::fair_queue::{Arrival, Line};
+use crate::owner::admission::fair_queue::{Arrival, FairQueue};
 use crate::planted::Bug;
 use crate::store::Message;
 
@@ -15,14 +15,14 @@ use crate::store::Message;
 const BURST_MAX: usize = 128;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Place {
+pub(super) enum Slot {
     Common,
     Reserved,
 }
 
 #[derive(Debug)]
-pub(super) struct Places<T> {
-    ready: Line<T>,
+pub(super) struct RunSlots<T> {
+    ready: FairQueue<T>,
     /// The free ones.
     common: usize,
     reserved: usize,
@@ -33,12 +33,12 @@ pub(super) struct Places<T> {
     counted_at: Instant,
 }
 
-impl<T> Places<T> {
+impl<T> RunSlots<T> {
     pub(super) fn new(count: usize, timeout: Duration, now: Instant, bug: Option<Bug>) -> Self {
         let reserved = if Bug::BacklogTakesAllPlaces.is(bug) { 0 } else { count / 2 };
         let credit = reserved.min(BURST_MAX) as f64;
         Self {
-            ready: Line::default(),
+            ready: FairQueue::default(),
             common: count - reserved,
             reserved,
             credit,
@@ -61,11 +61,11 @@ impl<T> Places<T> {
         self.reserved > 0 && self.ready.highest_rank().is_some_and(|rank| rank > 0)
     }
 
-    pub(super) fn take(&mut self, now: Instant) -> Option<(T, Place)> {
+    pub(super) fn take(&mut self, now: Instant) -> Option<(T, Slot)> {
         if self.common > 0 {
             let key = self.ready.pop_oldest()?;
             self.common -= 1;
-            return Some((key, Place::Common));
+            return Some((key, Slot::Common));
         }
         let earned = now.saturating_duration_since(self.counted_at).as_secs_f64() * self.credit_per_second;
         self.credit = self.credit_max.min(self.credit + earned);
@@ -75,7 +75,7 @@ impl<T> Places<T> {
         }
         self.reserved -= 1;
         self.credit -= 1.0;
-        Some((self.ready.pop_highest()?, Place::Reserved))
+        Some((self.ready.pop_highest()?, Slot::Reserved))
     }
 
     /// When the next reserved place opens, if a key waits for that.
@@ -84,10 +84,10 @@ impl<T> Places<T> {
         self.is_reserve_wanted().then(|| self.counted_at + wait() + Duration::from_millis(1))
     }
 
-    pub(super) fn release(&mut self, place: Place) {
-        match place {
-            Place::Common => self.common += 1,
-            Place::Reserved => {
+    pub(super) fn release(&mut self, slot: Slot) {
+        match slot {
+            Slot::Common => self.common += 1,
+            Slot::Reserved => {
                 self.reserved += 1;
                 self.credit = self.credit_max.min(self.credit + 1.0);
             }

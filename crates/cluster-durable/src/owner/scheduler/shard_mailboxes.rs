@@ -10,10 +10,10 @@ use tokio::time::Instant;
 use super::cursors::Cursors;
 use super::mailbox::{Mailbox, Memory, Phase, Rest};
 use super::retries::Mark;
-use super::run_slots::Places;
+use super::run_slots::RunSlots;
 use super::sources::{Kind, Source, Sources};
 use super::withdrawals::{Scope, Status, Withdrawals};
-use super::{Caution, Predecessor, Term, Time};
+use super::{CrashCheck, Predecessor, Term, Time};
 use crate::store::{Message, Page, Position, Scan, Scans};
 use crate::wire::extension::Hint;
 
@@ -27,9 +27,9 @@ const PASS_INTERVAL_WITHOUT_SKIPPING: Duration = Duration::from_secs(600);
 
 /// What the shards of a node have in common.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct Resources {
     /// A key waits for them with its shard.
-    pub(super) places: Places<(u32, Arc<str>)>,
+    pub(super) slots: RunSlots<(u32, Arc<str>)>,
     pub(super) sources: Sources,
     pub(super) memory: Memory,
     /// What the store's last page has said of it.
@@ -37,7 +37,7 @@ pub(super) struct Shared {
 }
 
 #[derive(Debug)]
-pub(super) struct Post {
+pub(super) struct ShardMailboxes {
     term: Term,
     follows: Predecessor,
     opened: Time,
@@ -55,8 +55,8 @@ pub(super) struct Post {
     passed_at: Instant,
 }
 
-impl Post {
-    pub(super) fn open(term: Term, follows: Predecessor, time: Time, shared: &mut Shared) -> Self {
+impl ShardMailboxes {
+    pub(super) fn open(term: Term, follows: Predecessor, time: Time, resources: &mut Resources) -> Self {
         let mut post = Self {
             term,
             follows,
@@ -70,17 +70,17 @@ impl Post {
             straggler: None,
             passed_at: time.instant,
         };
-        post.want_all(shared);
+        post.want_all(resources);
         post
     }
 
-    pub(super) fn close(self, shared: &mut Shared) {
-        shared.sources.remove(self.term);
+    pub(super) fn close(self, resources: &mut Resources) {
+        resources.sources.remove(self.term);
         for (key, mailbox) in self.mailboxes {
             if let Phase::Ready(arrival) = mailbox.phase {
-                shared.places.leave(arrival);
+                resources.slots.leave(arrival);
             }
-            mailbox.remove(&key, &mut shared.memory);
+            mailbox.remove(&key, &mut resources.memory);
         }
     }
 
@@ -97,20 +97,20 @@ impl Post {
         self.overflowed.iter().map(|key| &**key)
     }
 
-    fn want(&mut self, cursor: Kind, shared: &mut Shared) {
+    fn want(&mut self, cursor: Kind, resources: &mut Resources) {
         if !std::mem::replace(&mut self.is_wanted[cursor as usize], true) {
-            shared.sources.push(cursor, self.term, None);
+            resources.sources.push(cursor, self.term, None);
         }
     }
 
-    pub(super) fn want_all(&mut self, shared: &mut Shared) {
-        self.want(Kind::Front, shared);
-        self.want(Kind::Back, shared);
+    pub(super) fn want_all(&mut self, resources: &mut Resources) {
+        self.want(Kind::Front, resources);
+        self.want(Kind::Back, resources);
     }
 
-    pub(super) fn handle_hint(&mut self, hint: Hint, shared: &mut Shared) {
+    pub(super) fn handle_hint(&mut self, hint: Hint, resources: &mut Resources) {
         self.cursors.handle_hint(hint);
-        self.want(Kind::Front, shared);
+        self.want(Kind::Front, resources);
     }
 
     pub(super) fn withdraw(&mut self, key: &str, turn: u64, scope: Scope) {
@@ -128,18 +128,18 @@ impl Post {
         from: &Position,
         first: Option<&(Position, String)>,
         began: Time,
-        shared: &mut Shared,
+        resources: &mut Resources,
     ) {
         let settled = began.settled();
         let Some((position, key)) = first else { return self.cursors.advance_back(from, settled) };
         if position <= from {
             self.handle_straggler(position, key);
-            self.pass_again(position, began.instant, shared.is_by_key);
+            self.pass_again(position, began.instant, resources.is_by_key);
         }
         self.cursors.advance_back(from, position.due.min(settled));
-        self.want(Kind::Front, shared);
+        self.want(Kind::Front, resources);
         if position.due <= settled {
-            self.want(Kind::Back, shared);
+            self.want(Kind::Back, resources);
         }
     }
 
@@ -200,12 +200,18 @@ impl Post {
         }
     }
 
-    pub(super) fn handle_unreadable(&mut self, after: &Position, position: Position, key: &str, shared: &mut Shared) {
+    pub(super) fn handle_unreadable(
+        &mut self,
+        after: &Position,
+        position: Position,
+        key: &str,
+        resources: &mut Resources,
+    ) {
         self.cursors.step_over(after, &position);
-        let key = self.mailbox_for(key, self.opened.instant, shared);
+        let key = self.mailbox_for(key, self.opened.instant, resources);
         // The front may have jumped over earlier ones.
         self.overflow(&key, &Position::before(self.term.shard, 0), position);
-        self.move_on(&key, shared);
+        self.move_on(&key, resources);
     }
 
     /// `time` has the clocks at the read's start.
@@ -216,7 +222,7 @@ impl Post {
         scan: &Scan,
         page: Page,
         time: Time,
-        shared: &mut Shared,
+        resources: &mut Resources,
     ) {
         let Page { messages, stop, is_by_key, earlier } = page;
         let last = messages.last().map(|message| message.position.clone());
@@ -234,7 +240,7 @@ impl Post {
                 && !self.mailboxes.contains_key(&*message.key)
                 && (kind == Kind::Key
                     || left_to_back.contains(&message.key)
-                    || !shared.memory.has_room_for_new(&message));
+                    || !resources.memory.has_room_for_new(&message));
             if is_left_to_back {
                 left_to_back.insert(message.key);
                 continue;
@@ -242,7 +248,7 @@ impl Post {
             if self.taken.contains(&message.position.id) || !time.now.lets_run(&message) {
                 continue;
             }
-            let key = self.mailbox_for(&message.key, time.instant, shared);
+            let key = self.mailbox_for(&message.key, time.instant, resources);
             if !touched.contains_key(&key) {
                 let resumed = if kind == Kind::Key { self.resume(&key, &scan.after) } else { None };
                 touched.insert(Arc::clone(&key), resumed);
@@ -252,7 +258,7 @@ impl Post {
                     self.overflow(&key, &Position::before(self.term.shard, from), message.position.clone());
                 }
             }
-            self.deliver(&key, &after, message, time.instant, shared);
+            self.deliver(&key, &after, message, time.instant, resources);
         }
         for (key, resumed) in touched {
             if let Some(Rest { after, last }) = resumed {
@@ -268,7 +274,7 @@ impl Post {
             if is_by_key && let Some(rest) = &mut self.mailboxes.get_mut(&key).expect("it was made").rest {
                 rest.after = Position::before(self.term.shard, time.certain()).min(rest.after.clone());
             }
-            self.move_on(&key, shared);
+            self.move_on(&key, resources);
         }
         let has_more = match kind {
             Kind::Front => self.cursors.handle_front(stop, last, time),
@@ -277,7 +283,7 @@ impl Post {
         };
         self.is_wanted[kind as usize] = has_more;
         if has_more {
-            shared.sources.go_on(kind, source);
+            resources.sources.go_on(kind, source);
         }
     }
 
@@ -286,12 +292,12 @@ impl Post {
     }
 
     /// Returns the key as the mailbox has it.
-    fn mailbox_for(&mut self, key: &str, now: Instant, shared: &mut Shared) -> Arc<str> {
+    fn mailbox_for(&mut self, key: &str, now: Instant, resources: &mut Resources) -> Arc<str> {
         if let Some((key, _)) = self.mailboxes.get_key_value(key) {
             return Arc::clone(key);
         }
         let key = Arc::<str>::from(key);
-        self.mailboxes.insert(Arc::clone(&key), Mailbox::new(&key, now, &mut shared.memory));
+        self.mailboxes.insert(Arc::clone(&key), Mailbox::new(&key, now, &mut resources.memory));
         key
     }
 
@@ -303,12 +309,14 @@ impl Post {
     }
 
     /// `after` is the position that the read has passed just before the message.
-    fn deliver(&mut self, key: &Arc<str>, after: &Position, message: Message, now: Instant, shared: &mut Shared) {
+    fn deliver(&mut self, key: &Arc<str>, after: &Position, message: Message, now: Instant, resources: &mut Resources) {
         let mailbox = self.mailboxes.get_mut(key).expect("it was made");
         let id = message.position.id.clone();
         let refused = match self.withdrawals.judge(key, &id) {
             Status::Withdrawn => return,
-            Status::Valid if mailbox.rest.is_none() => mailbox.push(message, shared.is_by_key, now, &mut shared.memory),
+            Status::Valid if mailbox.rest.is_none() => {
+                mailbox.push(message, resources.is_by_key, now, &mut resources.memory)
+            }
             Status::Valid | Status::Uncertain => Err(message),
         };
         match refused {
@@ -329,45 +337,45 @@ impl Post {
     }
 
     /// Lets a key wait for a place or for a read, or removes its mailbox.
-    fn move_on(&mut self, key: &Arc<str>, shared: &mut Shared) {
+    fn move_on(&mut self, key: &Arc<str>, resources: &mut Resources) {
         let mailbox = self.mailboxes.get_mut(key).expect("it has something");
         if let (Phase::Idle, Some(first)) = (mailbox.phase, mailbox.first()) {
-            mailbox.phase = Phase::Ready(shared.places.join((self.term.shard, Arc::clone(key)), first));
+            mailbox.phase = Phase::Ready(resources.slots.join((self.term.shard, Arc::clone(key)), first));
         } else if mailbox.is_settled() && !mailbox.is_wanted {
             // Only now, so that the read returns nothing twice.
             if mailbox.rest.is_some() {
                 mailbox.is_wanted = true;
-                shared.sources.push(Kind::Key, self.term, Some(Arc::clone(key)));
+                resources.sources.push(Kind::Key, self.term, Some(Arc::clone(key)));
             } else {
-                self.mailboxes.remove(key).expect("it was found").remove(key, &mut shared.memory);
+                self.mailboxes.remove(key).expect("it was found").remove(key, &mut resources.memory);
             }
         }
     }
 
-    pub(super) fn start(&mut self, key: &str, shared: &mut Shared) -> (Message, usize) {
-        self.mailboxes.get_mut(key).expect("it is ready").start(&mut shared.memory)
+    pub(super) fn start(&mut self, key: &str, resources: &mut Resources) -> (Message, usize) {
+        self.mailboxes.get_mut(key).expect("it is ready").start(&mut resources.memory)
     }
 
-    pub(super) fn caution(&self, message: &Message, now: Instant) -> Caution {
+    pub(super) fn crash_check(&self, message: &Message, now: Instant) -> CrashCheck {
         let Time { instant, now: clocks, latency } = self.opened;
         let may_have_died = self.follows == Predecessor::Other;
         let is_inherited = message.position.due <= clocks.latest() && now < instant + SUSPICION_TIME + 4 * latency;
         match Mark::of(message) {
-            Some(Mark::Running(crashes)) if may_have_died => Caution::Postpone { crashes },
-            Some(Mark::Running(_) | Mark::Paused(_)) => Caution::Mark,
-            None if may_have_died && is_inherited => Caution::Mark,
-            None => Caution::None,
+            Some(Mark::Running(crashes)) if may_have_died => CrashCheck::Postpone { crashes },
+            Some(Mark::Running(_) | Mark::Paused(_)) => CrashCheck::Mark,
+            None if may_have_died && is_inherited => CrashCheck::Mark,
+            None => CrashCheck::None,
         }
     }
 
-    pub(super) fn handle_staged(&mut self, key: &Arc<str>, now: Instant, shared: &mut Shared) {
+    pub(super) fn handle_staged(&mut self, key: &Arc<str>, now: Instant, resources: &mut Resources) {
         self.mailboxes.get_mut(key).expect("it runs").handle_staged(now);
-        self.move_on(key, shared);
+        self.move_on(key, resources);
     }
 
-    pub(super) fn handle_settled(&mut self, key: &Arc<str>, shared: &mut Shared) {
+    pub(super) fn handle_settled(&mut self, key: &Arc<str>, resources: &mut Resources) {
         self.mailboxes.get_mut(key).expect("it is unsettled").handle_settled();
-        self.move_on(key, shared);
+        self.move_on(key, resources);
     }
 
     pub(super) fn forget(&mut self, id: &Bytes) {

@@ -7,7 +7,7 @@ use cluster_manager::types::{Draws, Seed};
 
 use super::*;
 use crate::encoding::message_id::{PLAIN_MESSAGE, numbered};
-use crate::owner::admission::batch_size::Pace;
+use crate::owner::admission::batch_size::BatchSizer;
 use crate::store::Scan;
 
 const TERM: Term = Term { shard: 0, token: 1 };
@@ -29,9 +29,9 @@ fn message(sender: u32, number: u64, key: &str, due: u64, len: usize) -> Message
 }
 
 impl World {
-    fn new(places: usize, is_by_key: bool) -> Self {
+    fn new(slots: usize, is_by_key: bool) -> Self {
         let start = Instant::now();
-        let scheduler = Scheduler::new(places, Duration::from_secs(5), start, None);
+        let scheduler = Scheduler::new(slots, Duration::from_secs(5), start, None);
         let mut world = Self { scheduler, start, tick: 0, is_by_key, rows: BTreeMap::new(), read: None };
         world.scheduler.open(TERM, Predecessor::Other, world.time());
         world
@@ -142,7 +142,7 @@ fn each_message_runs_once_and_by_key_in_its_senders_order_and_all_memory_comes_b
             }
         }
         (0..20).for_each(|_| world.step(512));
-        assert_eq!((runs, world.scheduler.shared.memory.total()), (sent, 0), "seed {seed}");
+        assert_eq!((runs, world.scheduler.resources.memory.total()), (sent, 0), "seed {seed}");
     }
 }
 
@@ -191,14 +191,14 @@ fn reads_grow_again_while_many_shards_wait_even_if_they_find_nothing() {
     let mut world = World::new(8, true);
     let time = world.time();
     (1..256).for_each(|shard| world.scheduler.open(Term { shard, ..TERM }, Predecessor::Other, time));
-    let mut pace = Pace::new(1, 512);
+    let mut sizer = BatchSizer::new(1, 512);
     for _ in 0..5 {
-        let read = world.scheduler.next_read(pace.limit(), time).unwrap();
-        pace.handle_success(read.size(0), Duration::ZERO, true);
+        let read = world.scheduler.next_read(sizer.limit(), time).unwrap();
+        sizer.handle_success(read.size(0), Duration::ZERO, true);
         let pages = read.terms().map(|_| Some(Page::default())).collect();
         world.scheduler.handle_pages(read, pages, time.instant);
     }
-    assert_eq!(pace.limit(), 512);
+    assert_eq!(sizer.limit(), 512);
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn a_backlog_that_never_moves_keeps_to_the_bound_on_memory_and_a_new_message_is_
             (0..count).map(|n| Message { body: body.clone(), ..message(0, n, &(n % keys).to_string(), 50_000, 0) });
         world.rows.extend(backlog.map(|message| (message.position.clone(), message)));
         (0..200).for_each(|_| world.step(if len > 16 { 32 } else { 512 }));
-        let memory = world.scheduler.shared.memory.total();
+        let memory = world.scheduler.resources.memory.total();
         assert!((8 << 20..32 << 20).contains(&memory), "{memory} bytes for {keys} keys");
 
         let new = [(0, "long", 9_000), (1, "long", 16), (2, "new", 16)];

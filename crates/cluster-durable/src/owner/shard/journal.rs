@@ -30,7 +30,7 @@ pub(crate) struct Effects {
     pub(crate) receipt_key: Option<String>,
     /// The key, and which of its earlier messages are taken back.
     pub(crate) withdrawn: Option<(String, Vec<Withdrawal>)>,
-    pub(crate) sent: Vec<Letter>,
+    pub(crate) sent: Vec<NewMessage>,
     /// That of the messages.
     pub(crate) trace: Option<Trace>,
     pub(crate) consumed: Option<Position>,
@@ -50,8 +50,8 @@ pub(crate) enum Withdrawal {
 
 /// A message that has no id yet.
 #[derive(Debug)]
-pub(crate) struct Letter {
-    pub(crate) kind: LetterKind,
+pub(crate) struct NewMessage {
+    pub(crate) kind: MessageKind,
     /// Set if it is for another group.
     pub(crate) forward: Option<Forward>,
     pub(crate) shard: u32,
@@ -61,7 +61,7 @@ pub(crate) struct Letter {
 }
 
 #[derive(Debug)]
-pub(crate) enum LetterKind {
+pub(crate) enum MessageKind {
     Plain,
     Timer,
     /// With what its id begins with.
@@ -181,12 +181,12 @@ impl Journal {
             let former = staged.receipts.insert(id, receipt);
             assert!(former.is_none(), "a request is applied once");
         }
-        for (index, Letter { kind, forward, shard, key, due, value }) in (0..).zip(effects.sent) {
+        for (index, NewMessage { kind, forward, shard, key, due, value }) in (0..).zip(effects.sent) {
             let numbered = |kind| message_id::numbered(kind, staged.shard, staged.head.token, turn, index);
             let mut id = match kind {
-                LetterKind::Plain => numbered(PLAIN_MESSAGE),
-                LetterKind::Timer => numbered(TIMER),
-                LetterKind::NamedTimer(name) => message_id::named(&name, staged.head.token, turn),
+                MessageKind::Plain => numbered(PLAIN_MESSAGE),
+                MessageKind::Timer => numbered(TIMER),
+                MessageKind::NamedTimer(name) => message_id::named(&name, staged.head.token, turn),
             };
             id.extend(forward.iter().flat_map(|forward| forward.from.to_be_bytes()));
             let position = Position { shard, due, id: message_id::with_trace(id, effects.trace) };

@@ -14,9 +14,9 @@ use super::journal::{Conflict, Effects, Journal};
 use crate::encoding::format::millis;
 use crate::owner::admission::batch_size::Size;
 use crate::owner::admission::byte_budget::Permit;
-use crate::owner::admission::key_locks::Locks;
-use crate::owner::database::freshness::Known;
-use crate::owner::scheduler::handle::Inbox;
+use crate::owner::admission::key_locks::KeyLocks;
+use crate::owner::database::freshness::KnownHead;
+use crate::owner::scheduler::handle::SchedulerHandle;
 use crate::owner::scheduler::{Predecessor, Term};
 use crate::store::{Commit, Head};
 use crate::sync::lock;
@@ -30,26 +30,26 @@ pub(crate) fn moved() -> Refusal {
 }
 
 /// The shards that this node serves.
-pub(crate) struct Registry {
-    inbox: Arc<Inbox>,
-    loaded: Mutex<BTreeMap<u32, Arc<Loaded>>>,
+pub(crate) struct LoadedShards {
+    inbox: Arc<SchedulerHandle>,
+    loaded: Mutex<BTreeMap<u32, Arc<LoadedShard>>>,
     /// How its last term of each shard has ended. A restore usually ends the term before it shows.
-    ended: Mutex<BTreeMap<u32, Known>>,
+    ended: Mutex<BTreeMap<u32, KnownHead>>,
 }
 
 /// Lives in a task of the shard, and so for as long as its term.
 struct Registered {
-    registry: Arc<Registry>,
-    loaded: Arc<Loaded>,
+    registry: Arc<LoadedShards>,
+    loaded: Arc<LoadedShard>,
 }
 
-impl Registry {
-    pub(crate) fn new(inbox: Arc<Inbox>) -> Arc<Self> {
+impl LoadedShards {
+    pub(crate) fn new(inbox: Arc<SchedulerHandle>) -> Arc<Self> {
         Arc::new(Self { inbox, loaded: Mutex::default(), ended: Mutex::default() })
     }
 
     /// Takes the head that the fence has found.
-    pub(crate) fn open(self: &Arc<Self>, shard: &Shard, found: Head) -> Arc<Loaded> {
+    pub(crate) fn open(self: &Arc<Self>, shard: &Shard, found: Head) -> Arc<LoadedShard> {
         let last = lock(&self.ended).remove(&shard.index());
         if last.is_some_and(|last| last.sequence > found.sequence) {
             self.inbox.database.report_lost_commits();
@@ -59,7 +59,7 @@ impl Registry {
         let follows = if is_own { Predecessor::ThisProcess } else { Predecessor::Other };
         let head = Head { token: shard.token(), ..found };
         let time = self.inbox.database.time();
-        let loaded = Arc::new(Loaded {
+        let loaded = Arc::new(LoadedShard {
             shard: shard.clone(),
             first: head,
             committed: head.sequence.into(),
@@ -71,8 +71,8 @@ impl Registry {
             })),
             stopping: CancellationToken::new(),
             messages: TaskTracker::new(),
-            keys: Locks::default(),
-            ids: Locks::default(),
+            keys: KeyLocks::default(),
+            ids: KeyLocks::default(),
             watchers: Semaphore::new(WATCHERS_MAX),
         });
         lock(&self.loaded).insert(shard.index(), Arc::clone(&loaded));
@@ -85,7 +85,7 @@ impl Registry {
         lock(&self.loaded).contains_key(&shard)
     }
 
-    pub(crate) fn get(&self, term: Term) -> Option<Arc<Loaded>> {
+    pub(crate) fn get(&self, term: Term) -> Option<Arc<LoadedShard>> {
         lock(&self.loaded).get(&term.shard).filter(|loaded| loaded.term() == term).cloned()
     }
 
@@ -98,7 +98,7 @@ impl Registry {
         }
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<Loaded>> {
+    pub(crate) fn all(&self) -> Vec<Arc<LoadedShard>> {
         lock(&self.loaded).values().cloned().collect()
     }
 }
@@ -130,7 +130,7 @@ impl Drop for Registered {
     }
 }
 
-pub(crate) struct Loaded {
+pub(crate) struct LoadedShard {
     shard: Shard,
     first: Head,
     committed: AtomicU64,
@@ -141,8 +141,8 @@ pub(crate) struct Loaded {
     pub(crate) stopping: CancellationToken,
     /// Those that run, or wait for their commit.
     pub(crate) messages: TaskTracker,
-    pub(crate) keys: Locks,
-    pub(crate) ids: Locks,
+    pub(crate) keys: KeyLocks,
+    pub(crate) ids: KeyLocks,
     pub(crate) watchers: Semaphore,
 }
 
@@ -172,7 +172,7 @@ impl Staged {
     }
 }
 
-impl Loaded {
+impl LoadedShard {
     pub(crate) const fn index(&self) -> u32 {
         self.shard.index()
     }
@@ -196,11 +196,16 @@ impl Loaded {
     }
 
     pub(crate) fn check_commits(&self) -> Result<(), Refusal> {
-        lock(&self.state).as_ref().ok_or_else(moved)?.failure.clone().map_or(Ok(()), |words| Err(Refusal::Again(words)))
+        lock(&self.state)
+            .as_ref()
+            .ok_or_else(moved)?
+            .failure
+            .clone()
+            .map_or(Ok(()), |reason| Err(Refusal::Again(reason)))
     }
 
-    pub(crate) fn known(&self) -> Known {
-        Known { shard: self.index(), token: self.token(), sequence: self.committed.load(Ordering::Relaxed) }
+    pub(crate) fn known(&self) -> KnownHead {
+        KnownHead { shard: self.index(), token: self.token(), sequence: self.committed.load(Ordering::Relaxed) }
     }
 
     /// Whether the arbiter can have granted the shard to no other member.

@@ -13,10 +13,10 @@ use crate::encoding::message_id;
 use crate::encoding::trace::Trace;
 use crate::entity::Entity;
 use crate::entity::runner::{Cause, Changes, Input, Runner};
-use crate::entity::turn::{Mode, Orders, Outgoing, Removal};
+use crate::entity::turn::{Mode, Outgoing, Removal, TurnActions};
 use crate::owner::database::Database;
 use crate::owner::database::routes::Routes;
-use crate::owner::shard::journal::{Effects, Forward, Letter, LetterKind, Withdrawal};
+use crate::owner::shard::journal::{Effects, Forward, MessageKind, NewMessage, Withdrawal};
 use crate::planted::Bug;
 use crate::wire::Refusal;
 
@@ -48,32 +48,32 @@ impl<E: Entity> Handler<E> {
         let key = input.key;
         let runner = Runner { entity: &self.entity, group: &self.routes.own.name, mode: Mode::Serve(self.bug) };
         let began = Instant::now();
-        let (Changes { state, orders }, outcome) = runner.run(input, |_, _| Ok(())).await;
+        let (Changes { state, actions }, outcome) = runner.run(input, |_, _| Ok(())).await;
         self.database.monitor.activity().totals.runs.add(began.elapsed());
         let state = state.map(|state| (key.to_owned(), state));
         let mut effects = Effects { version: E::VERSION, state, ..Effects::default() };
         let has_orders =
-            !orders.outbox.is_empty() || !orders.cancelled.is_empty() || orders.removal == Some(Removal::All);
+            !actions.outbox.is_empty() || !actions.cancelled.is_empty() || actions.removal == Some(Removal::All);
         if has_orders {
             effects.trace = trace();
-            if let Err(refusal) = Box::pin(self.add_orders(&mut effects, key, orders)).await {
+            if let Err(refusal) = Box::pin(self.add_orders(&mut effects, key, actions)).await {
                 return (Effects::default(), Err(refusal));
             }
         }
         (effects, outcome)
     }
 
-    async fn add_orders(&self, effects: &mut Effects, key: &str, orders: Orders) -> Result<(), Refusal> {
-        let withdrawals = match orders.removal {
+    async fn add_orders(&self, effects: &mut Effects, key: &str, actions: TurnActions) -> Result<(), Refusal> {
+        let withdrawals = match actions.removal {
             Some(Removal::All) => vec![Withdrawal::All],
-            _ => orders.cancelled.iter().map(|name| Withdrawal::Timer(message_id::timer_name(key, name))).collect(),
+            _ => actions.cancelled.iter().map(|name| Withdrawal::Timer(message_id::timer_name(key, name))).collect(),
         };
         if !withdrawals.is_empty() {
             self.database.require_services("named timers and erasures")?;
             effects.withdrawn = Some((key.to_owned(), withdrawals));
         }
         let mut receivers = Vec::new();
-        for Outgoing { to, key, .. } in &orders.outbox {
+        for Outgoing { to, key, .. } in &actions.outbox {
             receivers.push(if to.id == TypeId::of::<E>() {
                 (self.shard_of(key), None)
             } else {
@@ -85,15 +85,15 @@ impl<E: Entity> Handler<E> {
         }
         // After the last wait, so that no message is dated long before its commit.
         let now = self.database.now();
-        for (Outgoing { key, value, at, name, .. }, (shard, forward)) in orders.outbox.into_iter().zip(receivers) {
+        for (Outgoing { key, value, at, name, .. }, (shard, forward)) in actions.outbox.into_iter().zip(receivers) {
             // None is due before now, or it would count as late from the start.
             let due = at.map(|at| millis(at.duration_since(UNIX_EPOCH).unwrap_or_default()).max(now.earliest()));
             let kind = match name {
-                Some(name) => LetterKind::NamedTimer(message_id::timer_name(&key, &name)),
-                None if due.is_some() => LetterKind::Timer,
-                None => LetterKind::Plain,
+                Some(name) => MessageKind::NamedTimer(message_id::timer_name(&key, &name)),
+                None if due.is_some() => MessageKind::Timer,
+                None => MessageKind::Plain,
             };
-            effects.sent.push(Letter { kind, forward, shard, key, due: due.unwrap_or(now.plain), value });
+            effects.sent.push(NewMessage { kind, forward, shard, key, due: due.unwrap_or(now.plain), value });
         }
         Ok(())
     }

@@ -8,8 +8,8 @@ use crate::wire::Refusal;
 pub(crate) fn body(request: &[u8], outcome: &Result<Bytes, Refusal>) -> Option<Bytes> {
     let (tag, rest) = match outcome {
         Ok(reply) => (0, &reply[..]),
-        Err(Refusal::Rejected(words)) => (1, words.as_bytes()),
-        Err(Refusal::Failed(words)) => (2, words.as_bytes()),
+        Err(Refusal::Rejected(reason)) => (1, reason.as_bytes()),
+        Err(Refusal::Failed(reason)) => (2, reason.as_bytes()),
         Err(_) => return None,
     };
     Some([&blake3::hash(request).as_bytes()[..8], &[tag], rest].concat().into())
@@ -18,8 +18,8 @@ pub(crate) fn body(request: &[u8], outcome: &Result<Bytes, Refusal>) -> Option<B
 pub(crate) fn outcome_in(receipt: &Bytes, request: &[u8]) -> Result<Bytes, Refusal> {
     match receipt.strip_prefix(&blake3::hash(request).as_bytes()[..8]) {
         Some([0, reply @ ..]) => Ok(receipt.slice_ref(reply)),
-        Some([1, words @ ..]) => Err(Refusal::Rejected(String::from_utf8_lossy(words).into_owned())),
-        Some([2, words @ ..]) => Err(Refusal::Failed(String::from_utf8_lossy(words).into_owned())),
+        Some([1, reason @ ..]) => Err(Refusal::Rejected(String::from_utf8_lossy(reason).into_owned())),
+        Some([2, reason @ ..]) => Err(Refusal::Failed(String::from_utf8_lossy(reason).into_owned())),
         _ => Err(Refusal::IdReused),
     }
 }

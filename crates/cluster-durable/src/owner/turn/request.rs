@@ -12,18 +12,18 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
 use super::handler::Handler;
-use super::key_access::{States, Stored, Visit};
+use super::key_access::{KeyAccess, States, Stored};
 use super::receipt;
 use crate::encoding::format::{self, Record, millis};
 use crate::entity::Entity;
 use crate::entity::runner::{self, Cause, Input};
 use crate::owner::admission::byte_budget::{Permit, SMALL};
-use crate::owner::admission::deadlines::Patience;
-use crate::owner::admission::key_locks::{Lock, Obstacle};
-use crate::owner::health::monitor::{Monitor, Trouble};
-use crate::owner::shard::commit_queue::Committer;
+use crate::owner::admission::deadlines::Deadlines;
+use crate::owner::admission::key_locks::{KeyLock, Obstacle};
+use crate::owner::health::monitor::{Monitor, Problem};
+use crate::owner::shard::commit_queue::CommitQueue;
 use crate::owner::shard::journal::Effects;
-use crate::owner::shard::loaded::{Loaded, Staged, moved};
+use crate::owner::shard::loaded::{LoadedShard, Staged, moved};
 use crate::planted::Bug;
 use crate::settings::Settings;
 use crate::store::Receipt;
@@ -35,7 +35,7 @@ const WATCHERS_MAX: usize = 16_384;
 pub(crate) struct Requests<E> {
     handler: Arc<Handler<E>>,
     states: Arc<States>,
-    committer: Arc<Committer>,
+    committer: Arc<CommitQueue>,
     monitor: Arc<Monitor>,
     watchers: Semaphore,
     id_retention: Duration,
@@ -51,9 +51,9 @@ pub(crate) enum IfUnchanged {
 
 /// One attempt of a caller.
 struct Request<'a> {
-    visit: Visit<'a>,
-    patience: Patience,
-    key_lock: &'a Lock<'a>,
+    visit: KeyAccess<'a>,
+    patience: Deadlines,
+    key_lock: &'a KeyLock<'a>,
 }
 
 /// An answer that may leave once its turn is committed.
@@ -74,7 +74,7 @@ enum Recalled {
 impl Request<'_> {
     const fn admit(&mut self) {
         self.patience.admit();
-        self.visit.claim = self.patience.claim();
+        self.visit.priority = self.patience.priority();
     }
 }
 
@@ -82,7 +82,7 @@ impl<E: Entity> Requests<E> {
     pub(crate) fn new(
         handler: Arc<Handler<E>>,
         states: Arc<States>,
-        committer: Arc<Committer>,
+        committer: Arc<CommitQueue>,
         monitor: Arc<Monitor>,
         settings: &Settings,
     ) -> Self {
@@ -92,7 +92,7 @@ impl<E: Entity> Requests<E> {
 
     pub(crate) async fn answer(
         &self,
-        loaded: &Arc<Loaded>,
+        loaded: &Arc<LoadedShard>,
         (key, operation): (&str, &Operation),
         patience_ms: u64,
         if_unchanged: IfUnchanged,
@@ -108,8 +108,9 @@ impl<E: Entity> Requests<E> {
                 Operation::Read { .. } => 0,
             };
             let key_lock = &loaded.keys.get(key.as_bytes(), len).inspect_err(|_full| self.report_busy(key))?;
-            let patience = Patience::new(Instant::now(), patience_ms);
-            let visit = Visit { loaded, key, claim: patience.claim(), latest: Some(patience.latest), ticket: None };
+            let patience = Deadlines::new(Instant::now(), patience_ms);
+            let visit =
+                KeyAccess { loaded, key, priority: patience.priority(), latest: Some(patience.latest), ticket: None };
             let attempt_of = Request { visit, patience, key_lock };
             let pending = match operation {
                 Operation::Ask { id, attempt, version, request, unread } => {
@@ -122,8 +123,8 @@ impl<E: Entity> Requests<E> {
         });
         let Pending { staged, outcome, _room } =
             loaded.stopping.run_until_cancelled(work).await.ok_or_else(moved)??;
-        if let Err(Refusal::Failed(words) | Refusal::Again(words)) = &outcome {
-            self.monitor.report(Trouble::KeyFails, &format!("a request for the key {key:?} failed: {words}"));
+        if let Err(Refusal::Failed(reason) | Refusal::Again(reason)) = &outcome {
+            self.monitor.report(Problem::KeyFails, &format!("a request for the key {key:?} failed: {reason}"));
         }
         if !(Bug::RevealsUncommitted.is(self.bug) && matches!(operation, Operation::Read { .. })) {
             staged.committed().await?;
@@ -133,10 +134,14 @@ impl<E: Entity> Requests<E> {
 
     fn report_busy(&self, key: &str) {
         let problem = format!("the key {key:?} has more requests than it can answer: look for a slow handler or store");
-        self.monitor.report(Trouble::KeyOverloaded, &problem);
+        self.monitor.report(Problem::KeyOverloaded, &problem);
     }
 
-    async fn acquire<'a>(&self, lock: &'a Lock<'a>, request: &mut Request<'_>) -> Result<SemaphorePermit<'a>, Refusal> {
+    async fn acquire<'a>(
+        &self,
+        lock: &'a KeyLock<'a>,
+        request: &mut Request<'_>,
+    ) -> Result<SemaphorePermit<'a>, Refusal> {
         if let Some(turn) = lock.try_acquire() {
             return Ok(turn);
         }
@@ -151,7 +156,7 @@ impl<E: Entity> Requests<E> {
             if obstacle == Obstacle::Message {
                 let problem =
                     format!("requests for the key {key:?} wait for a slow message: give slow calls keys of their own");
-                self.monitor.report(Trouble::KeyOverloaded, &problem);
+                self.monitor.report(Problem::KeyOverloaded, &problem);
             } else {
                 self.report_busy(key);
             }
@@ -168,7 +173,7 @@ impl<E: Entity> Requests<E> {
     /// The door: a request costs the store nothing before it has room in a commit.
     async fn enter(&self, Request { visit, .. }: &mut Request<'_>) -> Result<(), Refusal> {
         if visit.ticket.is_none() {
-            visit.ticket = Some(self.committer.ticket(visit.loaded, visit.claim).await?);
+            visit.ticket = Some(self.committer.ticket(visit.loaded, visit.priority).await?);
         }
         Ok(())
     }
@@ -180,7 +185,7 @@ impl<E: Entity> Requests<E> {
         attempt: Option<Attempt>,
         (version, body, unread): (u32, &[u8], &BTreeSet<u32>),
     ) -> Result<Pending, Refusal> {
-        let Request { visit: Visit { loaded, key, .. }, key_lock, .. } = request;
+        let Request { visit: KeyAccess { loaded, key, .. }, key_lock, .. } = request;
         let id_lock = loaded.ids.get(id, 0)?;
         let _only_attempt = self.acquire(&id_lock, &mut request).await?;
         let (receipt, turn) = match recall(loaded, id, attempt)? {
@@ -276,7 +281,7 @@ impl<E: Entity> Requests<E> {
     ) -> Result<Pending, Refusal> {
         // Its patience is the time for which it waits for a change.
         let until = std::mem::replace(&mut request.patience.until, request.patience.latest);
-        request.visit.claim = request.patience.claim();
+        request.visit.priority = request.patience.priority();
         let key_lock = request.key_lock;
         let loaded = request.visit.loaded;
         let arrived_after = loaded.journal(|journal| journal.last_turn())?;
@@ -325,7 +330,7 @@ impl<E: Entity> Requests<E> {
         self.confirm(&mut request, outcome, room).await
     }
 
-    fn places_to_watch<'a>(&'a self, visit: &Visit<'a>) -> Result<[SemaphorePermit<'a>; 2], Refusal> {
+    fn places_to_watch<'a>(&'a self, visit: &KeyAccess<'a>) -> Result<[SemaphorePermit<'a>; 2], Refusal> {
         let full = |_none| {
             self.report_busy(visit.key);
             Refusal::Full("too many readers wait for changes in the key's shard or at its owner".into())
@@ -334,11 +339,11 @@ impl<E: Entity> Requests<E> {
     }
 }
 
-fn check_expiry(loaded: &Loaded, attempt: Option<Attempt>) -> Result<(), Refusal> {
+fn check_expiry(loaded: &LoadedShard, attempt: Option<Attempt>) -> Result<(), Refusal> {
     if attempt.is_some_and(|attempt| attempt.expires <= loaded.clock()) { Err(Refusal::Expired) } else { Ok(()) }
 }
 
-fn recall(loaded: &Loaded, id: &Bytes, attempt: Option<Attempt>) -> Result<Recalled, Refusal> {
+fn recall(loaded: &LoadedShard, id: &Bytes, attempt: Option<Attempt>) -> Result<Recalled, Refusal> {
     check_expiry(loaded, attempt)?;
     loaded.journal(|journal| {
         if attempt.is_some_and(|attempt| journal.is_first(attempt)) {

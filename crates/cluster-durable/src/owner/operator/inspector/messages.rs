@@ -127,8 +127,8 @@ impl Messages {
             let shown = self.show(&found).await.pop();
             match self.ask_owner(message, remedy).await? {
                 Mended::Done => return Ok(json!({ "message": shown })),
-                Mended::Failed(words) => {
-                    return Err(LayerError::Conflict(format!("the message stays, because {words}")));
+                Mended::Failed(reason) => {
+                    return Err(LayerError::Conflict(format!("the message stays, because {reason}")));
                 }
                 Mended::NotThere => {}
             }
@@ -138,15 +138,15 @@ impl Messages {
 
     async fn ask_owner(&self, Message { position, key, .. }: &Message, remedy: Remedy) -> Result<Mended, LayerError> {
         let mend = Mend { key: key.clone(), due: position.due, id: position.id.clone(), remedy };
-        let unchanged = |words| LayerError::Unavailable(format!("nothing has changed, so try again: {words}"));
+        let unchanged = |reason| LayerError::Unavailable(format!("nothing has changed, so try again: {reason}"));
         let unknown =
-            |words| LayerError::Unavailable(format!("it may have been done, so list the key's messages: {words}"));
+            |reason| LayerError::Unavailable(format!("it may have been done, so list the key's messages: {reason}"));
         let answer = self.address.owners.ask(position.shard, Extension::Mend(mend), self.mend_timeout).await;
         match answer.map(|answer| answer.outcome) {
             Ok(Ok(outcome)) => format::decode("the outcome", &outcome).map_err(unknown),
             Ok(Err(Refusal::Failed(_))) => Err(LayerError::Conflict("the key's owner has 0.5.0: upgrade it".into())),
-            Ok(Err(Refusal::Unknown(words))) => Err(unknown(words)),
-            Ok(Err(refusal)) => Err(unchanged(refusal.into_words())),
+            Ok(Err(Refusal::Unknown(reason))) => Err(unknown(reason)),
+            Ok(Err(refusal)) => Err(unchanged(refusal.into_reason())),
             Err(error) if error.fate() == Fate::NotSent => Err(unchanged(in_words(&error))),
             Err(error) => Err(unknown(in_words(&error))),
         }

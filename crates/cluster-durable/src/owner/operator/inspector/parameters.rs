@@ -75,9 +75,9 @@ impl Parameters {
     pub(super) fn choice(
         &mut self,
         name: &'static str,
-        words: &[&'static str],
+        reason: &[&'static str],
     ) -> Result<Option<&'static str>, LayerError> {
-        self.parse(name, &words.join(" or "), |text| words.iter().copied().find(|word| *word == text))
+        self.parse(name, &reason.join(" or "), |text| reason.iter().copied().find(|word| *word == text))
     }
 
     pub(super) fn finish(self) -> Result<(), LayerError> {
